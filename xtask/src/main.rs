@@ -176,9 +176,9 @@ fn bench(what: Bench) -> bool {
     let built = cargo().args(["build", "--release", "--package", "straightway"]).status();
     built.is_ok_and(|status| status.success())
         && bins.iter().all(|bin| {
-            // It needs none of the Rust libraries for comparison, which take long to build.
-            let own = *bin == "proxy";
-            let manifest = if own { "bench/proxy/Cargo.toml" } else { "bench/Cargo.toml" };
+            // These need none of the Rust libraries for comparison, which take long to build.
+            let is_server = ["http", "cold", "proxy"].contains(bin);
+            let manifest = if is_server { "bench/servers/Cargo.toml" } else { "bench/Cargo.toml" };
             let run = ["run", "--release", "--target-dir", "bench/target", "--manifest-path"];
             let run = run.into_iter().chain([manifest, "--bin", bin]);
             cargo().args(run).env("BENCH_JS", RIVALS).status().is_ok_and(|status| status.success())

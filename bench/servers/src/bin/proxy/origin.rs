@@ -1,4 +1,4 @@
-//! An origin that answers `/KIND/BYTES/NAME` with so many bytes, and counts what it is asked.
+//! An origin that answers `/KIND/BYTES/NAME` with a body of that length, and counts its requests.
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 use std::ops::Range;

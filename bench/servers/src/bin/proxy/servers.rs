@@ -6,8 +6,8 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::processes::{self, pinned};
-use crate::trafficserver;
+use bench_servers::processes::{self, pinned};
+use bench_servers::trafficserver;
 
 pub const OURS: &str = "straightway";
 /// The same node without an origin: its hits are the measure for those of the proxy.
@@ -72,10 +72,8 @@ fn certify(root: &Path) {
 }
 
 fn straightway(root: &Path, origin: Option<u16>, tls: bool) -> (Child, u16) {
-    let binary = std::env::var("STRAIGHTWAY");
-    let binary = binary.unwrap_or_else(|_| concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/release/straightway").into());
     let file = |name: &str| root.join(name).display().to_string();
-    let mut child = pinned(&binary)
+    let mut child = pinned(&bench_servers::straightway())
         .args(["serve", "--listen", "127.0.0.1:18301", "--admin", "127.0.0.1:18302", "--size", "4GiB", "--cache", &file("bench.cache")])
         .args(origin.map(|port| format!("--origin=http://127.0.0.1:{port}")))
         .args(if tls { vec!["--tls-cert".to_owned(), file("cert.pem"), "--tls-key".to_owned(), file("key.pem")] } else { Vec::new() })
@@ -94,7 +92,7 @@ fn straightway(root: &Path, origin: Option<u16>, tls: bool) -> (Child, u16) {
 
 fn nginx(name: &str, root: &Path, origin: u16, tls: bool) -> (Child, u16) {
     let tls = if tls { " ssl; ssl_certificate ROOT/cert.pem; ssl_certificate_key ROOT/key.pem;" } else { ";" };
-    let conf = include_str!("../../engines/nginx/proxy.conf")
+    let conf = include_str!("../../../engines/nginx/proxy.conf")
         .replace("PORT;", &format!("PORT{tls}"))
         .replace("SENDFILE", if name.contains("sendfile on") { "on" } else { "off" })
         .replace("AIO", if name.ends_with("aio threads") { "aio threads; aio_write on;" } else { "" })
@@ -107,7 +105,7 @@ fn nginx(name: &str, root: &Path, origin: u16, tls: bool) -> (Child, u16) {
 }
 
 fn varnish(root: &Path, origin: u16) -> (Child, u16) {
-    let vcl = include_str!("../../engines/varnish/proxy.vcl").replace("ORIGIN", &origin.to_string());
+    let vcl = include_str!("../../../engines/varnish/proxy.vcl").replace("ORIGIN", &origin.to_string());
     fs::write(root.join("proxy.vcl"), vcl).expect("written");
     let child = pinned("varnishd")
         .args(["-F", "-a", "127.0.0.1:18304", "-s", "malloc,4g", "-p", "thread_pools=1", "-p", "thread_pool_min=100"])

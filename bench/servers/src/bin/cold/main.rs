@@ -6,16 +6,15 @@
 //! popularities after Zipf's law (0.9). Rounds are interleaved. It needs root. Options: `--memory-mib N`, `--disk-mib N` per second,
 //! `--seconds N` per cell, `--rounds N`, `--only NAME` (may be repeated). `STRAIGHTWAY` names another binary.
 mod group;
-#[path = "../../install.rs"]
-mod install;
 mod load;
 mod servers;
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 
+use bench_servers::install;
 use group::Group;
 use load::{Objects, Seen};
 use servers::{NAMES, OURS, Server, names};
@@ -55,20 +54,11 @@ impl Options {
     }
 }
 
-/// A folder that goes with its value.
-struct Folder(PathBuf);
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        drop(fs::remove_dir_all(&self.0));
-    }
-}
-
 fn main() {
     let options = Options::parse();
-    let root = Folder(Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("cold-{}", std::process::id())));
-    fs::create_dir_all(root.0.join("www")).expect("a folder");
-    let new_group = || Group::new(options.memory_mib << 20, options.disk_mib << 20, &root.0);
+    let root = bench_servers::folder();
+    fs::create_dir_all(root.path().join("www")).expect("a folder");
+    let new_group = || Group::new(options.memory_mib << 20, options.disk_mib << 20, root.path());
     if let Err(reason) = new_group() {
         println!("SKIP no group with little memory and a slow disk can be made here: {reason}");
         return;
@@ -81,15 +71,15 @@ fn main() {
     let objects = Objects { hot: HOT, cold: (options.memory_mib << 20) * 4 / COLD_BYTES as u64, cold_bytes: COLD_BYTES };
     for (seed, name) in names(objects).enumerate() {
         let len = if name.starts_with("hot") { HOT_BYTES } else { COLD_BYTES };
-        fs::write(root.0.join("www").join(name), body(seed as u64, len)).expect("written");
+        fs::write(root.path().join("www").join(name), body(seed as u64, len)).expect("written");
     }
     let servers: Vec<&str> = options.servers().collect();
     let mut results: BTreeMap<&str, Vec<(Seen, Seen)>> = BTreeMap::new();
     for round in 0..options.rounds {
         for name in &servers {
-            drop_pages(&root.0.join("www"));
+            drop_pages(&root.path().join("www"));
             let group = new_group().expect("as before");
-            let server = Server::start(name, &root.0, &group, objects);
+            let server = Server::start(name, root.path(), &group, objects);
             // Fills the memory with the most popular objects.
             load::run(server.port, objects, true, options.seconds.div_ceil(2));
             let alone = load::run(server.port, objects, false, options.seconds);

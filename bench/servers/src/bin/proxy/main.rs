@@ -4,27 +4,20 @@
 //! One proxy at a time runs on core 0. Clients and the origin, which answers any path at once, run on core 1. Each proxy begins a round
 //! with an empty cache, and rounds are interleaved. Processor time is that of all processes of the proxy. Clients compare every byte. For
 //! hits, a client compares one response before wrk asks for more. Options: `--seconds N` for each size of hits, `--rounds N`,
-//! `--only NAME` (may be repeated), `--parts hits,tls,misses,herd,ranges`. `STRAIGHTWAY` names another binary.
+//! `--only NAME` (may be repeated), `--parts hits,tls,misses,herd,ranges`, `--kib 1,64,1024`. `STRAIGHTWAY` names another binary.
 mod client;
-#[path = "../../src/install.rs"]
-mod install;
 mod origin;
-#[path = "../../src/processes.rs"]
-mod processes;
 mod servers;
-#[path = "../../src/trafficserver.rs"]
-mod trafficserver;
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::io::{self, Write as _};
-use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use bench_servers::install;
+use bench_servers::processes::median;
 use client::{Connection, fetch_all};
 use origin::{Origin, bytes_at};
-use processes::median;
 use servers::{NAMES, OURS, OWN, Server};
 
 /// Sizes of hits and misses, and how many misses of each are made.
@@ -42,11 +35,13 @@ struct Options {
     rounds: usize,
     only: Vec<String>,
     parts: String,
+    sizes: Vec<(u64, u64)>,
 }
 
 impl Options {
     fn parse() -> Self {
-        let mut options = Self { seconds: 2, rounds: 3, only: Vec::new(), parts: "hits,tls,misses,herd,ranges".into() };
+        let parts = "hits,tls,misses,herd,ranges".into();
+        let mut options = Self { seconds: 2, rounds: 3, only: Vec::new(), parts, sizes: SIZES.into() };
         let mut args = std::env::args().skip(1);
         while let Some(flag) = args.next() {
             let value = args.next().expect("a value");
@@ -55,19 +50,11 @@ impl Options {
                 "--rounds" => options.rounds = value.parse().expect("a number"),
                 "--only" => options.only.push(value),
                 "--parts" => options.parts = value,
+                "--kib" => options.sizes.retain(|(bytes, _)| value.split(',').any(|kib| kib.parse() == Ok(bytes >> 10))),
                 other => panic!("unknown option {other}"),
             }
         }
         options
-    }
-}
-
-/// A folder that goes with its value.
-struct Folder(PathBuf);
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        drop(fs::remove_dir_all(&self.0));
     }
 }
 
@@ -101,12 +88,11 @@ fn main() {
                 if name == OWN && !["hits", "tls"].contains(&part) || name == "varnish" && part == "tls" {
                     continue;
                 }
-                let folder = Folder(Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("proxy-{}", std::process::id())));
-                fs::create_dir_all(&folder.0).expect("a folder");
-                let server = Server::start(name, &folder.0, origin.port, part == "tls");
+                let folder = bench_servers::folder();
+                let server = Server::start(name, folder.path(), origin.port, part == "tls");
                 let measured = match part {
-                    "hits" | "tls" => hits(&server, name == OWN, options.seconds),
-                    "misses" => misses(&server, &origin),
+                    "hits" | "tls" => hits(&server, name == OWN, &options),
+                    "misses" => misses(&server, &origin, &options),
                     "herd" => herd(&server, &origin),
                     "ranges" => ranges(&server, &origin),
                     other => panic!("there is no part {other}"),
@@ -142,10 +128,10 @@ fn title(bytes: u64) -> String {
     format!("{} KiB", bytes >> 10)
 }
 
-fn hits(server: &Server, own: bool, seconds: u64) -> Measured {
+fn hits(server: &Server, own: bool, options: &Options) -> Measured {
     let mut columns = Vec::new();
     let tables = if server.tls { ["TLS hits: requests/s", "TLS hits: us of processor time"] } else { ["hits: requests/s", "hits: us of processor time"] };
-    for (bytes, _) in SIZES {
+    for &(bytes, _) in &options.sizes {
         let target = format!("/hit/{bytes}/x");
         let url = format!("{}://127.0.0.1:{}{target}", if server.tls { "https" } else { "http" }, server.port);
         if own {
@@ -166,14 +152,14 @@ fn hits(server: &Server, own: bool, seconds: u64) -> Measured {
         };
         wrk(1)?;
         let before = server.cpu_us();
-        let (requests, rate): (f64, f64) = wrk(seconds)?;
+        let (requests, rate): (f64, f64) = wrk(options.seconds)?;
         columns.push((tables[0], title(bytes), rate));
         columns.push((tables[1], title(bytes), (server.cpu_us() - before) / requests));
     }
     Ok(columns)
 }
 
-/// Runs curl, which speaks TLS, with so many bytes of a body to send.
+/// Runs curl, which speaks TLS, with a body of this length on its standard input.
 fn curl(args: &[&str], bytes: u64) -> io::Result<Vec<u8>> {
     let mut child = Command::new("curl").args(["-skf"]).args(args).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
     child.stdin.take().expect("piped").write_all(&body(bytes))?;
@@ -190,9 +176,9 @@ fn body(bytes: u64) -> Vec<u8> {
     body
 }
 
-fn misses(server: &Server, origin: &Origin) -> Measured {
+fn misses(server: &Server, origin: &Origin, options: &Options) -> Measured {
     let mut columns = Vec::new();
-    for (bytes, requests) in SIZES {
+    for &(bytes, requests) in &options.sizes {
         // Connections to the origin, threads and memory are there before it counts.
         fetch_all(server.port, CLIENTS, CLIENTS * 4, |number| format!("/first/{bytes}/{number}"))?;
         origin.take_counts();

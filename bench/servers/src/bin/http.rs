@@ -3,23 +3,16 @@
 //! One server at a time runs on core 0, and wrk (`-t1 -c32`) on core 1, over loopback, with one hot object per size. Rounds are
 //! interleaved: every server once, then every server again. A server that returns wrong bytes is not measured. Options: `--seconds N`
 //! per cell, `--rounds N`, `--sizes A,B,..`, `--only NAME` (may be repeated).
-#[path = "../install.rs"]
-mod install;
-#[path = "../processes.rs"]
-mod processes;
-#[path = "../trafficserver.rs"]
-mod trafficserver;
-
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use processes::{cpu_us, median, pinned};
-use sha2::{Digest, Sha256};
+use bench_servers::processes::{self, cpu_us, median, pinned};
+use bench_servers::{install, trafficserver};
 
 const KIB: usize = 1024;
 const SIZES: [usize; 9] =
@@ -29,7 +22,7 @@ const OURS: &str = "straightway";
 fn main() {
     let options = Options::parse();
     install::packages(&[("nginx", "nginx-light"), ("varnishd", "varnish"), ("traffic_server", "trafficserver"), ("wrk", "wrk")]);
-    let folder = tempfile::TempDir::new_in(env!("CARGO_MANIFEST_DIR")).expect("a folder");
+    let folder = bench_servers::folder();
     let root = folder.path().to_path_buf();
     fs::create_dir_all(root.join("www")).expect("a folder");
     for size in &options.sizes {
@@ -137,8 +130,8 @@ impl Server {
     }
 
     fn straightway(root: &Path) -> Self {
-        let binary = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/release/straightway");
-        let mut child = pinned(binary)
+        let binary = bench_servers::straightway();
+        let mut child = pinned(&binary)
             .args(["serve", "--listen", "127.0.0.1:18101", "--admin", "127.0.0.1:18102", "--size", "1GiB", "--cache"])
             .arg(root.join("bench.cache"))
             .stdout(Stdio::piped())
@@ -225,7 +218,7 @@ impl Server {
 
     fn serves_the_right_bytes(&self, size: usize) -> bool {
         // Twice, because the second response is a hit on every server.
-        (0..2).all(|_| self.get(size).is_some_and(|bytes| Sha256::digest(&bytes) == Sha256::digest(body(size))))
+        (0..2).all(|_| self.get(size).is_some_and(|bytes| bytes == body(size)))
     }
 
     fn get(&self, size: usize) -> Option<Vec<u8>> {
@@ -261,16 +254,6 @@ impl Server {
 }
 
 fn report(options: &Options, results: &BTreeMap<(usize, String), Vec<Cell>>) {
-    let mut csv = String::from("size,server,round,requests_per_second,cpu_us_per_request,p99\n");
-    for ((size, name), cells) in results {
-        for (round, cell) in cells.iter().enumerate() {
-            csv += &format!("{size},{name},{round},{:.0},{:.2},{}\n", cell.rate, cell.cpu_us, cell.p99);
-        }
-    }
-    let record = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("record");
-    fs::create_dir_all(&record).expect("a folder");
-    let day = Command::new("date").arg("+%F").output().map(|o| String::from_utf8_lossy(&o.stdout).trim().to_owned());
-    fs::write(record.join(format!("{}-http.csv", day.expect("a date"))), csv).expect("written");
     println!("| size | ours: req/s | CPU us/req | p99 | best rival: req/s | CPU us/req | ratio req/s | ratio CPU |");
     println!("|---|---|---|---|---|---|---|---|");
     for size in &options.sizes {

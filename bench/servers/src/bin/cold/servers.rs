@@ -38,7 +38,7 @@ impl Server {
     }
 
     fn straightway(root: &Path, group: &Group, objects: Objects) -> Self {
-        let binary = std::env::var("STRAIGHTWAY").unwrap_or_else(|_| concat!(env!("CARGO_MANIFEST_DIR"), "/../target/release/straightway").into());
+        let binary = bench_servers::straightway();
         // Each round begins with an empty cache, as Varnish does.
         drop(fs::remove_file(root.join("bench.cache")));
         let size = (objects.cold * objects.cold_bytes as u64 * 3 / 2).max(64 << 20);
