@@ -1,4 +1,4 @@
-//! A proxy that asks its origin once for several clients. It reads each chunk into a pooled buffer, and all clients are sent that buffer.
+//! A proxy that asks its origin once for several clients. It reads each chunk into a pooled buffer, and sends that buffer to all clients.
 //!
 //! ```sh
 //! cargo run -p straightway-buffer --example proxy

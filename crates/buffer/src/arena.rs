@@ -106,7 +106,7 @@ impl ArenaBatch {
         (0..self.ends.len()).filter_map(|n| self.get(n))
     }
 
-    /// How many there are.
+    /// Number of packets.
     pub fn len(&self) -> usize {
         self.ends.len()
     }

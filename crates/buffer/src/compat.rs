@@ -1,4 +1,4 @@
-//! Second forms of the API, under names that the design documents use.
+//! Alternative forms of the API, under names that the design documents use.
 //!
 //! Programs written to these names keep working. The rest of the crate does not need them: a buffer returns to its pool when it is
 //! dropped, and [`BufferPool::stats`](crate::BufferPool::stats) counts for all pools.
@@ -27,11 +27,11 @@ use crate::packet::pool::{Local, allocate, give_back, has_room, take, with_local
 pub struct MemoryPoolStats {
     /// Bytes ever allocated.
     pub total_allocated: u64,
-    /// Bytes of them that were freed.
+    /// Bytes freed so far.
     pub total_freed: u64,
     /// Size classes.
     pub pool_count: usize,
-    /// Buffers that lie idle.
+    /// Number of idle buffers.
     pub total_pooled: u64,
 }
 

@@ -1,7 +1,7 @@
 //! Settings of a pool.
 use std::time::Duration;
 
-/// What happens if no buffer is idle and another one would exceed [`PoolConfig::max_bytes`].
+/// The policy for when no buffer is idle and another one would exceed [`PoolConfig::max_bytes`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Exhaustion {
     /// Allocate beyond the limit. [`PoolStats::high_water_bytes`](crate::PoolStats::high_water_bytes) shows by how
@@ -28,7 +28,7 @@ pub struct PoolConfig {
     pub max_bytes_held: usize,
     /// Bytes that may exist at once, in use and idle. Only [`Exhaustion::Allocate`] exceeds it.
     pub max_bytes: usize,
-    /// What happens when `max_bytes` is reached.
+    /// The policy for when `max_bytes` is reached.
     pub exhaustion: Exhaustion,
     /// Buffers of each class that a thread's cache may hold. The cache holds fewer large buffers: at most 256 KiB of
     /// each class, but at least two buffers, and none above 256 KiB. A thread has a cache only if the caches of all

@@ -1,11 +1,11 @@
 //! Errors of buffers and pools.
 use thiserror::Error;
 
-/// Why there is no buffer, or not the one that was asked for.
+/// An error of a buffer or a pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum BufferError {
-    /// The pool's limit is reached, and its policy is to fail, or to wait and the time is over.
+    /// The pool's limit is reached, and either its policy is to fail or the wait has timed out.
     #[error(
         "{existing} bytes of buffers exist and the pool's limit is {limit}; return some, or raise the limit"
     )]

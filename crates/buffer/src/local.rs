@@ -31,7 +31,7 @@ struct Cache {
 }
 
 struct Magazine {
-    /// Of the class.
+    /// Buffer size of the class.
     size: usize,
     blocks: Vec<IdleBlock>,
     room: usize,

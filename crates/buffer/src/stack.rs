@@ -3,7 +3,7 @@ use std::ops::{Deref, DerefMut};
 
 use crate::error::BufferError;
 
-/// Up to `N` bytes (256 unless told) without any allocation.
+/// Up to `N` bytes (256 by default) without any allocation.
 ///
 /// ```
 /// use straightway_buffer::StackBuffer;
@@ -21,7 +21,7 @@ pub struct StackBuffer<const N: usize = 256> {
 }
 
 impl<const N: usize> StackBuffer<N> {
-    /// An empty one.
+    /// An empty buffer.
     pub const fn new() -> Self {
         Self { bytes: [0; N], len: 0 }
     }
@@ -39,10 +39,10 @@ impl<const N: usize> StackBuffer<N> {
         Ok(())
     }
 
-    /// Lets `fill` write into the free part and say how much it wrote.
+    /// Lets `fill` write into the free part and return the number of bytes written.
     ///
     /// # Errors
-    /// [`BufferError::BeyondCapacity`] when it says more than there was room for, or the error of `fill`.
+    /// [`BufferError::BeyondCapacity`] if the returned length exceeds the free space, or the error of `fill`.
     pub fn fill_with<E: From<BufferError>>(
         &mut self,
         fill: impl FnOnce(&mut [u8]) -> Result<usize, E>,

@@ -70,7 +70,7 @@ pub(crate) struct ClassCounts {
     pub(crate) filled: AtomicU64,
     /// Blocks that went to the shared store.
     pub(crate) spilled: AtomicU64,
-    /// Blocks of those that the shared store did not keep.
+    /// Blocks that went to the shared store and were not kept there.
     pub(crate) unkept: AtomicU64,
 }
 

@@ -63,7 +63,7 @@ fn packets_are_shared_sliced_and_taken_back_without_any_allocation() {
 }
 
 #[test]
-fn packet_buffers_cost_nothing_once_there() {
+fn warm_packet_buffers_allocate_nothing() {
     let round = || {
         let mut held = [const { None }; 8];
         for (n, slot) in held.iter_mut().enumerate() {
@@ -78,14 +78,14 @@ fn packet_buffers_cost_nothing_once_there() {
 }
 
 #[test]
-fn packet_buffers_by_value_cost_nothing_once_there() {
+fn warm_packet_buffers_by_value_allocate_nothing() {
     let round = || {
         let mut buffers = [100, 300, 1500].map(get_buffer);
         for buffer in &mut buffers {
             buffer.extend_from_slice(b"straight");
         }
         buffers.into_iter().for_each(return_buffer);
-        // In the other form. Both use the same idle buffers.
+        // Now with `take_buffer`. Both forms of the API use the same idle buffers.
         drop([100, 300, 1500].map(take_buffer));
     };
     round();

@@ -14,7 +14,7 @@ use straightway_buffer::{
 
 /// Runs on a new thread, whose pool of packet buffers is empty.
 fn afresh(test: impl FnOnce() + Send + 'static) {
-    thread::spawn(test).join().expect("the test is content");
+    thread::spawn(test).join().expect("the test thread does not panic");
 }
 
 #[test]
@@ -32,7 +32,7 @@ fn packet_buffers_are_as_large_as_asked_for() {
 }
 
 #[test]
-fn packet_buffers_that_were_split_advanced_or_grown_still_come_home() {
+fn split_advanced_or_grown_packet_buffers_return_to_the_pool() {
     afresh(|| {
         let mut split = get_buffer(1500);
         split.extend_from_slice(&[1; 1000]);
@@ -120,12 +120,12 @@ fn a_buffer_dropped_while_its_thread_ends_is_no_panic() {
 }
 
 #[test]
-fn exact_sizes_take_exactly_so_much_and_reuse_does_not_change_that() {
+fn exact_buffers_keep_the_requested_capacity_when_reused() {
     let pool = MemoryPool::new(4096);
     for round in 0..3 {
         let mut buffer = pool.allocate(100).expect("a buffer");
         assert_eq!((buffer.len(), buffer.remaining()), (0, 100), "round {round}");
-        assert_eq!(buffer.write(&[7; 150]), 100, "a short write is told");
+        assert_eq!(buffer.write(&[7; 150]), 100, "a short write is reported");
         assert_eq!(
             buffer.write_all(b"x"),
             Err(BufferError::BeyondCapacity { len: 101, capacity: 100 })
@@ -139,7 +139,7 @@ fn exact_sizes_take_exactly_so_much_and_reuse_does_not_change_that() {
 }
 
 #[test]
-fn the_cursor_never_reads_what_was_not_written() {
+fn the_cursor_never_reads_unwritten_bytes() {
     let pool = MemoryPool::new(4096);
     let mut dirty = pool.allocate(64).expect("a buffer");
     dirty.write_all(&[0xee; 64]).expect("fits");
@@ -293,16 +293,16 @@ proptest! {
 }
 
 #[test]
-fn sizes_beyond_all_reason_make_no_pool_that_keeps_them() {
+fn huge_buffers_are_not_kept() {
     let pool = MemoryPool::new(usize::MAX);
     drop(pool.allocate(32 << 20).expect("served"));
     assert_eq!(pool.get_stats().total_pooled, 0, "more than may be held");
     let tiers = LargeBufferPool::with_tiers(PoolConfig::tiered(), [usize::MAX; 3]);
     assert!(matches!(tiers.acquire(usize::MAX - 4095), Err(BufferError::OutOfMemory { .. })));
-    assert_eq!(tiers.stats().high_water_bytes, 0, "what never existed is not counted");
+    assert_eq!(tiers.stats().high_water_bytes, 0, "a failed allocation is not counted");
 }
 
-/// One large buffer that comes back is room for several small ones.
+/// Returning one large buffer makes room for several small ones.
 #[test]
 #[cfg_attr(
     miri,

@@ -30,7 +30,7 @@ fn a_producer_and_a_consumer_on_two_threads_reuse_the_same_memory() {
         sender.send((mark, buffer.freeze())).expect("the consumer lives");
     }
     drop(sender);
-    assert_eq!(consumer.join().expect("the consumer is content"), 5000);
+    assert_eq!(consumer.join().expect("the consumer does not panic"), 5000);
     let stats = pool.stats();
     assert_eq!(
         (stats.outstanding, stats.hits + stats.misses, stats.returns + stats.drops),
@@ -40,7 +40,7 @@ fn a_producer_and_a_consumer_on_two_threads_reuse_the_same_memory() {
 }
 
 #[test]
-fn what_is_held_stays_within_the_bound_and_can_be_trimmed() {
+fn idle_memory_stays_within_the_limit_and_can_be_trimmed() {
     let pool =
         LargeBufferPool::new(PoolConfig { max_bytes_held: 10 * 4096, ..PoolConfig::default() });
     let all: Vec<_> = (0..100).map(|_| pool.acquire(1).expect("a buffer")).collect();
@@ -57,7 +57,7 @@ fn what_is_held_stays_within_the_bound_and_can_be_trimmed() {
 }
 
 #[test]
-fn exhaustion_is_an_error_by_policy_and_passes() {
+fn the_fail_policy_returns_an_error_until_a_buffer_is_released() {
     let config =
         PoolConfig { max_bytes: 128 * 1024, exhaustion: Exhaustion::Fail, ..PoolConfig::default() };
     let pool = LargeBufferPool::new(config);
@@ -72,7 +72,7 @@ fn exhaustion_is_an_error_by_policy_and_passes() {
 }
 
 #[test]
-fn a_buffer_outlives_its_pool_and_knows_its_end() {
+fn a_buffer_outlives_its_pool_and_enforces_its_capacity() {
     let pool = LargeBufferPool::new(PoolConfig::default());
     let mut buffer = pool.acquire(100_000).expect("oversize");
     drop(pool);
@@ -83,7 +83,7 @@ fn a_buffer_outlives_its_pool_and_knows_its_end() {
         Err(BufferError::BeyondCapacity { len: 102_401, capacity: 102_400 })
     );
     buffer.set_len(102_400).expect("fits");
-    assert_eq!(buffer.fill_from(b"more", Reason::Ingest), 0, "a short write is told");
+    assert_eq!(buffer.fill_from(b"more", Reason::Ingest), 0, "a short write is reported");
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn a_thread_that_only_takes_and_one_that_only_gives_back_stay_within_the_bound()
 }
 
 #[test]
-fn what_a_thread_kept_is_there_for_others_when_it_ends() {
+fn cached_buffers_return_to_the_pool_when_their_thread_ends() {
     let pool = LargeBufferPool::new(PoolConfig::default());
     let of_thread = pool.clone();
     let kept = thread::spawn(move || {
@@ -204,7 +204,7 @@ fn ends(bytes: &[u8]) -> impl Iterator<Item = &u8> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
     #[test]
-    fn any_use_keeps_bytes_and_books(ops in proptest::collection::vec((0..4u8, 0..80_000usize), 1..200)) {
+    fn random_use_keeps_contents_and_counters_correct(ops in proptest::collection::vec((0..4u8, 0..80_000usize), 1..200)) {
         let pool = LargeBufferPool::new(PoolConfig { max_bytes_held: 256 * 1024, ..PoolConfig::default() });
         let (mut writable, mut shared) = (Vec::new(), Vec::new());
         for (n, (op, len)) in ops.into_iter().enumerate() {
