@@ -13,7 +13,7 @@ use crate::parts::strong_tag;
 use crate::range::{self, Decision};
 use crate::{RequestHead, Stored, Timestamp, date};
 
-/// What to send of a stored response.
+/// The answer to build from a stored response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
     /// 304 with the fields of [`Stored::not_modified_headers_at`].
@@ -32,10 +32,10 @@ pub enum Answer {
 }
 
 impl Stored {
-    /// Decides what to send of this response, once it may be sent.
+    /// Decides how to answer from this response, once it may be sent.
     ///
-    /// `complete_len` is the length of the whole body in bytes. If only parts are stored, look with [`missing`](crate::missing)
-    /// which of the bytes must be fetched.
+    /// `complete_len` is the length of the whole body in bytes. If only parts are stored, use [`missing`](crate::missing) to find the bytes
+    /// that must be fetched.
     ///
     /// ```
     /// use http::{HeaderMap, StatusCode};
@@ -108,7 +108,7 @@ impl Stored {
         // A date that is malformed or repeated does not count (RFC 9110 §13.1.3).
         let mut dates = request.get_all(IF_MODIFIED_SINCE).iter();
         let (Some(line), None) = (dates.next(), dates.next()) else { return false };
-        // Most clients send the very text that they got.
+        // Most clients send exactly the text that they received.
         self.modified.is_some() && self.headers.get(LAST_MODIFIED) == Some(line)
             || date::parse(line.as_bytes(), now)
                 .is_some_and(|since| self.modified.unwrap_or(self.date) <= since)
@@ -117,7 +117,7 @@ impl Stored {
     fn is_listed(&self, line: &HeaderValue) -> bool {
         let text = line.as_bytes().trim_ascii();
         let Some(stored) = self.etag() else { return text == b"*" };
-        // Equal texts match also where they are no tags.
+        // Equal texts match even if they are not valid entity tags.
         stored.as_bytes() == text
             || text == b"*"
             || EntityTag::parse(stored.as_bytes()).is_some_and(|tag| {

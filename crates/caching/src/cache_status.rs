@@ -81,7 +81,7 @@ impl CacheStatus {
         Self { kind, detail: None }
     }
 
-    /// Adds the status that the origin answered with. Without it, that is the status of the response. Void for a hit.
+    /// Adds the status that the origin answered with. Without it, that is the status of the response. Ignored for a hit.
     #[must_use]
     pub fn status(mut self, answered: StatusCode) -> Self {
         if let Kind::Forwarded { status, .. } = &mut self.kind {
@@ -90,7 +90,7 @@ impl CacheStatus {
         self
     }
 
-    /// Adds that the response was stored. Void for a hit.
+    /// Adds that the response was stored. Ignored for a hit.
     #[must_use]
     pub fn stored(mut self) -> Self {
         if let Kind::Forwarded { stored, .. } = &mut self.kind {
@@ -99,7 +99,7 @@ impl CacheStatus {
         self
     }
 
-    /// Adds that the request waited for another one with the same URI, and whether it could use that response. Void for a hit.
+    /// Adds that the request waited for another one with the same URI, and whether it could use that response. Ignored for a hit.
     #[must_use]
     pub fn collapsed(mut self, usable: bool) -> Self {
         if let Kind::Forwarded { collapsed, .. } = &mut self.kind {
@@ -108,7 +108,7 @@ impl CacheStatus {
         self
     }
 
-    /// Adds a word of the cache's own.
+    /// Adds the implementation-specific `detail` parameter.
     #[must_use]
     pub fn detail(self, detail: &'static str) -> Self {
         Self { detail: Some(detail), ..self }

@@ -18,7 +18,7 @@ const MONTHS: [&str; 12] =
 
 /// Parses an HTTP date, without regard to case (RFC 9111 §4.2). Dates before 1970 become the Unix epoch.
 ///
-/// The current time gives the century of a two-digit year. The name of the weekday must be one, but need not be the right one.
+/// The current time gives the century of a two-digit year. The name of the weekday must be valid, but need not match the date.
 ///
 /// ```
 /// use straightway_caching::{Timestamp, date};
@@ -163,7 +163,7 @@ impl Input<'_> {
         let minute = self.number(2)?;
         self.literal(b":")?;
         let second = self.number(2)?;
-        // 60 is a leap second. The second before stands for it: no later time may (RFC 9111 §4.2).
+        // 60 is a leap second. Use the second before it, because a date must not be rounded up (RFC 9111 §4.2).
         let valid = hour < 24 && minute < 60 && second <= 60;
         valid.then(|| hour * 3600 + minute * 60 + second.min(59))
     }

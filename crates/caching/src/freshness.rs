@@ -49,7 +49,7 @@ impl Freshness {
     /// `Date` plays no part in it, because an origin with a slow clock would make every response old. If the clock went back to a
     /// time before the request, the age is the time until the request.
     pub fn age(&self, now: Timestamp) -> Duration {
-        // Counted from the request, so that the time of its way is part of the age. An age of zero after the clock went back would
+        // Counted from the request, so that the age includes the response delay. An age of zero after the clock went back would
         // keep the response fresh until the clock has caught up.
         Duration::from_secs(self.initial_age.into()) + now.distance(self.requested)
     }
@@ -137,7 +137,7 @@ fn seconds(time: Duration) -> u32 {
     u32::try_from(time.as_secs()).unwrap_or(u32::MAX)
 }
 
-/// Statuses that may be stored without any word about caching (RFC 9110 §15.1).
+/// Statuses that may be stored without explicit caching information (RFC 9110 §15.1).
 pub(crate) fn is_heuristically_cacheable(status: StatusCode) -> bool {
     matches!(status.as_u16(), 200 | 203 | 204 | 206 | 300 | 301 | 308 | 404 | 405 | 410 | 414 | 501)
 }
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn the_age_includes_other_caches_and_the_way() {
+    fn the_age_includes_other_caches_and_the_response_delay() {
         for (response, expected) in [
             ("", 0),
             ("Age: 30", 30),

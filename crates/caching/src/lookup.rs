@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalidated_response_is_never_sent_unasked() {
+    fn an_invalidated_response_is_never_sent_without_validation() {
         let policy = Policy::default();
         let stored = stored("Cache-Control: max-age=10").invalidated();
         let (headers, target) = (fields("Cache-Control: max-stale"), Uri::from_static("/"));

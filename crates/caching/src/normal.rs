@@ -11,7 +11,7 @@ use crate::structured::{members, split};
 /// Longer lists are compared in their order, so that a request cannot make the comparison slow.
 const MAX_UNORDERED: usize = 16;
 
-/// What the definition of a field allows to ignore.
+/// The differences between values that a field's definition makes insignificant.
 #[derive(Debug, Clone, Copy)]
 struct Rules {
     /// Space around `;` and `=`, case, the weight 1 and empty members.
@@ -195,7 +195,7 @@ mod tests {
         }
 
         #[test]
-        fn a_normal_form_is_its_own(value in "[a-zB;=, *.1]{0,30}") {
+        fn normalisation_is_idempotent(value in "[a-zB;=, *.1]{0,30}") {
             for name in ["a", "accept", "accept-encoding", "accept-language"] {
                 let normal = normal_form_of(&HeaderName::from_static(name), &value);
                 prop_assert!(equal(name, &value, &normal.replace('\n', ",")), "{}", normal);

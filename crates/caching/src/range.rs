@@ -1,8 +1,8 @@
 //! Which bytes a `Range` header asks for (RFC 9110 §14): a pure function of the header and the object's length.
 //!
-//! What a server may choose, chosen here: more than [`MAX_RANGES`] ranges are answered with the whole object (§14.2 lets a
+//! The RFC leaves some choices to the server. Here, more than [`MAX_RANGES`] ranges are answered with the whole object (§14.2 lets a
 //! server ignore such a header), ranges that overlap or lie closer together than a part's framing costs are merged
-//! (§15.3.7.2), and what merges into one range is answered as a single part.
+//! (§15.3.7.2), and ranges that merge into one are answered as a single part.
 use std::ops::Range;
 
 /// Most ranges that one request may name.
@@ -11,7 +11,7 @@ pub const MAX_RANGES: usize = 64;
 /// Gaps up to this many bytes cost less to send than the framing of another part.
 const MERGE_GAP: u64 = 80;
 
-/// What to answer.
+/// The response to a `Range` header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Decision {
     /// The whole object, with 200: no usable `Range` header.
@@ -20,7 +20,7 @@ pub enum Decision {
     Single(Range<u64>),
     /// At least two ranges that neither touch nor overlap, in the order of the request, with 206 and `multipart/byteranges`.
     Multi(Vec<Range<u64>>),
-    /// Nothing that was asked for exists: 416.
+    /// No requested range is satisfiable: 416.
     Unsatisfiable,
 }
 

@@ -1,4 +1,4 @@
-//! What a response of the origin does to the stored ones (RFC 9111 §4.3.3 to §4.3.5).
+//! The effect of an origin's response on the stored responses (RFC 9111 §4.3.3 to §4.3.5).
 use http::header::{CONTENT_LENGTH, ETAG, IF_NONE_MATCH, LAST_MODIFIED};
 use http::{HeaderName, HeaderValue, Method, StatusCode};
 
@@ -11,7 +11,7 @@ use crate::{
     Timestamp,
 };
 
-/// What to do with a response of the origin.
+/// The action to take for a response of the origin.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Outcome<'a, V = Stored> {
     /// The stored response is still right: replace its head by [`Stored::updated`], and send it. If it was chosen by
@@ -168,7 +168,7 @@ impl Policy {
     }
 }
 
-/// Whether a 304 speaks of a stored response that fits the request.
+/// Whether a 304 refers to a stored response that fits the request.
 fn is_confirmed(stored: &Stored, response: &ResponseHead<'_>, is_only_one: bool) -> bool {
     let modified = response.headers.get(LAST_MODIFIED);
     let is_same_date = stored.headers().get(LAST_MODIFIED) == modified;

@@ -1,6 +1,6 @@
 //! The head of a stored response as bytes.
 //!
-//! The first [`FIXED_BYTES`] hold what was derived from the fields, so that no directive or date is parsed again. The fields
+//! The first [`FIXED_BYTES`] hold the values derived from the fields, so that no directive or date is parsed again. The fields
 //! follow, those of the response first. All numbers are little-endian.
 use bytes::{Buf, Bytes};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
@@ -173,7 +173,7 @@ mod tests {
 
     #[test]
     fn version_1_stays_readable() {
-        // Written by version 0.1.0. Heads lie on disks, so these bytes must not change.
+        // Written by version 0.1.0. Heads are stored on disk, so these bytes must not change.
         let bytes = b"\x01\x06\x94\x01\x05\0\0\0\0\0\0\0\x06\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x06\0\0\0\0\0\0\0\
             \xff\xff\xff\xff\xff\xff\xff\xff\0\0\0\0\x09\0\0\0\0\0\0\0\xff\xff\xff\xff\x02\0\0\0\
             \x04\0\0\0\x04\0\0\0varya, b\

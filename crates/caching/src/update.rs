@@ -61,7 +61,7 @@ fn merged(stored: &HeaderMap, newer: &HeaderMap) -> HeaderMap {
         newer.remove(name);
     }
     let mut merged = stored.clone();
-    // These tell about one message, so the old ones do not outlast it.
+    // These fields describe a single message, so their old values are dropped.
     for name in newer.keys().chain(&[AGE, DATE]) {
         merged.remove(name);
     }
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn an_update_can_forbid_unasked_use() {
+    fn an_update_can_forbid_use_without_validation() {
         let old = stored("Cache-Control: max-age=10");
         for directives in ["no-store", "private", "no-cache"] {
             let new = updated(&old, "", &format!("Cache-Control: {directives}"));

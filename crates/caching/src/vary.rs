@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn the_best_of_those_that_fit_is_chosen() {
+    fn the_best_matching_variant_is_chosen() {
         const OLD: &str = "Date: Sun, 06 Nov 1994 08:00:00 GMT";
         const NEW: &str = "Date: Sun, 06 Nov 1994 09:00:00 GMT";
         let variants = [

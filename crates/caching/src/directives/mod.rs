@@ -1,4 +1,4 @@
-//! Cache directives (RFC 9111 §5.2): what `Cache-Control`, or a field that replaces it, says.
+//! Cache directives (RFC 9111 §5.2) in `Cache-Control`, or in a field that replaces it.
 mod request;
 mod response;
 mod syntax;

@@ -27,7 +27,7 @@ use crate::structured::{self, Value};
 #[non_exhaustive]
 #[expect(clippy::struct_excessive_bools, reason = "each is a directive of its own")]
 pub struct ResponseDirectives {
-    /// Whether they come from a targeted field. `Cache-Control` and `Expires` are void then (RFC 9213 §2.2).
+    /// Whether they come from a targeted field. `Cache-Control` and `Expires` are then ignored (RFC 9213 §2.2).
     pub targeted: bool,
     /// `no-store`: no cache may store the response.
     pub no_store: bool,
@@ -55,7 +55,7 @@ pub struct ResponseDirectives {
     pub stale_if_error: Option<Duration>,
 }
 
-/// The part of a response that `private` or `no-cache` speaks of.
+/// The part of a response that `private` or `no-cache` applies to.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum DirectiveScope {
     /// The directive is absent.

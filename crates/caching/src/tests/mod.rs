@@ -1,4 +1,4 @@
-//! What the tests of several rules share.
+//! Helpers shared by the tests of several rules.
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use proptest::test_runner::{Config, RngSeed};
 
