@@ -1,4 +1,4 @@
-//! What can go wrong in a cluster.
+//! Errors of a cluster.
 use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -15,11 +15,11 @@ pub enum ClusterError {
     /// A file or folder of the data folder could not be used.
     #[error("cannot {act} {}", path.display())]
     File {
-        /// What was tried.
+        /// The operation that failed.
         act: &'static str,
-        /// On what.
+        /// The file or folder.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         #[source]
         source: io::Error,
     },
@@ -31,9 +31,9 @@ pub enum ClusterError {
     Corrupt {
         /// The file.
         path: PathBuf,
-        /// Where.
+        /// Byte offset of the damage.
         offset: u64,
-        /// What is wrong there.
+        /// A description of the damage.
         reason: String,
     },
     /// A write to the log has failed. It is not known what is on the disk since then, so nothing more is written.
@@ -53,17 +53,17 @@ pub enum ClusterError {
     /// The catalogue's database failed.
     #[error("the catalogue cannot be {act}: {reason}")]
     Catalogue {
-        /// What was tried.
+        /// The operation that failed.
         act: &'static str,
-        /// What the database said.
+        /// The database's error message.
         reason: String,
     },
-    /// Bytes that are no command, message, ticket or record of this version.
+    /// Bytes that are not a valid command, message, ticket or record of this version.
     #[error("{what} is not valid: {reason}")]
     Invalid {
-        /// What was read.
+        /// The kind of data.
         what: &'static str,
-        /// What is wrong with it.
+        /// The reason why it is invalid.
         reason: String,
     },
     /// A peer could not be reached, or the connection was lost.
@@ -71,19 +71,19 @@ pub enum ClusterError {
     Unreachable {
         /// The peer; 0: one that only a ticket names.
         peer: RaftId,
-        /// Why.
+        /// The reason.
         reason: String,
     },
     /// A peer refused.
     #[error("refused: {reason}")]
     Refused {
-        /// What it said.
+        /// The peer's reason.
         reason: String,
     },
     /// A queue is full. Trying again later may succeed.
     #[error("{what} is full; try again later")]
     Busy {
-        /// Which queue.
+        /// The name of the queue.
         what: &'static str,
     },
     /// There is no leader, or no majority that answers.
@@ -91,27 +91,27 @@ pub enum ClusterError {
         "the cluster has no leader that a majority follows (waited {waited:?}); the members that run are not enough, or cannot reach each other"
     )]
     NoQuorum {
-        /// How long it was waited for.
+        /// Time spent waiting.
         waited: Duration,
     },
     /// An answer did not come in time, so it is not known whether the request took effect.
     #[error("{what} took longer than {waited:?}; it may have taken effect")]
     Timeout {
-        /// What was waited for.
+        /// The operation that timed out.
         what: &'static str,
-        /// How long.
+        /// Time spent waiting.
         waited: Duration,
     },
     /// The node is being stopped, or has been removed from the cluster.
     #[error("this node {reason}")]
     Stopped {
-        /// Why.
+        /// The reason.
         reason: String,
     },
     /// A setting cannot be used.
     #[error("{what}")]
     Config {
-        /// What is wrong and what to give instead.
+        /// The problem, and how to correct the setting.
         what: String,
     },
     /// The bytes of an object could not be kept or found.

@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_survive_their_text_and_bytes() {
+    fn ids_round_trip_as_text_and_bytes() {
         let cluster = ClusterId([0xa5; 16]);
         assert_eq!(cluster.to_string().parse(), Ok(cluster));
         assert_eq!("zz".parse::<NodeKey>(), Err(BadId { expected: 64 }));

@@ -97,7 +97,7 @@ impl MemoryStore {
         self.len() == 0
     }
 
-    /// What is stored.
+    /// The description and body of a stored object.
     pub fn get(&self, id: ObjectId) -> Option<(ObjectInfo, Bytes)> {
         self.inner.lock().objects.get(&id).cloned()
     }
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_written_is_read_and_forgotten() {
+    async fn objects_are_written_read_and_deleted() {
         let memory = MemoryStore::new();
         let digest = store(&memory, &ObjectInfo::default(), b"straightway").await.expect("stored");
         let reader = memory.open(ID).await.expect("no fault").expect("there");
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn faults_are_those_that_were_asked_for() {
+    async fn injected_faults_take_effect() {
         let memory = MemoryStore::new();
         memory.fail(Fault::Full(7));
         let full = store(&memory, &ObjectInfo::default(), b"straightway").await;

@@ -54,7 +54,7 @@ pub enum StoreError {
     /// Anything else.
     #[error("{what} failed")]
     Failed {
-        /// What was tried.
+        /// The operation that failed.
         what: &'static str,
         /// Why it failed.
         #[source]

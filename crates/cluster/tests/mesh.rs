@@ -45,7 +45,7 @@ async fn next(events: &mut Receiver<Event>) -> Event {
 }
 
 #[tokio::test]
-async fn three_meshes_find_each_other_and_notice_who_goes_and_comes_back() {
+async fn three_meshes_find_each_other_and_notice_a_peer_leave_and_return() {
     let (sockets, addrs): (Vec<_>, Vec<_>) = (0..3).map(|_| socket()).unzip();
     let start = |me: RaftId, socket: UdpSocket| {
         let config =

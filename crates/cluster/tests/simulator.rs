@@ -116,7 +116,7 @@ impl World {
         let (log, recovered): (MemoryLog, Recovered) = MemoryLog::reopen(node.image.clone());
         let machine = node.durable.clone();
         let storage = RaftStorage::recover(recovered, Some(machine.mark()))
-            .expect("what was flushed is enough");
+            .expect("the flushed data is enough to recover");
         // Each member has its own election timeout, so that elections end.
         let ticks = 10 + 3 * usize::try_from(node.id).expect("small");
         let core = Core::new(node.id, storage.clone(), machine.applied, Some((ticks, ticks + 1)))
@@ -416,7 +416,7 @@ fn run(seed: u64) -> usize {
 }
 
 #[test]
-fn promises_hold_whatever_fails() {
+fn raft_guarantees_hold_under_random_faults() {
     if let Some(seed) = std::env::var("SEED").ok().and_then(|seed| seed.parse().ok()) {
         run(seed);
         return;

@@ -61,7 +61,7 @@ where
 #[rkyv(remote = ObjectId, archived = ArchivedObjectId)]
 #[rkyv(derive(Debug, Clone, Copy))]
 pub struct ObjectIdDef {
-    /// The member that took it in.
+    /// The member that stored it first.
     pub node: u64,
     /// Counts that member's objects.
     pub serial: u64,

@@ -162,7 +162,7 @@ pub(super) struct Disk {
     db: Arc<Base>,
     place: Place,
     row: Row,
-    /// What has been applied in memory and not written.
+    /// Changes that are applied in memory but not written yet.
     pending: Changes,
     /// The first failure. Memory may be ahead of the disk since then, so nothing more is written.
     failure: Option<String>,
@@ -201,7 +201,7 @@ impl Disk {
         self.failure = None;
     }
 
-    /// What has been applied in memory and not written.
+    /// Changes that are applied in memory but not written yet.
     pub(super) fn pending(&mut self) -> &mut Changes {
         &mut self.pending
     }

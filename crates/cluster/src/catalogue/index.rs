@@ -21,7 +21,7 @@ pub(super) struct Index {
     by_expiry: BTreeSet<(u64, ObjectId)>,
     /// Entries with missing copies, by the index of the command that put them.
     short: BTreeMap<u64, ObjectId>,
-    /// How often more copies of an entry were missing than before.
+    /// Number of times that an entry's count of missing copies has grown.
     fell_short: u64,
     bytes: u64,
     texts: BTreeSet<Arc<str>>,
@@ -87,7 +87,7 @@ impl Index {
         self.short.range(indexes).filter_map(|(_, object)| self.by_object(*object))
     }
 
-    /// How often more copies of an entry were missing than before, since this node has it in memory.
+    /// Number of times that an entry's count of missing copies has grown since this index was built.
     pub(super) fn fell_short(&self) -> u64 {
         self.fell_short
     }

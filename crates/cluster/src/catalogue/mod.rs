@@ -98,7 +98,7 @@ pub struct Bootstrap {
     pub addresses: Vec<String>,
     /// Where its mesh listens.
     pub mesh: Vec<String>,
-    /// Where it serves.
+    /// Address of its data listener.
     pub http: String,
 }
 
@@ -194,7 +194,7 @@ impl Catalogue {
     ///
     /// # Errors
     /// [`ClusterError::Invalid`], if an entry is missing, or of a release that this build does not know, and
-    /// [`ClusterError::Catalogue`]. The node must stop: what comes later cannot be applied either.
+    /// [`ClusterError::Catalogue`]. The node must stop: later entries cannot be applied either.
     pub fn apply(&self, batch: &[Input<'_>]) -> (Vec<Applied>, Result<(), ClusterError>) {
         let mut disk = self.shared.disk.lock();
         let mut applied = Vec::with_capacity(batch.len());
@@ -351,7 +351,7 @@ impl Catalogue {
     /// Replaces the state by a snapshot. After a crash, the old or the new state is there completely.
     ///
     /// # Errors
-    /// [`ClusterError::Invalid`], if it is of another cluster, or older than what has been applied;
+    /// [`ClusterError::Invalid`], if it is of another cluster, or older than the applied index;
     /// [`ClusterError::Corrupt`], if it cannot be read; [`ClusterError::File`]: then the node must stop.
     pub fn install(&self, snapshot: Verified) -> Result<Installed, ClusterError> {
         let mark = snapshot.manifest().mark.clone();

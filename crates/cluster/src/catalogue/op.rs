@@ -117,7 +117,7 @@ pub enum Condition {
     Version(u64),
 }
 
-/// What a purge covers.
+/// The scope of a purge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[rkyv(derive(Debug, Clone, Copy))]
 #[repr(u8)]
@@ -188,7 +188,7 @@ pub struct Put {
     pub last_modified_ms: u64,
     /// The proposer's clock, in milliseconds since the Unix epoch. Decides whether the present object has expired.
     pub now_ms: u64,
-    /// What must be so.
+    /// The precondition.
     pub condition: Condition,
     /// The members that hold the bytes.
     pub holders: Vec<RaftId>,
@@ -204,7 +204,7 @@ pub struct Put {
 pub struct Remove {
     /// The key.
     pub key: String,
-    /// What must be so.
+    /// The precondition.
     pub condition: Condition,
     /// The proposer's clock, as in [`Put`].
     pub now_ms: u64,
@@ -214,14 +214,14 @@ pub struct Remove {
 #[derive(Debug, Clone, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[rkyv(derive(Debug))]
 pub struct Purge {
-    /// What `value` is.
+    /// The scope of the purge, which determines the meaning of `value`.
     pub scope: PurgeScope,
     /// The key, prefix or tag; empty for everything.
     pub value: String,
 }
 
 /// Reports copies that a member has gained or lost. It lists only objects from its catalogue. If the command finds an object without an
-/// entry, the member is told to delete it.
+/// entry, the object is reported for deletion.
 #[derive(Debug, Clone, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[rkyv(derive(Debug))]
 pub struct Holders {
@@ -261,7 +261,7 @@ pub struct TicketIssued {
     pub expires_ms: u64,
     /// How many nodes may join with it.
     pub uses: u8,
-    /// What its bearer may become.
+    /// The role of a node that joins with it.
     pub role: Role,
 }
 
@@ -283,7 +283,7 @@ pub struct Join {
     pub addresses: Vec<String>,
     /// Where its mesh listens.
     pub mesh: Vec<String>,
-    /// Where it serves.
+    /// Address of its data listener.
     pub http: String,
     /// The proposer's clock. Decides whether the ticket has expired.
     pub now_ms: u64,
@@ -301,7 +301,7 @@ pub struct MemberChanged {
     pub addresses: Vec<String>,
     /// Where its mesh listens.
     pub mesh: Vec<String>,
-    /// Where it serves.
+    /// Address of its data listener.
     pub http: String,
 }
 

@@ -108,7 +108,7 @@ pub enum Event {
     Evicted(Arc<ObjectEntry>),
     /// A key, a prefix, a tag or everything was purged.
     Purged {
-        /// What `value` is.
+        /// The scope of the purge, which determines the meaning of `value`.
         scope: PurgeScope,
         /// The key, prefix or tag.
         value: Arc<str>,

@@ -53,8 +53,8 @@ impl Catalogue {
         self.shared.state.read().index.short(indexes).take(limit).cloned().collect()
     }
 
-    /// How often the number of an entry's missing copies has grown since this process started. If the value has changed, entries that had
-    /// enough copies need new ones.
+    /// Number of times that an entry's count of missing copies has grown since the index in memory was last replaced, as it is by a purge
+    /// of everything. If the value has changed, entries that had enough copies may need new ones.
     pub fn fell_short(&self) -> u64 {
         self.shared.state.read().index.fell_short()
     }

@@ -1,4 +1,4 @@
-//! What the catalogue keeps besides objects: members, tickets, and which requests of a member are remembered.
+//! The catalogue's records besides objects: members, tickets, and which requests of a member are remembered.
 use rkyv::{Archive, Deserialize, Serialize};
 
 use super::archive::{NodeKeyDef, StorageIdDef};
@@ -22,7 +22,7 @@ pub struct Member {
     pub addresses: Vec<String>,
     /// Where its mesh listens.
     pub mesh: Vec<String>,
-    /// Where it serves.
+    /// Address of its data listener.
     pub http: String,
     /// The role that it is to have.
     pub role: Role,

@@ -114,7 +114,7 @@ impl SnapshotWriter {
         &self.mark
     }
 
-    /// The description of what was sent; `None` before the end.
+    /// The description of the sent snapshot; `None` before the end.
     pub fn manifest(&self) -> Option<&Manifest> {
         self.manifest.as_ref()
     }

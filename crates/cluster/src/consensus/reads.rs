@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_comes_while_a_round_runs_waits_for_its_own() {
+    fn a_read_that_arrives_during_a_round_waits_for_the_next() {
         let (mut reads, mut done) = (Reads::default(), Vec::new());
         reads.ask(1);
         reads.ask(2);

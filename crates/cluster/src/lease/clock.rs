@@ -12,8 +12,8 @@ const CLOCK: ClockId = ClockId::Monotonic;
 
 /// The time since the machine was started, its sleep included. Reads a page that the kernel shares, no system call.
 ///
-/// A virtual machine that is stopped from outside and continued does not see the time between, unless its host tells it:
-/// of all pauses this is the one that a lease does not survive safely.
+/// A virtual machine that is stopped from outside and continued does not see the time between, unless its host corrects the clock. This is
+/// the only kind of pause that makes a lease unsafe.
 pub fn boot_clock() -> BootTime {
     let now = clock_gettime(CLOCK);
     let seconds = u64::try_from(now.tv_sec).unwrap_or(0);

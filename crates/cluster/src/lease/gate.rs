@@ -92,7 +92,7 @@ mod models {
 
     /// A reader that a grant lets in sees the effects of the entry that the grant requires.
     #[test]
-    fn a_grant_is_seen_after_what_it_wants_applied() {
+    fn a_grant_is_visible_only_after_its_required_entry() {
         loom::model(|| {
             let gate = Arc::new(LeaseGate::new());
             let purged = Arc::new(AtomicU64::new(0));

@@ -43,7 +43,7 @@ pub struct LeaseHolder {
 
 impl LeaseHolder {
     /// A holder without a lease. `boot` counts the starts of this node, or is random: its lower 32 bits must differ from
-    /// start to start, so that no ask has a number that was used before.
+    /// start to start, so that no request has a number that was used before.
     pub fn new(boot: u64) -> Self {
         Self {
             gate: Arc::new(LeaseGate::new()),
@@ -71,8 +71,8 @@ impl LeaseHolder {
         Ask { seq, applied: self.applied }
     }
 
-    /// Takes a grant. `false`: it is ignored, because it answers no ask of this member, has expired, or comes from an earlier leader than
-    /// one that was heard already.
+    /// Takes a grant. `false`: it is ignored, because it answers no request of this member, has expired, or comes from an earlier leader
+    /// than one that was heard already.
     pub fn granted(&mut self, grant: &Grant, now: BootTime) -> bool {
         if grant.term < self.term {
             return false;
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_old_foreign_or_over_counts_for_nothing() {
+    fn stale_foreign_and_expired_grants_are_ignored() {
         let mut holder = LeaseHolder::new(1);
         let asks: Vec<_> = (0..20).map(|n| holder.ask(at(n))).collect();
         assert!(!holder.granted(&grant(asks[0].seq, 0, 1), at(30)), "forgotten");
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn giving_up_forgets_what_was_asked_for() {
+    fn giving_up_forgets_pending_requests() {
         let mut holder = LeaseHolder::new(1);
         let asks = [holder.ask(at(0)), holder.ask(at(1)), holder.ask(at(2))];
         assert!(holder.granted(&grant(asks[0].seq, 0, 1), at(3)));

@@ -8,7 +8,7 @@ use crate::error::ClusterError;
 pub struct Ask {
     /// Its number. The member never reuses it, not even after a restart.
     pub seq: u64,
-    /// Up to where the member has applied the log.
+    /// The member's applied index.
     pub applied: u64,
 }
 
@@ -100,7 +100,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn both_survive_their_bytes_and_no_other_length_does(
+        fn messages_round_trip_and_other_lengths_are_refused(
             numbers: [u64; 3], length_ms: u32, other in prop::collection::vec(any::<u8>(), 0..64),
         ) {
             let [seq, applied, term] = numbers;

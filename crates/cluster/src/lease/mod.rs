@@ -9,17 +9,17 @@
 //! purge at p: committed ──> acknowledged when each member has reported p as applied, or its recorded lease is over
 //! ```
 //! Why no member serves an object after its purge was acknowledged:
-//! - A grant *sent after* the purge was committed wants it applied. So one matters only if it was sent before, and then the
-//!   leader has recorded it, for longer than the member counts it: the member began to count earlier, when it asked, and the
-//!   margin is more than clocks differ. It holds as long as no leader's clock runs 1.1 times as fast as a member's.
-//! - *Another leader* may have sent it. It was still confirmed after the ask had come, so the ask is older than the new
-//!   leader's election, and the grant is over when the new leader has waited for 1.1 lengths. It need not wait if all members
-//!   have reported the purge as applied, and none was removed so recently that it may still hold a grant. Each node
-//!   notes the time when it processes a removal, and a leader grants only when it has processed all removals up to the confirmed index.
-//! - *A new leader* grants nothing before an entry of its own term is committed: before, it may not know of all that its
+//! - A grant *sent after* the purge was committed requires the member to apply the purge first. So only earlier grants matter. The leader's
+//!   record of such a grant outlasts the member's lease, because the member began to count earlier, when it asked, and the margin exceeds
+//!   the clock drift. This holds as long as no leader's clock runs 1.1 times as fast as a member's.
+//! - *Another leader* may have sent the grant. A majority confirmed that leader after the request arrived, so the request is older than the
+//!   new leader's election, and the grant is over when the new leader has waited for 1.1 lengths. It need not wait if all members have
+//!   reported the purge as applied, and none was removed so recently that it may still hold a grant. Each node notes the time when it
+//!   processes a removal, and a leader grants only when it has processed all removals up to the confirmed index.
+//! - *A new leader* grants nothing before an entry of its own term is committed, because until then it may not know all entries that its
 //!   predecessors committed. Raft answers no read before that either.
-//! - *A restarted member* has no lease, and asks under numbers that it never used, so that nothing granted to its last life
-//!   counts. It may have applied less than it once reported; it gets no lease before it has caught up.
+//! - *A restarted member* has no lease, and never reuses a request number, so grants from before the restart are ignored. It may have
+//!   applied less than it once reported; it gets no lease before it has caught up.
 //!
 //! The package `models` explores the protocol in every order of events, and shows for each rule what goes wrong without it.
 mod clock;
@@ -41,7 +41,7 @@ pub use message::{Ask, Grant};
 pub use table::{LeaseTable, Wait};
 pub use time::BootTime;
 
-/// How long a lease lasts, counted from the ask.
+/// How long a lease lasts, counted from the request.
 pub const LENGTH: Duration = Duration::from_secs(2);
 /// How often a member asks, even without an answer. So one or two lost messages in a row do not interrupt its lease.
 pub const ASK_EVERY: Duration = Duration::from_millis(500);

@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn survives_its_bytes_and_no_flipped_bit() {
+    fn a_header_round_trips_and_any_flipped_bit_is_refused() {
         let bytes = header().encode();
         assert_eq!(read(&bytes).unwrap(), header());
         for bit in 0..HEADER * 8 {

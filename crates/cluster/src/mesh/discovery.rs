@@ -235,7 +235,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_beacon_survives_its_bytes_and_no_change_of_them(
+        fn a_beacon_round_trips_and_a_changed_one_is_refused(
             cluster: [u8; 16], key: [u8; 32], addresses in addresses(), flip: prop::sample::Index, other: [u8; 16],
         ) {
             let cluster = ClusterId(cluster);

@@ -283,7 +283,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_smoothed_lies_within_what_was_measured(samples in prop::collection::vec(0..u64::MAX / 16, 1..50)) {
+        fn the_smoothed_round_trip_stays_within_the_samples(samples in prop::collection::vec(0..u64::MAX / 16, 1..50)) {
             let mut rtt = Rtt::default();
             for sample in &samples {
                 rtt.sample(Duration::from_nanos(*sample));
@@ -295,7 +295,7 @@ mod tests {
         }
 
         #[test]
-        fn loss_is_what_was_not_answered(answers in prop::collection::vec(any::<bool>(), 1..200)) {
+        fn loss_is_the_share_of_unanswered_heartbeats(answers in prop::collection::vec(any::<bool>(), 1..200)) {
             let mut peer = Peer::new(2, MacAddr([2; 6]), None);
             for (id, answered) in (0..).zip(&answers) {
                 peer.probing(id, BootTime(u64::from(id)), false);
@@ -306,7 +306,7 @@ mod tests {
             }
             peer.expire(BootTime(u64::MAX), Duration::ZERO);
             let last: Vec<_> = answers.iter().rev().take(64).collect();
-            // Answers come before losses are known: the order within differs, the share of up to 64 does not.
+            // Losses are recorded later than answers. That changes their order, but not the loss rate of up to 64 heartbeats.
             if answers.len() <= 64 {
                 let lost = last.iter().filter(|answered| !***answered).count();
                 prop_assert_eq!(usize::from(peer.status().loss_permille), lost * 1000 / last.len());

@@ -165,7 +165,7 @@ mod tests {
         }
 
         #[test]
-        fn what_is_sealed_is_proven_and_nothing_else(
+        fn only_correctly_sealed_datagrams_are_authenticated(
             secret: [u8; 32], message: [u8; 52], short: bool, flip in 0..85usize * 8, ids: (u64, u64),
         ) {
             let (me, peer) = ids;
@@ -188,7 +188,7 @@ mod tests {
         }
 
         #[test]
-        fn other_lengths_are_nothing(len in 0..200usize) {
+        fn other_lengths_are_refused(len in 0..200usize) {
             let bytes = vec![0; len];
             prop_assert_eq!(Sealed::split(&bytes).is_some(), len == 79 || len == 85);
         }

@@ -15,7 +15,7 @@ use super::refusals::Refusal;
 use super::state::NetworkState;
 use super::{inbound, join};
 
-/// TLS's word for "none of these protocols".
+/// The TLS alert `no_application_protocol`.
 const NO_APPLICATION_PROTOCOL: u8 = 120;
 
 /// Accepts incoming connections until the endpoint is closed.

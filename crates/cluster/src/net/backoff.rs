@@ -1,4 +1,4 @@
-//! How long to wait before dialling again. Time is the caller's.
+//! How long to wait before dialling again. The caller does the waiting.
 use std::time::Duration;
 
 /// Waits before dialling: doubled each time, with jitter so that nodes do not dial in step.

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use iroh::endpoint::{ApplicationClose, ConnectionError, VarInt};
 
-/// How long closing waits for what is still to be sent.
+/// How long closing waits for unsent data.
 pub(crate) const GOODBYE: Duration = Duration::from_millis(500);
 
-/// Longest reason that is sent, and kept of what is received.
+/// Maximum length of a close reason, sent or received.
 const MAX_REASON: usize = 512;
 
 macro_rules! codes {
@@ -49,7 +49,7 @@ macro_rules! codes {
 }
 
 codes! {
-    /// Nothing more to say.
+    /// The connection is no longer needed.
     Done = 0, "done";
     /// The node that closes is being stopped.
     Stopping = 64, "this node is being stopped";
@@ -61,7 +61,7 @@ codes! {
     OtherCluster = 67, "this is another cluster";
     /// A member that lost its log, and would forget what it has voted for.
     Wiped = 68, "this node's log is not the one it joined with; remove it from the cluster, empty its data folder and let it join again";
-    /// It says it is another member than the one its key belongs to.
+    /// The peer claims to be another member than the one its key belongs to.
     WrongNumber = 69, "the member number does not belong to this key";
     /// The first frame did not come, or was no `Hello`.
     NoHello = 70, "a connection begins with a hello";
@@ -76,7 +76,7 @@ codes! {
 }
 
 impl CloseCode {
-    /// As QUIC wants it.
+    /// The code as a QUIC integer.
     pub(crate) fn var_int(self) -> VarInt {
         VarInt::from_u32(self.number())
     }
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_stranger_says_is_cut_and_cleaned() {
+    fn a_received_close_reason_is_truncated_and_sanitised() {
         let error = ConnectionError::ApplicationClosed(ApplicationClose {
             error_code: VarInt::from_u32(66),
             reason: [&b"gone\x1b[2J"[..], &[b'x'; 1000]].concat().into(),

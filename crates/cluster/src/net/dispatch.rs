@@ -92,7 +92,7 @@ impl Dispatcher {
                 }
                 Ok(())
             }
-            // Signs of life, and answers to calls that were given up.
+            // Pings, and answers to abandoned calls.
             _ => Ok(()),
         }
     }

@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_peer_does_not_take_is_refused_here() {
+    fn a_message_over_the_limit_of_the_peer_is_not_encoded() {
         let mut encoder = Encoder::new(1 << 20);
         let hello = |max_message| Hello { max_message, features: 3, ..Hello::default() };
         encoder.agree(hello(1 << 20).agree(&hello(70_000)), false);
@@ -205,7 +205,7 @@ mod tests {
             assert_eq!(too_large, len > 70_000, "{encoded:?}");
             while encoder.next_chunk().expect("written") {}
         }
-        // Compressed it is short, and to be opened it is too long.
+        // The compressed message fits the limit, but the decompressed one does not.
         encoder.agree(hello(1 << 20).agree(&hello(70_000)), true);
         assert!(matches!(encoder.encode(append(80_000)), Err(WireError::TooLarge { .. })));
         let encoded = encoder.encode(append(60_000)).expect("compressed");

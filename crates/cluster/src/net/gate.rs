@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_bounded_and_what_was_quiet_is_forgotten_first() {
+    fn memory_is_bounded_and_idle_addresses_are_forgotten_first() {
         let mut gate = Gate::new(MANY, ONE);
         let now = Instant::now();
         let admitted = (0..10_000).filter(|number| gate.admit(address(*number), now)).count();

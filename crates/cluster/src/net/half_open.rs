@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn one_address_does_not_take_all_and_what_ends_makes_room() {
+    fn one_address_cannot_take_all_slots_and_finished_handshakes_free_theirs() {
         let address = |last| IpAddr::from([10, 0, 0, last]);
         let half_open = HalfOpen::new(3, 2);
         let first = half_open.enter(address(1)).expect("room");

@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_others_may_read_is_refused_with_the_way_out() {
+    fn a_key_that_others_may_read_is_refused_and_the_error_names_the_fix() {
         let place = tempfile::tempdir().expect("folder");
         drop(Identity::open(place.path()).expect("made"));
         let key = place.path().join(KEY_FILE);
@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_told_from_absence() {
+    fn a_damaged_file_is_not_treated_as_missing() {
         for (file, content) in [
             (KEY_FILE, &b"too short"[..]),
             (KEY_FILE, &[b'a'; 80]),

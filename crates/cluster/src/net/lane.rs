@@ -18,11 +18,11 @@ pub struct LaneStats {
     pub connected: bool,
     /// Messages in the queue.
     pub queued: usize,
-    /// Bytes of them.
+    /// Their size in bytes.
     pub queued_bytes: usize,
     /// Messages sent.
     pub sent: u64,
-    /// Bytes of them.
+    /// Their size in bytes.
     pub sent_bytes: u64,
     /// Writes in which they were sent.
     pub batches: u64,
@@ -34,7 +34,7 @@ pub struct LaneStats {
     pub connections: u64,
     /// Messages received.
     pub received: u64,
-    /// Bytes of them.
+    /// Their size in bytes.
     pub received_bytes: u64,
     /// Bytes of them that were copied together on arrival.
     pub gathered_bytes: u64,
@@ -259,7 +259,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_sign_of_life_waits_for_its_echo() {
+    fn only_one_ping_is_outstanding() {
         let out = OutLane::new(Lane::Control, QueueLimits { messages: 2, bytes: 1 << 20 });
         assert!(out.pinged([1; 16]) && !out.pinged([2; 16]));
         out.echoed([2; 16]);
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lane_that_is_down_drops_and_tells_once() {
+    fn a_lane_that_is_down_drops_messages_and_reports_once() {
         let out = OutLane::new(Lane::Control, QueueLimits { messages: 2, bytes: 1 << 20 });
         let message = || Outgoing::Raft(Box::default());
         assert!(out.put(message()) && out.put(message()), "before the first connection they wait");

@@ -43,7 +43,7 @@ pub struct NetStats {
 }
 
 impl NetStats {
-    /// How often for this reason.
+    /// Number of refusals for this reason.
     pub fn refused(&self, why: Refusal) -> u64 {
         self.refused.iter().find(|(found, _)| *found == why).map_or(0, |(_, count)| *count)
     }
@@ -111,7 +111,7 @@ impl Network {
     /// Calls another member, and waits for its answer.
     ///
     /// # Errors
-    /// [`ClusterError::Refused`] with what it said, [`ClusterError::Unreachable`], [`ClusterError::Busy`],
+    /// [`ClusterError::Refused`] with the peer's reason, [`ClusterError::Unreachable`], [`ClusterError::Busy`],
     /// [`ClusterError::Timeout`]; [`ClusterError::Invalid`] for more than [`super::MAX_CALL_BYTES`].
     pub async fn call(
         &self,

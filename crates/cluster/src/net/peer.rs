@@ -180,7 +180,7 @@ impl Peer {
         &self.control
     }
 
-    /// What this node's `hello` and the peer's have in common on a lane. `None`: the peer's has not arrived yet.
+    /// The features and limits that this node's `hello` and the peer's have in common on a lane. `None`: the peer's has not arrived yet.
     pub(crate) fn agreed(&self, lane: Lane, hello: &Hello) -> Option<Agreed> {
         self.inbound.lock().hellos[lane as usize].map(|theirs| hello.agree(&theirs))
     }
@@ -312,7 +312,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hints_are_dialled_beside_what_is_known_and_wake_once_in_a_while() {
+    fn hints_add_to_known_addresses_and_their_redials_are_rate_limited() {
         let address = |port: u16| SocketAddr::from(([127, 0, 0, 1], port));
         let member = MemberAddress {
             id: 2,

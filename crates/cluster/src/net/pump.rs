@@ -47,7 +47,7 @@ impl From<WriteError> for Lost {
     }
 }
 
-/// Keeps a lane connected, and sends what is put into its queue, until the node stops or the peer is removed.
+/// Keeps a lane connected, and sends its queued messages, until the node stops or the peer is removed.
 pub(crate) async fn run(shared: Arc<NetworkState>, peer: Arc<Peer>, lane: Lane) {
     let Some(out) = peer.out(lane) else { return };
     let limits = &shared.limits;

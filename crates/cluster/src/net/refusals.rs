@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn everything_is_counted_and_little_is_told() {
+    fn all_refusals_are_counted_and_logging_is_rate_limited() {
         let refusals = Refusals::default();
         let start = Instant::now();
         assert_eq!(refusals.count_at(Refusal::Frame, start), Some(1));

@@ -32,7 +32,7 @@ pub enum Inbound {
     Raft {
         /// The sender.
         peer: RaftId,
-        /// On which lane.
+        /// The lane on which it arrived.
         lane: Lane,
         /// The message; its entries are slices of the frame.
         message: Box<Message>,
@@ -44,21 +44,21 @@ pub enum Inbound {
     /// Messages to a peer were lost, because its queue is full or the connection is gone. Reported once, until the queue was sent
     /// completely.
     Unreachable {
-        /// Whom.
+        /// The peer.
         peer: RaftId,
     },
     /// The control lane to a peer is connected.
     Reachable {
-        /// Whom.
+        /// The peer.
         peer: RaftId,
     },
     /// A peer refused the connection.
     Refused {
-        /// Who.
+        /// The peer.
         peer: RaftId,
-        /// Why.
+        /// The close code.
         code: CloseCode,
-        /// In words.
+        /// The reason as text.
         reason: String,
     },
 }
@@ -237,7 +237,7 @@ impl NetworkState {
         }
     }
 
-    /// Counts what arrived on a lane.
+    /// Counts the traffic received on a lane.
     pub(crate) fn received(peer: &Peer, lane: Lane, bytes: usize, gathered: u64) {
         if let Some(out) = peer.out(lane) {
             super::lane::add(&out.counters.received, 1);

@@ -1,7 +1,7 @@
 //! Join tickets: a text that admits one node to a cluster.
 //!
-//! `swjoin1` and then, in lower-case base32 without padding: the cluster, where its members are, what the joiner will be, until when
-//! the ticket is good, a secret, and a checksum over all of that. The secret never crosses the wire (see [`mod@crate::net::join`]).
+//! `swjoin1` and then, in lower-case base32 without padding: the cluster, its members' addresses, the joiner's role, the expiry time, a
+//! secret, and a checksum over all of that. The secret never crosses the wire (see [`mod@crate::net::join`]).
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
@@ -95,17 +95,17 @@ pub struct Ticket {
     pub members: Vec<TicketMember>,
     /// The secret. The cluster knows only its [`TicketSecret::verifier`].
     pub secret: TicketSecret,
-    /// Until when, in milliseconds since the Unix epoch.
+    /// Expiry time, in milliseconds since the Unix epoch.
     pub expires_ms: u64,
-    /// As what.
+    /// The role of the node that joins.
     pub role: JoinRole,
 }
 
-/// Why a text is no valid ticket.
+/// Why a text is not a valid ticket.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum TicketError {
-    /// Something else.
+    /// The text is not a join ticket.
     #[error(
         "this is not a join ticket: one begins with `{PREFIX}{VERSION}`, and is printed by `straightway cluster ticket`"
     )]
@@ -115,16 +115,16 @@ pub enum TicketError {
         "this join ticket is of version {found}, this program knows version {VERSION}: use the same version of straightway on all nodes"
     )]
     OtherVersion {
-        /// The version that it says it is of.
+        /// The version in the ticket.
         found: String,
     },
     /// Cut short or mistyped.
     #[error("this join ticket is damaged ({reason}): copy it again, whole")]
     Damaged {
-        /// What is wrong.
+        /// A description of the damage.
         reason: &'static str,
     },
-    /// Too late.
+    /// The ticket has expired.
     #[error(
         "this join ticket expired {ago_seconds} s ago: make a new one with `straightway cluster ticket`"
     )]

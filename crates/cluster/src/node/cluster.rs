@@ -242,9 +242,9 @@ impl Cluster {
     }
 }
 
-/// Things that members keep outside the log.
+/// Data that members keep outside the log.
 impl Cluster {
-    /// The member that keeps what belongs to `key`, for things that members share without agreeing on each of them: the one that ranks
+    /// The member that is responsible for `key`, for things that members share without agreeing on each of them: the one that ranks
     /// highest for the key (rendezvous hashing) among those that answer. `None`: this member.
     ///
     /// Members that see each other differently may name different ones, for as long as that lasts.

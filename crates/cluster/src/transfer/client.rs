@@ -40,7 +40,7 @@ impl Transfers {
     /// Sends an object and returns its digest once the peer has stored it. `info` may lack length and digest.
     ///
     /// # Errors
-    /// [`ClusterError::Store`] with [`StoreError::Full`] when there is no room over there, [`ClusterError::Refused`],
+    /// [`ClusterError::Store`] with [`StoreError::Full`] when the peer has no room, [`ClusterError::Refused`],
     /// [`ClusterError::Unreachable`], [`ClusterError::Timeout`].
     pub async fn push(
         &self,
@@ -245,7 +245,8 @@ impl<About> Pull<About> {
     /// The next bytes. Each chunk was checked; `None`: the body has ended, and length and digest of a complete one are right.
     ///
     /// # Errors
-    /// [`ClusterError::Store`] with [`StoreError::Digest`] where what came is not what was announced: nothing of it may be kept.
+    /// [`ClusterError::Store`] with [`StoreError::Digest`] if the received bytes do not match the announcement. The caller must then
+    /// discard all of them.
     pub async fn next_chunk(&mut self) -> Result<Option<Bytes>, ClusterError> {
         if self.permit.is_none() {
             return Ok(None);

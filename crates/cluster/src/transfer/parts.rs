@@ -269,12 +269,12 @@ mod tests {
             parts.feed(bytes.slice(piece * 1400..bytes.len().min((piece + 1) * 1400)));
         }
         assert_eq!(parsed(&mut parts), [Part::Chunk(body)]);
-        // Other tests copy at the same time; none copies less.
+        // Concurrent tests can only raise the copy counter.
         assert!(copied().cursor - before >= CHUNK_BYTES as u64);
     }
 
     #[test]
-    fn what_is_said_beside_a_body_is_not_counted_as_one_wherever_it_is_cut() {
+    fn other_frames_are_not_counted_as_body_copies_wherever_they_are_split() {
         let mut out = Segments::new(QUIC_CUT);
         let trailer = Trailer { len: 7, digest: Some([1; 32]) };
         encode_trailer(&mut out, &trailer).expect("encoded");
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_place_is_refused() {
+    fn unexpected_and_damaged_frames_are_refused() {
         let frame = |header: MessageHeader, payload: &'static [u8]| {
             let mut out = Segments::new(QUIC_CUT);
             encode_frame(&mut out, &header, Bytes::from_static(payload)).expect("encoded");

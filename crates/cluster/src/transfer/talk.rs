@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_said_is_understood() {
+    fn transfer_messages_round_trip() {
         let mark = SnapshotMark { index: 3, term: 2, len: None };
         for opening in [
             Opening::Push { id: [1; 16], info: info() },
@@ -163,7 +163,7 @@ mod tests {
     proptest! {
         #[test]
         fn descriptions_of_anything_are_refused_or_read(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
-            // What matters is that it comes to an end without a panic.
+            // Decoding must terminate without a panic.
             let _ = (decode_opening(&bytes), decode_answer(&bytes), decode_trailer(&bytes));
         }
     }

@@ -159,7 +159,7 @@ async fn a_member_that_is_not_there_yet_is_asked_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn guessing_is_slow() {
+async fn join_attempts_are_rate_limited() {
     let few = Rate { per_second: 0.001, burst: 1.0 };
     let limits = NetLimits { joins_each: few, ..Start::new(1).limits };
     let node = Start { limits, ..Start::new(1) }.start().await;

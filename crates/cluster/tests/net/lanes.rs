@@ -43,7 +43,7 @@ async fn members_exchange_messages_on_both_lanes() {
         let stats = stats(&nodes[0], to);
         (stats.control.sent, stats.append.sent) == (1, 1)
     };
-    until("what was sent to be counted", || counted(2) && counted(3)).await;
+    until("the sent messages to be counted", || counted(2) && counted(3)).await;
     let stats = stats(&nodes[0], 2);
     assert_eq!((stats.control.sent, stats.append.sent, stats.control.dropped), (1, 1, 0));
     assert_eq!((stats.control.received, stats.append.received), (1, 1));
@@ -123,7 +123,7 @@ async fn a_small_entry_says_how_much_memory_it_keeps() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn idle_lanes_give_signs_of_life_that_are_answered() {
+async fn idle_lanes_send_pings_that_are_echoed() {
     let limits = NetLimits { keep_alive: Duration::from_millis(50), ..Start::new(1).limits };
     let start = |id| Start { limits: limits.clone(), ..Start::new(id) };
     let nodes = cluster([start(1), start(2)]).await;
@@ -139,7 +139,7 @@ async fn idle_lanes_give_signs_of_life_that_are_answered() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_the_peer_does_not_take_is_not_sent() {
+async fn a_message_over_the_limit_of_the_peer_is_not_sent() {
     let start = |id, append_message| {
         let mut start = Start::new(id);
         start.limits.append_message = append_message;
@@ -158,7 +158,7 @@ async fn what_the_peer_does_not_take_is_not_sent() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lane_that_does_not_take_what_members_send_is_refused() {
+async fn a_lane_limit_too_small_for_messages_of_members_is_refused() {
     let begin = async |control_message, append_message| {
         let mut start = Start::new(1);
         start.limits = NetLimits { control_message, append_message, ..start.limits };
@@ -270,7 +270,7 @@ async fn a_peer_that_stops_reading_is_bounded_and_delays_no_other() {
     let told = events.filter(|event| matches!(event, Inbound::Unreachable { peer: 2 })).count();
     let PeerStats { control, append, .. } = stats(&nodes[0], 2);
     let writes = control.batches + append.batches;
-    assert!(told as u64 <= 1 + writes, "told {told} times more in {writes} writes");
+    assert!(told as u64 <= 1 + writes, "{told} further reports in {writes} writes");
 
     // The peer reads again. It receives the heartbeats that were not replaced, the last one at the end.
     let placed = heartbeats - stats(&nodes[0], 2).control.replaced;
@@ -381,7 +381,7 @@ fn a_peer_that_was_killed_and_started_elsewhere_is_found_where_it_dials_from() {
     first.network.set_members(&members);
     ours.block_on(first.connected(2));
     let place = second.address();
-    // No goodbye is sent by a runtime that is gone, and the first member is not told the second one's new address.
+    // A dropped runtime sends no close frame, and the first member is not given the second one's new address.
     theirs.shutdown_timeout(LONG);
     drop(second);
     let again = runtime();
@@ -410,7 +410,7 @@ fn a_peer_that_was_killed_and_started_again_is_back_at_once() {
     ours.block_on(first.event("a connection", |event| matches!(event, Inbound::Reachable { .. })));
     assert_eq!(stats(&first, 2).boot, 1);
 
-    // No goodbye is sent by a runtime that is gone.
+    // A dropped runtime sends no close frame.
     theirs.shutdown_timeout(LONG);
     drop(second);
     assert!(stats(&first, 2).control.connected, "the first has not noticed");

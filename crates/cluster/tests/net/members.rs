@@ -96,7 +96,7 @@ fn refused(member: &Cluster, why: Refusal) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_members_word_does_not_stop_another() {
+async fn a_single_member_cannot_stop_another() {
     let folders = folders();
     let mut members = three(&folders).await;
     let third = members.pop().expect("three");
@@ -216,7 +216,7 @@ async fn a_node_that_did_not_hear_the_answer_joins_again_as_the_same_one() {
     let two = start(again).await.expect("let in again");
     assert_eq!((two.id(), members()), (2, 2));
     assert!(two.ready(LONG).await);
-    until("its new place to be known", || {
+    until("its new address to be known", || {
         let known = one.catalogue().member(2).map(|member| member.addresses.clone());
         known.is_some_and(|known| known == [place.to_string()])
     })
@@ -270,7 +270,7 @@ async fn members_that_have_all_moved_find_each_other_by_their_beacons() {
     };
     let one = moved(0, Start::First).await.expect("started");
     let two = moved(1, join(&ticket)).await.expect("started");
-    until("the new places to be known", || {
+    until("the new addresses to be known", || {
         (1..=2).zip(places).all(|(id, place)| {
             let known = two.catalogue().member(id);
             known.is_some_and(|known| known.addresses == [place.to_string()])
@@ -293,7 +293,7 @@ async fn a_member_that_has_moved_is_found_where_it_dials_from() {
     let place = free();
     let moved = ClusterConfig { listen: place, ..config(folders[1].path(), join(&ticket)) };
     let two = start(moved).await.expect("started");
-    until("its new place to be known", || {
+    until("its new address to be known", || {
         let known = one.catalogue().member(2);
         known.is_some_and(|known| known.addresses == [place.to_string()])
     })

@@ -322,7 +322,8 @@ async fn a_peer_that_vanishes_leaves_nothing_behind() {
         let push =
             tokio::spawn(async move { transfers.push(2, other, &info(), &mut source).await });
         sender.send(Ok(body(200_000))).await.expect("wanted");
-        until("the bytes over there", || pair.server.stats().bytes_in == round * 200_000).await;
+        until("the bytes to reach the peer", || pair.server.stats().bytes_in == round * 200_000)
+            .await;
         push.abort();
         until("the store to notice", || pair.store.aborted() == round).await;
     }
@@ -423,7 +424,7 @@ async fn snapshots_are_fetched_one_at_a_time() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_transfer_that_breaks_the_rules_is_its_own_end() {
+async fn a_protocol_violation_ends_only_its_own_transfer() {
     let pair = pair().await;
     pair.store.insert(ID, info(), body(100));
     let connection = pair.nodes[0].network.open_bulk(2).await.expect("connected");

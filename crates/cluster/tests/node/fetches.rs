@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use crate::support::{Node, all_of, put_on_two, three};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_has_no_room_here_passes_through() {
+async fn an_object_passes_through_a_full_store() {
     let nodes = three().await;
     let len = 3_000_000;
     let entry = put_on_two(&nodes, "film", len).await;
@@ -195,7 +195,7 @@ async fn begin(node: &Node, entry: &Arc<Entry>) -> Arriving {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_so_many_go_past_a_fetch() {
+async fn the_number_of_readers_that_bypass_a_stalled_fetch_is_limited() {
     /// `MAX_SECOND` in `node/objects/fetch.rs`.
     const AT_A_TIME: usize = 64;
     let nodes = three().await;
@@ -220,7 +220,10 @@ async fn only_so_many_go_past_a_fetch() {
             went
         });
     }
-    until("so many go past it", || passing.load(Ordering::Relaxed) == AT_A_TIME).await;
+    until("the maximum number of readers bypass the fetch", || {
+        passing.load(Ordering::Relaxed) == AT_A_TIME
+    })
+    .await;
     released.store(true, Ordering::Relaxed);
     other.store.fail(Fault::None);
     assert!(first.stored().await);

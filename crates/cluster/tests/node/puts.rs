@@ -26,7 +26,7 @@ async fn a_put_waits_for_no_single_member_and_says_when_there_is_no_room() {
     let held = nodes[0].store.len();
     let refused = put(&nodes[0], "fuller", 1000).await;
     assert!(matches!(refused, Err(ClusterError::Store(StoreError::Full { .. }))), "{refused:?}");
-    assert_eq!(nodes[0].store.len(), held, "what was not announced is not kept");
+    assert_eq!(nodes[0].store.len(), held, "an unannounced object is deleted");
     // The caller's mistake is reported before anything is stored.
     let tags = vec!["t".to_owned(); 65];
     let wrong = nodes[0].cluster.check(&ObjectInfo { tags, ..ObjectInfo::default() });
@@ -65,7 +65,7 @@ async fn grow_to_five(nodes: &mut Vec<Node>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_put_waits_for_a_majority_of_those_who_vote_when_it_is_in_the_log() {
+async fn a_put_waits_for_a_majority_of_the_voters_at_its_log_index() {
     let mut nodes = three().await;
     let (begun, id) = held_up(&nodes).await;
     grow_to_five(&mut nodes).await;
@@ -82,7 +82,7 @@ async fn a_put_waits_for_a_majority_of_those_who_vote_when_it_is_in_the_log() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_quiet_lane_shows_its_round_trip() {
     let nodes = three().await;
-    until("signs of life where entries go", || {
+    until("pings on the append lane", || {
         let peers = nodes[1].cluster.metrics().peers;
         peers.len() == 2 && peers.iter().all(|peer| peer.append.rtt_us() > 0)
     })

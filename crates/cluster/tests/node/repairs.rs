@@ -16,7 +16,7 @@ async fn with_few_copies(repair_after: Duration) -> (Vec<Node>, [ObjectId; 2]) {
     }
     let objects = [entry(&nodes[0], "evicted").await.object, entry(&nodes[0], "lost").await.object];
     let nodes = joined(nodes, 3, repair_after).await;
-    until("those that join have what there is", || {
+    until("new members get the existing objects", || {
         objects.iter().all(|object| holders(&nodes[1], *object).len() == 3)
     })
     .await;
@@ -24,7 +24,7 @@ async fn with_few_copies(repair_after: Duration) -> (Vec<Node>, [ObjectId; 2]) {
     for object in objects {
         evict(&nodes[1], object).await;
     }
-    until("it is known what was evicted", || {
+    until("the catalogue records the eviction", || {
         objects.iter().map(|object| holders(&nodes[0], *object).len()).eq([1, 2])
     })
     .await;
@@ -39,14 +39,14 @@ async fn only_what_was_lost(nodes: &[Node], [evicted, lost]: [ObjectId; 2]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_lost_is_copied_anew_and_what_is_evicted_is_not() {
+async fn lost_copies_are_repaired_and_evicted_ones_are_not() {
     let (mut nodes, objects) = with_few_copies(Duration::from_secs(6)).await;
     nodes.remove(2).cluster.stop().await;
     only_what_was_lost(&nodes, objects).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_removed_member_held_is_copied_anew_and_what_is_evicted_is_not() {
+async fn copies_of_a_removed_member_are_repaired_and_evicted_ones_are_not() {
     let (mut nodes, objects) = with_few_copies(Duration::from_secs(20)).await;
     let third = nodes.remove(2);
     nodes[0].cluster.remove_member(third.cluster.id()).await.expect("removed");
@@ -54,7 +54,7 @@ async fn what_a_removed_member_held_is_copied_anew_and_what_is_evicted_is_not() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_damaged_is_copied_anew_wherever_it_was() {
+async fn damaged_copies_are_repaired_on_any_member() {
     let nodes = vec![start_with(Start::First, 2, Duration::from_secs(6)).await];
     assert!(nodes[0].cluster.ready(PATIENCE).await);
     let nodes = joined(nodes, 2, Duration::from_secs(6)).await;

@@ -59,7 +59,7 @@ fn applies_until_it_is_killed() {
 }
 
 #[test]
-fn what_was_durable_survives_a_kill() {
+fn durable_state_survives_a_kill() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut at_least = 1;
     for lines in [3, 1, 9] {
@@ -78,7 +78,7 @@ fn what_was_durable_survives_a_kill() {
         let said = out.lines().map_while(Result::ok).filter_map(|line| {
             line.strip_prefix("durable ").and_then(|index| index.parse::<u64>().ok())
         });
-        let durable = said.take(lines).last().expect("it said something");
+        let durable = said.take(lines).last().expect("the child printed a line");
         child.kill().expect("killed");
         child.wait().expect("ended");
         assert!(durable > at_least);
@@ -93,7 +93,7 @@ fn what_was_durable_survives_a_kill() {
 }
 
 #[test]
-fn a_copy_of_the_file_holds_what_was_durable_or_more() {
+fn a_copy_of_the_file_holds_at_least_the_durable_state() {
     let log = first_entries(400);
     let folder = tempfile::tempdir().expect("a folder");
     let catalogue = started(Catalogue::open(folder.path()).expect("a catalogue"));

@@ -54,7 +54,7 @@ fn another_version_and_another_process_are_named() {
 }
 
 #[test]
-fn rows_that_are_missing_are_missed() {
+fn missing_rows_are_detected() {
     for table in ["entries", "members", "tickets", "windows", "answers", "meta"] {
         let folder = tempfile::tempdir().expect("a folder");
         written(folder.path());

@@ -22,7 +22,7 @@ fn layouts_are_frozen() {
 }
 
 #[test]
-fn commands_come_back() {
+fn commands_round_trip() {
     for op in examples() {
         let command = Command { request: RequestId { node: 1, boot: 2, serial: 3 }, op };
         let bytes = command.encode().expect("within limits");
@@ -34,7 +34,7 @@ fn commands_come_back() {
 }
 
 #[test]
-fn what_is_over_a_limit_is_refused_where_it_is_made_and_where_it_is_applied() {
+fn a_command_over_a_limit_is_refused_when_encoded_and_when_applied() {
     let text = |len| "x".repeat(len);
     let many = || vec![object(1); limits::IDS + 1];
     let none = || Holders { node: 1, gained: vec![], lost: vec![], damaged: vec![] };
@@ -101,7 +101,7 @@ fn what_is_over_a_limit_is_refused_where_it_is_made_and_where_it_is_applied() {
 }
 
 #[test]
-fn commands_of_another_release_stop_the_node_and_keep_what_came_before() {
+fn commands_of_another_release_stop_the_node_and_earlier_ones_stay_applied() {
     let mut log = Log::default();
     log.push(Op::Put(put("k", 1)));
     log.push(Op::Put(put("l", 2)));

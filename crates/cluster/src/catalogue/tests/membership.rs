@@ -123,7 +123,7 @@ fn members_are_bounded() {
 }
 
 #[test]
-fn a_member_that_leaves_takes_what_only_it_held() {
+fn removing_a_member_removes_objects_without_another_holder() {
     let mut log = Log::of_three();
     log.push(Op::Put(Put { holders: vec![2], ..put("only", 1) }));
     log.push(Op::Put(Put { holders: vec![1, 2], copies: 2, ..put("both", 2) }));
@@ -151,7 +151,7 @@ fn a_member_that_leaves_takes_what_only_it_held() {
 }
 
 #[test]
-fn a_change_of_address_is_told_once() {
+fn a_change_of_address_is_reported_once() {
     let mut log = Log::of_three();
     let change = |id| {
         Op::MemberChanged(MemberChanged {

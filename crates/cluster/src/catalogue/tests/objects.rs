@@ -17,7 +17,7 @@ fn events(applied: &Applied) -> Vec<(&'static str, &str)> {
 }
 
 #[test]
-fn conditions_are_those_of_what_can_be_served() {
+fn conditions_treat_expired_objects_as_absent() {
     use Condition::{Absent, Any, Digest, Present, Version};
     let of_nothing = [
         (Any, true),
@@ -98,7 +98,7 @@ fn an_entry_is_found_by_key_object_and_prefix() {
 }
 
 #[test]
-fn purges_take_what_they_name() {
+fn purges_remove_the_matching_entries() {
     let cases = [
         (PurgeScope::Key, "b", vec!["a", "b/1", "b/2", "c"]),
         (PurgeScope::Key, "nothing", vec!["a", "b", "b/1", "b/2", "c"]),
@@ -166,7 +166,7 @@ fn an_object_without_holders_is_gone() {
 }
 
 #[test]
-fn what_has_expired_is_found_and_removed() {
+fn expired_objects_are_found_and_removed() {
     let mut log = Log::default();
     for (key, serial, expires_ms) in [("a", 1, 300), ("b", 2, 100), ("c", 3, 0), ("d", 4, 200)] {
         log.push(Op::Put(Put { expires_ms, ..put(key, serial) }));

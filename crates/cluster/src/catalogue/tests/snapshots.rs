@@ -49,7 +49,7 @@ fn a_snapshot_is_of_one_moment() {
 }
 
 #[test]
-fn one_is_received_at_a_time_and_leaves_nothing_when_it_is_given_up() {
+fn one_snapshot_is_received_at_a_time_and_an_abandoned_one_is_removed() {
     let (source, _) = log().replayed();
     let (bytes, _) = bytes_of(source.snapshot().expect("a snapshot"));
     let folder = tempfile::tempdir().expect("a folder");
@@ -110,7 +110,7 @@ fn a_crash_leaves_the_old_state_until_the_new_one_is_in_its_place() {
 }
 
 #[test]
-fn what_is_being_sent_survives_what_takes_its_place() {
+fn an_outgoing_snapshot_survives_the_installation_of_another() {
     let folder = tempfile::tempdir().expect("a folder");
     let catalogue = started(Catalogue::open(folder.path()).expect("a catalogue"));
     let short = Log { serial: 0, entries: log().entries[..300].to_vec() };

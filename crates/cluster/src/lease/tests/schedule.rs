@@ -435,7 +435,7 @@ proptest! {
     // To shrink a failing schedule to a few steps takes more attempts than the default.
     #![proptest_config(ProptestConfig { cases: 400, max_shrink_iters: 20_000, ..ProptestConfig::default() })]
     #[test]
-    fn what_was_purged_is_never_served((clocks, acts) in schedule(1099)) {
+    fn purged_objects_are_never_served((clocks, acts) in schedule(1099)) {
         prop_assert_eq!(World::new(&clocks).run(&acts), Ok(()));
     }
 }

@@ -60,7 +60,7 @@ fn rounds_that_fail_or_are_never_answered_cost_nothing_but_time() {
 }
 
 #[test]
-fn a_purge_waits_for_reports_or_the_end_of_what_was_recorded() {
+fn a_purge_waits_for_reports_or_for_recorded_leases_to_expire() {
     let mut table = leader();
     table.asked(2, &ask(1, 5));
     let round = table.confirm_wanted(at(3000)).unwrap();
@@ -92,7 +92,7 @@ fn a_removed_member_counts_until_its_lease_is_over() {
 }
 
 #[test]
-fn a_new_leader_waits_unless_everybody_has_reported() {
+fn a_new_leader_waits_unless_all_members_have_reported() {
     let mut table = leader();
     table.scanned(9);
     assert_eq!(table.wait_for(9, at(1)), Wait::Until(at(2200)));
@@ -151,7 +151,7 @@ fn nothing_is_granted_before_the_members_are_known() {
 }
 
 #[test]
-fn who_does_not_lead_grants_nothing() {
+fn only_a_leader_grants_leases() {
     let mut table = leader();
     table.asked(2, &ask(1, 0));
     let round = table.confirm_wanted(at(0)).unwrap();
@@ -175,7 +175,11 @@ fn an_older_snapshot_takes_no_member_away() {
         assert_ne!(table.wait_for(9, at(2199)), Wait::Released, "{id} has not reported");
         table.applied(id, 9);
     }
-    assert_eq!(table.wait_for(9, at(2199)), Wait::Until(at(2200)), "it was told of a snapshot");
+    assert_eq!(
+        table.wait_for(9, at(2199)),
+        Wait::Until(at(2200)),
+        "the table was notified of a snapshot"
+    );
 }
 
 /// A member that joins, or installs a snapshot, keeps asking and applies nothing for minutes.

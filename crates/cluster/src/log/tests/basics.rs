@@ -2,7 +2,7 @@
 use super::*;
 
 #[test]
-fn everything_about_an_entry_is_there_again() {
+fn all_fields_of_an_entry_are_recovered() {
     let dir = tempfile::tempdir().unwrap();
     let (mut log, found) = SegmentLog::open(dir.path(), tiny()).unwrap();
     assert_eq!(found, Recovered::default());
@@ -89,7 +89,7 @@ fn a_batch_longer_than_a_segment_has_one_of_its_own() {
 }
 
 #[test]
-fn what_does_not_fit_is_refused_and_changes_nothing() {
+fn an_inconsistent_batch_is_refused_and_changes_nothing() {
     let disk = Disk::default();
     let (mut log, _) = open(&disk).unwrap();
     append(&mut log, of(&entries(1..=10, 2, 10)));

@@ -113,7 +113,7 @@ fn any_sectors_of_a_batch_that_was_not_flushed_may_be_missing() {
 /// The process ends between write and flush, or the flush fails. The next process may find the batch in the system's cache or not. Then the
 /// power fails before it writes anything. It must find the same content again.
 #[test]
-fn what_a_start_found_is_there_at_the_next_one() {
+fn recovered_entries_survive_the_next_crash() {
     for make in [fresh, recycled] {
         for killed in [true, false] {
             let (disk, mut log) = make();

@@ -35,7 +35,7 @@ fn used(disk: &Disk, name: &str) -> usize {
 }
 
 #[test]
-fn no_flipped_bit_is_believed() {
+fn no_flipped_bit_is_accepted() {
     let (disk, before, after, last) = several();
     let names = disk.names(".log");
     let (mut refused, mut harmless, mut cut) = (0, 0, 0);
@@ -106,7 +106,7 @@ fn segments_that_are_missing_exchanged_or_renamed_are_refused() {
 }
 
 #[test]
-fn older_records_of_a_recycled_segment_are_there_and_not_believed() {
+fn old_records_of_a_recycled_segment_remain_and_are_ignored() {
     let (disk, log) = recycled();
     drop(log);
     let salts: Vec<u64> = disk.names(".log").iter().map(|name| salt(&disk.bytes(name))).collect();
@@ -181,7 +181,7 @@ proptest! {
     }
 
     #[test]
-    fn records_that_prove_themselves_and_make_no_sense_never_panic(
+    fn nonsense_records_with_valid_checksums_never_panic(
         batches in proptest::collection::vec(
             (0_u8..5, prop_oneof![0_u64..4, any::<u64>()], prop_oneof![0_u64..6, any::<u64>()],
              proptest::collection::vec(prop_oneof![Just(0_u8), any::<u8>()], 0..60)),

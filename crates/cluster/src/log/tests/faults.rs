@@ -150,7 +150,7 @@ fn a_segment_that_could_not_be_made_ahead_is_no_error_once_there_is_room() {
 
 /// Segments are removed in order from the first one on, whatever fails meanwhile and whenever the power fails.
 #[test]
-fn segments_that_cannot_be_put_away_leave_no_gap() {
+fn segments_that_cannot_be_retired_leave_no_gap() {
     type Fault = fn(&mut disk::Faults);
     let faults: [Fault; 4] = [
         |faults| faults.renames = vec![Errno::IO.raw_os_error()],
@@ -184,7 +184,7 @@ fn segments_that_cannot_be_put_away_leave_no_gap() {
 }
 
 #[test]
-fn a_disk_that_takes_a_few_bytes_at_a_time_is_fed_until_it_has_all() {
+fn short_writes_are_continued_until_the_batch_is_complete() {
     let disk = Disk::default();
     let (mut log, _) = open(&disk).unwrap();
     log.settle();
@@ -201,7 +201,7 @@ fn a_disk_that_takes_a_few_bytes_at_a_time_is_fed_until_it_has_all() {
 }
 
 #[test]
-fn a_memory_log_loses_tears_and_fails_as_it_is_told() {
+fn a_memory_log_simulates_lost_torn_and_failed_writes() {
     use crate::log::MemoryLog;
     let mut log = MemoryLog::new();
     let first = mark(1, 1);

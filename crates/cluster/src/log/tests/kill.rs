@@ -27,7 +27,7 @@ fn child() {
 }
 
 #[test]
-fn what_a_killed_process_acknowledged_is_there() {
+fn acknowledged_entries_survive_a_kill() {
     let dir = tempfile::tempdir().unwrap();
     let options = LogOptions { segment_bytes: 16 << 10, ..tiny() };
     let mut acknowledged = 0;

@@ -108,7 +108,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
 
     #[test]
-    fn holds_what_a_list_holds(steps in steps()) {
+    fn the_log_matches_a_list_model(steps in steps()) {
         let disk = Disk::default();
         let log = open(&disk).unwrap().0;
         let mut pair = Pair { disk, log: Some(log), model: Recovered::default(), term: 1 };

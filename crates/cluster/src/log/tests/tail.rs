@@ -70,7 +70,7 @@ fn cut_is(through: u64, base: u64) -> bool {
 }
 
 #[test]
-fn entries_are_shared_and_small_ones_let_go_of_their_frame() {
+fn entries_are_shared_and_small_ones_release_their_frame() {
     let frame = Bytes::from(vec![3; 8000]);
     let mut filling: Vec<Entry> =
         (0..60).map(|n| entry(n as u64 + 2, 1, frame.slice(n * 100..n * 100 + 100))).collect();
@@ -118,7 +118,7 @@ fn a_snapshot_is_asked_for_and_kept_while_entries_follow_on_it() {
 }
 
 #[test]
-fn raft_starts_from_what_a_log_held_whatever_of_its_commit_index_was_written() {
+fn raft_starts_from_the_recovered_log_even_with_a_stale_commit_index() {
     let only = LogMark { conf_state: ConfState::from((vec![1], vec![])), ..mark(5, 2) };
     let log = |commit| Recovered {
         hard_state: hard_state(2, 1, commit),

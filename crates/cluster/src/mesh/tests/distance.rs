@@ -38,7 +38,7 @@ fn the_nearest_comes_first_and_all_are_measured() {
 }
 
 #[test]
-fn a_changed_way_is_learned() {
+fn a_changed_round_trip_is_measured() {
     let mut network = triangle();
     network.run(20);
     network.link(1, 2, 100);
@@ -53,7 +53,7 @@ fn a_changed_way_is_learned() {
 }
 
 #[test]
-fn a_way_that_is_longer_than_the_silence_that_is_allowed_is_measured() {
+fn a_round_trip_longer_than_the_silence_limit_is_measured() {
     let mut network = Network::new(2);
     network.link(1, 2, 800);
     network.run(100);
@@ -74,7 +74,7 @@ fn loss_is_counted_and_no_peer_is_suspected_for_it() {
 }
 
 #[test]
-fn who_is_silent_is_suspected_once_and_recovers_once() {
+fn a_silent_peer_is_suspected_once_and_recovers_once() {
     let mut network = triangle();
     network.run(10);
     network.paused = vec![3];
@@ -102,7 +102,7 @@ fn who_is_silent_is_suspected_once_and_recovers_once() {
 }
 
 #[test]
-fn who_was_paused_does_not_take_a_suspect_for_present() {
+fn a_suspected_peer_stays_suspected_after_a_local_pause() {
     let mut network = triangle();
     network.run(5);
     network.paused = vec![3];
@@ -161,7 +161,7 @@ fn messages_are_passed_on_three_times_and_no_more() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
     #[test]
-    fn whatever_the_links_reach_follows_them(
+    fn reachability_follows_any_change_of_links(
         links in prop::collection::vec(prop::option::weighted(0.6, 1..60u64), 6), again in prop::collection::vec(prop::option::weighted(0.6, 1..60u64), 6),
     ) {
         let pairs = [(1, 2), (1, 3), (1, 4), (2, 3), (2, 4), (3, 4)];

@@ -27,8 +27,8 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// leader, they are asked again for ten seconds. `bind` is the address to dial from; its port should be 0.
 ///
 /// # Errors
-/// [`ClusterError::Invalid`] for a ticket that is not to be used any more, [`ClusterError::Refused`] with what the cluster
-/// said, [`ClusterError::Unreachable`], [`ClusterError::Timeout`].
+/// [`ClusterError::Invalid`] for a ticket that is not to be used any more, [`ClusterError::Refused`] with the cluster's reason,
+/// [`ClusterError::Unreachable`], [`ClusterError::Timeout`].
 pub async fn join(
     bind: SocketAddr,
     secret: &SecretKey,
@@ -49,7 +49,7 @@ pub async fn join(
         let NotJoined { again, error } =
             match ask_all(&endpoint, secret, ticket, me, &limits, last).await {
                 Ok(answered) => {
-                    // The goodbye is sent in the background, so that joining does not wait until it has arrived.
+                    // Close in the background, so that joining does not wait until the peer has received the close.
                     tokio::spawn(async move { goodbye(&endpoint).await });
                     return understood(answered);
                 }

@@ -1,8 +1,8 @@
 //! How a node without a number gets one: it shows a member that it holds a ticket.
 //!
 //! The joiner dials with an ALPN of its own, opens one stream and sends one request; the answer is its number and the members.
-//! The ticket's secret stays where it is: what is sent is a MAC over key material of this very TLS connection, which is of no
-//! use on another.
+//! The ticket's secret is never sent. The joiner sends a MAC over key material of this TLS connection, so the proof cannot be replayed on
+//! another one.
 mod ask;
 mod serve;
 mod service;

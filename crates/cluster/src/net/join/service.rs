@@ -11,7 +11,7 @@ use crate::net::members::MemberAddress;
 use crate::net::ticket::{JoinRole, TicketId};
 use crate::store::BoxFuture;
 
-/// Longest texts that a joiner may give of itself, and most addresses.
+/// Limits on a joiner's description: the length of each text, and the number of addresses.
 pub(super) const MAX_TEXT: usize = 256;
 pub(super) const MAX_ADDRESSES: usize = 16;
 /// How long the cluster may take to agree.
@@ -35,9 +35,9 @@ pub struct Joiner {
 /// A node that has shown a ticket and asks to be admitted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinRequest {
-    /// Which ticket; it is to be used up.
+    /// The ticket that this join consumes.
     pub ticket: TicketId,
-    /// As what.
+    /// The role of the node that joins.
     pub role: JoinRole,
     /// Its key, which its connection has proven.
     pub key: NodeKey,
@@ -63,7 +63,7 @@ pub struct TicketGrant {
     pub verifier: [u8; 32],
     /// The role of a node that joins with it.
     pub role: JoinRole,
-    /// Until when, in milliseconds since the Unix epoch.
+    /// Expiry time, in milliseconds since the Unix epoch.
     pub expires_ms: u64,
 }
 
@@ -72,18 +72,18 @@ pub struct TicketGrant {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum JoinRefusal {
-    /// Too late.
+    /// The ticket has expired.
     #[error("the ticket has expired; make a new one with `straightway cluster ticket`")]
     Expired,
     /// Another node has joined with it.
     #[error("the ticket has been used; make a new one with `straightway cluster ticket`")]
     Used,
-    /// The cluster has not given it.
+    /// The ticket is unknown to the member that was asked.
     #[error(
         "the cluster knows no such ticket, or the member that was asked has not heard of it yet"
     )]
     Unknown,
-    /// It is for another one.
+    /// The ticket is for another cluster.
     #[error("the ticket is for another cluster")]
     WrongCluster,
     /// The joiner does not hold the ticket.

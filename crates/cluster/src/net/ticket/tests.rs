@@ -38,7 +38,7 @@ fn ticket() -> Ticket {
 }
 
 #[test]
-fn what_is_wrong_is_told_apart() {
+fn each_fault_of_a_ticket_has_its_own_error() {
     let text = ticket().to_string();
     assert!(text.starts_with("swjoin1"), "{text}");
     assert_eq!(text.parse(), Ok(ticket()));
@@ -63,14 +63,14 @@ fn what_is_wrong_is_told_apart() {
 }
 
 #[test]
-fn a_ticket_without_a_place_to_go_to_is_none() {
+fn a_ticket_without_members_is_refused() {
     let empty = Ticket { members: Vec::new(), ..ticket() };
     assert!(matches!(empty.check(0), Err(TicketError::Damaged { .. })));
     assert!(matches!(empty.to_string().parse::<Ticket>(), Err(TicketError::Damaged { .. })));
 }
 
 #[test]
-fn the_secret_is_not_printed_and_the_names_of_it_differ() {
+fn the_secret_is_not_printed_and_its_id_differs_from_its_verifier() {
     let ticket = ticket();
     assert!(!format!("{ticket:?}").contains("3, 3"), "{ticket:?}");
     assert_ne!(ticket.secret.id().0[..], ticket.secret.verifier()[..16]);
@@ -78,7 +78,7 @@ fn the_secret_is_not_printed_and_the_names_of_it_differ() {
 
 proptest! {
     #[test]
-    fn a_ticket_survives_its_text(ticket in tickets()) {
+    fn a_ticket_round_trips_as_text(ticket in tickets()) {
         let text = ticket.to_string();
         prop_assert!(text.len() <= MAX_TEXT, "{}", text.len());
         prop_assert_eq!(text.parse::<Ticket>(), Ok(ticket));
@@ -94,7 +94,7 @@ proptest! {
     }
 
     #[test]
-    fn no_text_does_more_than_be_refused(text in "(swjoin1)?[a-z2-7]{0,200}") {
+    fn arbitrary_text_is_refused(text in "(swjoin1)?[a-z2-7]{0,200}") {
         prop_assert!(text.parse::<Ticket>().is_err());
     }
 }

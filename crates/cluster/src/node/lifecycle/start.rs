@@ -379,7 +379,8 @@ fn spawn_tasks(node: &Node, repair_after: Duration) {
     tokio::spawn(refresh_mesh(Arc::downgrade(&node.peers)));
 }
 
-/// What the applying thread calls after a change of members. Holds the peers weakly: the thread must not keep the network alive.
+/// The callback that the applying thread runs after a change of members. Holds the peers weakly: the thread must not keep the network
+/// alive.
 fn members_changed(peers: &Arc<Peers>, repair: Arc<RepairProgress>) -> Box<dyn Fn() + Send> {
     let peers = Arc::downgrade(peers);
     Box::new(move || {

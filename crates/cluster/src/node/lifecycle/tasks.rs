@@ -45,7 +45,7 @@ pub(crate) async fn receive(node: Weak<Node>, mut inbound: mpsc::Receiver<Inboun
             Inbound::Reachable { .. } => node.peers.mesh.refresh(&node.peers.network),
             Inbound::Refused { peer, code, reason } => {
                 tracing::warn!(peer, ?code, reason, "a member refuses this node");
-                // One member's word is not enough: it may have just restarted, or lie.
+                // A refusal by one member is not enough, because that member may have just restarted, or lie.
                 if matches!(code, CloseCode::Removed | CloseCode::NotAMember) {
                     node.removal.refused(peer);
                 }

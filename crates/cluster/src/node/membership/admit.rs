@@ -166,7 +166,7 @@ impl Admission {
         let op = Op::Join(Join { ticket, key, storage, name, addresses, mesh, http, now_ms });
         match self.leader.change(op).await.map_err(|error| not_now(&error))?.outcome {
             Outcome::Joined { id } => {
-                // One that asks again, because it did not hear the answer, may have moved meanwhile.
+                // A node that asks again because the answer was lost may have moved meanwhile.
                 let moved = self
                     .leader
                     .peers

@@ -18,11 +18,11 @@ use crate::node::threads::inbox::Input;
 /// How long a change of members may take.
 const DEADLINE: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(50);
-/// How often a leader looks whether learners may vote.
+/// How often a leader checks whether learners may vote.
 const LOOK: Duration = Duration::from_millis(250);
 /// A learner has caught up when no more than this many entries are missing.
 const CAUGHT_UP: u64 = 1000;
-/// Voters that there are at most: more make every change slower and no cluster safer.
+/// Maximum number of voters for automatic promotion. More would slow every change down without making the cluster safer.
 const MAX_VOTERS: usize = 5;
 
 /// A change of members.
@@ -233,7 +233,7 @@ fn to_promote(voters: usize, ready: &[RaftId]) -> Vec<RaftId> {
 }
 
 impl Membership {
-    /// Learners that are to vote, run, and have nearly everything.
+    /// Learners that are meant to become voters, are running, and have caught up.
     fn ready_learners(&self) -> Vec<RaftId> {
         let detail = self.leader.progress.detail();
         let ready = |id: &RaftId| {

@@ -10,10 +10,10 @@ use crate::ids::RaftId;
 use crate::node::threads::health::Health;
 use crate::node::threads::progress::Progress;
 
-/// Between two looks.
+/// Interval between two checks.
 const LOOK: Duration = Duration::from_secs(1);
-/// Looks in a row at which the majority must refuse this node. A member that has just started may not have read its list of members
-/// yet.
+/// Number of consecutive checks at which the majority must refuse this node. A member that has just started may not have read its list of
+/// members yet.
 const PATIENCE: u32 = 5;
 
 /// The members that refused this node as a non-member, and have sent no Raft message since.
@@ -57,8 +57,8 @@ impl RemovalWatch {
     }
 }
 
-/// Looks until no member refuses this node any more, or the majority has refused it for long enough. A member reports its refusal once, and
-/// may do so before this node knows the voters.
+/// Checks repeatedly until no member refuses this node any more, or the majority has refused it for long enough. A member reports its
+/// refusal once, and may do so before this node knows the voters.
 async fn judge(watch: Weak<RemovalWatch>) {
     let mut looks = 0;
     while looks < PATIENCE {

@@ -26,7 +26,8 @@ const _: () = assert!(MAX_ATTRIBUTES_BYTES <= MAX_CALL_BYTES);
 
 /// How long one member may take to answer.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// Questions at a time. A member answers 64 calls of another one at a time, and proposals and leases must find room among them.
+/// Maximum number of concurrent calls. A member answers 64 calls of another one at a time, and proposals and leases must find room among
+/// them.
 const AT_ONCE: usize = 16;
 /// Objects whose attributes are remembered. A reader asks for them before the object is fetched, and the copy needs them after that.
 const RECENT: usize = 64;

@@ -7,12 +7,12 @@ use crate::catalogue::{Expire, Op};
 use crate::node::agreement::leader::LeaderClient;
 use crate::node::clock::now_ms;
 
-/// How often a leader looks. Expired objects are not served meanwhile.
+/// How often a leader checks for expired objects. Expired objects are not served meanwhile.
 const LOOK: Duration = Duration::from_secs(1);
 /// Objects removed together.
 const MAX_BATCH: usize = 1024;
 
-/// Removes what has expired, as long as the node runs and leads.
+/// Removes expired objects, as long as the node runs and leads.
 pub(crate) async fn run(leader: std::sync::Weak<LeaderClient>) {
     let mut more = false;
     loop {

@@ -10,7 +10,7 @@ use crate::error::ClusterError;
 use crate::ids::{ObjectId, RaftId};
 use crate::node::agreement::leader::LeaderClient;
 
-/// News that may wait. News that does not fit is dropped: a reader that finds no copy there reports it again.
+/// Capacity of the report queue. A report that does not fit is dropped. A reader that then finds no copy there reports it again.
 const MAX_NEWS: usize = 16_384;
 /// Most reports in one command.
 const MAX_BATCH: usize = 2048;
@@ -69,7 +69,7 @@ pub(crate) async fn run(leader: Weak<LeaderClient>, mut news: mpsc::Receiver<New
             batch.push(more);
         }
         for holders in sorted(&batch) {
-            // News is repeated until the log has it, because a copy that the catalogue does not list is of no use.
+            // Reports are retried until the log has them, because a copy that the catalogue does not list is of no use.
             while let Some(leader) = leader.upgrade() {
                 match leader.change(Op::Holders(holders.clone())).await {
                     Ok(_) | Err(ClusterError::Stopped { .. } | ClusterError::Config { .. }) => {
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_word_on_a_copy_counts() {
+    fn the_last_report_about_a_copy_wins() {
         let object = |serial| ObjectId { node: 1, serial };
         let news = |node, serial, fate| News { node, object: object(serial), fate };
         let told = sorted(&[

@@ -45,7 +45,7 @@ pub(crate) struct Writes {
 impl Writes {
     /// See [`crate::Cluster::put`].
     ///
-    /// Cancel-safe: dropped, the object may or may not have been announced.
+    /// Cancel-safe: if the future is dropped, the object may or may not have been announced.
     pub(crate) async fn put(
         &self,
         object: ObjectId,
@@ -84,14 +84,14 @@ impl Writes {
     /// See [`crate::Cluster::check`].
     ///
     /// # Errors
-    /// [`ClusterError::Config`] with what is too long or too much.
+    /// [`ClusterError::Config`] with the field that is over its limit.
     pub(crate) fn check(&self, info: &ObjectInfo) -> Result<(), ClusterError> {
         let request = RequestId { node: self.leader.id(), boot: 0, serial: 0 };
         let put = put_of(ObjectId { node: 0, serial: 0 }, info, Condition::Any, Vec::new(), 0);
         encode(&Command { request, op: Op::Put(put) }).map(drop)
     }
 
-    /// Removes the object of `key` on all members: when this answers, none serves it. `false`: there was none. `None`: the
+    /// Removes the object of `key` on all members. Returns once no member serves it. `false`: there was none. `None`: the
     /// condition does not hold.
     pub(crate) async fn remove(
         &self,
@@ -124,7 +124,7 @@ impl Writes {
         }
     }
 
-    /// Copies the bytes until as many members as make a majority of the voters have them.
+    /// Copies the bytes until the number of holders reaches the size of a majority of the voters.
     async fn gather(
         &self,
         object: ObjectId,
@@ -141,7 +141,7 @@ impl Writes {
         Ok(copying)
     }
 
-    /// `Err`: whether it happened is not known.
+    /// Proposes the put. After an error, it may or may not have taken effect.
     async fn announce(&self, put: Put) -> Result<PutOutcome, ClusterError> {
         match self.leader.change(Op::Put(put)).await?.outcome {
             Outcome::Put { replaced: true } => Ok(PutOutcome::Replaced),
@@ -151,12 +151,12 @@ impl Writes {
         }
     }
 
-    /// There may be other members where the put is in the log than there were when its copies began. Those copies that are missing
-    /// to a majority then are made, and known to all members, before it is answered.
+    /// The members may have changed between the start of the copies and the put's place in the log. Makes any further copies that a
+    /// majority now needs, and records them in the log before the put returns.
     async fn complete(&self, object: ObjectId, copying: &mut Copying) -> Result<(), ClusterError> {
         for _ in 0..COMPLETED {
             let needed = self.needed();
-            // Gone again: nothing is missing.
+            // The object has been removed meanwhile, so no copy is missing.
             let Some(entry) = self.replicas.peers.catalogue.by_object(object) else {
                 return Ok(());
             };
@@ -172,8 +172,8 @@ impl Writes {
         Err(ClusterError::NoQuorum { waited: Duration::ZERO })
     }
 
-    /// Holders that make a majority of the voters' number, by the configuration that is applied here: after a change of this
-    /// node's, that of its place in the log or a later one.
+    /// Number of holders needed: a majority of the voters in the configuration that is applied here. After a change by this node, that
+    /// configuration is at least as new as the change's log entry.
     fn needed(&self) -> usize {
         let catalogue = &self.replicas.peers.catalogue;
         let majority = |voters: usize| voters.max(1) / 2 + 1;
@@ -185,7 +185,7 @@ impl Writes {
     }
 }
 
-/// The command that announces an object. What is not known of it yet is left empty.
+/// The command that announces an object. Fields that are not known yet are left empty.
 fn put_of(
     object: ObjectId,
     info: &ObjectInfo,

@@ -385,7 +385,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_fails_is_tried_again_later_and_later() {
+    fn failed_repairs_are_retried_with_backoff() {
         let mut watch = Watch::new(Duration::from_secs(18));
         let waits: Vec<_> = [true, true, true, false, true]
             .into_iter()
@@ -407,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn what_failed_of_a_pass_is_remembered_until_there_is_another() {
+    fn failures_are_remembered_until_a_new_walk_begins() {
         let mut watch = Watch::new(Duration::from_secs(18));
         (watch.again, watch.walk) = (true, Walk::Due(Some("k".into())));
         watch.begin();

@@ -15,7 +15,7 @@ use crate::ids::{ObjectId, RaftId};
 use crate::node::agreement::leader::LeaderClient;
 use crate::node::peers::methods;
 
-/// Objects asked after at once.
+/// Maximum number of objects in one call.
 const MAX_IDS: usize = 2048;
 /// How long a member may take to answer.
 const PATIENCE: Duration = Duration::from_secs(2);

@@ -1,4 +1,4 @@
-//! Things that members keep without agreeing on them in the log: which member keeps what belongs to a key, and whether others have anything
+//! Data that members keep outside the log: which member is responsible for a key, and whether others have anything
 //! under it.
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -18,10 +18,11 @@ use crate::node::peers::methods;
 
 /// How long the others may take to answer.
 const PATIENCE: Duration = Duration::from_millis(500);
-/// Questions at a time. A member answers 64 calls of another one at a time, and proposals and leases must find room among them.
+/// Maximum number of concurrent calls. A member answers 64 calls of another one at a time, and proposals and leases must find room among
+/// them.
 const AT_ONCE: usize = 16;
 
-/// What members keep outside the log, such as cached responses.
+/// Data that members keep outside the log, such as cached responses.
 pub(crate) struct Unlogged {
     peers: Arc<Peers>,
     /// Weak, because the observer may hold the member.
@@ -36,7 +37,7 @@ impl Unlogged {
         Self { peers, observer, questions: Semaphore::new(AT_ONCE), runtime }
     }
 
-    /// The member that keeps what belongs to `key`; `None`: this one.
+    /// The member that is responsible for `key`; `None`: this one.
     pub(crate) fn keeper(&self, key: &str) -> Option<Arc<Member>> {
         let Peers { id, catalogue, mesh, .. } = &*self.peers;
         let members = catalogue.members().into_iter();

@@ -49,7 +49,7 @@ pub struct Metrics {
     pub mesh: MeshStats,
     /// Datagrams that the mesh refused, by reason.
     pub mesh_rejected: Vec<(&'static str, u64)>,
-    /// What the network refused, by reason.
+    /// The network's refusals, by reason.
     pub refused: Vec<(&'static str, u64)>,
     /// Counters of all lanes together.
     pub wire: WireSnapshot,

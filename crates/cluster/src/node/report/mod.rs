@@ -1,3 +1,3 @@
-//! What a member says about itself: `status` for people, `metrics` for monitoring.
+//! Reports on a member's state: `status` for people, `metrics` for monitoring.
 pub(crate) mod metrics;
 pub(crate) mod status;

@@ -75,7 +75,7 @@ mod tests {
 
     #[test]
     fn a_crash_between_catalogue_and_log_is_mended_at_the_start() {
-        // The log ends before the snapshot, at it, or behind it with what an overruled leader wrote.
+        // The log ends before the snapshot, at it, or behind it with entries of a deposed leader.
         for last in [3, 40, 45] {
             let place = tempfile::tempdir().unwrap();
             let applied = mark(40, 5, &[1, 2, 3]);
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_has_the_entry_keeps_what_follows_it() {
+    fn a_log_that_has_the_entry_keeps_later_entries() {
         let place = tempfile::tempdir().unwrap();
         begin(place.path(), 40).unwrap();
         let (mut log, mut recovered) = log_to(45);
@@ -101,8 +101,8 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_has_lost_its_end_is_still_told() {
-        // The note is of another snapshot, which was older than what has been applied since.
+    fn a_log_that_has_lost_its_end_is_still_detected() {
+        // The note belongs to another snapshot, which is older than the applied index.
         for (last, reason) in [(3, "it ends with entry 3"), (40, "its entry 40 is of term 1")] {
             let place = tempfile::tempdir().unwrap();
             begin(place.path(), 30).unwrap();

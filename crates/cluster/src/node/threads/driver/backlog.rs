@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_is_handed_out_in_order_in_bounded_parts() {
+    fn the_backlog_is_taken_in_order_in_bounded_batches() {
         let mut backlog = Backlog::default();
         backlog.extend(commands(1..10_001, 10));
         let mut next = 1;

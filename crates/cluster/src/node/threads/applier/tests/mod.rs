@@ -106,7 +106,7 @@ fn snapshot_through(index: u64, to: &Catalogue) -> Box<Verified> {
 }
 
 #[test]
-fn tasks_are_done_in_order_and_what_was_applied_survives_the_end() {
+fn tasks_run_in_order_and_applied_entries_survive_a_stop() {
     let Parts { folder, catalogue, told, marks, inbox, applier, .. } = parts();
     let snapshot = snapshot_through(10, &catalogue);
     let (sender, tasks) = unbounded();
@@ -150,7 +150,7 @@ fn a_frozen_snapshot_lets_the_log_be_cut() {
 }
 
 #[test]
-fn who_waits_hears_of_what_was_applied_before_an_entry_that_cannot_be() {
+fn outcomes_before_an_unreadable_entry_are_reported() {
     let Parts { told, pending, applier, .. } = parts();
     let (request, mut settled) = pending.begin().unwrap();
     let foreign = Committed::Command {

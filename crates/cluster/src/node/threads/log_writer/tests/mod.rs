@@ -85,7 +85,7 @@ fn run(log: MemoryLog, todo: Vec<Job>) -> (Result<(), ClusterError>, Vec<Seen>, 
 }
 
 #[test]
-fn what_waits_is_flushed_together_and_nothing_is_sent_before() {
+fn queued_jobs_are_flushed_together_before_messages_are_sent() {
     let cut = LogMark { index: 2, term: 1, ..LogMark::default() };
     let (ended, seen, persisted) = run(
         MemoryLog::new(),
