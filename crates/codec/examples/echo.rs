@@ -1,4 +1,4 @@
-//! A WebSocket server that sends back what it gets, on the frame layer alone: what the Autobahn suite is run against.
+//! A WebSocket server that echoes messages, using only the frame layer. The Autobahn suite runs against it.
 //! `cargo run -p straightway-codec --example echo -- 127.0.0.1:9001`
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};

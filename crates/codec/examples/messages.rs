@@ -63,7 +63,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         );
     }
 
-    // An envelope says who, to whom, how urgent and for how long.
+    // An envelope carries source, destination, priority and lifetime.
     let metadata = MessageMetadata { source: Some("example".into()), ..MessageMetadata::default() };
     let envelope = Envelope::new("1", event).with_metadata(metadata).with_priority(3).with_ttl(60);
     let bytes = envelope.encode(encoder.pool())?;
@@ -73,7 +73,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         received.id, received.source, received.header.priority
     );
 
-    // The optimizer learns, and says what it does.
+    // The optimizer collects statistics and reports its plans.
     for _ in 0..200 {
         encoder.encode(Stamp::default(), &envelope.payload)?;
     }

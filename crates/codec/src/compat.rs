@@ -1,4 +1,4 @@
-//! Second forms of the API, for programs that use these names. The rest of the crate needs none of them: a
+//! Alternative forms of the API, for programs that use these names. The rest of the crate needs none of them: a
 //! [`Plan`] holds what a list of [`OptimizationStrategy`] says, and [`TypeRegistry::check`] validates messages.
 use std::time::Duration;
 

@@ -16,7 +16,7 @@ pub const JSON_SUBPROTOCOL: &str = "straightway.v1.json";
 /// Why JSON was used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FallbackReason {
-    /// The peer did not say what it reads.
+    /// The peer offered no encoding.
     NoOffer,
     /// The peer does not offer rkyv.
     PeerLacksRkyv,
@@ -188,7 +188,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ours_comes_first_whatever_the_order_of_the_offers() {
+    fn our_preference_overrides_the_order_of_the_offers() {
         let manager = FallbackManager::default();
         let agreed = manager.negotiate([JSON_SUBPROTOCOL, RKYV_SUBPROTOCOL].into_iter());
         assert_eq!(agreed.and_then(|agreed| agreed.subprotocol), Some(RKYV_SUBPROTOCOL));

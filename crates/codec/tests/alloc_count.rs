@@ -93,7 +93,7 @@ fn a_thousand_messages_in_flight_cost_little_beside_their_bytes() {
             message.share()
         })
         .collect();
-    // What the buffers are larger than their messages, and a handle each.
+    // The overhead is the buffers' unused capacity, plus one handle for each message.
     let held = usize::try_from(encoder.pool_stats().high_water_bytes).expect("small");
     let overhead = held - bytes + flying.len() * size_of_val(&flying[0]);
     assert!(overhead < 100_000, "{held} for {bytes}: {:?}", encoder.pool_stats());

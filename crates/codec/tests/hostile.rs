@@ -40,7 +40,8 @@ fn ten_thousand_mutated_messages_are_refused_or_valid() {
         match Codec::<Event>::access(&RkyvCodec, &bytes) {
             Ok(seen) => {
                 touched += traverse(seen);
-                Codec::<Event>::decode(&RkyvCodec, &bytes).expect("what is valid can be rebuilt");
+                Codec::<Event>::decode(&RkyvCodec, &bytes)
+                    .expect("a valid archive can be deserialised");
                 valid += 1;
             }
             Err(_) => refused += 1,
@@ -57,7 +58,7 @@ fn every_type(bytes: &[u8]) {
     fn one<T: WireType>(bytes: &[u8]) {
         if Codec::<T>::access(&RkyvCodec, bytes).is_ok() {
             let value =
-                Codec::<T>::decode(&RkyvCodec, bytes).expect("what is valid can be rebuilt");
+                Codec::<T>::decode(&RkyvCodec, bytes).expect("a valid archive can be deserialised");
             serde_json::to_string(&value).expect("text");
         }
     }
@@ -86,7 +87,7 @@ proptest! {
         drop(Envelope::<Subscribe>::open(&bytes, &registry, &BufferPool::new(PoolConfig::tiered()).expect("a pool"), 1000));
         let read = Envelope::<Subscribe>::read(&bytes, &registry);
         if let Ok(received) = read {
-            received.to_envelope().expect("what is valid can be rebuilt");
+            received.to_envelope().expect("a valid archive can be deserialised");
         }
     }
 

@@ -108,7 +108,7 @@ fn an_envelope_keeps_its_metadata() {
     assert_eq!(serde_json::from_str::<Envelope<Gap>>(&text).expect("sound"), envelope);
 }
 
-/// What the metadata say of the payload is how it is written, and none of it is taken for an archive.
+/// The payload is encoded as the metadata specify, and JSON or compressed bytes are never read as an archive.
 #[test]
 fn an_envelope_is_written_as_its_metadata_say() {
     let (registry, pool) = (event::registry().expect("a registry"), pool());
@@ -139,7 +139,7 @@ fn an_envelope_is_written_as_its_metadata_say() {
         }
     }
     assert!(lengths[1] < lengths[0] && lengths[3] < lengths[2], "{lengths:?}");
-    // What does not shrink is not marked as if it had.
+    // A payload that does not shrink is not marked as compressed.
     let metadata =
         MessageMetadata { compression: Some(Compression::Zstd), ..MessageMetadata::default() };
     let gap = Envelope::new("8", Gap { from: 1, to: 2, reason: GapReason::Expired });
@@ -241,7 +241,7 @@ fn versions_are_read_in_both_directions() {
     );
     let old_bytes = RkyvCodec.encode(&old, &pool).expect("archived");
     let new_bytes = RkyvCodec.encode(&new, &pool).expect("archived");
-    // A reader of version 2 that knows how version 1 becomes it.
+    // A reader of version 2 with a conversion from version 1.
     let mut builder = TypeRegistry::builder();
     builder
         .register_type::<v2::Thing>()
@@ -261,7 +261,7 @@ fn versions_are_read_in_both_directions() {
         reader.read::<v1::Thing>(&header::<v2::Thing>(), &new_bytes),
         Err(CodecError::UnknownVersion { version: 2, known: 1, .. })
     ));
-    // ... and a writer of version 2 that hears it writes version 1, or JSON, which passes over what it does not know.
+    // ... and a writer of version 2 then writes version 1, or JSON, whose readers skip unknown fields.
     let mut builder = TypeRegistry::builder();
     builder
         .register_type::<v2::Thing>()
@@ -401,7 +401,7 @@ fn a_message_is_header_and_archive_in_one_buffer_with_room_in_front() {
     let report = encoder.optimizer().report();
     let (name, stats, plan) = &report[0];
     assert_eq!((*name, stats.serialization_count), ("straightway.event", 300));
-    assert!(plan.pool && plan.reserve >= 300, "{plan:?}: it acts on what it saw");
+    assert!(plan.pool && plan.reserve >= 300, "{plan:?}: the plan follows the measurements");
 }
 
 #[test]

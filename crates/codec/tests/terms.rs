@@ -61,7 +61,7 @@ fn builds_that_only_know_the_header_read_the_rest() {
     assert_eq!((seen.metadata.ttl, seen.version), (Some(u64::from(u32::MAX) / 1000), 1));
 }
 
-/// Golden bytes: an envelope whose header says it all is written as it always was.
+/// Golden bytes: an envelope whose lifetime and version fit into the header keeps its original layout.
 #[test]
 fn the_layout_of_other_envelopes_is_frozen() {
     let (registry, pool) = (event::registry().expect("a registry"), pool());

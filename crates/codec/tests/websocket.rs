@@ -11,7 +11,7 @@ use straightway_codec::ws::{
 const LIMITS: Limits = Limits { max_message: 70_000, max_fragments: 16 };
 const KEY: [u8; 4] = [0x12, 0x34, 0x56, 0x78];
 
-/// What came out, owned.
+/// An owned copy of the reader's output.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Out {
     Text(String),
@@ -107,7 +107,7 @@ fn framing_at_every_length_class() {
 }
 
 #[test]
-fn a_message_that_arrives_whole_is_handed_on_from_where_it_lies() {
+fn a_message_that_arrives_whole_is_returned_in_place() {
     let mut bytes = frame(BINARY, &[7; 1000]);
     let range = bytes.as_ptr_range();
     let mut reader = FrameReader::new(Role::Server, LIMITS, false);
@@ -291,7 +291,7 @@ proptest! {
         prop_assert_eq!(read(Role::Server, deflated, in_pieces(&bytes, cuts)), whole);
     }
 
-    /// Sound frames in any order, and one bit that is not: what comes out does not depend on where it was cut.
+    /// Valid frames in any order, with one flipped bit. The output does not depend on how the input is split.
     #[test]
     fn frames_in_any_pieces_give_the_same(frames in proptest::collection::vec((prop::sample::select(vec![0x00, 0x01, 0x02, 0x80, TEXT, BINARY, CLOSE, PING, PONG, 0xc1, 0x42]), "[a-zµ]{0,130}"), 1..8), flip: Option<prop::sample::Index>, cuts in proptest::collection::vec(1..200usize, 0..20), deflated: bool) {
         let mut bytes: Vec<u8> = frames.iter().flat_map(|(first, payload)| frame(*first, payload.as_bytes())).collect();

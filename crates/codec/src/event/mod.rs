@@ -106,7 +106,7 @@ impl From<ArchivedKind> for Kind {
     }
 }
 
-/// What a purge covers: the meaning of `key` in a [`Kind::Purged`] event.
+/// The scope of a purge: the meaning of `key` in a [`Kind::Purged`] event.
 #[derive(
     Debug,
     Clone,
@@ -155,9 +155,9 @@ pub use self::{
 )]
 #[serde(default)]
 pub struct Event {
-    /// What happened.
+    /// The kind of event.
     pub kind: Kind,
-    /// The object's key; for [`Kind::Purged`] what `scope` says.
+    /// The object's key; for [`Kind::Purged`], its meaning depends on `scope`.
     pub key: String,
     /// The node's name.
     pub node: String,
@@ -176,7 +176,7 @@ pub struct Event {
     /// When it stops being served, in milliseconds since the Unix epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_ms: Option<u64>,
-    /// What a purge covers.
+    /// The scope of a purge.
     #[serde(skip_serializing_if = "is_key")]
     pub scope: PurgeScope,
 }
@@ -217,7 +217,7 @@ pub struct EventRef<'a> {
     pub etag: Option<&'a str>,
     /// End of life.
     pub expires_ms: Option<u64>,
-    /// What a purge covers.
+    /// The scope of a purge.
     pub scope: PurgeScope,
 }
 

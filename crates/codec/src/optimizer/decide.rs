@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn each_strategy_follows_from_what_was_measured() {
+    fn each_strategy_follows_from_the_measurements() {
         let none = Plan::default();
         assert_eq!(decide(&TypeStats::default(), none), none, "nothing is known");
         let small = decide(&stats(10, 200, 1), none);

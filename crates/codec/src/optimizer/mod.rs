@@ -34,7 +34,7 @@ pub enum OptimizerMode {
 pub struct TypeStats {
     /// Messages written.
     pub serialization_count: u64,
-    /// Of those, measured.
+    /// Messages that were measured.
     pub measured: u64,
     /// Time that the measured ones took.
     pub total_serialization_time: Duration,

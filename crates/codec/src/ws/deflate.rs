@@ -109,7 +109,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_end_in_an_answer(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
+        fn arbitrary_bytes_are_inflated_or_refused(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
             if let Ok(plain) = inflate(&bytes, 1000) {
                 prop_assert!(plain.len() <= 1000);
             }
