@@ -38,7 +38,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// What the relay has carried.
+/// Counters of the relay.
 #[derive(Debug, Default)]
 pub struct Counts {
     /// Frames from the device to the peer.
@@ -57,7 +57,7 @@ const BATCH: usize = 32;
 /// Type, addresses and origin of a message, which come before the frame.
 const HEADROOM: usize = 22;
 
-/// Carries frames both ways until it is told to stop.
+/// Carries frames both ways until it is stopped.
 pub fn relay(
     tap: &Tap,
     socket: UdpSocket,
@@ -147,7 +147,7 @@ fn inwards(
     let mut receiver = BatchReceiver::new(socket, options)?;
     while !stop.load(Ordering::Relaxed) {
         receiver.receive(PAUSE)?;
-        // Strangers are not answered.
+        // Ignore datagrams from other senders.
         for datagram in receiver.datagrams().filter(|datagram| datagram.from == peer) {
             match Message::parse(datagram.bytes).map(|message| message.packet) {
                 Ok(PacketType::Data(Data::ToUpstream(ToUpstream { payload, .. }))) => {

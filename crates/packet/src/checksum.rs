@@ -23,7 +23,7 @@ pub struct Checksum {
 }
 
 impl Checksum {
-    /// Of nothing.
+    /// The checksum of no bytes.
     pub const fn new() -> Self {
         Self { sum: 0, odd: false }
     }
@@ -132,7 +132,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn is_what_the_plain_way_gives_in_any_pieces(bytes in proptest::collection::vec(any::<u8>(), 0..3000), cuts in proptest::collection::vec(0..3000usize, 0..5)) {
+        fn matches_the_reference_checksum_for_any_split(bytes in proptest::collection::vec(any::<u8>(), 0..3000), cuts in proptest::collection::vec(0..3000usize, 0..5)) {
             prop_assert_eq!(checksum(&bytes), plain(&bytes));
             let mut cuts: Vec<usize> = cuts.into_iter().map(|cut| cut.min(bytes.len())).collect();
             cuts.extend([0, bytes.len()]);
@@ -145,7 +145,7 @@ mod tests {
         }
 
         #[test]
-        fn an_update_is_what_summing_again_gives(mut bytes in proptest::collection::vec(any::<u8>(), 4..100), at in 0..100usize, new: u16) {
+        fn an_update_equals_a_recomputed_checksum(mut bytes in proptest::collection::vec(any::<u8>(), 4..100), at in 0..100usize, new: u16) {
             // A real header is never all zeros, where the two forms of zero differ.
             bytes[0] = 0x45;
             let at = 2 + at % (bytes.len() - 3) / 2 * 2;

@@ -211,7 +211,7 @@ fn a_datagram_of_the_expected_length_is_not_marked() {
 }
 
 #[test]
-fn a_second_receiver_of_a_socket_gets_it_as_it_wants_it() {
+fn a_second_receiver_of_a_socket_applies_its_own_offload_setting() {
     let (socket, to) = socket();
     let options = |offload| ReceiveOptions { offload, ..ReceiveOptions::default() };
     drop(BatchReceiver::new(socket.clone(), options(Offload::Auto)).unwrap());
@@ -226,7 +226,7 @@ fn a_second_receiver_of_a_socket_gets_it_as_it_wants_it() {
 }
 
 #[test]
-fn joined_datagrams_are_taken_apart_whatever_else_the_kernel_says_of_them() {
+fn joined_datagrams_are_split_despite_other_control_messages() {
     let (mut sender, _) = sender(Offload::Auto);
     let (mut receiver, to) = receiver(Offload::Auto, 1500);
     // SO_TIMESTAMP and SO_TIMESTAMPING: time stamps of 96 bytes, in front of the datagrams' length.

@@ -93,7 +93,7 @@ fn overlapping_fragments_discard_the_datagram_and_later_fragments() {
     let whole = packet(false, 1, 9, &[1; 3000]);
     let pieces = fragments(&whole, 1020, 0);
     assert_eq!(pieces.len(), 4);
-    // From one byte back to one beyond, and one that says where the end is although there is more.
+    // A fragment shifted back into its predecessor, and one that falsely claims to be the last.
     let mut shifted = pieces[1].clone();
     set(&mut shifted, 6, 0x2000 + 124);
     let mut early_end = pieces[1].clone();

@@ -51,7 +51,7 @@ fn a_first_fragment_holds_the_whole_header_chain_or_is_refused() {
             }
         }
     }
-    // Those behind the first have no headers to hold.
+    // Later fragments need not contain headers.
     let behind = v6(44, &[&fragment_header(6, 16, false), &[1]]);
     assert_eq!(add(&mut Reassembler::default(), &behind, START).unwrap(), Outcome::Waiting);
 }
@@ -77,7 +77,7 @@ fn nothing_is_cut_within_its_header_chain() {
 
 #[test]
 fn destination_options_before_a_routing_header_are_repeated_with_it() {
-    // Options for the stops, the stops, options for the end, UDP.
+    // Destination options for the routers, routing header, options for the final destination, UDP.
     let headers =
         [[43, 0, 1, 4, 0, 0, 0, 0], [60, 0, 0, 0, 0, 0, 0, 0], [17, 0, 1, 4, 0, 0, 0, 0]].concat();
     let udp = [&[0, 1, 0, 2, 3, 240, 0, 0][..], &[9; 1000]].concat();
@@ -154,7 +154,7 @@ fn a_fragment_whose_end_cannot_be_is_not_cut_further() {
 }
 
 #[test]
-fn many_small_ones_do_not_push_out_the_few() {
+fn many_small_datagrams_do_not_displace_a_few_large_ones() {
     let mut reassembler = Reassembler::default();
     for host in 1000..1256 {
         let tiny = fragments(&packet(false, host, 1, &[6; 100]), 28, 0).swap_remove(0);

@@ -48,7 +48,7 @@ fn write(tap: &Tap, frame: &[u8]) {
 }
 
 #[test]
-fn the_kernel_answers_what_we_build_and_we_read_its_answers() {
+fn the_kernel_answers_our_packets_and_we_parse_its_answers() {
     let Some(pair) = Pair::new("tap") else { return };
     pair.within(0, || {
         let tap = Tap::create(Some("tap7")).expect("made as root");
@@ -225,7 +225,7 @@ fn the_ring_keeps_vlan_tags_and_tells_when_the_interface_goes_down() {
             let Some(block) = ring.next_block(Duration::from_millis(100)).unwrap() else {
                 continue;
             };
-            // Beside what the kernel says itself.
+            // The kernel also sends frames of its own.
             let ours =
                 |bytes: &[u8]| Ethernet::parse(bytes).is_ok_and(|frame| frame.source() == US);
             for packet in block.packets().filter(|packet| ours(packet.bytes)) {
@@ -242,10 +242,10 @@ fn the_ring_keeps_vlan_tags_and_tells_when_the_interface_goes_down() {
 
     run(&format!("ip -n {ns} link set tap8 down"));
     let down = loop {
-        assert!(Instant::now() < deadline, "it is told");
+        assert!(Instant::now() < deadline, "the ring reports that the interface is down");
         // Earlier packets may come first, but the calls must not return `None` for ever.
         match ring.next_block(SOON) {
-            Ok(block) => assert!(block.is_some(), "it waits, or tells why not"),
+            Ok(block) => assert!(block.is_some(), "the call returns a block or an error"),
             Err(error) => break error,
         }
     };
@@ -258,7 +258,7 @@ fn the_ring_keeps_vlan_tags_and_tells_when_the_interface_goes_down() {
 #[test]
 fn joined_packets_cross_the_cable_apart() {
     let Some(pair) = Pair::new("batch") else { return };
-    // Segments are cut before they enter the cable, as a network card would: what arrives are single packets.
+    // Segments are cut before they enter the cable, as a network card would, so single packets arrive.
     run(&format!(
         "ip netns exec {} ethtool -K wire0 tx-udp-segmentation off 2>/dev/null || true",
         pair.names[0]
@@ -280,7 +280,7 @@ fn joined_packets_cross_the_cable_apart() {
         )
         .unwrap();
         let socket = pair.within(0, || UdpSocket::bind(address(1)).unwrap());
-        // Room for all: what has left counts until it has arrived, and a full socket means more calls.
+        // Make room for all packets, because sent ones count against the buffer until they arrive, and a full socket means more calls.
         rustix::net::sockopt::set_socket_send_buffer_size_force(&socket, 4 << 20).unwrap();
         let mut sender = BatchSender::new(Arc::new(socket), SendOptions::default()).unwrap();
         for n in 0..100u8 {
@@ -301,7 +301,7 @@ fn joined_packets_cross_the_cable_apart() {
             (0..100).map(|n| (n, 1400)).chain([(200, 4000), (201, 4000)]).collect();
         assert_eq!(seen, expected, "{:?}", sender.stats());
         assert!(sender.stats().calls <= 6, "{:?}", sender.stats());
-        // The long ones went apart, which does not keep shorter ones from being joined.
+        // The long packets were sent separately, which does not keep shorter ones from being joined.
         assert_eq!(sender.stats().apart, 1);
         let before = sender.stats().messages;
         for n in 0..40u8 {
@@ -324,7 +324,7 @@ fn every_frame_of_a_real_conversation_reads() {
     let (mut kinds, deadline) = ([0; 2], Instant::now() + SOON);
     loop {
         let Some(block) = ring.next_block(Duration::from_millis(200)).unwrap() else {
-            // All that has to come, and quiet since; the kernel may be late with the last block.
+            // Stop when all expected frames have arrived and the link is quiet. The kernel may be late with the last block.
             if (kinds[0] >= 2 && kinds[1] >= 4) || Instant::now() > deadline {
                 break;
             }

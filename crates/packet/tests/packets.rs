@@ -103,7 +103,7 @@ fn rebuilt(frame: &Frame<'_>) -> Option<Vec<u8>> {
 }
 
 #[test]
-fn packets_by_another_hand_are_read_and_built_again_byte_by_byte() {
+fn packets_of_another_program_are_parsed_and_rebuilt_identically() {
     let packets = recorded();
     assert_eq!(packets.len(), 47);
     let mut built = 0;
@@ -119,7 +119,7 @@ fn packets_by_another_hand_are_read_and_built_again_byte_by_byte() {
         }
     }
     assert_eq!(built, 44);
-    // What only the views know.
+    // Packets that the views can read but the builders cannot make.
     let [.., arp, routed, extended, piece] = &packets[..] else { panic!("they are there") };
     let Network::Arp(arp) = Frame::parse(arp).unwrap().network else { panic!("it is ARP") };
     assert_eq!(
@@ -251,7 +251,7 @@ proptest! {
 
 /// Every field of every layer that can be reached.
 fn read_everything(bytes: &[u8]) {
-    // A frame is refused without a word first; what is wrong is then found in one of its layers.
+    // The parser first refuses a frame without details, then finds the error in one of its layers.
     let wordless = |error| matches!(error, PacketError::Truncated { layer: "frame", .. });
     assert!(!Frame::parse(bytes).is_err_and(wordless));
     if let Ok(frame) = Frame::parse(bytes) {

@@ -21,7 +21,7 @@ fn all(file: &[u8]) -> Result<Vec<(Duration, Vec<u8>, u32)>, PacketError> {
 }
 
 #[test]
-fn another_hands_file_is_read_and_written_again_the_same() {
+fn a_file_of_another_program_is_read_and_rewritten_identically() {
     let packets = all(RECORD).expect("reads");
     assert_eq!(packets.len(), 47);
     let mut again = Vec::new();
@@ -63,7 +63,7 @@ fn the_bits_above_the_link_type_are_not_part_of_it() {
 }
 
 #[test]
-fn a_packet_that_is_too_long_to_keep_is_cut_and_its_length_told() {
+fn an_oversized_packet_is_truncated_and_keeps_its_original_length() {
     let (giant, len) = (vec![7; 300_000], MAX_SNAPLEN as usize);
     for pieces in [vec![&giant[..]], vec![&giant[..10], &giant[..len - 20], &giant[..20], &[1]]] {
         let mut file = Vec::new();

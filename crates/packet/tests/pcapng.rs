@@ -80,7 +80,7 @@ fn file(big: bool) -> File {
 }
 
 #[test]
-fn another_hands_file_holds_what_its_pcap_holds() {
+fn a_file_of_another_program_has_the_same_packets_as_its_pcap() {
     let packets = all(RECORD).expect("reads");
     let mut reader = pcap::Reader::new(&include_bytes!("data/scapy.pcap")[..]).unwrap();
     let mut buffer = Vec::new();

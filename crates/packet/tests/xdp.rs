@@ -30,7 +30,7 @@ fn frames_go_past_the_stack_both_ways() {
     let frame = |n: u16| builder.build(&[&n.to_be_bytes()[..], &[7; 1400]].concat()).unwrap();
     let (mut sent, mut seen, deadline) = (0, Vec::new(), Instant::now() + SOON);
     while seen.len() < 500 && Instant::now() < deadline {
-        // The next when those before are here: so there are places left for the kernel's own frames.
+        // Send the next batch only after the previous one has arrived, to leave ring slots for the kernel's own frames.
         if sent < 500 && usize::from(sent) == seen.len() {
             let frames: Vec<_> = (sent..(sent + 32).min(500)).map(frame).collect();
             sent += u16::try_from(sender.send(frames.iter().map(Vec::as_slice)).unwrap()).unwrap();
@@ -54,7 +54,11 @@ fn frames_go_past_the_stack_both_ways() {
     }
     assert!(matches!(sender.send([&[0; 3000][..]]), Err(PacketError::TooLong { .. })));
     let short = frame(0);
-    assert_eq!(sender.send([&short, &[0; 3000][..]]).unwrap(), 1, "those before it are told");
+    assert_eq!(
+        sender.send([&short, &[0; 3000][..]]).unwrap(),
+        1,
+        "frames before the oversized one are counted"
+    );
     // After the socket is closed, the kernel's stack gets the queue back.
     drop((sender, receiver));
     let [from, to] = [1, 2].map(|host| format!("10.77.0.{host}:7000"));

@@ -51,7 +51,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn groups_are_what_the_kernel_cuts_into_the_same_packets(
+        fn kernel_segmentation_restores_the_grouped_packets(
             queue in proptest::collection::vec((0..3u8, 0..6usize, any::<bool>()), 1..300), join: bool,
         ) {
             let lens = [0, 1, 700, 1200, 9000, 65_507];

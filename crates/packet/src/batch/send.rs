@@ -18,7 +18,7 @@ use crate::sys::mmsg::{Outgoing, SendMany};
 pub struct SendOptions {
     /// Capacity of the queue, in packets.
     pub queue: usize,
-    /// The kernel's help.
+    /// The kernel offloads to use.
     pub offload: Offload,
 }
 

@@ -13,7 +13,7 @@ use crate::view::{EtherType, VlanTag};
 pub struct RingOptions {
     /// Size of a block in bytes: a power of two, and at least 64 KiB. The default is 1 MiB.
     pub block_bytes: usize,
-    /// Blocks (32 unless told).
+    /// Number of blocks. The default is 32.
     pub blocks: usize,
     /// How long the kernel waits for more packets before it returns a block that is not full. The default is 60 ms.
     pub retire: Duration,

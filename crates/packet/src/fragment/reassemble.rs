@@ -271,7 +271,7 @@ impl Reassembler {
         self.due = next;
     }
 
-    /// Counts what breaks a rule.
+    /// Counts invalid fragments.
     fn refuse<T>(&mut self, checked: Result<T, PacketError>) -> Result<T, PacketError> {
         self.stats.refused += u64::from(checked.is_err());
         checked

@@ -51,7 +51,7 @@ pub(super) fn header_chain(mut headers: ExtensionHeaders<'_>) -> Result<usize, P
     }
     let rest = headers.rest();
     let upper = match headers.next_header() {
-        // Its length with options is in it, if it is there.
+        // The header's length field, if present, includes the options.
         protocol::TCP => rest.get(12).map_or(20, |offset| usize::from(offset >> 4) * 4).max(20),
         protocol::UDP | protocol::ICMPV6 => 8,
         _ => 0,

@@ -96,7 +96,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn addresses_come_back(v4: [u8; 4], v6: [u8; 16], port: u16, flow: u32, scope: u32) {
+        fn addresses_round_trip(v4: [u8; 4], v6: [u8; 16], port: u16, flow: u32, scope: u32) {
             let v4 = SocketAddr::from((v4, port));
             let v6 = SocketAddr::from(SocketAddrV6::new(v6.into(), port, flow, scope));
             prop_assert_eq!(RawAddress::new(&v4).to_socket_addr(), Some(v4));

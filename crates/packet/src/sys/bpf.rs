@@ -67,7 +67,7 @@ pub(super) fn load(map: BorrowedFd<'_>) -> io::Result<OwnedFd> {
         // r1 = the map; the value is its descriptor
         instruction(0x18, 0x11, 0, word(map)),
         instruction(0, 0, 0, 0),
-        // r3 = XDP_PASS: what becomes of frames of a queue that is not in the map
+        // r3 = XDP_PASS: the action for frames of a queue that is not in the map
         instruction(0xb7, 0x03, 0, 2),
         // return bpf_redirect_map(r1, r2, r3)
         instruction(0x85, 0, 0, 51),

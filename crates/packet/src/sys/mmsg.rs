@@ -15,7 +15,7 @@ use super::sockopt::{SOL_UDP, UDP_GRO, UDP_SEGMENT};
 #[repr(C, align(8))]
 struct Control<const BYTES: usize>([u8; BYTES]);
 
-/// Room for all that the kernel may say of a received message. The length of its datagrams comes behind time stamps, marks
+/// Room for all control messages of a received message. The length of its datagrams comes behind time stamps, marks
 /// and other things that the program may have asked the socket for.
 const CONTROL_BYTES: usize = 1024;
 /// Header of a control message: length, level, type.
@@ -65,7 +65,7 @@ impl SendMany {
     /// of them is refused.
     ///
     /// # Errors
-    /// That of the first message.
+    /// The error of the first message.
     pub(crate) fn send<'a, P: AsRef<[u8]> + 'a>(
         &mut self,
         fd: BorrowedFd<'_>,
@@ -84,7 +84,7 @@ impl SendMany {
                 self.slices.push(libc::iovec { iov_base: base, iov_len: packet.len() });
             }
         }
-        // Only now, as the vectors do not move any more.
+        // Take the pointers only now, because the vectors no longer reallocate.
         let mut slices = self.slices.as_mut_slice();
         let parts = self.names.iter_mut().zip(&mut self.controls);
         for (message, (name, control)) in messages.zip(parts) {
@@ -114,7 +114,7 @@ impl SendMany {
 
 const SEGMENT_SPACE: usize = (CMSG_HEADER + size_of::<u16>()).next_multiple_of(align_of::<usize>());
 
-/// A control message that says into which lengths to cut; zeros without.
+/// A control message with the segment length, or zeros if there is none.
 fn segment_control(segment: Option<u16>) -> Control<SEGMENT_SPACE> {
     let mut control = Control([0; SEGMENT_SPACE]);
     if let Some(segment) = segment {
@@ -176,11 +176,11 @@ impl ReceiveMany {
         }
     }
 
-    /// Receives what is there without waiting, one message into each buffer (over its whole capacity); appends what
-    /// they were to `into`. Buffers beyond the structures' room are left out.
+    /// Receives pending messages without waiting, one message into each buffer (over its whole capacity); appends their source, length and
+    /// flags to `into`. Buffers beyond the structures' room are left out.
     ///
     /// # Errors
-    /// That of the call: `WouldBlock` when nothing is there.
+    /// The system call's error; `WouldBlock` if no message is pending.
     pub(crate) fn receive(
         &mut self,
         fd: BorrowedFd<'_>,
@@ -245,7 +245,7 @@ fn controls(mut control: &[u8]) -> (Option<usize>, Option<u32>) {
         let Some(data) = control.get(CMSG_HEADER..len) else { break };
         match (level, kind) {
             (SOL_UDP, UDP_GRO) => {
-                // An int since Linux 5.0; its lower half says it all.
+                // An int since Linux 5.0; the value fits into its lower half.
                 let value = data.first_chunk().map(|value| i32::from_ne_bytes(*value));
                 segment = value.and_then(|value| usize::try_from(value).ok());
             }

@@ -121,7 +121,7 @@ impl PacketRing {
     /// Gives a block back to the kernel.
     pub(crate) fn release(&mut self, n: usize) {
         if let Some(status) = self.status(n) {
-            // Release: what was read from the block was read before.
+            // Release: all reads of the block happen before the kernel reuses it.
             status.store(STATUS_KERNEL, Ordering::Release);
         }
     }

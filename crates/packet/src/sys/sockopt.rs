@@ -100,7 +100,7 @@ mod tests {
             poll(socket.as_fd(), false, None)
         });
         let thread = is_ready.recv().expect("it runs");
-        // As often as it takes: the first ones may come before it waits.
+        // Repeat the signal, because the first ones may arrive before the thread waits.
         while !waiting.is_finished() {
             // SAFETY: the thread is not joined yet, so that its handle is valid.
             unsafe { libc::pthread_kill(thread, libc::SIGUSR1) };

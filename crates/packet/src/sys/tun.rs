@@ -28,7 +28,7 @@ pub(crate) fn attach(file: &File, name: &str) -> io::Result<String> {
     Ok(name.map(|byte| char::from(byte.to_ne_bytes()[0])).collect())
 }
 
-/// Says which offloads frames may need: none, so that every frame is one as on a cable. The setting belongs to the
+/// Disables all offloads, so that every frame is as it would be on the wire. The setting belongs to the
 /// device and would outlive a process that had set it otherwise.
 pub(crate) fn no_offload(file: &File) -> io::Result<()> {
     const NONE: libc::c_ulong = 0;

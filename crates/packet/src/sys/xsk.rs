@@ -278,7 +278,7 @@ impl Xsk {
         self.transmit.push(libc::xdp_desc { addr: address, len, options: 0 })
     }
 
-    /// Has the kernel send what is queued, and takes back the frames that it is done with.
+    /// Asks the kernel to send the queued packets, and reclaims completed frames.
     pub(crate) fn kick(&mut self) -> io::Result<()> {
         let fd = self.socket.as_raw_fd();
         // SAFETY: sendto(2) without a buffer and an address reads nothing.
@@ -289,7 +289,7 @@ impl Xsk {
             self.free.push(address);
         }
         match kicked {
-            // It has taken some, and wants to be asked again.
+            // The kernel needs another call to send the remaining packets.
             Err(error)
                 if matches!(
                     error.raw_os_error(),

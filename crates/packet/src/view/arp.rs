@@ -13,7 +13,7 @@ pub struct Arp<'a>(&'a [u8; 28]);
 const LAYER: &str = "arp";
 
 impl<'a> Arp<'a> {
-    /// Reads a packet; what follows is padding.
+    /// Reads a packet. Trailing bytes are padding.
     ///
     /// # Errors
     /// [`PacketError::Truncated`]; [`PacketError::BadField`] for anything but IPv4 over Ethernet.
@@ -37,7 +37,7 @@ impl<'a> Arp<'a> {
         Ok(Self(header))
     }
 
-    /// 1: a question, 2: an answer.
+    /// 1: request, 2: reply.
     pub fn operation(&self) -> u16 {
         be16(self.0, 6)
     }
@@ -47,7 +47,7 @@ impl<'a> Arp<'a> {
         (MacAddr(field(self.0, 8)), Ipv4Addr::from(field(self.0, 14)))
     }
 
-    /// The addresses that it is about.
+    /// The target's addresses.
     pub fn target(&self) -> (MacAddr, Ipv4Addr) {
         (MacAddr(field(self.0, 18)), Ipv4Addr::from(field(self.0, 24)))
     }

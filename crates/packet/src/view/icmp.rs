@@ -4,7 +4,7 @@ use crate::checksum::checksum;
 use crate::error::PacketError;
 use crate::field::be16;
 
-/// Whose control messages they are.
+/// The IP version of an ICMP message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IcmpVersion {
     /// IPv4's.
@@ -72,7 +72,7 @@ impl<'a> Icmp<'a> {
         crate::field::field(self.header, 4)
     }
 
-    /// The echo that it is, if it is one.
+    /// The message as an echo request or reply; `None` for other types.
     pub fn echo(&self) -> Option<Echo> {
         let reply = match (self.version, self.kind()) {
             (IcmpVersion::V4, 8) | (IcmpVersion::V6, 128) => false,

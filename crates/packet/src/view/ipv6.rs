@@ -132,7 +132,7 @@ impl<'a> Ipv6<'a> {
                     fragment = Some(found);
                 }
                 if found.offset > 0 {
-                    // What follows is from the middle of the packet.
+                    // The remaining bytes are from the middle of the packet.
                     break;
                 }
             }
