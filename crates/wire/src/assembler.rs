@@ -33,7 +33,7 @@ impl Assembler {
         Self { limits: limits.clamped(), open: Vec::new(), promised: 0 }
     }
 
-    /// Forgets what is under way.
+    /// Discards all incomplete messages.
     pub(crate) fn clear(&mut self) {
         self.open = Vec::new();
         self.promised = 0;

@@ -7,9 +7,9 @@ use crate::frame::Frame;
 use crate::header::{Compressed, Compression, MessageHeader};
 use crate::limits::Limits;
 
-/// Feature bit of [`crate::Hello`]: the speaker reads payloads compressed with zstd.
+/// Feature bit of [`crate::Hello`]: the sender reads payloads compressed with zstd.
 pub const FEATURE_ZSTD: u64 = 1;
-/// Feature bit of [`crate::Hello`]: the speaker reads payloads compressed with LZ4.
+/// Feature bit of [`crate::Hello`]: the sender reads payloads compressed with LZ4.
 pub const FEATURE_LZ4: u64 = 2;
 /// Shorter payloads are not compressed.
 pub const COMPRESS_FROM: usize = 4 << 10;
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_becomes_an_eighth_smaller_is_compressed() {
+    fn a_payload_is_compressed_only_if_it_shrinks_by_an_eighth() {
         // This number of random bytes, then zeros.
         let mixed = |noise: usize| -> Vec<u8> {
             let mut state = 1_u32;

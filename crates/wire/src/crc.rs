@@ -7,7 +7,7 @@ const SHORT: usize = 24;
 /// The contribution of a byte, by its distance from the end of a group of eight.
 static TABLES: [[u32; 256]; 16] = tables();
 
-/// Of bytes that lie together.
+/// The checksum of contiguous bytes.
 #[inline]
 pub fn crc32c(bytes: &[u8]) -> u32 {
     if bytes.len() <= SHORT {
@@ -86,7 +86,7 @@ const fn tables() -> [[u32; 256]; 16] {
     tables
 }
 
-/// Of bytes that come in parts.
+/// A running checksum of bytes that arrive in parts.
 #[derive(Debug)]
 pub struct Crc32c(u32);
 

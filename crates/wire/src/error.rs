@@ -134,7 +134,7 @@ pub enum WireError {
     RaftMessage {
         /// The rule that it breaks.
         rule: &'static str,
-        /// With which values.
+        /// The values that break it.
         detail: String,
     },
     /// The bytes are not a valid value of the expected kind.
@@ -168,9 +168,9 @@ pub enum WireError {
     /// The peer refused a request.
     #[error("the peer refused a request: {text} (code {code})")]
     Peer {
-        /// For programs.
+        /// The machine-readable code.
         code: u16,
-        /// For people.
+        /// The human-readable text.
         text: String,
     },
     /// The parser has failed before. It ignores further bytes, because it cannot find the start of the next frame.

@@ -14,9 +14,9 @@ pub enum Compression {
 /// Codec and original length of a compressed payload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Compressed {
-    /// By which means.
+    /// The codec.
     pub codec: Compression,
-    /// Bytes before.
+    /// Uncompressed length in bytes.
     pub uncompressed_len: u32,
 }
 

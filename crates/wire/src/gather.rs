@@ -69,7 +69,7 @@ impl Gather {
     /// Uninitialised room to read the next bytes into, at most `most`.
     pub(crate) fn spare(&mut self, most: usize) -> Limit<&mut Vec<u8>> {
         if self.bytes.is_empty() {
-            // So far there is only the peer's word for the length, so allocate no more than this.
+            // The peer has only announced the length so far, so allocate no more than this.
             let first = self.missing().min(most).min(FIRST_BYTES);
             self.bytes.reserve_exact(first);
             return (&mut self.bytes).limit(first);

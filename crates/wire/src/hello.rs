@@ -36,7 +36,7 @@ pub struct Hello {
     pub raft_id: u64,
     /// The id of the log.
     pub storage: [u8; 16],
-    /// Counts the speaker's starts.
+    /// Counts the sender's starts.
     pub boot: u64,
     /// Largest message that the sender accepts.
     pub max_message: u32,
@@ -107,7 +107,7 @@ impl Hello {
         Ok(hello)
     }
 
-    /// What this side and the other have in common.
+    /// The version, features and message limit that both sides support.
     pub fn agree(&self, other: &Self) -> Agreed {
         Agreed {
             minor: self.minor.min(other.minor),
@@ -134,9 +134,9 @@ pub fn encode_hello(out: &mut Segments, hello: &Hello) -> Result<(), WireError> 
 /// The payload of a Close or an Error: a code and a text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Notice {
-    /// For programs.
+    /// The machine-readable code.
     pub code: u16,
-    /// For people.
+    /// The human-readable text.
     pub text: String,
 }
 

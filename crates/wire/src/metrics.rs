@@ -178,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bounds_belong_to_what_is_below_them() {
+    fn histogram_upper_bounds_are_inclusive() {
         let metrics = WireMetrics::default();
         for len in [0, 64, 65, LARGE_MESSAGE_THRESHOLD, LARGE_MESSAGE_THRESHOLD + 1, 20 << 20] {
             metrics.sent(len, len > 20_000);

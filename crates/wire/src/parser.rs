@@ -186,7 +186,7 @@ impl FrameParser {
         self.waited = self.waited.saturating_add(time);
     }
 
-    /// Whether the last frame's payload is a slice of what was fed, and keeps all of that in memory.
+    /// Whether the last frame's payload is a slice of an input buffer, and so keeps that whole buffer in memory.
     pub fn was_sliced(&self) -> bool {
         self.was_sliced
     }

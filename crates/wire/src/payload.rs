@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_refuses_leaves_nothing_behind() {
+    fn failed_serialisation_leaves_the_buffer_unchanged() {
         struct Refuses;
         impl Serialize for Refuses {
             fn serialize<S: serde::Serializer>(&self, _: S) -> Result<S::Ok, S::Error> {

@@ -91,7 +91,7 @@ impl<T> Ring<T> {
         false
     }
 
-    /// Things in it.
+    /// Number of items.
     pub fn len(&self) -> usize {
         self.queue.len()
     }
@@ -101,7 +101,7 @@ impl<T> Ring<T> {
         self.queue.is_empty()
     }
 
-    /// Bytes that those hold.
+    /// Total bytes of the items.
     pub fn bytes(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)
     }

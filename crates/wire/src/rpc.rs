@@ -126,7 +126,7 @@ impl RpcResponseView {
         Ok(Self { raw, flags, error_end })
     }
 
-    /// Whether it was done.
+    /// Whether the call succeeded.
     pub fn success(&self) -> bool {
         self.flags & SUCCESS != 0
     }
@@ -136,7 +136,7 @@ impl RpcResponseView {
         (self.flags & HAS_PAYLOAD != 0).then(|| self.raw.slice(self.error_end..))
     }
 
-    /// Why it was not done.
+    /// The error message.
     pub fn error(&self) -> Option<&str> {
         (self.flags & HAS_ERROR != 0).then(|| checked(&self.raw[4..self.error_end]))
     }
@@ -145,9 +145,9 @@ impl RpcResponseView {
 /// The answer of a service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RpcReply {
-    /// Done, with this result.
+    /// Success, with the result.
     Ok(Bytes),
-    /// Not done, and why.
+    /// Failure, with the error message.
     Err(String),
 }
 

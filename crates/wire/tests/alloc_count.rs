@@ -101,7 +101,7 @@ fn reading_allocates_only_for_messages_in_pieces() {
 }
 
 #[test]
-fn a_call_is_looked_at_where_it_lies() {
+fn a_call_is_read_in_place() {
     let mut out = Segments::default();
     let header = MessageHeader::new(MessageType::Request).with_request_id([1; 16]);
     encode_request(&mut out, &header, "catalogue", "propose", noise(900)).expect("fits");
@@ -119,7 +119,7 @@ fn a_call_is_looked_at_where_it_lies() {
 
 /// A peer that announces a long payload and sends little of it.
 #[test]
-fn nothing_is_allocated_on_a_headers_word() {
+fn nothing_is_allocated_for_an_announced_length() {
     let announced =
         MessageHeader { payload_len: 16 << 20, ..MessageHeader::new(MessageType::RaftMessage) };
     let mut bytes = BytesMut::new();

@@ -71,7 +71,7 @@ proptest! {
         parser.feed(damaged.into());
         match parser.next_frame() {
             Err(_) => {}
-            // Either more is waited for, or the flip is in a payload that carries no sum.
+            // Either the parser waits for more bytes, or the flip is in a payload that carries no sum.
             Ok(None) => prop_assert!(at < 2, "{at}"),
             Ok(Some(back)) => {
                 prop_assert_eq!(back.header, expected.header);
@@ -157,7 +157,7 @@ fn exactly_64_kib_are_one_frame_and_one_byte_more_is_chunked() {
 }
 
 #[test]
-fn another_threshold_decides_what_is_chunked() {
+fn a_custom_threshold_decides_which_messages_are_chunked() {
     let raft = raft::prelude::Message { context: noise(1000), ..Default::default() };
     let raft_len = encoded_len(&raft);
     for threshold in [0, 999, 1000, 1 << 20] {

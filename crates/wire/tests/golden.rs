@@ -17,7 +17,7 @@ fn golden(name: &str) -> Bytes {
     std::fs::read(path).expect("a golden file").into()
 }
 
-/// What is written is the golden file; answers with the messages that it is read as.
+/// Asserts that the written bytes equal the golden file, and returns the messages parsed from it.
 fn same(name: &str, write: impl FnOnce(&mut Segments) -> Result<(), WireError>) -> Vec<Frame> {
     assert_eq!(samples::written(write), golden(name), "{name}");
     read(name)
@@ -101,7 +101,7 @@ fn hello_and_notices() {
     assert_eq!(Hello::decode(&back.payload).expect("sound"), hello);
     let later = read("later").remove(0);
     assert_eq!(later.payload.len(), 68);
-    assert_eq!(Hello::decode(&later.payload).expect("what is known of it"), hello);
+    assert_eq!(Hello::decode(&later.payload).expect("the known fields"), hello);
     let close = one("close", |out| encode_close(out, 65, "not a member"));
     let expected = Notice { code: 65, text: "not a member".to_owned() };
     assert_eq!(Notice::decode(&close.payload).expect("sound"), expected);
@@ -129,7 +129,7 @@ fn chunked_messages() {
     assert_eq!(message.header.request_id, Some(ID));
     assert_eq!(message.header.msg_type, MessageType::RaftMessage);
     assert_eq!(read("aborted"), []);
-    // What the writer makes of a message is framed alike.
+    // The chunk writer's output has the same framing.
     let header = MessageHeader::new(MessageType::RaftMessage).with_request_id(ID);
     let hello_world = Bytes::from_static(b"hello world");
     let chunks = samples::chunks(ChunkWriter::new(header, [hello_world], 7).expect("short"));

@@ -16,7 +16,7 @@ use straightway_wire::{
     encode_frame, encode_hello, encode_request, encode_response,
 };
 
-/// Answers `echo` at once, keeps `later`, and has too much to say about `long`.
+/// Answers `echo` at once, keeps `later`, and returns an oversized result for `long`.
 #[derive(Default)]
 struct Service {
     kept: Mutex<Vec<Ticket>>,
@@ -60,7 +60,7 @@ impl Side {
         Self { handler, ring, service, pending, metrics, ids, out }
     }
 
-    /// Handles what is in `wire`, and answers with what it wrote and the last event.
+    /// Handles the messages in `wire`. Returns the handler's output and the last event.
     fn handle(&mut self, wire: Bytes) -> (Bytes, Result<Option<Event>, WireError>) {
         let mut parser = MessageParser::new(Limits::default());
         parser.feed(wire);
@@ -247,7 +247,7 @@ fn raft_messages_go_to_the_ring_with_their_entries_where_they_arrived() {
     let (from, message) = side.ring.pop().expect("two");
     assert_eq!((from, &message), (3, &append(5000)));
     let data = message.entries[0].data.as_ptr();
-    assert!(bytes.as_ptr_range().contains(&data), "a slice of what was received");
+    assert!(bytes.as_ptr_range().contains(&data), "a slice of the received buffer");
     let garbled = Frame::new(MessageType::RaftMessage, None, Bytes::from_static(&[0xff; 9]));
     let (_, event) = side.handle(samples::encoded(&garbled).0);
     assert!(matches!(event, Ok(Some(Event::Refused(_)))));

@@ -35,7 +35,7 @@ fn refused(bytes: Bytes) -> WireError {
 }
 
 #[test]
-fn every_lie_of_a_header_has_its_error() {
+fn each_fault_of_a_header_has_its_own_error() {
     use WireError as E;
     assert!(matches!(refused(Bytes::from_static(b"\x52")), E::BadMagic { found: 0x52 }));
     for len in [0, 1, 15] {
@@ -177,7 +177,7 @@ fn chunks_that_do_not_fit_together_are_refused() {
         );
         assert!(matches!(parser.next_message(), Err(WireError::Failed { .. })), "{what}");
     }
-    // What has ended makes room for others, and its number is free again.
+    // A message that has ended makes room for others, and its number is free again.
     let mut parser = MessageParser::new(limits);
     for _ in 0..10 {
         for frame in [begin(1, 300_000 - 65_000), chunk(1, 1, 10)] {
@@ -254,7 +254,7 @@ proptest! {
     }
 
     #[test]
-    fn calls_come_back(
+    fn calls_round_trip(
         service in "\\PC{0,20}", method in "\\PC{0,20}", payload: Vec<u8>,
         success: bool, result: Option<Vec<u8>>, error in prop::option::of("\\PC{0,300}"),
     ) {
@@ -266,7 +266,7 @@ proptest! {
         response.encode(&mut out);
         let back = RpcResponse::decode(&samples::joined(&mut out)).expect("sound");
         if let (Some(sent), Some(came)) = (&mut response.error, &back.error) {
-            // Long texts are cut off, within a character never.
+            // Long texts are truncated at a character boundary.
             prop_assert!(sent.starts_with(came) && (sent == came || came.len() > 1020));
             sent.clone_from(came);
         }

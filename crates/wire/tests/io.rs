@@ -46,7 +46,7 @@ impl AsyncWrite for Recorder {
         _: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        assert!(self.vectored, "asked for what it does not offer");
+        assert!(self.vectored, "a vectored write to a stream that does not support it");
         self.calls.push(slices.iter().map(|slice| (slice.as_ptr(), slice.len())).collect());
         for slice in slices {
             self.bytes.extend_from_slice(slice);
@@ -77,7 +77,7 @@ async fn a_small_message_is_one_write_with_the_payload_where_it_is() {
     assert!(stream.calls[0].contains(&(payload.as_ptr(), 3000)));
     assert_eq!(stream.bytes.len(), message.total_size as usize);
 
-    // Where slices cannot be written, what is short is copied together.
+    // Without vectored writes, short parts are copied into one buffer.
     for (len, writes) in [(4, 1), (769, 1), ((16 << 10) - 16, 1), (16 << 10, 2)] {
         let payload = noise(len);
         let mut stream = Recorder::default();
@@ -216,14 +216,14 @@ async fn nothing_is_waited_for_longer_than_allowed() {
 
 /// A peer that sends a byte now and then reaches the timeout of the whole message.
 #[tokio::test(start_paused = true)]
-async fn a_message_has_its_time_from_its_first_byte_on() {
+async fn the_timeout_of_a_message_starts_at_its_first_byte() {
     let config = IoConfig { timeout: Duration::from_secs(2), idle: None, ..IoConfig::default() };
     let (alive, _) = samples::encoded(&Frame::new(MessageType::Heartbeat, None, Bytes::new()));
     let header = MessageHeader::new(MessageType::Request);
     let mut long = Vec::new();
     write_payload(&mut long, header, &noise(200_000), PATIENCE).await.expect("written");
     let (short, _) = samples::encoded(&Frame::new(MessageType::Request, None, noise(3000)));
-    // A chunk has a second more than nothing, the whole message three; others between its chunks change nothing.
+    // The timeout grows by one second for a chunk, and by three for the whole message. Messages between the chunks do not extend it.
     let chunk = 33 + 26 + CHUNK_BYTES;
     let cases =
         [(&short[..100], &b"x"[..], 2), (&long[..30_000], b"x", 3), (&long[..chunk], &alive, 5)];
@@ -256,7 +256,7 @@ async fn a_message_has_its_time_from_its_first_byte_on() {
     }
 }
 
-/// Takes a little at a time, and a second for it.
+/// A writer that takes a second for each short write.
 struct Slow(Option<Pin<Box<tokio::time::Sleep>>>, usize);
 
 impl AsyncWrite for Slow {
@@ -283,7 +283,7 @@ impl AsyncWrite for Slow {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_write_has_its_time() {
+async fn each_write_has_its_own_timeout() {
     let mut stream = Slow(None, 0);
     let mut out = Segments::default();
     for _ in 0..10 {
@@ -343,7 +343,7 @@ async fn a_stream_that_ends_half_way_is_an_error() {
 }
 
 #[tokio::test]
-async fn other_messages_between_chunks_are_for_the_reader_of_many() {
+async fn interleaved_messages_need_a_message_reader() {
     let mut wire = Vec::new();
     let payload = noise(LARGE_MESSAGE_THRESHOLD + 1);
     let message = ZeroCopyMessage::new_borrowed(MessageType::Request, None, &payload);

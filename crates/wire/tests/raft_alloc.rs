@@ -1,4 +1,4 @@
-//! What encoding and decoding Raft messages allocate and copy.
+//! Allocations and copies made while encoding and decoding Raft messages.
 #![allow(clippy::expect_used, clippy::unwrap_used, reason = "a test that cannot go on says so")]
 mod messages;
 
@@ -127,7 +127,7 @@ fn borrowed() {
 
 #[test]
 fn a_length_allocates_nothing() {
-    // Four gigabytes of entry, of context, of snapshot; and an entry with so much data.
+    // Four gigabytes of entry, of context, of snapshot, announced but not sent.
     for hostile in [
         [0x3a, 0xff, 0xff, 0xff, 0xff, 0x0f],
         [0x62, 0xff, 0xff, 0xff, 0xff, 0x0f],

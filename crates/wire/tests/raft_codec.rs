@@ -38,7 +38,7 @@ fn forms(message: &Message) -> Vec<Vec<u8>> {
 
 proptest! {
     #[test]
-    fn the_library_writes_what_we_write_and_reads_it(message in message()) {
+    fn the_library_writes_the_same_bytes_and_reads_ours(message in message()) {
         let theirs = message.write_to_bytes().expect("encoded");
         prop_assert_eq!(encoded_len(&message), theirs.len());
         for ours in forms(&message) {
@@ -99,7 +99,7 @@ proptest! {
         for bytes in [noise, damaged, cut] {
             if let Ok(ours) = fast(&bytes) {
                 let mut theirs = Message::default();
-                theirs.merge_from_bytes(&bytes).expect("what we take is sound");
+                theirs.merge_from_bytes(&bytes).expect("the library accepts every message that we accept");
                 // The library keeps unknown fields, our encoder drops them.
                 prop_assert_eq!(serialize_raft_message_fast(&ours).expect("encoded"), serialize_raft_message_fast(&theirs).expect("encoded"));
             }
@@ -229,10 +229,10 @@ fn counts_are_limited() {
     let most = [&[0x08, 3], entry.repeat(MAX_ENTRIES).as_slice()].concat();
     assert_eq!(fast(&most).expect("sound").entries.len(), MAX_ENTRIES);
     assert!(refused(&[most.as_slice(), &entry].concat()).contains("more entries"));
-    // The same apart from one another.
+    // The same, with other fields between the entries.
     let apart = [0x08, 3, 0x3a, 2, 0x18, 1].repeat(MAX_ENTRIES + 1);
     assert!(refused(&apart).contains("more entries"));
-    // What takes more memory than it has bytes.
+    // A message that takes more memory decoded than encoded.
     assert_eq!(memory_of(&most), most.len() + MAX_ENTRIES * size_of::<Entry>());
     assert_eq!(memory_of(&most[..9]), 9 + size_of::<Entry>(), "as far as it goes");
     assert!(refused(&[0x08, 3, 0x3a, 0]).contains("says nothing"));

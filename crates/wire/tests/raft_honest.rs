@@ -165,7 +165,7 @@ impl Cluster {
         drop(leader.raw.propose_conf_change(Vec::new(), change));
     }
 
-    /// Comes back with what its disk has: everything that it was given.
+    /// Restarts from its storage, which has kept every write.
     fn restart(&mut self, id: u64) {
         let node = self.node(id);
         node.settle();

@@ -191,7 +191,7 @@ fn hostile_messages_harm_no_role() {
 
 /// Otherwise this file would test nothing.
 #[test]
-fn without_the_judge_they_would() {
+fn hostile_messages_panic_without_validation() {
     let silent = std::panic::take_hook();
     std::panic::set_hook(Box::new(|_| ()));
     let mut panics = Vec::new();
@@ -266,7 +266,7 @@ fn no_member_has_more_entries_than_the_leader() {
 }
 
 #[test]
-fn a_leader_takes_reads_one_by_one_and_not_without_end() {
+fn a_leader_accepts_one_read_per_message_and_limits_pending_reads() {
     let mut node = Node::new(Role::Leader);
     for (hostile, rule) in [
         (read(0, b"", 0), "a read has one context"),

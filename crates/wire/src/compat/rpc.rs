@@ -42,11 +42,11 @@ impl RpcRequest {
 /// An answer that owns its parts; [`RpcResponseView`] is the form without copies.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RpcResponse {
-    /// Whether it was done.
+    /// Whether the call succeeded.
     pub success: bool,
     /// The result.
     pub payload: Option<Vec<u8>>,
-    /// Why it was not done.
+    /// The error message.
     pub error: Option<String>,
 }
 

@@ -148,7 +148,7 @@ pub(super) trait Take: Default {
         source: &mut Source<'_, D>,
     ) -> Result<(), Fault>;
 
-    /// As a field of something else.
+    /// As a nested field of another message.
     fn nested<D: IntoWireBytes>(
         reader: &mut Reader<'_>,
         source: &mut Source<'_, D>,
@@ -303,7 +303,7 @@ impl Take for ConfState {
             };
             match tag & 7 {
                 0 => push_member(list, reader.varint()?)?,
-                // All behind one another.
+                // A packed repeated field.
                 2 => {
                     let mut packed = reader.nested()?;
                     while !packed.is_empty() {

@@ -166,7 +166,7 @@ pub(super) trait Put {
     fn wire_len(&self) -> usize;
     fn put<S: Sink + ?Sized>(&self, out: &mut Out<'_, S>);
 
-    /// As a field of something else.
+    /// As a nested field of another message.
     #[inline]
     fn put_nested<S: Sink + ?Sized>(&self, tag: u8, out: &mut Out<'_, S>) {
         out.tagged(tag, self.wire_len() as u64);

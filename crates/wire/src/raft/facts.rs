@@ -97,7 +97,7 @@ impl Facts {
     }
 }
 
-/// What a refused message says about its sender, or about this node.
+/// The severity of a refusal: harmless, a fault of the sender, or a fault of this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Severity {
     /// Honest peers send this as well, when messages cross or under load. Drop it. It is sent again, or not needed.

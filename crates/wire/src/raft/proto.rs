@@ -320,7 +320,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn numbers_come_back_and_are_as_long_as_foretold(number: u64, shift in 0..64_u32, behind in 0..9_usize) {
+        fn varints_round_trip_and_have_the_computed_length(number: u64, shift in 0..64_u32, behind in 0..9_usize) {
             let number = number >> shift;
             let mut bytes = Vec::new();
             let mut whole = super::super::sink::Whole(&mut bytes);
@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flag_is_one_or_the_other() {
+    fn a_boolean_must_be_zero_or_one() {
         let flag = |bytes: &[u8]| Reader::new(bytes).flag();
         assert_eq!([flag(&[0]), flag(&[1]), flag(&[2])], [Ok(false), Ok(true), Err(Fault::Flag)]);
         // More than 32 bits, which some decoders take for set and others for unset.

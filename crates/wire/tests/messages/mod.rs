@@ -43,7 +43,7 @@ pub(crate) fn entry() -> impl Strategy<Value = Entry> {
     parts.prop_map(|(entry_type, term, index, data, context, sync_log)| Entry {
         entry_type: ENTRY_TYPES[entry_type],
         term,
-        // One that says nothing is refused.
+        // An entry without data, term and index is refused.
         index: index.max(1),
         data,
         context,

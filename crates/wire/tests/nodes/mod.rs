@@ -41,7 +41,7 @@ pub(crate) struct Node {
     pub(crate) storage: MemStorage,
     /// Numbers of the `ready` values that are not reported as persisted yet, with the messages that wait for that.
     pending: Vec<(u64, Vec<Message>)>,
-    /// Left, or ready to.
+    /// Messages that are ready to be delivered.
     pub(crate) outbox: Vec<Message>,
     committed: Vec<Entry>,
     pub(crate) applied: Vec<Entry>,
@@ -92,7 +92,7 @@ impl Node {
         }
     }
 
-    /// Node 1 in a role. Logs of those who have one: 1 is the first configuration, 2 and 3 are of term 1, 4 to 6 of term 2;
+    /// Node 1 in a role. In roles with a log, entry 1 is the first configuration, 2 and 3 are of term 1, 4 to 6 of term 2;
     /// committed through 4; members 1, 2 and 3 vote, 4 learns.
     pub(crate) fn new(role: Role) -> Self {
         let storage = MemStorage::new();
@@ -170,7 +170,7 @@ impl Node {
         }
     }
 
-    /// What the cluster does with a message from `peer`.
+    /// Validates and steps a message from `peer`, as the cluster does.
     pub(crate) fn receive(&mut self, peer: u64, message: Message) -> Result<(), Refusal> {
         let lane = lane_of(message.msg_type).unwrap_or(Lane::Control);
         validate(&message, &Facts::of(&self.raw, peer, lane))?;
@@ -227,7 +227,7 @@ impl Node {
         }
     }
 
-    /// Goes on: to the disk, through elections.
+    /// Keeps the node running: persists its log and ticks through election timeouts.
     pub(crate) fn live_on(&mut self) {
         self.pump();
         self.settle();
@@ -241,7 +241,7 @@ impl Node {
     fn commit(&mut self, entry: Entry) {
         if entry.entry_type != EntryType::EntryNormal {
             let change = decode_conf_change(entry.entry_type, &entry.data).expect("was judged");
-            // What the library refuses changes nothing, here as everywhere.
+            // A change that the library refuses has no effect on any member.
             if let Ok(state) = self.raw.apply_conf_change(&change) {
                 self.storage.wl().set_conf_state(state);
             }

@@ -52,7 +52,7 @@ pub fn encoded(frame: &Frame) -> (Bytes, Frame) {
     (bytes, expected)
 }
 
-/// What is written, as bytes.
+/// The bytes that `write` produces.
 pub fn written(write: impl FnOnce(&mut Segments) -> Result<(), WireError>) -> Bytes {
     let mut out = Segments::default();
     write(&mut out).expect("small enough");
