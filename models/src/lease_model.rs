@@ -10,14 +10,14 @@
 //! - *One subject.* The property is about one member at a time. The others' leases could only delay the acknowledgement,
 //!   so they count as having applied everything; the subject is in turn the first leader, another voter, and a learner that
 //!   is removed.
-//! - *Time* passes in ticks, between any two events. Only what is left of each period is kept. A period that the subject
+//! - *Time* passes in ticks, between any two events. Only the remaining time of each period is kept. A period that the subject
 //!   measures lasts as long as the slowest clock makes it: serving less is always possible.
 //! - *A pause* is nothing but ticks without an event of that node, and a *lost* message one that never arrives: both are
-//!   among the orders explored. What was sent stays in the air, so that it may also arrive twice.
-//! - *What cannot matter any more* is forgotten: leases and grants that another one outdoes, or that want the purge applied;
-//!   what a leader records once the purge is acknowledged; all that happens when no lease can come any more.
-//! - *Replication* is one step from a leader to another node, with the answer kept by the leader. That answers are late is
-//!   covered by the leader's not looking at them yet.
+//!   among the orders explored. A sent message stays in flight, so that it may also arrive twice.
+//! - *State that can no longer matter* is dropped: leases and grants that another one supersedes, or that require the purge to be applied;
+//!   a leader's records once the purge is acknowledged; all events once no further lease is possible.
+//! - *Replication* is one step from a leader to another node, with the answer kept by the leader. A late answer is modelled as one that the
+//!   leader has not read yet.
 mod explore;
 mod few;
 mod lease;
@@ -43,7 +43,7 @@ pub(crate) const LEARNER: usize = 3;
 #[derive(Debug, Clone, Copy)]
 #[expect(clippy::struct_excessive_bools, reason = "one for each rule")]
 pub(crate) struct Rules {
-    /// A leader grants after a majority has confirmed it since the ask arrived.
+    /// A leader grants after a majority has confirmed it since the request arrived.
     pub(crate) confirm: bool,
     /// A new leader acknowledges by time only when its predecessors' grants have run out.
     pub(crate) wait: bool,
@@ -55,7 +55,7 @@ pub(crate) struct Rules {
     pub(crate) margin: bool,
     /// A leader grants only after it has committed an entry of its own term.
     pub(crate) own_term: bool,
-    /// A restarted member's asks have numbers that it never used.
+    /// A restarted member never reuses a request number.
     pub(crate) fresh_seq: bool,
     /// Even if all members report that they have applied the purge, a new leader waits for the leases of removed ones.
     pub(crate) wait_for_removed: bool,
@@ -91,7 +91,7 @@ pub(crate) struct Setup {
     pub(crate) chain: bool,
     /// Elections after the first.
     pub(crate) elections: u8,
-    /// Asks of the subject.
+    /// Lease requests of the subject.
     pub(crate) asks: u8,
     /// Restarts of the subject.
     pub(crate) subject_restarts: u8,
@@ -134,7 +134,7 @@ struct Node {
     wait: u8,
     /// As a leader: ticks left of the subject's lease.
     recorded: u8,
-    /// As a leader: what the subject reported as applied.
+    /// As a leader: the applied index that the subject reported.
     reported: u8,
     round: Round,
     /// Ticks left since it saw the subject removed.
@@ -154,13 +154,13 @@ pub(crate) struct State {
     elections: u8,
     subject_restarts: u8,
     other_restarts: u8,
-    /// The subject's asks so far, all of which are in the air.
+    /// The subject's requests so far, all of which are in flight.
     asked: u8,
-    /// Numbers of asks given out; fewer than asks when numbers are used again.
+    /// Count of request numbers issued. Lower than the count of requests if numbers are reused.
     next_seq: u8,
-    /// Ticks left of each ask that the subject remembers.
+    /// Ticks left of each request that the subject remembers.
     asks: Few<(u8, u8), 2>,
-    /// In the air: the ask's number and what must be applied.
+    /// Grants in flight: the request's number, and the index that must be applied.
     grants: Few<(u8, u8), 10>,
     leases: Few<Lease, 8>,
     /// The highest index that the subject has ever applied, and so may have reported.

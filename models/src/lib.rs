@@ -41,7 +41,7 @@ mod gate;
 #[allow(dead_code, unreachable_pub, reason = "the cluster calls what the models do not")]
 mod time;
 
-// The path by which the sources know each other in their crate.
+// The module path by which the sources import each other in their own crate.
 #[cfg(all(test, loom))]
 mod format {
     pub(crate) use crate::location;

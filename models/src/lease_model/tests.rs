@@ -83,7 +83,7 @@ fn a_leader_commits_in_its_own_term_before_it_grants() {
 }
 
 #[test]
-fn asks_have_numbers_that_were_never_used() {
+fn request_numbers_are_never_reused() {
     broken(&Setup { asks: 2, ..setup(1, Rules { fresh_seq: false, ..Rules::ALL }) });
 }
 
@@ -101,6 +101,6 @@ fn a_start_counts_as_a_removal() {
 }
 
 #[test]
-fn a_leader_knows_the_members_up_to_what_was_confirmed() {
+fn a_leader_knows_the_members_up_to_the_confirmed_index() {
     broken(&setup(LEARNER, Rules { scanned: false, ..Rules::ALL }));
 }
