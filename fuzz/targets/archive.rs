@@ -3,7 +3,9 @@
 use libfuzzer_sys::fuzz_target;
 use straightway_codec::event::{self, Event, Gap, Hello, Stats, Subscribe, Subscribed};
 use straightway_codec::ws::inflate;
-use straightway_codec::{Codec, Envelope, HEADER_BYTES, Header, JsonCodec, RkyvCodec, TypeRegistry, WireType};
+use straightway_codec::{
+    Codec, Envelope, HEADER_BYTES, Header, JsonCodec, RkyvCodec, TypeRegistry, WireType,
+};
 
 std::thread_local! {
     static REGISTRY: TypeRegistry = event::registry().expect("a registry");
@@ -29,7 +31,7 @@ fuzz_target!(|bytes: &[u8]| {
         if let Ok((header, payload)) = Header::parse(bytes) {
             drop(registry.check(&header, payload));
         }
-        // Under a header that is right.
+        // The same bytes with a valid header.
         if bytes.len() > HEADER_BYTES {
             let mut message = bytes.to_vec();
             let types: Vec<_> = registry.types().copied().collect();

@@ -40,7 +40,7 @@ fn etherparses(bytes: &[u8]) -> Option<Seen> {
     }
 }
 
-/// IPv4 without VLAN only: what it reads.
+/// The packet as smoltcp parses it. Only for IPv4 without VLAN tags.
 fn smoltcps(bytes: &[u8]) -> Option<Seen> {
     use smoltcp::wire::{
         EthernetFrame, EthernetProtocol, IpProtocol, Ipv4Packet, TcpPacket, UdpPacket,

@@ -1,5 +1,5 @@
-//! Any bytes as a pcapng file: nothing panics, no packet is longer than what there was to read it from, reading in pieces
-//! of one byte sees the same, and what reads can be written as pcap.
+//! Any bytes as a pcapng file: nothing panics, no packet is longer than the input, reading one byte at a time gives the same result, and
+//! parsed packets can be written as pcap.
 #![no_main]
 use std::io::Read;
 use std::time::Duration;

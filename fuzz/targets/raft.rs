@@ -1,6 +1,6 @@
 //! Raft messages of hostile peers: they are decoded like by the library, and valid ones cause no panic.
 //!
-//! The first byte is a role. Then each byte is something that happens, or the length of a message that arrives.
+//! The first byte is a role. Then each byte is an event, or the length of a message that arrives.
 #![no_main]
 #[path = "../../crates/wire/tests/nodes/mod.rs"]
 mod nodes;
@@ -19,7 +19,11 @@ fn decode(bytes: &[u8]) -> Option<Message> {
     let encoded = serialize_raft_message_fast(&ours).expect("small");
     let mut theirs = Message::default();
     theirs.merge_from_bytes(bytes).expect("they take what we take");
-    assert_eq!(encoded, serialize_raft_message_fast(&theirs).expect("small"), "and understand the same");
+    assert_eq!(
+        encoded,
+        serialize_raft_message_fast(&theirs).expect("small"),
+        "and understand the same"
+    );
     assert_eq!(encoded, ours.write_to_bytes().expect("small"), "and write the same");
     Some(ours)
 }
