@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 
 /// Bytes of a body that are kept in memory for its readers, until it is stored.
 const RECENT_BYTES: u64 = 1 << 20;
-/// Bytes that a reader behind them takes from the store at a time.
+/// Number of bytes that a lagging reader reads from the store at a time.
 const COPY_BYTES: u64 = 64 * 1024;
 
 /// A body that is being stored, as far as it can be read already.

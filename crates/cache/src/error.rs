@@ -11,17 +11,17 @@ pub enum CacheError {
     /// The key is empty, too long, or holds a NUL byte.
     #[error("the key is not usable: {reason}; use 1 to 2048 bytes of UTF-8 without NUL")]
     InvalidKey {
-        /// What is wrong with it.
+        /// Why the key is invalid.
         reason: &'static str,
     },
     /// Content type or tags exceed what an extent header can hold.
     #[error("the {what} is {len} long, over the limit of {limit}; shorten it")]
     MetadataTooLong {
-        /// Which part.
+        /// The part of the description that is too long.
         what: &'static str,
         /// Its length (bytes, or number of tags).
         len: usize,
-        /// The most that is allowed.
+        /// The limit.
         limit: usize,
     },
     /// The object is larger than the cache accepts.
@@ -118,11 +118,11 @@ pub enum CacheError {
     /// Sizes that do not fit together, given or on disk.
     #[error("{what} is {value}: {reason}")]
     Geometry {
-        /// Which setting.
+        /// The name of the setting.
         what: &'static str,
         /// Its value.
         value: u64,
-        /// What is wrong and what would be right.
+        /// Why the value is invalid, and which values are valid.
         reason: String,
     },
     /// The disk is full.
@@ -138,18 +138,18 @@ pub enum CacheError {
     EngineUnavailable {
         /// The backend's name.
         engine: &'static str,
-        /// What the kernel said.
+        /// The kernel's error.
         #[source]
         source: io::Error,
     },
-    /// The operating system refused.
+    /// An I/O operation failed.
     #[error("{what} failed for {}", path.display())]
     Io {
         /// The failed operation, such as "reading an extent".
         what: &'static str,
         /// The cache file.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         #[source]
         source: io::Error,
     },

@@ -50,7 +50,7 @@ pub struct FsckDamage {
     pub key: Option<String>,
     /// Where it starts in the file.
     pub offset: u64,
-    /// What is wrong.
+    /// A description of the damage.
     pub what: String,
 }
 

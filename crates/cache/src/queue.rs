@@ -12,7 +12,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 /// The sending end. Dropping it closes the queue.
 pub(crate) struct Sender<T>(Arc<Queue<T>>);
 
-/// The receiving end, which several threads may share. Dropping it closes the queue and drops what is in it.
+/// The receiving end, which several threads may share. Dropping it closes the queue and drops the queued items.
 pub(crate) struct Receiver<T>(Arc<Queue<T>>);
 
 struct Queue<T> {
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_closed_queue_takes_nothing_and_gives_what_it_has() {
+    fn a_closed_queue_rejects_new_items_and_delivers_queued_ones() {
         let (sender, receiver) = bounded(1);
         assert_eq!((sender.try_send(1), sender.try_send(2)), (Ok(()), Err(2)));
         sender.close();

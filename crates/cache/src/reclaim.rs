@@ -102,7 +102,7 @@ impl Reclaimer<'_> {
                 return;
             }
         }
-        // The rest after a look at the writers that wait.
+        // Serve waiting writers before freeing the rest.
         self.engine.segments.demand.go_on_if(self.engine.index_is_crowded());
     }
 

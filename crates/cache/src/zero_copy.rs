@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn the_threshold_rules_when_not_adaptive_and_moves_at_run_time() {
+    fn the_threshold_decides_when_not_adaptive_and_can_change_at_run_time() {
         let m = manager(false, true);
         assert_eq!(m.choose(65_535), ReadPath::Pread);
         assert_eq!(m.choose(65_536), ReadPath::Sendfile);

@@ -91,7 +91,7 @@ async fn a_body_is_read_while_it_is_being_written() {
     let following = writer.follow();
     writer.write(&bytes[..3 * MIB]).await.expect("written");
     drop(writer);
-    let first = following.read(0).await.expect("what is there").expect("some");
+    let first = following.read(0).await.expect("written bytes").expect("some");
     assert!(bytes.starts_with(&first));
     let mut at = first.len() as u64;
     let ended = loop {

@@ -48,7 +48,7 @@ async fn check(cache: &RawDiskCache, key: u8, model: &Model, mapped: bool) {
     match (found, model.get(&key)) {
         (None, None) => {}
         (Some(found), Some((seed, len))) => {
-            assert!(found == body(*seed, *len), "{name}: not what was stored last");
+            assert!(found == body(*seed, *len), "{name}: not the last stored body");
         }
         // Small enough that nothing is ever evicted here.
         (found, expected) => panic!(
@@ -209,7 +209,7 @@ fn versioned(key: usize, version: u64, len: usize) -> bytes::Bytes {
 
 /// Far more is stored than fits. All objects that are found are right, and the cache never exceeds its size.
 #[tokio::test]
-async fn eviction_keeps_to_the_size_and_to_the_truth() {
+async fn eviction_respects_the_size_and_never_serves_wrong_bytes() {
     let scratch = Scratch::new();
     let cache = scratch.cache(16 * MIB).await;
     for round in 0..3u64 {

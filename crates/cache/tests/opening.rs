@@ -153,7 +153,7 @@ async fn keys_and_descriptions_over_their_limits_are_refused() {
 }
 
 #[tokio::test]
-async fn bodies_that_do_not_keep_their_word_leave_nothing() {
+async fn bodies_that_differ_from_their_announced_length_are_not_stored() {
     let scratch = Scratch::new();
     let cache = scratch.cache(16 * MIB).await;
     let limit = cache.info().max_object;

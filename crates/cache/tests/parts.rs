@@ -39,7 +39,7 @@ async fn purged_space_is_used_again_before_anything_live_goes() {
 
 /// Expired objects without readers lie between the remains of others.
 #[tokio::test]
-async fn what_has_expired_does_not_keep_dead_space_from_being_used_again() {
+async fn expired_objects_do_not_keep_dead_space_from_being_used_again() {
     let scratch = Scratch::new();
     let clock = Arc::new(ManualClock::new(1_000_000));
     let cache = scratch.builder(64 * MIB).clock(clock.clone()).open().await.expect("opened");
@@ -101,7 +101,7 @@ async fn an_object_is_whole_or_a_miss() {
 }
 
 #[tokio::test]
-async fn parts_of_what_never_became_an_object_are_removed_after_a_crash() {
+async fn parts_of_uncommitted_bodies_are_removed_after_a_crash() {
     let scratch = Scratch::new();
     let cache = scratch.cache(64 * MIB).await;
     for key in 0..6u64 {

@@ -50,7 +50,7 @@ async fn a_slice_that_is_held_keeps_its_bytes_while_eviction_laps_the_cache() {
 /// Fills a socket's queue by `sendfile`, releases the pin, and has the space rewritten. Only then it reads the socket,
 /// which must return the bytes that were sent.
 #[tokio::test]
-async fn what_waits_in_a_full_socket_queue_survives_the_rewriting_of_its_space() {
+async fn bytes_in_a_full_socket_queue_survive_the_rewriting_of_their_space() {
     let scratch = Scratch::new();
     let cache = scratch.cache(16 * MIB).await;
     if !cache.info().sendfile {

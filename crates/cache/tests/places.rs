@@ -88,7 +88,7 @@ async fn a_file_in_memory_works_and_sendfile_is_used_only_if_it_is_safe_there() 
     let cache = opened(&place.0.join("c")).await.expect("opened");
     assert!(
         !cache.info().sendfile,
-        "rewriting shared pages changes what is queued: {:?}",
+        "rewriting shared pages changes queued bytes: {:?}",
         cache.info()
     );
     cache.store("sent", body(1, 64 * KIB)).await.expect("stored");

@@ -30,7 +30,7 @@ async fn keys(cache: &RawDiskCache) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn each_scope_takes_what_it_names_and_nothing_else() {
+async fn each_scope_purges_only_matching_objects() {
     let scratch = Scratch::new();
     let cache = scratch.cache(16 * MIB).await;
     for (key, tags) in
@@ -88,7 +88,7 @@ async fn a_crash_right_after_the_answer_brings_nothing_back() {
             cache.contains("p/0").await.expect("looked up")
                 && !cache.contains("p/1").await.expect("looked up")
         );
-        // A clean stop in between: rules travel in checkpoints as well as in the journal.
+        // A clean stop in between, because rules are stored in checkpoints as well as in the journal.
         if round % 2 == 0 {
             cache.close().await.expect("closed");
             drop(cache);
@@ -121,7 +121,7 @@ async fn an_upload_that_began_before_is_purged_with_the_rest() {
 }
 
 #[tokio::test]
-async fn an_upload_that_began_before_its_key_was_purged_comes_to_nothing() {
+async fn an_upload_that_began_before_its_key_was_purged_is_discarded() {
     let scratch = Scratch::new();
     let heard = Arc::new(Heard::default());
     let cache = scratch.builder(16 * MIB).observer(heard.clone()).open().await.expect("opens");
@@ -194,7 +194,7 @@ async fn purges_without_end_are_bounded_and_none_is_lost() {
 
 /// Objects move while they are purged: none survives by moving.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_moved_while_it_is_swept_stays_purged() {
+async fn an_object_moved_during_the_sweep_stays_purged() {
     let scratch = Scratch::new();
     let cache = scratch.cache(8 * MIB).await;
     for round in 0..20_u64 {
@@ -240,7 +240,7 @@ impl Observer for Heard {
 }
 
 #[tokio::test]
-async fn a_purge_is_told_once_whatever_it_covers() {
+async fn a_purge_is_reported_once_whatever_it_covers() {
     let scratch = Scratch::new();
     let heard = Arc::new(Heard::default());
     let cache = scratch.builder(16 * MIB).observer(heard.clone()).open().await.expect("opens");
@@ -277,7 +277,7 @@ async fn a_purge_or_removal_without_a_waiting_caller_is_reported_in_order() {
 
 /// An upload that is purged before its end is not reported at all.
 #[tokio::test]
-async fn what_is_purged_before_it_is_stored_is_not_told_as_stored() {
+async fn a_purged_upload_is_not_reported_as_stored() {
     let scratch = Scratch::new();
     let heard = Arc::new(Heard::default());
     let cache = scratch.builder(16 * MIB).observer(heard.clone()).open().await.expect("opens");

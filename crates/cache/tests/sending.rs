@@ -102,7 +102,7 @@ fn drop_pages(scratch: &Scratch) {
 
 /// Objects that were verified earlier, and whose pages the system has dropped since.
 #[tokio::test]
-async fn dropped_pages_are_noticed_and_what_is_read_again_is_verified_again() {
+async fn dropped_pages_are_noticed_and_verified_again_when_read() {
     let scratch = Scratch::new();
     let cache = scratch.cache(32 * MIB).await;
     for len in [100 * KIB, 5 * MIB] {

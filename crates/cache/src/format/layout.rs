@@ -232,7 +232,7 @@ mod tests {
                 prop_assert!(layout.data_offset.is_multiple_of(layout.align()));
                 prop_assert!(layout.region_size.is_multiple_of(layout.align()));
                 prop_assert!(layout.regions >= 8 && layout.journal_blocks >= 16);
-                // What the index may hold and a segment for every region fit behind the header.
+                // A full index and one segment for every region fit after the header.
                 prop_assert!(layout.max_entries() >= size / average.unwrap_or(8192));
                 let pages = layout.max_entries().div_ceil(ENTRIES_PER_PAGE) + u64::from(layout.regions).div_ceil(SEGMENTS_PER_PAGE);
                 prop_assert!(pages + u64::from(layout.rule_blocks) < u64::from(layout.checkpoint_blocks));

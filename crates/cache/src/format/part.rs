@@ -88,7 +88,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn parts_cover_a_body_without_gap_or_crumb(len in 1..200_000_000u64, region in 16..27u32) {
+        fn parts_cover_a_body_without_gaps_or_a_tiny_last_part(len in 1..200_000_000u64, region in 16..27u32) {
             let divided = Divided { body: 1, part_bytes: bytes(1 << region) };
             let mut at = 0;
             for part in 0..divided.parts(len) {

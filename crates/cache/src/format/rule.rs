@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn covers_what_is_older_and_in_scope_and_nothing_else() {
+    fn covers_only_older_objects_in_its_scope() {
         let tags = ["red", "reddish"];
         let covers = |scope, generation| {
             let rule = Rule { generation: 5, scope };

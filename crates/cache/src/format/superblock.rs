@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn comes_back_and_names_what_it_does_not_know() {
+    fn round_trips_and_reports_unknown_formats() {
         assert_eq!(Superblock::decode(&sample().encode()), Ok(sample()));
         let mut newer = sample().encode();
         newer[8] = 4;

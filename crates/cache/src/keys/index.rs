@@ -101,7 +101,7 @@ impl KeyIndex {
         !state.is_stopped
     }
 
-    /// Changes the state and wakes all that wait for a change.
+    /// Changes the state and wakes all waiting threads.
     pub(super) fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let result = change(&mut self.state.lock());
         self.changed.notify_all();

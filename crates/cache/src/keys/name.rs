@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tags_and_keys_are_told_apart() {
+    fn tags_and_keys_are_distinguished() {
         let name = of_tag("news", 7).expect("a tag");
         assert_eq!(Name::parse(&name), Some(Name::Tagged(7)));
         assert!(name.as_slice() < FIRST_KEY && name.len() <= MAX_NAME_BYTES);

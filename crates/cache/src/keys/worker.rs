@@ -269,8 +269,8 @@ impl<'a> Worker<'a> {
         Ok(())
     }
 
-    /// Removes the parts of a run that is not finished, because the next attempt may need their space. What cannot be
-    /// removed now is removed later.
+    /// Removes the parts of a run that is not finished, because the next attempt may need their space. Any part that cannot be removed now
+    /// is removed later.
     fn abandon(&self, writer: &mut RunWriter) {
         let unfinished = Retired::new(&Arc::new(writer.abandon()));
         let is_left = unfinished.remove(self.blobs).is_err();

@@ -1,7 +1,7 @@
 //! One slice for a body in parts.
 //!
-//! Mapping the parts side by side costs a system call and an entry in the process's table of mappings each (Linux allows
-//! 65,530 unless told otherwise). So the newest joined mappings are kept for the next reader, and their number is bounded.
+//! Mapping the parts side by side costs a system call and an entry in the process's table of mappings each (Linux allows 65,530 by
+//! default). So the newest joined mappings are kept for the next reader, and their number is bounded.
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};

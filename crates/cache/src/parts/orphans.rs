@@ -87,7 +87,7 @@ impl Orphans {
         self.searching.store(!is_done, Ordering::Release);
     }
 
-    /// Takes all that still wait.
+    /// Takes all queued orphans.
     pub(super) fn take_all(&self) -> VecDeque<Orphan> {
         std::mem::take(&mut self.state.lock().waiting)
     }

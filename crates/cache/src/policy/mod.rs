@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_goes_first_and_what_is_in_use_stays() {
+    fn the_oldest_segment_is_evicted_first_unless_it_is_in_use() {
         let mut all = vec![segment(0, 1, 3), segment(1, 1, 1), segment(2, 1, 2), segment(3, 1, 4)];
         assert_eq!(pick_run(&all, 4, 1), Some(1..2));
         all[1].pinned = true;
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn the_dead_go_before_the_sparse_and_those_before_the_oldest() {
+    fn dead_segments_are_freed_first_then_sparse_ones_then_the_oldest() {
         let mut all: Vec<_> = (0..8).map(|n| segment(n, 1, u64::from(n))).collect();
         for one in &mut all {
             one.live_bytes = 80;

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Each region has a word and the number of its *leader*; only the word of a segment's first region, its leader,
-//! counts. Who may do what:
+//! counts. Allowed changes:
 //!
 //! - Any thread may add a pin to any word at any time, and must release it if the word is not as expected. Because of
 //!   such transient pins, no thread ever *stores* a word: every change is a read-modify-write that keeps the pin bits.

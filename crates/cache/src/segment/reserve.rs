@@ -45,8 +45,8 @@ struct PinnedForWriting {
     leader: u32,
 }
 
-/// Writers that wait for space, and what else the reclaimer is woken for. In cache lines of its own: every released pin reads it, and
-/// the pins beside it change with every hit.
+/// Writers that wait for space, and the other reasons to wake the reclaimer. It has its own cache lines, because every release of a pin
+/// reads it, and the neighbouring pins change with every hit.
 #[derive(Debug, Default)]
 #[repr(align(64))]
 pub(crate) struct Demand {
@@ -70,7 +70,7 @@ struct Request {
     kind: Kind,
     len: u64,
     align: u64,
-    /// `None`: beyond what the clock can tell.
+    /// `None`: the deadline is too far away to represent.
     deadline: Option<Instant>,
     reply: oneshot::Sender<Held>,
 }
@@ -84,12 +84,12 @@ pub(crate) enum Work {
     FreeAhead,
 }
 
-/// Writers that may wait for space at once; more are turned away.
+/// Limit on the writers that wait for space. Further ones are rejected.
 const MAX_WAITING: usize = 1024;
 /// How often a draining segment is checked again if no dropped pin wakes the reclaimer.
 const DRAIN_POLL: Duration = Duration::from_millis(5);
 
-/// Free regions that only the reclaimer may take: to use dead space again it first needs room to copy what lives beside it.
+/// Free regions reserved for the reclaimer, which must copy a segment's live objects before it can reuse the dead space.
 fn spare_regions(regions: u32) -> u32 {
     ((regions + 10) / 20).min(3)
 }
@@ -296,7 +296,7 @@ impl Demand {
         Some(state.requests.front().map_or(Work::FreeAhead, |request| Work::Reserve(request.len)))
     }
 
-    /// Ends the reclaimer's thread; waiting writers are turned away.
+    /// Ends the reclaimer's thread; waiting writers are rejected.
     pub(crate) fn stop(&self) {
         let mut state = self.state.lock();
         state.stop = true;

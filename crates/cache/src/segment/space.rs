@@ -475,7 +475,7 @@ mod tests {
         assert_eq!(next.offset, r.offset + 8192);
         map.shrink(&r, 4096);
         let (third, _) = map.reserve(Kind::LargeProbation, 4096, 4096, 0).expect("room");
-        assert_eq!(third.offset, next.offset + 4096, "what lies behind keeps its place");
+        assert_eq!(third.offset, next.offset + 4096, "a later reservation keeps its place");
     }
 
     proptest! {

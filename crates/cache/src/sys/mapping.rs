@@ -25,10 +25,10 @@ pub(crate) struct MappedSlice {
 impl Mapping {
     /// Maps the first `len` bytes of a file.
     pub(crate) fn new(file: &File, len: usize) -> io::Result<Self> {
-        // SAFETY: `Mmap::map` asks that the file is not changed in a way that matters to those who hold a slice of the
-        // map. This process changes only ranges that no pin holds (`segment/pin.rs`, proved by its loom model), and the
-        // exclusive lock keeps other nodes away. The operator must not let other programs truncate the file, as
-        // documented. The node itself never reads through the map in user code.
+        // SAFETY: `Mmap::map` asks that the file is not changed in a way that matters to holders of a slice of the map. This process
+        // changes only ranges that no pin holds (`segment/pin.rs`, proved by its loom model), and the exclusive lock keeps other nodes
+        // away. The operator must not let other programs truncate the file, as documented. The node itself never reads through the map in
+        // user code.
         let map = unsafe { MmapOptions::new().len(len).map(file)? };
         Ok(Self(map))
     }

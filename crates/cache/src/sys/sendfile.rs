@@ -1,8 +1,8 @@
 //! `sendfile` as FreeBSD and macOS have it: other arguments than Linux, the same purpose. **Untested**: written from the
 //! man pages, for lack of such a machine.
 //!
-//! Both send from an offset, take a length, and tell through a pointer how much went out even when the call fails with
-//! EAGAIN: then what went out is the answer, and only nothing at all is "would block".
+//! Both send from an offset, take a length, and report the number of sent bytes through a pointer, even when the call fails with EAGAIN.
+//! That number is then the result, and "would block" is returned only if it is zero.
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
 

@@ -22,7 +22,7 @@ fn table(hashes: impl IntoIterator<Item = u64>) -> Arc<Table> {
     Arc::new(table)
 }
 
-/// Runs `read` beside `write` and gives what it read.
+/// Runs `read` concurrently with `write`, and returns the result of `read`.
 fn beside<T: 'static>(
     table: &Arc<Table>,
     read: impl FnOnce(&Table) -> T + 'static,
@@ -87,7 +87,7 @@ fn an_overwrite_has_no_gap() {
     });
 }
 
-/// When a slot changes hands, no reader sees one key at the other's place.
+/// When a slot is reused for another key, no reader gets the location of the wrong key.
 #[test]
 fn a_removal_leaves_no_place_to_another_key() {
     loom::model(|| {

@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// A hash as good as a keyed one (SplitMix64): a weaker one flatters the table.
+/// A hash as good as a keyed one (SplitMix64), because a weaker one would give unrealistically good results.
 fn mix(n: u64) -> u64 {
     let n = n.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let n = (n ^ (n >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -31,7 +31,7 @@ fn all(table: &Table) -> Vec<(u64, Location)> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
-    /// Runs of keys, so that the table grows while keys go.
+    /// Runs of keys, so that the table grows while keys are removed.
     #[test]
     fn behaves_as_a_map(
         ops in proptest::collection::vec((0..4u8, 0..12_000u64, 1..2_000u64, 0..9u64), 1..40)
@@ -99,7 +99,7 @@ fn takes_entries_in_the_order_of_their_hashes() {
 }
 
 #[test]
-fn a_full_table_refuses_what_is_new_and_stays_as_it_is() {
+fn a_full_table_refuses_new_entries_and_stays_unchanged() {
     let table = Table::new(1 << 18);
     let refused = (0..100_000).find(|n| table.insert(mix(*n), place(*n)).is_err());
     let entries = refused.expect("a limit");
@@ -109,7 +109,7 @@ fn a_full_table_refuses_what_is_new_and_stays_as_it_is() {
     assert_eq!(table.insert(mix(entries), place(entries)), Err(Full));
     assert_eq!((table.find(mix(entries)), table.len()), (None, entries));
     assert_eq!(all(&table), before);
-    assert_eq!(table.insert(mix(5), place(7)), Ok(Some(place(5))), "what is there is replaced");
+    assert_eq!(table.insert(mix(5), place(7)), Ok(Some(place(5))), "an existing entry is replaced");
     assert_eq!(table.remove(mix(6)), Some(place(6)));
     assert_eq!(
         table.insert(mix(entries), place(entries)),
@@ -134,7 +134,7 @@ fn marks_of_use_are_counted_up_to_three() {
 /// Keys that stay are found by every reader at every moment, at places of their own, while they are overwritten, others
 /// come and go, and the table grows from its smallest size to its largest.
 #[test]
-fn what_stays_is_never_missed() {
+fn readers_never_miss_a_stable_key() {
     const STABLE: u64 = 500;
     let table = Table::new(1 << 19);
     // The unit modulo STABLE identifies the key.

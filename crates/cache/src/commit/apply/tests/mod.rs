@@ -7,7 +7,7 @@ use crate::commit::change::Current;
 
 /// If an extent were subtracted twice, its segment would count as dead although it has live objects.
 #[tokio::test]
-async fn what_a_reader_dropped_first_is_taken_off_its_segment_once() {
+async fn an_extent_that_a_reader_dropped_first_is_subtracted_from_its_segment_once() {
     let dir = tempfile::tempdir().expect("a folder");
     let path = dir.path().join("cache");
     let cache = RawDiskCache::new(path, 4 << 20, 4096, Duration::ZERO).await.expect("opens");
