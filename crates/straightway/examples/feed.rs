@@ -23,7 +23,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let cache = node.state().cache().clone();
 
     let admin = Client::new(&format!("http://{}", node.ready().admin), None, None)?;
-    // From the first event on: what happened before the subscriber came is told, too.
+    // Start at the first event, so that the subscriber also receives events from before it connected.
     let wanted = Subscribe { prefix: "models/".into(), from: Some(1), ..Subscribe::default() };
     let mut feed = FeedClient::new(admin, wanted)?;
 
@@ -36,7 +36,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     loop {
         let message = feed.next().await?;
         match message.view()? {
-            // Read where it lies: no copy, no allocation.
+            // The event is read in place, without a copy or an allocation.
             FeedView::Event(event) => {
                 println!("{:4} {} {}", message.offset(), Kind::from(event.kind).name(), event.key);
                 if Kind::from(event.kind) == Kind::Purged {

@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_say_who_asked_for_what_and_what_came_of_it() {
+    fn lines_contain_the_client_the_request_and_the_result() {
         let mut text = Vec::new();
         write_line(&mut text, &record(), AccessLog::Text).expect("written");
         let text = String::from_utf8(text).expect("text");

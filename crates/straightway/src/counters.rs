@@ -167,7 +167,7 @@ impl Shard {
 pub struct HttpStats {
     /// Requests by method ([`METHODS`]) and status ([`STATUSES`]).
     pub requests: [[u64; STATUSES.len()]; METHODS.len()],
-    /// Answers by time taken, one bucket for each of [`LATENCY_BOUNDS`] and one for what is slower.
+    /// Answers by time taken, one bucket for each of [`LATENCY_BOUNDS`] and one for slower answers.
     pub latency: [u64; LATENCY_BOUNDS.len() + 1],
     /// Sum of the time taken, in nanoseconds.
     pub latency_sum_ns: u64,

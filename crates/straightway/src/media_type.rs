@@ -1,6 +1,6 @@
-//! What a file holds, guessed from how its name ends.
+//! Guesses the media type of a file from its extension.
 
-/// The media type for a name, if its ending is known: packages, web pages, media and what else people store most.
+/// The media type for a name, if its ending is known: packages, web pages, media and other common formats.
 pub(crate) fn of_name(name: &str) -> Option<&'static str> {
     let (_, ending) = name.rsplit('/').next()?.rsplit_once('.')?;
     Some(match ending.to_ascii_lowercase().as_str() {

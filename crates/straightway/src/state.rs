@@ -1,4 +1,4 @@
-//! What every part of a running node shares: the cache, the limits, the counters.
+//! The shared state of a running node: the cache, the limits, the counters.
 mod protocols;
 pub(crate) mod reload;
 mod slots;
@@ -46,7 +46,7 @@ pub struct NodeState {
     pub(crate) more: MoreSettings,
     /// Objects up to this many bytes are verified and in memory when the cache has opened them.
     pub(crate) verify_ahead: u64,
-    /// What requests for objects go to.
+    /// Handles requests for objects.
     pub(crate) objects: Objects,
     /// How requests for some objects are answered, where that was switched on.
     protocols: ArcSwapOption<Protocols>,
@@ -54,9 +54,9 @@ pub struct NodeState {
     has_protocols: AtomicBool,
     /// The origins that requests behind routes go to, once there were routes.
     proxied: OnceLock<Arc<Origins>>,
-    /// Where the settings can be asked for again.
+    /// The handle for requesting a reload of the settings.
     pub(crate) reloads: Reloads,
-    /// What each client may ask for, if that is limited.
+    /// The rate limits for each client, if any.
     pub(crate) rates: Option<Box<Rates>>,
     shards: Box<[Shard]>,
     draining: AtomicBool,
@@ -66,7 +66,7 @@ pub struct NodeState {
     boundary: Boundary,
 }
 
-/// What a node is put together from.
+/// The components from which a node is built.
 pub(crate) struct Parts {
     pub(crate) cache: RawDiskCache,
     pub(crate) cache_path: PathBuf,
@@ -94,7 +94,7 @@ pub(crate) struct Limits {
 }
 
 impl Limits {
-    /// Those of the settings.
+    /// The limits from the settings.
     pub(crate) fn of(settings: &NodeSettings) -> Self {
         Self {
             header_timeout: settings.header_timeout,
@@ -186,7 +186,7 @@ impl NodeState {
         if self.has_protocols.load(Ordering::Acquire) { self.protocols.load_full() } else { None }
     }
 
-    /// What is switched on for a key.
+    /// The protocols that are enabled for a key.
     pub(crate) fn manner(&self, key: &str) -> Manner {
         self.protocols().map(|protocols| protocols.of(key)).unwrap_or_default()
     }
@@ -280,7 +280,7 @@ impl NodeState {
         self.started.elapsed()
     }
 
-    /// Whether the node has been told to stop.
+    /// Whether the node is shutting down.
     pub fn is_draining(&self) -> bool {
         self.draining.load(Ordering::Relaxed)
     }

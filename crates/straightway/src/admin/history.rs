@@ -68,7 +68,7 @@ struct Moment {
     origins: Vec<OriginStats>,
 }
 
-/// An answer. All figures are what a counter grew by, except for the quantiles of latencies.
+/// An answer. All figures are increases of counters, except for the quantiles of latencies.
 #[derive(Debug, Serialize)]
 pub(super) struct Answer {
     now_ms: u64,
@@ -201,7 +201,7 @@ impl Kept {
         }
     }
 
-    /// What the counters grew by since the newest sample, and in as many samples before as make up [`NOW`].
+    /// The increase of the counters since the newest sample, and in as many samples before as make up [`NOW`].
     fn latest(&self, now: &Moment) -> (Duration, Figures) {
         let Some((at, figures)) = &self.last else { return Default::default() };
         let mut lasted = now.at.saturating_duration_since(*at);

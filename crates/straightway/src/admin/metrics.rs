@@ -217,7 +217,7 @@ fn group<S>(
     Ok(())
 }
 
-/// One statistic of several things of a kind, told apart by a label.
+/// Encodes one statistic for several items, distinguished by a label.
 fn labelled<S>(
     encoder: &mut DescriptorEncoder,
     (prefix, label): (&str, &str),

@@ -59,7 +59,7 @@ mod tests {
     use super::{is_own, is_unambiguous};
 
     #[test]
-    fn a_name_that_anybody_can_have_lead_here_is_not_ours() {
+    fn a_name_open_to_dns_rebinding_is_not_trusted() {
         for host in ["127.0.0.1:8081", "[::1]:8081", "LOCALHOST:8081", "a.localhost", "10.0.0.1"] {
             assert!(is_unambiguous(host), "{host}");
         }

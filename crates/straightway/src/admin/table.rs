@@ -94,7 +94,7 @@ pub const FEED: &[Stat<FeedStats>] = stats! {
     Counter fallbacks_recovered "" "Peers that went back to rkyv." |s| s.fallbacks_recovered;
 };
 
-/// What the feed's optimizer knows of one type, and what it does about it.
+/// The feed optimizer's statistics and plan for one message type.
 pub type Encoded = (TypeStats, Plan);
 
 /// Statistics of one type of message: group `encoding`, then the type's name.
@@ -111,7 +111,7 @@ pub const ENCODING: &[Stat<Encoded>] = stats! {
     Gauge plan_cache_ms "milliseconds" "How long encoded forms are kept; 0: not at all." |(_, p)| u64::from(p.cache_ms);
 };
 
-/// How a member of a cluster stands: group `cluster`, only while the node is in one.
+/// The state of a cluster member: group `cluster`, only while the node is in one.
 pub const CLUSTER: &[Stat<Metrics>] = stats! {
     Gauge is_leader "" "Whether this member leads." |s| u64::from(s.is_leader);
     Gauge has_leader "" "Whether this member knows of a leader." |s| u64::from(s.has_leader);
@@ -157,7 +157,7 @@ pub const CLUSTER: &[Stat<Metrics>] = stats! {
     Counter wire_refused "" "Messages from other members that were refused because they are invalid." |s| s.wire.refused;
 };
 
-/// What a member knows of each other one: group `cluster.peers`, then its number. Lanes are control and append together.
+/// A member's statistics for each peer: group `cluster.peers`, then its number. Lanes are control and append together.
 pub const CLUSTER_PEER: &[Stat<PeerMetrics>] = stats! {
     Gauge healthy "" "Whether the member answers." |p| u64::from(p.healthy);
     Gauge rtt_us "microseconds" "Round-trip time to it, as the mesh measures it; 0: not known." |p| p.rtt_us;
@@ -175,12 +175,12 @@ pub const CLUSTER_PEER: &[Stat<PeerMetrics>] = stats! {
     Counter connections "" "Connections made to it: all but two are reconnections." |p| p.both(|lane| lane.connections);
 };
 
-/// What the network refused, by reason: group `cluster`, then its name, then the reason.
+/// Refused connections, frames, messages and tickets, by reason: group `cluster`, then its name, then the reason.
 pub const CLUSTER_REFUSED: &[Stat<u64>] = stats! {
     Counter refused "" "Connections, frames, messages and tickets that were refused, by reason." |count| *count;
 };
 
-/// What the mesh refused, by reason: group `cluster`, then its name, then the reason.
+/// Datagrams that the mesh refused, by reason: group `cluster`, then its name, then the reason.
 pub const CLUSTER_REJECTED: &[Stat<u64>] = stats! {
     Counter mesh_rejected "" "Datagrams that the mesh refused, by reason." |count| *count;
 };

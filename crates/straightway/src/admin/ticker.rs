@@ -27,7 +27,7 @@ pub(super) async fn run(node: Arc<NodeState>, mut stop: watch::Receiver<bool>) {
     }
 }
 
-/// A node's numbers, as the feed tells them.
+/// The node's statistics in the form that the feed publishes.
 pub(super) fn stats(node: &NodeState, snapshot: &Snapshot) -> Stats {
     let Snapshot { cache, zero_copy, pools, http, feed, .. } = snapshot;
     let sum = |read: fn(&PoolStats) -> u64| pools.iter().map(|(_, pool)| read(pool)).sum();

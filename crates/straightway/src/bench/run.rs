@@ -20,7 +20,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub struct Live {
     /// Requests answered or failed.
     pub requests: AtomicU64,
-    /// Those of them that failed.
+    /// Requests that failed.
     pub failed: AtomicU64,
     /// Bytes of objects received and sent.
     pub bytes: AtomicU64,
@@ -118,7 +118,7 @@ impl Bench {
         Ok(Self(Arc::new(Workload { client, options, keys, body, live })))
     }
 
-    /// What can be seen while it runs.
+    /// The progress counters, which can be read during the run.
     pub fn live(&self) -> Arc<Live> {
         self.0.live.clone()
     }

@@ -173,7 +173,7 @@ mod tests {
 
     #[cfg(unix)]
     #[test]
-    fn a_folder_gives_its_files_and_says_what_it_passes_over() {
+    fn a_folder_yields_its_files_and_reports_skipped_paths() {
         use std::os::unix::ffi::OsStrExt;
         let dir = tempfile::tempdir().expect("a folder");
         let at = |name: &str| dir.path().join(name);

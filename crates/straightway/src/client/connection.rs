@@ -37,7 +37,7 @@ pub enum ClientError {
     Connect {
         /// Host and port.
         authority: String,
-        /// What the system said.
+        /// The operating system's error.
         #[source]
         source: std::io::Error,
     },
@@ -48,7 +48,7 @@ pub enum ClientError {
     Tls {
         /// Host and port.
         authority: String,
-        /// What went wrong.
+        /// The TLS error.
         #[source]
         source: std::io::Error,
     },
@@ -57,7 +57,7 @@ pub enum ClientError {
     Broken {
         /// Host and port.
         authority: String,
-        /// How.
+        /// The connection's error.
         #[source]
         source: hyper::Error,
     },
@@ -74,7 +74,7 @@ pub enum ClientError {
     /// A value that no HTTP header can hold.
     #[error("the {what} holds a line break or another control character; take it out")]
     Header {
-        /// Which value.
+        /// The name of the value.
         what: &'static str,
     },
     /// The node refused the request.
@@ -94,7 +94,7 @@ pub enum ClientError {
     Digest {
         /// The key.
         key: String,
-        /// What differs.
+        /// A description of the mismatch.
         what: &'static str,
     },
     /// A local file failed.
@@ -102,9 +102,9 @@ pub enum ClientError {
     File {
         /// The operation.
         act: &'static str,
-        /// To which file.
+        /// The file's path.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         #[source]
         source: std::io::Error,
     },
@@ -113,13 +113,13 @@ pub enum ClientError {
     Upgrade {
         /// Host and port.
         authority: String,
-        /// What went wrong.
+        /// Why the upgrade failed.
         reason: String,
     },
     /// The node refuses the subscription of [`FeedClient::subscribe`](super::FeedClient::subscribe).
     #[error("the node does not take the subscription: {reason}; ask for something else")]
     Subscription {
-        /// The node's words.
+        /// The node's error message.
         reason: String,
     },
     /// A message of the feed cannot be read.
@@ -481,7 +481,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_is_told_once() {
+    fn a_refusal_is_reported_once() {
         for (status, body, words) in [
             (404, r#"{"title":"Not Found","detail":"nothing is stored"}"#, "nothing is stored"),
             (400, r#"{"title":"Too long","detail":"cut it"}"#, "Too long: cut it"),

@@ -31,7 +31,7 @@ const SILENCE: Duration = Duration::from_mins(1);
 
 type Socket = WebSocketStream<Pin<Box<dyn Io>>>;
 
-/// See the module's text.
+/// A client for a node's feed, which reconnects and resumes automatically.
 ///
 /// ```no_run
 /// use straightway::client::{Client, FeedClient, FeedView};

@@ -107,7 +107,7 @@ mod tests {
     use straightway_codec::event;
 
     #[test]
-    fn what_overtook_says_so_in_json_too() {
+    fn an_urgent_event_is_marked_in_json_too() {
         let pool = straightway_buffer::PoolConfig::tiered();
         let pool = straightway_buffer::BufferPool::new(pool).expect("a pool");
         let event = Event { kind: Kind::Purged, key: "a/".into(), ..Event::default() };

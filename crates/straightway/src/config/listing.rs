@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_printed_sets_the_same_again_but_shows_no_secret() {
+    fn the_printed_configuration_round_trips_and_shows_no_secret() {
         let typed = "ttl = \"1h\"\norigin = [\"http://a\"]\n[[route]]\npath = \"/b\"\norigin = \"http://b\"\n\
                      request_headers = { authorization = \"Bearer s3cret\", x-a = \"b\", cookie = false }\n";
         let file = ConfigFile::from_text(typed);

@@ -1,4 +1,4 @@
-//! Everything that `serve` can be told, as typed: flags and variables by clap, the file by serde.
+//! All options of `serve`, as typed. clap parses flags and variables, and serde parses the file.
 mod declare;
 mod error;
 mod more;

@@ -101,7 +101,7 @@ fn fault(line: usize, what: &str) -> Error {
     Error::Io(io::Error::new(ErrorKind::InvalidData, format!("line {line}: {what}")))
 }
 
-/// Says what the file has instead.
+/// Reports the content that the file has instead.
 fn missing(what: &str, instead: Option<&Block<'_>>) -> Error {
     match instead {
         Some(block) if block.label == "ENCRYPTED PRIVATE KEY" => encrypted(block.line),
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_is_told_with_its_line() {
+    fn a_fault_is_reported_with_its_line() {
         let damaged = CHAIN.lines().enumerate().map(|(at, line)| if at == 2 { "…" } else { line });
         let damaged = damaged.collect::<Vec<_>>().join("\n");
         let uncut = CHAIN.replace("-----END CERTIFICATE-----", "");

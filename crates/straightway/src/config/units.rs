@@ -115,7 +115,7 @@ fn split(text: &str) -> (&str, &str) {
     (&text[..end], text[end..].trim_start())
 }
 
-/// A decimal number times `factor`, rounded down, but never to 0: that would switch off what was to be small.
+/// A decimal number times `factor`, rounded down, but never to 0, because 0 would disable a setting that was meant to be small.
 fn scaled(number: &str, factor: u64) -> Option<u64> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     if number.ends_with('.') || fraction.len() > 9 {
@@ -171,7 +171,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// What the first version read: a whole number and one of these units.
+    /// The parser of the first version: a whole number and one of these units.
     fn first_version(text: &str, units: &[(&str, u64)]) -> Option<u64> {
         let text = text.trim();
         let end = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
@@ -200,7 +200,7 @@ mod tests {
         }
 
         #[test]
-        fn what_the_first_version_read_has_the_same_value(
+        fn values_accepted_by_the_first_version_keep_their_meaning(
             text in "[ \t\u{a0}]?[0-9]{1,21}[ \t\u{a0}]?(|B|KiB|MiB|GiB|TiB|ms|s|m|h|d)[ \r\n]?",
         ) {
             if let Some(bytes) = first_version(&text, &SIZES) {

@@ -13,8 +13,7 @@ const MAX_ORIGINS: usize = 32;
 /// The name under which further origins are counted.
 const OTHERS: &str = "other";
 
-/// Upper bounds of the buckets for the time until an origin's response begins, in microseconds. One more bucket takes what is
-/// slower.
+/// Upper bounds of the buckets for the time until an origin's response begins, in microseconds. One more bucket counts slower responses.
 pub(crate) const ORIGIN_BOUNDS_US: [u64; 14] = [
     1000, 2500, 5000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000, 2_500_000,
     5_000_000, 10_000_000, 30_000_000,
@@ -54,7 +53,7 @@ impl OriginFault {
 #[derive(Debug, Default)]
 pub(crate) struct OriginCounters(Mutex<Vec<Arc<OriginCounter>>>);
 
-/// What one network thread counts of one origin. Only that thread writes it.
+/// One network thread's counters for one origin. Only that thread writes them.
 #[derive(Debug, Default)]
 pub(crate) struct OriginCounter {
     origin: String,
@@ -66,7 +65,7 @@ pub(crate) struct OriginCounter {
 }
 
 impl OriginCounters {
-    /// The counter of an origin, which is known by its scheme, host and port. To be asked for once for many requests.
+    /// The counter of an origin, which is known by its scheme, host and port. Callers should keep it for many requests.
     pub(crate) fn of(&self, origin: &str) -> Arc<OriginCounter> {
         let mut known = self.0.lock();
         let find = |origin: &str| known.iter().find(|counter| counter.origin == origin).cloned();
@@ -143,7 +142,7 @@ impl OriginCounter {
     }
 }
 
-/// What the node counted of one origin, at one moment.
+/// A snapshot of the node's counters for one origin.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct OriginStats {
     /// Scheme, host and port.
@@ -161,7 +160,7 @@ pub(crate) struct OriginStats {
 }
 
 impl OriginStats {
-    /// What the numbers grew by since an earlier moment.
+    /// The increase of the counters since an earlier snapshot.
     pub(crate) fn since(&self, earlier: &Self) -> Self {
         let mut grown = self.clone();
         grown.requests = grown.requests.saturating_sub(earlier.requests);

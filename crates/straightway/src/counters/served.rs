@@ -11,7 +11,7 @@ use crate::served::Served;
 pub(crate) const ORIGIN_STATUSES: [u16; 11] =
     [301, 302, 303, 307, 308, 403, 410, 429, 451, 502, 504];
 
-/// What one network thread counts of the requests behind routes. Only that thread writes it.
+/// One network thread's counters for requests behind routes. Only that thread writes them.
 #[derive(Debug, Default)]
 pub(crate) struct ServedCounters {
     requests: [AtomicU64; Served::ALL.len()],
@@ -49,7 +49,7 @@ impl ServedCounters {
     }
 }
 
-/// What the node counted of the requests behind routes, at one moment.
+/// A snapshot of the node's counters for requests behind routes.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ServedStats {
     /// Requests, by [`Served`].

@@ -21,7 +21,7 @@ const MAX_WAITING: usize = 96;
 /// Most frames in one write.
 const MAX_SLICES: usize = 64;
 
-/// See the module's text.
+/// The connection of one subscriber.
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(super) struct Conn {
     pub(super) socket: TcpStream,

@@ -46,7 +46,7 @@ const MAX_PARTIAL: u16 = 10;
 /// Time for the closing handshakes when the node stops.
 const DRAIN: Duration = Duration::from_secs(1);
 
-/// See the module's text.
+/// The state of the feed's thread.
 pub(super) struct Hub {
     pub(super) shared: Arc<FeedState>,
     pub(super) poll: Poll,

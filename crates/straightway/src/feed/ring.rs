@@ -279,7 +279,7 @@ impl<'a> Subject<'a> {
         self.0.tags.iter().map(ArchivedString::as_str)
     }
 
-    /// What `key` means if this is a purge.
+    /// The scope of the purge, which determines the meaning of `key`, if this event is a purge.
     pub(crate) fn purge(self) -> Option<Scope> {
         let scope = match self.0.scope {
             straightway_codec::event::ArchivedScope::Key => Scope::Key,

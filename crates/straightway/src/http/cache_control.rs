@@ -11,7 +11,7 @@ use thiserror::Error;
 
 use crate::objects::fields::CDN_CACHE_CONTROL;
 
-/// Longest lifetime in seconds: what stands for anything longer (RFC 9111 §1.2.2).
+/// Longest lifetime in seconds. Longer ones are capped to it (RFC 9111 §1.2.2).
 const LONGEST: u64 = 1 << 31;
 
 /// `max-age` or `s-maxage` with a value that is not a number.
@@ -31,7 +31,7 @@ pub(crate) fn lifetime(headers: &HeaderMap) -> Result<Option<Duration>, Malforme
     Ok((seconds > 0).then(|| Duration::from_secs(seconds.min(LONGEST))))
 }
 
-/// What `CDN-Cache-Control` says; `None`: it is absent, empty or malformed.
+/// The lifetime in `CDN-Cache-Control`; `None`: it is absent, empty or malformed.
 fn targeted(headers: &HeaderMap) -> Option<u64> {
     let lines: Vec<&[u8]> =
         headers.get_all(CDN_CACHE_CONTROL).iter().map(HeaderValue::as_bytes).collect();
@@ -46,7 +46,7 @@ fn targeted(headers: &HeaderMap) -> Option<u64> {
     Some(u64::try_from(seconds).unwrap_or(0))
 }
 
-/// What `Cache-Control` says to a cache like this one; 0: nothing.
+/// The lifetime that `Cache-Control` sets for a shared cache; 0: none.
 fn general(headers: &HeaderMap) -> Result<u64, MalformedAge> {
     let lines = headers.get_all(CACHE_CONTROL).iter().map(HeaderValue::as_bytes);
     let Ages { shared, private } = Ages::read(lines)?;

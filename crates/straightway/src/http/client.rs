@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 pub(crate) struct Client {
     /// The socket's other end.
     peer: Option<SocketAddr>,
-    /// What trusted proxies have told of the client.
+    /// Information about the client from trusted proxies.
     told: Mutex<Told>,
 }
 
@@ -24,7 +24,7 @@ struct Told {
     is_member: bool,
 }
 
-/// What the headers of a request say of its client.
+/// Information about the client from the headers of a request.
 pub(super) struct Forwarded {
     pub(super) client: IpAddr,
     /// Whether the client speaks HTTPS to the first proxy.
@@ -36,7 +36,7 @@ impl Client {
         Self { peer, told: Mutex::default() }
     }
 
-    /// That of a stream of an HTTP/2 connection.
+    /// The client of a stream of an HTTP/2 connection.
     pub(super) fn of_stream(connection: &Self) -> Self {
         let told = Told { connection: connection.told.lock().connection, ..Told::default() };
         Self { peer: connection.peer, told: Mutex::new(told) }

@@ -14,7 +14,7 @@ use straightway_caching::structured::members;
 use super::body::Body;
 use crate::state::NodeState;
 
-/// What scripts may read besides `Cache-Control`, `Content-Type` and the like. The star stands for headers that a `PUT` had; older
+/// Headers that scripts may read besides `Cache-Control`, `Content-Type` and the like. The star stands for headers that a `PUT` had; older
 /// browsers do not know it.
 const EXPOSED: HeaderValue = HeaderValue::from_static(
     "accept-ranges, age, cache-status, content-digest, content-disposition, content-encoding, content-length, content-range, date, \
@@ -26,7 +26,7 @@ const MAX_AGE: HeaderValue = HeaderValue::from_static("7200");
 const READ: HeaderValue = HeaderValue::from_static("GET, HEAD");
 const ANY: HeaderValue = HeaderValue::from_static("*");
 
-/// What a request of a browser needs in its answer.
+/// The data for the CORS headers of a response.
 #[derive(Debug)]
 pub(super) struct Page {
     /// The site that the answer names; `None`: the request comes from no page that is allowed.
@@ -36,7 +36,7 @@ pub(super) struct Page {
     question: Option<Question>,
 }
 
-/// A browser's question whether it may send a request.
+/// A preflight request, by which a browser asks whether it may send a request.
 #[derive(Debug)]
 struct Question {
     method: HeaderValue,
@@ -44,7 +44,7 @@ struct Question {
 }
 
 impl Page {
-    /// What the answer needs if these pages are allowed; `None` if there are none. `*` allows all pages to read.
+    /// The CORS data for a request. `None`: the node allows no pages. `*` allows all pages to read.
     pub(super) fn of(node: &NodeState, parts: &Parts) -> Option<Box<Self>> {
         // Boxed: the requests of other nodes do not carry its state.
         node.pages().map(|allowed| Box::new(Self::among(&allowed, parts)))
@@ -67,13 +67,13 @@ impl Page {
         Self { allowed: named.or(open), varies, question }
     }
 
-    /// Adds what the browser looks for, unless the origin of a route has done so by its own rules.
+    /// Adds the CORS headers, unless the origin of a route has done so by its own rules.
     pub(super) fn add_to(self, response: &mut Response<Body>) {
         if response.headers().contains_key(ACCESS_CONTROL_ALLOW_ORIGIN) {
             return;
         }
         if let (Some(question), Some(_)) = (&self.question, &self.allowed) {
-            // Whatever the answer to `OPTIONS` itself is: the browser asks about another request.
+            // The result of `OPTIONS` itself does not matter, because a preflight is about another request.
             *response = Response::new(Body::Empty);
             *response.status_mut() = StatusCode::NO_CONTENT;
             let headers = response.headers_mut();

@@ -66,7 +66,7 @@ pub(crate) fn announced_md5(headers: &HeaderMap) -> Result<Vec<[u8; 16]>, Malfor
     encoded.map(|encoded| decode(encoded).ok_or(MalformedMd5)).collect()
 }
 
-/// What `Digest` holds for an algorithm, whose name compares without regard to case there.
+/// The value in `Digest` for an algorithm. Algorithm names are case-insensitive in this header.
 fn of_older_field<'a>(
     headers: &'a HeaderMap,
     algorithm: &'static [u8],
@@ -75,7 +75,7 @@ fn of_older_field<'a>(
     values.flat_map(|value| members(value.as_bytes())).filter_map(|member| {
         let at = member.iter().position(|byte| *byte == b'=')?;
         let encoded = &member[at + 1..];
-        // Some write the newer field's value under the older name.
+        // Some clients write the newer field's value under the older name.
         member[..at]
             .eq_ignore_ascii_case(algorithm)
             .then(|| between_colons(encoded).unwrap_or(encoded))
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_formatted_is_understood() {
+    fn a_formatted_digest_can_be_parsed() {
         let digest = announced(&headers(&[(&REPR_DIGEST, EMPTY)])).unwrap();
         assert_eq!(digest.iter().map(format).collect::<Vec<_>>(), [EMPTY]);
     }

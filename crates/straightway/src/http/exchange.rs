@@ -91,7 +91,7 @@ pub(crate) struct Exchange {
     encrypted: bool,
     /// Whether this is a stream of an HTTP/2 connection, which has a record of its own.
     is_stream: bool,
-    /// Who is at its other end.
+    /// The client of the connection.
     pub(crate) client: Client,
     phase: AtomicU8,
     since_ms: AtomicU64,
@@ -258,7 +258,7 @@ impl Exchange {
         self.started_ns.load(Ordering::Relaxed) == 0 && u128::from(age_ms) < NEW.as_millis()
     }
 
-    /// What passes the interim responses of an origin on to the client of this request.
+    /// Request extensions that forward an origin's interim responses to the client of this request.
     pub(crate) fn interim_responses(self: &Arc<Self>) -> Extensions {
         self.interim.open();
         let (exchange, started_ns) =

@@ -34,7 +34,7 @@ pub(super) fn is_https(headers: &HeaderMap) -> bool {
     scheme.is_some_and(|scheme| scheme.trim_ascii().eq_ignore_ascii_case(b"https"))
 }
 
-/// The addresses in their order; `None` for what is no address.
+/// The addresses in their order; `None` for an entry that is not an address.
 ///
 /// Most proxies know `X-Forwarded-For` only and pass a `Forwarded` of the client on unchanged, so that goes last.
 fn told(headers: &HeaderMap) -> Vec<Option<IpAddr>> {
@@ -134,7 +134,7 @@ mod tests {
     proptest! {
         #[test]
         fn a_client_cannot_choose_its_address(sent in "[ -~]{0,60}", v4 in any::<[u8; 4]>()) {
-            // What the proxy appends is the last element, whatever stands before it.
+            // The proxy's entry is always the last element, whatever the client sent before it.
             let own = IpAddr::from(v4);
             prop_assume!(v4[0] != 10);
             let list = format!("{sent}, {own}");

@@ -83,7 +83,7 @@ impl Interim {
         Poll::Ready(Ok(()))
     }
 
-    /// Waits until everything is written. What comes later is dropped, because the response begins.
+    /// Waits until everything is written. Later interim responses are dropped, because the response begins.
     pub(crate) async fn sent(&self) {
         self.is_open.store(false, Ordering::Release);
         poll_fn(|cx| {

@@ -23,7 +23,7 @@ static USUAL: [HeaderName; 11] = [
     HeaderName::from_static("x-repo-commit"),
 ];
 
-/// Begins the names of what S3 calls user metadata.
+/// The name prefix of S3's user metadata headers.
 const USER_METADATA: &str = "x-amz-meta-";
 
 /// A content coding that belongs to an upload's framing, not to the object.
@@ -34,7 +34,7 @@ pub(crate) fn of_request(
     headers: &HeaderMap,
     further: &KeptHeaders,
 ) -> Vec<(HeaderName, HeaderValue)> {
-    // What `Connection` names ends with this connection (RFC 9110 §7.6.1).
+    // Headers listed in `Connection` are hop-by-hop (RFC 9110 §7.6.1).
     let of_connection = |name: &HeaderName| {
         let lines = headers.get_all(CONNECTION).iter();
         lines

@@ -97,7 +97,7 @@ fn resolve(key: &str) -> Option<String> {
     Some(format!("{}{slash}{query}", segments.join("/")))
 }
 
-/// As [`resolved`], for the beginning of keys: what stands behind the last slash may go on, and stays as it is.
+/// As [`resolved`], for a key prefix. The text after the last slash may be an incomplete segment, so it is left unchanged.
 pub(crate) fn resolved_prefix(prefix: &str) -> Option<String> {
     let (folder, rest) = prefix.split_at(prefix.rfind('/')? + 1);
     Some(resolve(folder)? + rest).filter(|other| !other.is_empty() && !is_object_key(other))
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bad_keys_are_told_apart() {
+    fn bad_keys_are_distinguished() {
         assert_eq!(from_target("/%00", None), Err(KeyError::Nul));
         assert_eq!(from_target("/%010a", None), Err(KeyError::Reserved));
         assert_eq!(from_target("/%", None), Err(KeyError::Escape));
@@ -172,7 +172,7 @@ mod tests {
             ("c/", None),
             ("c", None),
             ("/\u{1}0", None),
-            // Everything is purged by saying so.
+            // Purging everything must be requested explicitly.
             ("/", None),
             ("a/../", None),
         ] {

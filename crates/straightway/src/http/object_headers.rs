@@ -56,7 +56,7 @@ pub(crate) fn of<R>(
     })
 }
 
-/// The headers of one incarnation of an object.
+/// The headers of one version of an object.
 #[derive(Debug)]
 pub(crate) struct ObjectHeaders {
     version: Option<Version>,
@@ -65,16 +65,15 @@ pub(crate) struct ObjectHeaders {
     content_type: HeaderValue,
     repr_digest: Option<HeaderValue>,
     length: HeaderValue,
-    /// The whole lifetime, as counted from the time of storing: with `Age` beside it, what is left is what a reader
-    /// works out (RFC 9111 §4.2).
+    /// The whole lifetime, counted from the time of storing. Clients subtract `Age` to get the remaining lifetime (RFC 9111 §4.2).
     lifetime: Option<HeaderValue>,
     /// Fields that came with the object, those that 304 repeats first.
     kept: Vec<(HeaderName, HeaderValue)>,
     /// How many of them 304 repeats.
     repeated: usize,
     shared_second: bool,
-    /// Whether readers are told the lifetime that the object has here, and how much of it is over. They have another one of
-    /// their own otherwise, which begins with each answer: the node is the origin of the object.
+    /// Whether clients get the object's lifetime in this node, together with its age. Otherwise they get a separate lifetime that starts
+    /// with each response, because the node is the object's origin.
     ages: bool,
     stored_ms: u64,
     last_modified_ms: u64,
@@ -107,7 +106,7 @@ impl ObjectHeaders {
                 .map_or(OCTET_STREAM, |kind| value(kind.to_owned())),
             repr_digest: meta.digest.as_ref().map(|bytes| value(digest::format(bytes))),
             length: HeaderValue::from(meta.len),
-            // What the object came with says more than the lifetime alone.
+            // The object's own caching headers take precedence, because they carry more than the lifetime.
             lifetime: lifetime_ms
                 .filter(|_| !says_lifetime)
                 .map(|lifetime_ms| value(format!("max-age={}", lifetime_ms / 1000))),
@@ -143,7 +142,7 @@ impl ObjectHeaders {
         self.kept.iter().any(|(name, _)| *name == CONTENT_ENCODING)
     }
 
-    /// What the object is sent as.
+    /// The object's `Content-Type`.
     pub(crate) fn content_type(&self) -> &HeaderValue {
         &self.content_type
     }
@@ -203,7 +202,7 @@ const OCTET_STREAM: HeaderValue = HeaderValue::from_static("application/octet-st
 const BYTES: HeaderValue = HeaderValue::from_static("bytes");
 const ZERO: HeaderValue = HeaderValue::from_static("0");
 
-/// A header value from text; what cannot stand in a header (a stored content type, at worst) becomes the default type.
+/// A header value from text. Text that is invalid in a header (a stored content type, at worst) becomes the default type.
 fn value(text: String) -> HeaderValue {
     HeaderValue::from_maybe_shared(Bytes::from(text)).unwrap_or(OCTET_STREAM)
 }

@@ -10,12 +10,12 @@ use super::conditional::{self, Action, Outcome};
 use super::object_headers::ObjectHeaders;
 use super::range::{self, Decision};
 
-/// What to answer.
+/// The kind of response to send.
 #[derive(Debug)]
 pub(crate) enum Plan {
     Whole,
     Single(Range<u64>),
-    /// Ranges, and what stands between them in the body.
+    /// Several ranges, and the multipart boundary.
     Multi(Vec<Range<u64>>, String),
     NotModified,
     Failed,
@@ -54,8 +54,7 @@ impl Plan {
         match range::decide(value.as_bytes(), len) {
             Decision::Whole => Self::Whole,
             Decision::Single(range) => Self::Single(range),
-            // The coding would be taken for that of the parts and what stands between them; ranges may be ignored
-            // (RFC 9110 §14.2).
+            // Clients would apply the content coding to the whole multipart body. Ranges may be ignored (RFC 9110 §14.2).
             Decision::Multi(_) if head.is_encoded() => Self::Whole,
             Decision::Multi(ranges) => Self::Multi(ranges, String::new()),
             Decision::Unsatisfiable => Self::Unsatisfiable,

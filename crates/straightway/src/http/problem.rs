@@ -66,26 +66,26 @@ impl Problem {
             .with(WWW_AUTHENTICATE, basic)
     }
 
-    /// 405, with the methods that would do.
+    /// 405, with the allowed methods.
     pub fn method(allow: &'static str) -> Self {
         Self::new(StatusCode::METHOD_NOT_ALLOWED, format!("this resource answers {allow}"))
             .with(ALLOW, HeaderValue::from_static(allow))
     }
 
-    /// 426, with the protocol that would do (RFC 9110 §15.5.22).
+    /// 426, with the required protocol (RFC 9110 §15.5.22).
     pub(crate) fn upgrade(protocol: &'static str, detail: &'static str) -> Self {
         Self::new(StatusCode::UPGRADE_REQUIRED, detail)
             .with(UPGRADE, HeaderValue::from_static(protocol))
             .with(CONNECTION, HeaderValue::from_static("Upgrade"))
     }
 
-    /// 503 for a state that passes by itself.
+    /// 503 for a temporary condition.
     pub fn busy(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, detail)
             .with(RETRY_AFTER, HeaderValue::from_static("1"))
     }
 
-    /// What a cache error means to a client.
+    /// Converts a cache error into the problem that the client sees.
     pub fn from_cache(error: &CacheError) -> Self {
         let status = match error {
             CacheError::InvalidKey { .. }

@@ -94,7 +94,7 @@ pub(super) async fn answer(
     Ok(response)
 }
 
-/// Changes what is private through the origin only for clients that may change it here.
+/// A client may change a private path through the origin only if it may change that path on this node.
 fn may_change(node: &NodeState, parts: &Parts) -> Result<(), Problem> {
     let is_read = matches!(parts.method, Method::GET | Method::HEAD | Method::OPTIONS);
     if is_read || !node.tokens.make_private(parts.uri.path()) {
@@ -247,8 +247,8 @@ async fn forward(
         Box::pin(origins.forward(exchange.worker(), &question, body)).await
     } else {
         let (origins, worker, question) = (origins.clone(), exchange.worker(), question.clone());
-        // A task of its own: the origin carries out the change although the client leaves, and what is outdated then has to be removed.
-        // HTTP/2 drops this future as soon as a client leaves.
+        // Runs in its own task, because the origin applies the change even if the client disconnects, and outdated responses must then be
+        // removed. HTTP/2 drops this future as soon as the client disconnects.
         let changing = async move { origins.forward(worker, &question, body).await };
         tokio::spawn(Box::pin(changing)).await.unwrap_or(Err(NoReply::Ending))
     };

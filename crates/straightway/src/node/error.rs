@@ -42,7 +42,7 @@ pub enum NodeError {
     Listen {
         /// The address.
         address: SocketAddr,
-        /// What the system said.
+        /// The operating system's error.
         #[source]
         source: io::Error,
     },
@@ -61,7 +61,7 @@ pub enum NodeError {
     /// The node was a member of its cluster and cannot be that any longer.
     #[error("this node {reason}")]
     Expelled {
-        /// Why.
+        /// Why the membership ended.
         reason: String,
     },
     /// A thread, timer or signal handler was refused.
@@ -69,7 +69,7 @@ pub enum NodeError {
     System {
         /// The refused resource.
         what: &'static str,
-        /// What the system said.
+        /// The operating system's error.
         #[source]
         source: io::Error,
     },

@@ -23,7 +23,7 @@ pub(super) fn reloading() {
     }
 }
 
-/// The node works, as its watchdog wants to hear.
+/// Notifies the watchdog that the node is alive.
 pub(super) fn alive() {
     send(&[NotifyState::Watchdog]);
 }
@@ -68,7 +68,7 @@ impl Watchdog {
         }))
     }
 
-    /// Waits until the manager is to hear from the node.
+    /// Waits until the next watchdog notification is due.
     pub(super) async fn due(&mut self) {
         match &mut self.0 {
             Some(ticks) => drop(ticks.tick().await),

@@ -184,14 +184,14 @@ impl Reloader {
                 checked.settings.tls.is_some() != self.reader.certificate.is_some()
             }
             "origin" => lacks_purges(),
-            // Those without origins only say how the node's own objects are answered.
+            // Routes without origins only say how the node's own objects are answered.
             "route" => lacks_purges() && checked.more.has_origins(),
             name => !options::is_live(name),
         }
     }
 }
 
-/// Says in the log what a reload has led to.
+/// Logs the outcome of a reload.
 fn tell(outcome: &Outcome) {
     match outcome {
         Ok(Reloaded { changed, needs_restart }) => {

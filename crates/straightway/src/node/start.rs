@@ -190,7 +190,7 @@ impl Node {
         &self.ready
     }
 
-    /// What its parts share: the cache and the counters.
+    /// The node's shared state, including the cache and the counters.
     pub fn state(&self) -> &Arc<NodeState> {
         &self.state
     }

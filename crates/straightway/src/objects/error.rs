@@ -49,7 +49,7 @@ impl From<TooLong> for ObjectError {
 impl From<ClusterError> for ObjectError {
     fn from(error: ClusterError) -> Self {
         match error {
-            // The request itself is wrong. Errors of other members pass.
+            // The request itself is wrong. Errors of other members are temporary.
             ClusterError::Config { .. } => Self::Invalid(error.to_string()),
             other => Self::Cluster(other),
         }

@@ -1,13 +1,13 @@
 //! The response fields of a stored object, as bytes that the store keeps beside it.
 //!
-//! One byte of version, then records: a kind, the length of the payload in two bytes (little endian), the payload. A reader passes
-//! over kinds that it does not know, so that later versions may add some. What a reader must not pass over takes a new
-//! version; a reader then takes no field at all. Values are sent as slices of the stored bytes: nothing is copied.
+//! One byte of version, then records: a kind, the length of the payload in two bytes (little endian), the payload. A reader passes over
+//! kinds that it does not know, so that later versions may add some. A record that must not be skipped needs a new version, for which older
+//! readers return no fields. Values are sent as slices of the stored bytes: nothing is copied.
 use bytes::{BufMut, Bytes, BytesMut};
 use http::header::CONTENT_ENCODING;
 use http::{HeaderName, HeaderValue};
 
-/// Most bytes that the fields of one object take, encoded: what the store keeps beside an object.
+/// Most bytes that the fields of one object take, encoded. This is the store's limit on attributes.
 pub(crate) const MAX_BYTES: usize = 16 * 1024;
 
 const VERSION: u8 = 1;
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_store_would_refuse_is_refused_here() {
+    fn fields_over_the_limit_of_the_store_are_refused() {
         let fields = |len| Fields {
             list: vec![(http::header::LINK, HeaderValue::try_from("x".repeat(len)).expect("text"))],
             shared_second: false,

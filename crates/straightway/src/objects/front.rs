@@ -64,8 +64,7 @@ impl Objects {
         }
     }
 
-    /// Says what follows from an `error` in reading an object that was [`Found::Here`]. `Ok`: it may be available elsewhere, so look
-    /// it up again.
+    /// Handles an `error` in reading an object that was [`Found::Here`]. `Ok`: it may be available elsewhere, so look it up again.
     pub(crate) fn unreadable(
         &self,
         description: Option<&Description>,

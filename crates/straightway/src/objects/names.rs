@@ -4,7 +4,7 @@
 //! node was a member before.
 use straightway_cluster::ObjectId;
 
-/// Begins the names of the cluster's objects in the cache: no key that a client sends begins so.
+/// The name prefix of the cluster's objects in the cache. No client's key starts with it.
 pub(crate) const MARK: &str = "\u{1}";
 
 /// Comes after the names of all objects of the cluster, and before the keys of clients.
@@ -45,7 +45,7 @@ pub(crate) fn url_of_key(key: &str) -> &str {
     found.map_or(key, |(url, _)| url)
 }
 
-/// What events call an object in the cache. `None`: it is one of the pieces of a large response, which has an event of its own.
+/// The name of a cached object in events. `None`: it is one of the pieces of a large response, which has an event of its own.
 pub(crate) fn name_of_key(key: &str) -> Option<&str> {
     let is_piece = |rest: &str| {
         let is_number = |text: &str| text.bytes().all(|byte| byte.is_ascii_hexdigit());

@@ -12,11 +12,11 @@ use parking_lot::Mutex;
 use tokio::sync::{Mutex as Turns, MutexGuard as Turn};
 use tokio::time::timeout;
 
-/// Longer than a second, by what may pass between a look at this list and the time that the object is given.
+/// One second, plus a margin for the delay between checking this list and setting the object's timestamp.
 const WINDOW: Duration = Duration::from_secs(3);
 /// Keys that are remembered for each window. Further ones count as stored a moment ago.
 const MAX_KEYS: usize = 100_000;
-/// Keys that share a turn are few.
+/// Number of locks. Large enough that few keys share one.
 const TURNS: usize = 4096;
 /// How long a version waits for an earlier one of its key. After this time, the earlier one has an older date in any case.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -30,8 +30,8 @@ pub(super) struct RecentKeys {
     started: Option<Instant>,
 }
 
-/// A version of an object that is being stored. Further ones of its key wait until this is dropped: the one that is noted later is
-/// also the later one.
+/// A version of an object that is being stored. Further ones of its key wait until this is dropped, so versions are stored in the order in
+/// which they are noted.
 #[derive(Debug)]
 pub(super) struct Version<'a> {
     /// Whether another one may have been stored within the last second before.

@@ -10,7 +10,7 @@ use straightway_packet::overlay::{Control, Message, PacketType};
 
 use super::socket::{MIN_PROBE, ProbeError, bind};
 
-/// How often it looks whether it is to stop.
+/// Interval between checks of the stop flag.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Answers probes until `stop` is set. Calls `ready` with the address once it listens.

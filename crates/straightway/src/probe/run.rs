@@ -26,7 +26,7 @@ pub struct Options {
     pub flood: Duration,
     /// How long an answer may take.
     pub timeout: Duration,
-    /// How long it may take while the path MTU is looked for, where many a probe gets none.
+    /// Timeout for an answer during path MTU discovery, where many probes get none.
     pub mtu_timeout: Duration,
 }
 
@@ -94,7 +94,7 @@ pub fn probe(
     options: &Options,
     mut told: impl FnMut(&str),
 ) -> Result<Report, ProbeError> {
-    // An IPv4 address in IPv6's clothes has IPv4's headers and rules on its way.
+    // An IPv4-mapped IPv6 address uses IPv4's headers and rules on the wire.
     let target = match target.ip().to_canonical() {
         v4 @ IpAddr::V4(_) => SocketAddr::new(v4, target.port()),
         IpAddr::V6(_) => target,
@@ -157,7 +157,7 @@ impl Prober {
         let mut buffer = self.pool.acquire(size)?;
         Message::new(self.session, MacAddr::BROADCAST, packet)
             .write_to(buffer.as_mut_capacity())?;
-        // What follows the message is padding; a pooled buffer may hold anything there.
+        // The bytes after the message are padding; a pooled buffer may hold anything there.
         buffer.set_len(size)?;
         drop(self.sender.push(self.target, buffer.share()));
         self.next_id = self.next_id.wrapping_add(1);
@@ -225,7 +225,7 @@ impl Prober {
         let headers = HEADERS[usize::from(self.target.is_ipv6())];
         let (mut good, mut bad) = (MIN_PROBE, 65_508);
         while good + 1 < bad {
-            // First what most paths have, then halves.
+            // Try the most common MTU first, then bisect.
             let size = match (good, bad) {
                 (MIN_PROBE, 65_508) => 1500 - headers,
                 (good, 65_508) if good == 1500 - headers => good + 1,

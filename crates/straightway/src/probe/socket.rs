@@ -15,15 +15,15 @@ pub enum ProbeError {
     Bind {
         /// The address.
         address: SocketAddr,
-        /// What the system answered.
+        /// The operating system's error.
         source: std::io::Error,
     },
-    /// The name leads nowhere.
+    /// The name cannot be resolved.
     #[error("{target} is not an address to probe; give HOST:PORT")]
     Resolve {
         /// The target as it was given.
         target: String,
-        /// What the resolver answered.
+        /// The resolver's error.
         source: std::io::Error,
     },
     /// There was no answer.
@@ -33,7 +33,7 @@ pub enum ProbeError {
     Silent {
         /// Where the probes went.
         target: SocketAddr,
-        /// How many.
+        /// The number of probes sent.
         sent: u64,
     },
     /// Sending or receiving failed.

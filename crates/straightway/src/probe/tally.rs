@@ -144,7 +144,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn books_balance_whatever_answers_come(first: u32, sent in 0..50u64, answers in proptest::collection::vec((0..60u32, 0..1000u64), 0..100)) {
+        fn counts_always_add_up(first: u32, sent in 0..50u64, answers in proptest::collection::vec((0..60u32, 0..1000u64), 0..100)) {
             let mut tally = Tally::starting_at(first);
             (0..sent).for_each(|n| tally.sent(n));
             let good = answers.into_iter().filter(|(id, at)| tally.answered(first.wrapping_add(*id), *at)).count() as u64;

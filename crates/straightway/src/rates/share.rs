@@ -1,4 +1,4 @@
-//! A share of something in time, as one number: the moment until which its client has used it up (GCRA).
+//! A rate limit whose state is one number: the time until which the client has used up its allowance (GCRA).
 use std::time::Duration;
 
 /// An amount for each period, with a burst.
@@ -16,13 +16,13 @@ impl Share {
         Self { count: count.max(1), period_ns: ns(period), ahead_ns: ns(ahead) }
     }
 
-    /// The time in nanoseconds in which so much is allowed.
+    /// The time in nanoseconds that `units` cost at this rate.
     pub(super) fn time_of(&self, units: u64) -> u64 {
         let ns = u128::from(units) * u128::from(self.period_ns) / u128::from(self.count);
         u64::try_from(ns).unwrap_or(u64::MAX)
     }
 
-    /// What is allowed in a second.
+    /// Units allowed per second.
     pub(super) fn per_second(&self) -> u64 {
         let units = u128::from(self.count) * 1_000_000_000 / u128::from(self.period_ns.max(1));
         u64::try_from(units).unwrap_or(u64::MAX)
@@ -36,7 +36,7 @@ impl Share {
         }
     }
 
-    /// Until when the share is used up after the client has had this much more.
+    /// Charges `units`, and returns the new time until which the allowance is used up.
     pub(super) fn take(&self, used_until_ns: u64, now_ns: u64, units: u64) -> u64 {
         used_until_ns.max(now_ns).saturating_add(self.time_of(units))
     }

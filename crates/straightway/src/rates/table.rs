@@ -1,4 +1,4 @@
-//! What clients have used of their shares, in memory of a fixed size.
+//! The rate limit state of each client, in a table of fixed size.
 use std::hash::{BuildHasher as _, RandomState};
 use std::net::IpAddr;
 
@@ -40,8 +40,7 @@ impl Table {
         Self { hasher: RandomState::new(), sets: (0..SETS).map(|_| Mutex::default()).collect() }
     }
 
-    /// Looks at what a client has used. If its set is full, the client that has used least of its shares gives way: it is forgotten, and
-    /// may have a whole burst again.
+    /// Accesses a client's usage. If its set is full, the client with the least usage is evicted, and may then send a whole burst again.
     pub(super) fn with<R>(&self, client: IpAddr, look: impl FnOnce(&mut Used) -> R) -> R {
         let client = name(client);
         #[expect(clippy::cast_possible_truncation, reason = "any bits of the hash will do")]
@@ -64,7 +63,7 @@ impl Table {
 /// An IPv4 address, or the network of an IPv6 address, as a number above 0.
 fn name(client: IpAddr) -> u64 {
     match client.to_canonical() {
-        // No network of IPv6 begins so.
+        // No IPv6 network has this prefix.
         IpAddr::V4(v4) => 0xffff << 32 | u64::from(v4.to_bits()),
         IpAddr::V6(v6) => ((v6.to_bits() >> 64) as u64).max(1),
     }

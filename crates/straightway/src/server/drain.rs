@@ -14,7 +14,7 @@ pub(crate) struct Signals {
     follows_terminal: bool,
 }
 
-/// What a signal asks for.
+/// The action that a signal requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Asked {
     /// To stop. The name is that of the signal.
@@ -36,7 +36,7 @@ impl Signals {
         })
     }
 
-    /// What the next signal asks for.
+    /// Waits for the next signal, and returns the action that it requests.
     pub(crate) async fn next(&mut self) -> Asked {
         tokio::select! {
             _ = self.terminate.recv() => Asked::Stop("SIGTERM"),

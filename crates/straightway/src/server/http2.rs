@@ -37,7 +37,7 @@ const SEND_BUFFER_BYTES: usize = 16 * 1024;
 /// Largest request head in bytes, as for HTTP/1.1.
 const MAX_HEAD_BYTES: u32 = 16 * 1024;
 
-/// What the streams of a connection share.
+/// The state that the streams of a connection share.
 struct Connection {
     pool: Arc<Pool>,
     exchange: Arc<Exchange>,
@@ -157,7 +157,7 @@ pub(super) async fn serve(
         })
     })
     .await;
-    // Its streams count what was not answered.
+    // Its streams count the unanswered requests.
     exchange.enter(Phase::Waiting);
     cut
 }

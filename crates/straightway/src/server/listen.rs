@@ -42,7 +42,7 @@ pub(crate) fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     socket.listen(BACKLOG)
 }
 
-/// Accepts connections and hands them out in turn, until told to stop. The listener closes when this returns.
+/// Accepts connections and hands them out in turn, until the node stops. The listener closes when this returns.
 pub(super) async fn accept(
     listener: Listener,
     workers: Arc<[mpsc::Sender<Accepted>]>,

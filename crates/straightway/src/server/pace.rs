@@ -17,7 +17,7 @@ pub(super) const SLICES: usize = 8;
 const MIN_BYTES: u64 = 16 * 1024;
 const MAX_BYTES: u64 = 256 * 1024;
 
-/// What one connection waits for.
+/// The pacing state of one connection.
 pub(super) struct Pace {
     /// Bytes that may be sent at a time.
     at_once: usize,
@@ -32,7 +32,7 @@ impl Pace {
         Some(Self { at_once, waiting: None })
     }
 
-    /// Waits until the client may be sent something, and returns what of these slices.
+    /// Waits until the client's limit allows a send, and returns the part of the slices that may be sent.
     pub(super) fn poll_part<'a>(
         &mut self,
         cx: &mut Context<'_>,
@@ -57,13 +57,13 @@ impl Pace {
     }
 
     fn wait(&mut self, time: Duration, exchange: &Exchange) {
-        // It is not the client that stalls.
+        // The delay is not caused by the client.
         exchange.resumed();
         self.waiting = Some(Box::pin(tokio::time::sleep_until(Instant::now() + time)));
     }
 }
 
-/// Counts what was sent.
+/// Counts sent bytes.
 pub(super) fn count(exchange: &Exchange, bytes: usize) {
     let node = exchange.node();
     if let (Some(rates), Some(client)) = (&node.rates, exchange.client.limited()) {

@@ -36,7 +36,7 @@ use crate::http::exchange::{Exchange, Phase, Reading};
 /// mapped, has been copied.
 const LONGEST_FRAMING_BYTES: usize = 16 * 1024;
 
-/// What a [`Socket`] runs over.
+/// The underlying stream of a [`Socket`].
 pub(crate) trait Transport: AsyncRead + AsyncWrite + Unpin {
     /// The bare socket, where bytes reach the wire as they are; `None` where they are encrypted on the way.
     fn bare(&self) -> Option<&TcpStream>;

@@ -186,7 +186,7 @@ async fn drive(pool: &Arc<Pool>, stream: TcpStream, exchange: Arc<Exchange>) {
         connection::serve(pool, stream, exchange).await;
         return;
     };
-    // A handshake is the head of a connection: the same limit holds, and the sweep cannot see into it.
+    // The handshake has the same time limit as a request head. It needs its own timer, because the sweep does not see it.
     match tokio::time::timeout(pool.node.limits().header_timeout, acceptor.accept(stream)).await {
         Ok(Ok(stream)) if stream.get_ref().1.alpn_protocol() == Some(tls::HTTP2) => {
             let io = Socket::new(stream, exchange.clone());

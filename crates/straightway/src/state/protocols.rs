@@ -33,7 +33,7 @@ impl Protocols {
         manners.iter().any(|(_, manner)| *manner != Manner::default()).then_some(Self { manners })
     }
 
-    /// What is switched on for a key.
+    /// The protocols that are enabled for a key.
     pub(crate) fn of(&self, key: &str) -> Manner {
         let fits = self.manners.iter().find(|(prefix, _)| key.starts_with(prefix));
         fits.map(|(_, manner)| *manner).unwrap_or_default()
@@ -46,7 +46,7 @@ mod tests {
     use crate::config::settings::RouteSettings;
 
     #[test]
-    fn the_first_prefix_that_fits_says_what_is_switched_on() {
+    fn the_first_matching_prefix_selects_the_protocols() {
         let mut settings = MoreSettings::default();
         assert!(Protocols::new(&settings).is_none());
         let mut route = RouteSettings::new(Vec::new());
@@ -57,7 +57,7 @@ mod tests {
         assert_eq!(of(&settings, "n x/1"), nx);
         assert_eq!(of(&settings, "n"), Manner::default());
         settings.web = true;
-        assert_eq!(of(&settings, "n x/1"), Manner { web: true, ..nx }, "what it does not set");
+        assert_eq!(of(&settings, "n x/1"), Manner { web: true, ..nx }, "the rest is inherited");
         assert_eq!(of(&settings, ""), Manner { web: true, protocol: None });
     }
 }

@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, oneshot};
 /// Reloads that may wait for the one that is under way.
 const WAITING: usize = 8;
 
-/// What a reload has led to. The names are those of the configuration file.
+/// The result of a successful reload. The names are those of the configuration file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Reloaded {
     /// Settings that have changed since they were last read, and are in force now.
@@ -23,7 +23,7 @@ pub(crate) enum ReloadError {
     /// The new settings are not usable.
     #[error("the new settings cannot be used; the node keeps the old ones")]
     Refused(#[source] Box<dyn Error + Send + Sync>),
-    /// The node stops, or too many others ask.
+    /// The node is stopping, or too many reloads are queued.
     #[error("the node is stopping or is reading its settings already; try again")]
     Busy,
 }
@@ -31,12 +31,12 @@ pub(crate) enum ReloadError {
 /// The outcome of a reload.
 pub(crate) type Outcome = Result<Reloaded, ReloadError>;
 
-/// Where reloads are asked for.
+/// The handle for requesting reloads.
 #[derive(Debug)]
 pub(crate) struct Reloads(mpsc::Sender<oneshot::Sender<Outcome>>);
 
 impl Reloads {
-    /// A place to ask, and what receives the requests.
+    /// Creates the handle and the receiver of its requests.
     pub(crate) fn new() -> (Self, mpsc::Receiver<oneshot::Sender<Outcome>>) {
         let (sender, requests) = mpsc::channel(WAITING);
         (Self(sender), requests)

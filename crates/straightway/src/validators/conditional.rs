@@ -8,7 +8,7 @@ use http::header::{HeaderMap, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_UNM
 
 use super::etag::{self, Comparison, EntityTag};
 
-/// What kind of request the conditions belong to.
+/// The kind of request that the conditions belong to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
     /// GET or HEAD.
@@ -26,7 +26,7 @@ pub struct Current<'a> {
     pub last_modified_ms: u64,
 }
 
-/// What to do with the request.
+/// The result of evaluating the preconditions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
     /// Carry it out.

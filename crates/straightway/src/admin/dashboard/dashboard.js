@@ -146,7 +146,7 @@ $("config").onsubmit = async (event) => {
   }
 };
 
-// Why a WebSocket was refused is said to those who ask without upgrading, which is answered with 426.
+// The node explains a refused WebSocket only to a request without an upgrade. If nothing else is wrong, that request gets 426.
 async function sayWhy() {
   const answer = await fetch("/events", { headers: headers() }).catch(() => null);
   const why = answer && answer.status !== 426 ? await answer.json().catch(() => null) : null;

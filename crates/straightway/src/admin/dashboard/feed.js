@@ -11,7 +11,7 @@
 const FIRST_PAUSE_MS = 500;
 const LONGEST_PAUSE_MS = 30_000;
 const GOOD_AFTER_MS = 60_000;
-// The node tells its numbers every second: after this much silence it is gone, whatever the socket says.
+// The node sends statistics every second, so this much silence means that it is gone, even if the socket is still open.
 const SILENCE_MS = 5_000;
 const CONNECTING_MS = 15_000;
 
@@ -40,7 +40,7 @@ export class Feed {
   connect() {
     const url = new URL(this.path, location.href);
     url.protocol = url.protocol === "https:" ? "wss:" : "ws:";
-    // The numbers tell that the node is there, and which epoch it is: they come whatever else is wanted.
+    // Statistics are always requested, because they show that the node is alive and carry its epoch.
     const kinds = url.searchParams.getAll("kind").flatMap((kind) => kind.split(","));
     this.numbers = kinds.length === 0 || kinds.includes("stats");
     if (!this.numbers) url.searchParams.append("kind", "stats");

@@ -1,4 +1,4 @@
-// The node's figures: what it does now, and charts of the last hours. Asked for every two seconds while the page is looked at.
+// The node's current figures, and charts of the last hours. Polled every two seconds while the page is visible.
 import { Chart } from "./chart.js";
 import { bytes, micros, number, percent, rate } from "./format.js";
 
@@ -57,7 +57,7 @@ export class Figures {
     }
   }
 
-  // Begins to ask, or asks at once.
+  // Starts polling, or polls at once.
   start() {
     for (const button of document.querySelectorAll("[data-range]")) {
       button.setAttribute("aria-pressed", Number(button.dataset.range) === this.range);

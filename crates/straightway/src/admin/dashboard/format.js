@@ -16,7 +16,7 @@ const short = new Intl.NumberFormat("en", { notation: "compact", maximumSignific
 // Up to a million as it is, longer numbers with three digits.
 export const number = (n) => (n < 1e6 ? whole : short).format(n);
 
-// A number for each second. Less than ten of them have a digit behind the point, so that one in five seconds is not none.
+// A rate per second. Rates below ten have one decimal, so that one event in five seconds does not show as 0.
 export const rate = (n) => (n > 0 && n < 10 ? String(Number(n.toFixed(1)) || "< 0.1") : number(n));
 
 export function micros(n) {
@@ -24,7 +24,7 @@ export function micros(n) {
   return n >= 1000 ? `${Number((n / 1000).toPrecision(2))} ms` : `${Math.round(n)} µs`;
 }
 
-// A share of one hundred. Only all is 100, and only none is 0.
+// A percentage. It is never rounded to 100 or to 0.
 export function percent(n) {
   if (n > 0 && n < 0.1) return "< 0.1 %";
   if (n < 100 && n > 99.9) return "> 99.9 %";

@@ -1,5 +1,5 @@
-// The members of the cluster: who leads, how far everybody is, and what can be done about it. Asked for every second
-// while the page is looked at; rows are changed in place, so that a button keeps the focus.
+// The members of the cluster: the leader, the progress of each member, and actions on them. Polled every second
+// while the page is visible; rows are changed in place, so that a button keeps the focus.
 const PERIOD_MS = 1000;
 const $ = (id) => document.getElementById(id);
 
@@ -17,7 +17,7 @@ export class Members {
     $("ticket").onclick = () => this.ticket();
   }
 
-  // Begins to ask, or goes on. A node that is in no cluster now will not be in one until it is started again.
+  // Starts or continues polling. A node that is in no cluster now will not be in one until it is started again.
   start() {
     clearTimeout(this.timer);
     this.run += 1;
@@ -74,7 +74,7 @@ export class Members {
       at: member.http,
     };
     for (const [name, value] of Object.entries(text)) {
-      // What has not changed is not read out again, and stays selected.
+      // Unchanged content is not read out again, and stays selected.
       if (cells[name].textContent !== value) cells[name].textContent = value;
     }
     buttons.vote.hidden = member.role !== "learner";

@@ -46,8 +46,8 @@ fn of_origins(now: &Snapshot, read: fn(&OriginStats) -> u64) -> u64 {
     now.routes.served.origins.iter().map(read).sum()
 }
 
-/// Counters at one moment, or what they grew by between two: the columns, the results, and the histograms of the latency of
-/// answers and of origins.
+/// Counters at one moment, or their increase between two moments: the columns, the results, and the histograms of the latency of answers
+/// and of origins.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Figures([u64; WIDTH]);
 
@@ -109,7 +109,7 @@ impl Figures {
 
 #[cfg(test)]
 impl Figures {
-    /// Those of a node that counted only requests.
+    /// The figures of a node that counted only requests.
     pub(super) fn counted(requests: u64) -> Self {
         let mut figures = Self::default();
         figures.0[0] = requests;

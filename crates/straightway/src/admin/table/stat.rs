@@ -19,9 +19,9 @@ pub struct Stat<S: 'static> {
     pub unit: &'static str,
     /// Counter or gauge.
     pub kind: Kind,
-    /// What it means, in one sentence.
+    /// A description in one sentence.
     pub help: &'static str,
-    /// Takes it from a snapshot.
+    /// Reads the value from a snapshot.
     pub read: fn(&S) -> u64,
 }
 
@@ -38,7 +38,7 @@ pub(super) fn rows<S>(out: &mut String, prefix: &str, path: &str, table: &[Stat<
     rows_by(out, prefix, path, "", table);
 }
 
-/// `by`: what stands behind the name, if a statistic is an object of many.
+/// `by`: the suffix of the name, if the statistic is an object with several values.
 pub(super) fn rows_by<S>(out: &mut String, prefix: &str, path: &str, by: &str, table: &[Stat<S>]) {
     let dot = if by.is_empty() { "" } else { "." };
     for Stat { name, unit, kind, help, .. } in table {

@@ -12,7 +12,7 @@ pub enum ConfigError {
     Unreadable {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         #[source]
         source: std::io::Error,
     },
@@ -21,7 +21,7 @@ pub enum ConfigError {
     File {
         /// The file.
         path: PathBuf,
-        /// Line, key and what would be right.
+        /// The line, the key and the expected form.
         message: String,
     },
     /// Several faults, each with its place.
@@ -33,12 +33,12 @@ pub enum ConfigError {
         #[source]
         first: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// A value that cannot be what it should.
+    /// An invalid value.
     #[error("{key}: {message}")]
     Value {
         /// The setting.
         key: &'static str,
-        /// What is wrong and what would be right.
+        /// Why the value is invalid, and which values are valid.
         message: String,
     },
 }

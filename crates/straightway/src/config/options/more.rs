@@ -99,7 +99,7 @@ fn burst(text: &str) -> Result<u32, String> {
     count.map_err(|_| format!("{text:?} is no number; write a whole number of requests"))
 }
 
-/// The origin of a page as browsers send it: without a path, and without the port that goes without saying.
+/// The origin of a page as browsers send it: without a path, and without the default port.
 fn page_origin(text: &str) -> Result<String, String> {
     if text == "*" {
         return Ok(text.to_owned());

@@ -38,7 +38,7 @@ pub struct MoreSettings {
     pub allow_origins: Vec<String>,
     /// Tokens with limited rights.
     pub tokens: Vec<TokenSettings>,
-    /// How the paths begin that cannot be read without a token.
+    /// Prefixes of the paths that need a token for reading.
     pub private: Vec<PathPrefix>,
     /// Peers whose connections begin with a header of the PROXY protocol.
     pub proxy_protocol: Vec<ProxyPeers>,
@@ -199,7 +199,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_belongs_to_the_object_can_be_kept() {
+    fn only_headers_that_describe_the_object_can_be_kept() {
         let mut kept = KeptHeaders::default();
         for good in [
             "X-Build",

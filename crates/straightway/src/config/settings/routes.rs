@@ -55,7 +55,7 @@ pub enum OriginAddress {
         scheme: Scheme,
         /// Host and port.
         authority: Authority,
-        /// Takes the place of the route's path in what the server is asked for. `None`: the path stays as it is.
+        /// Takes the place of the route's path in requests to the server. `None`: the path stays as it is.
         path: Option<String>,
     },
     /// A folder whose files are the responses.

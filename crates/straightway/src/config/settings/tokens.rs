@@ -17,11 +17,11 @@ pub struct TokenSettings {
     pub access: TokenAccess,
 }
 
-/// What a token allows. Each level includes those before it.
+/// The access level of a token. Each level includes those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum TokenAccess {
-    /// Reading what is private.
+    /// Reading private paths.
     Read,
     /// Storing, deleting and purging.
     Write,

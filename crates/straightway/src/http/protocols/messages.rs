@@ -1,4 +1,4 @@
-//! What the protocols share: the keys that a path names, short request bodies, and documents as answers.
+//! Helpers for all protocols: the keys that a path names, short request bodies, and documents as answers.
 use bytes::Bytes;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use http::{HeaderValue, Response, StatusCode};

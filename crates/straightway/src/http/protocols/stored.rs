@@ -1,4 +1,4 @@
-//! What protocols change in the answer with a stored object.
+//! Changes that protocols make to the response for a stored object.
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ pub(in crate::http) fn may_serve<'a>(
     is_bazel.then(|| Box::pin(bazel::is_complete(exchange, key)) as MayServe<'_>)
 }
 
-/// Gives an object that was stored without a type the one that its name's ending tells.
+/// Sets the media type from the file extension if the object was stored without one.
 pub(in crate::http) fn set_type(node: &NodeState, key: &str, response: &mut Response<Body>) {
     let headers = response.headers_mut();
     if node.manner(key).web

@@ -1,10 +1,10 @@
-//! Keys are text of users: how they stand in URLs, HTML and XML.
+//! Escapes keys, which are untrusted text, for URLs, HTML and XML.
 use std::borrow::Cow;
 use std::fmt::Write as _;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
 
-/// What every URL spells out in the name of one segment: all but the unreserved characters (RFC 3986 §2.3).
+/// Characters that are percent-encoded in a path segment: all but the unreserved characters (RFC 3986 §2.3).
 const IN_SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 const IN_PATH: &AsciiSet = &IN_SEGMENT.remove(b'/');
 

@@ -1,4 +1,4 @@
-//! What Turborepo asks for besides its artifacts, which are plain objects: whether there is a cache, and a place for its events.
+//! Turborepo's status and event endpoints. Its artifacts are plain objects.
 //!
 //! The fields that a signed artifact needs (`x-artifact-tag`) are kept with each object (`http::kept`).
 use std::sync::Arc;
@@ -11,9 +11,9 @@ use crate::http::body::Body;
 use crate::http::exchange::Exchange;
 use crate::http::problem::Problem;
 
-/// The path of the question whether caching is on.
+/// The path of the endpoint that reports whether caching is enabled.
 pub(super) const STATUS: &str = "/v8/artifacts/status";
-/// How the path ends to which hits and misses are reported.
+/// The path suffix of the endpoint that receives reports of hits and misses.
 pub(super) const EVENTS: &str = "/v8/artifacts/events";
 
 /// Longest report.

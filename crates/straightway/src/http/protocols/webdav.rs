@@ -25,7 +25,7 @@ use crate::state::NodeState;
 
 /// Methods that keys and folders answer.
 const METHODS: &str = "OPTIONS, GET, HEAD, PUT, DELETE, PURGE, PROPFIND, MKCOL";
-/// Longest body of a request. What it asks for is answered with all that there is.
+/// Longest request body. The response has all properties, whichever ones the body asks for.
 const MAX_BODY_BYTES: usize = 64 * 1024;
 /// Objects and folders that are looked for at a time.
 const PAGE: usize = 1000;
@@ -97,7 +97,7 @@ fn is_list(headers: &HeaderMap) -> Result<bool, Problem> {
     match headers.get("depth").map(|depth| depth.as_bytes().trim_ascii()) {
         Some(b"0") => Ok(false),
         Some(b"1") => Ok(true),
-        // Nothing means infinity (RFC 4918 §9.1), which may be refused.
+        // A missing `Depth` means infinity (RFC 4918 §9.1), which may be refused.
         _ => Err(Problem::new(StatusCode::FORBIDDEN, "send Depth: 0 or Depth: 1")),
     }
 }
@@ -116,7 +116,7 @@ pub(super) async fn make_collection(
     for key in keys_of(parts.uri.path())? {
         let key = key.strip_suffix('/').unwrap_or(&key).to_owned();
         if describe(exchange.node(), &parts.headers, key, false).await?.is_some() {
-            // The status for what exists already (RFC 4918 §9.3.1).
+            // The status for an existing resource (RFC 4918 §9.3.1).
             return Err(Problem::method(METHODS));
         }
     }
@@ -182,7 +182,7 @@ impl Answer {
                 }
             }
             if self.0.len() > MAX_ANSWER_BYTES {
-                // A client that was given a part would take the rest for deleted.
+                // A client that got a partial list would treat the missing entries as deleted.
                 let detail = "the folder has more objects than one answer holds; list a folder below it, or use --web";
                 return Err(Problem::new(StatusCode::INSUFFICIENT_STORAGE, detail));
             }

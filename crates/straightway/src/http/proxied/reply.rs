@@ -23,10 +23,10 @@ use crate::objects::origin::{
 use crate::objects::{Finding, Next, ObjectError, Source};
 use crate::served::Served;
 
-/// What this cache calls itself in `Cache-Status`.
+/// The name of this cache in `Cache-Status`.
 pub(super) const NAME: &str = "straightway";
 
-/// What a reply has led to.
+/// The result of turning a reply into a response.
 pub(super) enum Responded {
     With(Box<Response<Body>>),
     /// The request has a condition that only the origin can judge, or the cache has no room for what is missing.
@@ -230,7 +230,7 @@ fn passing(
     accounted(exchange, Response::from_parts(parts, body), account)
 }
 
-/// Adds how this cache handled the request, behind what caches before it say.
+/// Adds how this cache handled the request, after the entries of upstream caches.
 fn accounted(
     exchange: &Exchange,
     mut response: Response<Body>,

@@ -30,7 +30,7 @@ pub(super) async fn of(
         Ok(found) => found,
         Err(error) => {
             tracing::debug!(key = %entry.key, %error, "an object is served without its headers");
-            // They may forbid to keep it.
+            // The missing headers may forbid caching the object.
             let no_cache = (CACHE_CONTROL, HeaderValue::from_static("no-cache"));
             let fields = Fields { list: vec![no_cache], ..Fields::default() };
             return fields.encode().unwrap_or_default();

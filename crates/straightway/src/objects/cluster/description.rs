@@ -1,4 +1,4 @@
-//! What the members of a cluster know of an object. All of them tell its readers the same, although copies differ in their times.
+//! The description of a cluster's object. All members serve the same one, although their copies have different timestamps.
 use std::sync::Arc;
 
 use bytes::Bytes;

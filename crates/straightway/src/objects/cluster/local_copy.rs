@@ -4,7 +4,7 @@ use straightway_cluster::catalogue::Entry;
 
 use crate::objects::names::object_key;
 
-/// Opens what this node's cache has of an entry.
+/// Opens this node's copy of a catalogue entry.
 pub(super) async fn open(
     cache: &RawDiskCache,
     entry: &Entry,

@@ -1,6 +1,6 @@
 //! The node as a member of a cluster: the cluster's objects, some of them in this node's cache.
 //!
-//! The catalogue says what a key has; the cache keeps bytes under the object's own name, which no client can ask for.
+//! The catalogue maps keys to objects. The cache keeps bytes under the object's own name, which no client can ask for.
 mod attributes;
 mod description;
 mod former;

@@ -44,7 +44,7 @@ struct Responses {
 
 /// How long the cluster's purge waits for the purge of responses.
 const PURGE_PATIENCE: Duration = Duration::from_secs(2);
-/// How long is waited before it is tried again.
+/// Delay before a failed purge is retried.
 const PURGE_RETRY: Duration = Duration::from_secs(1);
 
 impl Responses {
@@ -84,7 +84,7 @@ impl ClusterObserver {
         })
     }
 
-    /// The cache is open: what the cluster does not serve any more is removed from it.
+    /// Called once the cache is open. From then on, objects that the cluster no longer serves are removed from it.
     pub(crate) fn open(&self, cache: &RawDiskCache) {
         let (sender, mut objects) = mpsc::channel(FORGET_QUEUE);
         let store = CacheStore::new(cache.clone());
@@ -115,7 +115,7 @@ impl ClusterObserver {
     }
 
     fn purge_responses(&self, index: u64, what: &Purge) {
-        // Also afterwards: a question may have begun with what was found in between.
+        // Also called after the purge, because a request to the origin may have started from a response that was found in between.
         let outdate = || {
             if let Some(origins) = self.origins.get() {
                 origins.note_purge(index, what);

@@ -1,4 +1,4 @@
-//! What a key has, as a member of a cluster answers it.
+//! Looks up keys on a member of a cluster.
 use std::sync::Arc;
 
 use http::HeaderMap;

@@ -105,7 +105,7 @@ impl Member {
         Ok(entry.map_or(Agreed::Absent, |entry| Agreed::Version(entry.index)))
     }
 
-    /// What the members agree on for a key.
+    /// The key's current entry, from a linearizable read.
     async fn current(&self, key: &str) -> Result<Option<Arc<Entry>>, ObjectError> {
         let entry = self.cluster.read(key, Consistency::Linearizable).await?;
         Ok(entry.filter(|entry| entry.live(now_ms())))

@@ -8,21 +8,21 @@ use crate::objects::names::object_key;
 use crate::objects::options::ObjectOptions;
 use crate::objects::{Condition, ObjectError};
 
-/// What remains of a store when the body is complete.
+/// The last step of a PUT, once the body is complete.
 pub(in crate::objects) struct Put<'a> {
     local: &'a Local,
     key: &'a str,
     fields: Fields,
     condition: Condition<'a>,
-    /// When the object was stored that the condition was judged by.
+    /// The time of storing of the object that the condition was evaluated against.
     stored_ms: Option<u64>,
 }
 
 /// A condition, judged by the stored object.
 struct Judged {
-    /// What the cache checks at the moment of storing.
+    /// The precondition that the cache checks when it commits the object.
     expect: Expect,
-    /// When the object was stored that it was judged by.
+    /// The time of storing of the object that the condition was evaluated against.
     stored_ms: Option<u64>,
 }
 
@@ -94,11 +94,11 @@ impl Put<'_> {
         }
     }
 
-    /// The object is not the incarnation that the condition was judged by. Either another request was first, and it fails;
-    /// or the cache moved the object on disk while the body came in, and the request was right and may simply be sent again.
+    /// The error for an object whose version changed after the condition was evaluated. If another request changed it, this one fails. If
+    /// the cache only moved it on disk during the upload, the request was valid and can be retried.
     async fn judge_again(&self) -> ObjectError {
-        // The change that was first may share a write with this one, and is not visible before that is done. Changes are made
-        // one after the other: when one that is handed in now is over, so is that one.
+        // The competing change may share a write with this one, and is not visible until that write ends. Changes are applied in order, so
+        // an empty change that is submitted now completes after it.
         let nothing = object_key(ObjectId { node: 0, serial: 0 });
         if let Err(error) = self.local.cache.discard(&[nothing]).await {
             return error.into();

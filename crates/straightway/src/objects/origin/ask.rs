@@ -37,7 +37,7 @@ pub(super) struct Asking {
     pub(super) part: Option<Box<Question>>,
 }
 
-/// What to do with a response.
+/// The action to take for an origin's response.
 enum Verdict {
     /// Serve the stored response with this newer head.
     Confirmed(StoredResponse, Box<Stored>),
@@ -111,7 +111,7 @@ impl Asking {
         }
     }
 
-    /// What the response does to the stored one.
+    /// Decides how the response affects the stored one.
     fn judge(
         &self,
         response: &Response<OriginBody>,

@@ -1,4 +1,4 @@
-//! What the cache keeps beside the bodies of responses: their heads, and how to find variants.
+//! The attributes that are stored with the bodies of responses: their heads, and how to find variants.
 use std::cell::RefCell;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -20,7 +20,7 @@ const PIECES: u8 = 0xc4;
 /// Heads that a network thread remembers; a power of two.
 const SLOTS: usize = 1024;
 
-/// What the attributes of an object in the cache say.
+/// The decoded attributes of a cached object.
 #[derive(Debug, Clone)]
 pub(super) enum Described {
     Response(Arc<Stored>, Option<Pieces>),

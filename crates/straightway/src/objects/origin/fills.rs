@@ -41,7 +41,7 @@ pub(crate) enum Stage {
     Failed(Arc<OriginError>),
 }
 
-/// A question to the origin.
+/// A question, that is, a request to the origin that several clients can share.
 #[derive(Debug)]
 pub(crate) struct Fill {
     number: u64,
@@ -114,9 +114,9 @@ pub(super) fn authorized(key: &str) -> String {
 
 /// A client's part in a question.
 pub(crate) enum Part {
-    /// It asks. The question is under way until the [`Place`] is dropped.
+    /// This client sends the request. It is under way until the [`Place`] is dropped.
     Leads(Place),
-    /// Another one has asked.
+    /// Another client has sent the request.
     Joins(Arc<Fill>),
     /// Responses with this key are not shared.
     Alone,

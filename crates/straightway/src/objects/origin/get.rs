@@ -23,8 +23,8 @@ use crate::served::Served;
 const MAX_WAITS: u32 = 3;
 
 impl Origins {
-    /// Answers `GET` or `HEAD` from the cache or the origin. To be called on network thread number `worker`. `about` makes what the
-    /// origin is told of the client.
+    /// Answers `GET` or `HEAD` from the cache or the origin. To be called on network thread number `worker`. `about` builds the client
+    /// information that is sent to the origin.
     pub(crate) async fn get(
         self: &Arc<Self>,
         worker: usize,
@@ -93,7 +93,7 @@ impl Origins {
                     let again = self.find(&question).await?;
                     let (head, known) = (question.head(), again.entry.as_slice());
                     if matches!(question.policy().look_up(&head, known, now), Lookup::Serve(_)) {
-                        // Those who have joined look again too.
+                        // Clients that have joined repeat their lookup too.
                         place.enter(Stage::Again);
                         found = again;
                         continue;
@@ -102,7 +102,7 @@ impl Origins {
                     let (origins, client) = (self.clone(), client.clone());
                     let at = question.begins_at().filter(|_| asked.is_none());
                     if at.is_some() && self.fills.is_unshared(&ranges_of(&question.target.key)) {
-                        // Nothing comes of it for the others.
+                        // The other clients cannot use the response to this request.
                         place.enter(Stage::Again);
                         drop(place);
                         return self.alone(&client, &question, CacheStatus::forwarded(why)).await;

@@ -1,8 +1,8 @@
 //! The responses that a network thread served last, found by what clients send.
 //!
-//! Most hits are plain `GET`s for few responses. For these, a thread remembers which stored response a host and a target led to, and
-//! the fields to send with it. So such a hit makes no key, reads no attributes and formats nothing. What may have changed since is
-//! looked at each time: whether the key still leads to the response, and whether that is fresh.
+//! Most hits are plain `GET`s for few responses. For these, a thread remembers which stored response a host and a target led to, and the
+//! fields to send with it. So such a hit makes no key, reads no attributes and formats nothing. Each hit still checks two things: whether
+//! the key still leads to the response, and whether that is fresh.
 use std::cell::RefCell;
 use std::ops::Range;
 use std::sync::Arc;
@@ -55,7 +55,7 @@ impl Origins {
         request: &HeaderMap,
         format: Format,
     ) -> Option<(Object, HeaderMap)> {
-        // First: what is found while this holds cannot have been purged and acknowledged before.
+        // Checked first, because a response that is found while this holds cannot be covered by an earlier acknowledged purge.
         if self.members.as_ref().is_some_and(|members| !members.is_surely_current()) {
             return None;
         }

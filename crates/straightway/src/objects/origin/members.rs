@@ -23,7 +23,7 @@ pub(crate) const FROM_MEMBER: HeaderName = HeaderName::from_static("straightway-
 const APPLIED: HeaderName = HeaderName::from_static("straightway-applied");
 /// Additional time for a member, which itself waits for the origin.
 const MARGIN: Duration = Duration::from_secs(5);
-/// How long a member without a serve lease waits for word from a majority.
+/// How long a member without a serve lease waits for confirmation by a majority.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// How long a client waits until the others have removed a response. Longer than the serve lease of a member that is cut off.
@@ -57,7 +57,7 @@ impl Members {
         self.is_surely_current() || !self.is_overdue() && self.cluster.ready(PATIENCE).await
     }
 
-    /// As [`Self::is_current`], without waiting for word from the others.
+    /// As [`Self::is_current`], without waiting for the other members.
     pub(super) fn is_surely_current(&self) -> bool {
         !self.is_overdue() && self.cluster.may_serve()
     }

@@ -20,7 +20,7 @@ use crate::config::settings::RouteSettings;
 use crate::counters::OriginStats;
 use crate::served::Served;
 
-/// The origins of a node, and what is stored of their responses.
+/// The origins of a node, and their stored responses.
 #[derive(Debug)]
 pub(crate) struct Origins {
     pub(crate) routes: ArcSwap<Routes>,
@@ -86,7 +86,7 @@ impl Origins {
         client.send(&question.route, request).await
     }
 
-    /// Adds what was counted of each origin.
+    /// Adds the counters of each origin.
     pub(crate) fn add_counts_to(&self, totals: &mut Vec<OriginStats>) {
         for client in &self.clients {
             client.counters().add_to(totals);
@@ -102,8 +102,8 @@ impl Origins {
         }
     }
 
-    /// To be called after a purge: a question may have begun with what was found in between. If the key had variants, no request finds
-    /// them any more; they are removed, and counted.
+    /// To be called after a purge, because a request to the origin may have started from a response that was found in between. If the key
+    /// had variants, no request finds them any more; they are removed, and counted.
     pub(crate) async fn after_purge(&self, what: &Purge, varied: bool) -> Result<u64, CacheError> {
         self.fills.outdate(what);
         match what {
@@ -133,7 +133,7 @@ impl Origins {
     }
 
     pub(super) async fn find(&self, question: &Question) -> Result<Found, CacheError> {
-        // First: what is found while this holds cannot have been purged and acknowledged before.
+        // Checked first, because a response that is found while this holds cannot be covered by an earlier acknowledged purge.
         let is_current = match &self.members {
             Some(members) => members.is_current().await,
             None => true,

@@ -35,7 +35,7 @@ impl Asking {
         let reply = Reply::Stored(entry.clone(), Account { status, served: Served::Miss });
         let bytes = range.bytes();
         let place = self.place_of(&entry, &bytes);
-        // Others who wait for the head need not wait for the piece.
+        // Other clients that wait for the head need not wait for the piece.
         self.place.enter(Stage::Stored(entry.clone(), status));
         let Some(place) = place else {
             let _ = own.send(Ok(reply));

@@ -25,7 +25,7 @@ use crate::served::Served;
 /// How long ago an origin may have confirmed a response for clients that waited for that.
 const JUST_NOW: Duration = Duration::from_secs(5);
 
-/// A request for an origin, without what belongs to the client's connection.
+/// A request for an origin, without the parts that belong to the client's connection.
 #[derive(Debug, Clone)]
 pub(crate) struct Question {
     pub(crate) route: Arc<Route>,
@@ -71,7 +71,7 @@ impl Question {
         self.policy().may_serve_on_error(&self.head(), head, Failure::Unreachable, now)
     }
 
-    /// Whether a response that another client waited for will do: one that has been confirmed, or may be stale for this client too.
+    /// Whether a response that another client waited for is usable, because it has been confirmed or may be stale for this client too.
     pub(super) fn accepts(&self, head: &Stored, now: Timestamp) -> bool {
         let confirmed = head.times().validated.is_some_and(|time| now.since(time) < JUST_NOW);
         confirmed || head.freshness().is_fresh(now) || self.may_be_stale(head, now)
@@ -93,7 +93,7 @@ impl Question {
             && (status.is_client_error() || status.is_server_error())
     }
 
-    /// Whether the client wants an answer only if the origin need not be asked.
+    /// Whether the client accepts only a cached response.
     pub(super) fn wants_no_request(&self) -> bool {
         self.headers.contains_key(CACHE_CONTROL)
             && RequestDirectives::of(&self.headers).only_if_cached
@@ -174,7 +174,7 @@ pub(super) fn no_body() -> RequestBody {
     Empty::new().map_err(|never| match never {}).boxed_unsync()
 }
 
-/// What a client gets.
+/// The response for a client.
 pub(crate) enum Reply {
     /// A stored response.
     Stored(StoredResponse, Account),

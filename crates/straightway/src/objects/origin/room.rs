@@ -8,13 +8,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// Memory for all of them, in units of [`UNIT_BYTES`]: 384 MiB.
 const ALL_UNITS: usize = 128 * MOST_UNITS as usize;
 const UNIT_BYTES: u64 = 64 * 1024;
-/// What a long response takes: its last MiB, and what is on its way to the device.
+/// Units for a long response: its last MiB, and the bytes that are being written to the device.
 const MOST_UNITS: u32 = 48;
 
 /// How long a response waits for room. A device that is slower than the origins makes room within this time.
 const MAX_WAIT: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(5);
-/// After a wait in vain, no response waits for this long: slow origins hold the room, not the device.
+/// After a wait has timed out, responses do not wait during this period, because slow origins hold the memory and not the device.
 const PAUSE: Duration = Duration::from_secs(10);
 
 /// The memory that is left.
@@ -78,7 +78,7 @@ impl Room {
     }
 }
 
-/// What a response with this length takes: once for its readers, and once for the device.
+/// Units for a response of this length, counted once for its readers and once for the device.
 fn units(len: Option<u64>) -> u32 {
     let units = len.map(|len| (2 * len.div_ceil(UNIT_BYTES)).max(1));
     units.and_then(|units| u32::try_from(units).ok()).unwrap_or(MOST_UNITS).min(MOST_UNITS)
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn after_a_wait_in_vain_the_next_response_does_not_wait() {
+    async fn after_a_timeout_the_next_response_does_not_wait() {
         let mut room = Room { max_wait: Duration::ZERO, ..Room::default() };
         let taken = filled(&room).await;
         assert!(room.take(None).await.is_none());

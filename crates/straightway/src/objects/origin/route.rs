@@ -20,7 +20,7 @@ use thiserror::Error;
 use crate::config::settings::{HostHeader, OriginAddress, RouteSettings, has_host_characters};
 use crate::hex;
 
-/// Bytes of a folder's path that a URL spells out.
+/// Bytes of a folder's path that are percent-encoded in a URL.
 const IN_FOLDER: &AsciiSet = &CONTROLS
     .add(b' ')
     .add(b'"')
@@ -39,7 +39,7 @@ const MAX_KEY_BYTES: usize = straightway_cache::MAX_KEY_BYTES - 100;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Routes {
     all: Vec<Arc<Route>>,
-    /// Tells what threads remember of these routes ([`hot`](super::hot)) from what they remember of others.
+    /// Identifies this set of routes in the threads' caches ([`hot`](super::hot)).
     pub(super) number: u64,
     /// Length of the longest path of a route.
     longest_path: usize,
@@ -57,7 +57,7 @@ pub(crate) struct AmbiguousPath;
 /// Requests that are answered by an origin.
 #[derive(Debug)]
 pub(crate) struct Route {
-    /// What the operator says of it.
+    /// The route's configuration.
     pub(crate) settings: RouteSettings,
     /// The [`Routes::number`] of the routes that it is one of.
     pub(super) routes: u64,
@@ -69,7 +69,7 @@ pub(crate) struct Route {
     key_start: String,
 }
 
-/// What an origin is sent in place of what the client sent.
+/// The host and path that replace the client's in requests to an origin.
 #[derive(Debug)]
 struct Place {
     host: HeaderValue,
@@ -77,7 +77,7 @@ struct Place {
     base: String,
 }
 
-/// What a request behind a route asks for.
+/// The target at the origin, and the cache key, of a request behind a route.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Target {
     /// Path and query for the first origin; [`Route::path_at`] has those for the others.
@@ -156,7 +156,7 @@ impl Route {
         Self { settings, routes: 0, readings, places, key_start }
     }
 
-    /// What the first origin is to be asked for. `host` is the one that the client named, with its port.
+    /// The target of the request to the first origin. `host` is the one that the client named, with its port.
     pub(crate) fn target(&self, host: &str, uri: &Uri) -> Target {
         let own = uri.path_and_query();
         let (path, query) = own.map_or(("/", None), |own| (own.path(), own.query()));
@@ -224,8 +224,8 @@ impl Route {
         }
     }
 
-    /// The host that an origin is sent where that is the client's: without the port that goes without saying. A client that names
-    /// none, or none that could stand in a URL, gets what the origin has under its own name.
+    /// The host that an origin is sent where that is the client's: without the default port. A client that names none, or none that could
+    /// stand in a URL, gets what the origin has under its own name.
     fn client_host<'a>(&'a self, host: &'a str) -> &'a str {
         let scheme = self.key_start.split(':').next().unwrap_or_default();
         let own =
@@ -300,7 +300,7 @@ fn no_host() -> HeaderValue {
     HeaderValue::from_static("")
 }
 
-/// Appends a path whose beginning `from` gives way to `to`.
+/// Appends a path, with its prefix `from` replaced by `to`.
 fn push_moved(out: &mut String, path: &str, from: &str, to: &str) {
     // The target of `OPTIONS *` is no path.
     let Some(rest) = path.strip_prefix(from).filter(|_| path.starts_with('/')) else {

@@ -20,7 +20,7 @@ use super::variants::Variants;
 
 /// Tags of a response, comma-separated.
 const CACHE_TAG: HeaderName = HeaderName::from_static("cache-tag");
-/// Different `Vary` fields that a list keeps; the oldest one gives way.
+/// Different `Vary` fields that a list keeps; the oldest one is dropped.
 const MAX_SETS: usize = 8;
 /// Longest media type that the cache keeps; it is only for lists, as the head has it too.
 const MAX_CONTENT_TYPE_BYTES: usize = 256;
@@ -160,8 +160,8 @@ impl ResponseStore {
         Ok((writer, own_key))
     }
 
-    /// Stores the head of a response whose body will come in pieces, unless `is_outdated` says that it was purged. That is asked late: of
-    /// purges before the head has a writer, the cache knows nothing.
+    /// Stores the head of a response whose body will come in pieces, unless `is_outdated` says that it was purged. That is checked late,
+    /// because the cache only applies purges that happen after the writer is created.
     pub(crate) async fn store_head(
         &self,
         key: &str,

@@ -63,7 +63,7 @@ impl AsRef<Stored> for StoredResponse {
     }
 }
 
-/// What the cache has for a request.
+/// The result of a cache lookup for a request.
 #[derive(Debug, Default)]
 pub(crate) struct Found {
     /// The response whose selecting fields the request has.

@@ -1,4 +1,4 @@
-//! Whole files, and what is said of them.
+//! Tests of whole configuration files and their diagnostics.
 use std::time::Duration;
 
 use super::*;
@@ -71,7 +71,7 @@ fn a_route_has_all_that_its_keys_say() {
 }
 
 #[test]
-fn each_fault_is_told_with_its_place_and_what_would_be_right() {
+fn each_fault_is_reported_with_its_position_and_a_correction() {
     for (line, place, words) in [
         ("host = \"http://a\"", "2:8", "*.example.org"),
         ("path = \"pool\"", "2:8", "\"/pool\""),
@@ -143,7 +143,7 @@ fn a_route_without_an_origin_is_for_own_objects() {
 }
 
 #[test]
-fn routes_that_no_request_reaches_are_told() {
+fn routes_that_no_request_reaches_are_reported() {
     let said = said(
         "origin = 'http://last'\n[[route]]\npath = '/a'\norigin = 'http://a'\n[[route]]\npath = '/a/b'\norigin = 'http://b'\n\
          [[route]]\norigin = 'http://c'\n",

@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_an_origin_is_refused_with_a_reason() {
+    fn an_invalid_origin_is_refused_with_a_reason() {
         for (text, words) in [
             ("", "is empty"),
             ("http://user:secret@host/", "user name or password"),

@@ -11,10 +11,10 @@ pub(super) struct Digest {
     pub(super) size: u64,
 }
 
-/// What a result names.
+/// The outputs that an action result refers to.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Outputs {
-    /// Files, and what the action printed.
+    /// Output files, and the action's stdout and stderr.
     pub(super) files: Vec<Digest>,
     /// Lists of the files of directories ([`files_of_tree`]).
     pub(super) directories: Vec<Digest>,

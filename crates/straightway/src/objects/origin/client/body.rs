@@ -56,7 +56,7 @@ impl OriginBody {
         Self { source, counter }
     }
 
-    /// Whether the end of the body can be told from a broken connection.
+    /// Whether the end of the body can be distinguished from a broken connection.
     pub(crate) fn has_certain_end(&self) -> bool {
         match &self.source {
             Source::Server(body) => body.has_certain_end,

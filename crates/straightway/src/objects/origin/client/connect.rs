@@ -16,10 +16,10 @@ use tokio_rustls::TlsConnector;
 use super::connection::{Sender, speak};
 use super::error::Cause;
 
-/// How long one address has the field to itself before the next one is tried beside it (RFC 8305 §5).
+/// Delay before the next address is tried in parallel with the current one (RFC 8305 §5).
 const HEAD_START: Duration = Duration::from_millis(250);
 
-/// Where a server is, and how it is spoken to.
+/// The address of a server, and the protocol to use.
 #[derive(Debug)]
 pub(super) struct Address {
     host: String,

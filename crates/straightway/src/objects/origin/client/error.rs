@@ -3,7 +3,7 @@ use thiserror::Error;
 
 use crate::counters::OriginFault;
 
-/// Whatever went wrong below.
+/// The underlying error.
 pub(super) type Cause = Box<dyn std::error::Error + Send + Sync>;
 
 /// Why an origin gave no response, or not all of it.
@@ -34,7 +34,7 @@ pub(crate) enum OriginError {
 }
 
 impl OriginError {
-    /// Under what the error is counted. `None`: it is not the origin's.
+    /// The kind under which the error is counted. `None`: the origin did not cause it.
     pub(super) fn fault(&self) -> Option<OriginFault> {
         match self {
             Self::Unreachable(_) => Some(OriginFault::Unreachable),

@@ -9,7 +9,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use super::error::OriginError;
 use crate::config::settings::{FieldChanges, HostHeader, HostPattern, RouteSettings};
 
-/// By these, a client could make the origin answer another request than the one that the response is stored for.
+/// With these headers, a client could make the origin answer another request than the one that the response is stored for.
 const OVERRIDES: [&str; 5] = [
     "x-http-method-override",
     "x-http-method",
@@ -25,19 +25,19 @@ pub(crate) struct ForwardedFor {
     pub(crate) peer: Option<IpAddr>,
     /// How the client speaks to the node.
     pub(crate) scheme: Scheme,
-    /// The host that the client asked for, with its port. `None`: the origin is not told.
+    /// The host that the client asked for, with its port. `None`: it is not sent to the origin.
     pub(crate) host: Option<HeaderValue>,
 }
 
-/// What this node is called in `Via`, with a random number by which it recognises its own requests.
+/// This node's name in `Via`, with a random number by which it recognises its own requests.
 pub(super) fn own_via() -> HeaderValue {
     let number = getrandom::u64().unwrap_or_else(|_| u64::from(std::process::id()));
     HeaderValue::try_from(format!("1.1 straightway-{number:016x}"))
         .unwrap_or_else(|_| HeaderValue::from_static("1.1 straightway"))
 }
 
-/// Removes the fields that an origin must not believe, because any client can send them: where a request comes from, and what it
-/// asks for in place of its method and target. Names with `_` are removed too, since some servers take them for names with `-`.
+/// Removes the fields that an origin must not believe, because any client can send them: where a request comes from, and overrides of its
+/// method and target. Names with `_` are removed too, since some servers take them for names with `-`.
 pub(crate) fn remove_unreliable(headers: &mut HeaderMap) {
     let is_unreliable = |name: &&HeaderName| {
         let name = name.as_str();
@@ -53,7 +53,7 @@ pub(crate) fn remove_unreliable(headers: &mut HeaderMap) {
 }
 
 /// Whether the response to this host may be stored for others: its key holds the host, or the route is for this one only. A page may
-/// contain links to the host that the origin was told, and a client can ask for any.
+/// contain links to the host that was sent to the origin, and a client can ask for any.
 pub(super) fn is_host_in_key(host: &HeaderValue, settings: &RouteSettings) -> bool {
     settings.host_header == HostHeader::Client
         || matches!(&settings.host, Some(HostPattern::Exact(only)) if host.as_bytes().eq_ignore_ascii_case(only.as_bytes()))
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn the_origin_is_told_the_source_by_this_node_alone() {
+    fn only_this_node_sets_the_forwarding_headers() {
         for (peer, host, expected) in [
             (
                 Some("192.0.2.1"),
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn what_could_change_the_request_is_removed() {
+    fn headers_that_could_change_the_request_are_removed() {
         let sent = "x-http-method-override: DELETE\nx-http-method: PUT\nx-method-override: PUT\nx-original-url: /admin\n\
                     x-rewrite-url: /admin\ncontent_length: 5\nexpect: 100-continue\nproxy-authorization: Basic eDp5\n\
                     host: a\naccept: */*\nx-other: 1\nx-other: 2\nauthorization: Basic eDp5";
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn the_operator_has_the_last_word() {
+    fn configured_headers_are_applied_last() {
         let value = HeaderValue::from_static;
         let changes = FieldChanges {
             remove: vec![VIA, http::header::COOKIE],

@@ -8,12 +8,12 @@ use super::error::OriginError;
 /// Codings whose bytes are not those of the content. None was asked for, and hyper does not undo them.
 const CODED: [&str; 5] = ["gzip", "x-gzip", "deflate", "compress", "x-compress"];
 
-/// What the transfer codings of a response say.
+/// Whether a response uses chunked transfer coding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Chunks {
     /// The last chunk ends the body.
     Used,
-    /// Another field does, or the end of the connection.
+    /// Another header or the end of the connection delimits the body.
     Unused,
 }
 

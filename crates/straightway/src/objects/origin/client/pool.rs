@@ -28,7 +28,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_mins(1);
 const SURELY_OPEN: Duration = Duration::from_secs(1);
 /// How long a server is skipped after it could not be reached.
 const PAUSE: Duration = Duration::from_secs(5);
-/// How often the log says at most that all connections to a server are in use.
+/// Minimum interval between log messages that all connections to a server are in use.
 const CROWDED_EVERY: Duration = Duration::from_mins(1);
 /// How long a connection may need after a response to send the rest of the request.
 const REST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -37,7 +37,7 @@ const REST_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(super) struct Pool {
     tls: Mutex<Arc<ClientConfig>>,
-    /// What the node adds to `Via`.
+    /// The node's entry in `Via`.
     pub(super) via: HeaderValue,
     pub(super) counters: OriginCounters,
     servers: Mutex<HashMap<(Scheme, Authority), Arc<Server>>>,

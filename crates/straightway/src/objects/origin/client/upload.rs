@@ -24,7 +24,7 @@ struct Sending {
     pace: Arc<Pace>,
 }
 
-/// How a body is getting on, for the time limit on the response: an origin that is still taking the body in is not late.
+/// The progress of an upload. The response timeout does not expire while the origin is still receiving the body.
 #[derive(Debug)]
 pub(super) struct Pace {
     /// When the last piece was taken. `None` while the client has not sent the next one.
@@ -39,7 +39,7 @@ impl Upload {
         Self(Some(Sending { body, pace: Arc::new(Pace::begun(Instant::now())) }))
     }
 
-    /// How the body is getting on; `None` if there is none.
+    /// The progress of the upload; `None` if there is no body.
     pub(super) fn pace(&self) -> Option<Arc<Pace>> {
         self.0.as_ref().map(|sending| sending.pace.clone())
     }

@@ -1,11 +1,11 @@
-//! Versions of a file, told apart by length and time.
+//! Versions of a file, identified by length and time.
 use std::fs::Metadata;
 use std::time::{Duration, UNIX_EPOCH};
 
 /// A file may change again without a new time until this long after its last change.
 const RESOLUTION: Duration = Duration::from_secs(2);
 
-/// What tells two versions of a file apart.
+/// The length and modification time that identify a version of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Version {
     pub(super) len: u64,

@@ -14,7 +14,7 @@ use crate::objects::origin::route::Route;
 
 pub(super) type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
 
-/// What an origin does with a request that it has read.
+/// An origin's reaction to a request that it has read.
 #[derive(Debug, Clone)]
 pub(super) enum Act {
     /// Sends these bytes and waits for the next request.

@@ -1,4 +1,4 @@
-//! What becomes of the responses of origins, good and bad ones.
+//! Handling of valid and invalid responses of origins.
 use std::time::Duration;
 
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! Tables of requests and what becomes of them, and what holds for all requests.
+//! Table tests and property tests of how requests are routed.
 use proptest::prelude::*;
 
 use straightway_caching::invalidated_uris;
@@ -190,7 +190,7 @@ fn a_long_key_ends_with_a_digest() {
 }
 
 #[test]
-fn a_host_that_is_none_does_not_reach_the_key() {
+fn an_invalid_host_does_not_reach_the_key() {
     let settings =
         RouteSettings { host_header: HostHeader::Client, ..route(None, "", &["https://own:8443"]) };
     let route = Route::new(settings);
