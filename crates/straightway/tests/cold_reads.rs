@@ -26,7 +26,7 @@ fn count(name: &str, counter: &str) -> u64 {
     let mut total = 0;
     for thread in fs::read_dir("/proc/self/task").unwrap() {
         let thread = thread.unwrap().path();
-        // One that has ended meanwhile is none of those that are asked about.
+        // A thread that has exited meanwhile is not one of the measured threads.
         let Ok(found) = fs::read_to_string(thread.join("comm")) else { continue };
         if found.starts_with(name) {
             let io = fs::read_to_string(thread.join("io")).unwrap();
@@ -44,7 +44,7 @@ fn drop_pages(node: &TestNode) {
 }
 
 #[tokio::test]
-async fn what_the_system_dropped_is_not_read_by_network_threads() {
+async fn dropped_pages_are_not_read_by_network_threads() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let copied = ZeroCopyConfig { mmap_threshold: usize::MAX, ..mapped(false) };
     let ways = [("sendfile", mapped(true)), ("writev", mapped(false)), ("copy", copied)];
@@ -85,7 +85,7 @@ async fn what_the_system_dropped_is_not_read_by_network_threads() {
 }
 
 #[tokio::test]
-async fn what_the_system_dropped_is_sent_by_the_thread_that_reads_it() {
+async fn dropped_pages_are_sent_by_the_thread_that_reads_them() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let node = TestNode::start_with(|settings| settings.io = IoMode::Standard).await;
     node.set_zero_copy(mapped(true));

@@ -13,7 +13,7 @@ use straightway_testing::CountingAllocator;
 #[global_allocator]
 static ALLOCATOR: CountingAllocator = CountingAllocator::new();
 
-/// What is counted is counted for the whole process: one test at a time.
+/// Runs one test at a time, because the counters are process-wide.
 fn alone() -> MutexGuard<'static, ()> {
     static ALONE: Mutex<()> = Mutex::new(());
     ALONE.lock().unwrap_or_else(PoisonError::into_inner)
@@ -50,7 +50,7 @@ fn event(key: &str) -> EventRef<'_> {
     EventRef { kind: Kind::Stored, key, node: "test", ..EventRef::default() }
 }
 
-/// Publishes events one by one, each heard by all before the next; answers with allocations and bytes copied.
+/// Publishes events one by one, each received by all subscribers before the next. Returns the allocations and bytes copied.
 fn cost(subscribers: usize) -> (u64, u64) {
     let feed = feed();
     let mut sockets: Vec<TcpStream> = (0..subscribers).map(|_| subscribe(&feed, Some(1))).collect();
@@ -86,7 +86,7 @@ fn allocations_do_not_grow_with_subscribers_and_payloads_exist_once() {
 }
 
 #[test]
-fn what_is_worth_nothing_any_more_is_not_sent() {
+fn expired_events_are_not_sent() {
     let _alone = alone();
     let feed = feed();
     feed.publish_with(&event("stale"), 1, 1);

@@ -24,7 +24,7 @@ thread_local! {
 /// The system's allocator, which counts. A test binary that counts declares it as its `#[global_allocator]`.
 #[derive(Debug)]
 pub struct CountingAllocator {
-    /// How the names of the threads begin that [`Self::watch`] counts.
+    /// The name prefix of the threads that [`Self::watch`] counts.
     threads: &'static str,
     watching: AtomicBool,
     allocations: AtomicU64,
@@ -32,12 +32,12 @@ pub struct CountingAllocator {
 }
 
 impl CountingAllocator {
-    /// One whose [`Self::watch`] counts all threads.
+    /// An allocator whose [`Self::watch`] counts all threads.
     pub const fn new() -> Self {
         Self::for_threads("")
     }
 
-    /// One whose [`Self::watch`] counts only threads whose names begin with `prefix`.
+    /// An allocator whose [`Self::watch`] counts only threads whose names begin with `prefix`.
     pub const fn for_threads(prefix: &'static str) -> Self {
         let (allocations, bytes) = (AtomicU64::new(0), AtomicU64::new(0));
         Self { threads: prefix, watching: AtomicBool::new(false), allocations, bytes }

@@ -98,7 +98,7 @@ fn wall_clocks_that_jump() {
     for (round, jump) in [400 * DAY, -800 * DAY, 20].into_iter().enumerate() {
         let leader = nodes.wait_for_leader();
         let term = nodes.status(leader).expect("it answers")["term"].clone();
-        // The leader's, then a follower's besides, to the other side.
+        // The leader's clock jumps first. Then a follower's clock jumps in the opposite direction.
         for (at, jump) in [(leader, jump), ((leader + 1) % 3, -jump)] {
             files[at].write_all_at(&jump.to_ne_bytes(), 0).expect("written");
             is_ahead(&nodes, at, jump);
@@ -121,7 +121,7 @@ fn wall_clocks_that_jump() {
     }
 }
 
-/// How a node comes to a boot clock and a monotonic clock that are so far ahead.
+/// Runs a node with its boot clock and monotonic clock ahead by these numbers of seconds.
 fn shifted(boot: u64, monotonic: u64) -> Setup {
     let offsets = [format!("--boottime={boot}"), format!("--monotonic={monotonic}")];
     let wrapper = ["unshare", "--time", "--fork", "--kill-child"].map(str::to_owned);
@@ -152,10 +152,10 @@ fn boot_clocks_that_have_nothing_in_common() {
         });
         gone_everywhere(&nodes, &path);
         if round == 0 {
-            // Started again, it is earlier than it was: a lease of its last life would last for years.
+            // The clock is earlier after the restart, so a lease from the previous run would last for years.
             nodes.kill(2);
             nodes.setups[2] = shifted(20, 20);
-            // Its last process goes a moment after the one that started it.
+            // The previous process exits shortly after its parent.
             let deadline = Instant::now() + PATIENCE;
             while let Err(error) = nodes.try_restart(2) {
                 assert!(Instant::now() < deadline, "{error}");

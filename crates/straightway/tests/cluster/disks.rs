@@ -30,10 +30,10 @@ fn lead(nodes: &Nodes, at: usize) {
     });
 }
 
-/// What has been put and acknowledged, and how long that took.
+/// The acknowledged PUTs and their duration.
 #[derive(Default)]
 struct Written {
-    /// Begins their keys.
+    /// The prefix of their keys.
     name: &'static str,
     paths: Vec<String>,
     took: Vec<Duration>,
@@ -65,7 +65,7 @@ impl Written {
         self.paths.push(path);
     }
 
-    /// All of it is there, whole, on these nodes.
+    /// Asserts that these nodes serve all objects completely.
     fn check(&self, nodes: &Nodes, on: &[usize]) {
         for &at in on {
             for path in &self.paths {
@@ -135,7 +135,7 @@ fn a_full_disk_ends_one_node_and_no_other() {
 }
 
 #[test]
-fn a_disk_that_stands_still_holds_nobody_else_up() {
+fn a_blocked_disk_does_not_stall_other_nodes() {
     let Some(disk) = Disk::new("still", 260) else { return };
     let nodes = start(&disk);
     // Under a follower: slow for a while.
@@ -157,7 +157,7 @@ fn a_disk_that_stands_still_holds_nobody_else_up() {
         still.put(&nodes, still.paths.len() % 2, "still");
         if !purged {
             purged = true;
-            // The one that sleeps on its disk must not serve it, and cannot say so.
+            // The node with the blocked disk cannot acknowledge the purge, but must not serve the purged objects.
             let began = Instant::now();
             assert_eq!(nodes.purge(0, r#"{"prefix": "slow/"}"#).expect("an answer").0, 200);
             println!("purged meanwhile in {:?}", began.elapsed());

@@ -51,7 +51,7 @@ fn a_leader_killed_under_load_is_replaced_and_nothing_is_lost() {
     let resumed: Vec<_> =
         others(leader).into_iter().map(|at| load.wait(at, killed, 1) - killed).collect();
     println!("leader killed with -9: writes resumed on the others after {resumed:?}");
-    // Three seconds is what it is to take; a machine that builds something else meanwhile is given more.
+    // The target is three seconds. The limit is higher to allow for a busy machine.
     assert!(resumed.iter().all(|time| *time < Duration::from_secs(10)), "{resumed:?}");
     warm_up(&load, &others(leader));
 
@@ -65,7 +65,7 @@ fn a_leader_killed_under_load_is_replaced_and_nothing_is_lost() {
 }
 
 #[test]
-fn a_leader_that_is_told_to_stop_hands_over() {
+fn a_stopping_leader_hands_over() {
     let mut nodes = Nodes::start(3);
     let leader = nodes.wait_for_leader();
     let load = Load::start(&nodes, &[0, 1, 2], 1);
@@ -76,7 +76,7 @@ fn a_leader_that_is_told_to_stop_hands_over() {
     let mut node = nodes.nodes[leader].take().expect("it runs");
     let status = node.child.wait().expect("it ends");
     let ended = told.elapsed();
-    // Not after an election's time: when it has ended, another one leads already.
+    // No election timeout is needed, because another node already leads when the old leader exits.
     let heir = others(leader)
         .into_iter()
         .find(|at| nodes.status(*at).is_some_and(|status| status["leader"] == status["node"]));
@@ -116,7 +116,7 @@ fn a_follower_that_was_away_for_long_catches_up_by_a_snapshot() {
     for &at in &here {
         load.wait(at, since, 100);
     }
-    // What comes next in its own log is nowhere any more.
+    // Wait until the other logs no longer have the entry that the follower needs next.
     let first =
         |nodes: &Nodes, at| nodes.status(at).and_then(|status| status["log_first"].as_u64());
     nodes.wait_for("the logs are cut", |nodes| {
@@ -135,7 +135,7 @@ fn a_follower_that_was_away_for_long_catches_up_by_a_snapshot() {
     assert_eq!(get(&nodes, away, "/stays"), (200, b"old".to_vec()));
     assert_eq!(get(&nodes, away, "/replaced"), (200, b"new".to_vec()));
     assert_eq!(get(&nodes, away, "/purged").0, 404);
-    // It counts again: with one of the others gone, it makes the majority.
+    // The follower counts towards the majority again, so one of the others may fail.
     nodes.kill(others(away)[0]);
     nodes.wait_for("a put by the majority that is left", |nodes| {
         nodes.client(away).put("/later", b"later").is_ok_and(|status| matches!(status, 201 | 204))
@@ -143,7 +143,7 @@ fn a_follower_that_was_away_for_long_catches_up_by_a_snapshot() {
 }
 
 #[test]
-fn a_cluster_killed_whole_has_what_it_acknowledged_and_not_what_was_purged() {
+fn a_cluster_killed_whole_keeps_acknowledged_puts_and_purges() {
     let mut nodes = Nodes::start(3);
     for at in 0..3 {
         put(&nodes, at, &format!("/by-key-{at}"), "x", b"1");

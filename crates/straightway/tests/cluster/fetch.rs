@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use crate::nodes::{Nodes, Setup};
 use crate::process::{Answer, Client, body_of};
 
-/// A copy that takes longer, or less than 16 MiB a second beside, is helped out by a third node.
+/// A third node gets a copy if the transfer takes longer than this, plus one second for each 16 MiB.
 const HEDGE: Duration = Duration::from_secs(1);
-/// Bytes that no socket's buffers hold.
+/// More bytes than a socket's buffers hold.
 const LARGE: usize = 20_000_000;
 
 fn start() -> Nodes {
@@ -46,7 +46,7 @@ fn without(nodes: &Nodes, path: &str) -> usize {
 }
 
 #[test]
-fn what_is_elsewhere_is_judged_ranged_and_fetched_once() {
+fn a_remote_object_supports_conditions_and_ranges_and_is_fetched_once() {
     let nodes = start();
     let body = put(&nodes, 0, "/film", 3_000_000);
     let other = without(&nodes, "/film");
@@ -98,7 +98,7 @@ fn what_is_elsewhere_is_judged_ranged_and_fetched_once() {
             });
         }
     });
-    // Counted by who sent it once all was handed over, which may have been served by then.
+    // The sender counts a transfer after its last byte, which may be after the object was served.
     nodes.wait_for("it is counted", |nodes| sent(nodes) > before);
     assert_eq!(sent(&nodes) - before, 1, "it is fetched once");
     assert!(nodes.holds(other, "/short"));
@@ -114,7 +114,7 @@ fn begin(nodes: &Nodes, at: usize, path: &str, range: &str) -> Client {
 }
 
 #[test]
-fn readers_that_do_not_read_hold_nobody_else_up() {
+fn readers_that_do_not_read_do_not_block_others() {
     let nodes = start();
     let paths: Vec<_> = (0..6).map(|n| format!("/slow/{n}")).collect();
     let bodies: Vec<_> = paths.iter().map(|path| put(&nodes, 0, path, LARGE)).collect();
@@ -131,7 +131,7 @@ fn readers_that_do_not_read_hold_nobody_else_up() {
         });
         put(&nodes, at % 3, &format!("/put/{at}"), 100_000);
     }
-    // And they get what they asked for, when they like to.
+    // The slow readers still get their responses when they read.
     for (at, mut client) in slow {
         let answer = client.answer("GET").expect("an answer");
         assert!(answer.body == bodies[at], "{} of a slow reader", paths[at]);
@@ -173,7 +173,7 @@ impl<R: std::io::BufRead> FillSome for R {
 }
 
 #[test]
-fn what_nobody_holds_any_more_is_said_before_an_answer_begins() {
+fn a_lost_object_is_reported_before_an_answer_begins() {
     let mut nodes = start();
     put(&nodes, 0, "/lost", 300_000);
     let other = without(&nodes, "/lost");
@@ -182,7 +182,7 @@ fn what_nobody_holds_any_more_is_said_before_an_answer_begins() {
         std::fs::remove_file(nodes.cache(at)).expect("removed");
         nodes.restart(at);
     }
-    // No holder knows yet that it has lost it: it is told as soon as it is asked, and the last one takes the entry with it.
+    // The holders notice the loss only when they are asked for the object. The entry is removed together with its last holder.
     let holders = [0, 3 - other];
     let linearizable = ("consistency", "linearizable");
     for headers in [&[linearizable][..], &[linearizable, ("range", "bytes=5-9")]] {
@@ -210,7 +210,7 @@ fn what_nobody_holds_any_more_is_said_before_an_answer_begins() {
 }
 
 #[test]
-fn several_ranges_of_what_has_no_room_here_are_answered_with_the_whole() {
+fn several_ranges_of_an_object_that_does_not_fit_return_all_of_it() {
     let small =
         Setup { args: ["--max-object", "1MiB"].map(str::to_owned).into(), ..Setup::default() };
     let nodes = Nodes::start_as(3, &[], vec![Setup::default(), Setup::default(), small]);

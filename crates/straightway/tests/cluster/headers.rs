@@ -40,7 +40,7 @@ fn read(nodes: &Nodes, at: usize, path: &str, len: usize) {
         ("GET", &[], 200, &body),
         ("GET", &[], 200, &body),
     ] {
-        // It may have to ask who leads first.
+        // The member may have to find the leader first.
         nodes.wait_for("it answers", |nodes| nodes.ready(at) == Some(200));
         let answer = nodes.client(at).request(method, path, headers, None).expect("an answer");
         assert_eq!(answer.status, status, "{method} {path} from {at}");

@@ -16,7 +16,7 @@ use crate::process::body_of;
 use crate::watch::request;
 
 const KEYS: usize = 8;
-/// Those that change things, and those that look.
+/// The numbers of writing and reading clients.
 const WRITERS: u64 = 5;
 const READERS: u64 = 5;
 /// Timeouts. The outcome of a request that is not answered by then is unknown. A purge gets longer, because it waits until the lease
@@ -41,7 +41,7 @@ struct Key {
     looks: Vec<Look>,
 }
 
-/// What all clients share.
+/// The state that all clients share.
 struct Shared {
     /// Data and admin listeners; `None`: it is not running.
     nodes: Mutex<Vec<Option<(SocketAddr, SocketAddr)>>>,
@@ -64,7 +64,7 @@ fn body(key: usize, value: u32) -> Vec<u8> {
 fn value_of(key: usize, bytes: &[u8]) -> u32 {
     let (value, _) = bytes.split_first_chunk().expect("a number comes first");
     let value = u32::from_le_bytes(*value);
-    assert!(bytes == body(key, value), "what {} has was never put there", path(key));
+    assert!(bytes == body(key, value), "{} has a body that was never put", path(key));
     value
 }
 
@@ -90,14 +90,14 @@ impl Shared {
         let seen: Value = match answer {
             Ok(answer) if answer.status == 200 => Some(value_of(key, &answer.body)),
             Ok(answer) if answer.status == 404 => None,
-            // Not answered, or that it could not be: it says nothing.
+            // A read that failed or was not answered gives no information.
             _ => return,
         };
         match seen {
             Some(value) if !linearizable => {
                 self.keys[key].lock().expect("whole").looks.push(Look { call, value });
             }
-            // That there is nothing is not said without asking a majority.
+            // A node reports a miss only after it has asked a majority.
             seen => self.record(key, call, true, Action::Get(seen)),
         }
     }
@@ -141,7 +141,7 @@ impl Shared {
         }
     }
 
-    /// A client, until it is told to stop.
+    /// Runs a client until the test stops it.
     fn client(&self, seed: u64, writes: bool) {
         let mut random = Random::new(seed);
         while !self.stop.load(Ordering::Relaxed) {
@@ -169,7 +169,7 @@ fn status(answer: &io::Result<crate::process::Answer>) -> u16 {
 
 /// Kills, stops and starts nodes, one at a time; answers with how many were killed and stopped.
 fn trouble(nodes: &mut Nodes, shared: &Shared) -> (u32, u32) {
-    // Another one finds other interleavings.
+    // Another seed finds other interleavings.
     let seed = std::env::var("CLUSTER_SEED").ok().and_then(|seed| seed.parse().ok());
     let mut random = Random::new(seed.unwrap_or(0x51de));
     let (mut killed, mut stopped) = (0, 0);
@@ -197,7 +197,7 @@ fn trouble(nodes: &mut Nodes, shared: &Shared) -> (u32, u32) {
         } else {
             nodes.signal(victim, "STOP");
             stopped += 1;
-            // So long that purges are acknowledged meanwhile, and looks sent before it wakes; or not.
+            // Every other suspension is long enough that purges are acknowledged, and reads are sent, before the node resumes.
             if stopped % 2 == 1 {
                 pause(&mut random, 3200, 4000);
             } else {
@@ -209,8 +209,8 @@ fn trouble(nodes: &mut Nodes, shared: &Shared) -> (u32, u32) {
     (killed, stopped)
 }
 
-/// Fails if a look was given a value that had been put, and removed, before it began. Answers with how many looks were
-/// given what a later put had replaced.
+/// Fails if a read returned a value that was stored and removed before the read began. Returns the number of reads that got a value which a
+/// later PUT had replaced.
 fn judge_looks(at: usize, key: &Key) -> usize {
     let mut stale = 0;
     for look in &key.looks {

@@ -54,7 +54,7 @@ fn a_first_node_brings_its_cache_along_and_one_that_joins_does_not() {
     }
     assert!(nodes.log(2).contains("has been removed"), "{}", nodes.log(2));
 
-    // Once: what is purged does not come back with the next start.
+    // The import runs only once, so purged objects do not come back at the next start.
     assert_eq!(nodes.purge(1, r#"{"tag": "old"}"#).expect("an answer").1["purged"], 3);
     nodes.kill(0);
     nodes.restart(0);
@@ -65,7 +65,7 @@ fn a_first_node_brings_its_cache_along_and_one_that_joins_does_not() {
 }
 
 #[test]
-fn what_cannot_be_brought_in_is_left_out_for_good() {
+fn objects_that_cannot_be_imported_are_dropped_for_good() {
     let folder = tempfile::tempdir().expect("a folder");
     fill(folder.path(), 0, &[("/sound", 10)]);
     // The cache takes such a tag, the catalogue does not.
@@ -91,7 +91,7 @@ fn what_cannot_be_brought_in_is_left_out_for_good() {
 }
 
 #[test]
-fn a_start_that_is_broken_off_is_gone_on_with() {
+fn an_interrupted_import_is_resumed() {
     let folder = tempfile::tempdir().expect("a folder");
     let paths: Vec<_> = (0..300).map(|n| format!("/own/{n}")).collect();
     let own: Vec<_> = paths.iter().map(|path| (path.as_str(), 100_000)).collect();
@@ -128,7 +128,7 @@ fn a_start_that_is_broken_off_is_gone_on_with() {
 }
 
 #[test]
-fn what_a_full_cache_loses_while_it_is_copied_is_said() {
+fn evictions_during_the_import_of_a_full_cache_are_reported() {
     let folder = tempfile::tempdir().expect("a folder");
     let paths: Vec<_> = (0..40).map(|n| format!("/own/{n}")).collect();
     let own: Vec<_> = paths.iter().map(|path| (path.as_str(), 1_000_000)).collect();
@@ -138,7 +138,7 @@ fn what_a_full_cache_loses_while_it_is_copied_is_said() {
     assert!(nodes.log(0).contains("were evicted while the others were copied"), "{}", nodes.log(0));
     let mut client = nodes.client(0);
     for (path, len) in own {
-        // Evicted once it was the cluster's: 503 until that is noticed, by this very question.
+        // An object that was evicted after its import gets 503 until the eviction is noticed, which this request causes.
         nodes.wait_for("it is there, or known to be gone", |_| {
             let answer = client.get(path).expect("an answer");
             match answer.status {

@@ -7,10 +7,10 @@
 use std::collections::HashSet;
 use std::fmt::Write as _;
 
-/// What a key has: the number of the value, which no other put has.
+/// The value of a key, as a number that is unique to its PUT.
 pub type Value = Option<u32>;
 
-/// What was done to a key, and what was answered.
+/// An operation on a key, with its result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
     /// A value was put; `replaced`: whether there was another.
@@ -30,7 +30,7 @@ pub struct Operation {
     pub action: Action,
 }
 
-/// What was found.
+/// The result of the check.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Verdict {
     Linearizable,
@@ -44,7 +44,7 @@ pub enum Verdict {
 const BUDGET: usize = 2_000_000;
 
 impl Action {
-    /// The state after it, if what was answered fits the state before.
+    /// The state after the operation, if its result is consistent with the state before.
     fn apply(self, state: Value) -> Option<Value> {
         let fits = |claimed: Option<bool>| claimed.is_none_or(|claimed| claimed == state.is_some());
         match self {
@@ -80,10 +80,10 @@ pub fn check(history: &[Operation]) -> Verdict {
 
 struct Search<'a> {
     operations: &'a [Operation],
-    /// One bit for each that has been given its place.
+    /// One bit for each operation that has been linearized.
     done: Vec<u64>,
     seen: HashSet<(Vec<u64>, Value)>,
-    /// How many had their places where the search came furthest, and what stood there.
+    /// The most operations that the search has linearized, and a description of that point.
     best: (usize, String),
     given_up: bool,
 }
@@ -97,7 +97,7 @@ impl Search<'_> {
         self.done[at / 64] ^= 1 << (at % 64);
     }
 
-    /// Those that may come next: called before any other that is left has ended.
+    /// The operations that may come next, because they were called before any other remaining one ended.
     fn next(&self, first: usize) -> Vec<usize> {
         let mut earliest_end = u64::MAX;
         let mut next = Vec::new();
@@ -113,7 +113,7 @@ impl Search<'_> {
         }
         let call = |at: &usize| self.operations[*at].call <= earliest_end;
         next.retain(call);
-        // Those of unknown end last: they are needed only where nothing else explains what was seen.
+        // Try operations with an unknown end last, because they are needed only if nothing else explains the results.
         next.sort_by_key(|at| self.operations[*at].end.is_none());
         next
     }
@@ -138,7 +138,7 @@ impl Search<'_> {
         if placed >= self.best.0 {
             self.best = (placed, self.describe(state, &next));
         }
-        // What can change nothing wherever it fits, and fits here, can as well come now: that disturbs no order.
+        // A read-only operation that fits the current state can be linearized now without ruling out any order.
         let idle = next.iter().find(|at| {
             let Operation { end, action, .. } = self.operations[**at];
             let only_looks =
@@ -311,7 +311,7 @@ mod tests {
         assert!(verdicts.iter().all(|count| *count > 1000), "{verdicts:?}");
     }
 
-    /// What five clients see of a register that really is one, some of them without an answer.
+    /// The history of five clients of a linearizable register. Some operations have no answer.
     fn long_history(random: &mut Random, len: usize) -> Vec<Operation> {
         let (mut free_at, mut state, mut now) = ([0; 5], None, 0);
         let mut history = Vec::new();

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use crate::nodes::{Nodes, PATIENCE};
 use crate::process::{Client, body_of};
 
-/// Longer than a node takes to say that it could not.
+/// Longer than a node takes to report a failure.
 const ANSWER: Duration = Duration::from_secs(20);
 /// Between two looks, and before an address that does not answer is tried again.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -20,7 +20,7 @@ const PAUSE: Duration = Duration::from_millis(10);
 pub struct Acknowledged {
     pub path: String,
     pub len: usize,
-    /// Which node did.
+    /// The node that acknowledged it.
     pub node: usize,
     pub sent: Instant,
     pub answered: Instant,
@@ -34,7 +34,7 @@ struct Told {
     acknowledged: Vec<Acknowledged>,
     /// Requests that failed. That is allowed while the cluster has no leader.
     failed: usize,
-    /// Answers that there is no excuse for.
+    /// Answers that are never acceptable.
     odd: Vec<String>,
 }
 
@@ -97,7 +97,7 @@ impl Load {
         }
     }
 
-    /// Ends the clients; all that was acknowledged.
+    /// Stops the clients, and returns all acknowledged objects.
     pub fn stop(self) -> Vec<Acknowledged> {
         lock(&self.told).stopped = true;
         for writer in self.writers {
@@ -121,7 +121,7 @@ fn lock(told: &Mutex<Told>) -> MutexGuard<'_, Told> {
 fn write(told: &Mutex<Told>, at: usize, name: usize) {
     let mut connection: Option<(SocketAddr, Client)> = None;
     for serial in 0.. {
-        // What failed may have happened: its key is not used again.
+        // A failed PUT may still have taken effect, so its key is not reused.
         let path = format!("/load/{name}/{serial}");
         let len = if serial % 32 == 31 { 100_000 } else { serial * 37 % 3000 };
         let address = {
@@ -154,7 +154,7 @@ fn write(told: &Mutex<Told>, at: usize, name: usize) {
                 Ok(other) => told.odd.push(format!("PUT {path} to node {at} gave {other}")),
             }
         }
-        // Leaves the processor to those who work, and does not hammer on closed doors.
+        // Leaves processor time to the nodes, and backs off after an error.
         // Pause: other processes are asked, and must have something of the processor.
         std::thread::sleep(if status.is_ok() { PAUSE / 2 } else { PAUSE * 2 });
     }
@@ -163,7 +163,7 @@ fn write(told: &Mutex<Told>, at: usize, name: usize) {
 /// Asserts that a node serves all that was acknowledged, each with its own bytes.
 pub fn serves(nodes: &Nodes, at: usize, acknowledged: &[Acknowledged]) {
     let Some(last) = acknowledged.last() else { return };
-    nodes.wait_for("the node knows what was acknowledged", |nodes| {
+    nodes.wait_for("the node knows the acknowledged objects", |nodes| {
         let linearizable = [("consistency", "linearizable")];
         let answer = nodes.client(at).request("HEAD", &last.path, &linearizable, None);
         answer.is_ok_and(|answer| answer.status == 200)

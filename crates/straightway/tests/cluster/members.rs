@@ -11,7 +11,7 @@ use straightway_cluster::{ClusterId, JoinRole, Ticket};
 use crate::load::{Load, serves};
 use crate::nodes::{Nodes, insist, wipe};
 
-/// What a command that failed said, after its exit code has been checked.
+/// Checks the exit code of a failed command, and returns its standard error.
 fn failure(output: &Output, code: i32) -> String {
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(code), "{said}");
@@ -82,7 +82,7 @@ fn from_one_to_three_to_five_to_three_under_load() {
     wait_for_voters(&nodes, 0, 3);
     load.wait(2, Instant::now(), 20);
 
-    // The fourth waits for a fifth, unless told otherwise.
+    // By default, the fourth member stays a learner until a fifth joins.
     let text = nodes.cli(1, &["cluster", "ticket"]).stdout;
     let ticket = String::from_utf8(text).expect("text");
     nodes.push(&["--join", ticket.trim()]);
@@ -149,7 +149,7 @@ fn a_node_whose_disk_is_lost_comes_back_as_a_new_member() {
     nodes.kill(2);
     load.leave(2);
 
-    // Half a disk is not enough, and is said to be so.
+    // A node that has lost its log or its catalogue refuses to start.
     for part in ["log", "catalogue"] {
         let (whole, aside) = (nodes.data_dir(2).join(part), nodes.folder.path().join(part));
         std::fs::rename(&whole, &aside).expect("moved");
@@ -165,7 +165,7 @@ fn a_node_whose_disk_is_lost_comes_back_as_a_new_member() {
     let new = nodes.push(&["--join", &ticket]);
     let said = failure(&serve(&nodes.cache(2), &["--join", &ticket]), 1);
     assert!(said.contains("has been used") && said.contains("cluster ticket"), "{said}");
-    // Without any it knows of no cluster: it founds one of its own, and the other one is none the wiser.
+    // Without a ticket, the node founds its own cluster, which does not affect the original one.
     nodes.restart(2);
     let alone = nodes.status(2).expect("a status");
     assert_ne!(alone["cluster"], cluster);
@@ -184,7 +184,7 @@ fn a_node_whose_disk_is_lost_comes_back_as_a_new_member() {
         acknowledged.iter().all(|one| nodes.holds(new, &one.path))
     });
     nodes.wait_for("nothing is short of copies", |nodes| nodes.stat(0, "objects_short") == 0);
-    // It counts: with it, one of the two others can be done without.
+    // The new member counts towards the majority, so one of the other two may fail.
     nodes.kill(1);
     insist("a put", || nodes.client(0).put("/without", b"the other"));
     serves(&nodes, 0, &acknowledged);
@@ -233,7 +233,7 @@ fn a_renamed_cache_or_data_folder_is_noticed_before_anything_changes() {
 }
 
 #[test]
-fn tickets_that_are_no_good_and_wrong_orders_are_refused() {
+fn invalid_tickets_and_commands_are_refused() {
     let mut nodes = Nodes::start(1);
     let stranger = nodes.folder.path().join("stranger.cache");
     let joining = |ticket: &str, code| {
@@ -290,7 +290,7 @@ fn tickets_that_are_no_good_and_wrong_orders_are_refused() {
     let said = joining(&Ticket { expires_ms: good.expires_ms, ..late }.to_string(), 1);
     assert!(said.contains("expired") && said.contains("cluster ticket"), "{said}");
 
-    // Orders that cannot be carried out.
+    // Commands that cannot be carried out.
     for (order, code, word) in [
         (&["add", "99"][..], 1, "no member 99"),
         (&["remove", "99"], 1, "no member 99"),
@@ -309,7 +309,7 @@ fn tickets_that_are_no_good_and_wrong_orders_are_refused() {
     let said: Value = serde_json::from_str(&said).expect("JSON");
     assert!(said["error"].is_array(), "{said}");
 
-    // All that has changed nothing, and a member does not change clusters by a ticket.
+    // None of this has changed the cluster, and a ticket does not move a member to another cluster.
     let status = json(&nodes.cli(0, &["cluster", "status", "--json"]));
     assert_eq!(members(&status), [(1, "leader".to_owned())]);
     nodes.kill(0);

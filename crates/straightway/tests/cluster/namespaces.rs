@@ -79,7 +79,7 @@ impl World {
         Some(Self { nodes, spaces })
     }
 
-    /// Pulls a node's plug.
+    /// Disconnects a node from the cluster's network.
     pub fn unplug(&self, at: usize) {
         run(&format!("ip -n {} link set wire{at} down", self.spaces.hub));
     }
@@ -88,7 +88,7 @@ impl World {
         run(&format!("ip -n {} link set wire{at} up", self.spaces.hub));
     }
 
-    /// What a node sends to another is refused by its own kernel.
+    /// Makes the sender's kernel refuse packets from one node to another.
     pub fn blackhole(&self, from: usize, to: usize) {
         run(&format!("ip -n {} route add blackhole {}/32", self.spaces.names[from], wire(to)));
     }
@@ -97,7 +97,7 @@ impl World {
         run(&format!("ip -n {} route del blackhole {}/32", self.spaces.names[from], wire(to)));
     }
 
-    /// What a node sends to another leaves and never arrives; the other direction is as before.
+    /// Silently drops packets from one node to another. The opposite direction is unaffected.
     pub fn lose(&self, from: usize, to: usize) {
         run(&format!(
             "ip -n {} neigh replace {} lladdr {UNUSED} dev wire0 nud permanent",

@@ -73,7 +73,7 @@ impl Nodes {
             nodes.push(&["--join", &ticket]);
         }
         let voters = if count % 2 == 1 { count } else { count - 1 };
-        // On all of them: how many copies a put waits for is a matter of how many voters its node knows.
+        // Wait on all nodes, because the number of copies that a PUT waits for depends on the number of voters that its node knows.
         nodes.wait_for("all vote", |nodes| {
             (0..count).all(|at| {
                 nodes.status(at).is_some_and(|status| {
@@ -101,7 +101,7 @@ impl Nodes {
         self.folder.path().join(format!("node{at}.log"))
     }
 
-    /// What a node has written to standard error.
+    /// The standard error output of a node.
     pub fn log(&self, at: usize) -> String {
         String::from_utf8_lossy(&std::fs::read(self.log_file(at)).unwrap_or_default()).into_owned()
     }
@@ -145,7 +145,7 @@ impl Nodes {
     }
 
     pub fn try_restart(&mut self, at: usize) -> std::io::Result<()> {
-        // What it is, its data folder says; a ticket is not needed any more.
+        // The data folder has the member's identity, so no ticket is needed.
         let node = self.try_command(at, &["--cluster"])?;
         self.nodes[at] = Some(node);
         Ok(())
@@ -155,7 +155,7 @@ impl Nodes {
     pub fn signal(&self, at: usize, signal: &str) {
         let pid = self.node(at).child.id().to_string();
         let sent = Command::new("kill").args([&format!("-{signal}"), &pid]).status();
-        assert!(sent.expect("kill runs").success(), "node {at} can be told {signal}");
+        assert!(sent.expect("kill runs").success(), "node {at} can be sent {signal}");
     }
 
     pub fn kill(&mut self, at: usize) {
@@ -203,7 +203,7 @@ impl Nodes {
             .expect("the program runs")
     }
 
-    /// What a node says of the cluster.
+    /// The cluster status that a node reports.
     pub fn status(&self, at: usize) -> Option<Value> {
         let mut client = Client::connect(self.nodes[at].as_ref()?.admin).ok()?;
         let answer = client.get("/api/cluster").ok()?;
@@ -232,7 +232,7 @@ impl Nodes {
         self.stats(at)["cluster"][name].as_u64().expect("a number")
     }
 
-    /// What a node says of itself at `/health/ready`.
+    /// The status code of a node's `/health/ready`.
     pub fn ready(&self, at: usize) -> Option<u16> {
         let mut client = Client::connect(self.node(at).admin).ok()?;
         client.get("/health/ready").ok().map(|answer| answer.status)
@@ -300,7 +300,7 @@ pub fn insist(what: &str, mut act: impl FnMut() -> std::io::Result<u16>) {
     }
 }
 
-/// Runs a command of the shell; what it complained about if it failed.
+/// Runs a shell command, and returns its error output if it fails.
 pub fn sh(command: &str) -> Result<(), String> {
     let output = Command::new("sh").args(["-c", command]).stdin(Stdio::null()).output();
     let output = output.map_err(|error| error.to_string())?;

@@ -38,7 +38,7 @@ fn fill(nodes: &Nodes, paths: &[String]) -> HashMap<String, Vec<u8>> {
     bodies
 }
 
-/// What each trial is about: `cut` is done to the wires, and after it `lonely` hears of no purge.
+/// The common scenario: `cut` partitions the network, after which no purge reaches `lonely`.
 fn partition(
     world: &World,
     what: &str,
@@ -50,7 +50,7 @@ fn partition(
     let paths = paths(what);
     let bodies = fill(nodes, &paths);
     let others: Vec<_> = nodes.running().into_iter().filter(|at| *at != lonely).collect();
-    // Many there, since without a lease it takes its time before it says no.
+    // The isolated node gets many readers, because without a lease it is slow to refuse each request.
     let readers = others.iter().chain([&lonely; 8]);
     let readers: Vec<_> = readers.map(|at| (*at, nodes.node(*at).data)).collect();
     let watch = Watch::start(&readers, &paths);
@@ -72,7 +72,7 @@ fn partition(
         nodes.client(others[1]).request("PURGE", &new, &[], None).map(|answer| answer.status)
     });
     insist("a second put", || nodes.client(others[0]).put(&new, b"newer"));
-    // Without a lease it cannot know, and says so rather than guess.
+    // Without a lease the node cannot know whether its data is current, so it returns an error.
     std::thread::scope(|scope| {
         for path in &paths {
             let mut client = nodes.client(lonely);
@@ -150,7 +150,7 @@ fn a_follower_that_is_cut_off() {
 }
 
 #[test]
-fn a_wire_that_leads_one_way() {
+fn a_one_way_partition() {
     let Some(world) = World::start("oneway", 3) else { return };
     let leader = world.nodes.wait_for_leader();
     let follower = (leader + 1) % 3;
@@ -189,7 +189,7 @@ fn a_node_that_sleeps_through_a_purge() {
         insist("a purge", || nodes.purge(awake, &prefix).map(|(status, _)| status));
         let acknowledged = began.elapsed();
 
-        // Sent now, read when it wakes: it cannot tell how long it has slept but by its clock.
+        // The node reads this request when it resumes. Only its clock shows how long it was suspended.
         let address = nodes.node(sleeper).data;
         let asked: Vec<_> = paths
             .iter()

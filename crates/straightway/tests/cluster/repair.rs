@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use crate::nodes::Nodes;
 use crate::process::body_of;
 
-/// A copy that takes longer is helped out by a third one, which may come long after the put was answered.
+/// If a copy takes longer than this, a third one is started, which may arrive long after the PUT was answered.
 const HEDGE: Duration = Duration::from_secs(1);
 
 /// Objects on two of three nodes.
@@ -25,13 +25,13 @@ fn put_some(nodes: &Nodes) -> Vec<String> {
     }
     for path in &paths {
         let holders = (0..3).filter(|at| nodes.holds(*at, path)).count();
-        // A copy that takes long is helped out by a third one.
+        // A slow copy causes a third one.
         assert!(holders >= 2, "{path}: {holders}");
     }
     paths
 }
 
-/// Waits until these nodes have everything, and looks at it.
+/// Waits until these nodes hold all objects, and verifies them.
 fn have(nodes: &Nodes, at: [usize; 2], paths: &[String]) {
     for node in at {
         nodes.wait_for("the copies are made anew", |nodes| {
@@ -48,7 +48,7 @@ fn have(nodes: &Nodes, at: [usize; 2], paths: &[String]) {
 }
 
 #[test]
-fn what_a_removed_member_held_is_copied_to_another() {
+fn objects_of_a_removed_member_are_copied_to_another() {
     let mut nodes = Nodes::start_with(3, &["--copies", "2", "--repair-after", "20s"]);
     let paths = put_some(&nodes);
     let there =
@@ -59,14 +59,14 @@ fn what_a_removed_member_held_is_copied_to_another() {
     let removed = nodes.cli(0, &["cluster", "remove", &gone.to_string()]);
     assert!(removed.status.success(), "{}", String::from_utf8_lossy(&removed.stderr));
     have(&nodes, [0, 2], &paths);
-    // A copy is counted by who made it, after it is there.
+    // The member that makes a copy counts it only after it is stored.
     nodes.wait_for(&format!("{missing} copies are counted"), |nodes| {
         nodes.stat(0, "repaired") + nodes.stat(2, "repaired") >= missing as u64
     });
 }
 
 #[test]
-fn what_a_member_held_that_stays_away_is_copied_to_another() {
+fn objects_of_an_unreachable_member_are_copied_to_another() {
     let mut nodes = Nodes::start_with(3, &["--copies", "2", "--repair-after", "6s"]);
     let paths = put_some(&nodes);
     nodes.kill(2);

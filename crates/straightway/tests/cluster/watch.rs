@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use crate::process::{Answer, Client};
 
-/// What a reader got.
+/// The result of one read.
 #[derive(Debug, Clone)]
 pub struct Look {
     pub node: usize,
@@ -60,7 +60,7 @@ impl Watch {
                     let (status, body) = answer.map_or((0, Vec::new()), |a| (a.status, a.body));
                     let look = Look { node, path: path.clone(), sent, status, body };
                     looks.lock().expect("whole").push(look);
-                    // Leaves something of the processor to those that are asked.
+                    // Leaves processor time to the nodes under test.
                     // Pause: another process is asked again.
                     std::thread::sleep(Duration::from_millis(2));
                 }
@@ -70,7 +70,7 @@ impl Watch {
         Self { stop, looks, threads }
     }
 
-    /// Ends them; gives all that they saw.
+    /// Stops the readers, and returns their results.
     pub fn end(self) -> Vec<Look> {
         self.stop.store(true, Ordering::Relaxed);
         for thread in self.threads {

@@ -15,7 +15,7 @@ pub struct Node {
     pub child: Child,
     pub data: SocketAddr,
     pub admin: SocketAddr,
-    /// What it printed before READY.
+    /// The lines that it printed before READY.
     pub lines: Vec<String>,
 }
 
@@ -73,13 +73,13 @@ impl Node {
         Err(io::Error::other(format!("the node ended with {status} after printing {lines:?}")))
     }
 
-    /// Ends it as a power switch would, as far as a process can tell.
+    /// Kills the process without letting it shut down.
     pub fn kill(mut self) {
         self.child.kill().expect("kill -9");
         self.child.wait().expect("the node is gone");
     }
 
-    /// What the system says of the process under this name (`/proc/PID/status`).
+    /// The value of a field in the process's `/proc/PID/status`.
     pub fn status(&self, name: &str) -> String {
         let status =
             std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).expect("/proc");
@@ -87,7 +87,7 @@ impl Node {
         value.expect("the system knows the name").trim().to_owned()
     }
 
-    /// Anonymous resident memory in bytes (what mapped page cache is not part of).
+    /// Anonymous resident memory in bytes (excludes the mapped page cache).
     pub fn anonymous_bytes(&self) -> u64 {
         let kib = self.status("RssAnon");
         let kib: u64 = kib.trim_end_matches(" kB").parse().expect("a number");

@@ -58,7 +58,7 @@ fn clients_wait_while_a_node_with_inherited_sockets_restarts() {
 }
 
 #[test]
-fn the_service_manager_hears_how_the_node_is() {
+fn the_service_manager_is_notified_of_the_node_state() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("notify");
     let manager = UnixDatagram::bind(&path).unwrap();

@@ -97,7 +97,7 @@ fn people_see_a_table_and_may_keep_the_objects() {
 }
 
 #[test]
-fn failures_are_told_and_end_with_one() {
+fn failures_are_reported_and_exit_with_one() {
     let setup = Setup::new(&["--max-object", "64KiB"]);
     let refused = setup.bench(&[&SMALL[..], &["--mix", "put", "--json"]].concat());
     assert_eq!(refused.status.code(), Some(1), "{}", text(&refused));
@@ -106,7 +106,7 @@ fn failures_are_told_and_end_with_one() {
     assert!(told["example"].as_str().is_some_and(|words| words.contains("413")), "{told}");
     let table = setup.bench(&[&SMALL[..], &["--mix", "put"]].concat());
     assert!(text(&table).contains("one of them: PUT /bench/"), "{}", text(&table));
-    // What is to be read must be there first.
+    // Objects must be stored before they can be read.
     let filled = setup.bench(&SMALL);
     assert_eq!(filled.status.code(), Some(1));
     assert!(

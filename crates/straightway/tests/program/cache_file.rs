@@ -8,7 +8,7 @@ use crate::process::{Answer, Client, Node};
 /// How long a node may take to notice: much longer than it takes.
 const PATIENCE: Duration = Duration::from_mins(1);
 
-/// What the node answers at `/health/ready` once the status is this one.
+/// Waits until `/health/ready` has this status, and returns the response.
 fn ready_answers(node: &Node, status: u16) -> Answer {
     let deadline = Instant::now() + PATIENCE;
     loop {

@@ -156,7 +156,7 @@ fn exit_codes_and_messages_tell_what_to_do() {
 }
 
 #[test]
-fn flags_rule_over_environment_over_file_over_defaults() {
+fn precedence_is_flags_then_environment_then_file_then_defaults() {
     let dir = tempfile::tempdir().expect("a folder");
     std::fs::write(
         dir.path().join("straightway.toml"),
@@ -190,7 +190,7 @@ fn completions_and_manual_pages_come_from_the_program() {
 }
 
 #[test]
-fn fsck_finds_what_is_damaged_and_says_so_by_its_exit_code() {
+fn fsck_finds_damage_and_reports_it_by_its_exit_code() {
     let setup = Setup::new();
     for key in ["a", "b"] {
         std::fs::write(setup.dir.path().join("body.bin"), body_of(key, 1, 300_000))
@@ -264,7 +264,7 @@ fn an_interrupted_download_goes_on_where_it_broke_and_is_verified() {
     );
     assert!(got.status.success(), "{}", text(&got));
     assert!(std::fs::read(setup.dir.path().join("back.bin")).expect("read") == body);
-    // A part that an earlier run left is gone on with; one of another object is not.
+    // A partial file from an earlier run is resumed, unless it belongs to another object.
     std::fs::write(setup.dir.path().join("back2.bin.part"), &body[..3 * MIB]).expect("written");
     let etag = json(&setup.run(&["stat", "resumed", "--json"]))["etag"].clone();
     let note = serde_json::json!({ "key": "resumed", "etag": etag, "total": body.len() });
@@ -308,7 +308,7 @@ fn sigterm_drains_and_exits_with_zero() {
 }
 
 #[test]
-fn what_has_no_length_is_stored_whole_and_what_cannot_be_told_is_refused() {
+fn input_without_a_length_is_stored_whole_and_invalid_header_values_are_refused() {
     let setup = Setup::new();
     let shell = |script: &str| {
         Command::new("sh")
@@ -338,14 +338,14 @@ fn what_has_no_length_is_stored_whole_and_what_cannot_be_told_is_refused() {
         if setup.run(&["get", "k"]).stdout == b"body" {
             break;
         }
-        // Who comes after the second that it lives for has to try again.
+        // The object lives for one second, so retry if the check came later.
         assert!(begun.elapsed() > Duration::from_millis(900), "rounded up, not expired at once");
         assert!(attempt < 30, "no two programs run within a second here");
     }
     std::fs::write(setup.dir.path().join("token"), "one\ntwo").expect("written");
     assert_eq!(setup.run(&["put", "body", "k", "--token-file", "token"]).status.code(), Some(2));
     assert_eq!(setup.run(&["put", "-"]).status.code(), Some(2), "no key");
-    // A reader that has had enough is no failure, and nothing panics.
+    // A reader that closes the pipe early causes neither a failure nor a panic.
     let cut = shell("$SW rm key k | true; $SW ls; echo done");
     assert!(text(&cut).ends_with("done\n") && !text(&cut).contains("panicked"), "{}", text(&cut));
 }
@@ -378,7 +378,7 @@ fn get_writes_to_devices_and_never_mixes_versions() {
     assert_eq!(setup.run(&["get", "key", "-o", "new"]).status.code(), Some(1));
     assert!(setup.run(&["get", "key", "-o", "new"]).status.success());
     assert_eq!(std::fs::read(part("new")).expect("read"), b"the second one");
-    // Another process is at it.
+    // Another process is downloading to the same file.
     let held = std::fs::File::create(part("busy.part")).expect("made");
     held.try_lock().expect("locked");
     let busy = setup.run(&["get", "key", "-o", "busy"]);

@@ -49,7 +49,7 @@ fn all_gone(node: &Node) {
     }
 }
 
-/// Reads events until the last one; answers with how many came and how many were told to be missing.
+/// Reads up to the last event. Returns the number of events received, and the number reported as missed.
 fn hear_all(stream: &mut TcpStream) -> (u64, u64) {
     let mut reader =
         FrameReader::new(Role::Client, Limits { max_message: 1 << 16, max_fragments: 1 }, false);
@@ -79,7 +79,7 @@ fn hear_all(stream: &mut TcpStream) -> (u64, u64) {
 }
 
 #[test]
-fn ten_thousand_hear_every_event() {
+fn ten_thousand_subscribers_receive_every_event() {
     let most = getrlimit(Resource::Nofile).maximum;
     if most.is_some_and(|most| most < SUBSCRIBERS as u64 + 100) {
         println!("SKIP ten thousand subscribers: the system allows {most:?} open files");

@@ -13,7 +13,7 @@ use crate::process::{Client, Node, body_of};
 const WRITERS: u64 = 4;
 const KEYS_EACH: u64 = 12;
 
-/// What a key may hold: versions that would be right, and whether a miss would be.
+/// The valid states of a key: the allowed versions, and whether a miss is allowed.
 #[derive(Debug, Clone, Default)]
 struct Allowed {
     versions: Vec<(u64, usize)>,
@@ -33,7 +33,7 @@ fn size(random: &mut Random) -> usize {
     usize::try_from(random.below(bound)).expect("small")
 }
 
-/// One writer's life until the node dies: changes its own keys, and notes what each may hold.
+/// Runs one writer until the node dies. It changes its own keys, and notes what each may hold.
 fn write_until_it_dies(
     (data, admin): (SocketAddr, SocketAddr),
     writer: u64,

@@ -80,7 +80,7 @@ fn several_files_and_folders_are_stored_below_a_prefix() {
 }
 
 #[test]
-fn sync_sends_what_differs_and_removes_only_when_told() {
+fn sync_sends_changed_files_and_removes_only_on_request() {
     let setup = Setup::new(&["site/a", "site/b/c.css", "site/same length"]);
     let sync = |args: &[&str]| {
         let synced = setup.run(&[&["sync", "site", "web/"], args].concat());

@@ -14,7 +14,7 @@ use straightway::probe::{Options, Tally, listen, probe};
 
 use crate::netns::{Pair, run};
 
-/// Set when it ends, or a failure would wait for ever for the threads that look at it.
+/// Sets the stop flag when dropped. Otherwise a failed test would wait forever for the threads that check it.
 struct Ends<'a>(&'a AtomicBool);
 
 impl Drop for Ends<'_> {
@@ -186,7 +186,7 @@ fn answers_to_nothing_that_was_asked_are_not_counted() {
 }
 
 #[test]
-fn an_ipv4_address_written_as_one_of_ipv6_is_measured_as_what_it_is() {
+fn an_ipv4_address_written_as_one_of_ipv6_is_measured_as_ipv4() {
     with_listener("127.0.0.1:0", |at| {
         let target = format!("[::ffff:127.0.0.1]:{}", at.port()).parse().unwrap();
         let options = Options { sizes: vec![64], count: 1, flood: Duration::ZERO, ..quick() };
@@ -256,7 +256,7 @@ fn the_listener_answers_probes_only_and_never_at_greater_length() {
 }
 
 #[test]
-fn what_cannot_be_measured_is_told() {
+fn measurement_errors_are_reported() {
     let taken = UdpSocket::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();
     let in_use = straightway(&["probe", "--listen", &address]);

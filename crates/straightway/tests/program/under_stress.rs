@@ -155,7 +155,7 @@ fn threads_that_read_the_disk_let_network_threads_run_first() {
     });
 }
 
-/// What `strace -c` counts while hot objects are fetched: `sendfile` or `writev`/`sendmsg`, and not one read of the file.
+/// The system calls that `strace -c` counts while hot objects are fetched: `sendfile` or `writev`/`sendmsg`, and not one read of the file.
 #[test]
 fn a_hot_get_is_sent_without_reading_the_file() {
     let dir = scratch();
@@ -219,7 +219,7 @@ fn a_hot_get_is_sent_without_reading_the_file() {
     assert!(stats.contains("\"bytes_copied\":0,"), "{stats}");
 }
 
-/// The same requests over every backend: what comes back does not depend on how it was kept.
+/// The same requests over every backend: the responses must be the same.
 #[test]
 fn every_backend_serves_the_same() {
     for mode in ["standard", "portable", "auto"] {

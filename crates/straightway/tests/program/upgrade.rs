@@ -67,7 +67,7 @@ fn a_cluster_member_of_version_0_1_is_served_whole() {
     is_served_whole("cluster-v1", &["--cluster", "--cluster-listen", "127.0.0.1:0"]);
 }
 
-/// What a member does with copies that it stored before it was upgraded.
+/// A member renews the descriptions of copies that it stored before its upgrade.
 #[tokio::test]
 async fn large_objects_of_version_0_1_are_described_anew() {
     let sample = Sample::unpack("cache-v1");

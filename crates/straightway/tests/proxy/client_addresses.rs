@@ -11,7 +11,7 @@ use crate::support::{Client, TestNode, mapped, pattern, within};
 
 const GET: &str = "GET /a HTTP/1.1\r\nhost: t\r\nconnection: close\r\n";
 
-/// A node whose origin answers with the client's address that it is told.
+/// A node whose origin answers with the client's address that the node forwards.
 fn front(change: impl FnOnce(&mut MoreSettings)) -> (Origin, Front) {
     let origin = Origin::start();
     origin.otherwise(|asked| Reply::ok(asked.field("x-forwarded-for").unwrap().to_owned()));

@@ -19,7 +19,7 @@ const TOKEN: &str = "s3cret";
 /// A node, and machines that use it.
 struct Site {
     node: Node,
-    /// Gets what the programs ask any other host for.
+    /// Receives the programs' requests to all other hosts.
     outside: Origin,
     dir: TempDir,
 }
@@ -390,7 +390,7 @@ fn nix_gets_the_signed_package_that_another_machine_stored() {
         return;
     }
     let site = Site::start();
-    // Stores below the home, without the group of users who build.
+    // Stores below the home, without the build users group.
     let store = "export NIX_REMOTE=$HOME/root; export NIX_CONFIG=\"$NIX_CONFIG
         build-users-group =
         experimental-features = nix-command\"\n";

@@ -102,7 +102,7 @@ fn a_body_that_is_longer_than_it_says_ends_where_it_says() {
     assert_eq!(node.hit("/a", &[]).body, b"body");
 }
 
-/// Sends `body` up to `cut`, and the rest to those who ask for it by range.
+/// Sends `body` up to `cut`, and the rest in response to range requests.
 fn resumable(body: Vec<u8>, cut: usize, tag: &'static str) -> impl Fn(&Asked) -> Reply {
     move |asked| {
         let Some(range) = asked.field("range") else {

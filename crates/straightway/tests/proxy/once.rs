@@ -45,7 +45,7 @@ fn a_hundred_clients_cause_one_request_and_read_while_it_arrives() {
 #[test]
 fn a_miss_copies_each_byte_once() {
     let origin = Origin::start();
-    // As much as stays in memory for slower clients, who read the rest from the disk.
+    // As much as stays in memory for slower clients, which read the rest from the disk.
     let body = pattern(4, MIB);
     origin.answers("/a", [Reply::ok(body.clone()).with(FRESH)]);
     let dir = tempfile::tempdir().unwrap();
@@ -326,7 +326,7 @@ fn clients_of_other_variants_do_not_join() {
 }
 
 #[test]
-fn one_validation_serves_all_who_wait() {
+fn one_validation_serves_all_waiting_clients() {
     let origin = Origin::start();
     let stale = Reply::ok("body").with(FRESH).with("age: 3700").with("etag: \"v1\"");
     let (unchanged, hold) = Reply::status(304).with(FRESH).with("etag: \"v1\"").held();

@@ -52,7 +52,7 @@ impl Registry {
         format!("http://{}", self.node.data)
     }
 
-    /// A command that sees nothing of this machine's settings. What it asks any other host for ends at the test's own origin.
+    /// A command that sees nothing of this machine's settings. Its requests to any other host go to the test's own origin.
     fn isolated(&self, program: &str, home: &Path) -> Command {
         let mut command = Command::new(program);
         command.env_clear().env("HOME", home).env("LC_ALL", "C").current_dir(home);
@@ -102,7 +102,7 @@ fn recipe(client: &str, replaced: &[(&str, &str)]) -> String {
     routes
 }
 
-/// What a server of files answers: it names no lifetime, as most do.
+/// The reply of a static file server. Like most such servers, it sets no lifetime.
 fn file(root: &Path, asked: &Asked) -> Reply {
     let path = asked.target.trim_start_matches('/');
     let path = if path.ends_with('/') { format!("{path}index.html") } else { path.to_owned() };

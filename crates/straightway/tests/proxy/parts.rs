@@ -7,7 +7,7 @@ use crate::purges::purge;
 use crate::support::pattern;
 
 const MIB: usize = 1 << 20;
-/// What the node fetches at a time.
+/// The number of bytes that the node fetches at a time.
 const PIECE: usize = 8 * MIB;
 
 /// Serves this version of a body, or the range of it that is asked for.
@@ -94,7 +94,7 @@ fn pieces_of_two_versions_are_never_joined() {
     assert!(part.body == new[PIECE - 100..PIECE + 100], "other bytes");
 }
 
-/// What the node says of its cache.
+/// The `Cache-Status` header of a response.
 fn cache_status(answer: &Answer) -> &str {
     answer.header("cache-status").unwrap()
 }

@@ -158,7 +158,7 @@ fn cookies_are_left_out_of_hits_unless_public() {
 }
 
 #[test]
-fn what_one_client_is_authorised_for_is_not_given_to_others() {
+fn an_authorised_response_is_not_shared_with_others() {
     let origin = Origin::start();
     let secret = |asked: &Asked| match asked.field("authorization") {
         Some("Basic YTpi") => Reply::ok("secret").with(FRESH),
@@ -271,7 +271,7 @@ fn ranges_are_cut_out_of_the_stored_response() {
 }
 
 #[test]
-fn targets_are_told_apart_byte_for_byte() {
+fn targets_are_compared_byte_for_byte() {
     let origin = Origin::start();
     origin.otherwise(|asked| Reply::ok(asked.target.clone()).with(FRESH));
     let node = Front::start(&origin);

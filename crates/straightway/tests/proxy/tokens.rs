@@ -95,7 +95,7 @@ async fn the_admin_listener_asks_for_tokens_without_a_path() {
 }
 
 #[tokio::test]
-async fn settings_that_lock_everybody_out_or_nobody_are_refused() {
+async fn private_paths_without_a_token_and_needless_read_tokens_are_refused() {
     let start = async |change: fn(&mut NodeSettings, &mut MoreSettings)| {
         let dir = tempfile::tempdir().unwrap();
         let (mut settings, mut more) = (crate::support::settings(&dir), MoreSettings::default());

@@ -14,7 +14,7 @@ const CLIENTS: u64 = 16;
 const REQUESTS: u64 = 60;
 const LENGTHS: [usize; 6] = [0, 1, 3000, 70_000, 900_000, 3_000_000];
 
-/// What the origin has, and the oldest version that a new request may still see: by a change, and by a purge.
+/// The origin's current version, and the oldest version that a new request may still see: by a change, and by a purge.
 #[derive(Default)]
 struct Resource {
     current: AtomicU64,
@@ -69,7 +69,7 @@ fn answer(number: usize, resource: &Resource, random: &AtomicU64, asked: &Asked)
     }
 }
 
-/// One request, and whether what came back can be.
+/// Sends one request, and checks that the response is valid.
 fn ask(node: &Front, resources: &[Resource], random: &mut Random) -> &'static str {
     let number = usize::try_from(random.below(LENGTHS.len() as u64)).unwrap();
     let (resource, target, len) = (&resources[number], target(number), LENGTHS[number]);

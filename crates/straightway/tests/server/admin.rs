@@ -195,7 +195,7 @@ async fn settings_are_changed_only_with_the_token() {
 }
 
 #[tokio::test]
-async fn health_and_index_and_what_does_not_exist() {
+async fn health_and_index_and_unknown_paths() {
     let node = TestNode::start().await;
     let mut client = node.admin_client().await;
     assert_eq!(client.get("health/live", "").await.status, 200);

@@ -32,7 +32,7 @@ async fn post(client: &mut Client<TcpStream>, path: &str, headers: &str, body: &
 }
 
 #[tokio::test]
-async fn git_lfs_is_told_where_its_objects_are() {
+async fn git_lfs_gets_the_urls_of_its_objects() {
     let node = TestNode::start_with(|settings| settings.token = Some(Secret::new("secret"))).await;
     let mut client = node.client().await;
     let token = "authorization: Bearer secret\r\n";

@@ -196,7 +196,7 @@ async fn a_person_sees_what_happens_and_can_act() {
     browser.wait("/requests[0-9]/.test(document.querySelector('#chart-requests .tip:not([hidden])')?.textContent)").await;
     browser.wait("document.getElementById('state').dataset.state === 'open'").await;
 
-    // What is stored now is listed; the filter holds back what does not fit.
+    // Newly stored objects are listed, unless the filter excludes them.
     node.put("live/1", b"x").await;
     browser.wait("[...document.querySelectorAll('#events .stored code')].some((e) => e.textContent === 'live/1')").await;
     browser.run("document.getElementById('filter').value = 'other/'").await;
@@ -432,7 +432,7 @@ async fn in_a_page(browser: &Browser, script: &str) -> Value {
 }
 
 #[tokio::test]
-async fn the_feed_of_a_page_backs_off_and_is_told_each_event_once() {
+async fn the_feed_of_a_page_backs_off_and_receives_each_event_once() {
     let Some(browser) = Browser::start().await else { return };
     let node = TestNode::start().await;
     // A page of the node's that has no feed of its own.
@@ -442,7 +442,7 @@ async fn the_feed_of_a_page_backs_off_and_is_told_each_event_once() {
     let pauses = "new Feed('/events'); sockets[0].onopen(); clock += 120_000; \
                   done([lose(), lose(), lose(), lose()]);";
     assert_eq!(in_a_page(&browser, pauses).await, json!([500, 1000, 2000, 4000]));
-    // Who wants only some kinds gets the numbers that show that the node is there, and does not hear of them.
+    // A feed that filters by kind still receives statistics as a heartbeat, but does not pass them to its callback.
     let kinds = "const heard = []; \
                  new Feed('/events?kind=stored', { onEvent: (event) => heard.push(event.kind) }); \
                  const [socket] = sockets; \
@@ -454,7 +454,7 @@ async fn the_feed_of_a_page_backs_off_and_is_told_each_event_once() {
         in_a_page(&browser, kinds).await,
         json!(["kind=stored&kind=stats", ["stored"], "kind=stored&kind=stats&from=6&epoch=1"])
     );
-    // The purge that overtook in the node's last life is not the event of that offset in this one.
+    // An urgent purge from before the node's restart must not hide the new event with the same offset.
     let restart = "const heard = []; \
                    const feed = new Feed('/events', { onEvent: ({ kind, offset }) => heard.push(kind + offset) }); \
                    const say = (event) => sockets[0].say(event); \
@@ -481,7 +481,7 @@ async fn a_page_without_the_token_says_that_it_is_missing() {
     browser.wait("document.getElementById('state').textContent.includes('token')").await;
     browser.run("const token = document.getElementById('token'); token.value = 's3cret'; token.onchange()").await;
     browser.wait("document.getElementById('state').dataset.state === 'open'").await;
-    // What keys hold is text, whatever it looks like.
+    // Keys are shown as text, even if they look like HTML.
     let key = "<img src=x onerror=document.title=1>";
     let cache = node.node().state().cache();
     cache.store(key, bytes::Bytes::from_static(b"x")).await.expect("stored");

@@ -68,7 +68,7 @@ async fn the_first_request_of_a_connection_is_answered_while_the_node_stops() {
     assert_eq!(reply.header("connection"), Some("close"));
     assert!(late.rest().await.is_empty(), "the connection ends");
     busy.send("dy").await;
-    assert_eq!(busy.reply().await.status, 201, "what began before is finished");
+    assert_eq!(busy.reply().await.status, 201, "a running request finishes");
     within(stopping).await.unwrap().unwrap();
 }
 
@@ -93,7 +93,7 @@ async fn a_client_that_has_just_connected_is_answered_while_the_node_stops() {
 }
 
 #[tokio::test]
-async fn what_does_not_finish_in_time_is_cut_off() {
+async fn requests_that_do_not_finish_in_time_are_cut_off() {
     let node =
         TestNode::start_with(|settings| settings.drain_timeout = Duration::from_millis(50)).await;
     let mut stuck = node.client().await;

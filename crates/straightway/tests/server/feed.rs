@@ -36,7 +36,7 @@ fn event_of(message: &FeedMessage) -> &Archived<Event> {
 }
 
 #[tokio::test]
-async fn both_encodings_tell_the_same_and_the_wire_is_what_was_agreed_on() {
+async fn both_encodings_carry_the_same_events_in_the_negotiated_format() {
     let node = TestNode::start().await;
     let mut rkyv = FeedClient::new(node_client(&node), events("")).expect("a client");
     let mut json = FeedClient::new(node_client(&node), events(""))
@@ -108,7 +108,7 @@ async fn kinds_prefixes_and_tags_choose() {
 }
 
 #[tokio::test]
-async fn a_subscriber_resumes_at_every_offset_or_is_told_what_is_missing() {
+async fn a_subscriber_resumes_at_every_offset_or_gets_a_gap() {
     let node = TestNode::start_with(|settings| settings.feed.history_events = 10).await;
     let mut client = node.client().await;
     for n in 1..=20 {
@@ -195,7 +195,7 @@ async fn an_event_is_encoded_once_however_many_listen() {
 }
 
 #[tokio::test]
-async fn commands_change_the_filter_and_what_cannot_be_read_is_answered_in_json() {
+async fn commands_change_the_filter_and_invalid_ones_are_answered_in_json() {
     let node = TestNode::start().await;
     let mut raw = Raw::json(&node, "?kind=stored").await;
     raw.send(0x81, br#"{"id": "7", "subscribe": {"kinds": ["stored"], "prefix": "b/"}}"#).await;
@@ -238,7 +238,7 @@ async fn commands_change_the_filter_and_what_cannot_be_read_is_answered_in_json(
 }
 
 #[tokio::test]
-async fn long_messages_are_deflated_for_those_who_can() {
+async fn long_messages_are_deflated_for_subscribers_that_support_it() {
     let node = TestNode::start().await;
     let deflated = async || {
         node.admin_client().await.get("api/stats", "").await.json()["feed"]["deflated"].clone()
@@ -279,7 +279,7 @@ async fn long_messages_are_deflated_for_those_who_can() {
 }
 
 #[tokio::test]
-async fn a_stopping_node_says_when_to_come_back_and_a_client_resumes_in_its_next_life() {
+async fn a_stopping_node_says_when_to_come_back_and_a_client_resumes_after_the_restart() {
     let addresses = Addresses::hold();
     let node = TestNode::start_with(|settings| addresses.give(settings)).await;
     let mut raw = Raw::json(&node, "?kind=stored").await;
@@ -328,7 +328,7 @@ async fn a_stopping_node_says_when_to_come_back_and_a_client_resumes_in_its_next
 }
 
 #[tokio::test]
-async fn server_sent_events_tell_the_same_and_resume() {
+async fn server_sent_events_have_the_same_content_and_resume() {
     let node = TestNode::start().await;
     node.put("one", b"x").await;
     node.put("two", b"x").await;
@@ -365,7 +365,7 @@ async fn server_sent_events_tell_the_same_and_resume() {
     let text = read_until(&mut other_life, "three").await;
     assert!(text.contains("\"reason\":\"restarted\"") && text.contains("\"one\""), "{text}");
     drop(other_life);
-    // A WebSocket is told the same place.
+    // A WebSocket gets the same position.
     let greeted = Raw::json(&node, "").await;
     assert!(greeted.head.contains(&format!("last-event-id: {epoch}-3\r\n")), "{}", greeted.head);
     node.stop().await;
@@ -428,7 +428,7 @@ async fn a_client_asks_for_something_else_on_the_way() {
     assert_eq!(event_of(&first).key.as_str(), "a/1");
     let wanted = Subscribe { on_lag: OnLag::Disconnect, ..events("b/") };
     feed.subscribe(wanted).await.expect("sent");
-    // It is in force once an event of it comes; the node may take its time to hear of it.
+    // The new subscription is active once a matching event arrives. The node may take a while to receive it.
     let putting = async {
         for n in 0.. {
             node.put(&format!("a/x{n}"), b"x").await;
@@ -468,7 +468,7 @@ async fn statistics_come_in_the_encoding_that_is_asked_for() {
 
 /// A subscriber receives all events that follow its handshake, even one that is published at once.
 #[tokio::test]
-async fn an_event_right_after_the_handshake_is_heard() {
+async fn an_event_right_after_the_handshake_is_received() {
     let node = TestNode::start().await;
     for n in 0..50 {
         let mut raw = Raw::json(&node, "?kind=stored").await;
@@ -479,7 +479,7 @@ async fn an_event_right_after_the_handshake_is_heard() {
     node.stop().await;
 }
 
-/// What was gathered for a filter that is gone is not taken for another's, and a place beyond the end is another life's.
+/// A burst that was built for a removed filter is not used for another one. An offset beyond the end belongs to another run of the node.
 #[tokio::test]
 async fn filters_come_and_go_and_each_gets_its_own() {
     let node = TestNode::start().await;

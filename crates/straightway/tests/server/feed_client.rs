@@ -49,7 +49,7 @@ async fn shake_hands(listener: &TcpListener) -> TcpStream {
     stream
 }
 
-/// Tells an event.
+/// Sends an event.
 async fn tell(stream: &mut TcpStream, offset: u64) {
     let event = format!(
         r#"{{"offset": {offset}, "kind": "stored", "key": "k", "timestamp": 1, "node": "n"}}"#
@@ -59,8 +59,8 @@ async fn tell(stream: &mut TcpStream, offset: u64) {
     stream.write_all(event.as_bytes()).await.expect("written");
 }
 
-/// A client, and the node that it has just heard an event of offset 2 from, after which half of `silence` passes until
-/// it asks. However short that is: all that came before had a minute.
+/// A client that has just received the event at offset 2, and the node's end of its connection. The client pings after half of `silence`.
+/// That may be short, because all earlier steps had a timeout of one minute.
 async fn last_heard(listener: &TcpListener, silence: Duration) -> (FeedClient, TcpStream) {
     let mut feed = client(listener.local_addr().expect("an address"), stored());
     let telling = async {
@@ -77,7 +77,7 @@ async fn last_heard(listener: &TcpListener, silence: Duration) -> (FeedClient, T
 }
 
 #[tokio::test]
-async fn a_node_that_falls_silent_is_noticed_by_who_waits_in_short_steps() {
+async fn a_node_that_falls_silent_is_noticed_by_a_caller_that_waits_in_short_steps() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("bound");
     let (mut feed, _silent) = last_heard(&listener, Duration::from_millis(200)).await;
     let noticing = async {
@@ -96,7 +96,7 @@ async fn a_node_that_never_answers_the_upgrade_is_given_up() {
         .with_silence(Duration::from_millis(200));
     let waiting = tokio::time::timeout(PATIENCE, feed.next()).await.expect("in time");
     assert!(matches!(waiting, Err(ClientError::Silent { .. })), "{waiting:?}");
-    // Who names an epoch has not been there for that.
+    // Naming an epoch does not count as having connected before.
     drop(listener);
     let from = Subscribe { from: Some(1), epoch: Some(7), ..stored() };
     let mut feed = client(std::net::SocketAddr::from(([127, 0, 0, 1], 1)), from);
@@ -105,10 +105,10 @@ async fn a_node_that_never_answers_the_upgrade_is_given_up() {
 }
 
 #[tokio::test]
-async fn a_node_that_has_nothing_to_say_is_asked_and_kept() {
+async fn an_idle_node_is_pinged_and_kept() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("bound");
     let (mut feed, mut stream) = last_heard(&listener, Duration::from_secs(1)).await;
-    // It asks after half a second, and then waits for as long as a busy machine may take to answer.
+    // The client pings after half a second, and then waits for as long as a busy machine may take to answer.
     feed = feed.with_silence(2 * PATIENCE);
     let quiet = async {
         let limits = Limits { max_message: 4096, max_fragments: 4 };
@@ -127,8 +127,8 @@ async fn a_node_that_has_nothing_to_say_is_asked_and_kept() {
     assert_eq!((&heard["offset"], feed.reconnects()), (&9.into(), 0));
 }
 
-/// The node's next life has told more by the time a subscriber comes back than it had heard before: without the epoch
-/// it would be taken for the same life.
+/// When the subscriber reconnects, the restarted node has already passed its offset. Without the epoch, the subscriber would not notice the
+/// restart.
 #[tokio::test]
 async fn a_reader_of_json_learns_that_the_node_was_restarted() {
     for heard_before in [2, 0] {
@@ -136,12 +136,12 @@ async fn a_reader_of_json_learns_that_the_node_was_restarted() {
         let node = TestNode::start_with(|settings| addresses.give(settings)).await;
         let mut feed = client(node.admin(), stored()).with_encoding(Encoding::Json);
         if heard_before == 0 {
-            // It is there, and knows where it stands; the node knows of it earlier.
+            // Wait until the client knows its position. The node counts it as a subscriber before that.
             let mut step = Duration::from_millis(200);
             while feed.place().0.is_none() {
                 let said = tokio::time::timeout(step, feed.next()).await;
                 assert!(said.is_err(), "nothing was said");
-                // A step that was too short to connect in was in vain.
+                // The step may have been too short to connect.
                 step *= 2;
             }
         } else {
@@ -181,7 +181,7 @@ async fn a_reader_of_json_learns_that_the_node_was_restarted() {
 }
 
 #[tokio::test]
-async fn a_subscription_goes_back_to_the_place_that_it_names_and_a_wrong_one_is_told() {
+async fn a_subscription_goes_back_to_the_place_that_it_names_and_a_wrong_one_is_reported() {
     let node = TestNode::start().await;
     for encoding in [Encoding::Rkyv, Encoding::Json] {
         let mut feed = client(node.admin(), Subscribe { from: Some(1), ..stored() });
@@ -194,7 +194,7 @@ async fn a_subscription_goes_back_to_the_place_that_it_names_and_a_wrong_one_is_
         feed.subscribe(wrong).await.expect("asked");
         let told = loop {
             match tokio::time::timeout(PATIENCE, feed.next()).await.expect("in time") {
-                // Of the subscription that stands.
+                // An event of the current subscription.
                 Ok(_) => {}
                 Err(told) => break told,
             }

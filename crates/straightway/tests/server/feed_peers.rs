@@ -9,7 +9,7 @@ use crate::support::TestNode;
 use crate::websocket::{Heard, PATIENCE, Raw, post, subscribed};
 
 #[tokio::test]
-async fn who_does_not_read_costs_others_nothing_and_gets_a_gap_or_is_closed() {
+async fn a_stalled_subscriber_costs_others_nothing_and_gets_a_gap_or_is_closed() {
     let node = TestNode::start_with(|settings| {
         settings.feed.max_lag = 100;
         settings.feed.history_events = 100_000;
@@ -23,7 +23,7 @@ async fn who_does_not_read_costs_others_nothing_and_gets_a_gap_or_is_closed() {
     let body = bytes::Bytes::from_static(b"x");
     let filler = "f".repeat(900);
     let mut expected = 1_u64;
-    // Until both who do not read are behind by more than they may be.
+    // Publish until both stalled subscribers exceed the lag limit.
     let deadline = tokio::time::Instant::now() + PATIENCE;
     loop {
         for _ in 0..200 {
@@ -73,7 +73,7 @@ async fn a_purge_overtakes_what_a_slow_subscriber_has_not_taken() {
         }
         post(&node, "/api/purge", &format!("{{\"prefix\": \"{purge}\"}}")).await;
     }
-    // Each once: the purges ahead of others, those in order.
+    // Each event arrives once. Purges arrive early, and the other events in order.
     let all = 2 * half + 2;
     let (mut seen, mut last, mut overtook) = (0, 0, Vec::new());
     while seen < all {
@@ -90,14 +90,14 @@ async fn a_purge_overtakes_what_a_slow_subscriber_has_not_taken() {
         seen += 1;
     }
     assert!(overtook.contains(&all), "{overtook:?}");
-    // In its turn it does not come again: the next thing is something new.
+    // An early event is not repeated at its own offset, so the next event is a new one.
     cache.store("new", body).await.expect("stored");
     assert_eq!(slow.event().await["key"], "new");
     node.stop().await;
 }
 
 #[tokio::test]
-async fn those_who_break_the_protocol_are_told_and_closed_and_others_go_on() {
+async fn a_protocol_violation_is_reported_and_closes_only_that_connection() {
     let node = TestNode::start().await;
     let mut witness = Raw::json(&node, "?kind=stored").await;
     for (frames, code) in [
@@ -138,7 +138,7 @@ async fn an_unmasked_frame_ends_the_connection() {
 }
 
 #[tokio::test]
-async fn heartbeats_find_those_who_are_gone() {
+async fn heartbeats_detect_dead_subscribers() {
     let node = TestNode::start_with(|settings| {
         settings.feed.heartbeat = Duration::from_secs(1);
         // Long enough to answer in, on a busy machine as well.
@@ -150,7 +150,7 @@ async fn heartbeats_find_those_who_are_gone() {
     let gone = Cell::new(false);
     let answering = async {
         for answered in 0.. {
-            // It is asked still when the other one has been closed.
+            // This subscriber is still pinged after the other one was disconnected.
             let enough = answered >= 3 && gone.get();
             let Heard::Ping(payload) = answering.hear().await else { panic!("a ping") };
             assert_eq!(payload, 1_u64.to_le_bytes(), "where the stream stands");
@@ -169,7 +169,7 @@ async fn heartbeats_find_those_who_are_gone() {
 }
 
 #[tokio::test]
-async fn upgrades_that_should_not_be_are_refused_with_a_reason() {
+async fn invalid_upgrades_are_refused_with_a_reason() {
     let node = TestNode::start_with(|settings| {
         settings.origins = vec!["https://dash.example".into()];
         settings.feed.max_subscribers = 1;

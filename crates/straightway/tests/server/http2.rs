@@ -197,7 +197,7 @@ fn fixture(name: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(name)
 }
 
-/// What a client that speaks both agrees on with the node, and the connection.
+/// Connects with both HTTP versions on offer. Returns the negotiated protocol and the connection.
 async fn handshake(node: &Node) -> (Option<Vec<u8>>, tokio_rustls::client::TlsStream<TcpStream>) {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(fixture("tls-cert.pem")).unwrap()).unwrap();

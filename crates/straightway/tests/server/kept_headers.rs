@@ -63,7 +63,7 @@ async fn an_object_keeps_its_headers_across_a_restart() {
         let tag = whole.header("etag").unwrap();
         let same = client.get("k", &format!("if-none-match: {tag}\r\n")).await;
         assert_eq!(same.status, 304);
-        // What a reader has may have another lifetime now; the rest it has already (RFC 9110 §15.4.5).
+        // A 304 repeats the lifetime, which may have changed. The client already has the other headers (RFC 9110 §15.4.5).
         assert_eq!(kept(&same, &sent).len(), 3, "{same:?}");
 
         let plain = client.get("plain", "").await;
@@ -75,7 +75,7 @@ async fn an_object_keeps_its_headers_across_a_restart() {
 }
 
 #[tokio::test]
-async fn what_readers_are_told_to_ask_each_time_is_stored_for_good() {
+async fn an_object_that_clients_must_revalidate_does_not_expire() {
     let node = TestNode::start().await;
     for (value, lives) in [
         ("max-age=0, must-revalidate", false),

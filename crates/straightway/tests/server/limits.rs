@@ -36,7 +36,7 @@ async fn a_body_over_the_limit_is_413_before_it_is_read() {
 }
 
 #[tokio::test]
-async fn a_client_that_is_still_sending_hears_the_refusal() {
+async fn a_client_that_is_still_sending_receives_the_refusal() {
     let node = limited().await;
     let mut client = node.client().await;
     let body = pattern(1, 4 << 20);
@@ -258,12 +258,12 @@ async fn narrow(node: &TestNode) -> Client<TcpStream> {
 }
 
 #[tokio::test]
-async fn a_reader_that_stops_is_cut_off_and_lets_its_object_go() {
+async fn a_reader_that_stops_is_cut_off_and_its_object_is_released() {
     let node =
         TestNode::start_with(|settings| settings.send_timeout = Duration::from_millis(80)).await;
     for sendfile in [true, false] {
         node.set_zero_copy(mapped(sendfile));
-        // Not by a client, whose pauses the limit would hold for as well.
+        // Stored directly, because the timeout would also apply to the pauses of an uploading client.
         let large = bytes::Bytes::from(pattern(3, 12 << 20));
         node.node().state().cache().store("large", large).await.unwrap();
         let mut client = narrow(&node).await;
@@ -344,7 +344,7 @@ async fn a_listener_without_clients_takes_no_place() {
 }
 
 #[tokio::test]
-async fn bodies_nobody_asked_for_do_no_harm() {
+async fn unexpected_bodies_do_no_harm() {
     let node = TestNode::start().await;
     node.put("k", b"body").await;
     let mut client = node.client().await;
@@ -362,7 +362,7 @@ async fn bodies_nobody_asked_for_do_no_harm() {
 }
 
 #[tokio::test]
-async fn an_older_client_is_served_and_let_go() {
+async fn an_older_client_is_served_and_disconnected() {
     let node = TestNode::start().await;
     node.put("k", b"body").await;
     let mut client = node.client().await;
@@ -376,7 +376,7 @@ async fn an_older_client_is_served_and_let_go() {
 async fn a_body_for_which_there_is_no_room_is_507_and_fits_once_there_is() {
     let node = TestNode::start().await;
     let quarter = node.node().state().cache().info().max_object;
-    // Uploads that never end, until one finds no space for what it sends and is told.
+    // Start uploads that never end, until one is refused for lack of space.
     let mut stalled = Vec::new();
     let nearly_all = usize::try_from(quarter).unwrap() - 1;
     let refused = loop {

@@ -7,7 +7,7 @@ use straightway::http::{digest, etag};
 use crate::support::{TestNode, mapped, pattern};
 
 #[tokio::test]
-async fn what_is_put_comes_back_with_its_description() {
+async fn a_stored_object_comes_back_with_its_description() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
     let body = pattern(1, 100_000);

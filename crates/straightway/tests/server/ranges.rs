@@ -45,7 +45,7 @@ async fn single_ranges_by_every_way() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_satisfied_is_416_and_what_cannot_be_read_is_ignored() {
+async fn unsatisfiable_ranges_get_416_and_malformed_ones_are_ignored() {
     let node = TestNode::start().await;
     let (mut client, body, _) = stored(&node).await;
     let reply = client.get("r", &format!("range: bytes={LEN}-\r\n")).await;

@@ -27,7 +27,7 @@ fn hrefs(reply: &Reply) -> Vec<&str> {
     reply.text().split("<D:href>").skip(1).map(|rest| rest.split('<').next().unwrap()).collect()
 }
 
-/// What rclone sends with every PROPFIND.
+/// The body that rclone sends with every PROPFIND.
 const PROPERTIES: &str = r#"<?xml version="1.0"?>
 <d:propfind xmlns:d="DAV:"><d:prop><d:displayname/><d:getlastmodified/><d:getcontentlength/><d:resourcetype/></d:prop></d:propfind>"#;
 

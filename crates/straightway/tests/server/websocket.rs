@@ -91,7 +91,7 @@ impl Raw {
     pub async fn send_all(&mut self, frames: &[(u8, impl AsRef<[u8]>)]) {
         let bytes: Vec<u8> =
             frames.iter().flat_map(|(first, payload)| frame(*first, payload.as_ref())).collect();
-        // The node may have closed already: then what it said is still to be read.
+        // The node may have closed the connection already. Its messages can still be read.
         drop(self.stream.write_all(&bytes).await);
     }
 
@@ -133,7 +133,7 @@ impl Raw {
         }
     }
 
-    /// What the node closes with.
+    /// Waits for the node's close frame, and returns its status code.
     pub async fn closed(&mut self) -> u16 {
         loop {
             match self.hear().await {

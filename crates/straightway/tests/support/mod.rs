@@ -33,8 +33,8 @@ pub fn settings(dir: &TempDir) -> NodeSettings {
         io: IoMode::Standard,
         workers: 1,
         data_dir: dir.path().join("data"),
-        // On a busy machine silence lasts: a ping would come between what a test expects, and who hears no answer to it
-        // closes. Those that test pings ask for them.
+        // On a busy machine, a ping could arrive between the messages that a test expects, and the node disconnects a subscriber that does
+        // not answer it. Tests of pings set their own interval.
         feed: FeedLimits { heartbeat: Duration::from_hours(1), ..FeedLimits::default() },
         ..NodeSettings::default()
     }
@@ -104,9 +104,8 @@ impl TestNode {
         self.node().state().http_stats()
     }
 
-    /// Waits until all that was asked over connections that are gone by now has been counted. The node counts an answer
-    /// once its last byte is out, which is when a client has it, and a connection as closed after its answers. One that
-    /// is kept open is waited for in vain.
+    /// Waits until the requests of all closed connections are counted. The node counts a response after sending its last byte, when the
+    /// client may already have it, and counts a connection as closed after its responses. The wait times out if a connection is still open.
     pub async fn settled(&self) {
         within(async {
             while self.http().connections_open() > 0 {

@@ -60,7 +60,7 @@ impl Front {
         self.node().ready().data[0]
     }
 
-    /// What the admin interface has at this path.
+    /// Fetches JSON from this path of the admin listener.
     pub fn admin(&self, path: &str) -> serde_json::Value {
         let mut admin = Client::connect(self.node().ready().admin).unwrap();
         serde_json::from_slice(&admin.get(path).unwrap().body).unwrap()

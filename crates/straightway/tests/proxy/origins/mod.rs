@@ -95,7 +95,7 @@ impl Origin {
         OriginAddress::Server { scheme: Scheme::HTTP, authority, path: None }
     }
 
-    /// What requests for this target are answered: each in turn, the last one again and again.
+    /// Sets the replies for this target. They are used in order, and the last one repeats.
     pub fn answers<const N: usize>(&self, target: &str, replies: [Reply; N]) {
         let left = Mutex::new(VecDeque::from(replies));
         self.decides(target, move |_| {
@@ -104,12 +104,12 @@ impl Origin {
         });
     }
 
-    /// What requests for this target are answered, by what they say.
+    /// Sets a function that computes the reply to each request for this target.
     pub fn decides(&self, target: &str, script: impl Fn(&Asked) -> Reply + Send + Sync + 'static) {
         self.state().scripts.insert(target.to_owned(), Arc::new(script));
     }
 
-    /// What requests for all other targets are answered.
+    /// Sets the function that replies for all other targets.
     pub fn otherwise(&self, script: impl Fn(&Asked) -> Reply + Send + Sync + 'static) {
         self.state().otherwise = Some(Arc::new(script));
     }

@@ -1,4 +1,4 @@
-//! What an origin answers, and where it falls silent or breaks off.
+//! Scripted replies of an origin, including stalls and broken connections.
 use std::io::{self, BufWriter, Write};
 use std::net::TcpStream;
 use std::sync::mpsc::{Receiver, Sender, channel};
