@@ -115,10 +115,10 @@ pub enum ClusterError {
         what: String,
     },
     /// The bytes of an object could not be kept or found.
-    #[error("object bytes")]
+    #[error("the body of an object could not be stored, read or transferred")]
     Store(#[from] StoreError),
     /// A frame or message broke the wire format.
-    #[error("wire format")]
+    #[error("a message between members could not be encoded or decoded")]
     Wire(#[from] straightway_wire::WireError),
     /// The consensus library refused.
     #[error("consensus: {0}")]

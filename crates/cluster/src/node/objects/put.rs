@@ -76,7 +76,7 @@ impl Writes {
         // The put has happened, but with too few copies: losing as many members as the cluster tolerates could lose the object.
         stored.map_err(|error| {
             tracing::debug!(%error, "members were added during a put, and not enough of them stored the object");
-            ClusterError::Timeout { what: "copying what was put", waited: begun.elapsed() }
+            ClusterError::Timeout { what: "copying the new object", waited: begun.elapsed() }
         })?;
         announced
     }
