@@ -45,9 +45,9 @@ impl Engine {
         buffer.fill(0);
         header.encode_into(&mut buffer, held.reservation.seq, &shape).map_err(io::Error::other)?;
         let sums: Vec<u32> = bytes.chunks(CHUNK_BYTES).map(crc32c).collect();
-        let tail = extent::large_tail(&[], &sums);
+        let trailer = extent::trailer(&sums);
         buffer[BLOCK..BLOCK + bytes.len()].copy_from_slice(bytes);
-        buffer[BLOCK + bytes.len()..][..tail.len()].copy_from_slice(&tail);
+        buffer[BLOCK + bytes.len()..][..trailer.len()].copy_from_slice(&trailer);
         self.device.write_at(&buffer, held.reservation.offset)?;
         let units = shape.extent_len / UNIT_BYTES;
         let location =

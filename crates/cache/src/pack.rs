@@ -6,7 +6,7 @@ pub(crate) mod queue;
 
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use straightway_buffer::PooledBuffer;
 use tokio::sync::oneshot;
@@ -21,15 +21,18 @@ use crate::format::units::{BLOCK, BLOCK_BYTES, UNIT_BYTES};
 use crate::meta::Version;
 use crate::pack::queue::{Content, Needle};
 use crate::parts::claim::Claim;
+use crate::parts::pending;
 use crate::purge::rules::Upload;
 use crate::queue::Receiver;
 use crate::segment::reserve::Held;
 use crate::segment::space::Kind;
 
 /// How long a small object may wait for others that share its writes to the device ([`crate::ObjectWriter::share_writes`]).
-const GATHER: Duration = Duration::from_millis(2);
+const GATHER: Duration = Duration::from_millis(8);
 
 /// Limit on the bytes of a batch, so that a slow one does not delay the next for long.
+const BATCH_BYTES: usize = 1024 * 1024;
+/// Bytes of small objects that one call writes.
 const PACK_BYTES: usize = 256 * 1024;
 
 /// The packer's thread: returns when [`PackQueue::stop`](queue::PackQueue::stop) was called and the queue is empty.
@@ -39,13 +42,13 @@ pub(crate) fn run(engine: &Arc<Engine>, queue: &Receiver<Needle>) {
         Err(error) => return tracing::error!(%error, "no buffer to pack small objects in"),
     };
     while let Some(first) = queue.recv() {
-        queue.gather(Instant::now() + GATHER);
-        let mut bytes = first.content.body.len();
+        queue.gather(first.since + GATHER);
+        let mut bytes = first.content.unwritten_bytes();
         let mut batch = vec![first];
-        while bytes < PACK_BYTES
+        while bytes < BATCH_BYTES
             && let Some(next) = queue.try_recv()
         {
-            bytes += next.content.body.len();
+            bytes += next.content.unwritten_bytes();
             batch.push(next);
         }
         store_batch(engine, &mut pack, batch);
@@ -64,7 +67,13 @@ struct Packed {
 
 fn store_batch(engine: &Arc<Engine>, pack: &mut Pack, batch: Vec<Needle>) {
     let mut packed = Vec::with_capacity(batch.len());
+    let parts = batch.iter().filter_map(|needle| needle.content.part.as_ref());
+    let written = pending::write_all(&*engine.device, parts.collect());
     for needle in batch {
+        if let (Err(error), Some(_)) = (&written, &needle.content.part) {
+            drop(needle.reply.send(Err(engine.io_error("writing an object", copy_of(error)))));
+            continue;
+        }
         let len = header(&needle).needle_shape().extent_len;
         let reserved = engine.segments.try_reserve(Kind::SmallProbation, len, UNIT_BYTES);
         let held = if let Some(held) = reserved {
@@ -93,8 +102,7 @@ fn store_batch(engine: &Arc<Engine>, pack: &mut Pack, batch: Vec<Needle>) {
 fn settle(engine: &Engine, pack: &mut Pack, packed: Vec<Packed>) {
     if let Err(error) = pack.flush(&*engine.device) {
         for one in packed {
-            let source = io::Error::new(error.kind(), error.to_string());
-            drop(one.reply.send(Err(engine.io_error("writing small objects", source))));
+            drop(one.reply.send(Err(engine.io_error("writing small objects", copy_of(&error)))));
         }
         return;
     }
@@ -116,6 +124,11 @@ fn settle(engine: &Engine, pack: &mut Pack, packed: Vec<Packed>) {
         let outcome = answer.blocking_recv().unwrap_or(Err(CacheError::Closed));
         drop(reply.send(outcome.map(|committed| (committed, version))));
     }
+}
+
+/// One failed write is reported to the callers of all its objects.
+fn copy_of(error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), error.to_string())
 }
 
 /// Puts a small object into the pack.
@@ -231,6 +244,7 @@ impl Pack {
 #[cfg(test)]
 mod tests {
     use std::sync::mpsc;
+    use std::time::Instant;
 
     use bytes::Bytes;
     use futures_util::FutureExt;
@@ -256,7 +270,15 @@ mod tests {
             digest: None,
         };
         let body = Bytes::from_static(b"bytes");
-        Content { meta, annex: Annex::default(), hash: 7, generation: 0, body, renews: false }
+        Content {
+            meta,
+            annex: Annex::default(),
+            hash: 7,
+            generation: 0,
+            body,
+            part: None,
+            renews: false,
+        }
     }
 
     #[test]

@@ -52,6 +52,7 @@ impl RawDiskCache {
             // Purges that cover the stored object still cover the renewed one.
             generation: description.generation,
             body,
+            part: None,
             renews: true,
         };
         let current = Current::Is(Some(object.location()));

@@ -18,7 +18,7 @@ use crate::format::extent::{
 use crate::format::units::CHUNK_BYTES;
 use crate::meta::{ObjectMeta, Version};
 use crate::pack::queue::Content;
-use crate::parts::follow::{Following, Told};
+use crate::parts::follow::{Following, Reporter};
 use crate::parts::write::PartWriter;
 use crate::purge::rules::Upload;
 
@@ -75,7 +75,7 @@ pub struct ObjectWriter {
     chunk: Option<PooledBuffer>,
     large: Option<PartWriter>,
     /// The state that readers of the unfinished body share, if there are any.
-    told: Option<Told>,
+    reporter: Option<Reporter>,
     shares_writes: bool,
 }
 
@@ -103,7 +103,7 @@ impl ObjectWriter {
             written: 0,
             chunk: None,
             large: None,
-            told: None,
+            reporter: None,
             shares_writes: false,
         })
     }
@@ -129,8 +129,8 @@ impl ObjectWriter {
         self.annex.outlives = true;
     }
 
-    /// Lets [`Self::finish`] wait up to 2 ms for other objects, so that they share writes to the device. For many small
-    /// objects at a time, this takes a fraction of the processor time. [`RawDiskCache::hurry`] ends the wait.
+    /// Lets [`Self::finish`] wait up to 8 ms for other objects, so that they share writes to the device. For many
+    /// objects of up to 256 KiB, this takes a fraction of the processor time. [`RawDiskCache::hurry`] ends the wait.
     ///
     /// [`RawDiskCache::hurry`]: crate::RawDiskCache::hurry
     pub fn share_writes(&mut self) {
@@ -140,8 +140,8 @@ impl ObjectWriter {
     /// Lets others read the body while it is written: see [`Following`]. Call it before the first [`Self::write`],
     /// because bytes written earlier are not shown.
     pub fn follow(&mut self) -> Following {
-        let told = self.told.get_or_insert_with(Told::default);
-        Following::new(self.engine.clone(), told.0.clone())
+        let reporter = self.reporter.get_or_insert_with(Reporter::default);
+        Following::new(self.engine.clone(), reporter.0.clone())
     }
 
     /// Appends a chunk. Waits while too many earlier chunks are still on their way to the device.
@@ -201,14 +201,19 @@ impl ObjectWriter {
         }
         let meta = self.meta(digest);
         let (current, replaces) = self.judge().await?;
-        let (body, claim) = match self.large.take() {
-            None => (self.chunk.take().map(PooledBuffer::freeze).unwrap_or_default(), None),
-            Some(large) => (Bytes::new(), Some(large.finish(self.chunk.take()).await?)),
+        let (body, claim, part) = match self.large.take() {
+            None => (self.chunk.take().map(PooledBuffer::freeze).unwrap_or_default(), None, None),
+            Some(large) if self.shares_writes => {
+                let (claim, part) = large.finish_shared(self.chunk.take()).await?;
+                (Bytes::new(), Some(claim), part)
+            }
+            Some(large) => (Bytes::new(), Some(large.finish(self.chunk.take()).await?), None),
         };
         let divided = claim.as_ref().map(|claim| claim.divided);
         let annex = Annex { divided, ..self.annex };
         let generation = self.upload.generation;
-        let content = Content { meta, annex, hash: self.hash, generation, body, renews: false };
+        let content =
+            Content { meta, annex, hash: self.hash, generation, body, part, renews: false };
         let (packer, is_urgent) = (&self.engine.packer, !self.shares_writes);
         let (committed, version) =
             packer.store(content, current, self.upload, claim, is_urgent).await?;
@@ -222,7 +227,7 @@ impl ObjectWriter {
         })
     }
 
-    /// Writes the rest of the body for those who [follow](Self::follow) it, and stores nothing. They can read the bytes until a store
+    /// Writes the rest of the body for the readers that [follow](Self::follow) it, and stores nothing. They can read the bytes until a store
     /// needs the space.
     ///
     /// # Errors
@@ -248,7 +253,8 @@ impl ObjectWriter {
         let large = match &mut self.large {
             Some(large) => large,
             none => {
-                let progress = self.told.as_ref().map(|told| told.0.clone()).unwrap_or_default();
+                let progress =
+                    self.reporter.as_ref().map(|reporter| reporter.0.clone()).unwrap_or_default();
                 let generation = self.upload.generation;
                 none.insert(PartWriter::new(&self.engine, self.hash, generation, progress)?)
             }

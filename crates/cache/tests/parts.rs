@@ -151,3 +151,33 @@ async fn attributes_stay_beside_objects_of_any_size() {
         assert!(read.expect("read") == body(1, len));
     }
 }
+
+#[tokio::test]
+async fn bodies_that_share_writes_survive_a_restart_wherever_their_checksums_begin() {
+    // The checksums follow the body in its last buffer, in the next one, or in both.
+    let around = |end: usize| [end - 9, end - 8, end - 3, end, end + 1];
+    let lens = [64 * KIB, 68 * KIB, 128 * KIB, 256 * KIB, MIB].map(around).concat();
+    let scratch = Scratch::new();
+    let cache = scratch.cache(128 * MIB).await;
+    let store = async |len: usize| {
+        let (key, bytes) = (len.to_string(), body(len as u64, len));
+        let mut writer = cache.writer(&key, None, StoreOptions::default()).await.expect("a writer");
+        writer.share_writes();
+        let following = writer.follow();
+        writer.write(&bytes).await.expect("written");
+        writer.finish(None).await.expect("stored");
+        if len >= 64 * KIB {
+            let last = following.copy(len as u64 - 1, 10).await.expect("followed");
+            assert_eq!(last, Some(bytes.slice(len - 1..)), "{len}");
+            assert_eq!(following.copy(len as u64, 10).await.expect("followed"), None, "{len}");
+        }
+    };
+    futures_util::future::join_all(lens.iter().map(|len| store(*len))).await;
+    cache.close().await.expect("closed");
+    drop(cache);
+    let cache = scratch.reopened(128 * MIB).await;
+    for len in lens {
+        let found = cache.lookup(&len.to_string()).await.expect("looked up");
+        assert!(found == Some(body(len as u64, len)), "{len}");
+    }
+}

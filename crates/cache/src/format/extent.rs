@@ -425,12 +425,9 @@ pub(crate) fn put_body(room: &mut [u8], shape: &Shape, body: &[u8]) {
     }
 }
 
-/// The end of a large body with the checksums behind it.
-pub(crate) fn large_tail(last: &[u8], checksums: &[u32]) -> Vec<u8> {
-    let mut tail = Vec::with_capacity(last.len() + 4 * checksums.len());
-    tail.extend_from_slice(last);
-    tail.extend(checksums.iter().flat_map(|sum| sum.to_le_bytes()));
-    tail
+/// The checksums as they lie behind a large body.
+pub(crate) fn trailer(checksums: &[u32]) -> Vec<u8> {
+    checksums.iter().flat_map(|sum| sum.to_le_bytes()).collect()
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use crate::error::CacheError;
 use crate::format::extent::Annex;
 use crate::meta::{ObjectMeta, Version};
 use crate::parts::claim::Claim;
+use crate::parts::pending::PendingPart;
 use crate::purge::rules::Upload;
 use crate::queue::{self, Receiver, Sender};
 
@@ -36,8 +37,17 @@ pub(crate) struct Content {
     /// The generation of the object: purges up to this one do not cover it.
     pub(crate) generation: u64,
     pub(crate) body: Bytes,
+    /// The body in place of `body`, if it lies in a part that must be written first.
+    pub(crate) part: Option<PendingPart>,
     /// Whether this is a new description of a stored object.
     pub(crate) renews: bool,
+}
+
+impl Content {
+    /// Bytes of the body that the packer has to write.
+    pub(super) fn unwritten_bytes(&self) -> usize {
+        self.body.len() + self.part.as_ref().map_or(0, PendingPart::len)
+    }
 }
 
 /// The sending end of the packer's queue.
@@ -47,7 +57,8 @@ pub(crate) struct PackQueue {
     permits: Arc<Semaphore>,
 }
 
-/// Limit on the small objects in the queue, so that no sender blocks. With 64 KiB each, they take at most 16 MiB.
+/// Limit on the small objects in the queue, so that no sender blocks. With 64 KiB each, they take at most 16 MiB,
+/// and four times as much if all have a pending part.
 const MAX_NEEDLES: usize = 256;
 
 impl PackQueue {

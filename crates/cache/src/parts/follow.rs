@@ -86,9 +86,9 @@ impl Progress {
 
 /// The writer's side. Notifies readers when the writer is dropped.
 #[derive(Debug, Default)]
-pub(crate) struct Told(pub(crate) Arc<Progress>);
+pub(crate) struct Reporter(pub(crate) Arc<Progress>);
 
-impl Drop for Told {
+impl Drop for Reporter {
     fn drop(&mut self) {
         self.0.end(Outcome::Broken);
     }

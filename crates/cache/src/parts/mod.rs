@@ -9,6 +9,7 @@ pub(crate) mod follow;
 pub(crate) mod hold;
 pub(crate) mod joined;
 pub(crate) mod orphans;
+pub(crate) mod pending;
 pub(crate) mod places;
 mod read;
 pub(crate) mod remove;

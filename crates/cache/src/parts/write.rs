@@ -15,10 +15,11 @@ use crate::format::extent::{self, Annex, ExtentHeader};
 use crate::format::location::{Location, Role};
 use crate::format::part::{self, Divided};
 use crate::format::units::{BLOCK, CHUNK_BYTES, UNIT_BYTES};
-use crate::io::Completion;
+use crate::io::{Completion, Keep};
 use crate::meta::ObjectMeta;
 use crate::parts::claim::{Claim, NewPart};
 use crate::parts::follow::{Progress, Written};
+use crate::parts::pending::PendingPart;
 use crate::segment::reserve::Held;
 use crate::segment::space::Kind;
 
@@ -40,9 +41,8 @@ pub(crate) struct PartWriter {
     /// Whole chunks that are not being written yet, with their checksums.
     chunks: Vec<PooledBuffer>,
     sums: Vec<u32>,
-    under_way: Option<Completion<()>>,
-    /// Bytes of body in the part that is under way.
-    last_bytes: u64,
+    /// The write of a part, with the number of its body bytes.
+    under_way: Option<(Completion<()>, Written, u64)>,
     parts: Vec<NewPart>,
     /// Pins: one for each run of parts in the same segment.
     held: Vec<Held>,
@@ -51,6 +51,8 @@ pub(crate) struct PartWriter {
 
 /// Parts that are journaled together.
 const TOGETHER: usize = 128;
+/// Longest body that may share its write with others. For a longer one, the cost of a call hardly counts.
+const MAX_SHARED_BYTES: u64 = 256 * 1024;
 
 impl PartWriter {
     pub(crate) fn new(
@@ -75,7 +77,6 @@ impl PartWriter {
             chunks: Vec::new(),
             sums: Vec::new(),
             under_way: None,
-            last_bytes: 0,
             parts: Vec::new(),
             held: Vec::new(),
             progress,
@@ -91,14 +92,14 @@ impl PartWriter {
 
     /// Writes a part if the collected chunks and `more` bytes exceed the size of a last part.
     async fn send_full(&mut self, more: usize) -> Result<(), CacheError> {
-        let gathered = (self.chunks.len() * CHUNK_BYTES + more) as u64;
-        if gathered <= self.common.divided.last_bytes() {
+        if self.gathered(more) <= self.common.divided.last_bytes() {
             return Ok(());
         }
         let whole = self.common.divided.part_bytes as usize / CHUNK_BYTES;
         let chunks = self.chunks.drain(..whole).collect();
-        let sums = self.sums.drain(..whole).collect();
-        self.send(chunks, sums, None).await
+        let sums: Vec<u32> = self.sums.drain(..whole).collect();
+        let (part, keep) = self.place(chunks, &sums).await?;
+        self.send(part, keep).await
     }
 
     /// Writes the remaining bytes. The last parts are committed together with the record that takes the claim, so they
@@ -106,12 +107,45 @@ impl PartWriter {
     /// claim is kept.
     pub(crate) async fn finish(mut self, last: Option<PooledBuffer>) -> Result<Claim, CacheError> {
         self.send_full(last.as_ref().map_or(0, |last| last.len())).await?;
-        let chunks = std::mem::take(&mut self.chunks);
-        let mut sums = std::mem::take(&mut self.sums);
-        sums.extend(last.as_ref().map(|last| crc32c(last)));
-        self.send(chunks, sums, last).await?;
+        let (part, keep) = self.place_last(last).await?;
+        self.send(part, keep).await?;
         self.settle().await?;
         self.progress.finish();
+        self.claim().await
+    }
+
+    /// As [`Self::finish`], but the only part of a short body is returned, for the packer to write together with others. The claim pins
+    /// its space.
+    pub(crate) async fn finish_shared(
+        mut self,
+        last: Option<PooledBuffer>,
+    ) -> Result<(Claim, Option<PendingPart>), CacheError> {
+        let gathered = self.gathered(last.as_ref().map_or(0, |last| last.len()));
+        let most = MAX_SHARED_BYTES.min(self.common.divided.last_bytes());
+        if !self.parts.is_empty() || gathered > most {
+            return Ok((self.finish(last).await?, None));
+        }
+        let (part, _) = self.place_last(last).await?;
+        Ok((self.claim().await?, Some(part)))
+    }
+
+    /// Bytes of the collected chunks, and `more`.
+    fn gathered(&self, more: usize) -> u64 {
+        (self.chunks.len() * CHUNK_BYTES + more) as u64
+    }
+
+    async fn place_last(
+        &mut self,
+        last: Option<PooledBuffer>,
+    ) -> Result<(PendingPart, Keep), CacheError> {
+        let mut chunks = std::mem::take(&mut self.chunks);
+        let mut sums = std::mem::take(&mut self.sums);
+        sums.extend(last.as_ref().map(|last| crc32c(last)));
+        chunks.extend(last);
+        self.place(chunks, &sums).await
+    }
+
+    async fn claim(self) -> Result<Claim, CacheError> {
         let Self { engine, common, parts, held, .. } = self;
         let mut early = parts;
         let count = early.len();
@@ -124,27 +158,32 @@ impl PartWriter {
     }
 
     async fn settle(&mut self) -> Result<(), CacheError> {
-        if let Some(under_way) = self.under_way.take() {
+        if let Some((under_way, part, body_bytes)) = self.under_way.take() {
             under_way.await.map_err(|source| self.engine.io_error("writing an object", source))?;
-            if let (Some(part), Some(held)) = (self.parts.last(), self.held.last()) {
-                let (hash, location, seq) = (part.hash, part.location, held.reservation.seq);
-                self.progress.add(Written { hash, location, seq }, self.last_bytes);
-            }
+            self.progress.add(part, body_bytes);
         }
         Ok(())
     }
 
-    async fn send(
+    /// Begins to write a part, once the previous one is written.
+    async fn send(&mut self, pending: PendingPart, keep: Keep) -> Result<(), CacheError> {
+        self.settle().await?;
+        let PendingPart { buffers, offset, part, body_bytes, .. } = pending;
+        self.under_way = Some((self.engine.io.write(buffers, offset, keep), part, body_bytes));
+        Ok(())
+    }
+
+    /// Reserves space for the next part, and surrounds its chunks with header and checksums. Also returns a pin on that space.
+    async fn place(
         &mut self,
         chunks: Vec<PooledBuffer>,
-        sums: Vec<u32>,
-        last: Option<PooledBuffer>,
-    ) -> Result<(), CacheError> {
+        sums: &[u32],
+    ) -> Result<(PendingPart, Keep), CacheError> {
         let engine = self.engine.clone();
         let key = part::key(self.common.divided.body, self.parts.len() as u64);
         let meta = ObjectMeta {
             key: String::from_utf8_lossy(&key).into_owned(),
-            len: (chunks.len() * CHUNK_BYTES + last.as_ref().map_or(0, |last| last.len())) as u64,
+            len: chunks.iter().map(|chunk| chunk.len() as u64).sum(),
             content_type: None,
             tags: Vec::new(),
             stored_ms: self.common.now_ms,
@@ -157,7 +196,7 @@ impl PartWriter {
         let shape = header.large_shape();
         let held = engine.reserve(Kind::LargeProbation, shape.extent_len, engine.align).await?;
         let reservation = held.reservation;
-        let mut buffers = Vec::with_capacity(chunks.len() + 3);
+        let mut buffers = Vec::with_capacity(chunks.len() + 2);
         let mut block = engine.buffers.acquire(BLOCK)?;
         block.as_mut_capacity().fill(0);
         header
@@ -166,31 +205,36 @@ impl PartWriter {
         block.set_len(BLOCK)?;
         buffers.push(block);
         buffers.extend(chunks);
-        let tail = extent::large_tail(last.as_deref().unwrap_or_default(), &sums);
-        drop(last);
-        for piece in tail.chunks(CHUNK_BYTES) {
-            buffers.push(padded(&engine.buffers, piece)?);
-        }
-        self.settle().await?;
-        self.under_way = Some(engine.io.write(buffers, reservation.offset, held.keep()));
+        append_padded(&engine.buffers, &mut buffers, &extent::trailer(sums))?;
         let units = shape.extent_len / UNIT_BYTES;
         let location = Location::new(reservation.offset / UNIT_BYTES, reservation.seq, units);
-        self.last_bytes = meta.len;
-        self.parts.push(NewPart { hash, location: location.with_role(Role::Part), units });
+        let (location, keep) = (location.with_role(Role::Part), held.keep());
+        self.parts.push(NewPart { hash, location, units });
         if self.held.last().is_none_or(|last| last.reservation.leader != reservation.leader) {
             self.held.push(held);
         }
-        Ok(())
+        let part = Written { hash, location, seq: reservation.seq };
+        let (offset, progress) = (reservation.offset, self.progress.clone());
+        Ok((PendingPart { buffers, offset, part, body_bytes: meta.len, progress }, keep))
     }
 }
 
-/// A copy with zeros up to the next whole block.
-fn padded(buffers: &LargeBufferPool, piece: &[u8]) -> Result<PooledBuffer, CacheError> {
-    let len = piece.len().next_multiple_of(BLOCK);
-    let mut buffer = buffers.acquire(len)?;
-    buffer.fill_from(piece, Reason::Checksums);
-    let filled = buffer.len();
-    buffer.set_len(len)?;
-    buffer[filled..].fill(0);
-    Ok(buffer)
+/// Appends the trailer, and zeros up to the next whole block. It begins in the free end of the last buffer, so the body is not copied.
+fn append_padded(
+    pool: &LargeBufferPool,
+    buffers: &mut Vec<PooledBuffer>,
+    trailer: &[u8],
+) -> Result<(), CacheError> {
+    let taken = buffers.last_mut().map_or(0, |last| last.fill_from(trailer, Reason::Checksums));
+    if taken < trailer.len() {
+        let mut next = pool.acquire(trailer.len() - taken)?;
+        next.fill_from(&trailer[taken..], Reason::Checksums);
+        buffers.push(next);
+    }
+    if let Some(last) = buffers.last_mut() {
+        let filled = last.len();
+        last.set_len(filled.next_multiple_of(BLOCK))?;
+        last[filled..].fill(0);
+    }
+    Ok(())
 }

@@ -46,7 +46,7 @@ fn a_hundred_clients_cause_one_request_and_read_while_it_arrives() {
 fn a_miss_copies_each_byte_once() {
     let origin = Origin::start();
     // As much as stays in memory for slower clients, which read the rest from the disk.
-    let body = pattern(4, MIB);
+    let body = pattern(4, MIB - 1000);
     origin.answers("/a", [Reply::ok(body.clone()).with(FRESH)]);
     let dir = tempfile::tempdir().unwrap();
     let arguments = ["--size", "64MiB", "--origin", &origin.url()];
@@ -55,7 +55,8 @@ fn a_miss_copies_each_byte_once() {
     assert!(node.client().get("/a").unwrap().body == body, "other bytes");
     wait_until("it is stored", || node.stats()["cache"]["objects"] == 1);
     let copies = &node.stats()["copies"];
-    assert_eq!(copies["ingest"], MIB, "{copies}");
+    assert_eq!(copies["ingest"], body.len(), "{copies}");
+    assert_eq!(copies["checksums"], 16 * 4, "{copies}");
     assert_eq!((&copies["small_read"], &copies["gather"]), (&0.into(), &0.into()), "{copies}");
 }
 
