@@ -12,7 +12,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::arrival::Arrival;
 use super::client::{OriginBody, OriginError};
-use super::fills::{Fill, Place, Stage};
+use super::fills::{Place, Stage};
 use super::store::ResponseStore;
 use crate::objects::InCache;
 
@@ -27,7 +27,8 @@ const MAX_UNCERTAIN_BYTES: u64 = 1 << 20;
 pub(super) struct Begun {
     pub(super) arrival: Arc<Arrival>,
     publisher: Publisher,
-    writer: ObjectWriter,
+    /// Boxed, because each future that it passes through has room for a copy.
+    writer: Box<ObjectWriter>,
     /// Held until the body is stored.
     _room: OwnedSemaphorePermit,
 }
@@ -48,7 +49,7 @@ impl Begun {
         let (body, store) = (publisher.arrival().clone(), store.clone());
         let arrival = Arc::new(Arrival::new(head, len, body, store, own_key));
         place.enter(Stage::Arriving(arrival.clone()));
-        Self { arrival, publisher, writer, _room: room }
+        Self { arrival, publisher, writer: Box::new(writer), _room: room }
     }
 }
 
@@ -72,10 +73,10 @@ pub(super) async fn receive(
     start: u64,
 ) {
     let Begun { arrival, publisher, writer, _room } = begun;
-    let (key, fill_of_key) = (&place.key, &place.fill);
+    let key = &place.key;
     let largest = limit.unwrap_or(u64::MAX);
     let left = if body.has_certain_end() { largest } else { largest.min(MAX_UNCERTAIN_BYTES) };
-    let sink = Storing { writer, left, fill: fill_of_key };
+    let sink = Storing { writer, left, place };
     let mut upstream = Response { origin, key, arrival: &arrival, body, start, attempts: 0 };
     match fill(&publisher, &mut upstream, sink).await {
         Ok(()) => place.fills().note_shared(key),
@@ -126,10 +127,10 @@ impl<R: Resume> Upstream for Response<'_, R> {
 
 /// The cache, as long as it takes the body.
 struct Storing<'a> {
-    writer: ObjectWriter,
+    writer: Box<ObjectWriter>,
     /// Bytes that it may still take.
     left: u64,
-    fill: &'a Fill,
+    place: &'a Place,
 }
 
 /// Why a response is not stored.
@@ -152,7 +153,8 @@ impl Sink for Storing<'_> {
     }
 
     async fn finish(self) -> Result<(), NotStored> {
-        if self.fill.is_outdated() {
+        let _waiting = self.place.fills().room().add_to_backlog(self.writer.written());
+        if self.place.fill.is_outdated() {
             // Clients that have begun to read it may finish.
             self.writer.finish_unstored().await?;
             return Err(NotStored::Purged);

@@ -3,13 +3,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 /// Memory for all of them, in units of [`UNIT_BYTES`]: 384 MiB.
 const ALL_UNITS: usize = 128 * MOST_UNITS as usize;
 const UNIT_BYTES: u64 = 64 * 1024;
 /// Units for a long response: its last MiB, and the bytes that are being written to the device.
 const MOST_UNITS: u32 = 48;
+
+/// Bytes of complete bodies that may wait for the device before new responses wait too. Their clients have gone on to the next request,
+/// so nothing else slows them to the pace of the device, and each byte would pass through newly allocated memory.
+const MAX_BACKLOG_BYTES: u64 = 16 << 20;
 
 /// How long a response waits for room. A device that is slower than the origins makes room within this time.
 const MAX_WAIT: Duration = Duration::from_secs(1);
@@ -21,14 +25,32 @@ const PAUSE: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(super) struct Room {
     units: Arc<Semaphore>,
+    backlog_bytes: watch::Sender<u64>,
     max_wait: Duration,
     waited_in_vain: Mutex<Option<Instant>>,
+}
+
+/// The share of one body in the bytes that wait for the device.
+pub(super) struct Backlog<'a> {
+    all: &'a watch::Sender<u64>,
+    bytes: u64,
+}
+
+impl Drop for Backlog<'_> {
+    fn drop(&mut self) {
+        self.all.send_if_modified(|all| {
+            let was_behind = *all > MAX_BACKLOG_BYTES;
+            *all -= self.bytes;
+            was_behind && *all <= MAX_BACKLOG_BYTES
+        });
+    }
 }
 
 impl Default for Room {
     fn default() -> Self {
         Self {
             units: Arc::new(Semaphore::new(ALL_UNITS)),
+            backlog_bytes: watch::Sender::new(0),
             max_wait: MAX_WAIT,
             waited_in_vain: Mutex::default(),
         }
@@ -39,6 +61,10 @@ impl Room {
     /// Room for another response, with this length if it is known. It must be held until the response is stored. `None`: too many
     /// responses are being stored, so this one cannot be.
     pub(super) async fn take(&self, len: Option<u64>) -> Option<OwnedSemaphorePermit> {
+        // Short responses take little of the device's time, and should not wait for long ones.
+        if len.is_none_or(|len| len >= UNIT_BYTES) && self.is_device_behind() && self.may_wait() {
+            self.wait_for_device().await;
+        }
         let units = units(len);
         match self.try_take(units) {
             None if self.may_wait() => self.wait(units).await,
@@ -54,6 +80,28 @@ impl Room {
             None => self.wait(units).await,
             room => room,
         }
+    }
+
+    /// Counts a complete body of this length as waiting for the device, until the result is dropped.
+    pub(super) fn add_to_backlog(&self, len: u64) -> Backlog<'_> {
+        // The earlier parts of a long body are written already.
+        let bytes = len.min(1 << 20);
+        self.backlog_bytes.send_if_modified(|all| {
+            *all += bytes;
+            false
+        });
+        Backlog { all: &self.backlog_bytes, bytes }
+    }
+
+    fn is_device_behind(&self) -> bool {
+        *self.backlog_bytes.borrow() > MAX_BACKLOG_BYTES
+    }
+
+    /// Gives up sooner than the wait for room, because the response can still be stored then, at the cost of more memory.
+    async fn wait_for_device(&self) {
+        let mut backlog = self.backlog_bytes.subscribe();
+        let caught_up = backlog.wait_for(|bytes| *bytes <= MAX_BACKLOG_BYTES);
+        drop(tokio::time::timeout(self.max_wait / 4, caught_up).await);
     }
 
     fn try_take(&self, units: u32) -> Option<OwnedSemaphorePermit> {
@@ -121,5 +169,23 @@ mod tests {
         assert!(futures_util::poll!(&mut piece).is_pending());
         drop(taken);
         assert!(piece.await.is_some());
+    }
+
+    #[tokio::test]
+    async fn only_long_responses_wait_for_a_device_that_is_behind() {
+        let room = Room { max_wait: Duration::from_hours(1), ..Room::default() };
+        let mut backlog: Vec<_> = (0..17).map(|_| room.add_to_backlog(1 << 30)).collect();
+        let mut long = std::pin::pin!(room.take(Some(1 << 20)));
+        assert!(futures_util::poll!(&mut long).is_pending());
+        assert!(room.take(Some(1000)).await.is_some());
+        backlog.pop();
+        assert!(long.await.is_some());
+    }
+
+    #[tokio::test]
+    async fn a_device_that_stays_behind_keeps_no_response_from_being_stored() {
+        let room = Room { max_wait: Duration::ZERO, ..Room::default() };
+        let _backlog: Vec<_> = (0..17).map(|_| room.add_to_backlog(1 << 20)).collect();
+        assert!(room.take(None).await.is_some());
     }
 }
