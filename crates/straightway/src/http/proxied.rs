@@ -103,6 +103,7 @@ fn may_change(node: &NodeState, parts: &Parts) -> Result<(), Problem> {
     authorize(node, &parts.headers, Act::Write(parts.uri.path()))
 }
 
+/// All cases but `GET` and `HEAD` are boxed, so that those two do not carry their state.
 async fn answer_question(
     exchange: &Arc<Exchange>,
     origins: &Arc<Origins>,
@@ -118,7 +119,7 @@ async fn answer_question(
     }
     if question.method.as_str() == "PURGE" {
         let (path, key) = (question.asked.path_and_query.path(), question.target.key.clone());
-        return purge::answer_key(exchange, &question.headers, path, key).await;
+        return Box::pin(purge::answer_key(exchange, &question.headers, path, key)).await;
     }
     if !is_chunked_once(codings) {
         exchange.linger();
@@ -132,14 +133,16 @@ async fn answer_question(
     }
     // The field is there for WebSockets only.
     if !is_read || question.headers.contains_key(UPGRADE) {
-        return forward(exchange, origins, question, body).await;
+        return Box::pin(forward(exchange, origins, question, body)).await;
     }
     for _ in 0..TRIES {
         let reply = origins.get(exchange.worker(), question, || about(exchange, question)).await;
         exchange.interim.sent().await;
         match respond(exchange, origins, question, reply).await? {
             Responded::With(response) => return Ok(*response),
-            Responded::OnlyOrigin => return forward(exchange, origins, question, body).await,
+            Responded::OnlyOrigin => {
+                return Box::pin(forward(exchange, origins, question, body)).await;
+            }
             Responded::Unreadable => {}
         }
     }
@@ -244,7 +247,7 @@ async fn forward(
     let body = Upload { exchange: exchange.clone(), body, has_left: Some(has_left) }.boxed_unsync();
     let question = Question { extensions: about(exchange, question), ..question.clone() };
     let reply = if question.method.is_safe() {
-        Box::pin(origins.forward(exchange.worker(), &question, body)).await
+        origins.forward(exchange.worker(), &question, body).await
     } else {
         let (origins, worker, question) = (origins.clone(), exchange.worker(), question.clone());
         // Runs in its own task, because the origin applies the change even if the client disconnects, and outdated responses must then be

@@ -79,7 +79,7 @@ impl Asking {
             remove_hop_by_hop(response.headers_mut());
             match self.judge(&response, (requested, received)) {
                 Verdict::Confirmed(entry, head) => {
-                    let entry = self.origins.store.renewed(&entry, *head).await;
+                    let entry = Box::pin(self.origins.store.renewed(&entry, *head)).await;
                     let status = CacheStatus::forwarded(self.why).status(response.status());
                     return self.answer(
                         entry,
@@ -133,7 +133,7 @@ impl Asking {
 
     /// Serves a new response, and stores it if that is allowed.
     pub(super) async fn replaced(
-        self,
+        &mut self,
         response: Response<OriginBody>,
         (requested, received): (Timestamp, Timestamp),
         own: Own,
@@ -203,7 +203,7 @@ impl Asking {
         let headers = (parts.status != StatusCode::PARTIAL_CONTENT).then_some(parts.headers);
         let reader = begun.arrival.reader(0, None);
         let _ = own.send(Ok(Reply::Arriving(reader, headers, account)));
-        receive(&self, &self.place, limit, begun, body, 0).await;
+        receive(&*self, &self.place, limit, begun, body, 0).await;
     }
 
     /// Whether the response is the range of a piece, which says little about the whole.
@@ -212,7 +212,7 @@ impl Asking {
     }
 
     /// Gives the response to the client that caused the question. The others ask for themselves.
-    pub(super) async fn pass(self, response: Response<OriginBody>, own: Own) {
+    pub(super) async fn pass(&self, response: Response<OriginBody>, own: Own) {
         let is_part = self.is_part(&response);
         if is_part {
             self.place.fills().note_unshared(&ranges_of(&self.place.key));
@@ -229,7 +229,7 @@ impl Asking {
         if let Some(question) = self.part.as_ref().filter(|_| is_part) {
             // It is the range of a piece, not the client's.
             let status = CacheStatus::forwarded(self.why);
-            let reply = Box::pin(self.origins.alone(&self.client, question, status)).await;
+            let reply = self.origins.alone(&self.client, question, status).await;
             let _ = own.send(reply);
             return;
         }
@@ -271,7 +271,7 @@ impl Asking {
     }
 
     async fn invalidate(&self) {
-        if let Err(error) = self.origins.store.invalidate(&self.place.key, true).await {
+        if let Err(error) = Box::pin(self.origins.store.invalidate(&self.place.key, true)).await {
             tracing::warn!(key = self.place.key, %error, "an outdated response was not removed");
         }
     }

@@ -53,7 +53,7 @@ impl Origins {
             // The response to a POST can be the one to a later GET (RFC 9110 §9.3.3).
             let (sender, own) = oneshot::channel();
             let (origins, client, question) = (self.clone(), client.clone(), question.clone());
-            let asking = Asking {
+            let mut asking = Asking {
                 origins,
                 client,
                 question,
@@ -62,7 +62,9 @@ impl Origins {
                 place,
                 part: None,
             };
-            tokio::spawn(Box::pin(asking.replaced(response, (requested, received), sender)));
+            tokio::spawn(Box::pin(async move {
+                asking.replaced(response, (requested, received), sender).await;
+            }));
             return own.await.unwrap_or(Err(NoReply::Ending));
         }
         let status = CacheStatus::forwarded(Forward::Method);

@@ -1,4 +1,6 @@
 //! `GET` and `HEAD` behind a route: from the cache, from a request that is under way, or from the origin.
+//!
+//! Futures of rare cases are boxed, because every miss allocates and copies as much state as its largest case needs.
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -77,7 +79,7 @@ impl Origins {
                 Lookup::Unavailable => return Err(NoReply::NotStored),
             };
             if question.method == Method::HEAD {
-                return self.directly(client, &question, asked, why).await;
+                return Box::pin(self.directly(client, &question, asked, why)).await;
             }
             if let Some(reply) = self.apart(client, &question, asked.as_ref(), why).await? {
                 return Ok(reply);
@@ -194,7 +196,9 @@ impl Origins {
         if !is_private() {
             return Ok(None);
         }
-        let reply = match self.directly(client, question, Some(entry.clone()), why).await? {
+        let reply = match Box::pin(self.directly(client, question, Some(entry.clone()), why))
+            .await?
+        {
             Reply::Passing(response, account) if question.is_error_for_one(response.status()) => {
                 let account = Account { served: Served::Bypass, ..account };
                 return Ok(Some(Reply::Passing(response, account)));

@@ -146,25 +146,28 @@ impl Origins {
     }
 
     /// Sends a request for one client. Its response is not stored. In a cluster too it goes straight to the origin.
-    pub(super) async fn alone(
+    pub(super) fn alone(
         &self,
         client: &OriginClient,
         question: &Question,
         status: CacheStatus,
-    ) -> Result<Reply, NoReply> {
-        let request = question.request(question.headers.clone(), no_body());
-        let requested = now();
-        let mut response = client.send(&question.route, request).await?;
-        remove_hop_by_hop(response.headers_mut());
-        let head = question.head();
-        if question.policy().store(&head, &(&response).into(), requested, now()).is_ok() {
-            let key = &question.target.key;
-            self.fills.note_shared(key);
-            if question.headers.contains_key(AUTHORIZATION) {
-                self.fills.note_shared(&authorized(key));
+    ) -> impl Future<Output = Result<Reply, NoReply>> {
+        // Boxed, so that a miss that is stored does not carry this state.
+        Box::pin(async move {
+            let request = question.request(question.headers.clone(), no_body());
+            let requested = now();
+            let mut response = client.send(&question.route, request).await?;
+            remove_hop_by_hop(response.headers_mut());
+            let head = question.head();
+            if question.policy().store(&head, &(&response).into(), requested, now()).is_ok() {
+                let key = &question.target.key;
+                self.fills.note_shared(key);
+                if question.headers.contains_key(AUTHORIZATION) {
+                    self.fills.note_shared(&authorized(key));
+                }
             }
-        }
-        Ok(Reply::Passing(Box::new(response), Account { status, served: Served::Bypass }))
+            Ok(Reply::Passing(Box::new(response), Account { status, served: Served::Bypass }))
+        })
     }
 
     /// Removes the stored responses with a key, and keeps those under way from being stored.

@@ -17,7 +17,7 @@ use crate::served::Served;
 impl Asking {
     /// Stores the head of a large response, and the first piece that a client needs of it.
     pub(super) async fn first_piece(
-        self,
+        &mut self,
         response: Response<OriginBody>,
         head: Stored,
         range: ContentRange,
@@ -41,18 +41,17 @@ impl Asking {
             let _ = own.send(Ok(reply));
             return;
         };
-        let mut asking = self;
-        asking.place = place;
-        asking.part = None;
+        self.place = place;
+        self.part = None;
         // In this order: the client looks for the piece that is on its way.
         let len = bytes.end - bytes.start;
-        let begun = match asking.room_for_piece(len).await {
-            Some(room) => asking.begin_piece(entry.head, len, room).await,
+        let begun = match self.room_for_piece(len).await {
+            Some(room) => self.begin_piece(entry.head, len, room).await,
             None => None,
         };
         let _ = own.send(Ok(reply));
         if let Some(begun) = begun {
-            receive(&asking, &asking.place, limit, begun, response.into_body(), bytes.start).await;
+            receive(&*self, &self.place, limit, begun, response.into_body(), bytes.start).await;
         }
     }
 

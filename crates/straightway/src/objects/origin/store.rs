@@ -147,10 +147,11 @@ impl ResponseStore {
         let own_key = if vary.is_empty() && !self.has_variants(key).await? {
             key.to_owned()
         } else {
-            let variants = self.list(key, &vary).await?;
+            // Boxed, because most responses do not vary, and each would carry this state.
+            let variants = Box::pin(self.list(key, &vary)).await?;
             let own_key = variants.key(key, request, &vary).unwrap_or_else(|| key.to_owned());
             if by_language {
-                self.add_language(key, &own_key, request, head).await?;
+                Box::pin(self.add_language(key, &own_key, request, head)).await?;
             }
             own_key
         };
