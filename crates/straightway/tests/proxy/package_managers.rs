@@ -224,7 +224,7 @@ fn apt_installs_through_the_node() {
     }
     // The node is apt's proxy, and has a route for the host.
     let registry = Registry::start(|origin, _| {
-        let own = [("http://deb.debian.org", origin), ("deb.debian.org", "packages.example")];
+        let own = [("http://mirror.example", origin), ("mirror.example", "packages.example")];
         recipe("apt", &own)
     });
     let work = registry.dir.path().join("demo");
@@ -288,8 +288,8 @@ fn cargo_installs_through_the_node() {
             "cargo",
             &[
                 ("./cargo", folder.to_str().unwrap()),
-                ("https://index.crates.io/", &index),
-                ("https://static.crates.io/crates/", &crates),
+                ("https://index.registry.example/", &index),
+                ("https://files.registry.example/crates/", &crates),
             ],
         )
     });
