@@ -79,6 +79,8 @@ enum Bench {
     Cold,
     /// A proxy's hits, misses, herds and ranges, beside nginx, Varnish and Traffic Server
     Proxy,
+    /// 1.5 million small objects: memory, restart, lists and purges
+    Keys,
     /// Acquiring and releasing buffers, beside malloc, mimalloc and other pools
     Pool,
     /// Serialising, building and parsing packets, and their checksums, beside etherparse, smoltcp and pnet
@@ -156,6 +158,7 @@ fn bench(what: Bench) -> bool {
         Bench::Http => &["http"],
         Bench::Cold => &["cold"],
         Bench::Proxy => &["proxy"],
+        Bench::Keys => &["keys"],
         Bench::Pool => &["pool"],
         Bench::Packet => &["packet"],
         Bench::Udp => &["udp"],
@@ -165,8 +168,8 @@ fn bench(what: Bench) -> bool {
         Bench::Wire => &["wire"],
         Bench::Cluster => &["cluster"],
         Bench::All => &[
-            "lookup", "http", "cold", "proxy", "pool", "packet", "udp", "codec", "feed", "log",
-            "wire", "cluster",
+            "lookup", "http", "cold", "proxy", "keys", "pool", "packet", "udp", "codec", "feed",
+            "log", "wire", "cluster",
         ],
     };
     if bins.contains(&"feed") {
@@ -177,7 +180,7 @@ fn bench(what: Bench) -> bool {
     built.is_ok_and(|status| status.success())
         && bins.iter().all(|bin| {
             // These need none of the Rust libraries for comparison, which take long to build.
-            let is_server = ["http", "cold", "proxy"].contains(bin);
+            let is_server = ["http", "cold", "proxy", "keys"].contains(bin);
             let manifest = if is_server { "bench/servers/Cargo.toml" } else { "bench/Cargo.toml" };
             let run = ["run", "--release", "--target-dir", "bench/target", "--manifest-path"];
             let run = run.into_iter().chain([manifest, "--bin", bin]);

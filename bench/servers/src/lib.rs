@@ -1,4 +1,4 @@
-//! Installs, starts and measures the servers that the benchmarks `http`, `cold` and `proxy` compare.
+//! Installs, starts and measures the servers of the benchmarks in `bin/`.
 pub mod install;
 pub mod processes;
 pub mod trafficserver;

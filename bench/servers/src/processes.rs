@@ -1,5 +1,6 @@
 //! Servers as processes: started on core 0, measured and stopped with all below them.
 use std::fs;
+use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -8,6 +9,15 @@ pub fn pinned(program: &str) -> Command {
     let mut command = Command::new("taskset");
     command.args(["-c", "0", program]).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     command
+}
+
+/// Starts a node, and waits until it is ready.
+pub fn ready(node: &mut Command) -> Child {
+    let mut child = node.stdout(Stdio::piped()).spawn().expect("cargo build --release first");
+    let mut lines = BufReader::new(child.stdout.take().expect("piped")).lines().map_while(Result::ok);
+    assert!(lines.any(|line| line == "READY"), "the node did not start: {node:?}");
+    std::thread::spawn(move || lines.for_each(drop));
+    child
 }
 
 /// Stops a server and all that it started.

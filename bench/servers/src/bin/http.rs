@@ -5,10 +5,10 @@
 //! per cell, `--rounds N`, `--sizes A,B,..`, `--only NAME` (may be repeated).
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
 use bench_servers::processes::{self, cpu_us, median, pinned};
@@ -131,19 +131,10 @@ impl Server {
 
     fn straightway(root: &Path) -> Self {
         let binary = bench_servers::straightway();
-        let mut child = pinned(&binary)
-            .args(["serve", "--listen", "127.0.0.1:18101", "--admin", "127.0.0.1:18102", "--size", "1GiB", "--cache"])
-            .arg(root.join("bench.cache"))
-            .stdout(Stdio::piped())
-            .spawn()
-            .expect("cargo build --release first");
-        let mut lines = BufReader::new(child.stdout.take().expect("piped")).lines();
-        while let Some(Ok(line)) = lines.next() {
-            if line == "READY" {
-                break;
-            }
-        }
-        std::thread::spawn(move || lines.for_each(drop));
+        let mut node = pinned(&binary);
+        node.args(["serve", "--listen", "127.0.0.1:18101", "--admin", "127.0.0.1:18102", "--size", "1GiB", "--cache"])
+            .arg(root.join("bench.cache"));
+        let child = processes::ready(&mut node);
         Self { measured: child.id(), children: vec![child], port: 18_101 }
     }
 

@@ -1,10 +1,11 @@
 //! The servers, each started in the group and filled with the same objects.
 use std::fs;
-use std::io::{BufRead, BufReader};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
+
+use bench_servers::processes;
 
 use crate::group::Group;
 use crate::load::{Connection, Objects};
@@ -42,20 +43,11 @@ impl Server {
         // Each round begins with an empty cache, as Varnish does.
         drop(fs::remove_file(root.join("bench.cache")));
         let size = (objects.cold * objects.cold_bytes as u64 * 3 / 2).max(64 << 20);
-        let mut child = inside(Some(group), &binary)
-            .args(["serve", "--listen", "127.0.0.1:18201", "--admin", "127.0.0.1:18202", "--workers", "1"])
+        let mut node = inside(Some(group), &binary);
+        node.args(["serve", "--listen", "127.0.0.1:18201", "--admin", "127.0.0.1:18202", "--workers", "1"])
             .args(["--size", &size.to_string(), "--cache"])
-            .arg(root.join("bench.cache"))
-            .stdout(Stdio::piped())
-            .spawn()
-            .expect("cargo build --release first");
-        let mut lines = BufReader::new(child.stdout.take().expect("piped")).lines();
-        while let Some(Ok(line)) = lines.next() {
-            if line == "READY" {
-                break;
-            }
-        }
-        std::thread::spawn(move || lines.for_each(drop));
+            .arg(root.join("bench.cache"));
+        let child = processes::ready(&mut node);
         let server = Self { children: vec![child], port: 18_201 };
         let mut connection = Connection::open(server.port);
         for name in names(objects) {

@@ -1,9 +1,8 @@
 //! The proxies, each started with an empty cache in front of the same origin.
 use std::fs;
-use std::io::{BufRead, BufReader};
 use std::net::TcpStream;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
 use bench_servers::processes::{self, pinned};
@@ -73,20 +72,11 @@ fn certify(root: &Path) {
 
 fn straightway(root: &Path, origin: Option<u16>, tls: bool) -> (Child, u16) {
     let file = |name: &str| root.join(name).display().to_string();
-    let mut child = pinned(&bench_servers::straightway())
-        .args(["serve", "--listen", "127.0.0.1:18301", "--admin", "127.0.0.1:18302", "--size", "4GiB", "--cache", &file("bench.cache")])
+    let mut node = pinned(&bench_servers::straightway());
+    node.args(["serve", "--listen", "127.0.0.1:18301", "--admin", "127.0.0.1:18302", "--size", "4GiB", "--cache", &file("bench.cache")])
         .args(origin.map(|port| format!("--origin=http://127.0.0.1:{port}")))
-        .args(if tls { vec!["--tls-cert".to_owned(), file("cert.pem"), "--tls-key".to_owned(), file("key.pem")] } else { Vec::new() })
-        .stdout(Stdio::piped())
-        .spawn()
-        .expect("cargo build --release first");
-    let mut lines = BufReader::new(child.stdout.take().expect("piped")).lines();
-    while let Some(Ok(line)) = lines.next() {
-        if line == "READY" {
-            break;
-        }
-    }
-    std::thread::spawn(move || lines.for_each(drop));
+        .args(if tls { vec!["--tls-cert".to_owned(), file("cert.pem"), "--tls-key".to_owned(), file("key.pem")] } else { Vec::new() });
+    let child = processes::ready(&mut node);
     (child, 18_301)
 }
 
