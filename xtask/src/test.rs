@@ -302,29 +302,24 @@ fn tests(tally: &mut Tally, slow: bool) {
     }
 }
 
-/// Our crates as production runs them: optimised, without debug assertions. Other crates keep the settings of the step `tests`, so
-/// that they are not built again.
-const OPTIMISED: &[&str] = &[
-    "--config=profile.dev.opt-level=3",
-    "--config=profile.dev.debug-assertions=false",
-    "--config=profile.dev.overflow-checks=false",
-    "--config=profile.dev.package.\"*\".debug-assertions=true",
-    "--config=profile.dev.package.\"*\".overflow-checks=true",
-];
+/// Builds the node and the examples as the step `tests` does, so that nothing is built twice.
+fn build_tests() -> bool {
+    proxy::succeeds(crate::cargo().args(["test", "--no-run", "--quiet"]).args(WHICH))
+}
 
-/// Tests that count allocations. Those of crate `straightway` have other names, because the program would have to be built too.
-const COUNTING: &[&str] =
-    &["alloc_count", "batch", "hand_out", "mesh", "overlay_alloc", "packets_alloc"];
-
-/// The allocation counts again, with optimised code.
+/// The buffers' allocation counts again, as production runs them: the pool tracks its buffers only with debug assertions. No other crate
+/// has code that depends on them, and the optimiser adds no allocations.
 fn count(tally: &mut Tally, _slow: bool) {
-    let names = COUNTING.iter().flat_map(|name| ["--test", name]);
-    let args: Vec<&str> =
-        ["test"].iter().chain(WHICH).chain(OPTIMISED).copied().chain(names).collect();
+    let args = [
+        "test",
+        "--package=straightway-buffer",
+        "--test=alloc_count",
+        "--config=profile.dev.package.straightway-buffer.debug-assertions=false",
+    ];
     tally.tests("count", &args, &[]);
 }
 
-/// Fuzz targets, and for how many seconds each runs here. To search for longer, run the programs by hand.
+/// Fuzz targets, and for how many seconds each runs here. To search for longer, build them with `--release` and run them by hand.
 const FUZZ: &[&str] =
     &["frame", "reassemble", "overlay", "pcap", "pcapng", "websocket", "archive", "raft", "wire"];
 const FUZZ_SECONDS: u32 = 4;
@@ -339,7 +334,7 @@ fn fuzz(tally: &mut Tally, _slow: bool) {
     let host = answers("rustc", "-vV").unwrap_or_default();
     let host =
         host.lines().find_map(|line| line.strip_prefix("host: ")).unwrap_or_default().to_owned();
-    let build = ["build", "--release", "--manifest-path", "fuzz/Cargo.toml", "--target", &host];
+    let build = ["build", "--manifest-path", "fuzz/Cargo.toml", "--target", &host];
     tally.cargo("fuzz build", &build, &environment);
     for target in FUZZ {
         // New findings go to another folder, because the corpus in the repository is selected by hand.
@@ -347,7 +342,7 @@ fn fuzz(tally: &mut Tally, _slow: bool) {
         let made = std::fs::create_dir_all(&found);
         let seconds = format!("-max_total_time={FUZZ_SECONDS}");
         let prefix = format!("-artifact_prefix=target/fuzz/found/{target}-");
-        let run = Command::new(format!("target/fuzz/{host}/release/{target}"))
+        let run = Command::new(format!("target/fuzz/{host}/debug/{target}"))
             .args([&found, &format!("fuzz/corpus/{target}"), &seconds, &prefix])
             .args(["-max_len=2048", "-print_final_stats=1", "-verbosity=0"])
             .output();

@@ -83,19 +83,10 @@ impl Drop for Echo {
 }
 
 fn judge(python: &Path, cases: &[&str]) -> Result<Outcome, String> {
-    let build = [
-        "build",
-        "--profile",
-        "testrelease",
-        "--package",
-        "straightway-codec",
-        "--example",
-        "echo",
-    ];
-    if !crate::cargo().args(build).status().is_ok_and(|status| status.success()) {
+    if !super::build_tests() {
         return Err("the echo example does not build".to_owned());
     }
-    let spawned = Command::new("target/testrelease/examples/echo")
+    let spawned = Command::new("target/debug/examples/echo")
         .arg("127.0.0.1:0")
         .stdout(Stdio::piped())
         .stderr(Stdio::null())

@@ -17,9 +17,7 @@ pub(super) fn cases(tally: &mut Tally) {
         tally.skips.insert(skip.to_owned());
         return;
     };
-    // As the step `tests` builds it, so that nothing is built twice.
-    let build = [&["test", "--no-run"][..], super::WHICH].concat();
-    let good = succeeds(crate::cargo().args(build)) && passes(&runner);
+    let good = super::build_tests() && passes(&runner);
     if !good {
         println!("again by hand: {} --node {NODE}", runner.display());
     }
@@ -103,7 +101,7 @@ pub(super) fn clients(tally: &mut Tally) {
             FOLDERS.iter().any(|folder| Path::new(PLACE).join(folder).join(program).exists());
         if !is_there && !super::is_installed(program) && super::is_installed(installer) {
             println!("installing {program} in {PLACE} by {installer}");
-            // What is still missing then is named by the tests.
+            // The tests name the programs that are still missing.
             succeeds(Command::new(installer).args(arguments).arg(program));
         }
     }
