@@ -179,8 +179,7 @@ impl<'a> Walk<'a> {
         let mut torn = records;
         if !header.recycled && records == (at - end) as u64 {
             // Count the rest of an incomplete record as well. In a recycled segment, old records lie there instead.
-            let written = data.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
-            torn += written.saturating_sub(at) as u64;
+            torn += len_without_zeros(data).saturating_sub(at) as u64;
         }
         if used {
             (self.torn, self.dirty) = (torn, torn > 0);
@@ -346,6 +345,14 @@ impl Replay {
         }
         Ok((shape, self.entries))
     }
+}
+
+/// The length of `data` without the zeros at its end. Most of a new segment is zeros, so whole blocks are compared first.
+fn len_without_zeros(mut data: &[u8]) -> usize {
+    while let Some(rest) = data.strip_suffix(&[0; 4096]) {
+        data = rest;
+    }
+    data.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
 }
 
 /// Entries from `from` on are void, so they keep their segments no longer.
