@@ -72,34 +72,35 @@ enum Act {
 }
 
 fn act() -> impl Strategy<Value = Act> {
-    let member = || 1..=NODES;
-    let leader = || prop::option::weighted(0.4, member());
-    let which = any::<prop::sample::Index>;
-    prop_oneof![
-        36 => (0..40_000_000_u64).prop_map(Act::Pass),
-        11 => (0..5_000_000_u64).prop_map(Act::Pass),
-        // Long enough that grants are about to end or have just ended.
-        1 => (1_000_000_000..2_500_000_000_u64).prop_map(Act::Pass),
-        36 => member().prop_map(Act::Ask),
-        48 => (0..6_usize, leader()).prop_map(|(newer, leader)| Act::DeliverAsk { newer, leader }),
-        36 => leader().prop_map(|leader| Act::Confirm { leader }),
-        24 => Just(Act::AnswerConfirmations),
-        24 => which().prop_map(Act::Grant),
-        36 => (0..8_usize).prop_map(|newer| Act::DeliverGrant { newer }),
-        12 => Just(Act::Commit(Entry::Noop)),
-        12 => Just(Act::Commit(Entry::Purge)),
-        24 => member().prop_map(Act::Follow),
-        12 => member().prop_map(Act::Scan),
-        24 => (member(), 0..4_u64).prop_map(|(member, entries)| Act::Apply { member, entries }),
-        12 => (member(), member()).prop_map(|(member, to)| Act::TellApplied { member, to }),
-        12 => (member(), any::<bool>())
-            .prop_map(|(member, leader_scans)| Act::Hurry { member, leader_scans }),
-        12 => member().prop_map(Act::Acknowledge),
-        2 => member().prop_map(Act::Elect),
-        1 => (member(), which()).prop_map(|(member, applied)| Act::Restart(member, applied)),
-        1 => member().prop_map(Act::Remove),
-        1 => member().prop_map(Act::Install),
-    ]
+    // One tuple for all kinds, because `prop_oneof!` is slow with 21 alternatives.
+    let drawn = (0..377, 1..=NODES, 1..=NODES, 0..u64::MAX, any::<prop::sample::Index>());
+    drawn.prop_map(|(kind, member, other, number, which)| {
+        let leader = (number % 5 >= 3).then_some(member);
+        match kind {
+            0..36 => Act::Pass(number % 40_000_000),
+            36..47 => Act::Pass(number % 5_000_000),
+            // Long enough that grants are about to end or have just ended.
+            47 => Act::Pass(1_000_000_000 + number % 1_500_000_000),
+            48..84 => Act::Ask(member),
+            84..132 => Act::DeliverAsk { newer: which.index(6), leader },
+            132..168 => Act::Confirm { leader },
+            168..192 => Act::AnswerConfirmations,
+            192..216 => Act::Grant(which),
+            216..252 => Act::DeliverGrant { newer: which.index(8) },
+            252..264 => Act::Commit(Entry::Noop),
+            264..276 => Act::Commit(Entry::Purge),
+            276..300 => Act::Follow(member),
+            300..312 => Act::Scan(member),
+            312..336 => Act::Apply { member, entries: number % 4 },
+            336..348 => Act::TellApplied { member, to: other },
+            348..360 => Act::Hurry { member, leader_scans: number % 2 == 1 },
+            360..372 => Act::Acknowledge(member),
+            372..374 => Act::Elect(member),
+            374 => Act::Restart(member, which),
+            375 => Act::Remove(member),
+            _ => Act::Install(member),
+        }
+    })
 }
 
 /// The time of a node's clock at moment 0, and its rate in thousandths.
@@ -462,6 +463,5 @@ fn the_schedules_serve_and_acknowledge_and_notice_clocks_that_differ_too_much() 
     );
     let installed: u64 = seen.iter().map(|(.., installed)| installed).sum();
     assert!(installed > 20, "snapshots are hardly ever installed");
-    let bad = worlds(2500, 400).filter(|(_, result)| result.is_err()).count();
-    assert!(bad > 0, "the margin is never needed");
+    assert!(worlds(2500, 400).any(|(_, result)| result.is_err()), "the margin is never needed");
 }
