@@ -32,7 +32,7 @@ const GATHER: Duration = Duration::from_millis(8);
 
 /// Limit on the bytes of a batch, so that a slow one does not delay the next for long.
 const BATCH_BYTES: usize = 1024 * 1024;
-/// Bytes of small objects that one call writes.
+/// Size of the buffer for small objects, without the room for two of the largest extents.
 const PACK_BYTES: usize = 256 * 1024;
 
 /// The packer's thread: returns when [`PackQueue::stop`](queue::PackQueue::stop) was called and the queue is empty.

@@ -1,8 +1,8 @@
 //! [`ObjectWriter`] stores objects of any length.
 //!
 //! The first 64 KiB are gathered in memory. A shorter body goes to the packer with the object's description. A longer
-//! one is written in parts ([`crate::parts`]), and the packer writes the description alone. The commit makes the object
-//! visible, so a writer that is dropped earlier leaves nothing behind.
+//! one is written in parts ([`crate::parts`]), and the packer writes the description, with the only part of a short body
+//! that shares writes. The commit makes the object visible, so a writer that is dropped earlier leaves nothing behind.
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,7 +18,8 @@ use crate::format::extent::{
 use crate::format::units::CHUNK_BYTES;
 use crate::meta::{ObjectMeta, Version};
 use crate::pack::queue::Content;
-use crate::parts::follow::{Following, Reporter};
+use crate::parts::follow::Following;
+use crate::parts::progress::Reporter;
 use crate::parts::write::PartWriter;
 use crate::purge::rules::Upload;
 

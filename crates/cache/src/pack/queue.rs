@@ -37,7 +37,7 @@ pub(crate) struct Content {
     /// The generation of the object: purges up to this one do not cover it.
     pub(crate) generation: u64,
     pub(crate) body: Bytes,
-    /// The body in place of `body`, if it lies in a part that must be written first.
+    /// The body's only part, if the packer must write it. `body` is then empty.
     pub(crate) part: Option<PendingPart>,
     /// Whether this is a new description of a stored object.
     pub(crate) renews: bool,

@@ -6,7 +6,7 @@ use crate::format::part::Divided;
 use crate::parts::orphans::{Orphan, Orphans};
 use crate::segment::reserve::Held;
 
-/// A part that is on the device.
+/// A part that is not in the index yet.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct NewPart {
     pub(crate) hash: u64,

@@ -3,96 +3,14 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use straightway_buffer::Reason;
-use tokio::sync::Notify;
 
 use crate::engine::Engine;
 use crate::error::CacheError;
 use crate::format::location::Location;
 use crate::format::units::{BLOCK_BYTES, UNIT_BYTES};
+use crate::parts::progress::{Progress, Written};
 use crate::read::pin::Unpin;
-
-/// The progress of a body's writer.
-#[derive(Debug, Default)]
-pub(crate) struct Progress {
-    state: Mutex<State>,
-    changed: Notify,
-}
-
-/// A written part.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Written {
-    /// Leads to the part in the index, once it is committed.
-    pub(crate) hash: u64,
-    pub(crate) location: Location,
-    /// The full number of its segment, of which the location has only the low bits.
-    pub(crate) seq: u64,
-}
-
-#[derive(Debug, Default)]
-struct State {
-    /// Parts that are on the device, and where in the body they end.
-    parts: Vec<(Written, u64)>,
-    outcome: Option<Outcome>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Outcome {
-    /// All of it is on the device.
-    Whole,
-    /// The writer gave up.
-    Broken,
-}
-
-/// The bytes at a position of the body.
-enum Step {
-    /// The part, and the range of its bytes from there on.
-    Part((Written, u64, u64)),
-    End(Outcome),
-    Later,
-}
-
-impl State {
-    fn at(&self, at: u64) -> Step {
-        let next = self.parts.partition_point(|(_, end)| *end <= at);
-        let start = next.checked_sub(1).map_or(0, |before| self.parts[before].1);
-        match (self.parts.get(next), self.outcome) {
-            (Some((part, end)), _) => Step::Part((*part, at - start, end - start)),
-            (None, Some(outcome)) => Step::End(outcome),
-            (None, None) => Step::Later,
-        }
-    }
-}
-
-impl Progress {
-    pub(crate) fn add(&self, part: Written, bytes: u64) {
-        let mut state = self.state.lock();
-        let start = state.parts.last().map_or(0, |(_, end)| *end);
-        state.parts.push((part, start + bytes));
-        drop(state);
-        self.changed.notify_waiters();
-    }
-
-    pub(crate) fn finish(&self) {
-        self.end(Outcome::Whole);
-    }
-
-    fn end(&self, outcome: Outcome) {
-        self.state.lock().outcome.get_or_insert(outcome);
-        self.changed.notify_waiters();
-    }
-}
-
-/// The writer's side. Notifies readers when the writer is dropped.
-#[derive(Debug, Default)]
-pub(crate) struct Reporter(pub(crate) Arc<Progress>);
-
-impl Drop for Reporter {
-    fn drop(&mut self) {
-        self.0.end(Outcome::Broken);
-    }
-}
 
 /// A large body that is still being written. Readers get the bytes that are on the device, whether the object is ever
 /// stored or not.
@@ -119,7 +37,7 @@ impl Following {
     /// # Cancel safety
     /// Dropping the future loses nothing.
     pub async fn read(&self, at: u64) -> Result<Option<Bytes>, CacheError> {
-        match self.part_at(at).await? {
+        match self.progress.part_at(at).await? {
             Some(part) => self.read_part(part).await.map(Some),
             None => Ok(None),
         }
@@ -134,24 +52,9 @@ impl Following {
     /// # Cancel safety
     /// Dropping the future loses nothing.
     pub async fn copy(&self, at: u64, most: usize) -> Result<Option<Bytes>, CacheError> {
-        let Some((part, from, to)) = self.part_at(at).await? else { return Ok(None) };
+        let Some((part, from, to)) = self.progress.part_at(at).await? else { return Ok(None) };
         let (location, _pin) = self.pin(part).ok_or(CacheError::Closed)?;
         self.copy_part(location, from..to.min(from.saturating_add(most as u64))).await.map(Some)
-    }
-
-    /// The part with the byte at `at`, and the range of its bytes from there on. Waits until the part is on the device.
-    async fn part_at(&self, at: u64) -> Result<Option<(Written, u64, u64)>, CacheError> {
-        loop {
-            let changed = self.progress.changed.notified();
-            let step = self.progress.state.lock().at(at);
-            match step {
-                Step::Part(part) => return Ok(Some(part)),
-                Step::End(Outcome::Whole) => return Ok(None),
-                Step::End(Outcome::Broken) => return Err(CacheError::Closed),
-                Step::Later => {}
-            }
-            changed.await;
-        }
     }
 
     async fn read_part(&self, (part, from, to): (Written, u64, u64)) -> Result<Bytes, CacheError> {
@@ -213,13 +116,10 @@ mod tests {
         writer.finish(None).await.expect("stored");
         let read = async || following.read(99_990).await;
         assert_eq!(read().await.expect("read").as_deref(), Some(&[7; 10][..]));
-        let change = |change: &dyn Fn(&mut Written)| {
-            following.progress.state.lock().parts.iter_mut().for_each(|(part, _)| change(part));
-        };
         // Pretend that the part was written to an earlier segment and moved here.
-        change(&|part| part.seq += 1 << SEQ_LOW_BITS);
+        following.progress.change_parts(|part| part.seq += 1 << SEQ_LOW_BITS);
         assert_eq!(read().await.expect("read").as_deref(), Some(&[7; 10][..]));
-        change(&|part| part.hash += 1);
+        following.progress.change_parts(|part| part.hash += 1);
         let found = read().await;
         assert!(matches!(found, Err(CacheError::Closed)), "{found:?}");
     }

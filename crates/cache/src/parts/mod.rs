@@ -11,6 +11,7 @@ pub(crate) mod joined;
 pub(crate) mod orphans;
 pub(crate) mod pending;
 pub(crate) mod places;
+pub(crate) mod progress;
 mod read;
 pub(crate) mod remove;
 pub(crate) mod write;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use straightway_buffer::PooledBuffer;
 
 use crate::device::Device;
-use crate::parts::follow::{Progress, Written};
+use crate::parts::progress::{Progress, Written};
 
 /// A part that is ready to be written.
 #[derive(Debug)]
@@ -100,12 +100,13 @@ mod tests {
     #[tokio::test]
     async fn a_body_whose_part_cannot_be_written_is_not_stored() {
         let dir = tempfile::tempdir().expect("a folder");
-        let builder = RawDiskCache::builder(dir.path().join("cache")).size(16 << 20);
+        let builder = RawDiskCache::builder(dir.path().join("cache")).size(128 << 20);
         let (cache, device) = RawDiskCache::on_faulty_device(builder).expect("opens");
         let mut writer = cache.writer("k", None, StoreOptions::default()).await.expect("a writer");
         writer.share_writes();
         let following = writer.follow();
-        writer.write(&vec![7; 100_000]).await.expect("gathered");
+        writer.write(&vec![7; 256 * 1024]).await.expect("gathered");
+        // The I/O backend bypasses this device, so the error also shows that the packer writes the part.
         device.refuse(0..u64::MAX);
         let stored = writer.finish(None).await;
         device.refuse(0..0);

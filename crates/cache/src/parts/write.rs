@@ -18,8 +18,8 @@ use crate::format::units::{BLOCK, CHUNK_BYTES, UNIT_BYTES};
 use crate::io::{Completion, Keep};
 use crate::meta::ObjectMeta;
 use crate::parts::claim::{Claim, NewPart};
-use crate::parts::follow::{Progress, Written};
 use crate::parts::pending::PendingPart;
+use crate::parts::progress::{Progress, Written};
 use crate::segment::reserve::Held;
 use crate::segment::space::Kind;
 
@@ -51,7 +51,7 @@ pub(crate) struct PartWriter {
 
 /// Parts that are journaled together.
 const TOGETHER: usize = 128;
-/// Longest body that may share its write with others. For a longer one, the cost of a call hardly counts.
+/// Longest body that may share its write with others. For a longer one, the cost of a call is negligible.
 const MAX_SHARED_BYTES: u64 = 256 * 1024;
 
 impl PartWriter {
