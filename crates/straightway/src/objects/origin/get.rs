@@ -174,8 +174,8 @@ impl Origins {
         Ok((PieceReader::new(walk), account))
     }
 
-    /// Asks for one client if others could not share the response, or if it would get what it wants last. `None`: it asks together with
-    /// the others.
+    /// Sends a separate request if the response cannot be shared or the client wants only its end. `None`: the client uses the shared
+    /// request.
     async fn apart(
         &self,
         client: &OriginClient,
@@ -183,9 +183,10 @@ impl Origins {
         asked: Option<&StoredResponse>,
         why: Forward,
     ) -> Result<Option<Reply>, NoReply> {
-        let authorized = authorized(&question.target.key);
-        let is_private =
-            || question.headers.contains_key(AUTHORIZATION) && self.fills.is_unshared(&authorized);
+        let key = &question.target.key;
+        let is_private = || {
+            question.headers.contains_key(AUTHORIZATION) && self.fills.is_unshared(&authorized(key))
+        };
         let Some(entry) = asked else {
             let is_alone = question.forbids_storing() || question.wants_the_end() || is_private();
             if !is_alone {
@@ -196,18 +197,19 @@ impl Origins {
         if !is_private() {
             return Ok(None);
         }
-        let reply = match Box::pin(self.directly(client, question, Some(entry.clone()), why))
-            .await?
-        {
+        let reply = Box::pin(self.directly(client, question, Some(entry.clone()), why)).await?;
+        let reply = match reply {
             Reply::Passing(response, account) if question.is_error_for_one(response.status()) => {
                 let account = Account { served: Served::Bypass, ..account };
                 return Ok(Some(Reply::Passing(response, account)));
             }
+            // The origin has failed, which says nothing about the credentials.
+            Reply::Stored(_, Account { served: Served::Stale, .. }) => return Ok(Some(reply)),
             // A new response is fetched once for all.
             Reply::Passing(..) => None,
             confirmed => Some(confirmed),
         };
-        self.fills.note_shared(&authorized);
+        self.fills.note_shared(&authorized(key));
         Ok(reply)
     }
 

@@ -27,7 +27,7 @@ const MAX_UNCERTAIN_BYTES: u64 = 1 << 20;
 pub(super) struct Begun {
     pub(super) arrival: Arc<Arrival>,
     publisher: Publisher,
-    /// Boxed, because each future that it passes through has room for a copy.
+    /// Boxed, because each enclosing future would otherwise reserve space for it.
     writer: Box<ObjectWriter>,
     /// Held until the body is stored.
     _room: OwnedSemaphorePermit,
