@@ -87,6 +87,8 @@ fn a_chunked_response_that_turns_out_too_long_to_be_stored_is_passed_on() {
         if max_object == 0 {
             assert_eq!(answer.header("cache-status"), Some("straightway; fwd=uri-miss"));
         }
+        // A second request waits for a store that is under way, which a list does not.
+        assert!(node.get("/a", &[]).body == body, "other bytes");
         assert_eq!(node.keys(), Vec::<String>::new());
     }
 }
