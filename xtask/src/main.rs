@@ -27,7 +27,7 @@ enum Task {
         /// Runs the unit tests of these crates and of those that depend on them. Of the tests in `tests/` it runs those of small crates,
         /// and in the crates `cluster` and `straightway` only those in changed files.
         ///
-        /// Leaves out all other tests in `tests/`, examples in the documentation, allocation counts of optimised code, loom, Miri,
+        /// Leaves out all other tests in `tests/`, examples in the documentation, counts without debug assertions, loom, Miri,
         /// fuzzing, and links in the documentation of the code.
         #[arg(long, conflicts_with_all = ["slow", "only", "clients", "package"])]
         quick: bool,

@@ -307,7 +307,7 @@ fn build_tests() -> bool {
     proxy::succeeds(crate::cargo().args(["test", "--no-run", "--quiet"]).args(WHICH))
 }
 
-/// The buffers' allocation counts again, as production runs them: the pool tracks its buffers only with debug assertions. No other crate
+/// The buffers' allocation counts again, without debug assertions, because the pool tracks its buffers with them. No other crate
 /// has code that depends on them, and the optimiser adds no allocations.
 fn count(tally: &mut Tally, _slow: bool) {
     let args = [
