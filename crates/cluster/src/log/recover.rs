@@ -347,9 +347,9 @@ impl Replay {
     }
 }
 
-/// The length of `data` without the zeros at its end. Most of a new segment is zeros, so whole blocks are compared first.
+/// The length of `data` without the zeros at its end. Most of a new segment is zeros, so whole pages are compared first.
 fn len_without_zeros(mut data: &[u8]) -> usize {
-    while let Some(rest) = data.strip_suffix(&[0; 4096]) {
+    while let Some(rest) = data.strip_suffix(&UNWRITTEN) {
         data = rest;
     }
     data.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
