@@ -5,9 +5,11 @@ use crate::engine::Engine;
 use crate::error::CacheError;
 use crate::format::location::Location;
 use crate::format::rule::RuleScope;
+use crate::format::units::{BLOCK_BYTES, UNIT_BYTES};
 use crate::meta::{ObjectMeta, Version};
 use crate::names;
 use crate::read::Object;
+use crate::read::pin::Unpin;
 
 /// Walks over the objects in an order of their own; objects stored or removed meanwhile may or may not be seen.
 ///
@@ -21,6 +23,8 @@ pub struct ObjectIter {
     entries: Vec<(u64, Location)>,
     /// Whether `entries` has all remaining objects, and not only those of a shard.
     listed: bool,
+    /// The last hash whose description was read ahead.
+    read_to: Option<u64>,
 }
 
 /// A cursor is a hash without its last bits, so that programs whose numbers are floating point can pass it on. The
@@ -28,13 +32,15 @@ pub struct ObjectIter {
 const CURSOR_SHIFT: u32 = 11;
 /// Limit on the objects that are listed before a walk begins.
 const MOST_LISTED: u64 = 50_000;
+/// Descriptions that are read together. They lie all over the file, so one read at a time would cost the latency of the device for each.
+const READ_AHEAD: usize = 128;
 /// The cursor of a walk that is over.
 const END: u64 = 1 << (64 - CURSOR_SHIFT);
 
 impl ObjectIter {
     pub(crate) fn new(engine: Arc<Engine>, cursor: u64) -> Self {
         let from = (cursor < END).then_some(cursor << CURSOR_SHIFT);
-        Self { engine, from, entries: Vec::new(), listed: false }
+        Self { engine, from, entries: Vec::new(), listed: false, read_to: None }
     }
 
     /// A walk over the objects whose keys begin with `prefix`, and perhaps others. Blocks.
@@ -62,7 +68,12 @@ impl ObjectIter {
     pub async fn next(&mut self) -> Option<Result<ObjectMeta, CacheError>> {
         let now_ms = self.engine.clock.now_ms();
         while let Some((hash, location)) = self.peek() {
-            let found = match self.pin(location) {
+            if self.read_to < Some(hash) && unknown(&self.engine, location).is_some() {
+                self.read_ahead().await;
+                // The object may have been moved meanwhile.
+                continue;
+            }
+            let found = match pin(&self.engine, location) {
                 Some((version, _guard)) => match self.engine.descriptions.find(version) {
                     Some(description) => Ok(Some(description)),
                     None => self.engine.load(version).await,
@@ -138,11 +149,64 @@ impl ObjectIter {
         self.from = hash.checked_add(1);
     }
 
-    fn pin(&self, location: Location) -> Option<(Version, crate::read::pin::Unpin<'_>)> {
-        let (leader, seq) = self.engine.try_pin(location)?;
-        Some((
-            Version { unit: location.unit(), seq },
-            crate::read::pin::Unpin::new(&self.engine, leader),
-        ))
+    /// Brings the descriptions of the next entries into memory. Errors are left to the read of each single one.
+    async fn read_ahead(&mut self) {
+        let next = self.entries[self.entries.len().saturating_sub(READ_AHEAD)..].to_vec();
+        self.read_to = next.first().map(|(hash, _)| *hash);
+        let engine = self.engine.clone();
+        let job = move || {
+            if let Some(file) = engine.device.file() {
+                for (version, _pin) in next.iter().filter_map(|(_, at)| unknown(&engine, *at)) {
+                    file.will_need(version.unit * UNIT_BYTES, BLOCK_BYTES);
+                }
+            }
+            for (version, _pin) in next.iter().filter_map(|(_, at)| unknown(&engine, *at)) {
+                if let Ok(description) = engine.load_blocking(version) {
+                    engine.descriptions.insert(description);
+                }
+            }
+        };
+        self.engine.blocking.run(job).await;
+    }
+}
+
+fn pin(engine: &Arc<Engine>, location: Location) -> Option<(Version, Unpin<'_>)> {
+    let (leader, seq) = engine.try_pin(location)?;
+    Some((Version { unit: location.unit(), seq }, Unpin::new(engine, leader)))
+}
+
+/// Pins an extent if its description is not in memory.
+fn unknown(engine: &Arc<Engine>, location: Location) -> Option<(Version, Unpin<'_>)> {
+    pin(engine, location).filter(|(version, _)| engine.descriptions.find(*version).is_none())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::RawDiskCache;
+
+    #[tokio::test]
+    async fn descriptions_of_a_list_are_read_together() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let builder = RawDiskCache::builder(dir.path().join("cache")).size(16 << 20);
+        let cache = builder.open().await.expect("opens");
+        for number in 0..READ_AHEAD + 20 {
+            cache.store(&format!("a/{number}"), "body".into()).await.expect("stored");
+        }
+        let engine = cache.engine();
+        let list = || ObjectIter::with_prefix(engine.clone(), "a/", 0);
+        straightway_testing::wait_until("the sorted keys", || list().listed);
+        let mut walk = list();
+        for (_, location) in &walk.entries {
+            engine.descriptions.remove(pin(engine, *location).expect("pinned").0);
+        }
+        walk.next().await.expect("an object").expect("read");
+        let left = walk.entries.iter().filter(|(_, at)| unknown(engine, *at).is_some());
+        assert_eq!(left.count(), 20);
+        let mut count = 1;
+        while let Some(meta) = walk.next().await {
+            count += usize::from(meta.is_ok());
+        }
+        assert_eq!(count, READ_AHEAD + 20);
     }
 }
