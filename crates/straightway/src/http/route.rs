@@ -1,6 +1,7 @@
 //! The service of the data listeners: calls the handler of each method, and counts and logs the answer.
 use std::convert::Infallible;
 use std::future::Future;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 
 use http::header::CONNECTION;
@@ -27,7 +28,9 @@ pub(crate) async fn handle(
         target = %request.uri(),
         status = tracing::field::Empty,
     );
-    let response = respond(&exchange, request).instrument(span.clone()).await;
+    // Pinned first, because `instrument` would copy the whole future.
+    let responding = pin!(respond(&exchange, request));
+    let response = responding.instrument(span.clone()).await;
     span.record("status", response.status().as_u16());
     Ok(response)
 }
@@ -124,7 +127,7 @@ fn change<'a>(
     exchange: &'a Arc<Exchange>,
     parts: Parts,
     body: Incoming,
-) -> std::pin::Pin<Box<dyn Future<Output = Result<Response<Body>, Problem>> + Send + 'a>> {
+) -> Pin<Box<dyn Future<Output = Result<Response<Body>, Problem>> + Send + 'a>> {
     Box::pin(async move {
         match parts.method {
             Method::PUT => put::answer(exchange, parts, body).await,
