@@ -131,10 +131,13 @@ impl ZeroCopyManager {
     /// receiver, where it is higher, on the same machine. Once costs were measured, local peers are served from the
     /// mapping.
     pub fn choose_for(&self, len: u64, local: bool) -> ReadPath {
+        self.choose_by(self.config(), len, local)
+    }
+
+    pub(crate) fn choose_by(&self, config: ZeroCopyConfig, len: u64, local: bool) -> ReadPath {
         if !self.mapped {
             return ReadPath::Pread;
         }
-        let config = self.config();
         let above = len >= config.mmap_threshold as u64;
         let sendfile = self.sendfile_safe && config.enable_sendfile;
         let opening = match (above, sendfile) {

@@ -17,9 +17,26 @@ impl Object {
     /// short, because the system then drops pages of the mapping that are in use.
     pub fn is_better_copied(&self) -> bool {
         let (engine, len) = (&self.0.engine, self.len());
-        engine.pressure.is_on(|| engine.up_ms(self.0.since))
+        self.is_memory_short()
             && len <= KEPT_BODY_BYTES
             && len < engine.zero_copy.config().mmap_threshold as u64
+    }
+
+    /// The way to send `len` bytes of the body. `local`: the peer is on this machine.
+    ///
+    /// As [`ZeroCopyManager::choose_for`](crate::ZeroCopyManager::choose_for), except that measured costs do not count while memory is
+    /// short. The system may drop a page at any time while `writev` copies from the mapping, and the sender then waits for the disk.
+    /// `sendfile` only takes references to the pages, which leaves much less time for that.
+    pub fn way_to_send(&self, len: u64, local: bool) -> ReadPath {
+        let zero_copy = &self.0.engine.zero_copy;
+        let mut config = zero_copy.config();
+        config.adaptive &= !self.is_memory_short();
+        zero_copy.choose_by(config, len, local)
+    }
+
+    fn is_memory_short(&self) -> bool {
+        let engine = &self.0.engine;
+        engine.pressure.is_on(|| engine.up_ms(self.0.since))
     }
 
     pub(crate) async fn prepare_inline(&self, range: Range<u64>) -> Result<(), CacheError> {
@@ -133,5 +150,33 @@ impl Object {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{RawDiskCache, ZeroCopyConfig};
+
+    #[tokio::test]
+    async fn measured_costs_do_not_count_while_memory_is_short() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let builder = RawDiskCache::builder(dir.path().join("cache")).size(16 << 20);
+        let cache = builder.open().await.expect("opens");
+        if !cache.info().sendfile {
+            return println!("SKIP sendfile is not safe in the folder for temporary files");
+        }
+        cache.store("k", vec![7; 100_000].into()).await.expect("stored");
+        let object = cache.open_expired("k").await.expect("looked up").expect("found");
+        let manager = cache.zero_copy();
+        manager.set_config(ZeroCopyConfig { adaptive: true, ..manager.config() });
+        let send = |_| {
+            let way = object.way_to_send(100_000, false);
+            manager.observe(way, 100_000, if way == ReadPath::Mapped { 1000 } else { 9000 });
+            way
+        };
+        assert!((0..5000).map(send).any(|way| way == ReadPath::Mapped));
+        cache.engine().pressure.note_dropped(cache.engine().up_ms(Instant::now()));
+        assert!((0..5000).map(send).all(|way| way == ReadPath::Sendfile));
     }
 }

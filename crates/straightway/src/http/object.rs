@@ -268,7 +268,7 @@ fn way_out(exchange: &Exchange, object: &Object, len: u64) -> Option<(ReadPath, 
     if exchange.copies() || object.is_better_copied() {
         return None;
     }
-    match exchange.node().cache.zero_copy().choose_for(len, exchange.is_local()) {
+    match object.way_to_send(len, exchange.is_local()) {
         ReadPath::Pread => None,
         way => Some((way, object.slices()?)),
     }
