@@ -219,6 +219,11 @@ impl Descriptions {
         self.cache.get(&version)
     }
 
+    /// As [`Self::find`], without counting as a use: a walk over all objects must not displace those in demand.
+    pub(crate) fn peek(&self, version: Version) -> Option<Arc<Description>> {
+        self.cache.peek(&version)
+    }
+
     pub(crate) fn insert(&self, description: Arc<Description>) {
         self.cache.insert(description.version, description);
     }

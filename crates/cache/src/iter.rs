@@ -74,7 +74,7 @@ impl ObjectIter {
                 continue;
             }
             let found = match pin(&self.engine, location) {
-                Some((version, _guard)) => match self.engine.descriptions.find(version) {
+                Some((version, _guard)) => match self.engine.descriptions.peek(version) {
                     Some(description) => Ok(Some(description)),
                     None => self.engine.load(version).await,
                 },
@@ -129,7 +129,8 @@ impl ObjectIter {
                 self.from = u64::try_from(next).ok();
             }
         }
-        self.entries.last().copied()
+        // It may have been moved since the shard was copied.
+        self.entries.last().map(|(hash, was)| (*hash, index.find(*hash).unwrap_or(*was)))
     }
 
     fn peek_listed(&mut self) -> Option<(u64, Location)> {
@@ -177,7 +178,7 @@ fn pin(engine: &Arc<Engine>, location: Location) -> Option<(Version, Unpin<'_>)>
 
 /// Pins an extent if its description is not in memory.
 fn unknown(engine: &Arc<Engine>, location: Location) -> Option<(Version, Unpin<'_>)> {
-    pin(engine, location).filter(|(version, _)| engine.descriptions.find(*version).is_none())
+    pin(engine, location).filter(|(version, _)| engine.descriptions.peek(*version).is_none())
 }
 
 #[cfg(test)]

@@ -129,7 +129,7 @@ impl ZeroCopyManager {
     ///
     /// Over loopback, the receiver copies directly from the sender's pages. So `sendfile` moves the cost to the
     /// receiver, where it is higher, on the same machine. Once costs were measured, local peers are served from the
-    /// mapping.
+    /// mapping. [`Object::way_to_send`](crate::Object::way_to_send) also heeds whether memory is short.
     pub fn choose_for(&self, len: u64, local: bool) -> ReadPath {
         self.choose_by(self.config(), len, local)
     }
