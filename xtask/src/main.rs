@@ -126,17 +126,21 @@ fn main() -> ExitCode {
     if good { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// cargo, without the variables that `cargo run` has set for this program. The build script of ring runs again when they change, and
-/// all crates above ring would be built anew whenever a developer changes between `cargo xtask` and plain cargo.
 fn cargo() -> Command {
-    let mut cargo = Command::new("cargo");
+    build_command("cargo")
+}
+
+/// A command that builds, without the variables that `cargo run` has set for xtask. The build script of ring runs again when they change,
+/// and all crates above ring would be built anew whenever a developer changes between `cargo xtask` and plain cargo.
+fn build_command(program: &str) -> Command {
+    let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
         if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
-            cargo.env_remove(&name);
+            command.env_remove(&name);
         }
     }
-    cargo
+    command
 }
 
 /// Where the JavaScript libraries for comparison are installed.

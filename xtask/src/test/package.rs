@@ -39,7 +39,7 @@ pub(super) fn package(tally: &mut Tally) {
             return;
         }
     }
-    let good = succeeds(&mut Command::new("packaging/debian/build"))
+    let good = succeeds(&mut crate::build_command("packaging/debian/build"))
         && succeeds(Command::new("packaging/debian/test.py").arg("target/debian/straightway.deb"));
     tally.note("package", good);
 }
