@@ -154,6 +154,26 @@ fn clients_that_are_refused_a_stored_response_are_released_together() {
     }
 }
 
+#[test]
+fn a_failure_of_the_origin_does_not_make_refused_clients_wait_for_each_other() {
+    const CLIENTS: usize = 5;
+    let origin = Origin::start();
+    let stale = Reply::ok("old").with("age: 3700").with("etag: \"1\"");
+    let stale = stale.with("cache-control: public, max-age=3600, stale-if-error=3600");
+    let (refusals, heads) = Reply::status(403).held();
+    origin.answers("/a", [stale, Reply::status(403), Reply::status(503), refusals]);
+    let node = Front::start(&origin);
+    node.keep(&origin, "/a");
+    let ask = || node.get("/a", &["authorization: Basic YTpi"]).status;
+    assert_eq!([ask(), ask()], [403, 200]);
+    thread::scope(|scope| {
+        let clients = scope.spawn(|| at_once(CLIENTS, ask));
+        origin.wait_for("/a", |asked| asked.len() == 3 + CLIENTS);
+        heads.release();
+        assert_eq!(clients.join().unwrap(), [403; CLIENTS]);
+    });
+}
+
 /// Clients with credentials may use it, but the origin has to be asked first.
 fn stale_for_all() -> Reply {
     let stale = Reply::ok("old").with("age: 3700").with("etag: \"1\"");
