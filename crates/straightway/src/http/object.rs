@@ -103,7 +103,7 @@ async fn elsewhere(
     };
     headers.clear();
     headers.insert(CACHE_STATUS, MEMBER_HIT);
-    Ok(Some(respond(&mut head, &plan, len, body, headers)))
+    Ok(Some(respond(&mut head, &plan, len, body, headers, now_ms())))
 }
 
 fn arriving(exchange: &Arc<Exchange>, range: Range<u64>, begun: Arriving) -> Body {
@@ -118,7 +118,7 @@ fn plan(method: &Method, headers: &HeaderMap, known: Known<'_>) -> Plan {
     object_headers::of(known, |head| Plan::of(method, headers, known.0.len(), head, now_ms()))
 }
 
-/// Makes the body, and reuses the request's header map for the response, because hyper then parses the next request into it. If
+/// Makes the body, and may reuse the request's header map for the response, because hyper then parses the next request into it. If
 /// this fails, the headers are unchanged.
 async fn send(
     exchange: &Arc<Exchange>,
@@ -139,9 +139,18 @@ async fn send(
         }
         _ => Body::Empty,
     };
-    headers.clear();
-    headers.insert(CACHE_STATUS, HIT);
-    Ok(object_headers::of(known, |head| respond(head, &plan, len, body, headers)))
+    let now_ms = now_ms();
+    Ok(object_headers::of(known, |head| {
+        let is_whole = matches!(plan, Plan::Whole) && !matches!(body, Body::Empty);
+        if is_whole && let Some(ready) = head.repeated_hit(now_ms) {
+            let mut response = Response::new(body);
+            *response.headers_mut() = ready.clone();
+            return response;
+        }
+        headers.clear();
+        headers.insert(CACHE_STATUS, HIT);
+        respond(head, &plan, len, body, headers, now_ms)
+    }))
 }
 
 /// Fills in the headers.
@@ -151,23 +160,23 @@ fn respond(
     len: u64,
     body: Body,
     headers: &mut HeaderMap,
+    now_ms: u64,
 ) -> Response<Body> {
-    let now_ms = now_ms();
     let status = match plan {
         Plan::Whole => {
-            whole(head, headers, now_ms);
+            head.representation(headers, now_ms);
             if matches!(body, Body::Empty) {
                 head.whole_length(headers);
             }
             StatusCode::OK
         }
         Plan::Single(range) => {
-            whole(head, headers, now_ms);
+            head.representation(headers, now_ms);
             headers.insert(CONTENT_RANGE, content_range(range, len));
             StatusCode::PARTIAL_CONTENT
         }
         Plan::Multi(_, boundary) => {
-            whole(head, headers, now_ms);
+            head.representation(headers, now_ms);
             headers
                 .insert(CONTENT_TYPE, text(format!("multipart/byteranges; boundary={boundary}")));
             StatusCode::PARTIAL_CONTENT
@@ -188,11 +197,6 @@ fn respond(
     *response.status_mut() = status;
     *response.headers_mut() = std::mem::take(headers);
     response
-}
-
-fn whole(head: &mut ObjectHeaders, headers: &mut HeaderMap, now_ms: u64) {
-    head.validators(headers, now_ms);
-    head.representation(headers);
 }
 
 fn refuse(problem: Problem, headers: &mut HeaderMap) -> Response<Body> {

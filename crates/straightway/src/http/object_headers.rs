@@ -14,6 +14,7 @@ use http::header::{
 use http::{HeaderName, HeaderValue};
 use straightway_cache::{Object, ObjectMeta, Version};
 
+use super::cache_status::{CACHE_STATUS, HIT};
 use super::conditional::{Current, format_date};
 use super::{cache_control, date, digest, etag};
 use crate::objects::Description;
@@ -77,9 +78,11 @@ pub(crate) struct ObjectHeaders {
     ages: bool,
     stored_ms: u64,
     last_modified_ms: u64,
-    /// The second that `age` is right for.
+    /// The second that `age` and `hit` are right for.
     second: u64,
     age: HeaderValue,
+    /// All headers of a hit with the whole body.
+    hit: Option<Box<HeaderMap>>,
 }
 
 impl ObjectHeaders {
@@ -119,6 +122,7 @@ impl ObjectHeaders {
             last_modified_ms: meta.last_modified_ms,
             second: u64::MAX,
             age: ZERO,
+            hit: None,
         }
     }
 
@@ -163,8 +167,9 @@ impl ObjectHeaders {
         append(headers, &self.kept[..self.repeated]);
     }
 
-    /// Adds the headers that describe the representation.
-    pub(crate) fn representation(&self, headers: &mut HeaderMap) {
+    /// Adds the headers that 200 and 206 have in common.
+    pub(crate) fn representation(&mut self, headers: &mut HeaderMap, now_ms: u64) {
+        self.validators(headers, now_ms);
         headers.insert(CONTENT_TYPE, self.content_type.clone());
         headers.insert(ACCEPT_RANGES, BYTES);
         if let Some(digest) = &self.repr_digest {
@@ -178,13 +183,30 @@ impl ObjectHeaders {
         headers.insert(CONTENT_LENGTH, self.length.clone());
     }
 
+    /// All headers of a hit with the whole body, if the object was already served in this second. Cloning a map takes a third of the time
+    /// of filling one, so it pays only for objects that are in demand.
+    pub(crate) fn repeated_hit(&mut self, now_ms: u64) -> Option<&HeaderMap> {
+        if now_ms / 1000 != self.second {
+            return None;
+        }
+        if self.hit.is_none() {
+            let mut headers = HeaderMap::from_iter([(CACHE_STATUS, HIT)]);
+            self.representation(&mut headers, now_ms);
+            self.hit = Some(Box::new(headers));
+        }
+        self.hit.as_deref()
+    }
+
     fn turn_to(&mut self, now_ms: u64) {
         let second = now_ms / 1000;
-        if second == self.second || !self.ages {
+        if second == self.second {
             return;
         }
         self.second = second;
-        self.age = HeaderValue::from(now_ms.saturating_sub(self.stored_ms) / 1000);
+        self.hit = None;
+        if self.ages {
+            self.age = HeaderValue::from(now_ms.saturating_sub(self.stored_ms) / 1000);
+        }
     }
 }
 
@@ -237,9 +259,8 @@ impl Hasher for Mixer {
 mod tests {
     use super::*;
 
-    #[test]
-    fn the_age_counts_only_against_the_lifetime_that_the_object_has() {
-        let meta = ObjectMeta {
+    fn meta() -> ObjectMeta {
+        ObjectMeta {
             key: "k".into(),
             len: 0,
             content_type: None,
@@ -248,7 +269,26 @@ mod tests {
             expires_ms: Some(4_600_000),
             last_modified_ms: 1_000_000,
             digest: None,
-        };
+        }
+    }
+
+    #[test]
+    fn a_repeated_hit_has_the_headers_of_the_first_hit_of_its_second() {
+        for kept in ["public", "no-cache"] {
+            let list = vec![(CACHE_CONTROL, HeaderValue::from_static(kept))];
+            let mut head = ObjectHeaders::new(None, &meta(), Fields { list, ..Fields::default() });
+            // At the end, the clock is set back to before the object was stored.
+            for now_ms in [1_300_000, 1_301_000, 999_000] {
+                assert_eq!(head.repeated_hit(now_ms), None);
+                let mut first = HeaderMap::from_iter([(CACHE_STATUS, HIT)]);
+                head.representation(&mut first, now_ms);
+                assert_eq!(head.repeated_hit(now_ms + 999), Some(&first));
+            }
+        }
+    }
+
+    #[test]
+    fn the_age_counts_only_against_the_lifetime_that_the_object_has() {
         for (kept, age, told) in [
             (None, "300", "max-age=3600"),
             (Some("public, max-age=3600"), "300", "public, max-age=3600"),
@@ -260,7 +300,7 @@ mod tests {
             let list = kept.map(|value| (CACHE_CONTROL, HeaderValue::from_static(value)));
             let fields = Fields { list: list.into_iter().collect(), ..Fields::default() };
             let mut headers = HeaderMap::new();
-            ObjectHeaders::new(None, &meta, fields).validators(&mut headers, 1_300_999);
+            ObjectHeaders::new(None, &meta(), fields).validators(&mut headers, 1_300_999);
             assert_eq!(headers[AGE], age, "{told}");
             let lines: Vec<_> =
                 headers.get_all(CACHE_CONTROL).iter().map(HeaderValue::as_bytes).collect();
