@@ -14,17 +14,17 @@ use crate::auth::Act;
 /// Answers GET and HEAD.
 pub(crate) async fn answer(
     exchange: &Arc<Exchange>,
-    parts: Parts,
+    parts: &mut Parts,
 ) -> Result<Response<Body>, Problem> {
-    let Parts { method, uri, mut headers, .. } = parts;
+    let Parts { method, uri, headers, .. } = parts;
     // All other private paths are refused by now.
     if uri.path() == health::PATH
-        && authorize(exchange.node(), &headers, Act::Read(health::PATH)).is_err()
+        && authorize(exchange.node(), headers, Act::Read(health::PATH)).is_err()
     {
         return health::answer(exchange.node());
     }
     let missing = match key::from_target(uri.path(), uri.query()) {
-        Ok(key) => match object::of_key(exchange, &method, &mut headers, key).await? {
+        Ok(key) => match object::of_key(exchange, method, headers, key).await? {
             Some(response) => return Ok(response),
             None if uri.path() == health::PATH => return health::answer(exchange.node()),
             None => Problem::not_found(),
@@ -32,7 +32,7 @@ pub(crate) async fn answer(
         Err(error) => error.into(),
     };
     // Another protocol may have an answer.
-    match protocols::missing(exchange, &method, &uri, &mut headers) {
+    match protocols::missing(exchange, method, uri, headers) {
         Some(answer) => answer.await,
         None => Err(missing),
     }

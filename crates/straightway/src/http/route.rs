@@ -28,56 +28,63 @@ pub(crate) async fn handle(
         target = %request.uri(),
         status = tracing::field::Empty,
     );
-    // Pinned first, because `instrument` would copy the whole future.
-    let responding = pin!(respond(&exchange, request));
-    let response = responding.instrument(span.clone()).await;
-    span.record("status", response.status().as_u16());
-    Ok(response)
-}
-
-async fn respond(exchange: &Arc<Exchange>, request: Request<Incoming>) -> Response<Body> {
     let is_first = exchange.start_request();
     let (parts, body) = request.into_parts();
     let target = exchange.logs().then(|| parts.uri.clone());
     let method = parts.method.clone();
     let page = Page::of(exchange.node(), &parts);
-    // The client of a new connection could not know that the node stops.
-    if !is_first && exchange.node().is_draining() {
-        if !body.is_end_stream() {
-            exchange.linger();
-        }
-        return finish(exchange, &method, target.as_ref(), page, Err(stopping()));
+    // Pinned first, because `instrument` would copy the whole future.
+    let responding = pin!(respond(&exchange, is_first, parts, body));
+    let result = responding.instrument(span.clone()).await;
+    let mut response = result.unwrap_or_else(Problem::into_response);
+    if let Some(page) = page {
+        page.add_to(&mut response);
     }
-    let refused = match (admission::examine(exchange, &parts), exchange.node().proxied()) {
+    finish(&exchange, &method, target.as_ref(), &mut response);
+    span.record("status", response.status().as_u16());
+    Ok(response)
+}
+
+async fn respond(
+    exchange: &Arc<Exchange>,
+    is_first: bool,
+    mut parts: Parts,
+    body: Incoming,
+) -> Result<Response<Body>, Problem> {
+    // The client of a new connection could not know that the node stops.
+    let refused = if !is_first && exchange.node().is_draining() {
+        Some(stopping())
+    } else {
+        admission::examine(exchange, &parts)
+    };
+    let refused = match (refused, exchange.node().proxied()) {
         (Some(problem), _) => Some(problem),
         (None, None) => refuse(exchange, &parts),
         (None, Some(origins)) => {
             if body.is_end_stream()
                 && let Some(response) = proxied::plain::answer(exchange, origins, &parts).await
             {
-                return finish(exchange, &method, target.as_ref(), page, Ok(response));
+                return Ok(response);
             }
             match proxied::route(exchange.node(), origins, &parts) {
                 Ok(Some(route)) => {
                     // Boxed, so that connections to the node's own objects do not carry the state of a question to an origin.
-                    let answer = Box::pin(proxied::answer(exchange, origins, route, parts, body));
-                    return finish(exchange, &method, target.as_ref(), page, answer.await);
+                    return Box::pin(proxied::answer(exchange, origins, route, parts, body)).await;
                 }
                 Ok(None) => refuse(exchange, &parts),
                 Err(problem) => Some(problem),
             }
         }
     };
-    if (method != Method::PUT || refused.is_some()) && !body.is_end_stream() {
+    if (parts.method != Method::PUT || refused.is_some()) && !body.is_end_stream() {
         // No handler reads the body. If it is long, the connection ends after the answer.
         exchange.linger();
     }
-    let result = match (refused, &method) {
+    match (refused, &parts.method) {
         (Some(problem), _) => Err(problem),
-        (None, &Method::GET | &Method::HEAD) => get::answer(exchange, parts).await,
+        (None, &Method::GET | &Method::HEAD) => get::answer(exchange, &mut parts).await,
         _ => change(exchange, parts, body).await,
-    };
-    finish(exchange, &method, target.as_ref(), page, result)
+    }
 }
 
 /// Counts and logs an answer, and notes when it is complete on this side.
@@ -85,13 +92,8 @@ fn finish(
     exchange: &Exchange,
     method: &Method,
     target: Option<&Uri>,
-    page: Option<Box<Page>>,
-    result: Result<Response<Body>, Problem>,
-) -> Response<Body> {
-    let mut response = result.unwrap_or_else(Problem::into_response);
-    if let Some(page) = page {
-        page.add_to(&mut response);
-    }
+    response: &mut Response<Body>,
+) {
     // The network thread may not know yet that the connection is to end.
     if exchange.node().is_draining() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
@@ -105,7 +107,6 @@ fn finish(
     if !matches!(response.body(), Body::Object(_) | Body::Arriving(_)) {
         exchange.enter(Phase::Flushing);
     }
-    response
 }
 
 /// 503 for another request on an existing connection while the node stops. Another node, or the next process, can answer it.
