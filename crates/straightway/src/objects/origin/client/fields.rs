@@ -1,5 +1,4 @@
 //! The fields of a request on its way to an origin.
-use std::fmt::Write as _;
 use std::net::IpAddr;
 
 use http::header::{EXPECT, FORWARDED, PROXY_AUTHORIZATION, VIA};
@@ -8,6 +7,10 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::error::OriginError;
 use crate::config::settings::{FieldChanges, HostHeader, HostPattern, RouteSettings};
+
+const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 
 /// With these headers, a client could make the origin answer another request than the one that the response is stored for.
 const OVERRIDES: [&str; 5] = [
@@ -88,30 +91,31 @@ pub(super) fn forward(
 }
 
 fn tell_source(headers: &mut HeaderMap, from: &ForwardedFor) {
-    let mut all = String::new();
-    let mut tell = |name: &'static str, value: &str| {
+    let mut all = String::with_capacity(128);
+    let mut tell = |name: HeaderName, value: &str| {
         if let Ok(value) = HeaderValue::from_str(value) {
             headers.insert(name, value);
         }
     };
     if let Some(peer) = from.peer.map(|peer| peer.to_canonical()) {
-        tell("x-forwarded-for", &peer.to_string());
-        let _ = match peer {
-            IpAddr::V4(peer) => write!(all, "for={peer};"),
-            IpAddr::V6(peer) => write!(all, "for=\"[{peer}]\";"),
-        };
+        let address = peer.to_string();
+        tell(X_FORWARDED_FOR, &address);
+        all.extend(match peer {
+            IpAddr::V4(_) => ["for=", &address, ";"],
+            IpAddr::V6(_) => ["for=\"[", &address, "]\";"],
+        });
     }
     // Quotes and the like would end the value early.
     let is_host = |host: &&str| {
         host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._:[]".contains(&byte))
     };
     if let Some(host) = from.host.as_ref().and_then(|host| host.to_str().ok()).filter(is_host) {
-        tell("x-forwarded-host", host);
-        let _ = write!(all, "host=\"{host}\";");
+        tell(X_FORWARDED_HOST, host);
+        all.extend(["host=\"", host, "\";"]);
     }
-    tell("x-forwarded-proto", from.scheme.as_str());
-    let _ = write!(all, "proto={}", from.scheme);
-    tell("forwarded", &all);
+    tell(X_FORWARDED_PROTO, from.scheme.as_str());
+    all.extend(["proto=", from.scheme.as_str()]);
+    tell(FORWARDED, &all);
 }
 
 #[cfg(test)]
