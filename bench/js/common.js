@@ -20,7 +20,7 @@ exports.start = (clients, publish) => {
         publish(payload);
       }
       if (sent < events) return setTimeout(step, gap / 1000);
-      // What is still queued inside counts, too.
+      // Messages that are still queued count too.
       setTimeout(() => {
         const { user, system } = process.cpuUsage(before);
         process.stdout.write(`${clients()} ${rss()} ${user} ${system}\n`);

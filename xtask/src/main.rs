@@ -21,7 +21,7 @@ struct Cli {
 enum Task {
     /// Run all checks and tests. Installs missing system packages, and names them
     Test {
-        /// What an edit is most likely to break, in about two minutes: formatting, tidy, clippy, and tests of the crates changed since
+        /// Check an edit in about two minutes: formatting, tidy, clippy, and tests of the crates changed since
         /// the last commit
         ///
         /// Runs the unit tests of these crates and of those that depend on them. Of the tests in `tests/` it runs those of small crates,

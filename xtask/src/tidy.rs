@@ -28,7 +28,7 @@ fn findings(top: &Path) -> Vec<String> {
     };
     let mut shipped = Vec::new();
     for path in files {
-        // What is listed and cannot be read was deleted and not yet committed, or is a folder behind a symbolic link.
+        // A listed file that cannot be read was deleted and not yet committed, or is a folder behind a symbolic link.
         let Ok(bytes) = fs::read(top.join(&path)) else { continue };
         let text = String::from_utf8_lossy(&bytes);
         found.extend(text::words(&path, &text));

@@ -54,7 +54,7 @@ fn compare_batches(title: &str, batch: u32, mut arms: Vec<Arm<'_>>) {
     }
 }
 
-/// What is done with each message of a batch.
+/// Runs an operation on each message of a batch.
 macro_rules! each {
     ($messages:expr, |$message:ident| $act:expr) => {
         Box::new(|| {
@@ -163,7 +163,7 @@ fn frames(payload: usize) {
     ]);
 }
 
-/// What is read of a frame: ports and length of the payload.
+/// The fields read from a frame: ports and length of the payload.
 type Read = (u16, u16, usize);
 
 /// A turn: each frame of a batch, in a loop into which the compiler puts the parser.

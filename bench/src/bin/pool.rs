@@ -18,7 +18,7 @@ use straightway_buffer::{BufferPool, PoolConfig, PooledBuffer};
 
 const ROUNDS: usize = 11;
 
-/// What a contestant hands out.
+/// A contestant's buffer.
 trait Buffer: Send {
     fn memory(&mut self) -> *mut u8;
 }

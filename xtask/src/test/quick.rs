@@ -7,7 +7,7 @@ use super::{Tally, WHICH, answers};
 /// Crates whose tests outside `src/` take minutes: only those in changed files run.
 const LARGE: &[&str] = &["cluster", "straightway"];
 
-/// What is built and run.
+/// The tests to build and run.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Selection {
     /// Names of test binaries.

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 /// Helpers for tests: every other crate may depend on it, and it on none of them.
 const TESTING: &str = "straightway-testing";
-/// What each crate may depend on of ours, for tests and builds too.
+/// The workspace crates that each crate may depend on, including dev and build dependencies.
 const ARROWS: &[(&str, &[&str])] = &[
     ("straightway-arrival", &[]),
     ("straightway-buffer", &[]),

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The place of a module in its crate: `["a", "b"]` for `src/a/b.rs`.
 type Module<'a> = Vec<&'a str>;
 
-/// What one file imports.
+/// The imports of one file.
 #[derive(Debug, Default)]
 struct Imports<'a> {
     /// Paths of items, from the top of the crate.

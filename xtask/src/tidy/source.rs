@@ -113,7 +113,7 @@ fn unsafe_argued(source: &Source) -> Vec<String> {
     let hits = source.code().filter(|(_, line)| is_unsafe(line));
     let unargued = hits.filter(|(index, line)| {
         let above = &source.lines[index.saturating_sub(ARGUED_WITHIN)..=*index];
-        // What a function's caller must keep stands in its documentation, under the heading that rustdoc asks for.
+        // An unsafe function states its contract in its documentation, under the heading `# Safety`.
         let contract = line.contains(UNSAFE_FN);
         !above.iter().any(|line| line.contains("SAFETY") || (contract && line.contains("# Safety")))
     });

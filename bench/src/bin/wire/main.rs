@@ -43,7 +43,7 @@ fn append(count: u64, len: usize) -> Message {
 fn main() {
     let arguments: Vec<_> = std::env::args().skip(1).collect();
     match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        // What valgrind runs.
+        // The mode that runs under valgrind.
         ["codec", message, op, times] => {
             let number = |text: &str| text.parse().expect("a number");
             codec::repeat(number(message), number(op), number(times));

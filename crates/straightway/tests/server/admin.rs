@@ -39,7 +39,7 @@ async fn statistics_count_what_happened() {
     assert_eq!(stats["zero_copy"]["sendfile_bytes"], 100_000);
     assert_eq!(stats["zero_copy"]["bytes_copied"], 0);
     assert_eq!(stats["http"]["received_bytes"], 100_000);
-    // The shape that DESIGN.md promises.
+    // Programs depend on these fields.
     for name in ["objects", "bytes", "capacity", "hits", "misses", "evictions", "checksum_failures"]
     {
         assert!(stats["cache"][name].is_u64(), "{name}");

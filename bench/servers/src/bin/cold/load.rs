@@ -13,7 +13,7 @@ const COLD_CLIENTS: u64 = 16;
 /// Zipf exponent of the cold objects: the n-th is requested 1/n^this as often as the first.
 const ZIPF: f64 = 0.9;
 
-/// What the objects are called, and how many there are.
+/// The names and the number of the objects.
 #[derive(Clone, Copy)]
 pub struct Objects {
     pub hot: u64,
@@ -21,7 +21,7 @@ pub struct Objects {
     pub cold_bytes: usize,
 }
 
-/// What the hot clients saw, and what the cold ones got meanwhile.
+/// The latency of the hot clients, and the throughput of the cold ones.
 pub struct Seen {
     pub p50_us: f64,
     pub p99_us: f64,

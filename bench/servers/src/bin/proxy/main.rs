@@ -185,7 +185,7 @@ fn misses(server: &Server, origin: &Origin, options: &Options) -> Measured {
         let (before, started) = (server.cpu_us(), Instant::now());
         fetch_all(server.port, CLIENTS, requests, |number| format!("/miss/{bytes}/{number}"))?;
         let rate = requests as f64 / started.elapsed().as_secs_f64();
-        // What is left to do once the clients have their answers counts too.
+        // Work that remains once the clients have their answers counts too.
         std::thread::sleep(Duration::from_secs(1));
         let spent = server.cpu_us() - before;
         let asked = origin.take_counts().0;
