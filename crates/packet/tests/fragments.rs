@@ -11,6 +11,7 @@ use straightway_packet::PacketError;
 use straightway_packet::build::UdpPacketBuilder;
 use straightway_packet::fragment::{Limits, Outcome, Reassembler, fragment_v4, fragment_v6};
 use straightway_packet::view::{Frame, Ipv4, Ipv6, Udp};
+use straightway_testing::Random;
 
 proptest! {
     #[test]
@@ -25,10 +26,9 @@ proptest! {
             // Each fragment is a valid packet.
             if v6 { prop_assert!(Ipv6::parse(piece).is_ok()); } else { Ipv4::parse(piece).unwrap().verify_checksum().unwrap(); }
         }
-        let mut random = order | 1;
+        let mut random = Random::new(order);
         for at in (1..pieces.len()).rev() {
-            random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            pieces.swap(at, usize::try_from(random >> 33).unwrap() % (at + 1));
+            pieces.swap(at, usize::try_from(random.below(at as u64 + 1)).unwrap());
         }
         let mut reassembler = Reassembler::new(Limits { fragments: 200, ..Limits::default() });
         for (n, piece) in pieces.iter().enumerate() {
