@@ -118,8 +118,8 @@ fn plan(method: &Method, headers: &HeaderMap, known: Known<'_>) -> Plan {
     object_headers::of(known, |head| Plan::of(method, headers, known.0.len(), head, now_ms()))
 }
 
-/// Makes the body, and may reuse the request's header map for the response, because hyper then parses the next request into it. If
-/// this fails, the headers are unchanged.
+/// Makes the response. A repeated hit clones cached headers. Other responses reuse the request's map, because hyper parses the next request
+/// into it. On an error, `headers` is unchanged.
 async fn send(
     exchange: &Arc<Exchange>,
     known: Known<'_>,

@@ -1,8 +1,9 @@
 //! The header values of a stored object, cached for the next request for it.
 //!
 //! Formatting a date, two digests and a length takes about as long as finding the object. For one version of an object, only
-//! `Age` changes, once a second. So each network thread caches the values of recent objects in its own table, indexed by
-//! [`Version`]. A new entry replaces the one in its slot. There is no lock, no eviction order, and at most [`SLOTS`] entries.
+//! `Age` and `Date` change, once a second. So each network thread caches the values of recent objects, and the whole header map of those
+//! in demand, in its own table, indexed by [`Version`]. A new entry replaces the one in its slot. There is no lock, no eviction order, and
+//! at most [`SLOTS`] entries.
 use std::cell::RefCell;
 use std::hash::{Hash, Hasher};
 
@@ -184,7 +185,7 @@ impl ObjectHeaders {
     }
 
     /// All headers of a hit with the whole body, if the object was already served in this second. Cloning a map takes a third of the time
-    /// of filling one, so it pays only for objects that are in demand.
+    /// of filling one. The map is cached only on a repeated hit, so that a single hit does not both fill and clone it.
     pub(crate) fn repeated_hit(&mut self, now_ms: u64) -> Option<&HeaderMap> {
         if now_ms / 1000 != self.second {
             return None;

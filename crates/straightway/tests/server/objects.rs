@@ -51,6 +51,21 @@ async fn a_stored_object_comes_back_with_its_description() {
 }
 
 #[tokio::test]
+async fn repeated_hits_have_the_headers_of_the_first() {
+    let node = TestNode::start().await;
+    let mut client = node.client().await;
+    client.put("a", "cache-control: max-age=3600\r\nlink: </b>\r\nlink: </c>\r\n", b"body").await;
+    let mut first = None;
+    for _ in 0..5 {
+        let mut headers = client.get("a", "").await.headers;
+        let timed = headers.iter_mut().filter(|(name, _)| name == "date" || name == "age");
+        timed.for_each(|(_, value)| value.clear());
+        assert_eq!(first.get_or_insert_with(|| headers.clone()), &headers);
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn every_size_comes_back_whole_by_every_way() {
     let sizes = [0, 1, 1023, 4096, 65_535, 65_536, 65_537, 1 << 20, (1 << 20) + 1, (3 << 20) - 7];
     let copied =
