@@ -18,7 +18,7 @@ use crate::info::{CacheInfo, SegmentInfo, SegmentKind};
 use crate::iter::ObjectIter;
 use crate::meta::{ObjectMeta, check_key};
 use crate::names;
-use crate::open::{Opened, open};
+use crate::open::{Opened, open, plan};
 use crate::presence::{Place, Presence};
 use crate::purge::Purged;
 use crate::purge::scope::Purge;
@@ -46,6 +46,14 @@ struct OpenCache {
 }
 
 impl CacheBuilder {
+    /// Checks that a new cache can have this size and block size. Creates and changes nothing.
+    ///
+    /// # Errors
+    /// [`CacheError::Geometry`] names the value that does not fit.
+    pub fn check(&self) -> Result<(), CacheError> {
+        plan(self).map(drop)
+    }
+
     /// Opens the cache, creating the file when it does not exist.
     pub async fn open(self) -> Result<RawDiskCache, CacheError> {
         RawDiskCache::open_with(self).await

@@ -54,9 +54,7 @@ const IO_THREADS: usize = 8;
 /// Opens a cache. Blocks.
 pub(crate) fn open(builder: CacheBuilder) -> Result<Opened, CacheError> {
     let started = Instant::now();
-    let size = builder.size.unwrap_or_else(|| usual_size(&builder));
-    let planned = Layout::plan(size, builder.block_size, builder.average_object)
-        .map_err(|error| geometry(&error))?;
+    let (size, planned) = plan(&builder)?;
     let portable = builder.io == IoMode::Portable;
     let opened = CacheFile::open(&builder.path, size, Access { portable })?;
     let (mut file, fresh) = (opened.file, opened.fresh);
@@ -111,6 +109,13 @@ fn usual_size(builder: &CacheBuilder) -> u64 {
     let device = file::block_device_len(&builder.path).unwrap_or(0);
     let whole = device / u64::from(builder.block_size.max(1)) * u64::from(builder.block_size);
     if whole > 0 { whole } else { DEFAULT_SIZE }
+}
+
+/// The size and layout that a new cache would have.
+pub(crate) fn plan(builder: &CacheBuilder) -> Result<(u64, Layout), CacheError> {
+    let size = builder.size.unwrap_or_else(|| usual_size(builder));
+    let layout = Layout::plan(size, builder.block_size, builder.average_object);
+    Ok((size, layout.map_err(|error| geometry(&error))?))
 }
 
 fn geometry(error: &FormatError) -> CacheError {

@@ -9,6 +9,7 @@ mod run;
 mod sockets;
 mod start;
 
+pub(crate) use checks::check_start;
 pub use error::NodeError;
 pub use member::Membership;
 pub(crate) use run::run_from;

@@ -9,6 +9,7 @@ use super::global::Global;
 use super::output::{harmless, print_json, print_line};
 use crate::config::file::{ConfigFile, Finding};
 use crate::config::options::DEFAULT_FILE;
+use crate::node::check_start;
 
 /// Arguments of `check`.
 #[derive(Debug, Args)]
@@ -20,7 +21,8 @@ pub(super) struct Check {
 
 impl Check {
     pub(super) fn run(&self, global: &Global) -> Result<(), Failure> {
-        let file = ConfigFile::read(Some(&self.file))?;
+        let mut file = ConfigFile::read(Some(&self.file))?;
+        check_start(&mut file);
         let (warnings, errors): (Vec<&Finding>, Vec<&Finding>) =
             file.findings.iter().partition(|finding| finding.is_warning);
         if global.json {

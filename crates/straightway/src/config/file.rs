@@ -1,4 +1,5 @@
 //! The configuration file: its options, its routes and its faults.
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -37,6 +38,8 @@ pub(crate) struct ConfigFile {
     pub(crate) more: MoreOptions,
     /// Its faults, in the order of its lines.
     pub(crate) findings: Vec<Finding>,
+    /// Line and column of the value of each setting.
+    places: BTreeMap<String, (usize, usize)>,
 }
 
 impl ConfigFile {
@@ -69,6 +72,13 @@ impl ConfigFile {
             finding.setting.as_ref().is_some_and(|name| replaced.contains_key(name))
         };
         self.findings.retain(|finding| !is_replaced(finding));
+    }
+
+    /// Adds a fault that reading the file does not show, at the value of a setting.
+    pub(crate) fn add_finding(&mut self, setting: &str, message: String, is_warning: bool) {
+        let (line, column) = self.places.get(setting).copied().unwrap_or((1, 1));
+        self.findings.push(Finding { line, column, message, is_warning, setting: None });
+        self.findings.sort_by_key(|finding| (finding.line, finding.column));
     }
 
     /// All errors as one with a chain of causes, if there are any.
@@ -120,6 +130,7 @@ impl ConfigFile {
         let (mut routes, mut tokens) = (Vec::new(), Vec::new());
         for (key, value) in table {
             let name: &str = key.get_ref();
+            self.places.insert(name.to_owned(), found.place(value.span().start));
             match name {
                 "route" => {
                     let read = read_tables(key, value, found, |table, at, found| {

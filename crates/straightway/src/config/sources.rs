@@ -41,7 +41,7 @@ impl Sources {
         if let Some(refusal) = file.refusal() {
             return Err(refusal);
         }
-        let ConfigFile { path, options, more, findings } = file;
+        let ConfigFile { path, options, more, findings, .. } = file;
         let (options, more_options) =
             (self.options.clone().over(options), self.more.clone().over(more));
         let settings = options.settings()?;

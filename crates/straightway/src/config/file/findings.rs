@@ -102,7 +102,8 @@ impl<'a> Findings<'a> {
         self.all
     }
 
-    fn place(&self, offset: usize) -> (usize, usize) {
+    /// Line and column of an offset in the text.
+    pub(super) fn place(&self, offset: usize) -> (usize, usize) {
         let before = self.text.get(..offset).unwrap_or(self.text);
         let line_start = before.rfind('\n').map_or(0, |newline| newline + 1);
         (before.matches('\n').count() + 1, before[line_start..].chars().count() + 1)
