@@ -118,6 +118,12 @@ impl Description {
         }
     }
 
+    /// Whether lists show the object and purges count it: it is live, or it was live and is kept when expired.
+    pub(crate) fn is_listed(&self, now_ms: u64) -> bool {
+        let meta = &self.meta;
+        !meta.is_expired(now_ms) || (self.annex.outlives && !meta.is_expired(meta.stored_ms))
+    }
+
     /// The extent's length in units of the index.
     pub(crate) fn units(&self) -> u64 {
         self.extent_len / UNIT_BYTES

@@ -83,7 +83,7 @@ impl ObjectIter {
             self.pass(hash);
             match found {
                 Ok(Some(description))
-                    if !description.meta.is_expired(now_ms)
+                    if description.is_listed(now_ms)
                         && !self.engine.rules.is_purged(&description) =>
                 {
                     return Some(Ok(description.meta.clone()));

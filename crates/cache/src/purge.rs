@@ -75,7 +75,7 @@ fn checked(text: &str) -> Result<Box<str>, CacheError> {
 
 async fn purge_key(engine: &Arc<Engine>, key: String) -> Result<Purged, CacheError> {
     check_key(&key)?;
-    let live = engine.peek(&key).await?.is_some();
+    let live = engine.is_listed(&key).await?;
     let (hash, why) = (engine.hash(&key), Why::Purged { key, live });
     let change = Change::Remove { hash, current: Current::Any, why };
     let committed = engine.committer.commit(change, None).await?;

@@ -76,15 +76,15 @@ struct Covered {
     live: Arc<Live>,
     hash: u64,
     location: Location,
-    expired: bool,
+    listed: bool,
 }
 
 impl Covered {
     fn judge(engine: &Engine, object: &Object) -> Option<Self> {
         let description = object.description();
         let live = engine.rules.covering(description)?;
-        let expired = description.meta.is_expired(engine.clock.now_ms());
-        Some(Self { live, hash: description.hash, location: object.location(), expired })
+        let listed = description.is_listed(engine.clock.now_ms());
+        Some(Self { live, hash: description.hash, location: object.location(), listed })
     }
 }
 
@@ -107,7 +107,7 @@ fn remove(engine: &Arc<Engine>, found: &mut Vec<Covered>) -> bool {
         }
         for (covered, answer) in under_way {
             match answer.blocking_recv() {
-                Ok(Ok(committed)) if committed.applied && covered.expired => {}
+                Ok(Ok(committed)) if committed.applied && !covered.listed => {}
                 Ok(Ok(committed)) if committed.applied => {
                     covered.live.tally.objects.fetch_add(1, Ordering::AcqRel);
                     engine.counters.purged.add(1);

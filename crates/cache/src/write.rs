@@ -124,6 +124,8 @@ impl ObjectWriter {
     /// Keeps the object after its lifetime until its space is needed. [`RawDiskCache::open_expired`] still finds it,
     /// and [`RawDiskCache::renew`] gives it a new lifetime. For copies of data that the caller can fetch again.
     ///
+    /// Walks still return it and purges count it, unless it was stored with a lifetime of zero.
+    ///
     /// [`RawDiskCache::open_expired`]: crate::RawDiskCache::open_expired
     /// [`RawDiskCache::renew`]: crate::RawDiskCache::renew
     pub fn keep_when_expired(&mut self) {

@@ -83,6 +83,6 @@ pub(crate) enum Why {
     Evicted { key: String },
     /// A client removes the key. `live`: a readable object was found.
     Removed { key: String, live: bool },
-    /// A client purges the key. `live`: a readable object was found.
+    /// A client purges the key. `live`: an object that lists show was found.
     Purged { key: String, live: bool },
 }

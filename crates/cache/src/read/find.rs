@@ -56,6 +56,12 @@ impl Engine {
         Ok(self.find(key, true).await?.is_some())
     }
 
+    /// Whether lists show an object with this key.
+    pub(crate) async fn is_listed(self: &Arc<Self>, key: &str) -> Result<bool, CacheError> {
+        let found = self.find(key, true).await?;
+        Ok(found.is_some_and(|object| object.description().is_listed(self.clock.now_ms())))
+    }
+
     /// The object of a key at a location, with its parts pinned unless some are missing.
     async fn find_at(
         self: &Arc<Self>,

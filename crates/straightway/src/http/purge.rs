@@ -59,7 +59,7 @@ pub(crate) async fn purge(node: &NodeState, what: Purge) -> Result<serde_json::V
     }
     if let Some(origins) = node.proxied() {
         let variants = origins.after_purge(&what, varied).await.map_err(failed)?;
-        // The purge counted the list of variants as one object.
+        // A key leads either to one response or to variants.
         purged.objects = purged.objects.max(variants);
     }
     Ok(document(purged))

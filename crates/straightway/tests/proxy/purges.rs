@@ -87,6 +87,28 @@ fn responses_are_listed_and_purged_by_the_url_of_the_origin() {
 }
 
 #[test]
+fn stale_responses_are_listed_and_counted_by_purges() {
+    let origin = Origin::start();
+    let stale = || Reply::ok("body").with("cache-control: no-cache").with("etag: \"1\"");
+    origin.answers("/plain", [stale()]);
+    origin.answers("/varied", [stale().with("vary: x-variant")]);
+    let node = Front::start(&origin);
+    for target in ["/plain", "/varied"] {
+        for by in ["key", "prefix"] {
+            let url = origin.url() + target;
+            node.keep(&origin, target);
+            assert_eq!(node.keys(), [url.as_str()]);
+            let mut admin = Client::connect(node.node().ready().admin).unwrap();
+            let body = serde_json::json!({ by: url }).to_string();
+            let answer = admin.request("POST", "/api/purge", &[], Some(body.as_bytes())).unwrap();
+            let document: serde_json::Value = serde_json::from_slice(&answer.body).unwrap();
+            assert_eq!(document["purged"], 1, "{target} by {by}");
+            assert_eq!(node.keys(), Vec::<String>::new());
+        }
+    }
+}
+
+#[test]
 fn events_name_the_url_of_a_response() {
     let (origin, node) = filled(&["/a?b"]);
     assert_eq!(node.request("PURGE", "/a?b", &[]).status, 200);

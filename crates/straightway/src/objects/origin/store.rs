@@ -240,9 +240,8 @@ impl ResponseStore {
         entry: &StoredResponse,
         head: Stored,
     ) -> Result<StoredResponse, CacheError> {
-        let ttl = head.freshness().lifetime();
         let attributes = attributes::of_response(&head, entry.pieces);
-        self.cache.renew(&entry.object, attributes, Some(ttl)).await?;
+        self.cache.renew(&entry.object, attributes, Some(ttl(&head))).await?;
         Ok(StoredResponse { head: Arc::new(head), ..entry.clone() })
     }
 
@@ -309,9 +308,14 @@ impl ResponseStore {
     }
 }
 
-/// How objects are stored that are no responses by themselves. They count as expired from the beginning, so lists leave them out.
+/// How objects are stored that are no responses by themselves. Their lifetime is zero, so lists leave them out.
 fn hidden() -> StoreOptions {
     StoreOptions { ttl: Some(Duration::ZERO), ..StoreOptions::default() }
+}
+
+/// The lifetime of a response in lists; its head decides whether it is fresh. Never zero, which would make it [`hidden`].
+fn ttl(head: &Stored) -> Duration {
+    head.freshness().lifetime().max(Duration::from_millis(1))
 }
 
 fn random() -> Result<u64, CacheError> {
@@ -330,7 +334,7 @@ fn options(head: &Stored) -> StoreOptions {
         content_type: content_type
             .filter(|text| text.len() <= MAX_CONTENT_TYPE_BYTES)
             .map(str::to_owned),
-        ttl: Some(head.freshness().lifetime()),
+        ttl: Some(ttl(head)),
         tags: tags(head).map(str::to_owned).collect(),
         ..StoreOptions::default()
     }
