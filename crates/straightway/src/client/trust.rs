@@ -47,7 +47,8 @@ pub(super) fn trust(ca_file: Option<&Path>) -> Result<ClientConfig, String> {
 /// Trusts the listed certificates and those that they have signed.
 ///
 /// `openssl req -x509` marks a certificate as an authority, and many nodes use such a certificate themselves. The library does
-/// not accept an authority as a server certificate.
+/// not accept an authority as a server certificate. Without `-addext`, the certificate also has no `subjectAltName`. It is then accepted
+/// for any name, because the node proves that it holds the key of a trusted authority.
 #[derive(Debug)]
 struct Listed {
     authorities: Arc<WebPkiServerVerifier>,
@@ -75,8 +76,10 @@ impl ServerCertVerifier for Listed {
                 if is_authority(&error) && self.listed.iter().any(|one| one == end_entity) =>
             {
                 // The library has checked the dates before this mark. Only the name is left to check.
-                verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)?;
-                Ok(ServerCertVerified::assertion())
+                match verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name) {
+                    Err(error) if !has_no_names(&error) => Err(error),
+                    _ => Ok(ServerCertVerified::assertion()),
+                }
             }
             verified => verified,
         }
@@ -110,6 +113,10 @@ fn is_authority(error: &Error) -> bool {
     matches!(error, Error::InvalidCertificate(CertificateError::Other(other)) if other.0.to_string() == "CaUsedAsEndEntity")
 }
 
+fn has_no_names(error: &Error) -> bool {
+    matches!(error, Error::InvalidCertificate(CertificateError::NotValidForNameContext { presented, .. }) if presented.is_empty())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -118,14 +125,17 @@ mod tests {
     /// Made by `openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 36500 -subj /CN=localhost -addext
     /// subjectAltName=DNS:localhost,IP:127.0.0.1`.
     const SELF_SIGNED: &str = "tests/fixtures/tls-self-signed.pem";
+    /// The same without `-addext`.
+    const NAMELESS: &str = "tests/fixtures/tls-nameless.pem";
 
     fn verify(
+        shown: &str,
         name: &'static str,
         at: UnixTime,
         trusted: &str,
     ) -> Result<ServerCertVerified, Error> {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR"));
-        let shown = pem::certificates(&folder.join(SELF_SIGNED)).expect("a certificate");
+        let shown = pem::certificates(&folder.join(shown)).expect("a certificate");
         let listed = pem::certificates(&folder.join(trusted)).expect("a certificate");
         let mut roots = RootCertStore::empty();
         roots.add(listed[0].clone()).expect("a root");
@@ -139,11 +149,21 @@ mod tests {
     #[test]
     fn a_listed_certificate_is_trusted_for_its_names_and_its_time() {
         let now = UnixTime::now();
-        assert!(verify("localhost", now, SELF_SIGNED).is_ok());
-        assert!(verify("127.0.0.1", now, SELF_SIGNED).is_ok());
-        assert!(verify("other.example", now, SELF_SIGNED).is_err(), "another name");
+        assert!(verify(SELF_SIGNED, "localhost", now, SELF_SIGNED).is_ok());
+        assert!(verify(SELF_SIGNED, "127.0.0.1", now, SELF_SIGNED).is_ok());
+        assert!(verify(SELF_SIGNED, "other.example", now, SELF_SIGNED).is_err(), "another name");
         let past = UnixTime::since_unix_epoch(Duration::from_secs(1_000_000_000));
-        assert!(verify("localhost", past, SELF_SIGNED).is_err(), "not valid yet");
-        assert!(verify("localhost", now, "tests/fixtures/tls-cert.pem").is_err(), "not listed");
+        assert!(verify(SELF_SIGNED, "localhost", past, SELF_SIGNED).is_err(), "not valid yet");
+        assert!(
+            verify(SELF_SIGNED, "localhost", now, "tests/fixtures/tls-cert.pem").is_err(),
+            "not listed"
+        );
+    }
+
+    #[test]
+    fn a_certificate_without_names_is_trusted_only_if_it_is_listed() {
+        let in_2033 = UnixTime::since_unix_epoch(Duration::from_secs(2_000_000_000));
+        assert!(verify(NAMELESS, "localhost", in_2033, NAMELESS).is_ok());
+        assert!(verify(NAMELESS, "localhost", in_2033, SELF_SIGNED).is_err());
     }
 }
