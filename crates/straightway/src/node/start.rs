@@ -113,9 +113,10 @@ impl Node {
         let cache = if settings.cluster.is_some() {
             open_cache(&settings, &more, observer.clone()).await?
         } else {
-            warn_of_member(&settings.data_dir);
             let events = Arc::new(CacheEvents::new(feed.observer()));
-            open_cache(&settings, &more, events).await?
+            let cache = open_cache(&settings, &more, events).await?;
+            warn_of_member(&cache, &settings.data_dir).await;
+            cache
         };
         let joined = match &settings.cluster {
             Some(cluster) => {

@@ -215,17 +215,20 @@ fn a_renamed_cache_or_data_folder_is_noticed_before_anything_changes() {
     assert!(!renamed.with_extension("data").exists(), "a new data folder");
     std::fs::rename(&renamed, &cache).expect("moved back");
 
-    // Without --cluster it serves its own objects, and says so.
-    let log = nodes.folder.path().join("alone.log");
-    let mut alone = Command::new(env!("CARGO_BIN_EXE_straightway"));
-    alone.args(["serve", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--cache"]);
-    alone.arg(&cache).stderr(std::fs::File::create(&log).expect("a log"));
-    let alone = crate::process::Node::spawn(alone).expect("it starts");
-    assert_eq!(alone.client().get("/kept").expect("an answer").status, 404);
-    alone.kill();
-    let said = std::fs::read_to_string(&log).expect("a log");
-    assert!(said.contains("start it with --cluster"), "{said}");
-    assert!(!said.contains('\u{1b}'), "colour codes in a file: {said}");
+    // Without --cluster it serves its own objects, and says so, also if it does not find its folder.
+    for folder in [&data, &other_data] {
+        let log = nodes.folder.path().join("alone.log");
+        let mut alone = Command::new(env!("CARGO_BIN_EXE_straightway"));
+        alone.args(["serve", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--cache"]);
+        alone.arg(&cache).arg("--data-dir").arg(folder);
+        alone.stderr(std::fs::File::create(&log).expect("a log"));
+        let alone = crate::process::Node::spawn(alone).expect("it starts");
+        assert_eq!(alone.client().get("/kept").expect("an answer").status, 404);
+        alone.kill();
+        let said = std::fs::read_to_string(&log).expect("a log");
+        assert!(said.contains("start it with --cluster"), "{said}");
+        assert!(!said.contains('\u{1b}'), "colour codes in a file: {said}");
+    }
 
     nodes.restart(0);
     assert_eq!(nodes.status(0).expect("a status")["cluster"], cluster);

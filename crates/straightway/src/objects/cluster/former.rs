@@ -1,9 +1,11 @@
 //! Detects data of a cluster that this node was a member of, if it is started without it.
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use straightway_cache::RawDiskCache;
 use straightway_cluster::ClusterError;
 use straightway_cluster::net::Identity;
+use tokio::time::timeout;
 
 use crate::objects::names::{MARK, is_object_key};
 
@@ -11,6 +13,9 @@ use crate::objects::names::{MARK, is_object_key};
 const MAX_ENTRIES: usize = 1000;
 /// Data folders that an error names.
 const MAX_NAMED: usize = 3;
+/// Limits on the search in [`warn_of_member`], which would otherwise walk over all objects after a crash.
+const MAX_OBJECTS: usize = 100;
+const MAX_TIME: Duration = Duration::from_secs(2);
 
 /// Must be called before a new cluster is founded. If the data folder is new and the cache is not, one of them may have been
 /// renamed, and the node would unintentionally leave its cluster.
@@ -22,7 +27,7 @@ pub(crate) async fn check_new(
     cache_path: &Path,
     data_dir: &Path,
 ) -> Result<(), ClusterError> {
-    if member_in(data_dir)?.is_some() || !has_objects(cache).await {
+    if member_in(data_dir)?.is_some() || !has_objects(cache, usize::MAX).await {
         return Ok(());
     }
     let folders = [cache_path.parent(), data_dir.parent()];
@@ -47,13 +52,18 @@ pub(crate) async fn check_new(
 }
 
 /// Logs a warning if this node is a member of a cluster, but is started without it.
-pub(crate) fn warn_of_member(data_dir: &Path) {
+pub(crate) async fn warn_of_member(cache: &RawDiskCache, data_dir: &Path) {
     if let Ok(Some(member)) = member_in(data_dir) {
         tracing::warn!(
             data_dir = %data_dir.display(),
             member,
             "this node is a member of a cluster but was started without --cluster, so it does not serve the cluster's objects; \
              start it with --cluster to go on as that member"
+        );
+    } else if timeout(MAX_TIME, has_objects(cache, MAX_OBJECTS)).await == Ok(true) {
+        tracing::warn!(
+            "the cache holds objects of a cluster, which this node does not serve; to go on as a member, start it with --cluster \
+             and name the member's folder with --data-dir"
         );
     }
 }
@@ -64,9 +74,11 @@ fn member_in(folder: &Path) -> Result<Option<u64>, ClusterError> {
     Ok(record.map(|record| record.raft_id).filter(|id| *id != 0))
 }
 
-async fn has_objects(cache: &RawDiskCache) -> bool {
+/// Whether an object of a cluster is among the first `at_most` candidates.
+async fn has_objects(cache: &RawDiskCache, at_most: usize) -> bool {
     let mut walk = cache.iter_prefix(MARK, 0).await;
-    while let Some(found) = walk.next().await {
+    for _ in 0..at_most {
+        let Some(found) = walk.next().await else { break };
         if found.is_ok_and(|meta| is_object_key(&meta.key)) {
             return true;
         }
