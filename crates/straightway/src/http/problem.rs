@@ -58,7 +58,7 @@ impl Problem {
 
     /// 401 for reading. Browsers, git and others that know only names and passwords send one if they are asked for it by `Basic`.
     pub(crate) fn login() -> Self {
-        let detail = "reading this needs a token; send Authorization: Bearer TOKEN, or the token as the password of any user";
+        let detail = "this path needs a token; send Authorization: Bearer TOKEN, or the token as the password of any user";
         let [bearer, basic] = ["Bearer realm=\"straightway\"", "Basic realm=\"straightway\""]
             .map(HeaderValue::from_static);
         Self::new(StatusCode::UNAUTHORIZED, detail)
