@@ -13,6 +13,7 @@ use super::failure::Failure;
 use super::global::Global;
 use super::listeners;
 use super::output::{harmless, print_json, print_line, print_table};
+use super::typed_path::typed_path;
 use crate::bench::{Bench as Run, Latencies, Live, Mix, Options, Outcome, Side, Until};
 use crate::config::units::{duration, human_bytes, size};
 
@@ -49,7 +50,7 @@ pub(super) struct Bench {
     #[arg(long)]
     keep: bool,
     /// File with the node's bearer token
-    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE")]
+    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
     token_file: Option<PathBuf>,
 }
 

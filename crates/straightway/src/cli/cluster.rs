@@ -13,6 +13,7 @@ use super::failure::Failure;
 use super::global::Global;
 use super::listeners;
 use super::output::{print_json, print_line, print_table};
+use super::typed_path::typed_path;
 use crate::config::units::duration;
 
 /// Longest answer that is read.
@@ -24,7 +25,7 @@ pub(super) struct Cluster {
     #[command(subcommand)]
     action: Action,
     /// File with the node's bearer token
-    #[arg(long, global = true, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE")]
+    #[arg(long, global = true, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
     token_file: Option<PathBuf>,
 }
 

@@ -3,6 +3,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 
+use super::typed_path::typed_path;
+
 /// Options of every command that talks to a node.
 #[derive(Debug, Clone, Args)]
 pub(super) struct Global {
@@ -19,7 +21,7 @@ pub(super) struct Global {
     #[arg(long, global = true, env = "STRAIGHTWAY_ADMIN_URL", value_name = "URL")]
     pub(super) admin_url: Option<String>,
     /// Certificates (PEM) to trust for https [default: those of the system]
-    #[arg(long, global = true, env = "STRAIGHTWAY_CA_FILE", value_name = "FILE")]
+    #[arg(long, global = true, env = "STRAIGHTWAY_CA_FILE", value_name = "FILE", value_parser = typed_path())]
     pub(super) ca_file: Option<PathBuf>,
     /// Print JSON for programs instead of text for people
     #[arg(long, global = true)]

@@ -5,6 +5,7 @@ use tokio::net::TcpStream;
 
 use super::failure::Failure;
 use super::global::Global;
+use super::typed_path::cleaned;
 use crate::client::{Client, admin_url_of};
 use crate::config::options::{ConfigError, read_token};
 use crate::config::settings::Secret;
@@ -51,7 +52,8 @@ pub(super) async fn admin_to_read(
 /// Readers seldom need the token, so a file that only the environment names may be out of their reach.
 fn token_to_read(token_file: Option<&PathBuf>) -> Result<Option<Secret>, ConfigError> {
     let Some(path) = token_file else { return Ok(None) };
-    let is_of_environment = std::env::var_os(TOKEN_VARIABLE).is_some_and(|file| file == **path);
+    let is_of_environment =
+        std::env::var_os(TOKEN_VARIABLE).is_some_and(|file| cleaned(file.into()) == *path);
     match read_token(path) {
         Err(_) if is_of_environment => Ok(None),
         token => token.map(Some),

@@ -20,6 +20,7 @@ mod several;
 mod spans;
 mod stat;
 mod sync;
+mod typed_path;
 mod watch;
 
 use std::error::Error;

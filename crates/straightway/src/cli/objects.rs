@@ -13,6 +13,7 @@ use super::failure::Failure;
 use super::global::Global;
 use super::listeners;
 use super::output::{Bar, harmless, print_json, print_line, print_table};
+use super::typed_path::typed_path;
 use crate::client::{Client, ClientError, fetch_to_file, fetch_to_writer};
 use crate::clock::now_ms;
 use crate::config::units::{human_bytes, human_duration};
@@ -26,7 +27,7 @@ pub(super) struct Get {
     #[arg(long, short, value_name = "FILE")]
     output: Option<PathBuf>,
     /// File with the node's bearer token, if the node requires one for reading
-    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE")]
+    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
     token_file: Option<PathBuf>,
 }
 
@@ -69,7 +70,7 @@ pub(super) struct Ls {
     #[arg(default_value = "")]
     prefix: String,
     /// File with the node's bearer token, if the node requires one for reading
-    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE")]
+    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
     token_file: Option<PathBuf>,
 }
 
@@ -136,7 +137,8 @@ fn row(object: &Value, now_ms: u64) -> Vec<String> {
     let number = |name: &str| object[name].as_u64();
     let stored = number("stored_ms").unwrap_or(now_ms);
     let until = |from: u64, to: u64| human_duration(Duration::from_millis(to.saturating_sub(from)));
-    let left = number("expires_ms").map(|end| until(now_ms, end));
+    let left = number("expires_ms")
+        .map(|end| if end > now_ms { until(now_ms, end) } else { "stale".to_owned() });
     vec![
         text("key"),
         human_bytes(number("len").unwrap_or(0)),
@@ -153,7 +155,7 @@ pub(super) struct Rm {
     #[arg(required = true)]
     keys: Vec<String>,
     /// File with the node's bearer token
-    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE")]
+    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
     token_file: Option<PathBuf>,
 }
 

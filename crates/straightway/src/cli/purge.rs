@@ -12,6 +12,7 @@ use super::failure::Failure;
 use super::global::Global;
 use super::listeners;
 use super::output::{print_json, print_line};
+use super::typed_path::typed_path;
 
 /// Arguments of `purge`.
 #[derive(Debug, Args)]
@@ -19,7 +20,7 @@ pub(super) struct Purge {
     #[command(flatten)]
     what: What,
     /// File with the node's bearer token
-    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE")]
+    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
     token_file: Option<PathBuf>,
 }
 

@@ -12,6 +12,7 @@ use super::global::Global;
 use super::listeners;
 use super::many::{Share, each, tell_skipped};
 use super::output::{Bar, harmless, print_json, print_line};
+use super::typed_path::typed_path;
 use crate::client::{Client, Fetched, PutOptions, put_file, put_stdin};
 use crate::config::options::ConfigError;
 use crate::config::units::{duration, human_bytes};
@@ -42,7 +43,7 @@ pub(super) struct Put {
     #[arg(long, short, default_value = "4", value_name = "N", value_parser = clap::value_parser!(u8).range(1..=64))]
     jobs: u8,
     /// File with the node's bearer token
-    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE")]
+    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
     token_file: Option<PathBuf>,
 }
 

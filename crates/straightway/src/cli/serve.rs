@@ -9,6 +9,7 @@ use tracing_subscriber::EnvFilter;
 use super::failure::Failure;
 use super::output::print_line;
 use super::several::TypedOptions;
+use super::typed_path::typed_path;
 use crate::config::file;
 use crate::config::listing;
 use crate::config::options::{ConfigError, MoreOptions};
@@ -22,14 +23,11 @@ use crate::server::inherited::Inherited;
 #[derive(Debug, Args)]
 pub(super) struct Serve {
     /// Configuration file [default: ./straightway.toml if it exists]
-    #[arg(long, env = "STRAIGHTWAY_CONFIG", value_name = "FILE")]
+    #[arg(long, env = "STRAIGHTWAY_CONFIG", value_name = "FILE", value_parser = typed_path())]
     config: Option<PathBuf>,
     /// Print all settings with their values as a configuration file, and exit
     #[arg(long)]
     print_config: bool,
-    /// Format of the log on standard error: text or json
-    #[arg(long, env = "STRAIGHTWAY_LOG_FORMAT", default_value = "text", value_parser = ["text", "json"], ignore_case = true)]
-    log_format: String,
     #[command(flatten)]
     options: TypedOptions,
     #[command(flatten)]
@@ -49,7 +47,7 @@ impl Serve {
             print_line(text.trim_end())?;
             return Ok(());
         }
-        let tracing = log_to_stderr(&self.log_format);
+        let tracing = log_to_stderr(loaded.more.json_log);
         for doubt in &loaded.findings {
             tracing::warn!("{}:{doubt}", loaded.path.display());
         }
@@ -102,7 +100,7 @@ impl Tracing {
     }
 }
 
-fn log_to_stderr(format: &str) -> Tracing {
+fn log_to_stderr(json: bool) -> Tracing {
     use tracing_subscriber::Layer;
     use tracing_subscriber::layer::SubscriberExt;
     use tracing_subscriber::util::SubscriberInitExt;
@@ -115,8 +113,7 @@ fn log_to_stderr(format: &str) -> Tracing {
         // Escape codes for colours belong on a terminal, not in a file or a journal. Without NO_COLOR they are on.
         lines.set_ansi(false);
     }
-    let lines =
-        if format.eq_ignore_ascii_case("json") { lines.json().boxed() } else { lines.boxed() };
+    let lines = if json { lines.json().boxed() } else { lines.boxed() };
     let registry = tracing_subscriber::registry().with(lines.with_filter(filter));
     #[cfg(feature = "otel")]
     {

@@ -12,6 +12,7 @@ use super::global::Global;
 use super::listeners;
 use super::objects::fetch_json;
 use super::output::{harmless, print_json, print_line, print_table};
+use super::typed_path::typed_path;
 use crate::client::Client;
 use crate::config::units::{human_bytes, human_duration};
 
@@ -24,7 +25,7 @@ pub(super) struct Stat {
     #[arg(long)]
     all: bool,
     /// File with the node's bearer token, if the node requires one for reading
-    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE")]
+    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
     token_file: Option<PathBuf>,
 }
 

@@ -16,6 +16,7 @@ use super::many::{Share, each, tell_skipped};
 use super::objects::list;
 use super::output::{Bar, harmless, print_json, print_line};
 use super::put::Described;
+use super::typed_path::typed_path;
 use crate::client::{Client, ClientError, digest_of_file, put_file};
 use crate::config::options::ConfigError;
 use crate::config::units::human_bytes;
@@ -40,7 +41,7 @@ pub(super) struct Sync {
     #[arg(long, short, default_value = "4", value_name = "N", value_parser = clap::value_parser!(u8).range(1..=64))]
     jobs: u8,
     /// File with the node's bearer token
-    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE")]
+    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
     token_file: Option<PathBuf>,
 }
 

@@ -11,6 +11,7 @@ use super::failure::Failure;
 use super::global::Global;
 use super::listeners;
 use super::output::harmless;
+use super::typed_path::typed_path;
 use crate::client::FeedClient;
 use crate::config::options::ConfigError;
 use crate::config::units::human_bytes;
@@ -40,7 +41,7 @@ pub(super) struct Watch {
     #[arg(long, default_value = "rkyv", value_parser = ["rkyv", "json"])]
     encoding: String,
     /// File with the node's bearer token
-    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE")]
+    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
     token_file: Option<PathBuf>,
 }
 

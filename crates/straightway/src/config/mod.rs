@@ -18,4 +18,4 @@ pub(crate) mod pem;
 pub mod settings;
 pub(crate) mod sources;
 pub mod units;
-mod values;
+pub(crate) mod values;

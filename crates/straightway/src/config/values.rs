@@ -67,7 +67,7 @@ pub(super) fn choice<T: Copy>(text: &str, what: &str, names: &[(&str, T)]) -> Re
 }
 
 /// Reads a path. A carriage return at its end comes from a file that Windows saved, unless there is such a path.
-pub(super) fn path(text: &str) -> PathBuf {
+pub(crate) fn path(text: &str) -> PathBuf {
     let plain = text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
     if plain == text || Path::new(text).exists() { text.into() } else { plain.into() }
 }

@@ -64,6 +64,24 @@ fn check_names_every_fault_with_line_and_column() {
 }
 
 #[test]
+fn check_names_the_faults_that_a_start_would_meet() {
+    for (settings, code, place, word) in [
+        ("block_size = 1000", 1, ":2:14: ", "power of two"),
+        ("size = \"1K\"", 1, ":2:8: ", "at least 1 MiB"),
+        ("tls_cert = \"straightway.toml\"\ntls_key = \"k\"", 1, ":2:12: ", "certificate"),
+        ("private = \"/\"", 0, ":2:11: warning: ", "token"),
+        ("listen = \"localhost:80\"\nadmin = \":81\"", 0, ":3:9: warning: ", "token"),
+    ] {
+        let dir = folder_with(format!("workers = 1\n{settings}\n").as_bytes());
+        let checked = run(dir.path(), &["check"], &[]);
+        let said = &checked.stdout;
+        assert!(said.contains(place) && said.contains(word), "{settings}: {said}");
+        assert_eq!(checked.code, Some(code), "{settings}");
+        assert!(!dir.path().join("straightway.cache").exists());
+    }
+}
+
+#[test]
 fn serve_refuses_a_file_with_the_same_messages() {
     let dir = folder_with(BAD.as_bytes());
     let checked = run(dir.path(), &["check"], &[]);
@@ -88,6 +106,22 @@ fn files_work_as_windows_saves_them() {
             (Some(0), "straightway.toml can be used: 1 route\n")
         );
     }
+}
+
+#[test]
+fn names_and_units_may_have_capitals_and_a_carriage_return() {
+    let file = "log_format = \"JSON\"\n[[route]]\norigin = \"http://a\"\nquery = \"IGNORE\"\n[[token]]\nfile = \"t\"\naccess = \"Write\"\n";
+    let dir = folder_with(file.as_bytes());
+    std::fs::write(dir.path().join("t"), "secret").expect("written");
+    let variables = [
+        ("STRAIGHTWAY_CONFIG", "straightway.toml\r"),
+        ("STRAIGHTWAY_PROTOCOL", "NX\r"),
+        ("STRAIGHTWAY_LIMIT_REQUESTS", "600/Min\r"),
+        ("STRAIGHTWAY_LIMIT_BANDWIDTH", "10MiB/s\r"),
+    ];
+    let printed = run(dir.path(), &["serve", "--print-config"], &variables);
+    assert_eq!(printed.code, Some(0), "{}", printed.stderr);
+    assert!(printed.stdout.contains("\nlog_format = \"JSON\""), "{}", printed.stdout);
 }
 
 #[test]

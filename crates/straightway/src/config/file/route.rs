@@ -174,11 +174,11 @@ fn query(route: &mut RouteSettings, value: &Value<'_>, found: &mut Findings<'_>)
         route.query = QueryRule::Only(names(value, found));
         return;
     }
-    assign(&mut route.query, value, found, |text| match text {
+    assign(&mut route.query, value, found, |text| match &*text.to_ascii_lowercase() {
         "all" => Ok(QueryRule::All),
         "ignore" => Ok(QueryRule::Ignore),
-        name => Err(format!(
-            "write \"all\", \"ignore\", or a list of the parameters that count, such as [{name:?}]"
+        _ => Err(format!(
+            "write \"all\", \"ignore\", or a list of the parameters that count, such as [{text:?}]"
         )),
     });
 }
@@ -270,10 +270,10 @@ fn path(text: &str) -> Result<String, String> {
 }
 
 fn host_header(text: &str) -> Result<HostHeader, String> {
-    let name = match text {
+    let name = match &*text.to_ascii_lowercase() {
         "origin" => return Ok(HostHeader::Origin),
         "client" => return Ok(HostHeader::Client),
-        name => name.parse::<Authority>().ok().filter(|_| has_host_characters(name)),
+        _ => text.parse::<Authority>().ok().filter(|_| has_host_characters(text)),
     };
     name.filter(|name| !name.host().is_empty())
         .and_then(|name| HeaderValue::from_str(name.as_str()).ok())

@@ -41,12 +41,7 @@ pub(super) fn read(
                     );
                 }
             }
-            "access" => assign(&mut token.access, value, found, |text| match text {
-                "read" => Ok(TokenAccess::Read),
-                "write" => Ok(TokenAccess::Write),
-                "admin" => Ok(TokenAccess::Admin),
-                _ => Err(format!("{text:?} is no access; choose \"read\", \"write\" or \"admin\"")),
-            }),
+            "access" => assign(&mut token.access, value, found, access),
             _ if node_keys.contains(&name) => found.wrong(
                 &key.span(),
                 format!("{name:?} is a setting of the node; write it above the first table"),
@@ -67,4 +62,13 @@ pub(super) fn read(
         );
     }
     token
+}
+
+fn access(text: &str) -> Result<TokenAccess, String> {
+    match &*text.to_ascii_lowercase() {
+        "read" => Ok(TokenAccess::Read),
+        "write" => Ok(TokenAccess::Write),
+        "admin" => Ok(TokenAccess::Admin),
+        _ => Err(format!("{text:?} is no access; choose \"read\", \"write\" or \"admin\"")),
+    }
 }

@@ -6,8 +6,8 @@ use super::{ConfigError, RouteOptions, TokenOptions};
 use crate::config::settings::{
     MoreSettings, RouteSettings, ServedHost, TokenAccess, TokenSettings, bandwidth,
 };
-use crate::config::units::size;
-use crate::config::values::{listener, path, token, yes_or_no};
+use crate::config::units::{clean, size};
+use crate::config::values::{choice, listener, path, token, yes_or_no};
 
 options! {
     /// Further settings of a node, as typed. In `straightway.toml` the same names with underscores, next to those of
@@ -25,10 +25,10 @@ options! {
         http2: Option<String>, Restart => more.http1_only = !yes_or_no(text)?,
         /// Further name of this node in absolute request targets (`GET http://NAME/KEY`); repeatable
         #[arg(env = "STRAIGHTWAY_HOST", value_name = "NAME", value_delimiter = ',')]
-        host: Vec<String>, Restart => more.hosts.push(ServedHost::new(text.trim())?),
+        host: Vec<String>, Restart => more.hosts.push(ServedHost::new(clean(text))?),
         /// Further header of a PUT that is stored and returned to readers; repeatable
         #[arg(env = "STRAIGHTWAY_KEEP_HEADER", value_name = "NAME", value_delimiter = ',')]
-        keep_header: Vec<String>, Restart => more.keep_headers.add(text.trim())?,
+        keep_header: Vec<String>, Restart => more.keep_headers.add(clean(text))?,
         /// Memory limit of the object index; near it, the oldest objects are evicted [default: 64MiB, or what an existing cache needs]
         #[arg(env = "STRAIGHTWAY_INDEX_MEMORY", value_name = "SIZE")]
         index_memory: Option<String>, Restart => more.index_memory = Some(size(text)?),
@@ -41,19 +41,19 @@ options! {
         /// Web page that may read answers of the data listener and use the admin listener, such as `https://tools.example`; with *, all
         /// pages may read; repeatable. --origins is the older name
         #[arg(env = "STRAIGHTWAY_ALLOW_ORIGIN", value_name = "PAGE", value_delimiter = ',')]
-        allow_origin: Vec<String>, Live => more.allow_origins.push(page_origin(text.trim())?),
+        allow_origin: Vec<String>, Live => more.allow_origins.push(page_origin(clean(text))?),
         /// Require a token to read paths that begin with this, such as / or /builds/; repeatable
         #[arg(env = "STRAIGHTWAY_PRIVATE", value_name = "PATH", value_delimiter = ',')]
-        private: Vec<String>, Live => more.private.push(text.trim().parse()?),
+        private: Vec<String>, Live => more.private.push(clean(text).parse()?),
         /// File with a token that only allows reading private paths
         #[arg(env = "STRAIGHTWAY_READ_TOKEN_FILE", value_name = "FILE")]
         read_token_file: Option<String>, Live => more.tokens.push(TokenSettings::new(token(&path(text))?, TokenAccess::Read)),
         /// Peers that begin each connection with a PROXY header, such as 10.0.0.0/8; with @PORT, on that listener only; repeatable
         #[arg(env = "STRAIGHTWAY_PROXY_PROTOCOL", value_name = "PEERS", value_delimiter = ',')]
-        proxy_protocol: Vec<String>, Restart => more.proxy_protocol.push(text.trim().parse()?),
+        proxy_protocol: Vec<String>, Restart => more.proxy_protocol.push(clean(text).parse()?),
         /// Proxies whose X-Forwarded-For or Forwarded header names the client, such as 10.0.0.0/8; repeatable
         #[arg(env = "STRAIGHTWAY_TRUST_PROXY", value_name = "PEERS", value_delimiter = ',')]
-        trust_proxy: Vec<String>, Restart => more.trust_proxy.push(text.trim().parse()?),
+        trust_proxy: Vec<String>, Restart => more.trust_proxy.push(clean(text).parse()?),
         /// Requests that each client address may send, such as 10/s or 600/m; further ones are answered 429 [default: no limit]
         #[arg(env = "STRAIGHTWAY_LIMIT_REQUESTS", value_name = "RATE")]
         limit_requests: Option<String>, Restart => more.client_limits.requests = Some(text.parse()?),
@@ -63,6 +63,9 @@ options! {
         /// Bytes per second that each client address receives over all its connections, such as 10MiB [default: no limit]
         #[arg(env = "STRAIGHTWAY_LIMIT_BANDWIDTH", value_name = "SIZE")]
         limit_bandwidth: Option<String>, Restart => more.client_limits.bandwidth = Some(bandwidth(text)?),
+        /// Format of the log on standard error: text or json [default: text]
+        #[arg(env = "STRAIGHTWAY_LOG_FORMAT", value_name = "FORMAT")]
+        log_format: Option<String>, Restart => more.json_log = choice(text, "format", &[("text", false), ("json", true)])?,
     }
     tables {
         /// The `[[route]]` tables of the file, which go before `origin`. No flag sets them.
@@ -95,7 +98,7 @@ fn add_origin(routes: &mut Vec<RouteSettings>, text: &str) -> Result<(), String>
 }
 
 fn burst(text: &str) -> Result<u32, String> {
-    let count = text.trim().parse();
+    let count = clean(text).parse();
     count.map_err(|_| format!("{text:?} is no number; write a whole number of requests"))
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 
-use crate::config::units::size;
+use crate::config::units::{clean, size};
 
 /// A single address or a network, such as `10.0.0.0/8`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -83,13 +83,14 @@ impl FromStr for RequestRate {
 
     /// Reads `10`, `10/s`, `600/m` or `1000/h`.
     fn from_str(text: &str) -> Result<Self, String> {
-        let (count, unit) = text.split_once('/').unwrap_or((text, "s"));
+        let plain = clean(text).to_ascii_lowercase();
+        let (count, unit) = plain.split_once('/').unwrap_or((&plain, "s"));
         // nginx writes 10r/s.
         let count = count.trim().trim_end_matches('r').parse().ok();
         let period = match unit.trim() {
-            "s" => Some(Duration::from_secs(1)),
-            "m" => Some(Duration::from_mins(1)),
-            "h" => Some(Duration::from_hours(1)),
+            "s" | "sec" | "second" => Some(Duration::from_secs(1)),
+            "m" | "min" | "minute" => Some(Duration::from_mins(1)),
+            "h" | "hr" | "hour" => Some(Duration::from_hours(1)),
             _ => None,
         };
         let rate = count.zip(period).map(|(count, period)| Self { count, period });
@@ -101,7 +102,8 @@ impl FromStr for RequestRate {
 
 /// Reads bytes per second; `64KiB/s` means the same as `64KiB`.
 pub(in crate::config) fn bandwidth(text: &str) -> Result<u64, String> {
-    match size(text.strip_suffix("/s").unwrap_or(text))? {
+    let text = clean(text);
+    match size(text.strip_suffix("/s").or(text.strip_suffix("/S")).unwrap_or(text))? {
         0 => Err("0 lets nothing through; leave the setting out for no limit".to_owned()),
         bytes => Ok(bytes),
     }
@@ -156,7 +158,7 @@ mod tests {
         }
 
         #[test]
-        fn anything_else_is_refused(text in "[^0-9]{0,6}|0/s|[0-9]{1,3}/[^smh]?") {
+        fn anything_else_is_refused(text in "[^0-9]{0,6}|0/s|[0-9]{1,3}/[^smhSMH]?") {
             prop_assert!(text.parse::<RequestRate>().is_err(), "{}", text);
         }
     }

@@ -11,6 +11,7 @@ use super::{
 /// Settings beyond [`NodeSettings`](super::NodeSettings). The default is how a node behaves without them.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
+#[expect(clippy::struct_excessive_bools, reason = "independent switches")]
 pub struct MoreSettings {
     /// Data listeners that do not encrypt, whether there is a certificate or not; port 0 takes a free port.
     pub listen_plain: Vec<SocketAddr>,
@@ -36,6 +37,8 @@ pub struct MoreSettings {
     /// Origins of pages that may read answers of the data listener and use the admin listener, as with
     /// [`NodeSettings::origins`](super::NodeSettings::origins). `*`: all pages may read.
     pub allow_origins: Vec<String>,
+    /// Whether `straightway serve` writes its log as JSON. A program that embeds a node sets up its own log.
+    pub json_log: bool,
     /// Tokens with limited rights.
     pub tokens: Vec<TokenSettings>,
     /// Prefixes of the paths that need a token for reading.

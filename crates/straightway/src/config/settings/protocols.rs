@@ -1,6 +1,8 @@
 //! Protocols of build tools, which expect other answers than those of a plain cache.
 use std::str::FromStr;
 
+use crate::config::units::clean;
+
 /// A protocol of clients that changes answers of the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -15,7 +17,7 @@ impl FromStr for Protocol {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        match text {
+        match &*clean(text).to_ascii_lowercase() {
             "nx" => Ok(Self::Nx),
             "bazel" => Ok(Self::Bazel),
             _ => Err(format!(
