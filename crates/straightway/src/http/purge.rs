@@ -14,6 +14,7 @@ use super::exchange::Exchange;
 use super::key;
 use super::problem::Problem;
 use crate::auth::Act;
+use crate::objects::names::is_url;
 use crate::state::NodeState;
 
 /// Answers PURGE with 200, also if there was no object.
@@ -61,6 +62,9 @@ pub(crate) async fn purge(node: &NodeState, what: Purge) -> Result<serde_json::V
         let variants = origins.after_purge(&what, varied).await.map_err(failed)?;
         // A key leads either to one response or to variants.
         purged.objects = purged.objects.max(variants);
+        // Each member has responses of its own, which are not counted.
+        let is_own_key = matches!(&what, Purge::Key(key) if !is_url(key));
+        purged.complete &= node.cluster().is_none() || is_own_key;
     }
     Ok(document(purged))
 }
