@@ -94,7 +94,7 @@ fn one_member_asks_for_all_and_a_purge_holds_on_each() {
     let url = |path: &str| format!("{}{path}", origin.url);
     let purge = |at: usize, what: serde_json::Value| {
         let (status, answer) = nodes.purge(at, &what.to_string()).expect("an answer");
-        assert_eq!(status, 200, "{answer}");
+        assert_eq!((status, &answer["complete"]), (200, &false.into()), "{answer}");
     };
     purge(1, serde_json::json!({ "key": url("/a") }));
     everywhere("/a", "response 5");
@@ -137,4 +137,23 @@ fn one_member_asks_for_all_and_a_purge_holds_on_each() {
     nodes.wait_for("its lease is over", |nodes| nodes.ready(0) == Some(503));
     let answer = nodes.client(0).get("/e").expect("an answer");
     assert_eq!(answer.body, format!("response {}", requests + 1).into_bytes());
+}
+
+#[test]
+fn a_request_to_a_frozen_member_is_given_up_before_its_time_limit() {
+    let origin = Counting::start();
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let route = format!("[[route]]\norigin = {:?}\nresponse_timeout = \"1h\"\n", origin.url);
+    std::fs::write(&file, route).expect("written");
+    let nodes = Nodes::start_with(3, &["--config", file.path().to_str().expect("a path")]);
+    nodes.signal(2, "STOP");
+    // The frozen member keeps about a third of them.
+    std::thread::scope(|scope| {
+        for number in 0..24 {
+            let mut client = nodes.client(0);
+            scope.spawn(move || {
+                assert_eq!(client.get(&format!("/{number}")).expect("an answer").status, 200);
+            });
+        }
+    });
 }

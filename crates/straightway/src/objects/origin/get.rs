@@ -92,7 +92,7 @@ impl Origins {
                 }
                 Part::Leads(place) => {
                     // Another client's question may have ended after the look-up.
-                    let again = self.find(&question).await?;
+                    let again = self.find_again(&question).await?;
                     let (head, known) = (question.head(), again.entry.as_slice());
                     if matches!(question.policy().look_up(&head, known, now), Lookup::Serve(_)) {
                         // Clients that have joined repeat their lookup too.

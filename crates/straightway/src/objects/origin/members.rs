@@ -23,6 +23,8 @@ pub(crate) const FROM_MEMBER: HeaderName = HeaderName::from_static("straightway-
 const APPLIED: HeaderName = HeaderName::from_static("straightway-applied");
 /// Additional time for a member, which itself waits for the origin.
 const MARGIN: Duration = Duration::from_secs(5);
+/// How often a request to another member checks that this member can still be reached.
+const KEEPER_CHECK: Duration = Duration::from_millis(500);
 /// How long a member without a serve lease waits for confirmation by a majority.
 const PATIENCE: Duration = Duration::from_secs(2);
 
@@ -71,15 +73,23 @@ impl Members {
         let _ = self.overdue.set(overdue.clone());
     }
 
-    /// The way to the member that keeps the responses with this key; `None`: this one does.
-    pub(super) fn way_to_keeper(&self, key: &str, route: &RouteSettings) -> Option<Route> {
+    /// The member that keeps the responses with this key, and the way to it; `None`: this one does.
+    pub(super) fn keeper(&self, key: &str, route: &RouteSettings) -> Option<(u64, Route)> {
         let keeper = self.cluster.keeper(key)?;
         let origin = address_of(&keeper)?;
         let mut settings = RouteSettings::new(vec![origin]);
         // It waits for the origin itself.
         settings.response_timeout = route.response_timeout + route.connect_timeout + MARGIN;
         settings.stall_timeout = route.stall_timeout + MARGIN;
-        Some(Route::new(settings))
+        Some((keeper.id, Route::new(settings)))
+    }
+
+    /// Returns once another member is responsible for the key. A frozen member, or one without power, closes no connection, so a request
+    /// to it would otherwise wait as long as one to a slow origin.
+    pub(super) async fn keeper_replaced(&self, key: &str, keeper: u64) {
+        while self.cluster.keeper(key).is_some_and(|now| now.id == keeper) {
+            sleep(KEEPER_CHECK).await;
+        }
     }
 
     /// Notes that this member has applied a purge.

@@ -69,10 +69,15 @@ impl Origins {
             && matches!(question.method, Method::GET | Method::HEAD)
             // Nothing is kept of a WebSocket.
             && !question.headers.contains_key(UPGRADE)
-            && let Some(way) = members.way_to_keeper(&question.target.key, &question.route.settings)
+            && let Some((keeper, way)) = members.keeper(&question.target.key, &question.route.settings)
         {
             let request = question.for_member(request.headers());
-            match client.to_members().send(&way, request).await {
+            let to_members = client.to_members();
+            let sent = tokio::select! {
+                sent = to_members.send(&way, request) => sent,
+                () = members.keeper_replaced(&question.target.key, keeper) => Err(OriginError::TimedOut),
+            };
+            match sent {
                 Ok(mut response) => {
                     if !members.may_be_purged(response.headers_mut()) {
                         return Ok(response);
@@ -138,6 +143,15 @@ impl Origins {
             Some(members) => members.is_current().await,
             None => true,
         };
+        self.look_up(question, is_current).await
+    }
+
+    /// As [`Self::find`], right after it: a member that is cut off does not wait for the others a second time.
+    pub(super) async fn find_again(&self, question: &Question) -> Result<Found, CacheError> {
+        self.look_up(question, self.members.as_ref().is_none_or(Members::is_surely_current)).await
+    }
+
+    async fn look_up(&self, question: &Question, is_current: bool) -> Result<Found, CacheError> {
         let by_language = question.policy().match_language;
         let purges = self.fills.purges();
         let found = self.store.find(&question.target.key, &question.headers, by_language).await?;
