@@ -36,7 +36,7 @@ pub struct NodeState {
     pub(crate) tokens: Tokens,
     pub(crate) feed: Feed,
     pub(crate) access: AccessLogger,
-    /// Origins of pages that may talk to the admin listener, besides its own.
+    /// Origins of the web pages that may use the data and admin listeners, besides the node's own pages.
     pages: ArcSwap<Vec<String>>,
     /// Whether there are such pages.
     has_pages: AtomicBool,
