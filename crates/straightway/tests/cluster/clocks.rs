@@ -39,8 +39,7 @@ fn served_everywhere(nodes: &Nodes, path: &str, body: &[u8]) {
 
 fn gone_everywhere(nodes: &Nodes, path: &str) {
     for at in nodes.running() {
-        let answer = nodes.get(at, path, &[]);
-        assert_eq!(answer.status, 404, "{path} from node {at}");
+        nodes.assert_gone(at, path, &[]);
     }
 }
 

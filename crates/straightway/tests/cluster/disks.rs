@@ -131,7 +131,7 @@ fn a_full_disk_ends_one_node_and_no_other() {
     disk.make_room();
     nodes.restart(ON_DISK);
     written.check(&nodes, &[ON_DISK]);
-    assert_eq!(nodes.get(ON_DISK, "/full/0", &[]).status, 404);
+    nodes.assert_gone(ON_DISK, "/full/0", &[]);
 }
 
 #[test]

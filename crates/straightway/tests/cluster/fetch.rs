@@ -199,7 +199,7 @@ fn a_lost_object_is_reported_before_an_answer_begins() {
         });
     }
     for at in 0..3 {
-        assert_eq!(nodes.get(at, "/lost", &[linearizable]).status, 404, "node {at}");
+        nodes.assert_gone(at, "/lost", &[linearizable]);
     }
     let again = nodes.client(other).put("/lost", b"again").expect("an answer");
     assert!([201, 204].contains(&again), "{again}");

@@ -47,7 +47,7 @@ fn a_first_node_brings_its_cache_along_and_one_that_joins_does_not() {
             assert_eq!(answer.header("content-type"), Some("text/x-old"));
             assert_eq!(answer.header("x-amz-meta-from"), Some("before"));
         }
-        assert_eq!(nodes.get(at, "/theirs", &[]).status, 404);
+        nodes.assert_gone(at, "/theirs", &[]);
     };
     for at in 0..3 {
         served(&nodes, at);
@@ -60,7 +60,7 @@ fn a_first_node_brings_its_cache_along_and_one_that_joins_does_not() {
     nodes.restart(0);
     nodes.wait_for("it is ready", |nodes| nodes.ready(0) == Some(200));
     for (path, _) in own {
-        assert_eq!(nodes.get(0, path, &[]).status, 404, "{path}");
+        nodes.assert_gone(0, path, &[]);
     }
 }
 

@@ -170,7 +170,8 @@ impl Nodes {
         self.node(at).client()
     }
 
-    /// The answer to a GET, repeated while it is 503: the node may have to ask the leader, and there may be none at the moment.
+    /// The answer to a GET, repeated while it is 503. No single reason can be required: on a busy machine the node may find no leader, or
+    /// may not reach a holder of the bytes in time. For a key without an object, use the stricter [`Self::assert_gone`].
     pub fn get(&self, at: usize, path: &str, headers: &[(&str, &str)]) -> Answer {
         let mut answer = None;
         self.wait_for("an answer other than 503", |nodes| {
@@ -179,6 +180,23 @@ impl Nodes {
             answer.is_some()
         });
         answer.expect("an answer")
+    }
+
+    /// Asserts that a node answers 404. Only the 503 for a missing majority is waited out, because every miss needs a majority and a busy
+    /// machine may cause an election. Any other 503 fails, such as that of a node which still looks for the bytes of a purged object.
+    pub fn assert_gone(&self, at: usize, path: &str, headers: &[(&str, &str)]) {
+        self.wait_for("a majority confirms the miss", |nodes| {
+            let got = nodes.client(at).request("GET", path, headers, None).expect("an answer");
+            let detail = if got.status == 503 { &got.body[..] } else { &b""[..] };
+            let detail = String::from_utf8_lossy(detail);
+            let no_majority = detail.contains("the cluster has no leader");
+            assert!(
+                got.status == 404 || no_majority,
+                "{path} from node {at}: {} {detail}",
+                got.status
+            );
+            !no_majority
+        });
     }
 
     pub fn running(&self) -> Vec<usize> {

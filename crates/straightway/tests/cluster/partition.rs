@@ -99,8 +99,7 @@ fn partition(
     });
     for at in nodes.running() {
         for path in &paths {
-            let answer = nodes.get(at, path, &[]);
-            assert_eq!(answer.status, 404, "{path} from node {at}");
+            nodes.assert_gone(at, path, &[]);
         }
     }
     insist("a put there", || nodes.client(lonely).put(&new, b"newest"));
