@@ -23,11 +23,22 @@ fn put_some(nodes: &Nodes) -> Vec<String> {
             assert_eq!(nodes.client(n % 3).delete(path).expect("an answer"), 204, "{path}");
         }
     }
+    let mut needs_repair_without = [false; 3];
     for path in &paths {
-        let holders = (0..3).filter(|at| nodes.holds(*at, path)).count();
-        // A slow copy causes a third one.
-        assert!(holders >= 2, "{path}: {holders}");
+        let holders: Vec<usize> = (0..3).filter(|at| nodes.holds(*at, path)).collect();
+        // Exactly two cannot be required of each object, because a third copy is correct if all its attempts were slow.
+        assert!(holders.len() >= 2, "{path}: {holders:?}");
+        if holders.len() == 2 {
+            for at in holders {
+                needs_repair_without[at] = true;
+            }
+        }
     }
+    // Otherwise a test could pass without any repair.
+    assert_eq!(
+        needs_repair_without, [true; 3],
+        "each node holds an object that has only two copies"
+    );
     paths
 }
 
