@@ -111,7 +111,8 @@ async fn when_everything_is_pinned_a_store_fails_in_bounded_time_and_recovers() 
     }
     assert!(cache.stats().no_space > 0);
     drop(held);
-    // Freeing space needs a flush, which may take longer than a store waits here. Then the next store finds the space.
+    // A single store cannot be required to succeed: freeing space needs a flush, which may take longer than the 200 ms that a store waits
+    // here. Nothing else can be awaited first, because the reclaimer need not free this much before a store asks for it.
     let deadline = Instant::now() + PATIENCE;
     let stored = loop {
         match cache.store("after", body(9, 700 * KIB)).await {

@@ -164,7 +164,8 @@ async fn an_idle_cache_makes_room_for_more_purges() {
         tokio::task::yield_now().await;
     }
     drop(upload);
-    // There is room after a sweep and a checkpoint. On a busy disk they may take longer than a purge waits.
+    // There is room after a sweep and a checkpoint. A single purge cannot be required to succeed, because on a busy disk they may take
+    // longer than its ten seconds. Counting checkpoints does not help, because one that began before the sweep ended keeps the rules.
     let deadline = Instant::now() + PATIENCE;
     let purged = loop {
         match cache.purge(Purge::Tag("one more".into())).await {

@@ -19,7 +19,8 @@ fn alone() -> MutexGuard<'static, ()> {
     ALONE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Silence is not what is tested: on a busy machine a ping would come between the events.
+/// Limits without pings, because on a busy machine a ping could arrive between the events that a test expects. `server/feed_peers.rs`
+/// tests pings with a short interval.
 fn limits() -> FeedLimits {
     FeedLimits {
         flush_window: Duration::ZERO,

@@ -31,7 +31,8 @@ impl Scratch {
         self.dir.path().join("test.cache")
     }
 
-    /// Stores wait for space without a limit, because freeing space needs a flush.
+    /// Stores wait up to [`PATIENCE`] for space, because freeing space needs a flush, and a shorter limit would assert the speed of the
+    /// disk. A store that never gets space still fails. Tests of the limit itself set their own `pin_wait`.
     pub fn builder(&self, size: usize) -> CacheBuilder {
         RawDiskCache::builder(self.path()).size(size as u64).pin_wait(PATIENCE)
     }

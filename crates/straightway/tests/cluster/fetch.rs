@@ -17,8 +17,10 @@ fn start() -> Nodes {
     Nodes::start_with(3, &["--copies", "2"])
 }
 
-/// Puts an object that two nodes hold. A slow `PUT` may get a third copy after its answer, so it is deleted and repeated. If every
-/// attempt is slow, an object is accepted that no third node has yet.
+/// Puts an object that two nodes hold. A slow `PUT` may get a third copy after its answer, so it is deleted and repeated.
+///
+/// From the fifth attempt on, a slow `PUT` is accepted too, because requiring a fast one would assert the speed of the machine. The
+/// precondition itself is always checked: this fails unless one node lacks the object.
 fn put(nodes: &Nodes, at: usize, path: &str, len: usize) -> Vec<u8> {
     let body = body_of(path, 1, len);
     let patience = HEDGE + Duration::from_secs((len >> 24) as u64);

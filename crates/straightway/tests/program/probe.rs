@@ -42,8 +42,9 @@ fn straightway(arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_straightway")).args(arguments).output().expect("runs")
 }
 
-/// Quick where all is answered, and patient with a busy machine: a listener that has no turn for a while answers late, and
-/// what arrives meanwhile has to find room.
+/// Options for a short run. The rate is low and the timeouts are long, because on a busy machine the listener may not run for a while: its
+/// answers are late then, and its socket buffer must hold the probes that arrive meanwhile. Stricter values would test the scheduler. The
+/// timeouts cost no time while every probe is answered.
 fn quick() -> Options {
     Options {
         sizes: vec![64, 1200],
