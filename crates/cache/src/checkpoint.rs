@@ -32,7 +32,7 @@ pub(crate) fn run(engine: &Engine) {
         if wanted && let Err(error) = write(engine) {
             pause = AGAIN;
             engine.counters.io_errors.add(1);
-            tracing::error!(%error, "a checkpoint could not be written; the journal keeps what it would hold");
+            tracing::error!(%error, "a checkpoint could not be written; the journal keeps all changes until another attempt succeeds");
         }
     }
 }

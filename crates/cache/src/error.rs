@@ -66,7 +66,7 @@ pub enum CacheError {
         source: Box<dyn std::error::Error + Send + Sync>,
     },
     /// The object changed, or exists, although the caller asked for the opposite.
-    #[error("{key:?} is not in the state that the caller asked for; look it up again")]
+    #[error("{key:?} does not meet the precondition of the change; look it up again")]
     PreconditionFailed {
         /// The object's key.
         key: String,
@@ -155,7 +155,7 @@ pub enum CacheError {
     },
     /// The buffer pool is exhausted and its policy is to fail.
     #[error(
-        "no buffer to work in; lower the number of concurrent transfers or raise the pool's limit"
+        "no buffer is available; lower the number of concurrent transfers or raise the pool's limit"
     )]
     Buffer(#[from] straightway_buffer::BufferError),
     /// Too many purges in a short time: the sweep removes the objects of earlier ones first.

@@ -197,7 +197,7 @@ impl Check<'_> {
             && hash_key(&self.superblock.secret, view.key()) == hash
             && Location::seq_low(view.seq()) == location.seq_bits();
         if !genuine && is_object {
-            let what = "the header is not the one that the index means".to_owned();
+            let what = "the header does not match the index entry".to_owned();
             self.damaged(Some(view.key()), offset, what);
         }
         let purged = |rule: &Rule| rule.covers(view.generation(), view.key(), view.tags());

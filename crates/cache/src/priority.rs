@@ -32,6 +32,6 @@ pub fn run_promptly() -> io::Result<()> {
 pub(crate) fn run_after_others() {
     #[cfg(target_os = "linux")]
     if let Err(error) = crate::sys::schedule::set_share(LONGER, 19) {
-        tracing::debug!(%error, "a thread that reads the disk runs as often as those that answer requests");
+        tracing::debug!(%error, "the priority of a disk thread could not be lowered");
     }
 }

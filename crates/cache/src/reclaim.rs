@@ -33,7 +33,9 @@ const SPARE_SHARE: (u64, u64) = (1, 2);
 pub(crate) fn run(engine: &Arc<Engine>) {
     let evacuation = match Evacuation::new(engine) {
         Ok(evacuation) => evacuation,
-        Err(error) => return tracing::error!(%error, "no buffer to copy small objects in"),
+        Err(error) => {
+            return tracing::error!(%error, "the reclaimer could not allocate its copy buffer and has stopped, so no space will be freed; restart with more memory");
+        }
     };
     let mut reclaimer = Reclaimer {
         engine,
@@ -116,7 +118,7 @@ impl Reclaimer<'_> {
         if crowded && !self.crowded {
             tracing::warn!(
                 entries = self.engine.index.len(),
-                "the index is full: the oldest objects give way although there is space; give it more memory, or make the cache file anew if it is an old one"
+                "the index is full: the oldest objects are evicted although there is space; raise --index-memory, or make a new cache file if an earlier version made this one"
             );
         }
         self.crowded |= crowded;
@@ -295,7 +297,9 @@ impl Reclaimer<'_> {
         let mut any = false;
         for (one, answer) in freed {
             if !matches!(answer.blocking_recv(), Ok(Ok(_))) {
-                tracing::error!("the freeing of a segment could not be journaled; it stays");
+                tracing::error!(
+                    "the freeing of a segment could not be journaled; its space is not reused yet"
+                );
                 self.keep(&one.segment);
                 continue;
             }

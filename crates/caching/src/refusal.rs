@@ -11,11 +11,11 @@ use crate::directives::{DirectiveScope, ResponseDirectives};
 #[non_exhaustive]
 pub enum NotStored {
     /// The request was neither `GET` nor a `POST` whose response answers later `GET` requests (RFC 9110 §9.3.3).
-    #[error("the method does not allow it")]
+    #[error("the request method does not allow storing the response")]
     Method,
     /// The status is 1xx or 304, which are no responses of their own, or 412 or 416, which answer a condition or range of this
     /// request, or 428, 429, 431 or 511, which must not be stored (RFC 6585 §3 to §6).
-    #[error("the status code belongs to this request alone")]
+    #[error("a response with this status code is valid only for this request")]
     Status,
     /// The response has `must-understand`, and the status code is not known (RFC 9111 §5.2.2.3).
     #[error("the response has must-understand and an unknown status code")]

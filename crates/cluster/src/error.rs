@@ -88,7 +88,7 @@ pub enum ClusterError {
     },
     /// There is no leader, or no majority that answers.
     #[error(
-        "the cluster has no leader that a majority follows (waited {waited:?}); the members that run are not enough, or cannot reach each other"
+        "the cluster has no leader that a majority follows (waited {waited:?}); too few members are running, or they cannot reach each other"
     )]
     NoQuorum {
         /// Time spent waiting.

@@ -154,7 +154,7 @@ pub enum WireError {
         reason: String,
     },
     /// A bounded queue or table has no room.
-    #[error("{what} is full; try again when something has left it")]
+    #[error("{what} is full; try again later")]
     Full {
         /// Its name.
         what: &'static str,

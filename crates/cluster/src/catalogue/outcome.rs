@@ -39,21 +39,21 @@ pub enum Outcome {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, Archive, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum Refusal {
-    /// Its bytes are no command.
-    #[error("the bytes are no command")]
+    /// The bytes are not a valid command.
+    #[error("the bytes are not a valid command")]
     Malformed,
     /// A part of the command is over its limit.
     #[error("a part of the command is over its limit")]
     Limit,
-    /// The node that sent the request is no member.
-    #[error("the node that asks is no member of the cluster; let it join again")]
+    /// The node that sent the request is not a member.
+    #[error("the requesting node is not a member of the cluster; let it join again")]
     NotAMember,
     /// The node has restarted since it sent the request.
-    #[error("the node has started again since it asked")]
+    #[error("the node has restarted since it sent the request")]
     OldBoot,
     /// Too many later requests of the node were answered, so this one's answer is forgotten.
     #[error(
-        "the request is too old to tell whether it was answered; look at the object, then ask again"
+        "the request is too old to tell whether it took effect; check the object, then send the request again"
     )]
     Forgotten,
     /// The object is under another key.
@@ -82,10 +82,10 @@ pub enum Refusal {
     )]
     StorageInUse,
     /// The cluster has the maximum number of members.
-    #[error("the cluster has as many members as it may have (64)")]
+    #[error("the cluster has reached its limit of 64 members")]
     TooManyMembers,
     /// The cluster has the maximum number of tickets.
-    #[error("as many tickets as there may be (256) wait to be used; wait until some expire")]
+    #[error("the limit of 256 unused tickets is reached; wait until some expire")]
     TooManyTickets,
     /// There is no member of this number.
     #[error("there is no such member")]
@@ -128,7 +128,7 @@ pub enum Event {
 pub struct Applied {
     /// Its index in the log.
     pub index: u64,
-    /// The id of its request; `None`: the bytes are no command.
+    /// The id of its request; `None`: the bytes are not a valid command.
     pub request: Option<RequestId>,
     /// The request had been answered before. `outcome` is that answer, and nothing happened.
     pub duplicate: bool,

@@ -169,11 +169,11 @@ impl SnapshotReader {
         let key_len = usize::from(u16::from_le_bytes([k0, k1]));
         let value_len = usize::try_from(u32::from_le_bytes([v0, v1, v2, v3])).unwrap_or(usize::MAX);
         if key_len > limits::KEY || value_len > VALUE {
-            return Err(invalid("a row is longer than rows are"));
+            return Err(invalid("a row is over the length limit"));
         }
         let table = Table::from_number(table)
             .filter(|table| *table >= self.table)
-            .ok_or_else(|| invalid("a row is of no table that may follow"))?;
+            .ok_or_else(|| invalid("a row belongs to an unknown table, or is out of order"))?;
         let (Some(key), Some(value)) =
             (rest.get(..key_len), rest.get(key_len..key_len + value_len))
         else {
@@ -191,8 +191,8 @@ impl SnapshotReader {
         let archive = rows::open(key, value)
             .ok_or_else(|| invalid(format!("a row of table {} is damaged", table.name())))?;
         if (table, key) == (Table::Meta, STATE_KEY) {
-            let (meta, _) = rows::read_meta(archive)
-                .ok_or_else(|| invalid("what it says of itself is damaged"))?;
+            let (meta, _) =
+                rows::read_meta(archive).ok_or_else(|| invalid("its metadata is damaged"))?;
             let cluster = meta.cluster;
             self.found = Some((mark_of(meta), cluster));
         }

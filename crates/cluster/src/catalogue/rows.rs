@@ -255,7 +255,7 @@ impl Loader {
         let archive = open(key, value)
             .ok_or_else(|| format!("the checksum of a row of table {} is wrong", table.name()))?;
         self.take(table, key, archive)
-            .ok_or_else(|| format!("a row of table {} is no valid record", table.name()))?
+            .ok_or_else(|| format!("a row of table {} is not a valid record", table.name()))?
     }
 
     /// `None`: the archive is not valid, or is under the wrong key.

@@ -280,7 +280,7 @@ impl Core {
     /// Stands for election at once, because an only voter need not wait.
     pub fn campaign(&mut self) {
         if let Err(error) = self.raw.campaign() {
-            tracing::debug!(%error, "no election");
+            tracing::debug!(%error, "an election could not be started");
         }
     }
 

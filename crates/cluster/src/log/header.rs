@@ -89,7 +89,7 @@ impl Header {
         };
         if header.storage != storage {
             let reason = format!(
-                "{} belongs to storage {}, and this node's is {storage}; give it back the data folder that is its own",
+                "{} belongs to storage {}, and this node's is {storage}; start the node with its own data folder",
                 path.display(),
                 header.storage,
             );
@@ -99,7 +99,7 @@ impl Header {
             return Err(corrupt("the name is another segment's"));
         }
         if header.len != segment.len() as u64 {
-            return Err(corrupt("it is not as long as it was made"));
+            return Err(corrupt("its length differs from the one in its header"));
         }
         Ok(header)
     }

@@ -64,7 +64,7 @@ impl Mesh {
         let mac = mac_address(key);
         if id == self.config.me || mac == self.mac {
             return Err(ClusterError::Config {
-                what: format!("member {id} is this node; it is no peer of itself"),
+                what: format!("member {id} is this node; it cannot be its own peer"),
             });
         }
         if let Some(peer) = self.peers.iter_mut().find(|peer| peer.id == id) {

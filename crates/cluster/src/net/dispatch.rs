@@ -57,7 +57,7 @@ impl Dispatcher {
             _ => false,
         };
         if !placed {
-            let text = format!("a {kind:?} has no place on the {lane:?} lane");
+            let text = format!("a {kind:?} is not allowed on the {lane:?} lane");
             return Err(Refused::new(Refusal::Message, CloseCode::Protocol, text));
         }
         let event = self.handler.process_message_zero_copy(peer.id, frame, &mut self.out)?;
@@ -83,7 +83,12 @@ impl Dispatcher {
             }
             Some(Event::Refused(error)) => Err(refused(&error)),
             Some(Event::Closed(notice) | Event::PeerError(notice)) => {
-                tracing::info!(peer = peer.id, notice.code, notice.text, "a notice");
+                tracing::info!(
+                    peer = peer.id,
+                    notice.code,
+                    notice.text,
+                    "a member reported an error or closed the connection"
+                );
                 Ok(())
             }
             Some(Event::Pong(id)) => {
@@ -158,7 +163,7 @@ impl Inbox {
         let expected =
             if kind == RaftType::MsgSnapshot { Some(Lane::Append) } else { lane_of(kind) };
         if expected != Some(lane) {
-            return Err(wrong(format!("a {kind:?} has no place on the {lane:?} lane")));
+            return Err(wrong(format!("a {kind:?} is not allowed on the {lane:?} lane")));
         }
         // Copied, so that the short mark of a read does not keep the whole frame in memory.
         if !message.context.is_empty() {

@@ -48,7 +48,7 @@ async fn answer(
             // The log takes only commands that every state machine can read, and only from the member whose number they bear.
             let command = Command::view(&payload)?;
             if command.request.node != peer {
-                let reason = "a command that bears another member's number".to_owned();
+                let reason = "the command has another member's number".to_owned();
                 return Err(ClusterError::Refused { reason });
             }
             leader.ask_driver(|answer| Input::Propose(payload, answer)).await.map(done)

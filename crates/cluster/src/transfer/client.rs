@@ -158,7 +158,7 @@ impl Transfers {
         };
         drop(permit);
         let Part::Response(answer) = answer.map_err(|error| at(peer, error))? else {
-            return Err(invalid(&"something else where its answer should be"));
+            return Err(invalid(&"another frame came in place of its answer"));
         };
         match (decode_answer(&answer)?, trailer) {
             (Answer::Stored { digest }, Some(trailer)) => Ok((trailer, digest)),
@@ -177,7 +177,7 @@ impl Transfers {
         sender.finish();
         let answer = receiver.next(PROGRESS).await.map_err(|error| at(peer, error))?;
         let Part::Response(answer) = answer else {
-            return Err(invalid(&"something else where its answer should be"));
+            return Err(invalid(&"another frame came in place of its answer"));
         };
         Ok((decode_answer(&answer)?, Body::new(receiver), permit))
     }

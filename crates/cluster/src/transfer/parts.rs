@@ -187,7 +187,9 @@ impl Parts {
             MessageType::StreamChunk => CHUNK_BYTES,
             MessageType::Request | MessageType::Response => MAX_TALK,
             MessageType::StreamEnd | MessageType::Heartbeat => 0,
-            other => return Err(invalid(&format_args!("a {other:?} has no place in a transfer"))),
+            other => {
+                return Err(invalid(&format_args!("a {other:?} is not allowed in a transfer")));
+            }
         };
         if len > limit {
             let (len, limit) = (len as u64, limit as u64);

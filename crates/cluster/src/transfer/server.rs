@@ -110,7 +110,7 @@ impl TransferServer {
         mut receiver: Receiver,
     ) -> Result<(), ClusterError> {
         let Part::Request(opening) = receiver.next(PROGRESS).await? else {
-            return Err(invalid(&"it does not begin with what is wanted"));
+            return Err(invalid(&"it does not begin with a request"));
         };
         match decode_opening(&opening)? {
             Opening::Push { id, info } => {

@@ -115,7 +115,7 @@ impl Body {
             }
             Part::End { aborted: false } => {
                 let Part::Request(trailer) = self.receiver.next(PROGRESS).await? else {
-                    return Err(invalid(&"something else where its trailer should be"));
+                    return Err(invalid(&"another frame came in place of its trailer"));
                 };
                 let trailer = decode_trailer(&trailer)?;
                 if trailer.len != self.len {
@@ -128,7 +128,7 @@ impl Body {
                 Ok(Piece::End(trailer))
             }
             Part::Request(_) | Part::Response(_) | Part::Alive => {
-                Err(invalid(&"something else where its body should be"))
+                Err(invalid(&"another frame came in place of its body"))
             }
         }
     }

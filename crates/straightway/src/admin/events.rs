@@ -159,7 +159,9 @@ fn upgrade(
                 let subscriber = Subscriber { stream, unread, agreed, deflate, wanted };
                 hand_over(&node, reserved, subscriber);
             }
-            Err(error) => tracing::debug!(%error, "a subscriber went away while it was upgraded"),
+            Err(error) => {
+                tracing::debug!(%error, "a subscriber disconnected during the WebSocket upgrade")
+            }
         }
     });
     Ok(response)

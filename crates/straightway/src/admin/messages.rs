@@ -60,10 +60,10 @@ pub(super) async fn read_json<T: DeserializeOwned>(
         } else {
             StatusCode::BAD_REQUEST
         };
-        Problem::new(status, "the body could not be taken; send a small JSON object")
+        Problem::new(status, "the body could not be read; send a small JSON object")
     })?;
     serde_json::from_slice(&body.to_bytes()).map_err(|error| {
-        let detail = format!("the body is not a JSON object of what is known here: {error}");
+        let detail = format!("the body is not a JSON object with the expected fields: {error}");
         Problem::new(StatusCode::BAD_REQUEST, detail)
     })
 }

@@ -137,7 +137,9 @@ async fn serve(
     };
     match result {
         Ok(Err(error)) => tracing::debug!(%error, "an admin connection ended early"),
-        Err(_) => tracing::debug!("an admin connection that would not end was closed"),
+        Err(_) => tracing::debug!(
+            "an admin connection was closed because it did not end in time at shutdown"
+        ),
         Ok(Ok(())) => {}
     }
 }

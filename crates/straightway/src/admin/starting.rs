@@ -55,7 +55,9 @@ async fn accept(listener: TcpListener, mut stop: watch::Receiver<bool>) -> TcpLi
             Ok((stream, permit)) => drop(tokio::spawn(async move {
                 // One answer for each connection, because the next request may reach the started node.
                 if timeout(HEADER_TIMEOUT, serve(stream)).await.is_err() {
-                    tracing::debug!("an admin connection that asked nothing was closed");
+                    tracing::debug!(
+                        "an admin connection was closed because no request came in time"
+                    );
                 }
                 drop(permit);
             })),

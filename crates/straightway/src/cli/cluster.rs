@@ -129,7 +129,7 @@ fn status(global: &Global, status: &Value) -> Result<(), Failure> {
         if status["lease"]["held"] == true {
             "lease held"
         } else {
-            "no lease: hits are asked for first"
+            "no lease: each hit needs a majority"
         },
     ))?;
     let number = |value: &Value| value.as_u64().map_or_else(|| "-".to_owned(), |n| n.to_string());

@@ -43,8 +43,11 @@ impl Fsck {
         if quiet {
             return Ok(());
         }
-        let verdict =
-            if report.is_clean() { "clean" } else { "DAMAGED: what is listed is served as a miss" };
+        let verdict = if report.is_clean() {
+            "clean"
+        } else {
+            "DAMAGED: the listed objects are served as misses"
+        };
         print_line(&format!(
             "{}: {verdict}; {} objects of {}, {} of {} regions in use",
             self.file.display(),

@@ -120,7 +120,7 @@ fn line(event: &Value, color: bool) -> String {
             _ => text("key"),
         },
         "gap" if event["reason"] == "restarted" => {
-            "the node was restarted; what happened in between may be missing".to_owned()
+            "the node was restarted; events since the last one may be missing".to_owned()
         }
         "gap" => format!(
             "{} to {} are missing ({})",

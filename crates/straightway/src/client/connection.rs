@@ -385,7 +385,7 @@ pub(super) async fn refused(method: Method, key: &str, reply: Reply) -> ClientEr
     let mut detail = detail_of(status, &reply.text(64 * 1024).await);
     if status == StatusCode::UNAUTHORIZED {
         let why = if showed_token {
-            "the node does not know the token of --token-file; give the file with the node's"
+            "the node does not know the token of --token-file; give the file that holds the node's token"
         } else {
             "the node asks for a token; give the file that holds it with --token-file"
         };

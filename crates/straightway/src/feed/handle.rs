@@ -40,7 +40,7 @@ pub enum FeedError {
     #[error("the feed's types or buffers cannot be set up")]
     Codec(#[from] CodecError),
     /// Sockets or threads.
-    #[error("the system refused what the feed's thread needs")]
+    #[error("the system refused a resource for the feed's thread")]
     Io(#[from] std::io::Error),
 }
 

@@ -108,7 +108,7 @@ impl Hub {
             if let Err(error) = self.poll.poll(&mut events, Some(self.patience()))
                 && error.kind() != io::ErrorKind::Interrupted
             {
-                tracing::error!(%error, "the feed's sockets cannot be watched; it ends");
+                tracing::error!(%error, "polling the feed's sockets failed; the feed stops");
                 return;
             }
             for event in &events {

@@ -33,7 +33,7 @@ impl Hub {
         self.catch_up();
         for joining in joining {
             if let Err(error) = self.take_in(joining) {
-                tracing::debug!(%error, "a subscriber went away at once");
+                tracing::debug!(%error, "a new subscriber could not be added");
             }
         }
     }

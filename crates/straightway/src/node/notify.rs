@@ -19,7 +19,9 @@ pub(super) fn reloading() {
     // systemd 253 and later takes the message only with the time in it.
     match NotifyState::monotonic_usec_now() {
         Ok(now) => send(&[NotifyState::Reloading, now]),
-        Err(error) => tracing::debug!(%error, "the service manager is not told of the reload"),
+        Err(error) => {
+            tracing::debug!(%error, "the service manager could not be notified of the reload")
+        }
     }
 }
 
@@ -35,7 +37,7 @@ pub(super) fn stopping() {
 
 fn send(message: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(message) {
-        tracing::warn!(%error, "the service manager cannot be told how the node is");
+        tracing::warn!(%error, "the node's status could not be sent to the service manager");
     }
 }
 

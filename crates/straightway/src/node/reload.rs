@@ -121,7 +121,9 @@ impl Reloader {
                 tracing::warn!(error, "the renewed certificate cannot be used; the old one stays");
             }
             Ok(None) => {}
-            Err(error) => tracing::warn!(%error, "the certificate could not be looked at"),
+            Err(error) => {
+                tracing::warn!(%error, "the certificate files could not be checked for changes")
+            }
         }
     }
 
@@ -203,7 +205,7 @@ fn tell(outcome: &Outcome) {
         }
         Err(error) => {
             let error: &dyn Error = error;
-            tracing::error!(error, "the settings were not read again");
+            tracing::error!(error, "the settings could not be reloaded");
         }
     }
 }

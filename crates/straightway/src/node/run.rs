@@ -55,7 +55,7 @@ async fn run_until_stopped(
                 asked = signals.next() => match asked {
                     // No client was served yet. The next start continues the work, as after a crash.
                     Asked::Stop(signal) => {
-                        tracing::info!(signal, "ended before it was ready");
+                        tracing::info!(signal, "the node was stopped while it was starting");
                         return Ok(());
                     }
                     Asked::Reload => tracing::info!("SIGHUP is ignored while the node starts"),

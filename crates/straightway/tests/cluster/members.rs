@@ -127,7 +127,7 @@ fn from_one_to_three_to_five_to_three_under_load() {
             });
             assert_eq!(again.child.wait().expect("its end").code(), Some(1));
         }
-        assert!(nodes.log(at).contains("or so say members"), "{}", nodes.log(at));
+        assert!(nodes.log(at).contains("according to members"), "{}", nodes.log(at));
     }
     wait_for_voters(&nodes, 0, 3);
     for at in 0..3 {

@@ -191,7 +191,7 @@ fn any_tail_is_cut() {
     }
     disk.edit(&name, |bytes| bytes.truncate(full + 100));
     let error = open(&disk).unwrap_err().to_string();
-    assert!(error.contains("it is not as long as it was made"), "{error}");
+    assert!(error.contains("its length differs from the one in its header"), "{error}");
 }
 
 proptest! {

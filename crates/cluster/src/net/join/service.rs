@@ -87,16 +87,16 @@ pub enum JoinRefusal {
     #[error("the ticket is for another cluster")]
     WrongCluster,
     /// The joiner does not hold the ticket.
-    #[error("the proof that the ticket is held does not match")]
+    #[error("the node could not prove that it has the ticket")]
     BadProof,
     /// The joiner's description of itself is not valid.
-    #[error("what the node says of itself is not valid: {0}")]
+    #[error("the join request is not valid: {0}")]
     Invalid(String),
     /// The cluster does not take this node.
     #[error("{0}")]
     Denied(String),
     /// The cluster cannot admit any node at the moment.
-    #[error("not now: {0}")]
+    #[error("the cluster cannot admit a node now: {0}")]
     NotNow(String),
 }
 

@@ -72,6 +72,6 @@ async fn judge(watch: Weak<RemovalWatch>) {
     let Some(watch) = watch.upgrade() else { return };
     let by = watch.majority().unwrap_or_default();
     watch.health.fail(format!(
-        "has been removed from the cluster, or so say members {by:?}; empty its data folder and let it join again"
+        "has been removed from the cluster, according to members {by:?}; empty its data folder and let it join again"
     ));
 }

@@ -134,7 +134,7 @@ fn encode(objects: impl Iterator<Item = ObjectId>) -> Bytes {
 fn decode(bytes: &[u8]) -> Result<impl Iterator<Item = ObjectId>, ClusterError> {
     let (ids, rest) = bytes.as_chunks::<ID_BYTES>();
     if !rest.is_empty() {
-        let reason = format!("{} bytes are no list of objects", bytes.len());
+        let reason = format!("{} bytes are not a list of objects", bytes.len());
         return Err(ClusterError::Invalid { what: "a question after objects", reason });
     }
     Ok(ids.iter().map(|id| ObjectId::from_bytes(*id)))

@@ -30,7 +30,7 @@ impl Mesh {
         let (handle, mut events) = start(socket, MeshConfig::new(me, key))?;
         tokio::spawn(async move {
             while let Some(event) = events.recv().await {
-                tracing::info!(?event, "mesh");
+                tracing::info!(?event, "the mesh reported an event");
             }
         });
         let mesh = Self { me, handle, secrets: Mutex::default() };

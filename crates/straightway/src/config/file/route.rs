@@ -239,11 +239,11 @@ fn path(text: &str) -> Result<String, String> {
     }
     if let Some(prefix) = text.strip_suffix('*') {
         return Err(format!(
-            "a path is the beginning of those that the route takes; write {prefix:?} without the star"
+            "path is a prefix and takes no wildcard; write {prefix:?} without the star"
         ));
     }
     if text.contains(['?', '#']) {
-        return Err("a path has no ? and no #; leave out what begins with it".into());
+        return Err("a path has no ? and no #; leave out the query or fragment".into());
     }
     let encoded = utf8_percent_encode(text, ENCODED).to_string();
     if encoded != text {
@@ -337,9 +337,7 @@ fn field_name(text: &str, of_request: bool) -> Result<HeaderName, String> {
         );
     }
     if of_request && OF_CACHE.contains(&name.as_str()) {
-        return Err(format!(
-            "{name} follows from what is stored and is made by the node; leave it out"
-        ));
+        return Err(format!("{name} is set by the node from the stored response; leave it out"));
     }
     Ok(name)
 }

@@ -70,7 +70,7 @@ impl FromStr for PathPrefix {
         }
         if let Some(prefix) = text.strip_suffix('*') {
             return Err(format!(
-                "a path is the beginning of those that are meant; write {prefix:?} without the star"
+                "a path is a prefix and takes no wildcard; write {prefix:?} without the star"
             ));
         }
         let path = percent_decode_str(text)

@@ -47,6 +47,6 @@ async fn complete(cache: &RawDiskCache, entry: &Entry, object: &Object, attribut
     let ttl = (entry.expires_ms != 0).then(|| Duration::from_millis(left_ms));
     if let Err(error) = cache.renew(object, attributes, ttl).await {
         // Another reader was first, or the next one tries again.
-        tracing::debug!(key = %entry.key, %error, "a copy is not completed");
+        tracing::debug!(key = %entry.key, %error, "the headers could not be added to the local copy");
     }
 }

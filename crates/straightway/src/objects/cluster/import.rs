@@ -80,7 +80,10 @@ pub(crate) async fn run(
         }
         if told.elapsed() >= PROGRESS_INTERVAL {
             told = Instant::now();
-            tracing::info!(objects = done.objects, "the cache is made part of the cluster");
+            tracing::info!(
+                objects = done.objects,
+                "importing the objects of the cache into the cluster"
+            );
         }
     }
     discard(cache, &mut gone).await;
@@ -133,10 +136,12 @@ impl Done {
             (false, 0) => {}
             (false, _) => tracing::warn!(
                 objects,
-                "what the cache held before this node joined has been removed"
+                "every object stored before this node joined has been removed"
             ),
             (true, 0) if self.left_out.is_empty() && evicted == 0 => {}
-            (true, _) => tracing::info!(objects, "what the cache held is the cluster's now"),
+            (true, _) => {
+                tracing::info!(objects, "the objects of the cache were imported into the cluster")
+            }
         }
         for (reason, objects) in &self.left_out {
             tracing::warn!(
@@ -177,7 +182,7 @@ async fn insist(
                 error @ (ClusterError::Invalid { .. } | ClusterError::Config { .. }),
             )) => return Err(error.into()),
             Err(error) if tries < TRIES => {
-                tracing::debug!(key = meta.key, %error, "an object is tried again");
+                tracing::debug!(key = meta.key, %error, "an object could not be imported; trying again");
                 tries += 1;
                 sleep(RETRY_DELAY).await;
             }

@@ -13,10 +13,10 @@ pub(super) async fn open(
     match cache.open(&name).await? {
         // Numbers of objects begin anew with a cluster, and the cache may be older than that.
         Some(object) if object.meta().digest != Some(entry.digest) => {
-            tracing::warn!(object = ?entry.object, "bytes of an earlier cluster are removed");
+            tracing::warn!(object = ?entry.object, "removing a copy that is left from an earlier cluster");
             let removed = cache.remove_if(&name, Expect::Version(object.version())).await;
             if let Err(error) = removed {
-                tracing::debug!(%error, "they have been replaced meanwhile, or stay for now");
+                tracing::debug!(%error, "the copy from an earlier cluster was not removed; it may have been replaced meanwhile");
             }
             Ok(None)
         }

@@ -220,7 +220,7 @@ impl Observer for ClusterObserver {
         let Some(queue) = self.forget.get() else { return };
         if let Err(error) = queue.try_send(objects) {
             // They are no longer served, and the sweep will remove them.
-            tracing::debug!(%error, "objects stay in the cache for now");
+            tracing::debug!(%error, "removed objects stay in the cache until the next sweep");
         }
     }
 }

@@ -38,7 +38,7 @@ pub(crate) async fn run(cluster: Cluster, cache: RawDiskCache) {
         if !gone.is_empty() {
             tracing::info!(
                 objects = gone.len(),
-                "bytes that no key of the cluster has are removed"
+                "removing copies that no key of the cluster refers to"
             );
             store.forget(gone).await;
         }
@@ -56,7 +56,9 @@ async fn look(cluster: &Cluster, cache: &RawDiskCache) -> HashSet<ObjectId> {
                 let object = object_of_key(&meta.key);
                 unknown.extend(object.filter(|id| cluster.catalogue().by_object(*id).is_none()));
             }
-            Some(Err(error)) => tracing::debug!(%error, "an object could not be looked at"),
+            Some(Err(error)) => {
+                tracing::debug!(%error, "the sweep could not read the description of an object")
+            }
             None => break,
         }
         looked += 1;
