@@ -24,7 +24,7 @@ use crate::shared::SharedPacket;
 #[derive(Debug)]
 pub struct Arena {
     buffer: PooledBuffer,
-    /// Where each packet ends.
+    /// The end offset of each packet.
     ends: Vec<usize>,
 }
 

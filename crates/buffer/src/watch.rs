@@ -1,4 +1,4 @@
-//! Where the buffers in use were acquired. Recorded in debug builds only, because it takes a lock for each buffer.
+//! The call sites that acquired the buffers in use. Recorded in debug builds only, because it takes a lock for each buffer.
 use std::fmt;
 use std::panic::Location;
 

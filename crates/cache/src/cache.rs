@@ -440,7 +440,7 @@ impl RawDiskCache {
         self.0.engine.descriptions.weight()
     }
 
-    /// Where in the cache file a slice lies, if it is part of the mapping. Compares addresses only. A body in parts
+    /// The range of a slice in the cache file, if it is part of the mapping. Compares addresses only. A body in parts
     /// lies in several places, so its range is a marker beyond the end of the file, which [`Self::try_sendfile`]
     /// resolves.
     pub fn locate(&self, slice: &[u8]) -> Option<FileRange> {

@@ -33,7 +33,7 @@ pub(crate) struct Description {
     verified: Box<[AtomicU64]>,
     /// Number of windows that are not verified yet, so that the whole body can be checked in one step.
     unverified: AtomicU64,
-    /// Where the parts of a divided body were last found.
+    /// The last known locations of the parts of a divided body.
     pub(crate) places: Mutex<Option<Arc<Places>>>,
     /// When the whole body was last found in memory, in milliseconds since the cache was opened; 0: never.
     resident_ms: AtomicU64,
@@ -191,7 +191,7 @@ impl Description {
     }
 }
 
-/// Where an extent's parts lie in the file.
+/// The file offsets of an extent's sections.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Parts {
     pub(crate) body: u64,

@@ -48,7 +48,7 @@ impl FsckReport {
 pub struct FsckDamage {
     /// Its key, if its header can be read.
     pub key: Option<String>,
-    /// Where it starts in the file.
+    /// Its offset in the file.
     pub offset: u64,
     /// A description of the damage.
     pub what: String,

@@ -17,7 +17,7 @@ pub(crate) struct Resume {
     pub(crate) head: u64,
     /// The oldest block that a checkpoint still needs.
     pub(crate) from: u64,
-    /// Where the newest checkpoint starts.
+    /// The first block to replay after the newest checkpoint.
     pub(crate) newest: u64,
     /// The number of the newest checkpoint.
     pub(crate) number: u64,
@@ -41,7 +41,7 @@ pub(crate) struct Journal {
 struct Retention {
     /// The oldest block that a checkpoint still needs.
     from: u64,
-    /// Where the newest checkpoint starts.
+    /// The first block to replay after the newest checkpoint.
     newest: u64,
     /// The number of the newest checkpoint.
     number: u64,

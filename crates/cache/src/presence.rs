@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::device::{CacheFile, Device};
 
-/// Where the file of an open cache is, compared with the moment when the cache was opened.
+/// Whether the file of an open cache is still at its path, as it was when the cache was opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Presence {

@@ -30,7 +30,7 @@ use slots::Slots;
 pub struct NodeState {
     pub(crate) cache: RawDiskCache,
     cache_path: PathBuf,
-    /// Where the data listener answers.
+    /// The URL of the data listener.
     pub(crate) url: String,
     cluster: Option<Cluster>,
     pub(crate) tokens: Tokens,
@@ -60,7 +60,7 @@ pub struct NodeState {
     pub(crate) rates: Option<Box<Rates>>,
     shards: Box<[Shard]>,
     draining: AtomicBool,
-    /// Where the cache file was when it was last looked for.
+    /// The result of the last check that the cache file is in place.
     cache_file: Mutex<Presence>,
     started: Instant,
     boundary: Boundary,
@@ -289,7 +289,7 @@ impl NodeState {
         self.draining.store(true, Ordering::Relaxed);
     }
 
-    /// Where the cache file was when it was last looked for.
+    /// The result of the last check that the cache file is in place.
     pub(crate) fn cache_file(&self) -> Presence {
         *self.cache_file.lock()
     }

@@ -208,7 +208,7 @@ impl CacheFile {
         Joined::new(&self.buffered, ranges)
     }
 
-    /// Where in the file a slice of memory lies, if it is part of the mapping.
+    /// The range in the file of a slice of memory, if it is part of the mapping.
     pub(crate) fn locate(&self, slice: &[u8]) -> Option<FileRange> {
         let offset = self.mapping.as_ref()?.locate(slice)?;
         Some(FileRange { offset: offset as u64, len: slice.len() as u64 })

@@ -23,7 +23,7 @@ const RESIDENT_FOR_MS: u64 = 100;
 const READ_AHEAD_BYTES: usize = 64 * 1024;
 
 impl Pinned {
-    /// Where a range of the body lies in the file.
+    /// The file range that holds a range of the body.
     pub(super) fn place(&self, range: &Range<u64>) -> FileRange {
         FileRange { offset: self.description.body + range.start, len: range.end - range.start }
     }

@@ -10,7 +10,7 @@ use crate::zero_copy::FileRange;
 pub(crate) struct Joined {
     start: *mut libc::c_void,
     len: usize,
-    /// Where each range begins in the slice, and in the file.
+    /// The start of each range: its offset in the slice, and in the file.
     ranges: Box<[(usize, u64)]>,
 }
 
@@ -74,7 +74,7 @@ impl Joined {
         self.ranges.len()
     }
 
-    /// Where the bytes from `at` on lie in the file, up to the end of their range.
+    /// The file range of the bytes from `at` to the end of their range.
     pub(crate) fn place(&self, at: usize) -> Option<FileRange> {
         let next = self.ranges.partition_point(|(start, _)| *start <= at);
         let (start, offset) = *self.ranges.get(next.checked_sub(1)?)?;

@@ -33,7 +33,7 @@ impl Mapping {
         Ok(Self(map))
     }
 
-    /// Where a slice lies in the mapping, by its address.
+    /// The offset of a slice in the mapping, computed from its address.
     pub(crate) fn locate(&self, slice: &[u8]) -> Option<usize> {
         let start = self.0.as_ptr() as usize;
         let offset = (slice.as_ptr() as usize).checked_sub(start)?;

@@ -24,7 +24,7 @@ const FILE_BESIDE: &str = "catalogue.redb.new";
 /// Page cache of redb. Only writing needs it, because reads are answered from the index in memory.
 const PAGE_CACHE: usize = 32 << 20;
 
-/// Where the database is.
+/// The location of the database.
 #[derive(Debug, Clone)]
 pub(super) enum Place {
     Folder(PathBuf),

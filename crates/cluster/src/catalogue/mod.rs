@@ -94,9 +94,9 @@ pub struct Bootstrap {
     pub storage: StorageId,
     /// Its name.
     pub name: String,
-    /// Where it listens.
+    /// The addresses of its cluster listener.
     pub addresses: Vec<String>,
-    /// Where its mesh listens.
+    /// The addresses of its mesh socket.
     pub mesh: Vec<String>,
     /// Address of its data listener.
     pub http: String,

@@ -13,7 +13,7 @@ pub(super) struct Shape {
     base: u64,
     base_term: u64,
     last: u64,
-    /// Where each term begins, in order.
+    /// The start of each term, in order.
     runs: VecDeque<(u64, u64)>,
     pub(super) hard_state: Option<HardState>,
     pub(super) mark: Option<LogMark>,

@@ -46,7 +46,7 @@ pub struct SegmentLog {
 struct Active {
     used: Used,
     file: Box<dyn SegmentFile>,
-    /// Where the next record goes.
+    /// The offset of the next record.
     at: u64,
 }
 

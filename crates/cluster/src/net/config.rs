@@ -22,7 +22,7 @@ pub struct LocalNode {
 /// The options of a network.
 #[derive(Debug, Clone)]
 pub struct NetConfig {
-    /// Where to listen (UDP).
+    /// The UDP address to listen on.
     pub bind: SocketAddr,
     /// The node's key pair.
     pub secret: SecretKey,

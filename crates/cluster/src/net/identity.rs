@@ -34,7 +34,7 @@ pub struct NodeRecord {
     pub members: Vec<MemberAddress>,
     /// How often it was started, this start included.
     pub boot: u64,
-    /// Where it listened last.
+    /// The address that the node last listened on.
     pub listen: Option<SocketAddr>,
     /// Its name.
     pub name: String,

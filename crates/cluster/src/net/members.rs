@@ -14,7 +14,7 @@ pub struct MemberAddress {
     pub id: RaftId,
     /// Its key.
     pub key: NodeKey,
-    /// Where it listens; the first that answers is used.
+    /// The member's addresses. The first that answers is used.
     pub addresses: Vec<SocketAddr>,
     /// Its log, if known. A node with this key but another log is refused.
     pub storage: Option<StorageId>,

@@ -249,7 +249,7 @@ impl Network {
         self.shared.node
     }
 
-    /// Where it listens.
+    /// The local address of the endpoint.
     pub fn local_addr(&self) -> Option<SocketAddr> {
         self.shared.endpoint.bound_sockets().first().copied()
     }

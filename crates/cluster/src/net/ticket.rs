@@ -37,7 +37,7 @@ pub enum JoinRole {
 pub struct TicketMember {
     /// Its key.
     pub key: NodeKey,
-    /// Where it listens.
+    /// The addresses of its cluster listener.
     pub addresses: Vec<SocketAddr>,
 }
 

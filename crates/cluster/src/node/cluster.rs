@@ -40,7 +40,7 @@ pub struct Cluster(pub(crate) Arc<Node>);
 /// The parts of a running member. Each part holds the ones that it needs; only the public interface and the background tasks use the whole.
 pub(crate) struct Node {
     pub(crate) name: String,
-    /// Where this member listens for others.
+    /// The address of this member's cluster listener.
     pub(crate) address: SocketAddr,
     pub(crate) peers: Arc<Peers>,
     pub(crate) leader: Arc<LeaderClient>,
@@ -81,7 +81,7 @@ impl Cluster {
         &self.0.peers.catalogue
     }
 
-    /// Where it listens for members.
+    /// The address of this member's cluster listener.
     pub fn local_addr(&self) -> SocketAddr {
         self.0.address
     }

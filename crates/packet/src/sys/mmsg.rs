@@ -20,7 +20,7 @@ struct Control<const BYTES: usize>([u8; BYTES]);
 const CONTROL_BYTES: usize = 1024;
 /// Header of a control message: length, level, type.
 const CMSG_HEADER: usize = size_of::<libc::cmsghdr>();
-/// Where level and type stand in it, behind a length of a pointer's size.
+/// Offsets of level and type in that header. They follow a pointer-sized length.
 const CMSG_LEVEL: usize = size_of::<usize>();
 const CMSG_TYPE: usize = CMSG_LEVEL + 4;
 

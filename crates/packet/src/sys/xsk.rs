@@ -93,7 +93,7 @@ impl Ring {
         Ok(ready.min(self.entries))
     }
 
-    /// Where the next entry lies, by the counter at `offset`.
+    /// A pointer to the next entry, according to the counter at `offset`.
     fn slot<T>(&self, offset: usize) -> io::Result<*mut T> {
         let index = self.counter(offset)?.load(Ordering::Relaxed) % self.entries;
         let at = self.descriptors + index as usize * size_of::<T>();

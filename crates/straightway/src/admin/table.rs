@@ -194,7 +194,7 @@ pub(crate) struct Snapshot {
     pub(crate) pools: Vec<(String, PoolStats)>,
     pub(crate) copies: CopyStats,
     pub(crate) info: CacheInfo,
-    /// Where the data listener answers.
+    /// The URL of the data listener.
     pub(crate) url: String,
     pub(crate) http: HttpStats,
     pub(super) routes: Routed,

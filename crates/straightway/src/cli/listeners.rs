@@ -10,7 +10,7 @@ use crate::client::{Client, admin_url_of};
 use crate::config::options::{ConfigError, read_token};
 use crate::config::settings::Secret;
 
-/// Where the admin listener of a node is unless its `--admin` says otherwise.
+/// The default address of a node's admin listener.
 const DEFAULT_ADMIN: &str = "127.0.0.1:8081";
 const TOKEN_VARIABLE: &str = "STRAIGHTWAY_TOKEN_FILE";
 

@@ -70,7 +70,7 @@ impl Serve {
     }
 }
 
-/// Warns of doubts about the route of `--origin`, the last one.
+/// Logs warnings about the route that `--origin` adds after all others: a conflict with an earlier route, or a missing folder.
 fn warn_of_origin(routes: &[RouteSettings]) {
     let all: Vec<&RouteSettings> = routes.iter().collect();
     let doubt = file::doubt(&all, |_| "a [[route]] of the configuration file".to_owned());

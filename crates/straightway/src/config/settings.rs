@@ -95,7 +95,7 @@ pub struct NodeSettings {
 pub struct ClusterSettings {
     /// Whether it starts a cluster or joins one.
     pub start: Start,
-    /// Where it listens for other members; port 0: that of the last start, 8082, or any.
+    /// The address of the cluster listener. Port 0 means the port of the last start, otherwise 8082, otherwise any free one.
     pub listen: SocketAddr,
     /// Addresses under which other members reach this one; empty: the one it listens on.
     pub advertise: Vec<SocketAddr>,
@@ -149,7 +149,7 @@ pub enum AccessLog {
     Json,
 }
 
-/// Where the certificate chain and its key lie, both PEM.
+/// The paths of the certificate chain and its key, both PEM.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsPaths {
     /// Certificate chain, leaf first.

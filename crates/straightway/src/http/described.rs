@@ -40,10 +40,10 @@ impl Described {
             md5: digest::announced_md5(headers).map_err(|error| bad_request(error.to_string()))?,
         };
         let ttl = cache_control::lifetime(headers);
-        // The note takes room as well; whether it is needed shows when the object is stored.
+        // `shared_second` counts towards the size limit. It is set for this check, because its real value is known only at the store.
         let list = kept::of_request(headers, &settings.keep_headers);
         let fields = Fields { list, shared_second: true };
-        // Whatever is too long is refused before the body is sent.
+        // Refuse headers that are too long before the client sends the body.
         fields.encode().map_err(|error| bad_request(error.to_string()))?;
         Ok(Self {
             content_type: content_type(headers)?,

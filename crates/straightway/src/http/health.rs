@@ -7,7 +7,7 @@ use super::body::Body;
 use super::problem::Problem;
 use crate::state::NodeState;
 
-/// Where load balancers ask for it by convention. An object with this key goes first.
+/// The conventional path of health checks. An object that is stored under this key takes precedence.
 pub(super) const PATH: &str = "/healthz";
 
 /// 200 while the node takes requests, 503 while it drains.

@@ -20,7 +20,7 @@ use crate::objects::origin::cover_all;
 pub struct Membership {
     /// Its number.
     pub id: u64,
-    /// Where it listens for other members (UDP).
+    /// The UDP address of its cluster listener.
     pub address: SocketAddr,
     /// A ticket for joining nodes. Only the first node of a cluster has one.
     pub ticket: Option<String>,

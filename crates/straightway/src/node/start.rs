@@ -63,7 +63,7 @@ pub struct Node {
 /// Further arguments for a node that is a process of its own.
 #[derive(Debug, Default)]
 pub(super) struct Launch {
-    /// Where the settings were read, and the settings as text.
+    /// The sources of the settings, and the settings as text.
     pub(super) sources: Option<(Sources, toml::Table)>,
     pub(super) inherited: Inherited,
 }
@@ -186,7 +186,7 @@ impl Node {
         Ok(Self { state, ready, data, admin, runtime })
     }
 
-    /// Where it listens, and on what.
+    /// The node's addresses and the other information about its start.
     pub fn ready(&self) -> &Ready {
         &self.ready
     }

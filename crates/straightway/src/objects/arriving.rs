@@ -32,7 +32,7 @@ pub(crate) enum Next {
 /// The search for the rest of an object.
 pub(crate) type Finding = Pin<Box<dyn Future<Output = Result<Rest, ObjectError>> + Send>>;
 
-/// Where the rest of an object is.
+/// The location of the rest of an object.
 pub(crate) enum Rest {
     /// In this node's cache.
     Here(Object),
@@ -45,7 +45,7 @@ pub(crate) enum Rest {
 pub(crate) struct Arriving {
     /// The first bytes.
     pub(crate) first: Bytes,
-    /// Where the others come from.
+    /// The source of the remaining bytes.
     pub(crate) source: Box<dyn Source>,
 }
 

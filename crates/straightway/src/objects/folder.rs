@@ -15,7 +15,7 @@ const FEW: usize = 8;
 const MAX_TIME: Duration = Duration::from_secs(5);
 /// The highest character, which sorts after all others in a key.
 const LAST: char = char::MAX;
-/// Where responses of origins are, beside the node's own objects.
+/// The key prefixes of responses of origins, which share the cache with the node's own objects.
 const OF_RESPONSES: [&str; 3] = ["file:", "http:", "https:"];
 
 /// A page of a folder.
@@ -23,7 +23,7 @@ const OF_RESPONSES: [&str; 3] = ["file:", "http:", "https:"];
 pub(crate) struct Folder {
     /// In the order of their keys.
     pub(crate) children: Vec<Child>,
-    /// Where the next page begins; `None`: this is the last one.
+    /// The cursor of the next page, or `None` on the last page.
     pub(crate) next: Option<String>,
 }
 

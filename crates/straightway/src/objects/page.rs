@@ -7,11 +7,11 @@ use straightway_cache::ObjectMeta;
 pub(crate) struct Page {
     /// The descriptions of the objects.
     pub(crate) objects: Vec<ObjectMeta>,
-    /// Where the next page begins; `None`: this is the last one.
+    /// The cursor of the next page, or `None` on the last page.
     pub(crate) cursor: Option<Cursor>,
 }
 
-/// Where a page begins. Written as JSON, it is what the next request sends back.
+/// The start of a page. The client gets it as JSON, and sends it back with the next request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
 pub(crate) enum Cursor {

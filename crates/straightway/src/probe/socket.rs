@@ -31,7 +31,7 @@ pub enum ProbeError {
         "no answer from {target} to {sent} probes; does `straightway probe --listen` run there, and do firewalls let UDP through?"
     )]
     Silent {
-        /// Where the probes went.
+        /// The destination of the probes.
         target: SocketAddr,
         /// The number of probes sent.
         sent: u64,

@@ -29,7 +29,7 @@ pub struct Acknowledged {
 #[derive(Default)]
 struct Told {
     stopped: bool,
-    /// Where each node is; `None`: it is to be left alone.
+    /// The address of each node, or `None` for a node that must get no requests.
     addresses: Vec<Option<SocketAddr>>,
     acknowledged: Vec<Acknowledged>,
     /// Requests that failed. That is allowed while the cluster has no leader.

@@ -20,7 +20,7 @@ pub struct Nodes {
     extra: Vec<String>,
     /// How nodes are started that are not like the others, by their place.
     pub setups: Vec<Setup>,
-    /// Where each listens for the others: not a port that the system or another test gives away while a node is down.
+    /// The cluster port of each node, chosen so that neither the system nor another test takes it while the node is down.
     ports: Vec<u16>,
 }
 
@@ -34,7 +34,7 @@ pub struct Setup {
     /// More arguments.
     pub args: Vec<String>,
     pub env: Vec<(String, String)>,
-    /// Where its cache and data are, if not beside the others'.
+    /// The folder of its cache and data, if it is not that of the other nodes.
     pub folder: Option<PathBuf>,
     pub size: &'static str,
 }

@@ -120,7 +120,7 @@ fn invalid(what: &'static str, fault: Fault) -> WireError {
     WireError::Invalid { what, reason: fault.text().to_owned() }
 }
 
-/// Where payloads come from.
+/// The input from which payloads are taken.
 pub(super) struct Source<'a, D: IntoWireBytes> {
     data: &'a D,
     len: usize,

@@ -1,4 +1,4 @@
-//! Where encoded Raft messages go: a list of parts, or one buffer.
+//! Destinations for encoded Raft messages: a list of parts, or one buffer.
 use bytes::{Bytes, BytesMut};
 
 use crate::segments::Segments;

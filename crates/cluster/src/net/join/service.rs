@@ -24,11 +24,11 @@ pub struct Joiner {
     pub storage: StorageId,
     /// Its name.
     pub name: String,
-    /// Where it will listen for members.
+    /// The addresses of its cluster listener.
     pub addresses: Vec<SocketAddr>,
-    /// Where it will listen for the mesh.
+    /// The address of its mesh socket.
     pub mesh: Option<SocketAddr>,
-    /// Where clients reach it.
+    /// The URL of its data listener.
     pub http: String,
 }
 

@@ -60,9 +60,9 @@ pub struct MemberStatus {
     pub healthy: bool,
     /// Number of entries by which its log is behind the leader's. Only the leader knows it.
     pub lag: Option<u64>,
-    /// Where its cluster listener is.
+    /// The addresses of its cluster listener.
     pub addresses: Vec<String>,
-    /// Where its data listener is.
+    /// The URL of its data listener.
     pub http: String,
 }
 

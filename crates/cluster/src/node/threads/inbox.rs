@@ -13,7 +13,7 @@ use crate::lease::{Ask, Grant};
 use crate::net::{Held, Lane};
 use crate::node::threads::wake::Wake;
 
-/// Where the answer to a request is sent.
+/// The channel for the answer to a request.
 pub(crate) type Answer<T> = oneshot::Sender<Result<T, NotProposed>>;
 
 /// A request to Raft's thread.

@@ -36,7 +36,7 @@ pub(in crate::admin) fn evicted(cache: &CacheStats) -> [(&'static str, u64); 2] 
     [("space", space), ("index_memory", cache.index_evictions)]
 }
 
-/// Where the cache file is: in group `cache` too.
+/// Whether the cache file is still in place. These statistics also belong to the group `cache`.
 pub const CACHE_FILE: &[Stat<Presence>] = stats! {
     Gauge file_in_place "" "Whether the cache file is still at its path, with its full length; 0: it was deleted, replaced or truncated, and `/health/ready` says what to do." |found| u64::from(*found == Presence::InPlace);
 };

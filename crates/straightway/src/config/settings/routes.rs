@@ -18,7 +18,7 @@ pub struct RouteSettings {
     pub host: Option<HostPattern>,
     /// How the path of a request must begin. Empty: any path.
     pub path: String,
-    /// Where responses come from: the first one that can be reached. Empty: from the node's own objects.
+    /// The origins, of which the first reachable one is asked. If empty, the route serves the node's own objects.
     pub origins: Vec<OriginAddress>,
     /// Whether the node's own objects are served as a web server does ([`MoreSettings::web`](super::MoreSettings::web)). `None`: as
     /// the node's settings say. Only for a route without origins.
@@ -46,7 +46,7 @@ pub struct RouteSettings {
     pub stall_timeout: Duration,
 }
 
-/// Where an origin is.
+/// The address of an origin.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OriginAddress {
     /// A server.

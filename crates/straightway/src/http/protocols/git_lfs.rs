@@ -87,7 +87,7 @@ pub(super) async fn batch(
     Ok(document(StatusCode::OK, MEDIA_TYPE, answer.to_string()))
 }
 
-/// Where the objects of a request are.
+/// The base URL of the objects of a request.
 struct Place {
     /// Scheme and host, as the client reached the node.
     node: String,

@@ -91,7 +91,7 @@ async fn answer_key(
 const HTML: &str = "text/html; charset=utf-8";
 const JSON: &str = "application/json";
 
-/// Where a page begins, as the link on the page before says.
+/// The cursor (`after=`) from the link on the previous page.
 fn place(query: &str) -> Option<String> {
     let after = query.split('&').find_map(|parameter| parameter.strip_prefix("after="))?;
     Some(percent_decode_str(after).decode_utf8_lossy().into_owned())

@@ -73,7 +73,7 @@ pub(super) fn is_empty_output(key: &str) -> bool {
     key.strip_suffix(EMPTY).is_some_and(|place| place == "cas/" || place.ends_with("/cas/"))
 }
 
-/// Where the outputs of the result with this key are; `None`: it is the key of something else.
+/// The key prefix of the outputs of the action result under `key`. `None` if `key` is not that of an action result.
 fn outputs_of(key: &str) -> Option<String> {
     let (place, _) = key.rsplit_once('/')?;
     let prefix =
