@@ -87,7 +87,7 @@ pub enum JoinRefusal {
     #[error("the ticket is for another cluster")]
     WrongCluster,
     /// The joiner does not hold the ticket.
-    #[error("the node could not prove that it has the ticket")]
+    #[error("the node's proof that it has the ticket does not match")]
     BadProof,
     /// The joiner's description of itself is not valid.
     #[error("the join request is not valid: {0}")]
