@@ -49,7 +49,7 @@ pub const COPIES: &[Stat<CopyStats>] = stats! {
     Counter relocate "bytes" "Objects copied to another place on the device." |s| s.relocate;
     Counter encrypt "bytes" "Objects copied into memory that encryption may read." |s| s.encrypt;
     Counter cursor "bytes" "Bytes copied into and out of buffers through cursors." |s| s.cursor;
-    Counter gather "bytes" "Short feed events copied one behind the other, once for all subscribers." |s| s.gather;
+    Counter gather "bytes" "Short feed events copied into one buffer, once for all subscribers." |s| s.gather;
 };
 
 /// Statistics of the data listeners: group `http`. Requests by method and status and the latency histogram stand beside them.
@@ -79,8 +79,8 @@ pub const FEED: &[Stat<FeedStats>] = stats! {
     Counter accepted "" "Subscribers accepted." |s| s.accepted;
     Counter refused "" "Subscribers refused because a limit was reached." |s| s.refused;
     Counter deliveries "" "Events handed to sockets." |s| s.deliveries;
-    Counter sent_bytes "bytes" "Bytes of those, frames included." |s| s.sent_bytes;
-    Counter writes "" "Writes that they took." |s| s.writes;
+    Counter sent_bytes "bytes" "Bytes of delivered events, frames included." |s| s.sent_bytes;
+    Counter writes "" "Socket writes that delivered events." |s| s.writes;
     Counter gaps "" "Gaps reported to subscribers." |s| s.gaps;
     Counter expired "" "Events not sent because their lifetime had ended." |s| s.expired;
     Counter overtaken "" "Urgent events that went ahead of others." |s| s.overtaken;
@@ -100,14 +100,14 @@ pub type Encoded = (TypeStats, Plan);
 /// Statistics of one type of message: group `encoding`, then the type's name.
 pub const ENCODING: &[Stat<Encoded>] = stats! {
     Counter count "" "Messages written." |(s, _)| s.serialization_count;
-    Gauge average_size "bytes" "Mean size of the measured ones." |(s, _)| s.total_size / s.measured.max(1);
-    Gauge average_ns "nanoseconds" "Mean time that writing one took." |(s, _)| u64::try_from(s.average_time.as_nanos()).unwrap_or(u64::MAX);
+    Gauge average_size "bytes" "Mean size of the sampled messages." |(s, _)| s.total_size / s.measured.max(1);
+    Gauge average_ns "nanoseconds" "Mean time to write a message." |(s, _)| u64::try_from(s.average_time.as_nanos()).unwrap_or(u64::MAX);
     Counter compressed_from "bytes" "Bytes that were compressed." |(s, _)| s.compressed_from;
-    Counter compressed_to "bytes" "Their length after compression." |(s, _)| s.compressed_to;
-    Counter reused "" "Messages answered with a form that was still fresh." |(s, _)| s.reused;
-    Gauge plan_reserve "bytes" "Room that is asked for at once; 0: the usual." |(_, p)| u64::from(p.reserve);
+    Counter compressed_to "bytes" "Bytes after compression." |(s, _)| s.compressed_to;
+    Counter reused "" "Messages whose cached encoding was reused." |(s, _)| s.reused;
+    Gauge plan_reserve "bytes" "Buffer space reserved for each message; 0: the default." |(_, p)| u64::from(p.reserve);
     Gauge plan_pool "" "Whether buffers come from the pool." |(_, p)| u64::from(p.pool);
-    Gauge plan_compress_from "bytes" "Compressed from here on; 0: never." |(_, p)| u64::from(p.compress_from);
+    Gauge plan_compress_from "bytes" "Size from which messages are compressed; 0: never." |(_, p)| u64::from(p.compress_from);
     Gauge plan_cache_ms "milliseconds" "How long encoded forms are kept; 0: not at all." |(_, p)| u64::from(p.cache_ms);
 };
 
@@ -120,7 +120,7 @@ pub const CLUSTER: &[Stat<Metrics>] = stats! {
     Gauge applied_index "" "The last entry applied here." |s| s.applied_index;
     Gauge durable_index "" "The last entry whose effects are in the catalogue's file." |s| s.durable_index;
     Gauge objects "" "Objects in the catalogue." |s| s.objects;
-    Gauge objects_short "" "Objects of which there are fewer copies than there should be: all of them, in a cluster of fewer members than `--copies`." |s| s.objects_short;
+    Gauge objects_short "" "Objects with too few copies. In a cluster with fewer members than `--copies`, these are all objects." |s| s.objects_short;
     Gauge members "" "Members." |s| s.members;
     Gauge voters "" "Members that vote." |s| s.voters;
     Gauge lease_held "" "Whether hits are served without asking a majority." |s| u64::from(s.lease_held);
@@ -136,8 +136,8 @@ pub const CLUSTER: &[Stat<Metrics>] = stats! {
     Counter transfers_sent "" "Objects that other members fetched from here." |s| s.transfers.sent;
     Counter transfers_parts "" "Parts of objects that other members fetched from here for their readers." |s| s.transfers.parts;
     Counter transfers_snapshots "" "Snapshots that other members fetched from here." |s| s.transfers.snapshots;
-    Counter transfers_bytes_in "bytes" "Bytes that came in transfers of others." |s| s.transfers.bytes_in;
-    Counter transfers_bytes_out "bytes" "Bytes that left in transfers of others." |s| s.transfers.bytes_out;
+    Counter transfers_bytes_in "bytes" "Bytes received in transfers that other members began." |s| s.transfers.bytes_in;
+    Counter transfers_bytes_out "bytes" "Bytes sent in transfers that other members began." |s| s.transfers.bytes_out;
     Counter transfers_failed "" "Transfers with other members that failed." |s| s.transfers.failed;
     Counter repaired "" "Copies that this member restored." |s| s.repaired;
     Counter repairs_failed "" "Copies that this member could not restore." |s| s.repairs_failed;
@@ -152,7 +152,7 @@ pub const CLUSTER: &[Stat<Metrics>] = stats! {
     Counter wire_frames "" "Frames read from the lanes, chunks among them." |s| s.wire.frames;
     Counter wire_allocations_avoided "" "Payloads used as slices of the receive buffer, which saves an allocation and a copy for each." |s| s.wire.allocations_avoided;
     Counter wire_gathered "" "Payloads and chunks that had to be copied together on arrival." |s| s.wire.gathered;
-    Counter wire_gathered_bytes "bytes" "Bytes that were copied for that." |s| s.wire.gathered_bytes;
+    Counter wire_gathered_bytes "bytes" "Bytes that were copied to join payloads and chunks on arrival." |s| s.wire.gathered_bytes;
     Counter wire_dropped "" "Messages to other members that were dropped: the queue was full, or the member away." |s| s.wire.dropped;
     Counter wire_refused "" "Messages from other members that were refused because they are invalid." |s| s.wire.refused;
 };
@@ -164,7 +164,7 @@ pub const CLUSTER_PEER: &[Stat<PeerMetrics>] = stats! {
     Gauge loss_permille "" "Heartbeats of the last 64 that it did not answer, in thousandths." |p| p.loss_permille;
     Gauge lanes_connected "" "Lanes to it that are connected, of two." |p| p.both(|lane| u64::from(lane.connected));
     Gauge control_rtt_us "microseconds" "Round-trip time of the last ping on the control lane, including the time that the member took to answer. Pings are sent only after half a second without messages, so there are few between a leader and the others; 0: none on this connection." |p| p.control.rtt_us();
-    Gauge append_rtt_us "microseconds" "The same on the append lane." |p| p.append.rtt_us();
+    Gauge append_rtt_us "microseconds" "Round-trip time of the last ping on the append lane; 0: none on this connection." |p| p.append.rtt_us();
     Gauge queued_bytes "bytes" "Bytes that wait to be sent to it." |p| p.both(|lane| lane.queued_bytes as u64);
     Counter sent "" "Messages sent to it." |p| p.both(|lane| lane.sent);
     Counter sent_bytes "bytes" "Bytes of those." |p| p.both(|lane| lane.sent_bytes);

@@ -9,13 +9,13 @@ pub const CACHE: &[Stat<CacheStats>] = stats! {
     Gauge bytes "bytes" "Bytes of live extents, headers included." |s| s.bytes;
     Gauge capacity "bytes" "Bytes that the data area holds." |s| s.capacity;
     Counter hits "" "Lookups that found a live object." |s| s.hits;
-    Counter misses "" "Lookups that did not." |s| s.misses;
+    Counter misses "" "Lookups that found no live object." |s| s.misses;
     Counter stores "" "Objects stored." |s| s.stores;
     Counter removes "" "Objects removed on request." |s| s.removes;
     Counter purged "" "Objects removed by purges." |s| s.purged;
     Counter evictions "" "Objects dropped to make room." |s| s.evictions;
     Counter index_evictions "" "Evictions because the index had reached its limit, and not for space." |s| s.index_evictions;
-    Counter expired "" "Objects whose lifetime had ended when they were met." |s| s.expired;
+    Counter expired "" "Objects that were found to be expired." |s| s.expired;
     Counter reinsertions "" "Objects copied forward because they were in use when their region was reclaimed." |s| s.reinsertions;
     Counter checksum_failures "" "Objects dropped because their bytes did not match their checksum." |s| s.checksum_failures;
     Counter io_errors "" "Reads or writes that the system refused." |s| s.io_errors;

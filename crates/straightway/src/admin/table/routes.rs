@@ -30,7 +30,7 @@ pub(in crate::admin) const RESULT: &[Stat<Result>] = stats! {
 /// Statistics of one origin: group `routes.origins`, then its address. A node tells about 30 of them apart; further ones are
 /// `other`.
 pub(in crate::admin) const ORIGIN: &[Stat<OriginStats>] = stats! {
-    Counter requests "" "Requests to the origin, those without a response among them." |s| s.requests;
+    Counter requests "" "Requests to the origin, including those that got no response." |s| s.requests;
     Counter received_bytes "bytes" "Body bytes of its responses." |s| s.received_bytes;
 };
 
