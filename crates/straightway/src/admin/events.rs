@@ -160,7 +160,7 @@ fn upgrade(
                 hand_over(&node, reserved, subscriber);
             }
             Err(error) => {
-                tracing::debug!(%error, "a subscriber disconnected during the WebSocket upgrade")
+                tracing::debug!(%error, "a subscriber disconnected during the WebSocket upgrade");
             }
         }
     });

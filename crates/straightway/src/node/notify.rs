@@ -20,7 +20,7 @@ pub(super) fn reloading() {
     match NotifyState::monotonic_usec_now() {
         Ok(now) => send(&[NotifyState::Reloading, now]),
         Err(error) => {
-            tracing::debug!(%error, "the service manager could not be notified of the reload")
+            tracing::debug!(%error, "the service manager could not be notified of the reload");
         }
     }
 }

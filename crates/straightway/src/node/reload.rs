@@ -122,7 +122,7 @@ impl Reloader {
             }
             Ok(None) => {}
             Err(error) => {
-                tracing::warn!(%error, "the certificate files could not be checked for changes")
+                tracing::warn!(%error, "the certificate files could not be checked for changes");
             }
         }
     }

@@ -140,7 +140,7 @@ impl Done {
             ),
             (true, 0) if self.left_out.is_empty() && evicted == 0 => {}
             (true, _) => {
-                tracing::info!(objects, "the objects of the cache were imported into the cluster")
+                tracing::info!(objects, "the objects of the cache were imported into the cluster");
             }
         }
         for (reason, objects) in &self.left_out {

@@ -57,7 +57,7 @@ async fn look(cluster: &Cluster, cache: &RawDiskCache) -> HashSet<ObjectId> {
                 unknown.extend(object.filter(|id| cluster.catalogue().by_object(*id).is_none()));
             }
             Some(Err(error)) => {
-                tracing::debug!(%error, "the sweep could not read the description of an object")
+                tracing::debug!(%error, "the sweep could not read the description of an object");
             }
             None => break,
         }
