@@ -20,13 +20,14 @@
 //! [`BufferPool`] takes any size classes. [`LargeBufferPool`] is the same pool with three page-aligned tiers, and
 //! [`MemoryPool`] returns buffers of exact sizes with a cursor ([`ZeroCopyBuffer`]). The crate also has [`packet`] (a
 //! pool for each thread, for `BytesMut` of 256, 512 and 1500 bytes), [`Arena`] (a batch of packets in one buffer),
-//! [`StackBuffer`], [`MappedBuffer`] (huge pages), and the only function that copies bytes on a data path, which counts
-//! them ([`copy_counted`]).
+//! [`AppendBuffer`] (read while it is being filled), [`StackBuffer`], [`MappedBuffer`] (huge pages), and the only
+//! function that copies bytes on a data path, which counts them ([`copy_counted`]).
 //!
 //! *Knows:* memory. *Does not know:* files, sockets, threads' names.
 #![deny(unsafe_code)]
 #![cfg_attr(loom, allow(dead_code, reason = "no caches per thread and no waiting under loom"))]
 
+mod append;
 mod arena;
 mod class;
 mod compat;
@@ -56,6 +57,7 @@ mod tiered;
 mod waiting;
 mod watch;
 
+pub use append::AppendBuffer;
 pub use arena::{Arena, ArenaBatch};
 pub use compat::MemoryPoolStats;
 pub use config::{Exhaustion, PoolConfig};

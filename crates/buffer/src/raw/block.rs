@@ -11,7 +11,8 @@
 //! SharedBlock  any number of owners, who may read
 //! ```
 //! Each of the three is one pointer, so a change of state costs nothing, and the type says which operations are
-//! allowed.
+//! allowed. A `UniqueBlock` can also become an `AppendBlock`, whose one owner writes behind the bytes that any number
+//! of `Prefix` handles read.
 use std::alloc::{Layout, alloc_zeroed, dealloc};
 use std::mem::ManuallyDrop;
 use std::ptr::NonNull;
@@ -53,6 +54,23 @@ pub(crate) struct UniqueBlock<H: Home>(NonNull<Record<H>>);
 #[derive(Debug)]
 pub(crate) struct SharedBlock<H: Home>(NonNull<Record<H>>);
 
+/// A block with one writer, which can only reach the bytes from `filled` on.
+///
+/// Invariants: `filled` never shrinks and is at most the capacity; all other handles to the record are [`Prefix`]es of at
+/// most `filled` bytes. The shared block only counts the owners, and is never read through.
+#[derive(Debug)]
+pub(crate) struct AppendBlock<H: Home> {
+    block: SharedBlock<H>,
+    filled: usize,
+}
+
+/// The first bytes of an [`AppendBlock`], which no longer change.
+#[derive(Debug)]
+pub(crate) struct Prefix<H: Home> {
+    block: SharedBlock<H>,
+    len: usize,
+}
+
 /// The class of blocks that are not kept, because they belong to no size class.
 pub(crate) const NO_CLASS: usize = usize::MAX;
 
@@ -64,7 +82,7 @@ unsafe impl<H: Home> Sync for IdleBlock<H> {}
 unsafe impl<H: Home> Send for UniqueBlock<H> {}
 // SAFETY: through `&UniqueBlock` the memory can only be read.
 unsafe impl<H: Home> Sync for UniqueBlock<H> {}
-// SAFETY: a shared block is only read, and its count is atomic.
+// SAFETY: nothing is written through a shared block, and its count is atomic. An `AppendBlock` writes only under `&mut`.
 unsafe impl<H: Home> Send for SharedBlock<H> {}
 // SAFETY: as for `Send`.
 unsafe impl<H: Home> Sync for SharedBlock<H> {}
@@ -177,6 +195,11 @@ impl<H: Home> UniqueBlock<H> {
     pub(crate) fn share(self) -> SharedBlock<H> {
         SharedBlock(ManuallyDrop::new(self).0)
     }
+
+    /// From now on only the bytes behind the first `filled` ones can be written.
+    pub(crate) fn append_from(self, filled: usize) -> AppendBlock<H> {
+        AppendBlock { filled: filled.min(self.capacity()), block: self.share() }
+    }
 }
 
 impl<H: Home> Drop for UniqueBlock<H> {
@@ -223,6 +246,43 @@ impl<H: Home> Drop for SharedBlock<H> {
             record(&self.0).refs.store(1, Ordering::Relaxed);
             drop(UniqueBlock(self.0));
         }
+    }
+}
+
+impl<H: Home> AppendBlock<H> {
+    pub(crate) fn filled(&self) -> usize {
+        self.filled
+    }
+
+    pub(crate) fn unfilled(&mut self) -> &mut [u8] {
+        let record = record(&self.block.0);
+        let start = record.memory.as_ptr().wrapping_add(self.filled);
+        // SAFETY: `filled` is at most the capacity, so these are initialised bytes of the record. No prefix reaches
+        // them, and the only handle that does is borrowed exclusively.
+        unsafe { slice::from_raw_parts_mut(start, record.capacity - self.filled) }
+    }
+
+    /// Counts `len` more bytes as filled, if the block has that many.
+    pub(crate) fn advance(&mut self, len: usize) -> bool {
+        let fits = len <= self.unfilled().len();
+        if fits {
+            self.filled += len;
+        }
+        fits
+    }
+
+    pub(crate) fn prefix(&self) -> Prefix<H> {
+        Prefix { block: self.block.clone(), len: self.filled }
+    }
+}
+
+impl<H: Home> Prefix<H> {
+    pub(crate) fn bytes(&self) -> &[u8] {
+        let record = record(&self.block.0);
+        record.witness.read();
+        // SAFETY: `len` is at most the writer's `filled`, so these are initialised bytes that it cannot reach any more.
+        // The block gets no other writer while this handle is borrowed.
+        unsafe { slice::from_raw_parts(record.memory.as_ptr(), self.len) }
     }
 }
 

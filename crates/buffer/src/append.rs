@@ -1,0 +1,88 @@
+//! A buffer whose first bytes are read while its owner fills the rest.
+use bytes::Bytes;
+
+use crate::error::BufferError;
+use crate::pooled::PooledBuffer;
+use crate::raw::block::{AppendBlock, Prefix};
+use crate::store::Store;
+
+/// A pooled buffer that only grows at its end, so its filled bytes can be shared at any time. Readers get each piece from a socket at
+/// once, and the full buffer is still one aligned slice for `O_DIRECT`. It returns to its pool when its owner and all readers have
+/// dropped it.
+///
+/// ```
+/// use std::io::Read as _;
+///
+/// use straightway_buffer::{AppendBuffer, LargeBufferPool, PoolConfig};
+///
+/// let pool = LargeBufferPool::new(PoolConfig::default());
+/// let mut buffer = AppendBuffer::from(pool.acquire(4096)?);
+/// let read = b"straight".as_slice().read(buffer.unfilled())?;
+/// buffer.advance(read)?;
+/// let first = buffer.filled();
+/// let read = b"way".as_slice().read(buffer.unfilled())?;
+/// buffer.advance(read)?;
+/// assert_eq!((&first[..], &buffer.filled()[..]), (&b"straight"[..], &b"straightway"[..]));
+/// assert_eq!(first.as_ptr(), buffer.filled().as_ptr());
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Debug)]
+pub struct AppendBuffer {
+    block: AppendBlock<Store>,
+    /// The headroom of the buffer that it was made from.
+    start: usize,
+}
+
+impl AppendBuffer {
+    /// Number of filled bytes.
+    pub fn len(&self) -> usize {
+        self.block.filled() - self.start
+    }
+
+    /// Whether no byte is filled.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The memory behind the filled bytes. It is initialised, but may hold bytes of an earlier use.
+    pub fn unfilled(&mut self) -> &mut [u8] {
+        self.block.unfilled()
+    }
+
+    /// Counts the first `len` bytes of [`Self::unfilled`] as filled. They cannot be changed afterwards.
+    ///
+    /// # Errors
+    /// [`BufferError::BeyondCapacity`].
+    pub fn advance(&mut self, len: usize) -> Result<(), BufferError> {
+        let capacity = self.unfilled().len();
+        if self.block.advance(len) {
+            Ok(())
+        } else {
+            Err(BufferError::BeyondCapacity { len, capacity })
+        }
+    }
+
+    /// All bytes that are filled so far. Nothing is copied; the owner that [`Bytes`] boxes costs one small allocation.
+    pub fn filled(&self) -> Bytes {
+        Bytes::from_owner(Filled { prefix: self.block.prefix(), start: self.start })
+    }
+}
+
+/// Keeps the filled bytes of the buffer.
+impl From<PooledBuffer> for AppendBuffer {
+    fn from(buffer: PooledBuffer) -> Self {
+        let (block, start, len) = buffer.into_parts();
+        Self { block: block.append_from(start + len), start }
+    }
+}
+
+struct Filled {
+    prefix: Prefix<Store>,
+    start: usize,
+}
+
+impl AsRef<[u8]> for Filled {
+    fn as_ref(&self) -> &[u8] {
+        &self.prefix.bytes()[self.start..]
+    }
+}
