@@ -33,7 +33,9 @@ const MAX_BATCH: usize = 512;
 pub(crate) fn run(engine: &Engine, queue: &CommitQueue) {
     let mut writer = match JournalWriter::new(engine) {
         Ok(writer) => writer,
-        Err(error) => return tracing::error!(%error, "no buffer to journal in"),
+        Err(error) => {
+            return tracing::error!(%error, "the committer stops, because its buffer cannot be allocated");
+        }
     };
     while let Some(first) = queue.0.recv() {
         let mut batch = vec![first];

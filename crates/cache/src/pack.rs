@@ -39,7 +39,9 @@ const PACK_BYTES: usize = 256 * 1024;
 pub(crate) fn run(engine: &Arc<Engine>, queue: &Receiver<Needle>) {
     let mut pack = match Pack::new(engine) {
         Ok(pack) => pack,
-        Err(error) => return tracing::error!(%error, "no buffer to pack small objects in"),
+        Err(error) => {
+            return tracing::error!(%error, "the packer stops, because its buffer cannot be allocated");
+        }
     };
     while let Some(first) = queue.recv() {
         queue.gather(first.since + GATHER);

@@ -13,6 +13,7 @@ use crate::format::units::CHUNK_BYTES;
 use crate::meta::Version;
 use crate::pack::queue::Content;
 use crate::parts::claim::Claim;
+use crate::parts::tail::Tail;
 use crate::parts::write::PartWriter;
 use crate::read::Object;
 
@@ -82,14 +83,14 @@ async fn divide(object: &Object) -> Result<Claim, CacheError> {
         let end = object.len().min(at + CHUNK_BYTES as u64);
         let bytes = object.read(at..end, Reason::Relocate).await?;
         if bytes.is_empty() {
-            return parts.finish(None).await;
+            return parts.finish(Tail::default()).await;
         }
         let mut chunk = engine.buffers.acquire(CHUNK_BYTES)?;
         chunk.fill_from(&bytes, Reason::Relocate);
         if bytes.len() < CHUNK_BYTES {
-            return parts.finish(Some(chunk)).await;
+            return parts.finish(Tail::Own(chunk)).await;
         }
-        parts.put(chunk).await?;
+        parts.put(chunk.freeze()).await?;
         at = end;
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use straightway_buffer::{PooledBuffer, Reason};
+use straightway_buffer::Reason;
 
 use crate::commit::change::Current;
 use crate::engine::Engine;
@@ -15,11 +15,12 @@ use crate::error::CacheError;
 use crate::format::extent::{
     Annex, MAX_ATTRIBUTES_BYTES, MAX_CONTENT_TYPE_BYTES, MAX_TAGS, MAX_TAGS_BYTES,
 };
-use crate::format::units::CHUNK_BYTES;
+use crate::format::units::{BLOCK, CHUNK_BYTES};
 use crate::meta::{ObjectMeta, Version};
 use crate::pack::queue::Content;
 use crate::parts::follow::Following;
 use crate::parts::progress::Reporter;
+use crate::parts::tail::Tail;
 use crate::parts::write::PartWriter;
 use crate::purge::rules::Upload;
 
@@ -73,7 +74,7 @@ pub struct ObjectWriter {
     upload: Upload,
     written: u64,
     /// The chunk being filled.
-    chunk: Option<PooledBuffer>,
+    tail: Tail,
     large: Option<PartWriter>,
     /// The state that readers of the unfinished body share, if there are any.
     reporter: Option<Reporter>,
@@ -102,7 +103,7 @@ impl ObjectWriter {
             options,
             annex: Annex::default(),
             written: 0,
-            chunk: None,
+            tail: Tail::default(),
             large: None,
             reporter: None,
             shares_writes: false,
@@ -156,32 +157,52 @@ impl ObjectWriter {
     /// # Cancel safety
     /// Not cancel safe: after a dropped call, drop the writer.
     pub async fn write(&mut self, chunk: &[u8]) -> Result<(), CacheError> {
-        let total = self.written + chunk.len() as u64;
-        match self.announced {
-            Some(expected) if total > expected => return Err(self.mismatch(expected, total)),
-            Some(_) => {}
-            None => check_len(total, self.engine.max_object)?,
-        }
+        self.admit(chunk.len())?;
         let mut rest = chunk;
         while !rest.is_empty() {
-            let mut buffer = match self.chunk.take() {
-                Some(buffer) => buffer,
-                None => self.engine.buffers.acquire(self.chunk_len(rest.len()))?,
+            let mut buffer = match std::mem::take(&mut self.tail) {
+                Tail::Own(buffer) if buffer.remaining() > 0 => buffer,
+                tail if tail.is_empty() => {
+                    self.engine.buffers.acquire(self.chunk_len(rest.len()))?
+                }
+                // The bytes so far are shared or fill a smaller tier: go on in a whole chunk.
+                tail => {
+                    let mut larger = self.engine.buffers.acquire(CHUNK_BYTES)?;
+                    larger.fill_from(&tail, Reason::Ingest);
+                    larger
+                }
             };
             let taken = buffer.fill_from(rest, Reason::Ingest);
             rest = &rest[taken..];
             self.written += taken as u64;
             if buffer.len() >= CHUNK_BYTES {
-                self.put_chunk(buffer).await?;
-            } else if buffer.remaining() == 0 {
-                // A smaller tier is full: go on in a whole chunk.
-                let mut larger = self.engine.buffers.acquire(CHUNK_BYTES)?;
-                larger.fill_from(&buffer, Reason::Ingest);
-                self.chunk = Some(larger);
+                self.put_chunk(buffer.freeze()).await?;
             } else {
-                self.chunk = Some(buffer);
+                self.tail = Tail::Own(buffer);
             }
         }
+        Ok(())
+    }
+
+    /// As [`Self::write`], but the chunk goes to the device by reference if its address is a multiple of 4096 and the bytes
+    /// written before it are a multiple of 64 KiB. Otherwise it is copied. Full buffers of 64 KiB from
+    /// [`RawDiskCache::buffers`](crate::RawDiskCache::buffers), followed by one shorter one, meet both conditions.
+    ///
+    /// # Errors
+    /// As for [`Self::write`].
+    ///
+    /// # Cancel safety
+    /// As for [`Self::write`].
+    pub async fn write_shared(&mut self, mut chunk: Bytes) -> Result<(), CacheError> {
+        if !self.tail.is_empty() || !chunk.as_ptr().addr().is_multiple_of(BLOCK) {
+            return self.write(&chunk).await;
+        }
+        self.admit(chunk.len())?;
+        self.written += chunk.len() as u64;
+        while chunk.len() >= CHUNK_BYTES {
+            self.put_chunk(chunk.split_to(CHUNK_BYTES)).await?;
+        }
+        self.tail = Tail::Shared(chunk);
         Ok(())
     }
 
@@ -205,12 +226,12 @@ impl ObjectWriter {
         let meta = self.meta(digest);
         let (current, replaces) = self.judge().await?;
         let (body, claim, part) = match self.large.take() {
-            None => (self.chunk.take().map(PooledBuffer::freeze).unwrap_or_default(), None, None),
+            None => (self.tail.into_bytes(), None, None),
             Some(large) if self.shares_writes => {
-                let (claim, part) = large.finish_shared(self.chunk.take()).await?;
+                let (claim, part) = large.finish_shared(self.tail).await?;
                 (Bytes::new(), Some(claim), part)
             }
-            Some(large) => (Bytes::new(), Some(large.finish(self.chunk.take()).await?), None),
+            Some(large) => (Bytes::new(), Some(large.finish(self.tail).await?), None),
         };
         let divided = claim.as_ref().map(|claim| claim.divided);
         let annex = Annex { divided, ..self.annex };
@@ -237,9 +258,19 @@ impl ObjectWriter {
     /// [`CacheError::NoSpace`]; [`CacheError::Io`].
     pub async fn finish_unstored(mut self) -> Result<(), CacheError> {
         if let Some(large) = self.large.take() {
-            large.finish(self.chunk.take()).await?;
+            large.finish(self.tail).await?;
         }
         Ok(())
+    }
+
+    /// Checks that the body may grow by `len` bytes.
+    fn admit(&self, len: usize) -> Result<(), CacheError> {
+        let total = self.written + len as u64;
+        match self.announced {
+            Some(expected) if total > expected => Err(self.mismatch(expected, total)),
+            Some(_) => Ok(()),
+            None => check_len(total, self.engine.max_object),
+        }
     }
 
     fn chunk_len(&self, at_least: usize) -> usize {
@@ -252,7 +283,7 @@ impl ObjectWriter {
         }
     }
 
-    async fn put_chunk(&mut self, chunk: PooledBuffer) -> Result<(), CacheError> {
+    async fn put_chunk(&mut self, chunk: Bytes) -> Result<(), CacheError> {
         let large = match &mut self.large {
             Some(large) => large,
             none => {

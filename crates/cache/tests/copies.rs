@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use straightway_cache::{CacheError, ManualClock, Purge, StoreOptions};
+use straightway_buffer::Reason;
+use straightway_cache::{CacheError, IoMode, ManualClock, Purge, StoreOptions};
 use support::{KIB, MIB, Scratch, body};
 
 #[tokio::test]
@@ -101,4 +102,66 @@ async fn a_body_is_read_while_it_is_being_written() {
         }
     };
     assert!(matches!(ended, Err(CacheError::Closed)), "{ended:?}");
+}
+
+#[tokio::test]
+async fn shared_and_copied_chunks_make_one_body_in_any_order() {
+    /// Lengths of the chunks, and how each one is written.
+    #[derive(Clone, Copy, Debug)]
+    enum Chunk {
+        Aligned(usize),
+        Unaligned(usize),
+        Borrowed(usize),
+    }
+    use Chunk::{Aligned, Borrowed, Unaligned};
+    const WHOLE: usize = 64 * KIB;
+    let bodies: [&[Chunk]; 9] = [
+        &[Aligned(0)],
+        &[Aligned(100)],
+        &[Aligned(WHOLE)],
+        &[Aligned(WHOLE), Aligned(8 * KIB)],
+        // The checksums begin in the last block of the body, and end in the next one.
+        &[Aligned(WHOLE), Aligned(WHOLE - 3)],
+        &[Aligned(3 * MIB + 5000)],
+        &[Aligned(5000), Aligned(WHOLE), Borrowed(WHOLE - 5000), Aligned(WHOLE + 1)],
+        &[Unaligned(WHOLE), Aligned(4 * KIB), Borrowed(1)],
+        &[Borrowed(4 * KIB), Aligned(4 * KIB), Aligned(0)],
+    ];
+    for io in [IoMode::Auto, IoMode::Standard, IoMode::Portable] {
+        let scratch = Scratch::new();
+        let cache = scratch.builder(64 * MIB).io(io).open().await.expect("opened");
+        for (seed, chunks) in (0..).zip(bodies) {
+            let key = format!("{chunks:?}");
+            let mut writer =
+                cache.writer(&key, None, StoreOptions::default()).await.expect("a writer");
+            let mut all = Vec::new();
+            for chunk in chunks {
+                let (Aligned(len) | Unaligned(len) | Borrowed(len)) = *chunk;
+                let mut buffer = cache.buffers().acquire(len + 1).expect("a buffer");
+                buffer.set_headroom(usize::from(matches!(chunk, Unaligned(_)))).expect("fits");
+                buffer.fill_from(&body(seed + all.len() as u64, len), Reason::Ingest);
+                all.extend_from_slice(&buffer);
+                match chunk {
+                    Borrowed(_) => writer.write(&buffer).await.expect("written"),
+                    _ => writer.write_shared(buffer.freeze()).await.expect("written"),
+                }
+            }
+            writer.finish(None).await.expect("stored");
+            assert!(
+                cache.lookup(&key).await.expect("read") == Some(all.into()),
+                "{key} with {io:?}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_shared_chunk_beyond_the_announced_length_is_refused() {
+    let scratch = Scratch::new();
+    let cache = scratch.cache(16 * MIB).await;
+    let mut writer = cache.writer("k", Some(99), StoreOptions::default()).await.expect("a writer");
+    let mut buffer = cache.buffers().acquire(100).expect("a buffer");
+    buffer.set_len(100).expect("fits");
+    let written = writer.write_shared(buffer.freeze()).await;
+    assert!(matches!(written, Err(CacheError::LengthMismatch { actual: 100, .. })), "{written:?}");
 }

@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use bytes::Bytes;
 use straightway_buffer::PooledBuffer;
 use tokio::sync::oneshot;
 
@@ -35,9 +36,9 @@ pub(crate) trait IoEngine: Send + Sync + 'static {
     /// Its name, as `--io` spells it.
     fn name(&self) -> &'static str;
 
-    /// Writes buffers one behind the other. The length of each is a multiple of 4096. `keep` is dropped once the device
-    /// is done, even if the caller stops waiting for it.
-    fn write(&self, buffers: Vec<PooledBuffer>, offset: u64, keep: Keep) -> Completion<()>;
+    /// Writes buffers one behind the other. Address and length of each are multiples of 4096. `keep` is dropped once
+    /// the device is done, even if the caller stops waiting for it.
+    fn write(&self, buffers: Vec<Bytes>, offset: u64, keep: Keep) -> Completion<()>;
 
     /// Fills a buffer with exactly `len` bytes.
     fn read(&self, buffer: PooledBuffer, offset: u64, len: usize) -> Completion<PooledBuffer>;

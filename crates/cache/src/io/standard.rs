@@ -2,6 +2,7 @@
 use std::io::{self, IoSlice};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use straightway_buffer::PooledBuffer;
 
 use crate::device::Device;
@@ -41,7 +42,7 @@ impl IoEngine for StandardEngine {
         self.name
     }
 
-    fn write(&self, buffers: Vec<PooledBuffer>, offset: u64, keep: Keep) -> Completion<()> {
+    fn write(&self, buffers: Vec<Bytes>, offset: u64, keep: Keep) -> Completion<()> {
         self.start(move |device| {
             let slices: Vec<IoSlice<'_>> =
                 buffers.iter().map(|buffer| IoSlice::new(buffer)).collect();
@@ -93,7 +94,7 @@ mod tests {
         let engine = StandardEngine::new("standard", Arc::new(Gated(gate)), pool.clone());
         let buffer = LargeBufferPool::new(PoolConfig::default()).acquire(4096).expect("a buffer");
         let segment = Arc::new(());
-        let completion = engine.write(vec![buffer], 0, segment.clone());
+        let completion = engine.write(vec![buffer.freeze()], 0, segment.clone());
         // The upload is given up; its write is not done.
         drop(completion);
         assert_eq!(Arc::strong_count(&segment), 2, "the segment is still held");

@@ -8,6 +8,7 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
+use bytes::Bytes;
 use crossbeam_channel::{Receiver, Sender};
 use straightway_buffer::PooledBuffer;
 
@@ -71,7 +72,7 @@ impl IoEngine for UringEngine {
         "io_uring"
     }
 
-    fn write(&self, buffers: Vec<PooledBuffer>, offset: u64, keep: Keep) -> Completion<()> {
+    fn write(&self, buffers: Vec<Bytes>, offset: u64, keep: Keep) -> Completion<()> {
         let (done, completion) = Completion::pair();
         self.submit(Operation::write(buffers, offset), Finish::Write(done, keep));
         completion

@@ -14,4 +14,5 @@ pub(crate) mod places;
 pub(crate) mod progress;
 mod read;
 pub(crate) mod remove;
+pub(crate) mod tail;
 pub(crate) mod write;

@@ -2,7 +2,7 @@
 use std::io::{self, IoSlice};
 use std::sync::Arc;
 
-use straightway_buffer::PooledBuffer;
+use bytes::Bytes;
 
 use crate::device::Device;
 use crate::parts::progress::{Progress, Written};
@@ -11,7 +11,7 @@ use crate::parts::progress::{Progress, Written};
 #[derive(Debug)]
 pub(crate) struct PendingPart {
     /// The whole extent, in whole blocks.
-    pub(super) buffers: Vec<PooledBuffer>,
+    pub(super) buffers: Vec<Bytes>,
     pub(super) offset: u64,
     pub(super) part: Written,
     pub(super) body_bytes: u64,
@@ -21,7 +21,7 @@ pub(crate) struct PendingPart {
 impl PendingPart {
     /// Bytes to write.
     pub(crate) fn len(&self) -> usize {
-        self.buffers.iter().map(|buffer| buffer.len()).sum()
+        self.buffers.iter().map(Bytes::len).sum()
     }
 }
 
@@ -85,7 +85,7 @@ mod tests {
             let mut buffer = pool.acquire(BLOCK).expect("a buffer");
             buffer.fill_from(&[block; BLOCK], Reason::Ingest);
             PendingPart {
-                buffers: vec![buffer],
+                buffers: vec![buffer.freeze()],
                 offset: u64::from(block) * BLOCK_BYTES,
                 part: Written { hash: 1, location: Location::new(64, 1, 64), seq: 1 },
                 body_bytes: 1,

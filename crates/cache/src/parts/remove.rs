@@ -137,6 +137,7 @@ mod tests {
     use super::*;
     use crate::RawDiskCache;
     use crate::format::units::CHUNK_BYTES;
+    use crate::parts::tail::Tail;
     use crate::parts::write::PartWriter;
 
     /// A crash after the parts were journaled, and before their record was.
@@ -163,9 +164,9 @@ mod tests {
         for _ in 0..40 {
             let mut chunk = engine.buffers.acquire(CHUNK_BYTES).expect("a buffer");
             chunk.set_len(CHUNK_BYTES).expect("fits");
-            writer.put(chunk).await.expect("written");
+            writer.put(chunk.freeze()).await.expect("written");
         }
-        let claim = writer.finish(None).await.expect("written");
+        let claim = writer.finish(Tail::default()).await.expect("written");
         let journaled = Change::Parts(claim.last().to_vec());
         engine.committer.commit(journaled, None).await.expect("committed");
         let with_parts = parts(engine);

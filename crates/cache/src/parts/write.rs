@@ -5,7 +5,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use straightway_buffer::{LargeBufferPool, PooledBuffer, Reason};
 
 use crate::commit::change::Change;
 use crate::engine::Engine;
@@ -20,6 +19,7 @@ use crate::meta::ObjectMeta;
 use crate::parts::claim::{Claim, NewPart};
 use crate::parts::pending::PendingPart;
 use crate::parts::progress::{Progress, Written};
+use crate::parts::tail::Tail;
 use crate::segment::reserve::Held;
 use crate::segment::space::Kind;
 
@@ -39,7 +39,7 @@ pub(crate) struct PartWriter {
     engine: Arc<Engine>,
     common: Common,
     /// Whole chunks that are not being written yet, with their checksums.
-    chunks: Vec<PooledBuffer>,
+    chunks: Vec<Bytes>,
     sums: Vec<u32>,
     /// The write of a part, with the number of its body bytes.
     under_way: Option<(Completion<()>, Written, u64)>,
@@ -83,8 +83,8 @@ impl PartWriter {
         })
     }
 
-    /// Adds a whole chunk. Waits while the previous part is still being written.
-    pub(crate) async fn put(&mut self, chunk: PooledBuffer) -> Result<(), CacheError> {
+    /// Adds a whole chunk, which must be aligned for the device. Waits while the previous part is still being written.
+    pub(crate) async fn put(&mut self, chunk: Bytes) -> Result<(), CacheError> {
         self.sums.push(crc32c(&chunk));
         self.chunks.push(chunk);
         self.send_full(0).await
@@ -98,15 +98,15 @@ impl PartWriter {
         let whole = self.common.divided.part_bytes as usize / CHUNK_BYTES;
         let chunks = self.chunks.drain(..whole).collect();
         let sums: Vec<u32> = self.sums.drain(..whole).collect();
-        let (part, keep) = self.place(chunks, &sums).await?;
+        let (part, keep) = self.place(chunks, Tail::default(), &sums).await?;
         self.send(part, keep).await
     }
 
     /// Writes the remaining bytes. The last parts are committed together with the record that takes the claim, so they
     /// need no commit of their own. Earlier parts of a long body are committed here. All parts are removed unless the
     /// claim is kept.
-    pub(crate) async fn finish(mut self, last: Option<PooledBuffer>) -> Result<Claim, CacheError> {
-        self.send_full(last.as_ref().map_or(0, |last| last.len())).await?;
+    pub(crate) async fn finish(mut self, last: Tail) -> Result<Claim, CacheError> {
+        self.send_full(last.len()).await?;
         let (part, keep) = self.place_last(last).await?;
         self.send(part, keep).await?;
         self.settle().await?;
@@ -118,9 +118,9 @@ impl PartWriter {
     /// its space.
     pub(crate) async fn finish_shared(
         mut self,
-        last: Option<PooledBuffer>,
+        last: Tail,
     ) -> Result<(Claim, Option<PendingPart>), CacheError> {
-        let gathered = self.gathered(last.as_ref().map_or(0, |last| last.len()));
+        let gathered = self.gathered(last.len());
         let most = MAX_SHARED_BYTES.min(self.common.divided.last_bytes());
         if !self.parts.is_empty() || gathered > most {
             return Ok((self.finish(last).await?, None));
@@ -134,15 +134,13 @@ impl PartWriter {
         (self.chunks.len() * CHUNK_BYTES + more) as u64
     }
 
-    async fn place_last(
-        &mut self,
-        last: Option<PooledBuffer>,
-    ) -> Result<(PendingPart, Keep), CacheError> {
-        let mut chunks = std::mem::take(&mut self.chunks);
+    async fn place_last(&mut self, last: Tail) -> Result<(PendingPart, Keep), CacheError> {
+        let chunks = std::mem::take(&mut self.chunks);
         let mut sums = std::mem::take(&mut self.sums);
-        sums.extend(last.as_ref().map(|last| crc32c(last)));
-        chunks.extend(last);
-        self.place(chunks, &sums).await
+        if !last.is_empty() {
+            sums.push(crc32c(&last));
+        }
+        self.place(chunks, last, &sums).await
     }
 
     async fn claim(self) -> Result<Claim, CacheError> {
@@ -176,14 +174,15 @@ impl PartWriter {
     /// Reserves space for the next part, and surrounds its chunks with header and checksums. Also returns a pin on that space.
     async fn place(
         &mut self,
-        chunks: Vec<PooledBuffer>,
+        chunks: Vec<Bytes>,
+        tail: Tail,
         sums: &[u32],
     ) -> Result<(PendingPart, Keep), CacheError> {
         let engine = self.engine.clone();
         let key = part::key(self.common.divided.body, self.parts.len() as u64);
         let meta = ObjectMeta {
             key: String::from_utf8_lossy(&key).into_owned(),
-            len: chunks.iter().map(|chunk| chunk.len() as u64).sum(),
+            len: (chunks.len() * CHUNK_BYTES + tail.len()) as u64,
             content_type: None,
             tags: Vec::new(),
             stored_ms: self.common.now_ms,
@@ -196,16 +195,16 @@ impl PartWriter {
         let shape = header.large_shape();
         let held = engine.reserve(Kind::LargeProbation, shape.extent_len, engine.align).await?;
         let reservation = held.reservation;
-        let mut buffers = Vec::with_capacity(chunks.len() + 2);
+        let mut buffers = Vec::with_capacity(chunks.len() + 4);
         let mut block = engine.buffers.acquire(BLOCK)?;
         block.as_mut_capacity().fill(0);
         header
             .encode_into(block.as_mut_capacity(), reservation.seq, &shape)
             .map_err(|error| engine.io_error("encoding a header", std::io::Error::other(error)))?;
         block.set_len(BLOCK)?;
-        buffers.push(block);
+        buffers.push(block.freeze());
         buffers.extend(chunks);
-        append_padded(&engine.buffers, &mut buffers, &extent::trailer(sums))?;
+        tail.append_padded(&extent::trailer(sums), &engine.buffers, &mut buffers)?;
         let units = shape.extent_len / UNIT_BYTES;
         let location = Location::new(reservation.offset / UNIT_BYTES, reservation.seq, units);
         let (location, keep) = (location.with_role(Role::Part), held.keep());
@@ -217,24 +216,4 @@ impl PartWriter {
         let (offset, progress) = (reservation.offset, self.progress.clone());
         Ok((PendingPart { buffers, offset, part, body_bytes: meta.len, progress }, keep))
     }
-}
-
-/// Appends the trailer, and zeros up to the next whole block. It begins in the free end of the last buffer, so the body is not copied.
-fn append_padded(
-    pool: &LargeBufferPool,
-    buffers: &mut Vec<PooledBuffer>,
-    trailer: &[u8],
-) -> Result<(), CacheError> {
-    let taken = buffers.last_mut().map_or(0, |last| last.fill_from(trailer, Reason::Checksums));
-    if taken < trailer.len() {
-        let mut next = pool.acquire(trailer.len() - taken)?;
-        next.fill_from(&trailer[taken..], Reason::Checksums);
-        buffers.push(next);
-    }
-    if let Some(last) = buffers.last_mut() {
-        let filled = last.len();
-        last.set_len(filled.next_multiple_of(BLOCK))?;
-        last[filled..].fill(0);
-    }
-    Ok(())
 }

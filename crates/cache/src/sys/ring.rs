@@ -2,6 +2,7 @@
 use std::io;
 use std::os::fd::RawFd;
 
+use bytes::Bytes;
 use io_uring::{IoUring, Probe, opcode, squeue, types};
 use straightway_buffer::PooledBuffer;
 
@@ -15,13 +16,17 @@ pub(crate) struct Ring {
 
 /// A read or write, with the memory that it works on.
 pub(crate) struct Operation {
-    buffers: Vec<PooledBuffer>,
+    memory: Memory,
     /// Rebuilt for every submission; the kernel reads it until the completion.
     vectors: Vec<libc::iovec>,
     offset: u64,
     done: usize,
     total: usize,
-    writes: bool,
+}
+
+enum Memory {
+    Read(PooledBuffer),
+    Write(Vec<Bytes>),
 }
 
 // SAFETY: the vectors point into the buffers that the operation owns (heap memory that does not move with it), and are
@@ -36,27 +41,24 @@ pub(crate) struct Descriptors {
 }
 
 impl Operation {
-    pub(crate) fn write(buffers: Vec<PooledBuffer>, offset: u64) -> Self {
-        let total = buffers.iter().map(|buffer| buffer.len()).sum();
-        Self { buffers, vectors: Vec::new(), offset, done: 0, total, writes: true }
+    pub(crate) fn write(buffers: Vec<Bytes>, offset: u64) -> Self {
+        let total = buffers.iter().map(Bytes::len).sum();
+        Self { memory: Memory::Write(buffers), vectors: Vec::new(), offset, done: 0, total }
     }
 
     pub(crate) fn read(mut buffer: PooledBuffer, offset: u64, len: usize) -> io::Result<Self> {
         buffer.set_len(len).map_err(io::Error::other)?;
-        Ok(Self {
-            buffers: vec![buffer],
-            vectors: Vec::new(),
-            offset,
-            done: 0,
-            total: len,
-            writes: false,
-        })
+        Ok(Self { memory: Memory::Read(buffer), vectors: Vec::new(), offset, done: 0, total: len })
+    }
+
+    fn writes(&self) -> bool {
+        matches!(self.memory, Memory::Write(_))
     }
 
     /// Records a completion's result. `true`: the operation is complete.
     pub(crate) fn advance(&mut self, result: i32) -> io::Result<bool> {
         match usize::try_from(result) {
-            Ok(0) if self.done < self.total => Err(if self.writes {
+            Ok(0) if self.done < self.total => Err(if self.writes() {
                 io::ErrorKind::WriteZero
             } else {
                 io::ErrorKind::UnexpectedEof
@@ -72,22 +74,32 @@ impl Operation {
     }
 
     /// The buffer of a read.
-    pub(crate) fn into_buffer(mut self) -> Option<PooledBuffer> {
-        self.buffers.pop()
+    pub(crate) fn into_buffer(self) -> Option<PooledBuffer> {
+        match self.memory {
+            Memory::Read(buffer) => Some(buffer),
+            Memory::Write(_) => None,
+        }
     }
 
     /// Points the vectors to the remaining bytes.
     fn aim(&mut self) {
         let mut skip = self.done;
         self.vectors.clear();
-        for buffer in &mut self.buffers {
-            let part = &mut buffer[..];
-            let from = skip.min(part.len());
+        let mut add = |start: *mut u8, len: usize| {
+            let from = skip.min(len);
             skip -= from;
-            let rest = &mut part[from..];
-            if !rest.is_empty() {
-                self.vectors
-                    .push(libc::iovec { iov_base: rest.as_mut_ptr().cast(), iov_len: rest.len() });
+            if from < len {
+                let iov_base = start.wrapping_add(from).cast();
+                self.vectors.push(libc::iovec { iov_base, iov_len: len - from });
+            }
+        };
+        match &mut self.memory {
+            Memory::Read(buffer) => add(buffer.as_mut_ptr(), buffer.len()),
+            Memory::Write(buffers) => {
+                for buffer in buffers {
+                    // `writev` only reads through the pointer.
+                    add(buffer.as_ptr().cast_mut(), buffer.len());
+                }
             }
         }
     }
@@ -119,7 +131,7 @@ impl Ring {
         let offset = operation.offset + operation.done as u64;
         let count = u32::try_from(operation.vectors.len()).map_err(io::Error::other)?;
         let vectors = operation.vectors.as_ptr();
-        let entry = if operation.writes {
+        let entry = if operation.writes() {
             opcode::Writev::new(types::Fd(files.write), vectors, count).offset(offset).build()
         } else {
             opcode::Readv::new(types::Fd(files.read), vectors, count).offset(offset).build()

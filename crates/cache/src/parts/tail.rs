@@ -1,0 +1,74 @@
+//! The bytes of a body that follow its last whole chunk.
+use std::ops::Deref;
+
+use bytes::Bytes;
+use straightway_buffer::{LargeBufferPool, PooledBuffer, Reason};
+
+use crate::error::CacheError;
+use crate::format::units::BLOCK;
+
+/// Less than a chunk, beginning at an address that is aligned for the device.
+#[derive(Debug)]
+pub(crate) enum Tail {
+    /// A copy, which can be extended in place.
+    Own(PooledBuffer),
+    /// The caller's memory.
+    Shared(Bytes),
+}
+
+impl Default for Tail {
+    fn default() -> Self {
+        Self::Shared(Bytes::new())
+    }
+}
+
+impl Deref for Tail {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        match self {
+            Self::Own(buffer) => buffer,
+            Self::Shared(bytes) => bytes,
+        }
+    }
+}
+
+impl Tail {
+    pub(crate) fn into_bytes(self) -> Bytes {
+        match self {
+            Self::Own(buffer) => buffer.freeze(),
+            Self::Shared(bytes) => bytes,
+        }
+    }
+
+    /// Appends to `buffers` these bytes, the trailer, and zeros up to the next whole block. Of shared bytes, only those that share
+    /// their block with the trailer are copied.
+    pub(super) fn append_padded(
+        self,
+        trailer: &[u8],
+        pool: &LargeBufferPool,
+        buffers: &mut Vec<Bytes>,
+    ) -> Result<(), CacheError> {
+        let mut last = match self {
+            Self::Own(buffer) => buffer,
+            Self::Shared(mut blocks) => {
+                let rest = blocks.split_off(blocks.len() / BLOCK * BLOCK);
+                buffers.extend(Some(blocks).filter(|blocks| !blocks.is_empty()));
+                let mut last = pool.acquire(BLOCK)?;
+                last.fill_from(&rest, Reason::Ingest);
+                last
+            }
+        };
+        let taken = last.fill_from(trailer, Reason::Checksums);
+        if taken < trailer.len() {
+            let mut next = pool.acquire(trailer.len() - taken)?;
+            next.fill_from(&trailer[taken..], Reason::Checksums);
+            buffers.push(std::mem::replace(&mut last, next).freeze());
+        }
+        let filled = last.len();
+        last.set_len(filled.next_multiple_of(BLOCK))?;
+        last[filled..].fill(0);
+        buffers.push(last.freeze());
+        Ok(())
+    }
+}
