@@ -15,7 +15,7 @@ const MIB: usize = 1024 * KIB;
 
 /// Runs all parts with a cache file in the current folder.
 #[tokio::main(flavor = "current_thread")]
-pub(crate) async fn main() -> Result<(), Box<dyn Error>> {
+async fn main() -> Result<(), Box<dyn Error>> {
     // In the current folder: on many systems the temporary one is memory, not a disk.
     let folder = tempfile::TempDir::new_in(".")?;
     let path = folder.path().join("example.cache");
@@ -119,4 +119,10 @@ async fn print_statistics(cache: &RawDiskCache) {
 /// Bytes that do not compress.
 fn noise(seed: u64, len: usize) -> Bytes {
     Bytes::from(random_bytes(seed, len))
+}
+
+/// The example checks each claim before it prints it.
+#[test]
+fn the_zero_copy_example_succeeds() {
+    main().expect("it succeeds");
 }

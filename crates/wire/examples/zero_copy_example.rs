@@ -15,7 +15,7 @@ use straightway_wire::{
 
 /// Runs all parts.
 #[tokio::main(flavor = "current_thread")]
-pub(crate) async fn main() -> Result<(), WireError> {
+async fn main() -> Result<(), WireError> {
     messages();
     buffers()?;
     frames()?;
@@ -130,4 +130,10 @@ async fn streams() -> Result<(), WireError> {
     assert_eq!(back, payload);
     println!("{} bytes through a pipe of 16 KiB", header.payload_len);
     Ok(())
+}
+
+/// The example checks each claim before it prints it.
+#[test]
+fn the_zero_copy_example_succeeds() {
+    main().expect("it succeeds");
 }
