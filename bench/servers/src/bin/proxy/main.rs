@@ -21,7 +21,7 @@ use origin::{Origin, bytes_at};
 use servers::{NAMES, OURS, OWN, Server};
 
 /// Sizes of hits and misses, and how many misses of each are made.
-const SIZES: [(u64, u64); 3] = [(1 << 10, 10_000), (64 << 10, 4000), (1 << 20, 300)];
+const SIZES: [(u64, u64); 3] = [(1 << 10, 30_000), (64 << 10, 8000), (1 << 20, 600)];
 const CLIENTS: u64 = 32;
 const HERD_BYTES: u64 = 100 << 20;
 /// Clients that ask for the same object, and MiB a second that the origin sends.
@@ -180,7 +180,8 @@ fn misses(server: &Server, origin: &Origin, options: &Options) -> Measured {
     let mut columns = Vec::new();
     for &(bytes, requests) in &options.sizes {
         // Connections to the origin, threads and memory are there before it counts.
-        fetch_all(server.port, CLIENTS, CLIENTS * 4, |number| format!("/first/{bytes}/{number}"))?;
+        fetch_all(server.port, CLIENTS, requests / 2, |number| format!("/first/{bytes}/{number}"))?;
+        std::thread::sleep(Duration::from_millis(300));
         origin.take_counts();
         let (before, started) = (server.cpu_us(), Instant::now());
         fetch_all(server.port, CLIENTS, requests, |number| format!("/miss/{bytes}/{number}"))?;
