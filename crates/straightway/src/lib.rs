@@ -12,6 +12,7 @@ mod access_log;
 pub mod admin;
 mod auth;
 pub mod bench;
+mod boxed;
 pub mod cli;
 pub mod client;
 mod clock;

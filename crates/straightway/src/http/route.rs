@@ -15,6 +15,7 @@ use super::cors::Page;
 use super::exchange::{Exchange, Phase};
 use super::problem::Problem;
 use super::{admission, date, delete, get, host, protocols, proxied, purge, put};
+use crate::boxed;
 
 /// Answers one request. Errors become answers, so that this never fails.
 pub(crate) async fn handle(
@@ -69,7 +70,8 @@ async fn respond(
             match proxied::route(exchange.node(), origins, &parts) {
                 Ok(Some(route)) => {
                     // Boxed, so that connections to the node's own objects do not carry the state of a question to an origin.
-                    return Box::pin(proxied::answer(exchange, origins, route, parts, body)).await;
+                    let answer = || proxied::answer(exchange, origins, route, parts, body);
+                    return boxed::in_place(answer).await;
                 }
                 Ok(None) => refuse(exchange, &parts),
                 Err(problem) => Some(problem),

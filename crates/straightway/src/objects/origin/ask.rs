@@ -18,6 +18,7 @@ use super::question::{Account, NoReply, Question, Reply, no_body};
 use super::receive::{Begun, Resume, receive};
 use super::store::now;
 use super::stored_response::StoredResponse;
+use crate::boxed;
 use crate::served::Served;
 
 /// The channel for the reply to the client that caused the question.
@@ -55,7 +56,7 @@ impl Asking {
     /// Asks in a task of its own.
     pub(super) fn start(self, own: Own) {
         // Boxed, because this is large, and a task copies what it runs whenever its state changes.
-        tokio::spawn(Box::pin(self.run(own)));
+        tokio::spawn(boxed::in_place(|| self.run(own)));
     }
 
     /// Sends the request, and handles the response until its last byte is stored.

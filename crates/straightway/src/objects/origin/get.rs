@@ -19,6 +19,7 @@ use super::pieces::{PieceReader, Progress, Unread, Walk};
 use super::question::{Account, NoReply, Question, Reply, no_body};
 use super::store::now;
 use super::stored_response::{Found, Pieces, StoredResponse};
+use crate::boxed;
 use crate::served::Served;
 
 /// Times that a client waits for the same question before it gives up: each time, the origin has failed.
@@ -45,7 +46,7 @@ impl Origins {
         }
         let question = Question { extensions: about(), ..question.clone() };
         // Boxed: a connection that is served from the cache does not carry the state of a question.
-        Box::pin(self.ask(worker, question, found)).await
+        boxed::in_place(|| self.ask(worker, question, found)).await
     }
 
     /// Asks the origin, or waits for another client that does so. `found` is the result of the last look-up; a response that was stored
