@@ -5,8 +5,8 @@ use bytes::Bytes;
 
 use crate::arrival::Publisher;
 
-/// Where a body comes from.
-pub trait Upstream: Send {
+/// The source of a body. It delivers chunks of type `C`, which go to the [`Sink`] as they are and to the readers as [`Bytes`].
+pub trait Upstream<C = Bytes>: Send {
     /// Why the rest of the body is not available.
     type Error;
 
@@ -17,7 +17,7 @@ pub trait Upstream: Send {
 
     /// The bytes from `at` on, which is the end of the previous ones. `None`: the body is complete. If a connection
     /// breaks, continue with another one.
-    fn next(&mut self, at: u64) -> impl Future<Output = Result<Option<Bytes>, Self::Error>> + Send;
+    fn next(&mut self, at: u64) -> impl Future<Output = Result<Option<C>, Self::Error>> + Send;
 
     /// After the end: whether the digest is known to be right. If not, the store has to find out.
     fn is_verified(&self) -> bool {
@@ -26,12 +26,12 @@ pub trait Upstream: Send {
 }
 
 /// The store of a body. Dropping it discards the written bytes.
-pub trait Sink: Send {
+pub trait Sink<C = Bytes>: Send {
     /// Why the body is not stored.
     type Error;
 
     /// Appends.
-    fn write(&mut self, chunk: &Bytes) -> impl Future<Output = Result<(), Self::Error>> + Send;
+    fn write(&mut self, chunk: &C) -> impl Future<Output = Result<(), Self::Error>> + Send;
 
     /// Makes the body whole.
     fn finish(self) -> impl Future<Output = Result<(), Self::Error>> + Send;
@@ -53,7 +53,7 @@ pub enum Unfilled<U, S> {
 ///
 /// # Errors
 /// [`Unfilled`].
-pub async fn fill<U: Upstream, S: Sink>(
+pub async fn fill<C: Into<Bytes>, U: Upstream<C>, S: Sink<C>>(
     publisher: &Publisher,
     upstream: &mut U,
     sink: S,
@@ -63,7 +63,6 @@ pub async fn fill<U: Upstream, S: Sink>(
     let mut withheld = None;
     let mut received = 0;
     while let Some(chunk) = upstream.next(received).await.map_err(Unfilled::Upstream)? {
-        received += chunk.len() as u64;
         if let Ok(sink) = &mut storing
             && let Err(error) = sink.write(&chunk).await
         {
@@ -74,6 +73,8 @@ pub async fn fill<U: Upstream, S: Sink>(
             arrival.give_up_storing();
             storing = Err(error);
         }
+        let chunk: Bytes = chunk.into();
+        received += chunk.len() as u64;
         let certain = if U::HAS_DIGEST { withheld.replace(chunk) } else { Some(chunk) };
         if let Some(chunk) = certain {
             arrival.publish(chunk);

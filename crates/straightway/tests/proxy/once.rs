@@ -41,23 +41,43 @@ fn a_hundred_clients_cause_one_request_and_read_while_it_arrives() {
     assert_eq!(origin.lines(), ["GET /a"]);
 }
 
-/// The client reads the bytes where they arrived. Only the disk gets a copy.
-#[test]
-fn a_miss_copies_each_byte_once() {
+/// Bytes that a node copies while it fetches and stores `reply`, which has this body.
+fn copies_of_a_miss(reply: Reply, body: &[u8]) -> u64 {
     let origin = Origin::start();
-    // As much as stays in memory for slower clients, which read the rest from the disk.
-    let body = pattern(4, MIB - 1000);
-    origin.answers("/a", [Reply::ok(body.clone()).with(FRESH)]);
+    origin.answers("/a", [reply.with(FRESH)]);
     let dir = tempfile::tempdir().unwrap();
     let arguments = ["--size", "64MiB", "--origin", &origin.url()];
     // A process of its own, because it counts for all its nodes together.
     let node = Node::start(&dir.path().join("copies.cache"), &arguments);
-    assert!(node.client().get("/a").unwrap().body == body, "other bytes");
+    let get = || Incoming::open(node.data, "GET", "/a", &[]).and_then(Incoming::rest).unwrap();
+    assert!(get() == body, "other bytes");
     wait_until("it is stored", || node.stats()["cache"]["objects"] == 1);
     let copies = &node.stats()["copies"];
-    assert_eq!(copies["ingest"], body.len(), "{copies}");
     assert_eq!(copies["checksums"], 16 * 4, "{copies}");
     assert_eq!((&copies["small_read"], &copies["gather"]), (&0.into(), &0.into()), "{copies}");
+    assert!(get() == body, "other bytes are stored");
+    assert_eq!(origin.lines(), ["GET /a"]);
+    copies["ingest"].as_u64().unwrap()
+}
+
+/// As much as stays in memory for slower clients, which read the rest from the disk. It ends 1,000 bytes into a block.
+const IN_MEMORY: usize = MIB - 4096 + 1000;
+
+#[test]
+fn a_miss_copies_only_the_bytes_beside_the_head_and_the_checksums() {
+    let body = pattern(4, IN_MEMORY);
+    let copied = copies_of_a_miss(Reply::ok(body.clone()), &body);
+    // hyper reads 8 KiB with the head, or up to 16 KiB after it.
+    assert!((1000..=1000 + 16 * 1024).contains(&copied), "{copied}");
+}
+
+#[test]
+fn a_miss_of_unknown_length_copies_each_byte_once() {
+    let body = pattern(4, IN_MEMORY);
+    assert_eq!(
+        copies_of_a_miss(Reply::ok(body.clone()).chunked(), &body),
+        body.len() as u64 + 1000
+    );
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::task::{Context, Poll, ready};
 
 use http::header::ETAG;
 use straightway_arrival::{Arrival as Body, Next as Step, Reader as Place};
+use straightway_buffer::LargeBufferPool;
 use straightway_cache::Object;
 use straightway_caching::Stored;
 
@@ -36,6 +37,11 @@ impl Arrival {
         own_key: String,
     ) -> Self {
         Self { head, len, body, store, own_key }
+    }
+
+    /// The buffers that the body is to be read into.
+    pub(super) fn buffers(&self) -> &LargeBufferPool {
+        self.store.buffers()
     }
 
     /// Whether it is known if the body is in the cache. Later requests look there.

@@ -1,17 +1,20 @@
 //! Receives the body of a response and passes it on to the cache and to waiting clients.
+//!
+//! The body is read into the cache's own buffers. Clients get each read as a slice of its buffer, and the cache gets each full buffer.
+use std::future::poll_fn;
 use std::ops::Range;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use http_body_util::BodyExt as _;
+use bytes::{Buf as _, Bytes};
 use straightway_arrival::{Publisher, Sink, Unfilled, Upstream, fill};
+use straightway_buffer::{AppendBuffer, BufferError, BufferTier};
 use straightway_cache::{CacheError, ObjectWriter};
 use straightway_caching::Stored;
 use thiserror::Error;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::arrival::Arrival;
-use super::client::{OriginBody, OriginError};
+use super::client::{BodyReader, OriginBody, OriginError};
 use super::fills::{Place, Stage};
 use super::store::ResponseStore;
 use crate::objects::InCache;
@@ -22,6 +25,10 @@ const MAX_ATTEMPTS: u32 = 3;
 /// A body that ends with its connection counts as whole (RFC 9112 §8), although nothing tells its end from a server that died. So
 /// only a short one is stored.
 const MAX_UNCERTAIN_BYTES: u64 = 1 << 20;
+
+/// Bytes after which other tasks get a turn. Without that, a fast origin would outrun the clients on the same thread, and they would
+/// have to read from the disk.
+const BURST_BYTES: u64 = 256 * 1024;
 
 /// A body that is about to arrive.
 pub(super) struct Begun {
@@ -76,12 +83,31 @@ pub(super) async fn receive(
     let key = &place.key;
     let largest = limit.unwrap_or(u64::MAX);
     let left = if body.has_certain_end() { largest } else { largest.min(MAX_UNCERTAIN_BYTES) };
-    let sink = Storing { writer, left, place };
-    let mut upstream = Response { origin, key, arrival: &arrival, body, start, attempts: 0 };
+    let sink = Storing { writer, left, place, last: Bytes::new() };
+    let body = BodyReader::new(body);
+    let mut upstream =
+        Response { origin, key, arrival: &arrival, body, start, attempts: 0, buffer: None };
     match fill(&publisher, &mut upstream, sink).await {
         Ok(()) => place.fills().note_shared(key),
         Err(Unfilled::Upstream(error)) => tracing::debug!(key, %error, "a response is incomplete"),
         Err(Unfilled::Store(error)) => tracing::debug!(key, %error, "a response is not stored"),
+    }
+}
+
+/// The result of one read from the origin.
+struct Received {
+    /// The bytes of the buffer that it went into. They end with the new ones.
+    buffer: Bytes,
+    /// Offset of the new bytes in `buffer`.
+    from: usize,
+    /// Whether the next read goes into another buffer.
+    is_full: bool,
+}
+
+impl From<Received> for Bytes {
+    fn from(Received { mut buffer, from, .. }: Received) -> Self {
+        buffer.advance(from);
+        buffer
     }
 }
 
@@ -90,28 +116,60 @@ struct Response<'a, R> {
     origin: &'a R,
     key: &'a str,
     arrival: &'a Arrival,
-    body: OriginBody,
+    body: BodyReader,
     start: u64,
     attempts: u32,
+    /// The buffer that is partly filled.
+    buffer: Option<AppendBuffer>,
 }
 
-impl<R: Resume> Upstream for Response<'_, R> {
+impl<R: Resume> Response<'_, R> {
+    /// Reads into the current buffer or a new one. `at` bytes of the body have been read.
+    async fn read(&mut self, at: u64) -> Result<Option<Received>, OriginError> {
+        if self.body.is_at_end() {
+            return Ok(None);
+        }
+        let buffer = match &mut self.buffer {
+            Some(buffer) => buffer,
+            none => {
+                if at > 0 && at.is_multiple_of(BURST_BYTES) {
+                    tokio::task::yield_now().await;
+                }
+                let left = self.arrival.len.and_then(|len| len.checked_sub(at));
+                let tier = left.and_then(|left| BufferTier::for_size(left.try_into().ok()?));
+                let buffers = self.arrival.buffers();
+                let buffer = buffers.acquire_tier(tier.unwrap_or(BufferTier::Large));
+                none.insert(buffer.map_err(no_buffer)?.into())
+            }
+        };
+        let from = buffer.len();
+        let read = poll_fn(|cx| self.body.poll_read(cx, buffer.unfilled())).await?;
+        buffer.advance(read).map_err(no_buffer)?;
+        let is_full = buffer.unfilled().is_empty();
+        let received = (read > 0).then(|| Received { buffer: buffer.filled(), from, is_full });
+        if is_full {
+            self.buffer = None;
+        }
+        Ok(received)
+    }
+}
+
+fn no_buffer(error: BufferError) -> OriginError {
+    OriginError::Broken(error.into())
+}
+
+impl<R: Resume> Upstream<Received> for Response<'_, R> {
     type Error = OriginError;
     const HAS_DIGEST: bool = false;
 
-    async fn next(&mut self, at: u64) -> Result<Option<Bytes>, OriginError> {
+    async fn next(&mut self, at: u64) -> Result<Option<Received>, OriginError> {
         loop {
-            let error = match self.body.frame().await {
-                Some(Ok(frame)) => match frame.into_data() {
-                    Ok(chunk) => {
-                        self.attempts = 0;
-                        return Ok(Some(chunk));
-                    }
-                    // Trailers say nothing that is stored.
-                    Err(_) => continue,
-                },
-                None => return Ok(None),
-                Some(Err(error)) => error,
+            let error = match self.read(at).await {
+                Ok(received) => {
+                    self.attempts = 0;
+                    return Ok(received);
+                }
+                Err(error) => error,
             };
             tracing::debug!(key = self.key, %error, at, "a response broke off");
             self.attempts += 1;
@@ -120,7 +178,7 @@ impl<R: Resume> Upstream for Response<'_, R> {
             };
             let missing = self.start + at..self.start + len;
             let rest = Box::pin(self.origin.rest(&self.arrival.head, missing)).await?;
-            self.body = rest.ok_or(error)?;
+            self.body = BodyReader::new(rest.ok_or(error)?);
         }
     }
 }
@@ -131,6 +189,8 @@ struct Storing<'a> {
     /// Bytes that it may still take.
     left: u64,
     place: &'a Place,
+    /// The bytes of the buffer that is not full yet.
+    last: Bytes,
 }
 
 /// Why a response is not stored.
@@ -144,15 +204,21 @@ enum NotStored {
     Cache(#[from] CacheError),
 }
 
-impl Sink for Storing<'_> {
+impl Sink<Received> for Storing<'_> {
     type Error = NotStored;
 
-    async fn write(&mut self, chunk: &Bytes) -> Result<(), NotStored> {
-        self.left = self.left.checked_sub(chunk.len() as u64).ok_or(NotStored::TooLong)?;
-        Ok(self.writer.write(chunk).await?)
+    async fn write(&mut self, received: &Received) -> Result<(), NotStored> {
+        let new = received.buffer.len() - received.from;
+        self.left = self.left.checked_sub(new as u64).ok_or(NotStored::TooLong)?;
+        self.last = received.buffer.clone();
+        if received.is_full {
+            self.writer.write_shared(std::mem::take(&mut self.last)).await?;
+        }
+        Ok(())
     }
 
-    async fn finish(self) -> Result<(), NotStored> {
+    async fn finish(mut self) -> Result<(), NotStored> {
+        self.writer.write_shared(self.last).await?;
         let _waiting = self.place.fills().room().add_to_backlog(self.writer.written());
         if self.place.fill.is_outdated() {
             // Clients that have begun to read it may finish.

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use http::HeaderName;
 use http::header::{ACCEPT_LANGUAGE, CONTENT_LANGUAGE, CONTENT_TYPE, HeaderMap, VARY};
+use straightway_buffer::LargeBufferPool;
 use straightway_cache::{
     CacheError, Expect, Known, Object, ObjectWriter, Purge, RawDiskCache, StoreOptions,
 };
@@ -194,6 +195,11 @@ impl ResponseStore {
         writer.set_attributes(attributes::of_response(head, None))?;
         writer.keep_when_expired();
         Ok(writer)
+    }
+
+    /// The buffers that the cache writes to the device without a copy.
+    pub(super) fn buffers(&self) -> &LargeBufferPool {
+        self.cache.buffers()
     }
 
     /// Has responses stored at once that have arrived completely.

@@ -1,7 +1,8 @@
 //! The body of an origin's response.
+use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,6 +10,7 @@ use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 use tokio::time::{Instant, Sleep};
 
+use super::connection::Taken;
 use super::error::OriginError;
 use super::folder::FileBody;
 use super::pool::Lease;
@@ -41,9 +43,21 @@ pub(super) struct ServerBody {
     stall: Stall,
 }
 
+/// A body whose socket was taken from hyper.
+pub(super) struct Unframed {
+    /// The bytes that hyper has read from the socket after the head.
+    pub(super) read: VecDeque<Bytes>,
+    /// The length of the body, these bytes included.
+    pub(super) len: u64,
+    pub(super) socket: Taken,
+    pub(super) lease: Lease,
+    pub(super) stall: Stall,
+    pub(super) counter: Arc<OriginCounter>,
+}
+
 /// The limit on the time in which an origin sends nothing.
 #[derive(Debug)]
-struct Stall {
+pub(super) struct Stall {
     limit: Duration,
     /// Made when the body is awaited for the first time.
     timer: Option<Pin<Box<Sleep>>>,
@@ -63,6 +77,25 @@ impl OriginBody {
             Source::Folder(_) => true,
         }
     }
+
+    /// Takes the socket from hyper if the length of the body is known and at least `min_len`. The body is useless afterwards. With
+    /// `None`, it is unchanged.
+    pub(super) fn take_socket(&mut self, min_len: u64) -> Option<Unframed> {
+        let Source::Server(body) = &mut self.source else { return None };
+        let len = body.incoming.size_hint().exact().filter(|len| *len >= min_len)?;
+        let lease = body.lease.as_ref().filter(|lease| !lease.is_upload)?;
+        let connection = lease.sender.take_connection()?;
+        let mut read = VecDeque::new();
+        // An error is not lost: the socket ends early as well.
+        let mut cx = Context::from_waker(Waker::noop());
+        while let Poll::Ready(Some(Ok(frame))) = Pin::new(&mut body.incoming).poll_frame(&mut cx) {
+            read.extend(frame.into_data());
+        }
+        let (socket, buffered) = connection.into_socket();
+        read.push_back(buffered);
+        let (stall, counter) = (Stall::new(body.stall.limit), self.counter.clone());
+        Some(Unframed { read, len, socket, lease: body.lease.take()?, stall, counter })
+    }
 }
 
 impl ServerBody {
@@ -72,7 +105,7 @@ impl ServerBody {
         lease: Lease,
         stall_timeout: Duration,
     ) -> Self {
-        let stall = Stall { limit: stall_timeout, timer: None, is_running: false };
+        let stall = Stall::new(stall_timeout);
         let mut body = Self { incoming, has_certain_end, lease: Some(lease), stall };
         if body.incoming.is_end_stream() {
             body.release();
@@ -93,7 +126,7 @@ impl ServerBody {
     ) -> Poll<Option<Result<Frame<Bytes>, OriginError>>> {
         let error = match Pin::new(&mut self.incoming).poll_frame(cx) {
             Poll::Ready(Some(Ok(frame))) => {
-                self.stall.is_running = false;
+                self.stall.note_progress();
                 if self.incoming.is_end_stream() {
                     self.release();
                 }
@@ -126,8 +159,17 @@ impl Drop for ServerBody {
 }
 
 impl Stall {
+    fn new(limit: Duration) -> Self {
+        Self { limit, timer: None, is_running: false }
+    }
+
+    /// Notes that the awaited piece has arrived.
+    pub(super) fn note_progress(&mut self) {
+        self.is_running = false;
+    }
+
     /// Whether the awaited piece is late. Nothing is late while the body is not awaited.
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let timer = self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(self.limit)));
         if !self.is_running {
             timer.as_mut().reset(Instant::now() + self.limit);

@@ -46,10 +46,10 @@ impl Address {
         let stream = self.connect().await?;
         // Without this a small request waits for the server's delayed acknowledgement.
         stream.set_nodelay(true)?;
-        let Some(tls) = &self.tls else { return speak(stream).await };
+        let Some(tls) = &self.tls else { return speak(Box::new(stream)) };
         let name = ServerName::try_from(self.host.clone())?;
         let stream = TlsConnector::from(tls.clone()).connect(name, stream).await?;
-        speak(stream).await
+        speak(Box::new(stream))
     }
 
     /// Connects to the first address of the host that answers. Each one gets a head start before the next one is tried as well, so

@@ -1,14 +1,18 @@
 //! One open connection to a server.
+use std::future::poll_fn;
 use std::io;
 use std::ops::{Deref, DerefMut};
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 
+use bytes::Bytes;
+use futures_util::FutureExt as _;
 use futures_util::task::AtomicWaker;
-use hyper::client::conn::http1::{Builder, SendRequest};
+use hyper::client::conn::http1::{self, Builder, SendRequest};
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::task::AbortHandle;
 
@@ -22,11 +26,37 @@ const MAX_HEAD_BYTES: usize = 64 * 1024;
 /// Largest read buffer of a connection in bytes. A body arrives in pieces of at most this size.
 const MAX_BUFFER_BYTES: usize = 256 * 1024;
 
+/// A TCP stream, with or without TLS.
+pub(super) trait Io: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> Io for T {}
+
+/// hyper's side of a connection. It makes progress only while it is polled.
+pub(super) struct Connection(http1::Connection<TokioIo<Socket>, Upload>);
+
+/// A socket that hyper no longer uses.
+pub(super) struct Taken {
+    pub(super) io: Box<dyn Io>,
+    /// Whether the last request was sent completely.
+    pub(super) is_flushed: bool,
+}
+
+impl Connection {
+    /// The socket, and the bytes that hyper has read from it and not passed on.
+    pub(super) fn into_socket(self) -> (Taken, Bytes) {
+        let http1::Parts { io, read_buf, .. } = self.0.into_parts();
+        let Socket { io, is_flushed, .. } = io.into_inner();
+        (Taken { io, is_flushed }, read_buf)
+    }
+}
+
 /// Requests on one open connection, one after the other.
 #[derive(Debug)]
 pub(super) struct Sender {
     requests: SendRequest<Upload>,
     ending: Arc<Ending>,
+    /// Owned by the task, so that the connection closes when the task ends.
+    connection: Weak<Mutex<Option<Connection>>>,
     /// The task that the connection lives in.
     task: AbortHandle,
 }
@@ -52,6 +82,20 @@ impl Sender {
         self.ending.reader.wake();
     }
 
+    /// Takes the connection out of its task. `None`: it has ended, or [`Self::allow_upgrade`] was called.
+    pub(super) fn take_connection(&self) -> Option<Connection> {
+        let connection = self.connection.upgrade()?.lock().take()?;
+        self.abort();
+        Some(connection)
+    }
+
+    /// Lets the server switch to another protocol. hyper never gives the socket of such a connection back.
+    pub(super) fn allow_upgrade(&mut self) {
+        if let Some(Connection(connection)) = self.take_connection() {
+            self.task = spawn(connection.with_upgrades());
+        }
+    }
+
     /// Closes the connection at once, even if data is still to be sent. hyper would continue to send the rest of a request for as
     /// long as the server accepts it.
     pub(super) fn abort(&self) {
@@ -68,21 +112,24 @@ struct Ending {
 
 /// A socket that does two things which hyper does not: it closes its sending side while a response is being read, and it reads on after
 /// the server has stopped taking the request. The server may have answered before that.
-struct Socket<T> {
-    io: T,
+struct Socket {
+    io: Box<dyn Io>,
     ending: Arc<Ending>,
     is_closed: bool,
+    /// Whether the system has accepted all bytes that hyper has tried to write.
+    is_flushed: bool,
     /// Why the server takes no more. Reading ends with this error, since the system reports a reset only once.
     refused: Option<io::Error>,
 }
 
-impl<T> Socket<T> {
+impl Socket {
     /// Holds an error back while sending.
     fn hold_back<R>(
         &mut self,
         result: Poll<io::Result<R>>,
         cx: &Context<'_>,
     ) -> Poll<io::Result<R>> {
+        self.is_flushed = false;
         let Poll::Ready(Err(error)) = result else { return result };
         if self.refused.is_none() && !self.is_closed {
             tracing::debug!(%error, "an origin takes no more of a request");
@@ -94,7 +141,7 @@ impl<T> Socket<T> {
     }
 }
 
-impl<T: AsyncRead + AsyncWrite + Unpin> AsyncRead for Socket<T> {
+impl AsyncRead for Socket {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -114,7 +161,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> AsyncRead for Socket<T> {
     }
 }
 
-impl<T: AsyncWrite + Unpin> AsyncWrite for Socket<T> {
+impl AsyncWrite for Socket {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -126,7 +173,9 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Socket<T> {
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let result = Pin::new(&mut self.io).poll_flush(cx);
-        self.hold_back(result, cx)
+        let result = self.hold_back(result, cx);
+        self.is_flushed = result.is_ready();
+        result
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -148,11 +197,10 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Socket<T> {
 }
 
 /// Speaks HTTP on a connection. It lives in a task on the current event loop until its sender is dropped or the server closes it.
-pub(super) async fn speak(
-    io: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-) -> Result<Sender, Cause> {
+pub(super) fn speak(io: Box<dyn Io>) -> Result<Sender, Cause> {
     let ending = Arc::new(Ending::default());
-    let io = Socket { io, ending: ending.clone(), is_closed: false, refused: None };
+    let io =
+        Socket { io, ending: ending.clone(), is_closed: false, is_flushed: true, refused: None };
     let (requests, connection) = Builder::new()
         .max_headers(MAX_FIELDS)
         .max_buf_size(MAX_BUFFER_BYTES)
@@ -161,11 +209,27 @@ pub(super) async fn speak(
         .allow_spaces_after_header_name_in_responses(true)
         .allow_obsolete_multiline_headers_in_responses(true)
         .handshake(TokioIo::new(io))
-        .await?;
+        .now_or_never()
+        .ok_or("HTTP/1.1 has no handshake, but hyper waits for one")??;
+    let slot = Arc::new(Mutex::new(Some(Connection(connection))));
+    let connection = Arc::downgrade(&slot);
+    let mut running = poll_fn(move |cx| {
+        let mut slot = slot.lock();
+        let Some(Connection(connection)) = &mut *slot else { return Poll::Ready(Ok(())) };
+        let result = ready!(Pin::new(connection).poll(cx));
+        *slot = None;
+        Poll::Ready(result)
+    });
+    // hyper calls a connection ready only after it has been polled, and the next request may come before the task has run.
+    (&mut running).now_or_never().transpose()?;
+    Ok(Sender { requests, ending, connection, task: spawn(running) })
+}
+
+fn spawn(connection: impl Future<Output = hyper::Result<()>> + Send + 'static) -> AbortHandle {
     let task = tokio::spawn(async move {
-        if let Err(error) = connection.with_upgrades().await {
+        if let Err(error) = connection.await {
             tracing::debug!(%error, "a connection to an origin ended early");
         }
     });
-    Ok(Sender { requests, ending, task: task.abort_handle() })
+    task.abort_handle()
 }

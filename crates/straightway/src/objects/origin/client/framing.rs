@@ -1,6 +1,6 @@
 //! How the body of a response is delimited (RFC 9112 §6.3).
-use http::HeaderMap;
 use http::header::{CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING};
+use http::{HeaderMap, Version};
 use straightway_caching::structured::members;
 
 use super::error::OriginError;
@@ -45,10 +45,15 @@ pub(super) fn chunks(headers: &mut HeaderMap) -> Result<Chunks, OriginError> {
     Ok(if ends_chunked { Chunks::Used } else { Chunks::Unused })
 }
 
-/// Whether the server closes the connection after this response.
-pub(super) fn is_last(headers: &HeaderMap) -> bool {
-    let mut options = headers.get_all(CONNECTION).iter().flat_map(|line| members(line.as_bytes()));
-    options.any(|option| option.eq_ignore_ascii_case(b"close"))
+/// Whether the server closes the connection after this response (RFC 9112 §9.3).
+pub(super) fn is_last(version: Version, headers: &HeaderMap) -> bool {
+    let has = |name: &[u8]| {
+        let lines = headers.get_all(CONNECTION).iter();
+        lines
+            .flat_map(|line| members(line.as_bytes()))
+            .any(|option| option.eq_ignore_ascii_case(name))
+    };
+    has(b"close") || version == Version::HTTP_10 && !has(b"keep-alive")
 }
 
 fn broken(reason: String) -> OriginError {

@@ -1,7 +1,7 @@
 //! Requests to origins: one client for each network thread, whose connections live on that thread's event loop.
 //!
 //! [`pool`] has the connections that are open, [`connect`] opens them. [`server`] sends a request to one server, and this file
-//! chooses the server.
+//! chooses the server. [`reader`] reads a body that is to be stored.
 mod body;
 mod connect;
 mod connection;
@@ -10,6 +10,7 @@ mod fields;
 mod folder;
 mod framing;
 mod pool;
+mod reader;
 mod server;
 #[cfg(test)]
 mod tests;
@@ -25,6 +26,7 @@ use rustls::ClientConfig;
 pub(crate) use body::OriginBody;
 pub(crate) use error::OriginError;
 pub(crate) use fields::{ForwardedFor, remove_unreliable};
+pub(crate) use reader::BodyReader;
 pub(crate) use tls::tls_config;
 pub(crate) use upload::RequestBody;
 

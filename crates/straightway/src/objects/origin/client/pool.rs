@@ -11,7 +11,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 use super::connect::Address;
-use super::connection::Sender;
+use super::connection::{Sender, Taken, speak};
 use super::error::OriginError;
 use super::fields::own_via;
 use crate::config::settings::{OriginAddress, RouteSettings};
@@ -79,6 +79,8 @@ pub(super) struct Lease {
     pub(super) is_reused: bool,
     /// Whether the server closes it after this response.
     pub(super) is_last: bool,
+    /// Whether the request has a body, which hyper may still be sending during the response.
+    pub(super) is_upload: bool,
     slot: Slot,
 }
 
@@ -215,7 +217,7 @@ impl Slot {
     /// A kept connection, or a new one.
     pub(super) async fn connect(self, reuse: Reuse, limit: Duration) -> Result<Lease, OriginError> {
         if let Some(sender) = self.kept(reuse) {
-            return Ok(Lease { sender, is_reused: true, is_last: false, slot: self });
+            return Ok(self.lease(sender, true));
         }
         // Boxed: it is rare, and larger than all else that a request carries.
         let opened = Box::pin(self.server.address.open());
@@ -225,7 +227,7 @@ impl Slot {
             Ok(Ok(sender)) => {
                 *skipped_until = None;
                 drop(skipped_until);
-                return Ok(Lease { sender, is_reused: false, is_last: false, slot: self });
+                return Ok(self.lease(sender, false));
             }
             Ok(Err(cause)) => OriginError::Unreachable(cause),
             Err(_) => OriginError::TimedOut,
@@ -236,6 +238,10 @@ impl Slot {
         }
         *skipped_until = Some(Instant::now() + PAUSE);
         Err(error)
+    }
+
+    fn lease(self, sender: Sender, is_reused: bool) -> Lease {
+        Lease { sender, is_reused, is_last: false, is_upload: false, slot: self }
     }
 
     fn kept(&self, reuse: Reuse) -> Option<Sender> {
@@ -257,6 +263,16 @@ impl Slot {
 impl Lease {
     pub(super) fn is_encrypted(&self) -> bool {
         self.slot.server.address.is_encrypted()
+    }
+
+    /// As [`Self::give_back`], for a socket that was taken from hyper.
+    pub(super) fn give_back_taken(self, socket: Taken) {
+        if !self.is_last
+            && socket.is_flushed
+            && let Ok(sender) = speak(socket.io)
+        {
+            self.slot.server.keep(sender);
+        }
     }
 
     /// Keeps the connection for the next request. The response has arrived completely.

@@ -96,6 +96,10 @@ impl Outgoing {
             return Err(OriginError::Unreachable("the request cannot be sent twice".into()));
         };
         let pace = body.pace();
+        lease.is_upload = pace.is_some();
+        if self.head.headers.contains_key(UPGRADE) {
+            lease.sender.allow_upgrade();
+        }
         let answer = lease.sender.try_send_request(Request::from_parts(self.head.clone(), body));
         let limit = settings.response_timeout;
         let answer = match pace {
@@ -142,7 +146,7 @@ fn receive(
     settings: &RouteSettings,
 ) -> Result<Response<Source>, OriginError> {
     let (mut head, incoming) = response.into_parts();
-    lease.is_last = framing::is_last(&head.headers);
+    lease.is_last = framing::is_last(head.version, &head.headers);
     let is_coded = head.headers.contains_key(TRANSFER_ENCODING);
     let chunks = framing::chunks(&mut head.headers)?;
     if is_coded && chunks == Chunks::Unused {

@@ -3,5 +3,6 @@ mod connections;
 mod failover;
 mod folder;
 mod mock;
+mod reader;
 mod responses;
 mod tls;

@@ -1,0 +1,106 @@
+//! Bodies that are read into the caller's memory, from hyper or from the socket.
+use std::future::poll_fn;
+use std::time::Duration;
+
+use http::Method;
+
+use super::mock::*;
+use crate::objects::origin::client::{BodyReader, OriginBody, OriginError};
+
+/// Reads a body in steps that fit no size of hyper's, and returns its bytes up to the end or to an error.
+async fn read(body: OriginBody) -> (String, Option<OriginError>) {
+    let (mut reader, mut all, mut room) = (BodyReader::new(body), String::new(), [0; 5000]);
+    loop {
+        match poll_fn(|cx| reader.poll_read(cx, &mut room)).await {
+            Ok(0) => return (all, None),
+            Ok(read) => all.push_str(&String::from_utf8_lossy(&room[..read])),
+            Err(error) => return (all, Some(error)),
+        }
+    }
+}
+
+fn text(len: usize) -> String {
+    let mut text = (0..len / 2).map(|number| number.to_string()).collect::<Vec<_>>().join(" ");
+    text.truncate(len);
+    text
+}
+
+/// A response that announces `len` bytes.
+fn announcing(version: &str, fields: &str, len: usize, body: &str) -> Act {
+    answer(format!("HTTP/{version} 200 OK\r\n{fields}Content-Length: {len}\r\n\r\n{body}"))
+}
+
+fn chunked(body: &str) -> Act {
+    let head = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n";
+    answer(format!("{head}{:x}\r\n{body}\r\n0\r\nLate: 1\r\n\r\n", body.len()))
+}
+
+#[tokio::test]
+async fn bodies_of_every_kind_arrive_whole_over_one_connection() -> Result {
+    let bodies = [300_000, 0, 32 * 1024, 32 * 1024 - 1, 1_000_000, 40_000, 10].map(text);
+    let mut script: Vec<_> = bodies.iter().map(|body| ok(body)).collect();
+    // It enlarges hyper's buffer, so that hyper reads all of the next body together with its head.
+    script[4] = chunked(&bodies[4]);
+    let mut origin = Mock::start(vec![script]).await?;
+    let (client, route) = (client()?, route(vec![origin.address()]));
+    for body in &bodies {
+        let (found, error) = read(client.send(&route, get()?).await?.into_body()).await;
+        assert!(found == *body && error.is_none(), "{} bytes: {error:?}", body.len());
+        assert_eq!(origin.next().await?.0, 0);
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_long_body_that_breaks_off_or_stalls_ends_with_an_error() -> Result {
+    let body = text(100_000);
+    let short = announcing("1.1", "", body.len() + 1, &body);
+    let origin = Mock::start(vec![vec![short.clone()], vec![short, Act::Hang]]).await?;
+    let (client, mut route) = (client()?, route(vec![origin.address()]));
+    let (found, error) = read(client.send(&route, get()?).await?.into_body()).await;
+    assert!(found == body && matches!(error, Some(OriginError::Broken(_))), "{error:?}");
+    route.settings.stall_timeout = Duration::from_millis(50);
+    let (found, error) = read(client.send(&route, get()?).await?.into_body()).await;
+    assert!(body.starts_with(&found) && matches!(error, Some(OriginError::TimedOut)), "{error:?}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_connection_that_the_server_will_close_is_not_used_again() -> Result {
+    let body = text(100_000);
+    for (version, fields) in [("1.1", "Connection: close\r\n"), ("1.0", "")] {
+        let first = vec![announcing(version, fields, body.len(), &body), ok("used again")];
+        let origin = Mock::start(vec![first, vec![ok("next")]]).await?;
+        let (client, route) = (client()?, route(vec![origin.address()]));
+        assert!(read(client.send(&route, get()?).await?.into_body()).await.0 == body);
+        assert_eq!(fetch(&client, &route).await?, "next", "{version} {fields}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn bytes_beyond_a_long_body_are_not_the_next_response() -> Result {
+    let body = text(40_000);
+    let forged = format!("{body}HTTP/1.1 200 OK\r\nContent-Length: 6\r\n\r\nforged");
+    // The surplus stays in the socket, or lies in hyper's buffer if an earlier body has enlarged that.
+    for earlier in [ok(""), chunked(&text(1_000_000))] {
+        let first = vec![earlier, announcing("1.1", "", body.len(), &forged), Act::Hang];
+        let origin = Mock::start(vec![first, vec![ok("next")]]).await?;
+        let (client, route) = (client()?, route(vec![origin.address()]));
+        fetch(&client, &route).await?;
+        assert!(read(client.send(&route, get()?).await?.into_body()).await.0 == body);
+        assert_eq!(fetch(&client, &route).await?, "next");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_response_to_an_upload_arrives_whole() -> Result {
+    let body = text(100_000);
+    let origin = Mock::start(vec![vec![ok(&body), ok("next")]]).await?;
+    let (client, route) = (client()?, route(vec![origin.address()]));
+    let response = client.send(&route, request(Method::POST, "upload")?).await?;
+    assert!(read(response.into_body()).await.0 == body);
+    assert_eq!(fetch(&client, &route).await?, "next");
+    Ok(())
+}
