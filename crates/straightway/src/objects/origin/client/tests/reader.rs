@@ -37,9 +37,9 @@ fn chunked(body: &str) -> Act {
 
 #[tokio::test]
 async fn bodies_of_every_kind_arrive_whole_over_one_connection() -> Result {
-    let bodies = [300_000, 0, 32 * 1024, 32 * 1024 - 1, 1_000_000, 40_000, 10].map(text);
+    let bodies = [300_000, 0, 128 * 1024, 128 * 1024 - 1, 1_000_000, 140_000, 10].map(text);
     let mut script: Vec<_> = bodies.iter().map(|body| ok(body)).collect();
-    // It enlarges hyper's buffer, so that hyper reads all of the next body together with its head.
+    // It enlarges hyper's buffer, so that hyper may read all of the next body together with its head.
     script[4] = chunked(&bodies[4]);
     let mut origin = Mock::start(vec![script]).await?;
     let (client, route) = (client()?, route(vec![origin.address()]));
@@ -53,7 +53,7 @@ async fn bodies_of_every_kind_arrive_whole_over_one_connection() -> Result {
 
 #[tokio::test]
 async fn a_long_body_that_breaks_off_or_stalls_ends_with_an_error() -> Result {
-    let body = text(100_000);
+    let body = text(200_000);
     let short = announcing("1.1", "", body.len() + 1, &body);
     let origin = Mock::start(vec![vec![short.clone()], vec![short, Act::Hang]]).await?;
     let (client, mut route) = (client()?, route(vec![origin.address()]));
@@ -67,7 +67,7 @@ async fn a_long_body_that_breaks_off_or_stalls_ends_with_an_error() -> Result {
 
 #[tokio::test]
 async fn a_connection_that_the_server_will_close_is_not_used_again() -> Result {
-    let body = text(100_000);
+    let body = text(200_000);
     for (version, fields) in [("1.1", "Connection: close\r\n"), ("1.0", "")] {
         let first = vec![announcing(version, fields, body.len(), &body), ok("used again")];
         let origin = Mock::start(vec![first, vec![ok("next")]]).await?;
@@ -80,9 +80,9 @@ async fn a_connection_that_the_server_will_close_is_not_used_again() -> Result {
 
 #[tokio::test]
 async fn bytes_beyond_a_long_body_are_not_the_next_response() -> Result {
-    let body = text(40_000);
+    let body = text(140_000);
     let forged = format!("{body}HTTP/1.1 200 OK\r\nContent-Length: 6\r\n\r\nforged");
-    // The surplus stays in the socket, or lies in hyper's buffer if an earlier body has enlarged that.
+    // The surplus stays in the socket. If an earlier body has enlarged hyper's buffer, hyper may find it instead.
     for earlier in [ok(""), chunked(&text(1_000_000))] {
         let first = vec![earlier, announcing("1.1", "", body.len(), &forged), Act::Hang];
         let origin = Mock::start(vec![first, vec![ok("next")]]).await?;
@@ -96,7 +96,7 @@ async fn bytes_beyond_a_long_body_are_not_the_next_response() -> Result {
 
 #[tokio::test]
 async fn the_response_to_an_upload_arrives_whole() -> Result {
-    let body = text(100_000);
+    let body = text(200_000);
     let origin = Mock::start(vec![vec![ok(&body), ok("next")]]).await?;
     let (client, route) = (client()?, route(vec![origin.address()]));
     let response = client.send(&route, request(Method::POST, "upload")?).await?;
