@@ -1,4 +1,5 @@
 //! Origins that do what a test says, and requests to them.
+use std::future::poll_fn;
 use std::io;
 
 use http::uri::{Authority, Scheme};
@@ -9,7 +10,9 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
 use crate::config::settings::{OriginAddress, RouteSettings};
-use crate::objects::origin::client::{OriginClient, RequestBody, tls_config};
+use crate::objects::origin::client::{
+    BodyReader, OriginClient, OriginError, RequestBody, tls_config,
+};
 use crate::objects::origin::route::Route;
 
 pub(super) type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
@@ -79,7 +82,10 @@ pub(super) async fn play(
         stream.read_exact(&mut request[start..]).await?;
         let _ = seen.send((number, String::from_utf8_lossy(&request).into_owned()));
         match act {
-            Act::Answer(bytes) => stream.write_all(&bytes).await?,
+            Act::Answer(bytes) => {
+                stream.write_all(&bytes).await?;
+                stream.flush().await?;
+            }
             Act::Hang => std::future::pending().await,
         }
     }
@@ -126,4 +132,28 @@ pub(super) fn get() -> Result<Request<RequestBody>> {
 pub(super) async fn fetch(client: &OriginClient, route: &Route) -> Result<String> {
     let response = client.send(route, get()?).await?;
     Ok(String::from_utf8(response.into_body().collect().await?.to_bytes().to_vec())?)
+}
+
+/// Sends a `GET` and returns a reader of the response's body.
+pub(super) async fn open(client: &OriginClient, route: &Route) -> Result<BodyReader> {
+    Ok(BodyReader::new(client.send(route, get()?).await?.into_body()))
+}
+
+/// Reads a body in steps that fit no size of hyper's, and returns its bytes up to the end or to an error.
+pub(super) async fn read(mut reader: BodyReader) -> (String, Option<OriginError>) {
+    let (mut all, mut room) = (String::new(), [0; 5000]);
+    loop {
+        match poll_fn(|cx| reader.poll_read(cx, &mut room)).await {
+            Ok(0) => return (all, None),
+            Ok(read) => all.push_str(&String::from_utf8_lossy(&room[..read])),
+            Err(error) => return (all, Some(error)),
+        }
+    }
+}
+
+/// Text of this length that does not repeat itself.
+pub(super) fn text(len: usize) -> String {
+    let mut text = (0..len / 2).map(|number| number.to_string()).collect::<Vec<_>>().join(" ");
+    text.truncate(len);
+    text
 }

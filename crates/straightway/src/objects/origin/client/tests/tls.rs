@@ -11,6 +11,7 @@ use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpListener;
+use tokio::sync::mpsc;
 use tokio_rustls::TlsAcceptor;
 
 use super::mock::*;
@@ -21,8 +22,7 @@ use crate::objects::origin::route::Route;
 const CERTIFICATE: &[u8] = include_bytes!("../../../../../tests/fixtures/tls-cert.pem");
 const KEY: &[u8] = include_bytes!("../../../../../tests/fixtures/tls-key.pem");
 
-/// An origin that sends a body without a length, and ends the connection with or without a notice.
-async fn encrypted(with_notice: bool) -> Result<Route> {
+fn acceptor() -> Result<TlsAcceptor> {
     let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
@@ -30,11 +30,17 @@ async fn encrypted(with_notice: bool) -> Result<Route> {
             vec![CertificateDer::from_pem_slice(CERTIFICATE)?],
             PrivateKeyDer::from_pem_slice(KEY)?,
         )?;
+    Ok(TlsAcceptor::from(Arc::new(config)))
+}
+
+/// An origin that sends a body without a length, and ends the connection with or without a notice.
+async fn encrypted(with_notice: bool) -> Result<Route> {
+    let acceptor = acceptor()?;
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let route = https(listener.local_addr()?.port())?;
     tokio::spawn(async move {
         let (stream, _) = listener.accept().await?;
-        let mut stream = TlsAcceptor::from(Arc::new(config)).accept(stream).await?;
+        let mut stream = acceptor.accept(stream).await?;
         stream.write_all(b"HTTP/1.1 200 OK\r\n\r\nbody").await?;
         stream.flush().await?;
         if with_notice {
@@ -70,6 +76,24 @@ async fn the_end_of_an_encrypted_connection_ends_a_body() -> Result {
             Ok(body) => assert!(with_notice && body.to_bytes() == "body"),
             Err(error) => assert!(!with_notice && matches!(error, OriginError::Broken(_))),
         }
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn long_bodies_share_one_encrypted_connection() -> Result {
+    let (acceptor, listener) = (acceptor()?, TcpListener::bind("127.0.0.1:0").await?);
+    let (client, route) = (trusting()?, https(listener.local_addr()?.port())?);
+    let bodies = [200_000, 300_001, 10].map(text);
+    let script = bodies.iter().map(|body| ok(body)).collect();
+    tokio::spawn(async move {
+        let (stream, _) = listener.accept().await?;
+        drop(listener);
+        play(acceptor.accept(stream).await?, 0, script, mpsc::unbounded_channel().0).await
+    });
+    for body in &bodies {
+        let (found, error) = read(open(&client, &route).await?).await;
+        assert!(found == *body && error.is_none(), "{} bytes: {error:?}", body.len());
     }
     Ok(())
 }
