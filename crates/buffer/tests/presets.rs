@@ -1,6 +1,7 @@
 //! The guarantees of the pools, the cursor, arenas and stack buffers, and common faults of such pools.
 #![allow(clippy::expect_used, reason = "a test that cannot go on says so")]
 use std::io::{Read, Write};
+use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
@@ -8,8 +9,8 @@ use bytes::BytesMut;
 use proptest::prelude::*;
 use straightway_buffer::packet::{self, PER_CLASS, get_buffer, return_buffer, take_buffer};
 use straightway_buffer::{
-    Arena, BufferError, BufferPool, Exhaustion, LargeBufferPool, MemoryPool, PoolConfig, Reason,
-    SharedPacket, StackBuffer, ZeroCopyBuffer,
+    AppendBuffer, Arena, BufferError, BufferPool, Exhaustion, LargeBufferPool, MemoryPool,
+    PoolConfig, Reason, SharedPacket, StackBuffer, ZeroCopyBuffer,
 };
 
 /// Runs on a new thread, whose pool of packet buffers is empty.
@@ -347,4 +348,36 @@ fn memory_that_is_larger_than_it_shows_is_not_kept() {
     drop(all.split());
     drop(all);
     assert_eq!(straightway_buffer::packet::stats().outstanding, after.outstanding, "given back");
+}
+
+#[test]
+fn appended_bytes_stay_as_they_were_shared_until_the_last_reader_returns_the_buffer() {
+    let pool = LargeBufferPool::new(PoolConfig::default());
+    let mut begun = pool.acquire(4096).expect("a buffer");
+    begun.set_headroom(90).expect("fits");
+    begun.fill_from(&[0; 6], Reason::Ingest);
+    let mut buffer = AppendBuffer::from(begun);
+    let (sender, receiver) = mpsc::sync_channel::<bytes::Bytes>(1);
+    let reader = thread::spawn(move || {
+        let check = |filled: &bytes::Bytes| {
+            for (mark, piece) in (1..).zip(filled[6..].chunks(100)) {
+                assert_eq!(piece, [mark; 100]);
+            }
+        };
+        receiver.into_iter().inspect(check).collect::<Vec<_>>()
+    });
+    for mark in 1..=40 {
+        // Also writes beyond the bytes that count.
+        buffer.unfilled().fill(mark);
+        buffer.advance(100).expect("fits");
+        sender.send(buffer.filled()).expect("the reader lives");
+    }
+    assert!(matches!(buffer.advance(1), Err(BufferError::BeyondCapacity { len: 1, capacity: 0 })));
+    assert_eq!(buffer.len(), 4006);
+    drop((buffer, sender));
+    let shared = reader.join().expect("content");
+    assert!(shared.iter().map(bytes::Bytes::len).eq((1..=40).map(|pieces| 6 + pieces * 100)));
+    assert_eq!(pool.stats().outstanding, 1);
+    drop(shared);
+    assert_eq!(pool.stats().outstanding, 0);
 }

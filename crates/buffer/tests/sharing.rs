@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use straightway_buffer::{
-    AppendBuffer, BufferError, BufferTier, Exhaustion, LargeBufferPool, PoolConfig, Reason,
+    BufferError, BufferTier, Exhaustion, LargeBufferPool, PoolConfig, Reason,
 };
 
 #[test]
@@ -236,36 +236,4 @@ proptest! {
         drop((writable, shared));
         prop_assert_eq!(pool.stats().outstanding, 0);
     }
-}
-
-#[test]
-fn appended_bytes_stay_as_they_were_shared_until_the_last_reader_returns_the_buffer() {
-    let pool = LargeBufferPool::new(PoolConfig::default());
-    let mut begun = pool.acquire(4096).expect("a buffer");
-    begun.set_headroom(90).expect("fits");
-    begun.fill_from(&[0; 6], Reason::Ingest);
-    let mut buffer = AppendBuffer::from(begun);
-    let (sender, receiver) = mpsc::sync_channel::<bytes::Bytes>(1);
-    let reader = thread::spawn(move || {
-        let check = |filled: &bytes::Bytes| {
-            for (mark, piece) in (1..).zip(filled[6..].chunks(100)) {
-                assert_eq!(piece, [mark; 100]);
-            }
-        };
-        receiver.into_iter().inspect(check).collect::<Vec<_>>()
-    });
-    for mark in 1..=40 {
-        // Also writes beyond the bytes that count.
-        buffer.unfilled().fill(mark);
-        buffer.advance(100).expect("fits");
-        sender.send(buffer.filled()).expect("the reader lives");
-    }
-    assert!(matches!(buffer.advance(1), Err(BufferError::BeyondCapacity { len: 1, capacity: 0 })));
-    assert_eq!(buffer.len(), 4006);
-    drop((buffer, sender));
-    let shared = reader.join().expect("content");
-    assert!(shared.iter().map(bytes::Bytes::len).eq((1..=40).map(|pieces| 6 + pieces * 100)));
-    assert_eq!(pool.stats().outstanding, 1);
-    drop(shared);
-    assert_eq!(pool.stats().outstanding, 0);
 }

@@ -290,6 +290,6 @@ fn bytes<H>(record: &Record<H>) -> &[u8] {
     record.witness.read();
     // SAFETY: the record's invariant gives that many initialised bytes. The handle is borrowed as long as the result,
     // so there are no writes: a unique block can only be written through an exclusive borrow, and a shared one is never
-    // written.
+    // written. The shared blocks inside `AppendBlock` and `Prefix` are never passed here.
     unsafe { slice::from_raw_parts(record.memory.as_ptr(), record.capacity) }
 }
