@@ -126,7 +126,7 @@ impl Room {
     }
 }
 
-/// Units for a response of this length, counted once for its readers and once for the device.
+/// Units for a response of this length. It counts twice, because hyper's buffer may hold the same bytes.
 fn units(len: Option<u64>) -> u32 {
     let units = len.map(|len| (2 * len.div_ceil(UNIT_BYTES)).max(1));
     units.and_then(|units| u32::try_from(units).ok()).unwrap_or(MOST_UNITS).min(MOST_UNITS)
