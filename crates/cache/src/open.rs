@@ -174,7 +174,7 @@ fn read_superblock(
                 && found.layout.block_size == planned.block_size
         });
         if usable.is_none() {
-            tracing::warn!(path = %builder.path.display(), "formatting a file that is no cache of these sizes");
+            tracing::warn!(path = %builder.path.display(), "the file is erased, because it is not a usable cache of this size and block size");
         }
         return Ok(usable.map(|found| (found, differs)));
     }

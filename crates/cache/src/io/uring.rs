@@ -136,7 +136,7 @@ fn drive(mut ring: Ring, file: &CacheFile, requests: &Receiver<Request>, eventfd
             break;
         }
         if let Err(error) = ring.wait() {
-            tracing::error!(%error, "the ring cannot be waited for");
+            tracing::error!(%error, "waiting for io_uring failed; retrying");
             // The kernel lacks a resource for now, so do not try again at once.
             std::thread::sleep(RETRY_PAUSE);
         }

@@ -84,7 +84,7 @@ impl Origins {
                     }
                 }
                 Err(error) => {
-                    tracing::debug!(key = question.target.key, %error, "a member is passed over");
+                    tracing::debug!(key = question.target.key, %error, "the member that keeps a response failed; asking the origin");
                 }
             }
         }
