@@ -26,13 +26,15 @@ pub struct Seen {
     pub p50_us: f64,
     pub p99_us: f64,
     pub cold_mib_s: f64,
+    /// The share of the time in which the host of a virtual machine gave its processors to others. Near 1 %, that alone sets the p99.
+    pub stolen_percent: f64,
 }
 
 /// Runs hot clients, with cold ones beside them if asked to.
 pub fn run(port: u16, objects: Objects, cold: bool, seconds: u64) -> Seen {
     let (stop, cold_bytes) = (AtomicBool::new(false), AtomicU64::new(0));
     let shares = zipf(objects.cold);
-    let started = Instant::now();
+    let (started, before) = (Instant::now(), ticks());
     let mut waits: Vec<u64> = std::thread::scope(|scope| {
         for client in 0..if cold { COLD_CLIENTS } else { 0 } {
             let (stop, cold_bytes, shares) = (&stop, &cold_bytes, &shares);
@@ -47,7 +49,16 @@ pub fn run(port: u16, objects: Objects, cold: bool, seconds: u64) -> Seen {
     waits.sort_unstable();
     let at = |share: f64| waits.get((waits.len() as f64 * share) as usize).map_or(f64::NAN, |ns| *ns as f64 / 1000.0);
     let cold_mib_s = cold_bytes.load(Ordering::Relaxed) as f64 / f64::from(1 << 20) / started.elapsed().as_secs_f64();
-    Seen { p50_us: at(0.5), p99_us: at(0.99), cold_mib_s }
+    let after = ticks();
+    let stolen_percent = 100.0 * (after.0 - before.0) / (after.1 - before.1);
+    Seen { p50_us: at(0.5), p99_us: at(0.99), cold_mib_s, stolen_percent }
+}
+
+/// The stolen ticks of all processors so far, and all their ticks.
+fn ticks() -> (f64, f64) {
+    let stat = std::fs::read_to_string("/proc/stat").expect("Linux");
+    let ticks: Vec<f64> = stat.split_whitespace().skip(1).take(8).map(|ticks| ticks.parse().expect("a number")).collect();
+    (ticks[7], ticks.iter().sum())
 }
 
 /// Sends requests at fixed times and returns their latencies in nanoseconds. If a response takes longer than the interval, the requests

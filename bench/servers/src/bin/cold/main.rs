@@ -85,8 +85,8 @@ fn main() {
             let alone = load::run(server.port, objects, false, options.seconds);
             let beside = load::run(server.port, objects, true, options.seconds);
             eprintln!(
-                "round {round} {name}: p99 {:.0} us alone, {:.0} us beside {:.0} MiB/s of cold objects",
-                alone.p99_us, beside.p99_us, beside.cold_mib_s
+                "round {round} {name}: p99 {:.0} us alone, {:.0} us beside {:.0} MiB/s of cold objects; the host took {:.1} and {:.1} %",
+                alone.p99_us, beside.p99_us, beside.cold_mib_s, alone.stolen_percent, beside.stolen_percent
             );
             results.entry(name).or_default().push((alone, beside));
             drop(server);
