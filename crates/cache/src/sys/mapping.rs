@@ -83,6 +83,9 @@ impl AsRef<[u8]> for MappedSlice {
 mod tests {
     use std::fs;
 
+    use rustix::thread::{CpuSet, sched_getcpu, sched_setaffinity};
+    use straightway_testing::wait_until;
+
     use super::*;
 
     /// KiB of the mapping that the system considers used.
@@ -96,6 +99,10 @@ mod tests {
 
     #[test]
     fn pages_that_were_brought_into_memory_do_not_count_as_used() {
+        // `MADV_COLD` skips new pages that still wait in the list of another processor.
+        let mut this_processor = CpuSet::new();
+        this_processor.set(sched_getcpu());
+        sched_setaffinity(None, &this_processor).expect("pinned");
         // Memory stands for a disk here if /tmp is a tmpfs, and `MADV_COLD` works there too.
         let mut file = tempfile::tempfile().expect("a file");
         let len = 64 * 1024;
@@ -108,8 +115,11 @@ mod tests {
             );
             return;
         }
-        mapping.forget_use(0, len);
-        assert_eq!(used_kib(&mapping), Some(0));
+        // It also skips pages that the kernel has locked for a moment.
+        wait_until("no page counts as used", || {
+            mapping.forget_use(0, len);
+            used_kib(&mapping) == Some(0)
+        });
         assert_eq!(mapping.is_resident(0, len), Some(true));
     }
 }
