@@ -378,11 +378,8 @@ async fn looks_right(browser: &Browser, url: &str) {
     assert_ne!(browser.run(background).await, light);
     let narrow = json!({ "cmd": "Emulation.setDeviceMetricsOverride", "params": { "width": 360, "height": 740, "deviceScaleFactor": 2, "mobile": true } });
     browser.command("goog/cdp/execute", narrow).await;
-    assert_eq!(
-        browser.run("return document.documentElement.scrollWidth <= 360").await,
-        true,
-        "no sideways scrolling"
-    );
+    // No sideways scrolling, once the charts have followed the new width.
+    browser.wait("document.documentElement.scrollWidth <= 360").await;
     browser
         .command(
             "goog/cdp/execute",
