@@ -106,7 +106,10 @@ mod tests {
         // Memory stands for a disk here if /tmp is a tmpfs, and `MADV_COLD` works there too.
         let mut file = tempfile::tempfile().expect("a file");
         let len = 64 * 1024;
-        io::Write::write_all(&mut file, &vec![7; len]).expect("written");
+        // Page by page, because one write makes one large folio, which `MADV_COLD` skips if it is mapped across a 2 MiB boundary.
+        for page in vec![7; len].chunks(4096) {
+            io::Write::write_all(&mut file, page).expect("written");
+        }
         let mapping = Mapping::new(&file, len).expect("mapped");
         mapping.populate(0, len);
         if used_kib(&mapping) != Some(64) {
