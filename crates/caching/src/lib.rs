@@ -25,6 +25,7 @@
 
 mod answer;
 mod cache_status;
+pub mod conditional;
 pub mod date;
 mod directives;
 pub mod etag;

@@ -1,8 +1,6 @@
 //! Counters of the data listeners. Each network thread has its own, so that two cores never write to the same cache line. Readers
 //! add them up.
-mod bump;
 mod names;
-mod origins;
 mod quantile;
 mod served;
 
@@ -10,14 +8,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use http::{Method, StatusCode};
 
-pub(crate) use self::bump::bump;
 pub use self::names::{METHODS, STATUSES};
-pub(crate) use self::origins::{ORIGIN_BOUNDS_US, OriginStats};
-pub(crate) use self::origins::{OriginCounter, OriginCounters, OriginFault};
 pub(crate) use self::quantile::quantile;
 use self::served::ServedCounters;
 pub(crate) use self::served::{ORIGIN_STATUSES, ServedStats};
 use crate::served::Served;
+pub(crate) use straightway_proxy::{ORIGIN_BOUNDS_US, OriginFault, OriginStats, bump};
 
 /// Upper bounds of the latency histogram's buckets, in seconds. One more bucket counts slower requests.
 pub const LATENCY_BOUNDS: [f64; 14] = [

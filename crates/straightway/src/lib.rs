@@ -12,16 +12,12 @@ mod access_log;
 pub mod admin;
 mod auth;
 pub mod bench;
-mod boxed;
 pub mod cli;
 pub mod client;
-mod clock;
 pub mod config;
 pub mod counters;
 pub mod feed;
-mod hex;
 pub mod http;
-mod media_type;
 pub mod node;
 mod objects;
 pub mod probe;
@@ -30,6 +26,8 @@ mod served;
 pub mod server;
 pub mod state;
 mod validators;
+
+use straightway_proxy::{boxed, clock, hex, media_type};
 
 pub use straightway_buffer as buffer;
 pub use straightway_cache as cache;

@@ -2,61 +2,7 @@
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
 
-/// How a request behind a route was answered.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[repr(u8)]
-pub(crate) enum Served {
-    /// From the cache, fresh.
-    Hit,
-    /// From the cache, stale.
-    Stale,
-    /// From the cache, after the origin said that nothing has changed.
-    Revalidated,
-    /// By the origin.
-    Miss,
-    /// By the origin, together with other requests for the same.
-    Joined,
-    /// By the origin, without the cache: because of the method, or because the response must not be stored.
-    Bypass,
-    /// Not at all: no origin answered.
-    Failed,
-}
-
-impl Served {
-    /// All of them, in the order of their numbers.
-    pub(crate) const ALL: [Self; 7] = [
-        Self::Hit,
-        Self::Stale,
-        Self::Revalidated,
-        Self::Miss,
-        Self::Joined,
-        Self::Bypass,
-        Self::Failed,
-    ];
-
-    /// Whether the body comes from the cache.
-    pub(crate) fn is_from_cache(self) -> bool {
-        matches!(self, Self::Hit | Self::Stale | Self::Revalidated)
-    }
-
-    /// Whether the answer begins only after the origin's.
-    pub(crate) fn waits_for_origin(self) -> bool {
-        !matches!(self, Self::Hit | Self::Stale)
-    }
-
-    /// The name in metrics and in the access log.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Hit => "hit",
-            Self::Stale => "stale",
-            Self::Revalidated => "revalidated",
-            Self::Miss => "miss",
-            Self::Joined => "joined",
-            Self::Bypass => "bypass",
-            Self::Failed => "failed",
-        }
-    }
-}
+pub(crate) use straightway_proxy::Served;
 
 /// How the current request of a connection was answered, if it is behind a route. Written by one thread.
 #[derive(Debug, Default)]

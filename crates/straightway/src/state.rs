@@ -19,11 +19,11 @@ use crate::config::settings::{MoreSettings, NodeSettings, RouteSettings};
 use crate::counters::{HttpStats, ServedStats, Shard};
 use crate::feed::Feed;
 use crate::objects::Objects;
-use crate::objects::origin::{OriginClient, Origins, Routes};
 use crate::rates::Rates;
 pub(crate) use protocols::{Manner, Protocols};
 use reload::Reloads;
 use slots::Slots;
+use straightway_proxy::{OriginClient, Proxy, Routes};
 
 /// The shared state of a node. Network threads hold it behind one `Arc` for each connection.
 #[derive(Debug)]
@@ -53,7 +53,7 @@ pub struct NodeState {
     /// Whether there are such objects.
     has_protocols: AtomicBool,
     /// The origins that requests behind routes go to, once there were routes.
-    proxied: OnceLock<Arc<Origins>>,
+    proxied: OnceLock<Arc<Proxy>>,
     /// The handle for requesting a reload of the settings.
     pub(crate) reloads: Reloads,
     /// The rate limits for each client, if any.
@@ -168,7 +168,7 @@ impl NodeState {
             let others = (1..self.shards.len()).map(|_| first.another()).collect::<Vec<_>>();
             let clients = std::iter::once(first).chain(others).collect();
             let (cache, cluster) = (self.cache.clone(), self.cluster.clone());
-            Arc::new(Origins::new(Routes::default(), cache, clients, cluster))
+            Arc::new(Proxy::new(Routes::default(), cache, clients, cluster))
         });
         origins.set_routes(routes, tls);
     }
@@ -192,7 +192,7 @@ impl NodeState {
     }
 
     /// The origins that requests behind routes go to. `None`: there were no routes since the start.
-    pub(crate) fn proxied(&self) -> Option<&Arc<Origins>> {
+    pub(crate) fn proxied(&self) -> Option<&Arc<Proxy>> {
         self.proxied.get()
     }
 

@@ -19,6 +19,16 @@ const ARROWS: &[(&str, &[&str])] = &[
         "straightway-cluster",
         &["straightway-arrival", "straightway-buffer", "straightway-packet", "straightway-wire"],
     ),
+    (
+        "straightway-proxy",
+        &[
+            "straightway-arrival",
+            "straightway-buffer",
+            "straightway-cache",
+            "straightway-caching",
+            "straightway-cluster",
+        ],
+    ),
     (TESTING, &[]),
     (
         "straightway",
@@ -30,6 +40,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "straightway-cluster",
             "straightway-codec",
             "straightway-packet",
+            "straightway-proxy",
             "straightway-wire",
         ],
     ),

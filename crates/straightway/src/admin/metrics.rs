@@ -323,8 +323,9 @@ mod tests {
     use http::StatusCode;
 
     use super::*;
-    use crate::counters::{OriginCounters, OriginFault, Shard};
+    use crate::counters::Shard;
     use crate::served::Served;
+    use straightway_proxy::{OriginCounters, OriginFault};
 
     #[derive(Debug)]
     struct Only(Routed);

@@ -2,7 +2,7 @@
 use percent_encoding::percent_decode_str;
 
 use crate::config::settings::PathPrefix;
-use crate::objects::origin::reading;
+use straightway_proxy::reading;
 
 /// A set of path prefixes.
 ///

@@ -11,22 +11,20 @@ use straightway_wire::Compression;
 use crate::feed::FeedLimits;
 
 mod clients;
-mod hosts;
 mod more;
-mod protocols;
-mod routes;
 mod secret;
 mod tokens;
 
 pub(in crate::config) use clients::bandwidth;
 pub use clients::{ClientLimits, Network, ProxyPeers, RequestRate};
-pub(crate) use hosts::has_host_characters;
-pub use hosts::{HostPattern, ServedHost};
 pub(crate) use more::is_credential;
 pub use more::{KeptHeaders, MoreSettings};
-pub use protocols::Protocol;
-pub use routes::{FieldChanges, HostHeader, OriginAddress, QueryRule, RouteSettings};
 pub use secret::Secret;
+pub(crate) use straightway_proxy::route::has_host_characters;
+pub use straightway_proxy::route::{
+    FieldChanges, HostHeader, HostPattern, OriginAddress, Protocol, QueryRule, RouteSettings,
+    ServedHost,
+};
 pub use tokens::{PathPrefix, TokenAccess, TokenSettings};
 
 /// Everything that [`crate::node::run`] needs.

@@ -1,10 +1,10 @@
 //! Requests behind routes: how they were answered, and what the origins were asked for.
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::bump::bump;
 use super::names::METHODS;
-use super::origins::OriginStats;
 use crate::served::Served;
+use straightway_proxy::OriginStats;
+use straightway_proxy::bump;
 
 /// Statuses that only the responses of origins have, and failures to get one. [`HttpStats`](super::HttpStats), which is public and
 /// has no room for them, counts them among the others.

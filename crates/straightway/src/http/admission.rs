@@ -13,8 +13,8 @@ use super::exchange::Exchange;
 use super::problem::Problem;
 use super::{forwarded, health, proxied};
 use crate::auth::Act;
-use crate::objects::origin::FROM_MEMBER;
 use crate::state::NodeState;
+use straightway_proxy::FROM_MEMBER;
 
 /// Identifies the client, and checks its limits and its right to read. Returns the refusal, if any.
 ///

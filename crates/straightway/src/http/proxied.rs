@@ -21,11 +21,12 @@ use super::exchange::Exchange;
 use super::problem::Problem;
 use super::{host, purge, tunnel};
 use crate::auth::Act;
-use crate::objects::origin::{
-    Asked, FROM_MEMBER, ForwardedFor, NoReply, Origins, Question, Route, remove_unreliable,
-};
 use crate::state::NodeState;
 use reply::{Responded, respond};
+use straightway_proxy::{
+    FROM_MEMBER, ForwardedFor, OriginalTarget, Proxy, ProxyError, ProxyRequest, Route,
+    remove_unreliable,
+};
 use upload::Upload;
 
 /// Times that a stored response may turn out to be unreadable before the request fails.
@@ -34,7 +35,7 @@ const TRIES: usize = 3;
 /// The route that takes a request, if there is one.
 pub(super) fn route(
     node: &NodeState,
-    origins: &Origins,
+    origins: &Proxy,
     parts: &Parts,
 ) -> Result<Option<Arc<Route>>, Problem> {
     let refused = |detail| Problem::new(StatusCode::BAD_REQUEST, detail);
@@ -42,7 +43,7 @@ pub(super) fn route(
         return Err(refused("send one Host header".to_owned()));
     }
     let host = host_of(&parts.uri, &parts.headers);
-    // Origins may read anything else in different ways (RFC 9112 §3.2).
+    // Proxy may read anything else in different ways (RFC 9112 §3.2).
     if !is_host(host) {
         return Err(refused(
             "the Host header is no host; send a name, and a port if needed".to_owned(),
@@ -63,7 +64,7 @@ pub(super) fn route(
 /// Answers a request that a route takes.
 pub(super) async fn answer(
     exchange: &Arc<Exchange>,
-    origins: &Arc<Origins>,
+    origins: &Arc<Proxy>,
     route: Arc<Route>,
     parts: Parts,
     body: Incoming,
@@ -106,8 +107,8 @@ fn may_change(node: &NodeState, parts: &Parts) -> Result<(), Problem> {
 /// All cases but `GET` and `HEAD` are boxed, so that those two do not carry their state.
 async fn answer_question(
     exchange: &Arc<Exchange>,
-    origins: &Arc<Origins>,
-    question: &Question,
+    origins: &Arc<Proxy>,
+    question: &ProxyRequest,
     codings: &[HeaderValue],
     body: Incoming,
 ) -> Result<Response<Body>, Problem> {
@@ -158,7 +159,7 @@ fn is_chunked_once(codings: &[HeaderValue]) -> bool {
 }
 
 /// The request without the parts that concern only this node.
-fn question(exchange: &Arc<Exchange>, route: Arc<Route>, parts: Parts) -> Question {
+fn question(exchange: &Arc<Exchange>, route: Arc<Route>, parts: Parts) -> ProxyRequest {
     let is_plain = plain::is_plain(&parts);
     let Parts { method, uri, version, mut headers, .. } = parts;
     remove_hop_by_hop(&mut headers);
@@ -176,7 +177,7 @@ fn question(exchange: &Arc<Exchange>, route: Arc<Route>, parts: Parts) -> Questi
     let is_from_member = headers.remove(FROM_MEMBER).is_some();
     let slash = PathAndQuery::from_static("/");
     let path_and_query = uri.path_and_query().cloned().unwrap_or(slash);
-    let asked = Asked { path_and_query, host: named, token };
+    let asked = OriginalTarget { path_and_query, host: named, token };
     // Only changes and their invalidations look at it.
     let uri = if matches!(method, Method::GET | Method::HEAD) {
         uri
@@ -184,7 +185,7 @@ fn question(exchange: &Arc<Exchange>, route: Arc<Route>, parts: Parts) -> Questi
         Uri::try_from(target.key.as_str()).unwrap_or(uri)
     };
     let extensions = Extensions::new();
-    Question {
+    ProxyRequest {
         route,
         target,
         asked,
@@ -199,7 +200,7 @@ fn question(exchange: &Arc<Exchange>, route: Arc<Route>, parts: Parts) -> Questi
 }
 
 /// The information about the client for the origin, and the receiver of interim responses.
-fn about(exchange: &Arc<Exchange>, question: &Question) -> Extensions {
+fn about(exchange: &Arc<Exchange>, question: &ProxyRequest) -> Extensions {
     // Older clients do not know them (RFC 9110 §15.2).
     let mut extensions = if question.version == Version::HTTP_11 {
         exchange.interim_responses()
@@ -211,7 +212,7 @@ fn about(exchange: &Arc<Exchange>, question: &Question) -> Extensions {
 }
 
 /// The information about the client for the origin.
-fn source(exchange: &Exchange, question: &Question) -> ForwardedFor {
+fn source(exchange: &Exchange, question: &ProxyRequest) -> ForwardedFor {
     let host = &question.asked.host;
     ForwardedFor {
         peer: exchange.peer(),
@@ -235,8 +236,8 @@ fn host_of<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> &'a str {
 /// Sends a request to the origin without asking the cache.
 async fn forward(
     exchange: &Arc<Exchange>,
-    origins: &Arc<Origins>,
-    question: &Question,
+    origins: &Arc<Proxy>,
+    question: &ProxyRequest,
     body: Incoming,
 ) -> Result<Response<Body>, Problem> {
     if !body.is_end_stream() {
@@ -245,7 +246,7 @@ async fn forward(
     }
     let (present, has_left) = oneshot::channel();
     let body = Upload { exchange: exchange.clone(), body, has_left: Some(has_left) }.boxed_unsync();
-    let question = Question { extensions: about(exchange, question), ..question.clone() };
+    let question = ProxyRequest { extensions: about(exchange, question), ..question.clone() };
     let reply = if question.method.is_safe() {
         origins.forward(exchange.worker(), &question, body).await
     } else {
@@ -253,7 +254,7 @@ async fn forward(
         // Runs in its own task, because the origin applies the change even if the client disconnects, and outdated responses must then be
         // removed. HTTP/2 drops this future as soon as the client disconnects.
         let changing = async move { origins.forward(worker, &question, body).await };
-        tokio::spawn(Box::pin(changing)).await.unwrap_or(Err(NoReply::Ending))
+        tokio::spawn(Box::pin(changing)).await.unwrap_or(Err(ProxyError::Ending))
     };
     // The rest of the body may still be on its way.
     let _ = present.send(());

@@ -13,7 +13,7 @@ use super::error::NodeError;
 use super::names::{host_name, url};
 use crate::config::settings::{ClusterSettings, NodeSettings};
 use crate::objects::cluster::{CacheStore, ClusterObserver, import, sweep};
-use crate::objects::origin::cover_all;
+use straightway_proxy::purge_all_responses;
 
 /// Information about a running member of a cluster.
 #[derive(Debug, Clone)]
@@ -118,7 +118,7 @@ pub(super) async fn join(
         mark(&had_routes).map_err(data_folder)?;
     } else if had_routes.exists() {
         // Purges do not reach them any more.
-        let purged = cover_all(cache).await;
+        let purged = purge_all_responses(cache).await;
         purged.map_err(|source| NodeError::Cache { act: "purged", source })?;
         std::fs::remove_file(&had_routes).map_err(data_folder)?;
     }

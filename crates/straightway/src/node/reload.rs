@@ -14,10 +14,10 @@ use super::checks::{check_exposure, pages};
 use crate::config::options;
 use crate::config::settings::{MoreSettings, NodeSettings};
 use crate::config::sources::{Loaded, Sources};
-use crate::objects::origin::tls_config;
 use crate::server::tls::{Certificate, Renewed};
 use crate::state::reload::{Outcome, ReloadError, Reloaded};
 use crate::state::{Limits, NodeState};
+use straightway_proxy::tls_config;
 
 /// How often the files of the certificate are looked at.
 const CERTIFICATE_CHECK: Duration = Duration::from_secs(5);

@@ -21,13 +21,13 @@ use crate::config::sources::Sources;
 use crate::feed::{Feed, FeedError};
 use crate::objects::CacheEvents;
 use crate::objects::cluster::{ClusterObserver, check_new, warn_of_member};
-use crate::objects::origin::tls_config;
 use crate::server::DataServer;
 use crate::server::inherited::Inherited;
 use crate::server::listen::Listener;
 use crate::server::tls::{Certificate, Renewed};
 use crate::state::reload::Reloads;
 use crate::state::{Limits, NodeState, Parts};
+use straightway_proxy::tls_config;
 
 /// Information about a running node.
 #[derive(Debug, Clone)]

@@ -4,7 +4,7 @@ use std::time::Duration;
 use straightway_cache::ObjectMeta;
 use tokio::time::Instant;
 
-use super::error::ObjectError;
+use super::ObjectError;
 use super::front::Objects;
 
 /// Keys that are read at a time.

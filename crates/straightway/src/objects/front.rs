@@ -5,9 +5,9 @@ use http::HeaderMap;
 use straightway_cache::{CacheError, ObjectMeta, Purge, Purged, RawDiskCache};
 use straightway_cluster::Cluster;
 
+use super::ObjectError;
 use super::cluster::{Description, Member};
 use super::condition::Condition;
-use super::error::ObjectError;
 use super::found::Found;
 use super::local::{self, Local};
 use super::options::ObjectOptions;

@@ -1,7 +1,7 @@
 //! An upload: the body is written into this node's cache, and then the object is published in the cache or in the cluster.
 use straightway_cache::ObjectWriter;
 
-use super::error::ObjectError;
+use super::ObjectError;
 use super::{cluster, local};
 
 /// An object whose body is coming in. Nothing is stored unless [`Self::finish`] succeeds.

@@ -10,14 +10,14 @@ use super::reply::NAME;
 use crate::http::body::Body;
 use crate::http::exchange::Exchange;
 use crate::http::object::single;
-use crate::objects::origin::Origins;
 use crate::served::Served;
+use straightway_proxy::Proxy;
 
 /// Answers a plain request without a body if the thread remembers a fresh response to it. `None`: it takes the long way, which finds the same
 /// response and remembers it.
 pub(in crate::http) async fn answer(
     exchange: &Arc<Exchange>,
-    origins: &Origins,
+    origins: &Proxy,
     parts: &Parts,
 ) -> Option<Response<Body>> {
     if !is_plain(parts) {

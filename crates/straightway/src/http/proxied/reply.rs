@@ -16,12 +16,12 @@ use crate::http::body::Body;
 use crate::http::exchange::Exchange;
 use crate::http::object::{content_range, several, single, text};
 use crate::http::problem::Problem;
-use crate::objects::origin::{
-    Account, Arrival, NoReply, OriginBody, OriginError, Origins, Question, Reply, StoredResponse,
-    Unread, now,
-};
 use crate::objects::{Finding, Next, ObjectError, Source};
 use crate::served::Served;
+use straightway_proxy::{
+    CacheResult, OriginBody, OriginError, Proxy, ProxyError, ProxyRequest, ProxyResponse,
+    SharedBody, StoredResponse, Unread, now,
+};
 
 /// The name of this cache in `Cache-Status`.
 pub(super) const NAME: &str = "straightway";
@@ -38,12 +38,12 @@ pub(super) enum Responded {
 /// Turns a reply into an answer.
 pub(super) async fn respond(
     exchange: &Arc<Exchange>,
-    origins: &Arc<Origins>,
-    question: &Question,
-    reply: Result<Reply, NoReply>,
+    origins: &Arc<Proxy>,
+    question: &ProxyRequest,
+    reply: Result<ProxyResponse, ProxyError>,
 ) -> Result<Responded, Problem> {
     let response = match reply.map_err(|error| failed(exchange, &error))? {
-        Reply::Stored(entry, account) => {
+        ProxyResponse::Stored(entry, account) => {
             match stored(exchange, origins, question, &entry, account).await {
                 Ok(response) => response,
                 Err(Unread::Missing(error)) => return Err(failed(exchange, &error)),
@@ -54,11 +54,11 @@ pub(super) async fn respond(
                 }
             }
         }
-        Reply::Arriving(reader, own, account) => {
+        ProxyResponse::Arriving(reader, own, account) => {
             // `reader` stays until the client has its own.
             arriving(exchange, question, reader.arrival(), own, account)
         }
-        Reply::Passing(response, account) => {
+        ProxyResponse::Passing(response, account) => {
             Some(passing(exchange, &question.method, *response, account))
         }
     };
@@ -68,10 +68,10 @@ pub(super) async fn respond(
 /// The answer from a stored response; `None`: only the origin can judge the request.
 async fn stored(
     exchange: &Arc<Exchange>,
-    origins: &Arc<Origins>,
-    question: &Question,
+    origins: &Arc<Proxy>,
+    question: &ProxyRequest,
     entry: &StoredResponse,
-    mut account: Account,
+    mut account: CacheResult,
 ) -> Result<Option<Response<Body>>, Unread> {
     let (head, object, now) = (&entry.head, &entry.object, now());
     let len = entry.len();
@@ -125,11 +125,11 @@ async fn stored(
 /// A range of a stored body. If pieces of it are missing, they are fetched, and `account` says so.
 async fn body(
     exchange: &Arc<Exchange>,
-    origins: &Arc<Origins>,
-    question: &Question,
+    origins: &Arc<Proxy>,
+    question: &ProxyRequest,
     entry: &StoredResponse,
     range: Range<u64>,
-    account: &mut Account,
+    account: &mut CacheResult,
 ) -> Result<Body, Unread> {
     let Some(pieces) = entry.pieces else {
         return Ok(single(exchange, &entry.object, range).await?);
@@ -154,10 +154,10 @@ async fn body(
 /// origin sent to this client, with those that are not stored.
 fn arriving(
     exchange: &Arc<Exchange>,
-    question: &Question,
-    arrival: &Arc<Arrival>,
+    question: &ProxyRequest,
+    arrival: &Arc<SharedBody>,
     own: Option<HeaderMap>,
-    account: Account,
+    account: CacheResult,
 ) -> Option<Response<Body>> {
     let (head, now) = (&arrival.head, now());
     // Without a length there are no ranges: they may be ignored (RFC 9110 §14.2).
@@ -187,14 +187,14 @@ fn arriving(
     Some(accounted(exchange, response, account))
 }
 
-fn not_modified(exchange: &Exchange, head: &Stored, account: Account) -> Response<Body> {
+fn not_modified(exchange: &Exchange, head: &Stored, account: CacheResult) -> Response<Body> {
     let mut response = Response::new(Body::Empty);
     *response.status_mut() = StatusCode::NOT_MODIFIED;
     *response.headers_mut() = head.not_modified_headers_at(now());
     accounted(exchange, response, account)
 }
 
-fn unsatisfiable(exchange: &Exchange, len: u64, account: Account) -> Response<Body> {
+fn unsatisfiable(exchange: &Exchange, len: u64, account: CacheResult) -> Response<Body> {
     exchange.served(account.served);
     let detail = format!("the object has {len} bytes and none of the ranges lies inside it");
     Problem::new(StatusCode::RANGE_NOT_SATISFIABLE, detail)
@@ -213,7 +213,7 @@ fn passing(
     exchange: &Arc<Exchange>,
     method: &Method,
     response: Response<OriginBody>,
-    account: Account,
+    account: CacheResult,
 ) -> Response<Body> {
     let (mut parts, body) = response.into_parts();
     // With the version of an older origin, the end of the connection would end a body of unknown length, whole or not.
@@ -234,19 +234,19 @@ fn passing(
 fn accounted(
     exchange: &Exchange,
     mut response: Response<Body>,
-    account: Account,
+    account: CacheResult,
 ) -> Response<Body> {
-    let Account { status, served } = account;
+    let CacheResult { status, served } = account;
     exchange.served(served);
     response.headers_mut().append(CACHE_STATUS, CacheStatus::to_value(&status, NAME));
     response
 }
 
-fn failed(exchange: &Exchange, error: &NoReply) -> Problem {
+fn failed(exchange: &Exchange, error: &ProxyError) -> Problem {
     exchange.served(Served::Failed);
     tracing::debug!(%error, "a request behind a route failed");
     match error {
-        NoReply::Origin(origin) => {
+        ProxyError::Origin(origin) => {
             let status = match **origin {
                 OriginError::TimedOut => StatusCode::GATEWAY_TIMEOUT,
                 OriginError::Loop => StatusCode::LOOP_DETECTED,
@@ -256,11 +256,11 @@ fn failed(exchange: &Exchange, error: &NoReply) -> Problem {
             };
             Problem::new(status, error.to_string())
         }
-        NoReply::Ending => Problem::busy(error.to_string()),
-        NoReply::Unconfirmed(_) | NoReply::NotStored => {
+        ProxyError::Ending => Problem::busy(error.to_string()),
+        ProxyError::Unconfirmed(_) | ProxyError::NotStored => {
             Problem::new(StatusCode::GATEWAY_TIMEOUT, error.to_string())
         }
-        NoReply::Cache(error) => Problem::from_cache(error),
+        ProxyError::Cache(error) => Problem::from_cache(error),
     }
 }
 

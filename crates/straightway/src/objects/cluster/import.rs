@@ -21,7 +21,7 @@ use super::store::options;
 use crate::clock::now_ms;
 use crate::objects::fields::Fields;
 use crate::objects::names::{is_object_key, object_key};
-use crate::objects::origin::is_response;
+use straightway_proxy::is_response;
 
 /// Marks that the import is complete.
 const MARKER: &str = "imported";

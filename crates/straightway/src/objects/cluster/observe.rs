@@ -16,8 +16,8 @@ use super::store::{CacheStore, meta_of};
 use crate::feed::FeedObserver;
 use crate::objects::CacheEvents;
 use crate::objects::names::object_of_key;
-use crate::objects::origin::{Origins, cover};
 use crate::validators::etag;
+use straightway_proxy::{Proxy, purge_responses};
 
 /// Most batches of removed objects in the queue.
 const FORGET_QUEUE: usize = 1024;
@@ -30,7 +30,7 @@ pub(crate) struct ClusterObserver {
     cluster: OnceLock<Cluster>,
     forget: OnceLock<mpsc::Sender<Vec<ObjectId>>>,
     responses: OnceLock<Responses>,
-    origins: OnceLock<Arc<Origins>>,
+    origins: OnceLock<Arc<Proxy>>,
 }
 
 /// Responses of origins in this node's cache, of which the catalogue does not know.
@@ -52,7 +52,7 @@ impl Responses {
     fn purge(&self, what: Purge) {
         let purged = self
             .runtime
-            .block_on(async { timeout(PURGE_PATIENCE, cover(&self.cache, &what)).await });
+            .block_on(async { timeout(PURGE_PATIENCE, purge_responses(&self.cache, &what)).await });
         if matches!(purged, Ok(Ok(()))) {
             return;
         }
@@ -63,7 +63,7 @@ impl Responses {
         self.overdue.fetch_add(1, Ordering::SeqCst);
         let (cache, overdue) = (self.cache.clone(), self.overdue.clone());
         self.runtime.spawn(async move {
-            while let Err(error) = cover(&cache, &what).await {
+            while let Err(error) = purge_responses(&cache, &what).await {
                 tracing::debug!(%error, "responses of origins are still not purged");
                 sleep(PURGE_RETRY).await;
             }
@@ -107,7 +107,7 @@ impl ClusterObserver {
     }
 
     /// Called if the node has origins.
-    pub(crate) fn asks_origins(&self, origins: &Arc<Origins>) {
+    pub(crate) fn asks_origins(&self, origins: &Arc<Proxy>) {
         if let Some(responses) = self.responses.get() {
             origins.validate_while(&responses.overdue);
         }

@@ -13,7 +13,7 @@ use super::member::Member;
 use super::remote::Remote;
 use super::store::meta_of;
 use crate::clock::now_ms;
-use crate::objects::error::ObjectError;
+use crate::objects::ObjectError;
 use crate::objects::found::Found;
 use crate::objects::names::object_key;
 

@@ -1,10 +1,10 @@
 //! Finding objects in this node's cache.
 use straightway_cache::{CacheError, ObjectMeta, RawDiskCache};
 
-use crate::objects::error::ObjectError;
+use crate::objects::ObjectError;
 use crate::objects::found::Found;
-use crate::objects::origin::is_response;
 use crate::objects::recent::RecentKeys;
+use straightway_proxy::is_response;
 
 /// The cache of a node outside a cluster.
 #[derive(Debug)]

@@ -1,0 +1,191 @@
+//! Memory for responses that are being stored.
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+
+/// Memory for all of them, in units of [`UNIT_BYTES`]: 384 MiB.
+const ALL_UNITS: usize = 128 * MOST_UNITS as usize;
+const UNIT_BYTES: u64 = 64 * 1024;
+/// Units for a long response: its last MiB, and the bytes that are being written to the device.
+const MOST_UNITS: u32 = 48;
+
+/// Bytes of complete bodies that may wait for the device before new responses wait too. Their clients have gone on to the next request,
+/// so nothing else slows them to the pace of the device, and each byte would pass through newly allocated memory.
+const MAX_BACKLOG_BYTES: u64 = 16 << 20;
+
+/// How long a response waits for room. A device that is slower than the origins makes room within this time.
+const MAX_WAIT: Duration = Duration::from_secs(1);
+const RETRY: Duration = Duration::from_millis(5);
+/// After a wait has timed out, responses do not wait during this period, because slow origins hold the memory and not the device.
+const PAUSE: Duration = Duration::from_secs(10);
+
+/// The memory that is left.
+#[derive(Debug)]
+pub(crate) struct MemoryBudget {
+    units: Arc<Semaphore>,
+    backlog_bytes: watch::Sender<u64>,
+    max_wait: Duration,
+    waited_in_vain: Mutex<Option<Instant>>,
+}
+
+/// The share of one body in the bytes that wait for the device.
+pub(crate) struct Backlog<'a> {
+    all: &'a watch::Sender<u64>,
+    bytes: u64,
+}
+
+impl Drop for Backlog<'_> {
+    fn drop(&mut self) {
+        self.all.send_if_modified(|all| {
+            let was_behind = *all > MAX_BACKLOG_BYTES;
+            *all -= self.bytes;
+            was_behind && *all <= MAX_BACKLOG_BYTES
+        });
+    }
+}
+
+impl Default for MemoryBudget {
+    fn default() -> Self {
+        Self {
+            units: Arc::new(Semaphore::new(ALL_UNITS)),
+            backlog_bytes: watch::Sender::new(0),
+            max_wait: MAX_WAIT,
+            waited_in_vain: Mutex::default(),
+        }
+    }
+}
+
+impl MemoryBudget {
+    /// MemoryBudget for another response, with this length if it is known. It must be held until the response is stored. `None`: too many
+    /// responses are being stored, so this one cannot be.
+    pub(crate) async fn take(&self, len: Option<u64>) -> Option<OwnedSemaphorePermit> {
+        // Short responses take little of the device's time, and should not wait for long ones.
+        if len.is_none_or(|len| len >= UNIT_BYTES) && self.is_device_behind() && self.may_wait() {
+            self.wait_for_device().await;
+        }
+        let units = units(len);
+        match self.try_take(units) {
+            None if self.may_wait() => self.wait(units).await,
+            room => room,
+        }
+    }
+
+    /// As [`MemoryBudget::take`], but always waits. For a piece of a response whose head may be sent already: its client cannot be served
+    /// otherwise.
+    pub(crate) async fn take_for_piece(&self, len: u64) -> Option<OwnedSemaphorePermit> {
+        let units = units(Some(len));
+        match self.try_take(units) {
+            None => self.wait(units).await,
+            room => room,
+        }
+    }
+
+    /// Counts a complete body of this length as waiting for the device, until the result is dropped.
+    pub(crate) fn add_to_backlog(&self, len: u64) -> Backlog<'_> {
+        // The earlier parts of a long body are written already.
+        let bytes = len.min(1 << 20);
+        self.backlog_bytes.send_if_modified(|all| {
+            *all += bytes;
+            false
+        });
+        Backlog { all: &self.backlog_bytes, bytes }
+    }
+
+    fn is_device_behind(&self) -> bool {
+        *self.backlog_bytes.borrow() > MAX_BACKLOG_BYTES
+    }
+
+    /// Gives up sooner than the wait for room, because the response can still be stored then, at the cost of more memory.
+    async fn wait_for_device(&self) {
+        let mut backlog = self.backlog_bytes.subscribe();
+        let caught_up = backlog.wait_for(|bytes| *bytes <= MAX_BACKLOG_BYTES);
+        drop(tokio::time::timeout(self.max_wait / 4, caught_up).await);
+    }
+
+    fn try_take(&self, units: u32) -> Option<OwnedSemaphorePermit> {
+        self.units.clone().try_acquire_many_owned(units).ok()
+    }
+
+    fn may_wait(&self) -> bool {
+        self.waited_in_vain.lock().is_none_or(|since| since.elapsed() >= PAUSE)
+    }
+
+    /// Asks again and again. The semaphore's own queue is fair: there, a long response would hold up short ones that fit.
+    async fn wait(&self, units: u32) -> Option<OwnedSemaphorePermit> {
+        let begun = Instant::now();
+        while begun.elapsed() < self.max_wait {
+            tokio::time::sleep(RETRY).await;
+            if let Some(room) = self.try_take(units) {
+                return Some(room);
+            }
+        }
+        *self.waited_in_vain.lock() = Some(Instant::now());
+        None
+    }
+}
+
+/// Units for a response of this length. It counts twice, because hyper's buffer may hold the same bytes.
+fn units(len: Option<u64>) -> u32 {
+    let units = len.map(|len| (2 * len.div_ceil(UNIT_BYTES)).max(1));
+    units.and_then(|units| u32::try_from(units).ok()).unwrap_or(MOST_UNITS).min(MOST_UNITS)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn filled(room: &MemoryBudget) -> Vec<OwnedSemaphorePermit> {
+        let mut taken = Vec::new();
+        for _ in 0..ALL_UNITS / MOST_UNITS as usize {
+            taken.push(room.take(None).await.expect("room"));
+        }
+        taken
+    }
+
+    #[tokio::test]
+    async fn a_response_waits_until_another_one_is_stored() {
+        let room = MemoryBudget { max_wait: Duration::from_hours(1), ..MemoryBudget::default() };
+        let mut taken = filled(&room).await;
+        let next = room.take(Some(1 << 30));
+        let mut next = std::pin::pin!(next);
+        assert!(futures_util::poll!(&mut next).is_pending());
+        taken.pop();
+        assert!(next.await.is_some());
+    }
+
+    #[tokio::test]
+    async fn after_a_timeout_the_next_response_does_not_wait() {
+        let mut room = MemoryBudget { max_wait: Duration::ZERO, ..MemoryBudget::default() };
+        let taken = filled(&room).await;
+        assert!(room.take(None).await.is_none());
+        room.max_wait = Duration::from_hours(1);
+        let next = room.take(Some(1));
+        let mut next = std::pin::pin!(next);
+        assert!(matches!(futures_util::poll!(&mut next), std::task::Poll::Ready(None)));
+        let piece = room.take_for_piece(1);
+        let mut piece = std::pin::pin!(piece);
+        assert!(futures_util::poll!(&mut piece).is_pending());
+        drop(taken);
+        assert!(piece.await.is_some());
+    }
+
+    #[tokio::test]
+    async fn only_long_responses_wait_for_a_device_that_is_behind() {
+        let room = MemoryBudget { max_wait: Duration::from_hours(1), ..MemoryBudget::default() };
+        let mut backlog: Vec<_> = (0..17).map(|_| room.add_to_backlog(1 << 30)).collect();
+        let mut long = std::pin::pin!(room.take(Some(1 << 20)));
+        assert!(futures_util::poll!(&mut long).is_pending());
+        assert!(room.take(Some(1000)).await.is_some());
+        backlog.pop();
+        assert!(long.await.is_some());
+    }
+
+    #[tokio::test]
+    async fn a_device_that_stays_behind_keeps_no_response_from_being_stored() {
+        let room = MemoryBudget { max_wait: Duration::ZERO, ..MemoryBudget::default() };
+        let _backlog: Vec<_> = (0..17).map(|_| room.add_to_backlog(1 << 20)).collect();
+        assert!(room.take(None).await.is_some());
+    }
+}

@@ -1,0 +1,6 @@
+//! Request collapsing: clients that want the same response share one request to the origin.
+pub(crate) mod body;
+pub(crate) mod budget;
+pub(crate) mod fetch;
+pub(crate) mod in_flight;
+pub(crate) mod shared_body;

@@ -1,0 +1,167 @@
+//! Responses of origins in a cluster: one member asks the origin and keeps the response, the others ask that member.
+//!
+//! Nothing of this is in the log, except purges. A member applies a purge to its responses before it reports the purge as applied. A
+//! response from a member that has not applied it yet is not used, since it may be purged already.
+use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use http::uri::{Authority, Scheme};
+use http::{HeaderMap, HeaderName, HeaderValue, Uri};
+use straightway_cluster::catalogue::{Member, Scope};
+use straightway_cluster::{Cluster, ClusterError};
+use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout};
+
+use crate::route::Route;
+use crate::route::{OriginAddress, RouteSettings};
+
+/// Marks a request of another member, which is not sent to a third one.
+pub const FROM_MEMBER: HeaderName = HeaderName::from_static("straightway-member");
+/// Up to which entry of the log the member had applied purges before it looked for the response.
+const APPLIED: HeaderName = HeaderName::from_static("straightway-applied");
+/// Additional time for a member, which itself waits for the origin.
+const MARGIN: Duration = Duration::from_secs(5);
+/// How often a request to another member checks that this member can still be reached.
+const KEEPER_CHECK: Duration = Duration::from_millis(500);
+/// How long a member without a serve lease waits for confirmation by a majority.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// How long a client waits until the others have removed a response. Longer than the serve lease of a member that is cut off.
+const REMOVAL_PATIENCE: Duration = Duration::from_secs(3);
+/// Most removals that continue after their requests were answered, each of one key. The cluster itself limits how many are
+/// proposed at a time.
+const MAX_REMOVALS: usize = 16 * 1024;
+/// Pause between two attempts to remove a response.
+const REMOVAL_PAUSE: Duration = Duration::from_secs(5);
+
+/// The cluster, as far as responses of origins are concerned.
+#[derive(Debug)]
+pub(crate) struct Peers {
+    cluster: Cluster,
+    /// The last purge that was applied here.
+    purged: AtomicU64,
+    /// Purges that are applied, but not yet carried out in this node's cache.
+    overdue: OnceLock<Arc<AtomicUsize>>,
+    removals: Arc<Semaphore>,
+}
+
+impl Peers {
+    pub(crate) fn new(cluster: Cluster) -> Self {
+        let purged = AtomicU64::new(cluster.catalogue().applied().index);
+        let removals = Arc::new(Semaphore::new(MAX_REMOVALS));
+        Self { cluster, purged, overdue: OnceLock::new(), removals }
+    }
+
+    /// Whether this member has applied all purges that were answered. If not, a stored response must be validated.
+    pub(crate) async fn is_current(&self) -> bool {
+        self.is_surely_current() || !self.is_overdue() && self.cluster.ready(PATIENCE).await
+    }
+
+    /// As [`Self::is_current`], without waiting for the other members.
+    pub(crate) fn is_surely_current(&self) -> bool {
+        !self.is_overdue() && self.cluster.may_serve()
+    }
+
+    fn is_overdue(&self) -> bool {
+        self.overdue.get().is_some_and(|purges| purges.load(Ordering::SeqCst) > 0)
+    }
+
+    pub(crate) fn validate_while(&self, overdue: &Arc<AtomicUsize>) {
+        // Set once, at the start.
+        let _ = self.overdue.set(overdue.clone());
+    }
+
+    /// The member that keeps the responses with this key, and the way to it; `None`: this one does.
+    pub(crate) fn keeper(&self, key: &str, route: &RouteSettings) -> Option<(u64, Route)> {
+        let keeper = self.cluster.keeper(key)?;
+        let origin = address_of(&keeper)?;
+        let mut settings = RouteSettings::new(vec![origin]);
+        // It waits for the origin itself.
+        settings.response_timeout = route.response_timeout + route.connect_timeout + MARGIN;
+        settings.stall_timeout = route.stall_timeout + MARGIN;
+        Some((keeper.id, Route::new(settings)))
+    }
+
+    /// Returns once another member is responsible for the key. A frozen member, or one without power, closes no connection, so a request
+    /// to it would otherwise wait as long as one to a slow origin.
+    pub(crate) async fn keeper_replaced(&self, key: &str, keeper: u64) {
+        while self.cluster.keeper(key).is_some_and(|now| now.id == keeper) {
+            sleep(KEEPER_CHECK).await;
+        }
+    }
+
+    /// Marks a request to the member `owner` as that of a member.
+    pub(crate) fn mark(&self, _owner: u64, headers: &mut HeaderMap) {
+        headers.insert(FROM_MEMBER, HeaderValue::from_static("1"));
+    }
+
+    /// Notes that this member has applied a purge.
+    pub(crate) fn note_purge(&self, index: u64) {
+        self.purged.fetch_max(index, Ordering::AcqRel);
+    }
+
+    /// Removes the responses with a key that other members keep, by a purge of the cluster. If they keep none, that is one
+    /// question to each of them. Without a majority, the purge continues after the request was answered. Meanwhile, members
+    /// validate responses before they serve them.
+    pub(crate) async fn invalidate(&self, key: &str) {
+        if !self.cluster.others_may_keep(key).await {
+            return;
+        }
+        let Ok(place) = self.removals.clone().try_acquire_owned() else {
+            tracing::warn!(
+                key,
+                "{MAX_REMOVALS} outdated responses wait for a leader; purge this one once there is one"
+            );
+            return;
+        };
+        let (cluster, key) = (self.cluster.clone(), key.to_owned());
+        let removal = tokio::spawn(async move {
+            remove(&cluster, &key).await;
+            drop(place);
+        });
+        if timeout(REMOVAL_PATIENCE, removal).await.is_err() {
+            tracing::warn!("an outdated response could not be removed from all members in time");
+        }
+    }
+
+    /// The header for a response to another member. Must be called before the response is looked up.
+    pub(crate) fn applied(&self) -> (HeaderName, HeaderValue) {
+        (APPLIED, self.cluster.catalogue().applied().index.into())
+    }
+
+    /// Removes the headers for members from a member's response. Returns whether the response may have been purged since.
+    pub(crate) fn may_be_purged(&self, headers: &mut HeaderMap) -> bool {
+        let applied = headers.remove(APPLIED);
+        let applied = applied.and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
+        applied.is_none_or(|applied| applied < self.purged.load(Ordering::Acquire))
+    }
+}
+
+/// Purges a key, however long it takes until there is a leader.
+async fn remove(cluster: &Cluster, key: &str) {
+    loop {
+        match cluster.purge(Scope::Key, key).await {
+            Ok(_) | Err(ClusterError::Stopped { .. }) => return,
+            Err(error) => tracing::debug!(key, %error, "an outdated response was not removed"),
+        }
+        sleep(REMOVAL_PAUSE).await;
+    }
+}
+
+/// Where a member serves. If it listens on all its addresses, or behind a proxy on its own machine, that of its cluster listener is
+/// tried.
+fn address_of(member: &Member) -> Option<OriginAddress> {
+    let uri: Uri = member.http.parse().ok()?;
+    let scheme: Scheme = uri.scheme()?.clone();
+    let mut authority: Authority = uri.authority()?.clone();
+    if let Ok(address) = authority.as_str().parse::<SocketAddr>()
+        && (address.ip().is_unspecified() || address.ip().is_loopback())
+    {
+        let known = member.addresses.iter().find_map(|text| text.parse::<SocketAddr>().ok())?;
+        let ip: IpAddr = known.ip();
+        authority = SocketAddr::new(ip, address.port()).to_string().parse().ok()?;
+    }
+    Some(OriginAddress::Server { scheme, authority, path: None })
+}

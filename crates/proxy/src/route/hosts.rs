@@ -1,0 +1,119 @@
+//! Names of hosts: those of the node, and those that a route is for.
+use std::str::FromStr;
+
+use http::uri::Authority;
+
+/// A host name without a port, in lower case.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ServedHost(String);
+
+impl ServedHost {
+    /// Checks a name.
+    pub fn new(name: &str) -> Result<Self, String> {
+        match name.parse::<Authority>() {
+            Ok(authority) if authority.as_str() == authority.host() => {
+                Ok(Self(name.trim_end_matches('.').to_ascii_lowercase()))
+            }
+            _ => Err(format!("{name:?} is not a host name; write it without scheme and port")),
+        }
+    }
+
+    /// The name.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+/// Hosts that a route is for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum HostPattern {
+    /// This host, in lower case and without a port.
+    Exact(String),
+    /// All hosts whose names end with this text, which begins with a dot.
+    Below(String),
+}
+
+/// Whether a text holds only what hosts consist of, a port included. URLs allow more, such as `$`, which no host has.
+pub fn has_host_characters(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._:[]".contains(&byte))
+}
+
+impl HostPattern {
+    /// Whether the pattern is for this host, which is without a port and without a dot at its end. Case does not count.
+    pub fn fits(&self, host: &str) -> bool {
+        match self {
+            Self::Exact(name) => name.eq_ignore_ascii_case(host),
+            Self::Below(end) => {
+                let (host, end) = (host.as_bytes(), end.as_bytes());
+                host.len() > end.len() && host[host.len() - end.len()..].eq_ignore_ascii_case(end)
+            }
+        }
+    }
+}
+
+impl FromStr for HostPattern {
+    type Err = String;
+
+    /// Reads `example.org` or `*.example.org`.
+    fn from_str(text: &str) -> Result<Self, String> {
+        let text = text.trim();
+        let exact = |name: &str| {
+            ServedHost::new(name)
+                .ok()
+                .filter(|host| !host.as_str().is_empty() && has_host_characters(host.as_str()))
+        };
+        if let Some(host) = exact(text) {
+            return Ok(Self::Exact(host.as_str().to_owned()));
+        }
+        if let Some(host) = text.strip_prefix("*.").and_then(exact) {
+            return Ok(Self::Below(format!(".{}", host.as_str())));
+        }
+        Err(format!(
+            "{text:?} is no host; write a name without scheme and port, such as example.org, or *.example.org for all hosts below it"
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hosts_are_exact_or_begin_with_a_star() {
+        for (text, expected) in [
+            ("Example.org.", HostPattern::Exact("example.org".into())),
+            ("[::1]", HostPattern::Exact("[::1]".into())),
+            ("*.Example.org", HostPattern::Below(".example.org".into())),
+        ] {
+            assert_eq!(text.parse(), Ok(expected), "{text}");
+        }
+        for bad in [
+            "",
+            "*",
+            "*.",
+            ".",
+            "*example.org",
+            "a.*.org",
+            "http://a",
+            "a:80",
+            "a/b",
+            "u@a",
+            "a b",
+            "*.*.a",
+            "$host",
+        ] {
+            let error = bad.parse::<HostPattern>().expect_err(bad);
+            assert!(error.contains("*.example.org"), "{error}");
+        }
+    }
+
+    #[test]
+    fn hosts_are_names_or_addresses_without_a_port() {
+        let host = |name| ServedHost::new(name).ok().map(|host| host.as_str().to_owned());
+        assert_eq!(host("Cache.Example."), Some("cache.example".into()));
+        assert_eq!(host("[::1]"), Some("[::1]".into()));
+        for bad in ["", "a:80", "http://a", "u@a", "a/b"] {
+            assert_eq!(host(bad), None, "{bad}");
+        }
+    }
+}

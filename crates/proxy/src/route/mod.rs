@@ -1,0 +1,331 @@
+//! Which requests go to which origin, and under which key their responses are stored.
+//!
+//! A path is matched byte for byte as the client sent it. Origins decode and resolve paths, each in its own manner
+//! ([`reading`]), so `/public/%2e%2e/private` may mean another route's `/private`. Such a request goes to no route.
+mod address;
+mod hosts;
+mod protocol;
+mod query;
+pub mod reading;
+mod settings;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use http::uri::{Authority, PathAndQuery};
+use http::{HeaderValue, Uri};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use sha2::{Digest as _, Sha256};
+use thiserror::Error;
+
+use crate::hex;
+pub use hosts::{HostPattern, ServedHost, has_host_characters};
+pub use protocol::Protocol;
+pub use settings::{FieldChanges, HostHeader, OriginAddress, QueryRule, RouteSettings};
+
+/// Bytes of a folder's path that are percent-encoded in a URL.
+const IN_FOLDER: &AsciiSet = &CONTROLS
+    .add(b' ')
+    .add(b'"')
+    .add(b'#')
+    .add(b'%')
+    .add(b'<')
+    .add(b'>')
+    .add(b'?')
+    .add(b'`')
+    .add(b'{')
+    .add(b'}');
+/// Longest key of a response. The store appends up to 84 bytes for a variant and the number of a piece.
+const MAX_KEY_BYTES: usize = straightway_cache::MAX_KEY_BYTES - 100;
+
+/// The routes of a node, in the order in which they are tried.
+#[derive(Debug, Clone, Default)]
+pub struct Routes {
+    all: Vec<Arc<Route>>,
+    /// Identifies this set of routes in the threads' caches ([`hot`](crate::hot)).
+    pub(crate) number: u64,
+    /// Length of the longest path of a route.
+    longest_path: usize,
+    /// Whether it matters how an origin resolves a path: a route has a path, or an origin has one.
+    by_path: bool,
+}
+
+/// The path of a request belongs to one route as it stands, and to another one, or to none, as an origin may read it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+#[error(
+    "the path belongs to different routes before and after it is decoded and resolved; send it in its resolved form"
+)]
+pub struct AmbiguousPath;
+
+/// Requests that are answered by an origin.
+#[derive(Debug)]
+pub struct Route {
+    /// The route's configuration.
+    pub settings: RouteSettings,
+    /// The [`Routes::number`] of the routes that it is one of.
+    pub(crate) routes: u64,
+    /// The path in each manner of [`reading::all`].
+    readings: Vec<Vec<u8>>,
+    /// As many as there are origins, in their order.
+    places: Vec<Place>,
+    /// How the keys begin: with scheme, origin and host, but without the host if that is the client's.
+    key_start: String,
+}
+
+/// The host and path that replace the client's in requests to an origin.
+#[derive(Debug)]
+struct Place {
+    host: HeaderValue,
+    /// Takes the place of the route's path.
+    base: String,
+}
+
+/// The target at the origin, and the cache key, of a request behind a route.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Target {
+    /// Path and query for the first origin; [`Route::path_at`] has those for the others.
+    pub path_and_query: PathAndQuery,
+    /// The host that the first origin is sent; [`Route::host_at`] has those for the others.
+    pub host: HeaderValue,
+    /// The key of the responses: scheme and host as sent to the origin, then the target byte for byte. The origin's address stands
+    /// before the host, as a URL's user name, if the host is another one or the client's: two origins may be sent the same host.
+    pub key: String,
+}
+
+impl Routes {
+    /// Makes routes from their settings.
+    pub fn new(settings: Vec<RouteSettings>) -> Self {
+        static NEXT: AtomicU64 = AtomicU64::new(1);
+        let number = NEXT.fetch_add(1, Ordering::Relaxed);
+        let numbered = |one| Arc::new(Route { routes: number, ..Route::new(one) });
+        let all: Vec<Arc<Route>> = settings.into_iter().map(numbered).collect();
+        let longest_path = all.iter().map(|route| route.settings.path.len()).max().unwrap_or(0);
+        let by_path = longest_path > 0 || all.iter().any(|route| route.moves_paths());
+        Self { all, number, longest_path, by_path }
+    }
+
+    /// How many lead to an origin.
+    pub fn to_origins(&self) -> usize {
+        self.all.iter().filter(|route| !route.settings.origins.is_empty()).count()
+    }
+
+    /// The first route for requests to this host, with or without a port, with this path. The answer to an error is 400.
+    pub fn choose(&self, host: &str, path: &str) -> Result<Option<&Arc<Route>>, AmbiguousPath> {
+        let host = bare_host(host);
+        let literal = self.all.iter().find(|route| route.settings.takes(host, path));
+        if !self.by_path || reading::is_literal(path, self.longest_path) {
+            return Ok(literal);
+        }
+        let agrees = reading::all(path).enumerate().all(|(manner, read)| {
+            let fits = |route: &&Arc<Route>| {
+                route.settings.is_for(host) && read.path.starts_with(&route.readings[manner])
+            };
+            self.all.iter().find(fits).map(Arc::as_ptr) == literal.map(Arc::as_ptr)
+        });
+        let stays = literal.is_none_or(|route| route.keeps_inside(path));
+        if agrees && stays { Ok(literal) } else { Err(AmbiguousPath) }
+    }
+}
+
+impl Route {
+    /// Makes a route from its settings.
+    pub fn new(settings: RouteSettings) -> Self {
+        let places: Vec<Place> =
+            settings.origins.iter().map(|one| Place::new(one, &settings.path)).collect();
+        let key_start = match (settings.origins.first(), &settings.host_header) {
+            (Some(OriginAddress::Folder(folder)), _) => {
+                let folder = folder.to_string_lossy();
+                format!("file://{}", utf8_percent_encode(folder.trim_end_matches('/'), IN_FOLDER))
+            }
+            (Some(OriginAddress::Server { scheme, authority, .. }), HostHeader::Origin) => {
+                format!("{scheme}://{authority}")
+            }
+            (Some(OriginAddress::Server { scheme, authority, .. }), HostHeader::Fixed(host)) => {
+                let host = host.to_str().unwrap_or_default().to_ascii_lowercase();
+                let host = without_default_port(&host, scheme.as_str());
+                let user = if host == authority.as_str() { String::new() } else { user(authority) };
+                format!("{scheme}://{user}{host}")
+            }
+            (Some(OriginAddress::Server { scheme, authority, .. }), HostHeader::Client) => {
+                format!("{scheme}://{}", user(authority))
+            }
+            (None, _) => String::new(),
+        };
+        let readings = reading::all(&settings.path).map(|read| read.path).collect();
+        Self { settings, routes: 0, readings, places, key_start }
+    }
+
+    /// The target of the request to the first origin. `host` is the one that the client named, with its port.
+    pub fn target(&self, host: &str, uri: &Uri) -> Target {
+        let own = uri.path_and_query();
+        let (path, query) = own.map_or(("/", None), |own| (own.path(), own.query()));
+        let client_host = self.client_host(host);
+        let base = self.places.first().map_or("", |place| place.base.as_str());
+        let mut key = String::with_capacity(
+            self.key_start.len()
+                + client_host.len()
+                + base.len()
+                + path.len()
+                + query.map_or(0, |query| query.len() + 1)
+                + 1,
+        );
+        key.push_str(&self.key_start);
+        if matches!(self.settings.origins.first(), Some(OriginAddress::Server { .. })) {
+            key.push_str(client_host);
+            key[self.key_start.len()..].make_ascii_lowercase();
+        }
+        let start = key.len();
+        push_moved(&mut key, path, &self.settings.path, base);
+        query::push(&mut key, query, &self.settings.query);
+        let path_and_query = match own {
+            Some(own) if own.as_str() == &key[start..] => own.clone(),
+            // A path of nearly 64 KiB may become too long for the type. No origin takes it, and no object has such a key.
+            _ => key[start..]
+                .parse()
+                .or_else(|_| base.parse())
+                .unwrap_or_else(|_| PathAndQuery::from_static("/")),
+        };
+        let host = match &self.settings.host_header {
+            HostHeader::Fixed(host) => host.clone(),
+            HostHeader::Client => {
+                HeaderValue::from_maybe_shared(Bytes::from(client_host.to_ascii_lowercase()))
+                    .unwrap_or_else(|_| no_host())
+            }
+            HostHeader::Origin => {
+                self.places.first().map_or_else(no_host, |place| place.host.clone())
+            }
+        };
+        shorten(&mut key);
+        Target { path_and_query, host, key }
+    }
+
+    /// Path and query for the origin at `index` of the settings, from those for the first one ([`Target::path_and_query`]).
+    pub fn path_at(&self, index: usize, first: &PathAndQuery) -> PathAndQuery {
+        let (Some(from), Some(to)) = (self.places.first(), self.places.get(index)) else {
+            return first.clone();
+        };
+        if from.base == to.base {
+            return first.clone();
+        }
+        let mut moved = String::with_capacity(first.as_str().len() + to.base.len() + 1);
+        push_moved(&mut moved, first.as_str(), &from.base, &to.base);
+        moved
+            .parse()
+            .or_else(|_| to.base.parse())
+            .unwrap_or_else(|_| PathAndQuery::from_static("/"))
+    }
+
+    /// The `Host` for the origin at `index` of the settings, from that for the first one ([`Target::host`]).
+    pub fn host_at(&self, index: usize, first: &HeaderValue) -> HeaderValue {
+        match (&self.settings.host_header, self.places.get(index)) {
+            (HostHeader::Origin, Some(place)) => place.host.clone(),
+            _ => first.clone(),
+        }
+    }
+
+    /// The host that an origin is sent where that is the client's: without the default port. A client that names none, or none that could
+    /// stand in a URL, gets what the origin has under its own name.
+    fn client_host<'a>(&'a self, host: &'a str) -> &'a str {
+        let scheme = self.key_start.split(':').next().unwrap_or_default();
+        let own =
+            || self.places.first().and_then(|place| place.host.to_str().ok()).unwrap_or_default();
+        match &self.settings.host_header {
+            HostHeader::Client if !host.is_empty() && has_host_characters(host) => {
+                without_default_port(host, scheme)
+            }
+            HostHeader::Client => own(),
+            _ => "",
+        }
+    }
+
+    /// Whether an origin is asked for other paths than the client.
+    fn moves_paths(&self) -> bool {
+        self.origins().any(|(origin, place)| {
+            matches!(origin, OriginAddress::Folder(_)) || place.base != self.settings.path
+        })
+    }
+
+    /// Whether each origin still takes the path for one below its own, however it resolves it.
+    fn keeps_inside(&self, path: &str) -> bool {
+        self.origins().all(|(origin, place)| {
+            let mut moved = String::new();
+            push_moved(&mut moved, path, &self.settings.path, &place.base);
+            let is_folder = matches!(origin, OriginAddress::Folder(_));
+            let mut readings = reading::all(&moved).zip(reading::all(&place.base));
+            readings.all(|(read, base)| {
+                read.path.starts_with(&base.path) && !(is_folder && read.climbs)
+            })
+        })
+    }
+
+    fn origins(&self) -> impl Iterator<Item = (&OriginAddress, &Place)> {
+        self.settings.origins.iter().zip(&self.places)
+    }
+}
+
+impl Place {
+    fn new(origin: &OriginAddress, route_path: &str) -> Self {
+        // Both end with a slash or neither does: `/pool../x` must not become `/base/../x`, nor `/pool/x` become `/basex`.
+        let fitting = |path: &str| {
+            let bare = path.trim_end_matches('/');
+            if route_path.ends_with('/') { format!("{bare}/") } else { bare.to_owned() }
+        };
+        match origin {
+            OriginAddress::Server { authority, path, .. } => Self {
+                host: HeaderValue::from_str(authority.as_str()).unwrap_or_else(|_| no_host()),
+                base: path.as_deref().map_or_else(|| route_path.to_owned(), fitting),
+            },
+            OriginAddress::Folder(_) => Self { host: no_host(), base: fitting("/") },
+        }
+    }
+}
+
+/// An origin's address as the user name of a URL, which holds no brackets (RFC 3986 §3.2.1).
+fn user(authority: &Authority) -> String {
+    authority.as_str().replace('[', "%5B").replace(']', "%5D") + "@"
+}
+
+/// Replaces the end of a key that is too long for the cache by a digest of the whole key. No request target contains `#`.
+fn shorten(key: &mut String) {
+    if key.len() <= MAX_KEY_BYTES {
+        return;
+    }
+    let end = format!("#{}", hex::encode(&Sha256::digest(key.as_bytes())));
+    key.truncate(key.floor_char_boundary(MAX_KEY_BYTES - end.len()));
+    key.push_str(&end);
+}
+
+fn no_host() -> HeaderValue {
+    HeaderValue::from_static("")
+}
+
+/// Appends a path, with its prefix `from` replaced by `to`.
+fn push_moved(out: &mut String, path: &str, from: &str, to: &str) {
+    // The target of `OPTIONS *` is no path.
+    let Some(rest) = path.strip_prefix(from).filter(|_| path.starts_with('/')) else {
+        out.push_str(path);
+        return;
+    };
+    out.push_str(to);
+    if to.is_empty() && !rest.starts_with('/') {
+        out.push('/');
+    }
+    out.push_str(rest);
+}
+
+/// A host as routes know it: without port and trailing dot.
+fn bare_host(host: &str) -> &str {
+    let name = match host.rsplit_once(':') {
+        Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
+        _ => host,
+    };
+    name.trim_end_matches('.')
+}
+
+fn without_default_port<'a>(host: &'a str, scheme: &str) -> &'a str {
+    let port = if scheme == "https" { ":443" } else { ":80" };
+    host.strip_suffix(port).unwrap_or(host)
+}

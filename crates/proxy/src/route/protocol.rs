@@ -1,0 +1,28 @@
+//! Protocols of build tools, which expect other answers than those of a plain cache.
+use std::str::FromStr;
+
+/// A protocol of clients that changes answers of the node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Protocol {
+    /// The remote cache of Nx: an entry is stored once, and answered 200; a second `PUT` is answered 409.
+    Nx,
+    /// The HTTP cache of Bazel: an action result is found only while all its outputs are.
+    Bazel,
+}
+
+impl FromStr for Protocol {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        // Files of Windows may begin with a byte order mark.
+        let name = text.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}');
+        match &*name.to_ascii_lowercase() {
+            "nx" => Ok(Self::Nx),
+            "bazel" => Ok(Self::Bazel),
+            _ => Err(format!(
+                "{text:?} is not a value of --protocol; write nx or bazel. Other protocols need no setting"
+            )),
+        }
+    }
+}

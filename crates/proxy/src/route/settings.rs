@@ -1,0 +1,315 @@
+//! Routes: which requests go to which origins, and how long the responses are used.
+use std::path::PathBuf;
+use std::time::Duration;
+
+use http::uri::{Authority, Scheme};
+use http::{HeaderMap, HeaderName, HeaderValue};
+use straightway_caching::Policy;
+
+use super::hosts::HostPattern;
+use super::protocol::Protocol;
+
+/// Requests that are answered by an origin, and from what is stored of its responses; or from the node's own objects.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RouteSettings {
+    /// The host that a request must name. `None`: any.
+    pub host: Option<HostPattern>,
+    /// How the path of a request must begin. Empty: any path.
+    pub path: String,
+    /// The origins, of which the first reachable one is asked. If empty, the route serves the node's own objects.
+    pub origins: Vec<OriginAddress>,
+    /// Whether the node's own objects are served as a web server does (`--web`). `None`: as
+    /// the node's settings say. Only for a route without origins.
+    pub web: Option<bool>,
+    /// A protocol that changes answers for the node's own objects. `None`: as the node's settings say. Only for a route without
+    /// origins.
+    pub protocol: Option<Protocol>,
+    /// Whether responses are stored and shared. If not, requests are only passed through.
+    pub cache: bool,
+    /// Whether a `Location` that names the origin is mapped back to the route.
+    pub rewrite_location: bool,
+    /// How long responses are used.
+    pub policy: Policy,
+    /// The host that the origin is sent.
+    pub host_header: HostHeader,
+    /// Which parameters of the query tell responses apart.
+    pub query: QueryRule,
+    /// Changes to the fields of requests, made before they are sent to the origin.
+    pub request_headers: FieldChanges,
+    /// Changes to the fields of responses, made as they arrive: the rules of caching read the changed fields.
+    pub response_headers: FieldChanges,
+    /// Larger responses are passed on without being stored. `None`: the largest object of the cache.
+    pub max_object: Option<u64>,
+    /// How long a connection to an origin may take.
+    pub connect_timeout: Duration,
+    /// How long an origin may take to begin its response.
+    pub response_timeout: Duration,
+    /// How long an origin may send nothing in the middle of a body.
+    pub stall_timeout: Duration,
+}
+
+/// The address of an origin.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum OriginAddress {
+    /// A server.
+    Server {
+        /// `http` or `https`.
+        scheme: Scheme,
+        /// Host and port.
+        authority: Authority,
+        /// Takes the place of the route's path in requests to the server. `None`: the path stays as it is.
+        path: Option<String>,
+    },
+    /// A folder whose files are the responses.
+    Folder(PathBuf),
+}
+
+/// The `Host` that an origin is sent.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub enum HostHeader {
+    /// That of its address.
+    #[default]
+    Origin,
+    /// The one that the client asked for.
+    Client,
+    /// Always this one.
+    Fixed(HeaderValue),
+}
+
+/// Which parameters of a query belong to the key of a response. The origin is sent only those.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub enum QueryRule {
+    /// All, as they stand.
+    #[default]
+    All,
+    /// None.
+    Ignore,
+    /// Only these.
+    Only(Vec<String>),
+    /// All but these.
+    Without(Vec<String>),
+}
+
+/// Fields that are taken out of a head, and fields that are put in their place.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct FieldChanges {
+    /// Names of the fields to remove.
+    pub remove: Vec<HeaderName>,
+    /// Fields to add, in place of those with the same name.
+    pub set: Vec<(HeaderName, HeaderValue)>,
+}
+
+impl FieldChanges {
+    /// Makes the changes.
+    pub fn apply(&self, fields: &mut HeaderMap) {
+        for name in self.remove.iter().chain(self.set.iter().map(|(name, _)| name)) {
+            fields.remove(name);
+        }
+        for (name, value) in &self.set {
+            fields.append(name, value.clone());
+        }
+    }
+}
+
+/// Which hosts stand in the keys of a route's responses.
+enum KeyHosts {
+    /// Only the origin's address.
+    Origin,
+    /// Beside it, those that fit a pattern; `None`: any.
+    Named(Option<HostPattern>),
+}
+
+/// Whether a host fits both patterns.
+fn meet(one: Option<&HostPattern>, other: Option<&HostPattern>) -> bool {
+    match (one, other) {
+        (None, _) | (_, None) => true,
+        (Some(pattern), Some(HostPattern::Exact(host)))
+        | (Some(HostPattern::Exact(host)), Some(pattern)) => pattern.fits(host),
+        (Some(HostPattern::Below(one)), Some(HostPattern::Below(other))) => {
+            one.ends_with(other.as_str()) || other.ends_with(one.as_str())
+        }
+    }
+}
+
+/// The rules of a route unless its settings say otherwise.
+fn policy() -> Policy {
+    let mut policy = Policy::default();
+    policy.match_language = true;
+    policy
+}
+
+impl RouteSettings {
+    /// Whether the route is for requests to this host, written as for [`HostPattern::fits`].
+    pub fn is_for(&self, host: &str) -> bool {
+        self.host.as_ref().is_none_or(|pattern| pattern.fits(host))
+    }
+
+    /// Whether the route is for requests to this host with this path.
+    pub fn takes(&self, host: &str, path: &str) -> bool {
+        path.starts_with(&self.path) && self.is_for(host)
+    }
+
+    /// Whether the route takes all requests that the other one is for.
+    pub fn takes_all_of(&self, other: &Self) -> bool {
+        let has_hosts = match (&self.host, &other.host) {
+            (None, _) => true,
+            (Some(own), Some(HostPattern::Exact(host))) => own.fits(host),
+            (Some(HostPattern::Below(own)), Some(HostPattern::Below(end))) => end.ends_with(own),
+            (Some(_), _) => false,
+        };
+        has_hosts && other.path.starts_with(&self.path)
+    }
+
+    /// Whether responses to requests of one route are served to clients of the other one, although the routes change requests
+    /// differently: the key of a response holds what its origin is asked for, but no header except the host.
+    pub fn mixes_with(&self, other: &Self) -> bool {
+        if self.request_headers == other.request_headers {
+            return false;
+        }
+        let (Some((origin, path)), Some((other_origin, other_path))) =
+            (self.place(), other.place())
+        else {
+            return false;
+        };
+        if origin != other_origin || !(path.starts_with(other_path) || other_path.starts_with(path))
+        {
+            return false;
+        }
+        let share_hosts = match (self.hosts_in_keys(), other.hosts_in_keys()) {
+            (KeyHosts::Origin, KeyHosts::Origin) => true,
+            (KeyHosts::Named(hosts), KeyHosts::Named(others)) => {
+                meet(hosts.as_ref(), others.as_ref())
+            }
+            _ => false,
+        };
+        // Of requests for the same host and path, the first route takes all.
+        let keeps_path = |route: &Self, path: &str| path == route.path.trim_end_matches('/');
+        let is_apart = (self.host == other.host || self.asks_as_client() && other.asks_as_client())
+            && keeps_path(self, path)
+            && keeps_path(other, other_path);
+        share_hosts && !is_apart
+    }
+
+    /// Whether the origin is sent the host that the client asked for.
+    pub fn asks_as_client(&self) -> bool {
+        self.host_header == HostHeader::Client
+    }
+
+    /// Scheme, address and path of the first origin, if it is a server.
+    fn place(&self) -> Option<((&Scheme, &Authority), &str)> {
+        let OriginAddress::Server { scheme, authority, path } = self.origins.first()? else {
+            return None;
+        };
+        Some(((scheme, authority), path.as_ref().unwrap_or(&self.path).trim_end_matches('/')))
+    }
+
+    fn hosts_in_keys(&self) -> KeyHosts {
+        match (&self.host_header, self.place()) {
+            (HostHeader::Client, _) => KeyHosts::Named(self.host.clone()),
+            (HostHeader::Fixed(host), Some(((_, authority), _)))
+                if !host.as_bytes().eq_ignore_ascii_case(authority.as_str().as_bytes()) =>
+            {
+                let host = String::from_utf8_lossy(host.as_bytes()).to_ascii_lowercase();
+                KeyHosts::Named(Some(HostPattern::Exact(host)))
+            }
+            _ => KeyHosts::Origin,
+        }
+    }
+
+    /// A route for all requests, with the defaults of everything else.
+    pub fn new(origins: Vec<OriginAddress>) -> Self {
+        Self {
+            host: None,
+            path: String::new(),
+            origins,
+            web: None,
+            protocol: None,
+            cache: true,
+            rewrite_location: true,
+            policy: policy(),
+            host_header: HostHeader::default(),
+            query: QueryRule::default(),
+            request_headers: FieldChanges::default(),
+            response_headers: FieldChanges::default(),
+            max_object: None,
+            connect_timeout: Duration::from_secs(5),
+            response_timeout: Duration::from_mins(1),
+            stall_timeout: Duration::from_secs(30),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn routes_mix_responses_if_only_their_request_headers_differ() {
+        let route = |host: &str, path: &str, origin: &str, value: &'static str| {
+            let mut route = RouteSettings::new(vec![origin.parse().expect("an origin")]);
+            (route.host, route.path) = (host.parse().ok(), path.into());
+            let name = HeaderName::from_static("x-site");
+            route.request_headers.set.push((name, HeaderValue::from_static(value)));
+            route
+        };
+        let first = route("a.example", "", "http://backend", "a");
+        for (other, expected) in [
+            (route("b.example", "", "http://backend", "b"), true),
+            (route("b.example", "", "http://backend", "a"), false),
+            (route("b.example", "", "http://other", "b"), false),
+            (route("a.example", "/x/", "http://backend", "b"), false),
+            (route("a.example", "/x/", "http://backend/", "b"), true),
+        ] {
+            assert_eq!(first.mixes_with(&other), expected, "{other:?}");
+        }
+        let mut named = route("b.example", "", "http://backend", "b");
+        named.host_header = HostHeader::Client;
+        assert!(!first.mixes_with(&named));
+
+        let named = |host: &str, path: &str, origin: &str, value: &'static str| {
+            let mut route = route(host, path, origin, value);
+            route.host_header = HostHeader::Client;
+            route
+        };
+        let first = named("a.example", "/a/", "http://backend/x/", "a");
+        for (other, expected) in [
+            (named("a.example", "/b/", "http://backend/x/", "b"), true),
+            (named("a.example", "/b/", "http://backend/x/", "a"), false),
+            (named("*.example", "/b/", "http://backend/x/", "b"), true),
+            (named("", "/b/", "http://backend/x/y/", "b"), true),
+            (named("b.example", "/b/", "http://backend/x/", "b"), false),
+            (named("a.example", "/b/", "http://backend/y/", "b"), false),
+            (named("a.example", "/b/", "http://other/x/", "b"), false),
+            (route("a.example", "/b/", "http://backend/x/", "b"), false),
+        ] {
+            assert_eq!(first.mixes_with(&other), expected, "{other:?}");
+            assert_eq!(other.mixes_with(&first), expected, "{other:?}");
+        }
+        let own = named("a.example", "/a/", "http://backend", "a");
+        assert!(!own.mixes_with(&named("", "", "http://backend", "b")), "they keep their paths");
+    }
+
+    #[test]
+    fn a_route_hides_later_ones_that_are_not_wider() {
+        let route = |host: &str, path: &str| RouteSettings {
+            host: host.parse().ok(),
+            path: path.into(),
+            ..RouteSettings::new(Vec::new())
+        };
+        for (earlier, later, expected) in [
+            (("", ""), ("a.example", "/x"), true),
+            (("a.example", ""), ("", ""), false),
+            (("a.example", "/x"), ("a.example", "/x/y"), true),
+            (("a.example", "/x/"), ("a.example", "/x"), false),
+            (("*.example", ""), ("a.example", ""), true),
+            (("*.example", ""), ("example", ""), false),
+            (("*.example", ""), ("*.a.example", ""), true),
+            (("*.a.example", ""), ("*.example", ""), false),
+            (("a.example", ""), ("*.a.example", ""), false),
+        ] {
+            let (earlier, later) = (route(earlier.0, earlier.1), route(later.0, later.1));
+            assert_eq!(earlier.takes_all_of(&later), expected, "{earlier:?} {later:?}");
+        }
+    }
+}

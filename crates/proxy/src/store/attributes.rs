@@ -1,0 +1,81 @@
+//! The attributes that are stored with the bodies of responses: their heads, and how to find variants.
+use std::cell::RefCell;
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
+
+use bytes::{Buf, BufMut, Bytes};
+use straightway_cache::{Object, Version};
+use straightway_caching::Stored;
+
+use crate::store::stored_response::Slices;
+use crate::store::variants::{VARIANTS, Variants};
+
+/// First byte of the attributes of a response; the rest is [`Stored::to_bytes`]. Attributes of other objects begin with 1.
+const RESPONSE: u8 = 0xc1;
+/// First byte of the attributes of an object that names a variant by its language. The rest of the variant's key follows.
+pub(crate) const ALIAS: u8 = 0xc3;
+/// First byte of the attributes of a response whose body lies in pieces. The number and the length of the pieces follow, then the
+/// head.
+const PIECES: u8 = 0xc4;
+/// Heads that a network thread remembers; a power of two.
+const SLOTS: usize = 1024;
+
+/// The decoded attributes of a cached object.
+#[derive(Debug, Clone)]
+pub(crate) enum Described {
+    Response(Arc<Stored>, Option<Slices>),
+    Variants(Arc<Variants>),
+    /// The rest of the key of a variant.
+    Alias(Arc<str>),
+}
+
+/// A cached description, by the version of the object.
+type Recent = Option<(Version, Described)>;
+
+thread_local! {
+    static RECENT: RefCell<Box<[Recent]>> = RefCell::new((0..SLOTS).map(|_| None).collect());
+}
+
+/// Whether an object with these attributes is a response of an origin, or belongs to one.
+pub fn is_response(attributes: &[u8]) -> bool {
+    matches!(attributes.first(), Some(&(RESPONSE | VARIANTS | ALIAS | PIECES)))
+}
+
+/// Reads the attributes of an object. `None`: it is no response of an origin.
+pub(crate) fn describe(object: &Object) -> Option<Described> {
+    let version = object.version();
+    let mut hasher = std::hash::DefaultHasher::new();
+    version.hash(&mut hasher);
+    let slot = usize::try_from(hasher.finish() % SLOTS as u64).unwrap_or_default();
+    RECENT.with_borrow_mut(|recent| {
+        if let Some((known, described)) = &recent[slot]
+            && *known == version
+        {
+            return Some(described.clone());
+        }
+        let mut bytes = object.attributes().clone();
+        let described = match bytes.try_get_u8().ok()? {
+            RESPONSE => Described::Response(Arc::new(Stored::from_bytes(bytes)?), None),
+            PIECES => {
+                let (number, len) = (bytes.try_get_u64_le().ok()?, bytes.try_get_u64_le().ok()?);
+                let pieces = Some(Slices { number, len }).filter(|pieces| pieces.len > 0);
+                Described::Response(Arc::new(Stored::from_bytes(bytes)?), Some(pieces?))
+            }
+            VARIANTS => Described::Variants(Arc::new(Variants::from_bytes(bytes)?)),
+            ALIAS => Described::Alias(std::str::from_utf8(&bytes).ok()?.into()),
+            _ => return None,
+        };
+        recent[slot] = Some((version, described.clone()));
+        Some(described)
+    })
+}
+
+pub(crate) fn of_response(head: &Stored, pieces: Option<Slices>) -> Bytes {
+    let mut bytes = vec![if pieces.is_some() { PIECES } else { RESPONSE }];
+    if let Some(Slices { number, len }) = pieces {
+        bytes.put_u64_le(number);
+        bytes.put_u64_le(len);
+    }
+    bytes.extend(head.to_bytes());
+    bytes.into()
+}

@@ -1,0 +1,5 @@
+//! Responses of origins in the cache.
+pub(crate) mod attributes;
+pub(crate) mod responses;
+pub(crate) mod stored_response;
+pub(crate) mod variants;

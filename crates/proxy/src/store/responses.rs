@@ -1,0 +1,352 @@
+//! Responses of origins in the cache: heads beside their bodies.
+//!
+//! The key of a response leads to the response itself, or, if responses with this key have a `Vary` field, to a [`Variants`] list.
+//! Each variant then has a key of its own: the key, `#`, the list's number and a digest of the fields that select the variant.
+//! No request target contains `#`. The number is drawn when the list is made, so once a purge has removed the list, no
+//! request finds its variants any more.
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::HeaderName;
+use http::header::{ACCEPT_LANGUAGE, CONTENT_LANGUAGE, CONTENT_TYPE, HeaderMap, VARY};
+use straightway_buffer::LargeBufferPool;
+use straightway_cache::{
+    CacheError, Expect, Known, Object, ObjectWriter, Purge, RawDiskCache, StoreOptions,
+};
+use straightway_caching::{Stored, Timestamp, with_preferred_language};
+
+use crate::store::attributes::{self, ALIAS, Described, describe};
+use crate::store::stored_response::{Found, Slices, StoredResponse, piece_len};
+use crate::store::variants::Variants;
+
+/// Tags of a response, comma-separated.
+const CACHE_TAG: HeaderName = HeaderName::from_static("cache-tag");
+/// Different `Vary` fields that a list keeps; the oldest one is dropped.
+const MAX_SETS: usize = 8;
+/// Longest media type that the cache keeps; it is only for lists, as the head has it too.
+const MAX_CONTENT_TYPE_BYTES: usize = 256;
+/// Variants that are removed at a time.
+const REMOVED_TOGETHER: usize = 64;
+
+/// The responses of origins in a cache.
+#[derive(Debug, Clone)]
+pub(crate) struct ResponseStore {
+    cache: RawDiskCache,
+}
+
+impl ResponseStore {
+    pub(crate) fn new(cache: RawDiskCache) -> Self {
+        Self { cache }
+    }
+
+    /// Looks for a response that fits the fields of a request. `by_language`: see
+    /// [`Policy::match_language`](straightway_caching::Policy::match_language).
+    pub(crate) async fn find(
+        &self,
+        key: &str,
+        request: &HeaderMap,
+        by_language: bool,
+    ) -> Result<Found, CacheError> {
+        let Some(object) = self.cache.open_expired(key).await? else { return Ok(Found::default()) };
+        match describe(&object) {
+            Some(Described::Response(head, pieces)) => {
+                let entry = Some(StoredResponse { head, object, pieces });
+                Ok(Found { entry, ..Found::default() })
+            }
+            Some(Described::Variants(variants)) => {
+                let entry = self.find_variant(key, request, &variants, by_language).await?;
+                let list = Some(object.known());
+                Ok(Found { entry, variants: Some(variants), list, ..Found::default() })
+            }
+            _ => Ok(Found::default()),
+        }
+    }
+
+    /// Finds a response again, and the list of variants that led to it, if nothing has changed and nothing has to be read.
+    pub(crate) fn find_again(&self, known: &Known, list: Option<&Known>) -> Option<Object> {
+        let is_current = list.is_none_or(|list| self.cache.is_current(list));
+        if is_current { self.cache.open_known(known) } else { None }
+    }
+
+    async fn find_variant(
+        &self,
+        key: &str,
+        request: &HeaderMap,
+        variants: &Variants,
+        by_language: bool,
+    ) -> Result<Option<StoredResponse>, CacheError> {
+        for set in &variants.sets {
+            let Some(key) = variants.key(key, request, set) else { continue };
+            if let Some(entry) = self.reopen(&key).await? {
+                return Ok(Some(entry));
+            }
+        }
+        // Another client may have got the language that this one prefers.
+        let Some(request) = with_preferred_language(request).filter(|_| by_language) else {
+            return Ok(None);
+        };
+        for set in &variants.sets {
+            let Some(own_key) = variants.key(key, &request, set) else { continue };
+            let Some(object) = self.cache.open_expired(&own_key).await? else { continue };
+            let found = match describe(&object) {
+                Some(Described::Response(head, pieces)) => {
+                    Some(StoredResponse { head, object, pieces })
+                }
+                Some(Described::Alias(variant)) => self.reopen(&format!("{key}{variant}")).await?,
+                _ => None,
+            };
+            if found.is_some() {
+                return Ok(found);
+            }
+        }
+        Ok(None)
+    }
+
+    /// Makes a variant known under the language that it has, as well as under the languages of the request.
+    async fn add_language(
+        &self,
+        key: &str,
+        own_key: &str,
+        request: &HeaderMap,
+        head: &Stored,
+    ) -> Result<(), CacheError> {
+        let mut languages = head.headers().get_all(CONTENT_LANGUAGE).iter();
+        let (Some(language), None) = (languages.next(), languages.next()) else { return Ok(()) };
+        let mut request = request.clone();
+        request.insert(ACCEPT_LANGUAGE, language.clone());
+        let Some(Described::Variants(variants)) =
+            self.cache.open_expired(key).await?.as_ref().and_then(describe)
+        else {
+            return Ok(());
+        };
+        let alias = variants.key(key, &request, head.headers());
+        let (Some(alias), Some(variant)) = (alias, own_key.strip_prefix(key)) else {
+            return Ok(());
+        };
+        // A variant for exactly this language stays.
+        if alias == own_key || self.reopen(&alias).await?.is_some() {
+            return Ok(());
+        }
+        let mut writer = self.cache.writer(&alias, Some(0), hidden()).await?;
+        writer.set_attributes([&[ALIAS], variant.as_bytes()].concat().into())?;
+        writer.keep_when_expired();
+        writer.finish(None).await.map(drop)
+    }
+
+    /// Begins to store a response. Returns the writer for its body, and the key that it will have in the cache.
+    pub(crate) async fn begin(
+        &self,
+        key: &str,
+        request: &HeaderMap,
+        head: &Stored,
+        len: Option<u64>,
+        by_language: bool,
+    ) -> Result<(ObjectWriter, String), CacheError> {
+        let vary: HeaderMap =
+            head.headers().get_all(VARY).iter().map(|value| (VARY, value.clone())).collect();
+        // Beside variants, a response without `Vary` is one of them: it fits requests that no other one fits.
+        let own_key = if vary.is_empty() && !self.has_variants(key).await? {
+            key.to_owned()
+        } else {
+            // Boxed, because most responses do not vary, and each would carry this state.
+            let variants = Box::pin(self.list(key, &vary)).await?;
+            let own_key = variants.key(key, request, &vary).unwrap_or_else(|| key.to_owned());
+            if by_language {
+                Box::pin(self.add_language(key, &own_key, request, head)).await?;
+            }
+            own_key
+        };
+        let mut writer = self.cache.writer(&own_key, len, options(head)).await?;
+        writer.set_attributes(attributes::of_response(head, None))?;
+        writer.keep_when_expired();
+        Ok((writer, own_key))
+    }
+
+    /// Stores the head of a response whose body will come in pieces, unless `is_outdated` says that it was purged. That is checked late,
+    /// because the cache only applies purges that happen after the writer is created.
+    pub(crate) async fn store_head(
+        &self,
+        key: &str,
+        request: &HeaderMap,
+        head: &Stored,
+        by_language: bool,
+        is_outdated: impl Fn() -> bool,
+    ) -> Result<Option<StoredResponse>, CacheError> {
+        let (mut writer, own_key) = self.begin(key, request, head, Some(0), by_language).await?;
+        if is_outdated() {
+            return Ok(None);
+        }
+        let pieces = Slices { number: random()?, len: self.piece_len() };
+        writer.set_attributes(attributes::of_response(head, Some(pieces)))?;
+        writer.finish(None).await?;
+        self.reopen(&own_key).await
+    }
+
+    /// Begins to store a piece. Lists do not show it.
+    pub(crate) async fn begin_piece(
+        &self,
+        key: &str,
+        head: &Stored,
+        len: u64,
+    ) -> Result<ObjectWriter, CacheError> {
+        let tags = options(head).tags;
+        let mut writer =
+            self.cache.writer(key, Some(len), StoreOptions { tags, ..hidden() }).await?;
+        writer.set_attributes(attributes::of_response(head, None))?;
+        writer.keep_when_expired();
+        Ok(writer)
+    }
+
+    /// The buffers that the cache writes to the device without a copy.
+    pub(crate) fn buffers(&self) -> &LargeBufferPool {
+        self.cache.buffers()
+    }
+
+    /// Has responses stored at once that have arrived completely.
+    pub(crate) fn hurry(&self) {
+        self.cache.hurry();
+    }
+
+    /// The length of the pieces of new responses.
+    pub(crate) fn piece_len(&self) -> u64 {
+        piece_len(self.cache.info().max_object)
+    }
+
+    /// The list of variants of a key, with this `Vary` field in it.
+    async fn list(&self, key: &str, vary: &HeaderMap) -> Result<Arc<Variants>, CacheError> {
+        let object = self.cache.open_expired(key).await?;
+        let known = object.as_ref().and_then(describe);
+        let (variants, expect) =
+            if let (Some(Described::Variants(known)), Some(object)) = (known, &object) {
+                if known.sets.first() == Some(vary)
+                    || vary.is_empty() && known.sets.last() == Some(vary)
+                {
+                    return Ok(known);
+                }
+                let others = known.sets.iter().filter(|set| *set != vary).cloned();
+                let mut sets: Vec<_> =
+                    [vary.clone()].into_iter().chain(others).take(MAX_SETS).collect();
+                // The one without names is tried last.
+                sets.sort_by_key(HeaderMap::is_empty);
+                (Variants { number: known.number, sets }, Expect::Version(object.version()))
+            } else {
+                (Variants { number: random()?, sets: vec![vary.clone()] }, Expect::Any)
+            };
+        let mut writer =
+            self.cache.writer(key, Some(0), StoreOptions { expect, ..hidden() }).await?;
+        writer.set_attributes(variants.to_bytes())?;
+        writer.keep_when_expired();
+        writer.finish(None).await?;
+        Ok(Arc::new(variants))
+    }
+
+    /// Gives a stored response a newer head. Its body stays as it is.
+    pub(crate) async fn renew(
+        &self,
+        entry: &StoredResponse,
+        head: Stored,
+    ) -> Result<StoredResponse, CacheError> {
+        let attributes = attributes::of_response(&head, entry.pieces);
+        self.cache.renew(&entry.object, attributes, Some(ttl(&head))).await?;
+        Ok(StoredResponse { head: Arc::new(head), ..entry.clone() })
+    }
+
+    /// As [`Self::renew`]. If the head cannot be stored, it serves for this answer only.
+    pub(crate) async fn renewed(&self, entry: &StoredResponse, head: Stored) -> StoredResponse {
+        match self.renew(entry, head.clone()).await {
+            Ok(renewed) => renewed,
+            Err(error) => {
+                tracing::debug!(key = entry.object.meta().key, %error, "a newer head was not stored");
+                StoredResponse { head: Arc::new(head), ..entry.clone() }
+            }
+        }
+    }
+
+    /// Opens a response by the key that [`Self::begin`] returned.
+    pub(crate) async fn reopen(&self, own_key: &str) -> Result<Option<StoredResponse>, CacheError> {
+        let Some(object) = self.cache.open_expired(own_key).await? else { return Ok(None) };
+        match describe(&object) {
+            Some(Described::Response(head, pieces)) => {
+                Ok(Some(StoredResponse { head, object, pieces }))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    async fn has_variants(&self, key: &str) -> Result<bool, CacheError> {
+        let object = self.cache.open_expired(key).await?;
+        Ok(matches!(object.as_ref().and_then(describe), Some(Described::Variants(_))))
+    }
+
+    /// Whether the key leads to variants or pieces.
+    pub(crate) async fn varies(&self, key: &str) -> Result<bool, CacheError> {
+        let object = self.cache.open_expired(key).await?;
+        let known = object.as_ref().and_then(describe);
+        Ok(matches!(known, Some(Described::Variants(_) | Described::Response(_, Some(_)))))
+    }
+
+    /// Removes all responses with this key. `is_asked_for`: one may be about to be stored, which a removal prevents.
+    pub(crate) async fn invalidate(&self, key: &str, is_asked_for: bool) -> Result<(), CacheError> {
+        // A removal is flushed, so only if there is something to remove.
+        if is_asked_for || self.cache.open_expired(key).await?.is_some() {
+            self.cache.start_purge(Purge::Key(key.to_owned())).await?;
+        }
+        Ok(())
+    }
+
+    /// Removes the variants of a key that no request finds any more, and counts them.
+    pub(crate) async fn remove_variants(&self, key: &str) -> Result<u64, CacheError> {
+        let prefix = format!("{key}#");
+        let mut walk = self.cache.iter_prefix(&prefix, 0).await;
+        let (mut keys, mut removed) = (Vec::new(), 0);
+        while let Some(found) = walk.next().await {
+            let meta = found?;
+            if meta.key.starts_with(&prefix) {
+                removed += 1;
+                keys.push(meta.key);
+            }
+            if keys.len() == REMOVED_TOGETHER {
+                self.cache.discard(&std::mem::take(&mut keys)).await?;
+            }
+        }
+        self.cache.discard(&keys).await?;
+        Ok(removed)
+    }
+}
+
+/// How objects are stored that are no responses by themselves. Their lifetime is zero, so lists leave them out.
+fn hidden() -> StoreOptions {
+    StoreOptions { ttl: Some(Duration::ZERO), ..StoreOptions::default() }
+}
+
+/// The lifetime of a response in lists; its head decides whether it is fresh. Never zero, which would make it [`hidden`].
+fn ttl(head: &Stored) -> Duration {
+    head.freshness().lifetime().max(Duration::from_millis(1))
+}
+
+fn random() -> Result<u64, CacheError> {
+    getrandom::u64().map_err(|_| CacheError::Closed)
+}
+
+/// The tags of a response.
+pub(crate) fn tags(head: &Stored) -> impl Iterator<Item = &str> {
+    let lines = head.headers().get_all(CACHE_TAG).iter().filter_map(|line| line.to_str().ok());
+    lines.flat_map(|line| line.split(',').map(str::trim)).filter(|tag| !tag.is_empty())
+}
+
+fn options(head: &Stored) -> StoreOptions {
+    let content_type = head.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    StoreOptions {
+        content_type: content_type
+            .filter(|text| text.len() <= MAX_CONTENT_TYPE_BYTES)
+            .map(str::to_owned),
+        ttl: Some(ttl(head)),
+        tags: tags(head).map(str::to_owned).collect(),
+        ..StoreOptions::default()
+    }
+}
+
+/// The time now.
+pub fn now() -> Timestamp {
+    Timestamp::from_unix_ms(crate::clock::now_ms())
+}

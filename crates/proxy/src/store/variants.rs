@@ -1,0 +1,57 @@
+//! Responses with one key that differ by fields of the request.
+use bytes::{Buf, BufMut, Bytes};
+use http::HeaderValue;
+use http::header::{HeaderMap, VARY};
+use sha2::{Digest, Sha256};
+use straightway_caching::variant_key;
+
+use crate::hex;
+
+/// First byte of the attributes of a list of variants.
+pub(crate) const VARIANTS: u8 = 0xc2;
+
+/// By which fields the responses with one key vary.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Variants {
+    /// Part of the keys of the variants.
+    pub(crate) number: u64,
+    /// The `Vary` fields of the responses, the newest first.
+    pub(crate) sets: Vec<HeaderMap>,
+}
+
+impl Variants {
+    /// The key of the variant that fits a request, if responses with this `Vary` field can fit any other request.
+    pub(crate) fn key(&self, key: &str, request: &HeaderMap, vary: &HeaderMap) -> Option<String> {
+        let digest = Sha256::digest(variant_key(request, vary)?);
+        Some(format!("{key}#{:016x}-{}", self.number, hex::encode(&digest[..16])))
+    }
+
+    /// Whether two requests select the same variant, whichever `Vary` the next response has.
+    pub(crate) fn are_same(&self, one: &HeaderMap, other: &HeaderMap) -> bool {
+        self.sets.iter().all(|set| variant_key(one, set) == variant_key(other, set))
+    }
+
+    pub(crate) fn to_bytes(&self) -> Bytes {
+        let mut bytes = vec![VARIANTS];
+        bytes.put_u64_le(self.number);
+        for set in &self.sets {
+            let lines: Vec<&[u8]> = set.values().map(HeaderValue::as_bytes).collect();
+            let line = lines.join(&b", "[..]);
+            bytes.put_u16_le(u16::try_from(line.len()).unwrap_or(u16::MAX));
+            bytes.extend_from_slice(&line);
+        }
+        bytes.into()
+    }
+
+    pub(crate) fn from_bytes(mut bytes: Bytes) -> Option<Self> {
+        let number = bytes.try_get_u64_le().ok()?;
+        let mut sets = Vec::new();
+        while !bytes.is_empty() {
+            let len = usize::from(bytes.try_get_u16_le().ok()?);
+            let line = (len <= bytes.len()).then(|| bytes.split_to(len))?;
+            let line = (len > 0).then(|| HeaderValue::from_maybe_shared(line)).transpose().ok()?;
+            sets.push(line.map(|line| (VARY, line)).into_iter().collect());
+        }
+        Some(Self { number, sets })
+    }
+}

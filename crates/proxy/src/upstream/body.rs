@@ -1,0 +1,223 @@
+//! The body of an origin's response.
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body::{Body, Frame, SizeHint};
+use hyper::body::Incoming;
+use tokio::time::{Instant, Sleep};
+
+use super::connection::Taken;
+use super::error::OriginError;
+use super::folder::FileBody;
+use super::pool::Lease;
+use crate::upstream::counters::OriginCounter;
+
+/// The body of a response.
+///
+/// It ends with an error unless the origin said that it is complete: by its length, by its last chunk, or by closing a TLS
+/// connection properly.
+#[derive(Debug)]
+pub struct OriginBody {
+    source: Source,
+    counter: Arc<OriginCounter>,
+}
+
+/// Where a body comes from.
+#[derive(Debug)]
+pub(super) enum Source {
+    Server(ServerBody),
+    Folder(FileBody),
+}
+
+/// A body that comes from a connection.
+#[derive(Debug)]
+pub(super) struct ServerBody {
+    incoming: Incoming,
+    has_certain_end: bool,
+    /// The connection; `None` once all of the body is here.
+    lease: Option<Lease>,
+    stall: Stall,
+}
+
+/// A body whose socket was taken from hyper.
+pub(super) struct Unframed {
+    /// The bytes that hyper has read from the socket after the head.
+    pub(super) read: VecDeque<Bytes>,
+    /// The length of the body, these bytes included.
+    pub(super) len: u64,
+    pub(super) socket: Taken,
+    pub(super) lease: Lease,
+    pub(super) stall: Stall,
+    pub(super) counter: Arc<OriginCounter>,
+}
+
+/// The limit on the time in which an origin sends nothing.
+#[derive(Debug)]
+pub(super) struct Stall {
+    limit: Duration,
+    /// Made when the body is awaited for the first time.
+    timer: Option<Pin<Box<Sleep>>>,
+    /// Whether the timer runs for the piece that is awaited.
+    is_running: bool,
+}
+
+impl OriginBody {
+    pub(super) fn new(source: Source, counter: Arc<OriginCounter>) -> Self {
+        Self { source, counter }
+    }
+
+    /// Whether the end of the body can be distinguished from a broken connection.
+    pub fn has_certain_end(&self) -> bool {
+        match &self.source {
+            Source::Server(body) => body.has_certain_end,
+            Source::Folder(_) => true,
+        }
+    }
+
+    /// Takes the socket from hyper if the length of the body is known and at least `min_len`. The body is useless afterwards. With
+    /// `None`, it is unchanged.
+    pub(super) fn take_socket(&mut self, min_len: u64) -> Option<Unframed> {
+        let Source::Server(body) = &mut self.source else { return None };
+        let len = body.incoming.size_hint().exact().filter(|len| *len >= min_len)?;
+        let lease = body.lease.as_ref().filter(|lease| !lease.is_upload)?;
+        let connection = lease.sender.take_connection()?;
+        let mut read = VecDeque::new();
+        // An error is not lost: the socket ends early as well.
+        let mut cx = Context::from_waker(Waker::noop());
+        while let Poll::Ready(Some(Ok(frame))) = Pin::new(&mut body.incoming).poll_frame(&mut cx) {
+            read.extend(frame.into_data());
+        }
+        let (socket, buffered) = connection.into_socket();
+        read.push_back(buffered);
+        let (stall, counter) = (Stall::new(body.stall.limit), self.counter.clone());
+        Some(Unframed { read, len, socket, lease: body.lease.take()?, stall, counter })
+    }
+}
+
+impl ServerBody {
+    pub(super) fn new(
+        incoming: Incoming,
+        has_certain_end: bool,
+        lease: Lease,
+        stall_timeout: Duration,
+    ) -> Self {
+        let stall = Stall::new(stall_timeout);
+        let mut body = Self { incoming, has_certain_end, lease: Some(lease), stall };
+        if body.incoming.is_end_stream() {
+            body.release();
+        }
+        body
+    }
+
+    /// Gives the connection to the next request.
+    fn release(&mut self) {
+        if let Some(lease) = self.lease.take() {
+            lease.give_back();
+        }
+    }
+
+    fn poll_frame(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, OriginError>>> {
+        let error = match Pin::new(&mut self.incoming).poll_frame(cx) {
+            Poll::Ready(Some(Ok(frame))) => {
+                self.stall.note_progress();
+                if self.incoming.is_end_stream() {
+                    self.release();
+                }
+                return Poll::Ready(Some(Ok(frame)));
+            }
+            Poll::Ready(None) => {
+                self.release();
+                return Poll::Ready(None);
+            }
+            Poll::Ready(Some(Err(error))) => OriginError::Broken(error.into()),
+            Poll::Pending if self.stall.poll(cx).is_pending() => return Poll::Pending,
+            Poll::Pending => OriginError::TimedOut,
+        };
+        self.abandon();
+        Poll::Ready(Some(Err(error)))
+    }
+
+    /// Closes the connection if the body is not complete.
+    fn abandon(&mut self) {
+        if let Some(lease) = self.lease.take() {
+            lease.sender.abort();
+        }
+    }
+}
+
+impl Drop for ServerBody {
+    fn drop(&mut self) {
+        self.abandon();
+    }
+}
+
+impl Stall {
+    fn new(limit: Duration) -> Self {
+        Self { limit, timer: None, is_running: false }
+    }
+
+    /// Notes that the awaited piece has arrived.
+    pub(super) fn note_progress(&mut self) {
+        self.is_running = false;
+    }
+
+    /// Whether the awaited piece is late. Nothing is late while the body is not awaited.
+    pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let timer = self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(self.limit)));
+        if !self.is_running {
+            timer.as_mut().reset(Instant::now() + self.limit);
+            self.is_running = true;
+        }
+        timer.as_mut().poll(cx)
+    }
+}
+
+impl Body for OriginBody {
+    type Data = Bytes;
+    type Error = OriginError;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, OriginError>>> {
+        let this = self.get_mut();
+        let frame = match &mut this.source {
+            Source::Server(body) => ready!(body.poll_frame(cx)),
+            Source::Folder(body) => {
+                let frame = ready!(Pin::new(body).poll_frame(cx));
+                frame.map(|frame| frame.map_err(|error| OriginError::Broken(error.into())))
+            }
+        };
+        match &frame {
+            Some(Ok(frame)) => this.counter.received(frame.data_ref().map_or(0, Bytes::len)),
+            Some(Err(error)) => {
+                if let Some(fault) = error.fault() {
+                    this.counter.broke_off(fault);
+                }
+            }
+            None => {}
+        }
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match &self.source {
+            Source::Server(body) => body.incoming.is_end_stream(),
+            Source::Folder(body) => body.is_end_stream(),
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match &self.source {
+            Source::Server(body) => body.incoming.size_hint(),
+            Source::Folder(body) => body.size_hint(),
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! Statistics of each origin: requests, errors, bytes and response times.
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use http::StatusCode;
+use parking_lot::Mutex;
+
+use crate::bump::bump;
+
+/// Origins that one network thread tells apart. All others are counted together.
+const MAX_ORIGINS: usize = 32;
+/// The name under which further origins are counted.
+const OTHERS: &str = "other";
+
+/// Upper bounds of the buckets for the time until an origin's response begins, in microseconds. One more bucket counts slower responses.
+pub const ORIGIN_BOUNDS_US: [u64; 14] = [
+    1000, 2500, 5000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000, 2_500_000,
+    5_000_000, 10_000_000, 30_000_000,
+];
+
+/// The kind of an error of an origin.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[repr(u8)]
+pub enum OriginFault {
+    /// No connection, or one that ended before the response began.
+    Unreachable,
+    /// The response did not begin in time, or its body stalled.
+    TimedOut,
+    /// The response broke off or is malformed.
+    Broken,
+    /// The status of the response is 500 or higher.
+    Status,
+}
+
+impl OriginFault {
+    /// All of them, in the order of their numbers.
+    pub const ALL: [Self; 4] = [Self::Unreachable, Self::TimedOut, Self::Broken, Self::Status];
+
+    /// The name in metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Unreachable => "unreachable",
+            Self::TimedOut => "timed_out",
+            Self::Broken => "broken",
+            Self::Status => "5xx",
+        }
+    }
+}
+
+/// The origins that one network thread has asked.
+#[derive(Debug, Default)]
+pub struct OriginCounters(Mutex<Vec<Arc<OriginCounter>>>);
+
+/// One network thread's counters for one origin. Only that thread writes them.
+#[derive(Debug, Default)]
+pub struct OriginCounter {
+    origin: String,
+    requests: AtomicU64,
+    received_bytes: AtomicU64,
+    faults: [AtomicU64; OriginFault::ALL.len()],
+    latency: [AtomicU64; ORIGIN_BOUNDS_US.len() + 1],
+    latency_sum_ns: AtomicU64,
+}
+
+impl OriginCounters {
+    /// The counter of an origin, which is known by its scheme, host and port. Callers should keep it for many requests.
+    pub fn of(&self, origin: &str) -> Arc<OriginCounter> {
+        let mut known = self.0.lock();
+        let find = |origin: &str| known.iter().find(|counter| counter.origin == origin).cloned();
+        if let Some(counter) = find(origin) {
+            return counter;
+        }
+        let is_full = known.len() >= MAX_ORIGINS;
+        if let Some(counter) = find(OTHERS).filter(|_| is_full) {
+            return counter;
+        }
+        let origin = if is_full { OTHERS } else { origin };
+        let counter = OriginCounter { origin: origin.to_owned(), ..OriginCounter::default() };
+        let counter = Arc::new(counter);
+        known.push(counter.clone());
+        counter
+    }
+
+    /// Adds the numbers to those of other threads, in the order of the origins' names.
+    pub fn add_to(&self, totals: &mut Vec<OriginStats>) {
+        for counter in self.0.lock().iter() {
+            let at = match totals.binary_search_by(|total| total.origin.cmp(&counter.origin)) {
+                Ok(at) => at,
+                Err(at) => {
+                    let origin = counter.origin.clone();
+                    totals.insert(at, OriginStats { origin, ..OriginStats::default() });
+                    at
+                }
+            };
+            counter.add_to(&mut totals[at]);
+        }
+    }
+}
+
+impl OriginCounter {
+    /// Counts a request and the head of its response, which came after `took`.
+    pub fn answered(&self, status: StatusCode, took: Duration) {
+        let ns = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
+        bump(&self.requests, 1);
+        let bucket = ORIGIN_BOUNDS_US.partition_point(|bound| bound * 1000 < ns);
+        bump(&self.latency[bucket], 1);
+        bump(&self.latency_sum_ns, ns);
+        if status.is_server_error() {
+            bump(&self.faults[OriginFault::Status as usize], 1);
+        }
+    }
+
+    /// Counts a request that got no response.
+    pub fn failed(&self, fault: OriginFault) {
+        bump(&self.requests, 1);
+        bump(&self.faults[fault as usize], 1);
+    }
+
+    /// Counts bytes of a response's body.
+    pub fn received(&self, bytes: usize) {
+        bump(&self.received_bytes, bytes as u64);
+    }
+
+    /// Counts that a body did not come to its end. Its request is counted by [`Self::answered`].
+    pub fn broke_off(&self, fault: OriginFault) {
+        bump(&self.faults[fault as usize], 1);
+    }
+
+    fn add_to(&self, total: &mut OriginStats) {
+        let add = |sums: &mut [u64], counters: &[AtomicU64]| {
+            for (sum, counter) in sums.iter_mut().zip(counters) {
+                *sum += counter.load(Ordering::Relaxed);
+            }
+        };
+        total.requests += self.requests.load(Ordering::Relaxed);
+        total.received_bytes += self.received_bytes.load(Ordering::Relaxed);
+        total.latency_sum_ns += self.latency_sum_ns.load(Ordering::Relaxed);
+        add(&mut total.faults, &self.faults);
+        add(&mut total.latency, &self.latency);
+    }
+}
+
+/// A snapshot of the node's counters for one origin.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct OriginStats {
+    /// Scheme, host and port.
+    pub origin: String,
+    /// Requests, also those without a response.
+    pub requests: u64,
+    /// Body bytes of its responses.
+    pub received_bytes: u64,
+    /// Errors, by [`OriginFault`].
+    pub faults: [u64; OriginFault::ALL.len()],
+    /// Responses by the time until their head, one bucket for each of [`ORIGIN_BOUNDS_US`] and one for slower ones.
+    pub latency: [u64; ORIGIN_BOUNDS_US.len() + 1],
+    /// Sum of these times, in nanoseconds.
+    pub latency_sum_ns: u64,
+}
+
+impl OriginStats {
+    /// The increase of the counters since an earlier snapshot.
+    pub fn since(&self, earlier: &Self) -> Self {
+        let mut grown = self.clone();
+        grown.requests = grown.requests.saturating_sub(earlier.requests);
+        grown.received_bytes = grown.received_bytes.saturating_sub(earlier.received_bytes);
+        grown.latency_sum_ns = grown.latency_sum_ns.saturating_sub(earlier.latency_sum_ns);
+        let counts = grown.faults.iter_mut().chain(&mut grown.latency);
+        for (count, before) in counts.zip(earlier.faults.iter().chain(&earlier.latency)) {
+            *count = count.saturating_sub(*before);
+        }
+        grown
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_origin_has_one_row_whichever_thread_asked_it() {
+        let threads = [OriginCounters::default(), OriginCounters::default()];
+        let took = Duration::from_millis(2);
+        threads[0].of("http://b:81").answered(StatusCode::OK, took);
+        threads[0].of("http://a").answered(StatusCode::OK, took);
+        let counter = threads[1].of("http://b:81");
+        counter.answered(StatusCode::BAD_GATEWAY, took);
+        counter.received(100);
+        counter.broke_off(OriginFault::Broken);
+        threads[1].of("http://b:81").failed(OriginFault::TimedOut);
+        let mut totals = Vec::new();
+        for thread in &threads {
+            thread.add_to(&mut totals);
+        }
+        let names: Vec<&str> = totals.iter().map(|total| total.origin.as_str()).collect();
+        assert_eq!(names, ["http://a", "http://b:81"]);
+        assert_eq!((totals[1].requests, totals[1].received_bytes), (3, 100));
+        assert_eq!(totals[1].faults, [0, 1, 1, 1]);
+        assert_eq!((totals[1].latency[1], totals[1].latency_sum_ns), (2, 4_000_000));
+        assert_eq!(totals[1].since(&totals[1]).faults, [0; 4]);
+    }
+
+    #[test]
+    fn further_origins_are_counted_together() {
+        let counters = OriginCounters::default();
+        for number in 0..MAX_ORIGINS + 3 {
+            counters.of(&number.to_string()).failed(OriginFault::Unreachable);
+        }
+        counters.of("0").failed(OriginFault::Unreachable);
+        let mut totals = Vec::new();
+        counters.add_to(&mut totals);
+        assert_eq!(totals.len(), MAX_ORIGINS + 1);
+        let requests =
+            |origin: &str| totals.iter().find(|t| t.origin == origin).map(|t| t.requests);
+        assert_eq!((requests("0"), requests(OTHERS)), (Some(2), Some(3)));
+    }
+}

@@ -1,0 +1,246 @@
+//! The fields of a request on its way to an origin.
+use std::net::IpAddr;
+
+use http::header::{EXPECT, FORWARDED, PROXY_AUTHORIZATION, VIA};
+use http::uri::Scheme;
+use http::{HeaderMap, HeaderName, HeaderValue};
+
+use super::error::OriginError;
+use crate::route::{FieldChanges, HostHeader, HostPattern, RouteSettings};
+
+const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+
+/// With these headers, a client could make the origin answer another request than the one that the response is stored for.
+const OVERRIDES: [&str; 5] = [
+    "x-http-method-override",
+    "x-http-method",
+    "x-method-override",
+    "x-original-url",
+    "x-rewrite-url",
+];
+
+/// The information about the client for the origin. It is passed in the extensions of the request.
+#[derive(Debug, Clone)]
+pub struct ForwardedFor {
+    /// The client's address.
+    pub peer: Option<IpAddr>,
+    /// How the client speaks to the node.
+    pub scheme: Scheme,
+    /// The host that the client asked for, with its port. `None`: it is not sent to the origin.
+    pub host: Option<HeaderValue>,
+}
+
+/// This node's name in `Via`, with a random number by which it recognises its own requests.
+pub(super) fn own_via() -> HeaderValue {
+    let number = getrandom::u64().unwrap_or_else(|_| u64::from(std::process::id()));
+    HeaderValue::try_from(format!("1.1 straightway-{number:016x}"))
+        .unwrap_or_else(|_| HeaderValue::from_static("1.1 straightway"))
+}
+
+/// Removes the fields that an origin must not believe, because any client can send them: where a request comes from, and overrides of its
+/// method and target. Names with `_` are removed too, since some servers take them for names with `-`.
+pub fn remove_unreliable(headers: &mut HeaderMap) {
+    let is_unreliable = |name: &&HeaderName| {
+        let name = name.as_str();
+        name.starts_with("x-forwarded")
+            || name == FORWARDED
+            || name.contains('_')
+            || OVERRIDES.contains(&name)
+    };
+    let unreliable: Vec<HeaderName> = headers.keys().filter(is_unreliable).cloned().collect();
+    for name in unreliable {
+        headers.remove(name);
+    }
+}
+
+/// Whether the response to this host may be stored for others: its key holds the host, or the route is for this one only. A page may
+/// contain links to the host that was sent to the origin, and a client can ask for any.
+pub(super) fn is_host_in_key(host: &HeaderValue, settings: &RouteSettings) -> bool {
+    settings.host_header == HostHeader::Client
+        || matches!(&settings.host, Some(HostPattern::Exact(only)) if host.as_bytes().eq_ignore_ascii_case(only.as_bytes()))
+}
+
+/// Turns the fields of a client's request into those of this node's request to an origin. The caller has removed the fields that end
+/// with the client's connection.
+pub(super) fn forward(
+    headers: &mut HeaderMap,
+    from: Option<&ForwardedFor>,
+    own_via: &HeaderValue,
+    changes: &FieldChanges,
+) -> Result<(), OriginError> {
+    let own_name = own_via.as_bytes().rsplit(|byte| *byte == b' ').next().unwrap_or_default();
+    let mut passed = headers
+        .get_all(VIA)
+        .iter()
+        .flat_map(|line| line.as_bytes().split(|byte| b", \t".contains(byte)));
+    if passed.any(|word| word == own_name) {
+        return Err(OriginError::Loop);
+    }
+    remove_unreliable(headers);
+    // hyper sends the body without waiting for the origin's consent. The other field is for this node.
+    headers.remove(EXPECT);
+    headers.remove(PROXY_AUTHORIZATION);
+    headers.append(VIA, own_via.clone());
+    if let Some(from) = from {
+        tell_source(headers, from);
+    }
+    changes.apply(headers);
+    Ok(())
+}
+
+fn tell_source(headers: &mut HeaderMap, from: &ForwardedFor) {
+    let mut all = String::with_capacity(128);
+    let mut tell = |name: HeaderName, value: &str| {
+        if let Ok(value) = HeaderValue::from_str(value) {
+            headers.insert(name, value);
+        }
+    };
+    if let Some(peer) = from.peer.map(|peer| peer.to_canonical()) {
+        let address = peer.to_string();
+        tell(X_FORWARDED_FOR, &address);
+        all.extend(match peer {
+            IpAddr::V4(_) => ["for=", &address, ";"],
+            IpAddr::V6(_) => ["for=\"[", &address, "]\";"],
+        });
+    }
+    // Quotes and the like would end the value early.
+    let is_host = |host: &&str| {
+        host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._:[]".contains(&byte))
+    };
+    if let Some(host) = from.host.as_ref().and_then(|host| host.to_str().ok()).filter(is_host) {
+        tell(X_FORWARDED_HOST, host);
+        all.extend(["host=\"", host, "\";"]);
+    }
+    tell(X_FORWARDED_PROTO, from.scheme.as_str());
+    all.extend(["proto=", from.scheme.as_str()]);
+    tell(FORWARDED, &all);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn fields(lines: &str) -> HeaderMap {
+        let parse = |line: &str| {
+            let (name, value) = line.split_once(": ").expect("a colon");
+            (
+                name.parse::<HeaderName>().expect("a name"),
+                value.parse::<HeaderValue>().expect("a value"),
+            )
+        };
+        let mut headers = HeaderMap::new();
+        for (name, value) in lines.lines().map(parse) {
+            headers.append(name, value);
+        }
+        headers
+    }
+
+    fn forwarded(
+        lines: &str,
+        from: Option<&ForwardedFor>,
+        changes: &FieldChanges,
+    ) -> Option<HeaderMap> {
+        let mut headers = fields(lines);
+        let via = HeaderValue::from_static("1.1 straightway-5");
+        forward(&mut headers, from, &via, changes).ok().map(|()| headers)
+    }
+
+    #[test]
+    fn only_this_node_sets_the_forwarding_headers() {
+        for (peer, host, expected) in [
+            (
+                Some("192.0.2.1"),
+                Some("a.example:8080"),
+                "x-forwarded-for: 192.0.2.1\nx-forwarded-host: a.example:8080\nx-forwarded-proto: https\n\
+                 forwarded: for=192.0.2.1;host=\"a.example:8080\";proto=https",
+            ),
+            (
+                Some("2001:db8::1"),
+                None,
+                "x-forwarded-for: 2001:db8::1\nx-forwarded-proto: https\n\
+                 forwarded: for=\"[2001:db8::1]\";proto=https",
+            ),
+            (
+                Some("::ffff:192.0.2.1"),
+                Some("a\";for=b"),
+                "x-forwarded-for: 192.0.2.1\nx-forwarded-proto: https\nforwarded: for=192.0.2.1;proto=https",
+            ),
+            (None, None, "x-forwarded-proto: https\nforwarded: proto=https"),
+        ] {
+            let from = ForwardedFor {
+                peer: peer.map(|peer| peer.parse().expect("an address")),
+                scheme: Scheme::HTTPS,
+                host: host.map(HeaderValue::from_static),
+            };
+            let sent = "x-forwarded-for: 6.6.6.6\nx-forwarded-port: 6\nforwarded: for=6.6.6.6\nforwarded: for=b\n\
+                        x-forwarded-host: evil.example\nx-forwarded-proto: http\nx-forwarded: 6";
+            let headers = forwarded(sent, Some(&from), &FieldChanges::default());
+            assert_eq!(headers, Some(fields(&format!("{expected}\nvia: 1.1 straightway-5"))));
+        }
+    }
+
+    #[test]
+    fn headers_that_could_change_the_request_are_removed() {
+        let sent = "x-http-method-override: DELETE\nx-http-method: PUT\nx-method-override: PUT\nx-original-url: /admin\n\
+                    x-rewrite-url: /admin\ncontent_length: 5\nexpect: 100-continue\nproxy-authorization: Basic eDp5\n\
+                    host: a\naccept: */*\nx-other: 1\nx-other: 2\nauthorization: Basic eDp5";
+        let kept = "host: a\naccept: */*\nx-other: 1\nx-other: 2\nauthorization: Basic eDp5\nvia: 1.1 straightway-5";
+        assert_eq!(forwarded(sent, None, &FieldChanges::default()), Some(fields(kept)));
+    }
+
+    #[test]
+    fn a_request_that_comes_back_is_refused() {
+        for (lines, passes) in [
+            ("via: 1.1 straightway-4", true),
+            ("via: 1.1 straightway-55, 1.0 proxy (straightway)", true),
+            ("via: 1.1 straightway-5", false),
+            ("via: 1.0 other\nvia: 1.1 a (b),1.1 straightway-5,1.1 c", false),
+        ] {
+            let headers = forwarded(lines, None, &FieldChanges::default());
+            let expected = passes.then(|| fields(&format!("{lines}\nvia: 1.1 straightway-5")));
+            assert_eq!(headers, expected, "{lines}");
+        }
+    }
+
+    #[test]
+    fn configured_headers_are_applied_last() {
+        let value = HeaderValue::from_static;
+        let changes = FieldChanges {
+            remove: vec![VIA, http::header::COOKIE],
+            set: vec![
+                (HeaderName::from_static("x-forwarded-proto"), value("https")),
+                (HeaderName::from_static("x-key"), value("1")),
+                (HeaderName::from_static("x-key"), value("2")),
+            ],
+        };
+        let from = ForwardedFor { peer: None, scheme: Scheme::HTTP, host: None };
+        let headers = forwarded("cookie: a=b\nx-key: 0", Some(&from), &changes);
+        let expected = "x-forwarded-proto: https\nforwarded: proto=http\nx-key: 1\nx-key: 2";
+        assert_eq!(headers, Some(fields(expected)));
+    }
+
+    #[test]
+    fn a_host_that_any_client_can_choose_is_not_in_the_key() {
+        let exact = |name: &str| Some(HostPattern::Exact(name.to_owned()));
+        for (sent, of_route, expected) in [
+            (HostHeader::Origin, None, false),
+            (HostHeader::Origin, Some(HostPattern::Below(".example".to_owned())), false),
+            (HostHeader::Origin, exact("a.example"), true),
+            (HostHeader::Origin, exact("b.example"), false),
+            (HostHeader::Fixed(HeaderValue::from_static("b")), None, false),
+            (HostHeader::Client, None, true),
+        ] {
+            let mut settings = RouteSettings::new(Vec::new());
+            (settings.host_header, settings.host) = (sent, of_route);
+            let found = is_host_in_key(&HeaderValue::from_static("A.example"), &settings);
+            assert_eq!(found, expected, "{settings:?}");
+        }
+    }
+
+    #[test]
+    fn nodes_have_different_names() {
+        assert_ne!(own_via(), own_via());
+    }
+}

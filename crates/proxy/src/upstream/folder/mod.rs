@@ -1,0 +1,140 @@
+//! A folder as an origin: its files are the responses (RFC 9110 §8.8, §13, §14).
+mod body;
+mod open;
+mod version;
+
+use std::ops::Range;
+use std::path::Path;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use http::header::{
+    ACCEPT_RANGES, ALLOW, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, ETAG,
+    IF_RANGE, LAST_MODIFIED, RANGE,
+};
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, request};
+use straightway_caching::range::{self, Decision};
+
+pub(super) use body::FileBody;
+
+use super::error::OriginError;
+use crate::media_type;
+use open::{Opened, open};
+use straightway_caching::conditional::{self, Action, Current, Outcome};
+
+/// Answers a request from the files of a folder. It fails only if the folder cannot be read.
+///
+/// Files `may_change` at any time unless the operator has set a lifetime. Each use of a stored response is then validated, which costs
+/// little here.
+pub(super) async fn answer(
+    folder: &Path,
+    head: &request::Parts,
+    may_change: bool,
+) -> Result<Response<FileBody>, OriginError> {
+    let (folder, path) = (folder.to_owned(), head.uri.path().to_owned());
+    let (method, headers) = (head.method.clone(), head.headers.clone());
+    if method != Method::GET && method != Method::HEAD {
+        let mut response = refusal(StatusCode::METHOD_NOT_ALLOWED, "Files can only be read.\n");
+        response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
+        return Ok(response);
+    }
+    let answering = tokio::task::spawn_blocking(move || {
+        if let Some(opened) = open(&folder, &path)? {
+            let mut answer = respond(opened, &method, &headers, SystemTime::now());
+            if let Ok(response) = &mut answer
+                && may_change
+            {
+                let value = HeaderValue::from_static("no-cache");
+                response.headers_mut().insert(CACHE_CONTROL, value);
+            }
+            return answer;
+        }
+        let mut response = refusal(StatusCode::NOT_FOUND, "There is no file under this path.\n");
+        if method == Method::HEAD {
+            *response.body_mut() = FileBody::default();
+        }
+        Ok(response)
+    });
+    let answer = answering.await.map_err(|error| OriginError::Unreachable(error.into()))?;
+    answer.map_err(|error| OriginError::Unreachable(error.into()))
+}
+
+fn refusal(status: StatusCode, text: &'static str) -> Response<FileBody> {
+    let mut response = Response::new(FileBody::of_text(text));
+    *response.status_mut() = status;
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
+    headers.insert(CONTENT_LENGTH, text.len().into());
+    response
+}
+
+fn respond(
+    Opened { file, version, name }: Opened,
+    method: &Method,
+    headers: &HeaderMap,
+    now: SystemTime,
+) -> std::io::Result<Response<FileBody>> {
+    let now = now.duration_since(UNIX_EPOCH).unwrap_or_default();
+    let etag = version.etag(now);
+    let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+    let current = Current { etag: etag.as_bytes(), last_modified_ms: ms(version.modified) };
+    let (status, bytes) = choose(method, headers, current, version.len, ms(now));
+
+    let mut response = Response::new(FileBody::default());
+    *response.status_mut() = status;
+    let fields = response.headers_mut();
+    if status == StatusCode::RANGE_NOT_SATISFIABLE {
+        fields.insert(CONTENT_RANGE, value(format!("bytes */{}", version.len)));
+        fields.insert(CONTENT_LENGTH, 0.into());
+        return Ok(response);
+    }
+    fields.insert(LAST_MODIFIED, value(conditional::format_date(current.last_modified_ms)));
+    fields.insert(ETAG, value(etag));
+    if status == StatusCode::NOT_MODIFIED || status == StatusCode::PRECONDITION_FAILED {
+        return Ok(response);
+    }
+    if status == StatusCode::PARTIAL_CONTENT {
+        let (first, last) = (bytes.start, bytes.end - 1);
+        fields.insert(CONTENT_RANGE, value(format!("bytes {first}-{last}/{}", version.len)));
+    }
+    let media_type = media_type::of_name(&name).unwrap_or("application/octet-stream");
+    fields.insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
+    fields.insert(CONTENT_LENGTH, (bytes.end - bytes.start).into());
+    fields.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
+    if method == Method::GET {
+        *response.body_mut() = FileBody::new(file, version, bytes)?;
+    }
+    Ok(response)
+}
+
+/// The status, and the bytes of the file to send. Several ranges are answered with the whole file.
+fn choose(
+    method: &Method,
+    headers: &HeaderMap,
+    current: Current<'_>,
+    len: u64,
+    now_ms: u64,
+) -> (StatusCode, Range<u64>) {
+    match conditional::evaluate(Action::Read, headers, Some(current)) {
+        Outcome::Proceed => {}
+        Outcome::NotModified => return (StatusCode::NOT_MODIFIED, 0..0),
+        Outcome::Failed => return (StatusCode::PRECONDITION_FAILED, 0..0),
+    }
+    let is_same = |if_range: &HeaderValue| {
+        let if_range = if_range.as_bytes();
+        conditional::range_applies(if_range, current)
+            || conditional::is_date_of(if_range, current, now_ms)
+    };
+    let range = headers
+        .get(RANGE)
+        .filter(|_| method == Method::GET && headers.get(IF_RANGE).is_none_or(is_same));
+    match range.map(|range| range::decide(range.as_bytes(), len)) {
+        Some(Decision::Single(bytes)) => (StatusCode::PARTIAL_CONTENT, bytes),
+        Some(Decision::Unsatisfiable) => (StatusCode::RANGE_NOT_SATISFIABLE, 0..0),
+        _ => (StatusCode::OK, 0..len),
+    }
+}
+
+/// A value that is made of digits and plain text.
+fn value(text: String) -> HeaderValue {
+    HeaderValue::try_from(text).unwrap_or_else(|_| HeaderValue::from_static(""))
+}

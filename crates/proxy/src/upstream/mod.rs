@@ -1,0 +1,170 @@
+//! Requests to origins: one client for each network thread, whose connections live on that thread's event loop.
+//!
+//! [`pool`] has the connections that are open, [`connect`] opens them. [`server`] sends a request to one server, and this file
+//! chooses the server. [`reader`] reads a body that is to be stored.
+mod body;
+mod connect;
+mod connection;
+pub(crate) mod counters;
+mod error;
+mod fields;
+mod folder;
+mod framing;
+mod pool;
+mod reader;
+mod server;
+#[cfg(test)]
+mod tests;
+mod tls;
+mod upload;
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use http::{Request, Response, Version};
+use rustls::ClientConfig;
+
+pub use body::OriginBody;
+pub use error::OriginError;
+pub use fields::{ForwardedFor, remove_unreliable};
+pub(crate) use reader::BodyReader;
+pub use tls::tls_config;
+pub(crate) use upload::RequestBody;
+
+use crate::route::Route;
+use crate::route::{OriginAddress, RouteSettings};
+use crate::upstream::counters::OriginCounters;
+use body::Source;
+use pool::Pool;
+use server::{Failure, Outgoing};
+
+/// The extension of a response that came over a connection which the origin has signed in (NTLM, Negotiate).
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct SignedIn;
+
+/// Sends requests to the origins of routes.
+///
+/// Clones share their connections, and these live on the event loop on which they were opened. Each network thread therefore has a
+/// client of its own ([`Self::another`]).
+#[derive(Debug, Clone)]
+pub struct OriginClient {
+    pool: Arc<Pool>,
+    /// Connections to other members of the cluster. They have counters of their own, because members are no origins.
+    members: Arc<Pool>,
+}
+
+impl OriginClient {
+    /// A client that trusts the certificates that `tls` trusts.
+    pub fn new(tls: Arc<ClientConfig>) -> Self {
+        Self::with(Pool::new(tls))
+    }
+
+    /// A client of the same node, with connections of its own.
+    pub fn another(&self) -> Self {
+        Self::with(self.pool.another())
+    }
+
+    fn with(pool: Pool) -> Self {
+        Self { members: Arc::new(pool.another()), pool: Arc::new(pool) }
+    }
+
+    /// The same client for requests to other members of the cluster. They are not counted as requests to origins.
+    pub fn to_members(&self) -> Self {
+        Self { pool: self.members.clone(), members: self.members.clone() }
+    }
+
+    /// Forgets the servers that these routes do not name, with their kept connections, and all members. Connections to further ones
+    /// trust the certificates that `tls` trusts.
+    pub fn prepare(&self, routes: &[RouteSettings], tls: &Arc<ClientConfig>) {
+        self.pool.prepare(routes, tls);
+        self.members.prepare(&[], tls);
+    }
+
+    /// The statistics of the origins, without members of the cluster.
+    pub fn counters(&self) -> &OriginCounters {
+        &self.pool.counters
+    }
+
+    /// Sends a request to the route's first origin that can be reached. Returns when the head of the response is here.
+    ///
+    /// The URI of the request holds the path and the query for the route's first origin, and `Host` its name; others are asked for
+    /// what lies in the same place below their own path. A `GET` or `HEAD` without a body is sent again if a kept connection turns
+    /// out to be closed.
+    ///
+    /// If the extensions of the request hold a [`ForwardedFor`], the origin gets this information about the client. Headers in
+    /// which the client itself says so are removed ([`remove_unreliable`]).
+    ///
+    /// An origin that cannot be reached is skipped for a few seconds, unless that holds for all of them. A request that may have
+    /// reached an origin is sent to another one only if it has no body and its method is safe.
+    ///
+    /// # Cancel safety
+    /// Dropping the future closes the connection.
+    pub async fn send(
+        &self,
+        route: &Route,
+        mut request: Request<RequestBody>,
+    ) -> Result<Response<OriginBody>, OriginError> {
+        let mut from = request.extensions_mut().remove::<ForwardedFor>();
+        if let Some(from) = &mut from
+            && request.method().is_safe()
+        {
+            from.host.take_if(|host| !fields::is_host_in_key(host, &route.settings));
+        }
+        let changes = &route.settings.request_headers;
+        fields::forward(request.headers_mut(), from.as_ref(), &self.pool.via, changes)?;
+        *request.version_mut() = Version::HTTP_11;
+        let mut outgoing = Outgoing::new(request);
+        let first = (outgoing.head.uri.path_and_query().cloned(), outgoing.host().cloned());
+        let origins = &route.settings.origins;
+        let mut tried = Vec::new();
+        let mut last = OriginError::Unreachable("the route has no origin".into());
+        for skips in [true, false] {
+            for (index, origin) in origins.iter().enumerate() {
+                if tried.contains(&index) {
+                    continue;
+                }
+                // The first origin is the one that the request was made for.
+                let is_made_for = index == 0 && tried.is_empty();
+                if let ((Some(path), Some(host)), false) = (&first, is_made_for) {
+                    outgoing.address(route.path_at(index, path), route.host_at(index, host));
+                }
+                let began = Instant::now();
+                let (counter, answer) = match origin {
+                    OriginAddress::Server { scheme, authority, .. } => {
+                        let server = self.pool.server(scheme, authority);
+                        if skips && server.is_skipped() {
+                            continue;
+                        }
+                        let answer = outgoing.ask(&server, &route.settings).await;
+                        (server.counter.clone(), answer)
+                    }
+                    OriginAddress::Folder(folder) => {
+                        let counter = self.pool.counters.of(&folder.to_string_lossy());
+                        let may_change = route.settings.policy.default_lifetime.is_none();
+                        let answer = folder::answer(folder, &outgoing.head, may_change);
+                        let answer = Box::pin(answer).await;
+                        let answer = answer.map(|response| response.map(Source::Folder));
+                        (counter, answer.map_err(Failure::early))
+                    }
+                };
+                let Failure { error, is_final } = match answer {
+                    Ok(mut response) => {
+                        counter.answered(response.status(), began.elapsed());
+                        route.settings.response_headers.apply(response.headers_mut());
+                        return Ok(response.map(|body| OriginBody::new(body, counter)));
+                    }
+                    Err(failure) => failure,
+                };
+                if let Some(fault) = error.fault() {
+                    counter.failed(fault);
+                }
+                if is_final {
+                    return Err(error);
+                }
+                last = error;
+                tried.push(index);
+            }
+        }
+        Err(last)
+    }
+}

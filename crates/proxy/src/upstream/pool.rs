@@ -1,0 +1,303 @@
+//! The connections of one network thread to the servers of origins.
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use http::HeaderValue;
+use http::uri::{Authority, Scheme};
+use parking_lot::Mutex;
+use rustls::ClientConfig;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
+
+use super::connect::Address;
+use super::connection::{Sender, Taken, speak};
+use super::error::OriginError;
+use super::fields::own_via;
+use crate::route::{OriginAddress, RouteSettings};
+use crate::upstream::counters::{OriginCounter, OriginCounters};
+
+/// Connections to one server that answer requests at the same time. Further requests wait. A test has fewer, because a process may
+/// open few files on some systems.
+pub(super) const MAX_CONNECTIONS: usize = if cfg!(test) { 8 } else { 256 };
+/// Connections to one server that are kept for later requests.
+const MAX_IDLE: usize = 32;
+/// How long a connection is kept without a request.
+const IDLE_TIMEOUT: Duration = Duration::from_mins(1);
+/// How long a connection counts as surely open after its last response. No common server closes one earlier.
+const SURELY_OPEN: Duration = Duration::from_secs(1);
+/// How long a server is skipped after it could not be reached.
+const PAUSE: Duration = Duration::from_secs(5);
+/// Minimum interval between log messages that all connections to a server are in use.
+const CROWDED_EVERY: Duration = Duration::from_mins(1);
+/// How long a connection may need after a response to send the rest of the request.
+const REST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The servers that were asked. There are at most as many as the routes name.
+#[derive(Debug)]
+pub(super) struct Pool {
+    tls: Mutex<Arc<ClientConfig>>,
+    /// The node's entry in `Via`.
+    pub(super) via: HeaderValue,
+    pub(super) counters: OriginCounters,
+    servers: Mutex<HashMap<(Scheme, Authority), Arc<Server>>>,
+}
+
+/// One server and the connections to it.
+#[derive(Debug)]
+pub(super) struct Server {
+    address: Address,
+    pub(super) counter: Arc<OriginCounter>,
+    slots: Arc<Semaphore>,
+    idle: Mutex<Idle>,
+    /// Until when the server is skipped because it could not be reached.
+    skipped_until: Mutex<Option<Instant>>,
+    /// When the log last said that all connections are in use.
+    crowded: Mutex<Option<Instant>>,
+}
+
+/// The connections that are kept for later requests.
+#[derive(Debug, Default)]
+struct Idle {
+    /// The most recently used one is last.
+    connections: Vec<IdleConnection>,
+    /// Whether a task closes those that get old.
+    is_watched: bool,
+}
+
+#[derive(Debug)]
+struct IdleConnection {
+    sender: Sender,
+    since: Instant,
+}
+
+/// A connection that answers one request. It is kept for the next one if it is given back.
+#[derive(Debug)]
+pub(super) struct Lease {
+    pub(super) sender: Sender,
+    /// Whether it has answered a request before, so that the server may be closing it at this moment.
+    pub(super) is_reused: bool,
+    /// Whether the server closes it after this response.
+    pub(super) is_last: bool,
+    /// Whether the request has a body, which hyper may still be sending during the response.
+    pub(super) is_upload: bool,
+    slot: Slot,
+}
+
+/// The right to use one of the connections to a server.
+#[derive(Debug)]
+pub(super) struct Slot {
+    server: Arc<Server>,
+    _permit: OwnedSemaphorePermit,
+}
+
+/// Which kept connections a request may use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reuse {
+    /// Any, because the request can be sent again if the connection turns out to be closed.
+    Any,
+    /// Only one that is surely open.
+    SurelyOpen,
+    /// None.
+    Never,
+}
+
+impl Pool {
+    pub(super) fn new(tls: Arc<ClientConfig>) -> Self {
+        Self::with(tls, own_via())
+    }
+
+    /// An empty pool of the same node.
+    pub(super) fn another(&self) -> Self {
+        Self::with(self.tls.lock().clone(), self.via.clone())
+    }
+
+    fn with(tls: Arc<ClientConfig>, via: HeaderValue) -> Self {
+        let tls = Mutex::new(tls);
+        Self { tls, via, counters: OriginCounters::default(), servers: Mutex::default() }
+    }
+
+    /// See [`super::OriginClient::prepare`].
+    pub(super) fn prepare(&self, routes: &[RouteSettings], tls: &Arc<ClientConfig>) {
+        *self.tls.lock() = tls.clone();
+        let is_named = |scheme: &Scheme, authority: &Authority| {
+            routes.iter().flat_map(|route| &route.origins).any(|origin| {
+                matches!(origin, OriginAddress::Server { scheme: own, authority: named, .. }
+                    if own == scheme && named == authority)
+            })
+        };
+        self.servers.lock().retain(|(scheme, authority), _| is_named(scheme, authority));
+    }
+
+    pub(super) fn server(&self, scheme: &Scheme, authority: &Authority) -> Arc<Server> {
+        let mut servers = self.servers.lock();
+        let server = servers.entry((scheme.clone(), authority.clone())).or_insert_with(|| {
+            let address = Address::new(scheme, authority, &self.tls.lock());
+            Arc::new(Server {
+                counter: self.counters.of(&address.to_string()),
+                address,
+                slots: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
+                idle: Mutex::default(),
+                skipped_until: Mutex::default(),
+                crowded: Mutex::default(),
+            })
+        });
+        server.clone()
+    }
+}
+
+impl Server {
+    /// Whether the server could not be reached a moment ago. Once the pause is over, one request finds out whether the server is
+    /// back, and the others skip it for as long.
+    pub(super) fn is_skipped(&self) -> bool {
+        let mut skipped_until = self.skipped_until.lock();
+        let now = Instant::now();
+        match *skipped_until {
+            Some(until) if now < until => true,
+            Some(_) => {
+                *skipped_until = Some(now + PAUSE);
+                false
+            }
+            None => false,
+        }
+    }
+
+    /// Notes that the server has answered, so that it is not skipped any longer.
+    pub(super) fn note_answer(&self) {
+        *self.skipped_until.lock() = None;
+    }
+
+    /// Waits until fewer than [`MAX_CONNECTIONS`] are in use, for as long as `limit`.
+    pub(super) async fn slot(self: &Arc<Self>, limit: Duration) -> Result<Slot, OriginError> {
+        let slots = self.slots.clone();
+        let permit = if let Ok(permit) = slots.clone().try_acquire_owned() {
+            permit
+        } else {
+            self.note_crowd();
+            let permit = tokio::time::timeout(limit, slots.acquire_owned()).await;
+            permit.ok().and_then(Result::ok).ok_or(OriginError::Crowded)?
+        };
+        Ok(Slot { server: self.clone(), _permit: permit })
+    }
+
+    fn note_crowd(&self) {
+        let mut crowded = self.crowded.lock();
+        if crowded.is_none_or(|noted| noted.elapsed() >= CROWDED_EVERY) {
+            *crowded = Some(Instant::now());
+            tracing::warn!(
+                origin = %self.address,
+                "requests wait, because a network thread uses all {MAX_CONNECTIONS} connections that it may have to an origin"
+            );
+        }
+    }
+
+    fn keep(self: &Arc<Self>, sender: Sender) {
+        let mut idle = self.idle.lock();
+        if idle.connections.len() >= MAX_IDLE {
+            idle.connections.remove(0);
+        }
+        idle.connections.push(IdleConnection { sender, since: Instant::now() });
+        if !std::mem::replace(&mut idle.is_watched, true) {
+            tokio::spawn(close_old(Arc::downgrade(self)));
+        }
+    }
+
+    /// Closes the connections that got old. Returns since when the oldest of the others has been idle.
+    fn close_old(&self) -> Option<Instant> {
+        let mut idle = self.idle.lock();
+        idle.connections
+            .retain(|kept| !kept.sender.is_closed() && kept.since.elapsed() < IDLE_TIMEOUT);
+        let oldest = idle.connections.first().map(|kept| kept.since);
+        idle.is_watched = oldest.is_some();
+        oldest
+    }
+}
+
+impl Slot {
+    /// A kept connection, or a new one.
+    pub(super) async fn connect(self, reuse: Reuse, limit: Duration) -> Result<Lease, OriginError> {
+        if let Some(sender) = self.kept(reuse) {
+            return Ok(self.lease(sender, true));
+        }
+        // Boxed: it is rare, and larger than all else that a request carries.
+        let opened = Box::pin(self.server.address.open());
+        let opened = tokio::time::timeout(limit, opened).await;
+        let mut skipped_until = self.server.skipped_until.lock();
+        let error = match opened {
+            Ok(Ok(sender)) => {
+                *skipped_until = None;
+                drop(skipped_until);
+                return Ok(self.lease(sender, false));
+            }
+            Ok(Err(cause)) => OriginError::Unreachable(cause),
+            Err(_) => OriginError::TimedOut,
+        };
+        if skipped_until.is_none() {
+            let error: &dyn std::error::Error = &error;
+            tracing::warn!(origin = %self.server.address, error, "an origin cannot be reached");
+        }
+        *skipped_until = Some(Instant::now() + PAUSE);
+        Err(error)
+    }
+
+    fn lease(self, sender: Sender, is_reused: bool) -> Lease {
+        Lease { sender, is_reused, is_last: false, is_upload: false, slot: self }
+    }
+
+    fn kept(&self, reuse: Reuse) -> Option<Sender> {
+        let oldest = match reuse {
+            Reuse::Any => IDLE_TIMEOUT,
+            Reuse::SurelyOpen => SURELY_OPEN,
+            Reuse::Never => return None,
+        };
+        let mut idle = self.server.idle.lock();
+        while let Some(kept) = idle.connections.pop_if(|kept| kept.since.elapsed() < oldest) {
+            if kept.sender.is_ready() {
+                return Some(kept.sender);
+            }
+        }
+        None
+    }
+}
+
+impl Lease {
+    pub(super) fn is_encrypted(&self) -> bool {
+        self.slot.server.address.is_encrypted()
+    }
+
+    /// As [`Self::give_back`], for a socket that was taken from hyper.
+    pub(super) fn give_back_taken(self, socket: Taken) {
+        if !self.is_last
+            && socket.is_flushed
+            && let Ok(sender) = speak(socket.io)
+        {
+            self.slot.server.keep(sender);
+        }
+    }
+
+    /// Keeps the connection for the next request. The response has arrived completely.
+    pub(super) fn give_back(self) {
+        let Self { mut sender, slot, is_last, .. } = self;
+        if sender.is_ready() {
+            slot.server.keep(sender);
+        } else if is_last {
+            sender.abort();
+        } else if !sender.is_closed() {
+            // The server answered before it had the whole request.
+            tokio::spawn(async move {
+                match tokio::time::timeout(REST_TIMEOUT, sender.ready()).await {
+                    Ok(Ok(())) => slot.server.keep(sender),
+                    Ok(Err(_)) => {}
+                    Err(_) => sender.abort(),
+                }
+            });
+        }
+    }
+}
+
+/// Closes connections that were not used for a while. Ends when none is left.
+async fn close_old(server: Weak<Server>) {
+    while let Some(oldest) = server.upgrade().and_then(|server| server.close_old()) {
+        tokio::time::sleep_until(oldest + IDLE_TIMEOUT).await;
+    }
+}

@@ -1,0 +1,170 @@
+//! Reads the body of a response into the caller's memory.
+//!
+//! hyper reads into buffers of its own, which are not aligned for the disk. So for a long body of known length, the socket is taken
+//! from hyper after the head and read directly. All other bodies are copied out of hyper's buffers.
+use std::collections::VecDeque;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use bytes::{Buf as _, Bytes};
+use http_body::Body as _;
+use straightway_buffer::{Reason, copy_counted};
+use tokio::io::{AsyncRead as _, ReadBuf};
+
+use super::body::{OriginBody, Stall, Unframed};
+use super::connection::Taken;
+use super::error::OriginError;
+use super::pool::Lease;
+use crate::upstream::counters::OriginCounter;
+
+/// Shortest body that is read from the socket. Copying a shorter one costs less than giving the socket back to hyper.
+const MIN_DIRECT_BYTES: u64 = 128 * 1024;
+
+/// The body of a response as a stream of bytes. Like [`OriginBody`], it ends with an error unless it is complete.
+pub(crate) struct BodyReader {
+    /// Bytes that hyper has read, and the caller has not.
+    unread: VecDeque<Bytes>,
+    rest: Rest,
+}
+
+/// The source of the bytes that follow the unread ones.
+enum Rest {
+    Frames(OriginBody),
+    /// Boxed, because most bodies are short, and each would carry this state.
+    Socket(Box<Direct>),
+    Nothing,
+    /// The socket has failed, and is closed.
+    Broken,
+}
+
+/// A body that is read from its socket. Dropping it closes the connection.
+struct Direct {
+    socket: Taken,
+    /// Bytes of the body that the socket has not delivered yet.
+    left: u64,
+    lease: Lease,
+    stall: Stall,
+    counter: Arc<OriginCounter>,
+}
+
+impl BodyReader {
+    pub(crate) fn new(mut body: OriginBody) -> Self {
+        let Some(Unframed { mut read, len, socket, mut lease, stall, counter }) =
+            body.take_socket(MIN_DIRECT_BYTES)
+        else {
+            return Self { unread: VecDeque::new(), rest: Rest::Frames(body) };
+        };
+        let mut left = len;
+        for bytes in &mut read {
+            let own = at_most(bytes.len(), left);
+            // Bytes beyond the body must not become the response to the next request.
+            lease.is_last |= own < bytes.len();
+            bytes.truncate(own);
+            counter.received(own);
+            left -= own as u64;
+        }
+        read.retain(|bytes| !bytes.is_empty());
+        let direct = Box::new(Direct { socket, left, lease, stall, counter });
+        let mut reader = Self { unread: read, rest: Rest::Socket(direct) };
+        reader.release_if_complete();
+        reader
+    }
+
+    /// Whether the body is known to have no more bytes. If not, it may still end without any.
+    pub(crate) fn is_at_end(&self) -> bool {
+        self.unread.is_empty()
+            && match &self.rest {
+                Rest::Frames(body) => body.is_end_stream(),
+                Rest::Socket(_) | Rest::Broken => false,
+                Rest::Nothing => true,
+            }
+    }
+
+    /// Reads the next bytes into `room`, which must not be empty, and returns their number. Zero means that the body is complete.
+    pub(crate) fn poll_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        room: &mut [u8],
+    ) -> Poll<Result<usize, OriginError>> {
+        let mut bytes = match (self.unread.pop_front(), &mut self.rest) {
+            (Some(bytes), _) => bytes,
+            (None, Rest::Frames(body)) => ready!(poll_data(body, cx))?,
+            (None, Rest::Socket(direct)) => {
+                let read = ready!(direct.poll_read(cx, room));
+                match read {
+                    Ok(_) => self.release_if_complete(),
+                    Err(_) => self.rest = Rest::Broken,
+                }
+                return Poll::Ready(read);
+            }
+            (None, Rest::Broken) => return Poll::Ready(Err(ended_early())),
+            (None, Rest::Nothing) => return Poll::Ready(Ok(0)),
+        };
+        let copied = copy_counted(room, &bytes, Reason::Ingest);
+        bytes.advance(copied);
+        if !bytes.is_empty() {
+            self.unread.push_front(bytes);
+        }
+        Poll::Ready(Ok(copied))
+    }
+
+    /// Gives the connection to the next request once the socket has delivered the whole body.
+    fn release_if_complete(&mut self) {
+        if matches!(&self.rest, Rest::Socket(direct) if direct.left == 0)
+            && let Rest::Socket(direct) = std::mem::replace(&mut self.rest, Rest::Nothing)
+        {
+            direct.lease.give_back_taken(direct.socket);
+        }
+    }
+}
+
+impl Direct {
+    fn poll_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        room: &mut [u8],
+    ) -> Poll<Result<usize, OriginError>> {
+        let wanted = at_most(room.len(), self.left);
+        let mut room = ReadBuf::new(&mut room[..wanted]);
+        let error = match Pin::new(&mut self.socket.io).poll_read(cx, &mut room) {
+            Poll::Ready(Ok(())) if room.filled().is_empty() => ended_early(),
+            Poll::Ready(Ok(())) => {
+                let read = room.filled().len();
+                self.left -= read as u64;
+                self.stall.note_progress();
+                self.counter.received(read);
+                return Poll::Ready(Ok(read));
+            }
+            Poll::Ready(Err(error)) => OriginError::Broken(error.into()),
+            Poll::Pending => {
+                ready!(self.stall.poll(cx));
+                OriginError::TimedOut
+            }
+        };
+        if let Some(fault) = error.fault() {
+            self.counter.broke_off(fault);
+        }
+        Poll::Ready(Err(error))
+    }
+}
+
+/// The next bytes of a body. They are empty only at its end.
+fn poll_data(body: &mut OriginBody, cx: &mut Context<'_>) -> Poll<Result<Bytes, OriginError>> {
+    while let Some(frame) = ready!(Pin::new(&mut *body).poll_frame(cx)) {
+        // Trailers say nothing that is stored.
+        if let Some(bytes) = frame?.into_data().ok().filter(|bytes| !bytes.is_empty()) {
+            return Poll::Ready(Ok(bytes));
+        }
+    }
+    Poll::Ready(Ok(Bytes::new()))
+}
+
+fn ended_early() -> OriginError {
+    OriginError::Broken(io::Error::from(io::ErrorKind::UnexpectedEof).into())
+}
+
+fn at_most(len: usize, limit: u64) -> usize {
+    usize::try_from(limit).map_or(len, |limit| len.min(limit))
+}

@@ -1,0 +1,163 @@
+//! One request to one server, on a second connection if the first one turns out to be closed.
+use std::sync::Arc;
+
+use http::header::{HOST, TRANSFER_ENCODING, UPGRADE};
+use http::uri::PathAndQuery;
+use http::{HeaderValue, Request, Response, StatusCode, request};
+use http_body::Body as _;
+use hyper::body::Incoming;
+
+use super::RequestBody;
+use super::body::{ServerBody, Source};
+use super::error::OriginError;
+use super::framing::{self, Chunks};
+use super::pool::{Lease, Reuse, Server};
+use super::upload::Upload;
+use crate::route::RouteSettings;
+
+/// A request until it is answered.
+#[derive(Debug)]
+pub(super) struct Outgoing {
+    pub(super) head: request::Parts,
+    /// `None` once a server may have seen the request, unless it may see it twice.
+    body: Option<Upload>,
+    /// Whether a server may see the request twice: it changes nothing there, and it has no body.
+    is_repeatable: bool,
+}
+
+/// Why a server gave no response.
+#[derive(Debug)]
+pub(super) struct Failure {
+    pub(super) error: OriginError,
+    /// Whether another server may be asked.
+    pub(super) is_final: bool,
+}
+
+impl Outgoing {
+    pub(super) fn new(request: Request<RequestBody>) -> Self {
+        let (head, body) = request.into_parts();
+        let body = Upload::new(body);
+        let is_repeatable = head.method.is_safe() && body.pace().is_none();
+        Self { head, body: Some(body), is_repeatable }
+    }
+
+    pub(super) fn host(&self) -> Option<&HeaderValue> {
+        self.head.headers.get(HOST)
+    }
+
+    /// Changes what is asked for.
+    pub(super) fn address(&mut self, path_and_query: PathAndQuery, host: HeaderValue) {
+        self.head.uri = path_and_query.into();
+        self.head.headers.insert(HOST, host);
+    }
+
+    /// Sends the request, and again if a kept connection turns out to be closed.
+    pub(super) async fn ask(
+        &mut self,
+        server: &Arc<Server>,
+        settings: &RouteSettings,
+    ) -> Result<Response<Source>, Failure> {
+        let mut reuse = if self.is_repeatable { Reuse::Any } else { Reuse::SurelyOpen };
+        loop {
+            let slot = server.slot(settings.response_timeout).await.map_err(Failure::early)?;
+            let lease = slot.connect(reuse, settings.connect_timeout).await;
+            let mut lease = lease.map_err(Failure::early)?;
+            let error = match self.send(&mut lease, settings).await {
+                Ok(response) => {
+                    server.note_answer();
+                    let has_switched = response.status() == StatusCode::SWITCHING_PROTOCOLS;
+                    if has_switched && !self.head.headers.contains_key(UPGRADE) {
+                        let cause = "it switches to a protocol that was not asked for".into();
+                        return Err(Failure::late(OriginError::Broken(cause)));
+                    }
+                    let response = receive(response, lease, settings);
+                    return response.map_err(Failure::late);
+                }
+                Err(error) => error,
+            };
+            let has_closed = matches!(error, OriginError::Unreachable(_));
+            let may_ask_others = has_closed || matches!(error, OriginError::TimedOut);
+            let is_final = self.body.is_none() || !may_ask_others;
+            if is_final || !has_closed || !lease.is_reused {
+                return Err(Failure { error, is_final });
+            }
+            reuse = Reuse::Never;
+        }
+    }
+
+    /// Sends the request on one connection and waits for the head of the response.
+    async fn send(
+        &mut self,
+        lease: &mut Lease,
+        settings: &RouteSettings,
+    ) -> Result<Response<Incoming>, OriginError> {
+        let body = if self.is_repeatable { Some(Upload::default()) } else { self.body.take() };
+        let Some(body) = body else {
+            return Err(OriginError::Unreachable("the request cannot be sent twice".into()));
+        };
+        let pace = body.pace();
+        lease.is_upload = pace.is_some();
+        if self.head.headers.contains_key(UPGRADE) {
+            lease.sender.allow_upgrade();
+        }
+        let answer = lease.sender.try_send_request(Request::from_parts(self.head.clone(), body));
+        let limit = settings.response_timeout;
+        let answer = match pace {
+            None => tokio::time::timeout(limit, answer).await.map_err(|_| OriginError::TimedOut)?,
+            Some(pace) => tokio::select! {
+                biased;
+                answer = answer => answer,
+                () = pace.stalled(limit) => return Err(OriginError::TimedOut),
+            },
+        };
+        answer.map_err(|mut error| {
+            // The connection was closed before it took the request.
+            if let Some(unsent) = error.take_message() {
+                self.body = Some(unsent.into_body());
+            }
+            let error = error.into_error();
+            if error.is_parse() {
+                OriginError::Broken(error.into())
+            } else if error.is_user() {
+                OriginError::Request(error.into())
+            } else {
+                OriginError::Unreachable(error.into())
+            }
+        })
+    }
+}
+
+impl Failure {
+    /// The server has not seen the request.
+    pub(super) fn early(error: OriginError) -> Self {
+        Self { error, is_final: false }
+    }
+
+    /// The server has answered it.
+    fn late(error: OriginError) -> Self {
+        Self { error, is_final: true }
+    }
+}
+
+/// Checks the head of a response and puts its body together with the connection that it comes from.
+fn receive(
+    response: Response<Incoming>,
+    mut lease: Lease,
+    settings: &RouteSettings,
+) -> Result<Response<Source>, OriginError> {
+    let (mut head, incoming) = response.into_parts();
+    lease.is_last = framing::is_last(head.version, &head.headers);
+    let is_coded = head.headers.contains_key(TRANSFER_ENCODING);
+    let chunks = framing::chunks(&mut head.headers)?;
+    if is_coded && chunks == Chunks::Unused {
+        // Only the end of the connection ends the body, and the server may be waiting for another request.
+        lease.sender.end();
+    }
+    let has_certain_end = incoming.is_end_stream()
+        || chunks == Chunks::Used
+        || incoming.size_hint().exact().is_some()
+        // A connection that ends without a notice is an error there.
+        || lease.is_encrypted();
+    let body = ServerBody::new(incoming, has_certain_end, lease, settings.stall_timeout);
+    Ok(Response::from_parts(head, Source::Server(body)))
+}

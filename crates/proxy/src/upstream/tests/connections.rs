@@ -1,0 +1,69 @@
+//! How connections are shared by requests.
+use std::time::Duration;
+
+use http_body_util::BodyExt as _;
+
+use super::mock::*;
+use crate::route::Route;
+use crate::route::RouteSettings;
+use crate::upstream::{OriginBody, OriginClient, OriginError};
+
+#[test]
+fn clients_and_bodies_may_move_between_threads() {
+    fn check<T: Send + Sync>() {}
+    check::<OriginClient>();
+    check::<OriginBody>();
+}
+
+#[tokio::test]
+async fn a_connection_is_used_again_after_each_kind_of_end() -> Result {
+    let chunked = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n0\r\n\r\n";
+    let script = vec![
+        ok("a"),
+        answer(chunked),
+        answer("HTTP/1.1 204 No Content\r\n\r\n"),
+        answer("HTTP/1.1 304 Not Modified\r\nContent-Length: 9\r\n\r\n"),
+        ok(""),
+    ];
+    let requests = script.len();
+    let mut origin = Mock::start(vec![script]).await?;
+    let (client, route) = (client()?, route(vec![origin.address()]));
+    for _ in 0..requests {
+        fetch(&client, &route).await?;
+        assert_eq!(origin.next().await?.0, 0);
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_body_that_is_given_up_closes_its_connection() -> Result {
+    let endless = answer("HTTP/1.1 200 OK\r\nContent-Length: 1000000\r\n\r\nbody");
+    let origin = Mock::start(vec![vec![endless, ok("")], vec![ok("next")]]).await?;
+    let (client, route) = (client()?, route(vec![origin.address()]));
+    let mut body = client.send(&route, get()?).await?.into_body();
+    body.frame().await.ok_or("no frame")??;
+    drop(body);
+    assert_eq!(fetch(&client, &route).await?, "next");
+    Ok(())
+}
+
+#[tokio::test]
+async fn requests_beyond_the_limit_wait_for_a_connection() -> Result {
+    let most = crate::upstream::pool::MAX_CONNECTIONS;
+    let mut origin = Mock::start(vec![vec![ok("x"); 2]; most]).await?;
+    let (client, route) = (client()?, route(vec![origin.address()]));
+    let mut bodies = Vec::new();
+    for _ in 0..most {
+        bodies.push(client.send(&route, get()?).await?.into_body());
+    }
+    assert_eq!(origin.count_seen(), most);
+    let hasty =
+        RouteSettings { response_timeout: Duration::from_millis(1), ..route.settings.clone() };
+    let refused = client.send(&Route::new(hasty), get()?).await;
+    assert!(matches!(refused, Err(OriginError::Crowded)), "{refused:?}");
+    // The next request gets the first connection that is done. The origin accepts no other.
+    let body = bodies.remove(0);
+    let (late, first) = tokio::join!(fetch(&client, &route), body.collect());
+    assert_eq!((late?, first?.to_bytes()), ("x".to_owned(), "x".into()));
+    Ok(())
+}

@@ -1,0 +1,116 @@
+//! Origins that speak TLS.
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::uri::Scheme;
+use http_body_util::BodyExt as _;
+use rustls::crypto::ring;
+use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use rustls_pki_types::pem::PemObject as _;
+use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::TcpListener;
+use tokio::sync::mpsc;
+use tokio_rustls::TlsAcceptor;
+
+use super::mock::*;
+use crate::route::OriginAddress;
+use crate::route::Route;
+use crate::upstream::{OriginClient, OriginError};
+
+const CERTIFICATE: &[u8] = include_bytes!("tls-cert.pem");
+const KEY: &[u8] = include_bytes!("tls-key.pem");
+
+fn acceptor() -> Result<TlsAcceptor> {
+    let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        .with_safe_default_protocol_versions()?
+        .with_no_client_auth()
+        .with_single_cert(
+            vec![CertificateDer::from_pem_slice(CERTIFICATE)?],
+            PrivateKeyDer::from_pem_slice(KEY)?,
+        )?;
+    Ok(TlsAcceptor::from(Arc::new(config)))
+}
+
+/// An origin that sends a body without a length, and ends the connection with or without a notice.
+async fn encrypted(with_notice: bool) -> Result<Route> {
+    let acceptor = acceptor()?;
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let route = https(listener.local_addr()?.port())?;
+    tokio::spawn(async move {
+        let (stream, _) = listener.accept().await?;
+        let mut stream = acceptor.accept(stream).await?;
+        stream.write_all(b"HTTP/1.1 200 OK\r\n\r\nbody").await?;
+        stream.flush().await?;
+        if with_notice {
+            stream.shutdown().await?;
+        }
+        io::Result::Ok(())
+    });
+    Ok(route)
+}
+
+fn https(port: u16) -> Result<Route> {
+    let authority = format!("localhost:{port}").parse()?;
+    Ok(route(vec![OriginAddress::Server { scheme: Scheme::HTTPS, authority, path: None }]))
+}
+
+fn trusting() -> Result<OriginClient> {
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_slice(CERTIFICATE)?)?;
+    let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        .with_safe_default_protocol_versions()?
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    Ok(OriginClient::new(Arc::new(config)))
+}
+
+#[tokio::test]
+async fn the_end_of_an_encrypted_connection_ends_a_body() -> Result {
+    for with_notice in [true, false] {
+        let route = encrypted(with_notice).await?;
+        let response = trusting()?.send(&route, get()?).await?;
+        assert!(response.body().has_certain_end());
+        match response.into_body().collect().await {
+            Ok(body) => assert!(with_notice && body.to_bytes() == "body"),
+            Err(error) => assert!(!with_notice && matches!(error, OriginError::Broken(_))),
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn long_bodies_share_one_encrypted_connection() -> Result {
+    let (acceptor, listener) = (acceptor()?, TcpListener::bind("127.0.0.1:0").await?);
+    let (client, route) = (trusting()?, https(listener.local_addr()?.port())?);
+    let bodies = [200_000, 300_001, 10].map(text);
+    let script = bodies.iter().map(|body| ok(body)).collect();
+    tokio::spawn(async move {
+        let (stream, _) = listener.accept().await?;
+        drop(listener);
+        play(acceptor.accept(stream).await?, 0, script, mpsc::unbounded_channel().0).await
+    });
+    for body in &bodies {
+        let (found, error) = read(open(&client, &route).await?).await;
+        assert!(found == *body && error.is_none(), "{} bytes: {error:?}", body.len());
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_unknown_certificate_is_refused() -> Result {
+    let result = client()?.send(&encrypted(true).await?, get()?).await;
+    assert!(matches!(result, Err(OriginError::Unreachable(_))), "{result:?}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_handshake_has_a_time_limit() -> Result {
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let mut route = https(listener.local_addr()?.port())?;
+    route.settings.connect_timeout = Duration::from_millis(50);
+    let result = trusting()?.send(&route, get()?).await;
+    assert!(matches!(result, Err(OriginError::TimedOut)), "{result:?}");
+    Ok(())
+}
