@@ -54,6 +54,12 @@ impl Serve {
         if !sources.more.origin.is_empty() {
             warn_of_origin(&loaded.more.routes);
         }
+        // If the file alone is the cause, its findings have the warning.
+        if let Some(why) = loaded.more_options.idle_host_header()
+            && (sources.more.host_header.is_some() || !sources.more.origin.is_empty())
+        {
+            tracing::warn!("--host-header {why}");
+        }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let mut told = Ok(());
         let cache_file = loaded.settings.cache.clone();

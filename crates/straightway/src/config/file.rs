@@ -183,6 +183,13 @@ impl ConfigFile {
         {
             found.wrong_setting(&other.span(), key, format!("{key} {message}"));
         }
+        if let (Some(why), Some((key, _))) =
+            (self.more.idle_host_header(), table.get_key_value("host_header"))
+        {
+            found.doubtful(&key.span(), format!("host_header {why}"));
+            // The origin may come from a flag.
+            found.belong(&key.span(), "origin");
+        }
         let more = self.more.settings().unwrap_or_default();
         for (at, token) in &tokens {
             if token.settings().is_needless(&more.private) {

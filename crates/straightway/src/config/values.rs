@@ -3,8 +3,11 @@ use std::fmt::Display;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
+use http::HeaderValue;
+use http::uri::Authority;
+
 use super::encoding;
-use super::settings::Secret;
+use super::settings::{HostHeader, Secret, has_host_characters};
 use super::units::{clean, size};
 
 /// Reads where to listen: `127.0.0.1:8080`, `[::1]:8080`, `localhost:8080`, or `:8080` for all addresses of the machine.
@@ -64,6 +67,19 @@ pub(super) fn choice<T: Copy>(text: &str, what: &str, names: &[(&str, T)]) -> Re
     let names: Vec<&str> = names.iter().map(|(name, _)| *name).collect();
     let (last, others) = names.split_last().unwrap_or((&"", &[]));
     Err(format!("{text:?} is no {what}; choose {} or {last}", others.join(", ")))
+}
+
+/// Reads which `Host` an origin is sent: `origin`, `client` or a name.
+pub(super) fn host_header(text: &str) -> Result<HostHeader, String> {
+    let name = match &*text.to_ascii_lowercase() {
+        "origin" => return Ok(HostHeader::Origin),
+        "client" => return Ok(HostHeader::Client),
+        _ => text.parse::<Authority>().ok().filter(|_| has_host_characters(text)),
+    };
+    name.filter(|name| !name.host().is_empty())
+        .and_then(|name| HeaderValue::from_str(name.as_str()).ok())
+        .map(HostHeader::Fixed)
+        .ok_or_else(|| format!("{text:?} is no host; write \"origin\", \"client\" or a name such as \"files.example\""))
 }
 
 /// Reads a path. A carriage return at its end comes from a file that Windows saved, unless there is such a path.

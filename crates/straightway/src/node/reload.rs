@@ -187,7 +187,7 @@ impl Reloader {
             }
             "origin" => lacks_purges(),
             // Routes without origins only say how the node's own objects are answered.
-            "route" => lacks_purges() && checked.more.has_origins(),
+            "route" | "host_header" => lacks_purges() && checked.more.has_origins(),
             name => !options::is_live(name),
         }
     }

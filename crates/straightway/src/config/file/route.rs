@@ -2,7 +2,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use http::uri::{Authority, PathAndQuery};
+use http::uri::PathAndQuery;
 use http::{HeaderName, HeaderValue};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 use toml::Spanned;
@@ -10,10 +10,9 @@ use toml::de::{DeTable, DeValue};
 
 use super::findings::Findings;
 use super::{keys, kind, note_missing, text, yes_or_no};
-use crate::config::settings::{
-    FieldChanges, HostHeader, QueryRule, RouteSettings, has_host_characters,
-};
+use crate::config::settings::{FieldChanges, QueryRule, RouteSettings};
 use crate::config::units::{duration, size};
+use crate::config::values::host_header;
 
 type Value<'a> = Spanned<DeValue<'a>>;
 
@@ -33,6 +32,7 @@ const KEYS: &[(&str, Reader)] = &[
     ("protocol", |route, value, found| {
         assign(&mut route.protocol, value, found, |text| text.parse().map(Some));
     }),
+    ("cache", |route, value, found| assign(&mut route.cache, value, found, cache)),
     ("ttl", |route, value, found| {
         let lifetime = &mut route.policy.default_lifetime;
         assign(lifetime, value, found, |text| duration(text).map(Some));
@@ -49,6 +49,9 @@ const KEYS: &[(&str, Reader)] = &[
     }),
     ("host_header", |route, value, found| {
         assign(&mut route.host_header, value, found, host_header);
+    }),
+    ("rewrite_location", |route, value, found| {
+        assign(&mut route.rewrite_location, value, found, yes_or_no);
     }),
     ("query", query),
     ("ignore_query", |route, value, found| route.query = QueryRule::Without(names(value, found))),
@@ -78,6 +81,17 @@ const KEYS: &[(&str, Reader)] = &[
 
 /// Keys of a route without an origin. Such a route changes how the node's own objects are served.
 const OWN_KEYS: &[&str] = &["path", "web", "protocol"];
+
+/// Keys that only concern stored responses.
+const STORING_KEYS: &[&str] = &[
+    "ttl",
+    "not_found_ttl",
+    "serve_stale",
+    "stale_while_revalidate",
+    "keep_set_cookie",
+    "match_language",
+    "max_object",
+];
 
 /// Fields that frame a message or belong to one connection (RFC 9110 §7.6.1). No setting can change them.
 const OF_CONNECTION: &[&str] = &[
@@ -118,6 +132,9 @@ pub(super) fn read(
         }
     }
     note_kind(table, at, found);
+    if !route.cache {
+        note_storing_keys(table, found);
+    }
     if let (Some(_), Some(both)) = (table.get("query"), table.get("ignore_query")) {
         found.wrong(&both.span(), "query and ignore_query exclude each other; keep one of them");
     }
@@ -151,6 +168,24 @@ fn note_kind(table: &DeTable<'_>, at: &Range<usize>, found: &mut Findings<'_>) {
             );
         }
     }
+}
+
+/// Notes the keys that have no effect in a route that stores nothing.
+fn note_storing_keys(table: &DeTable<'_>, found: &mut Findings<'_>) {
+    for (key, _) in table {
+        let name: &str = key.get_ref();
+        if STORING_KEYS.contains(&name) {
+            let why = format!("{name} has no effect beside cache = false; leave one of them out");
+            found.doubtful(&key.span(), why);
+        }
+    }
+}
+
+/// Reads the key `cache` of a route. The node has a setting of the same name, which may have slipped below a `[[route]]`.
+fn cache(text: &str) -> Result<bool, String> {
+    yes_or_no(text).map_err(|why| {
+        format!("{why}; to name the cache file, write cache above the first [[route]]")
+    })
 }
 
 fn origins(route: &mut RouteSettings, value: &Value<'_>, found: &mut Findings<'_>) {
@@ -267,18 +302,6 @@ fn path(text: &str) -> Result<String, String> {
         ));
     }
     Ok(text.to_owned())
-}
-
-fn host_header(text: &str) -> Result<HostHeader, String> {
-    let name = match &*text.to_ascii_lowercase() {
-        "origin" => return Ok(HostHeader::Origin),
-        "client" => return Ok(HostHeader::Client),
-        _ => text.parse::<Authority>().ok().filter(|_| has_host_characters(text)),
-    };
-    name.filter(|name| !name.host().is_empty())
-        .and_then(|name| HeaderValue::from_str(name.as_str()).ok())
-        .map(HostHeader::Fixed)
-        .ok_or_else(|| format!("{text:?} is no host; write \"origin\", \"client\" or a name such as \"files.example\""))
 }
 
 fn patience(text: &str) -> Result<Duration, String> {

@@ -4,10 +4,10 @@ use http::Uri;
 use super::declare::{Effect, Setting, Typed, options, read};
 use super::{ConfigError, RouteOptions, TokenOptions};
 use crate::config::settings::{
-    MoreSettings, RouteSettings, ServedHost, TokenAccess, TokenSettings, bandwidth,
+    MoreSettings, OriginAddress, RouteSettings, ServedHost, TokenAccess, TokenSettings, bandwidth,
 };
 use crate::config::units::{clean, size};
-use crate::config::values::{choice, listener, path, token, yes_or_no};
+use crate::config::values::{choice, host_header, listener, path, token, yes_or_no};
 
 options! {
     /// Further settings of a node, as typed. In `straightway.toml` the same names with underscores, next to those of
@@ -17,6 +17,9 @@ options! {
         /// Be a caching proxy for this server, such as `http://127.0.0.1:3000`, or for a folder, such as ./files; repeatable for failover
         #[arg(env = "STRAIGHTWAY_ORIGIN", value_name = "URL", value_delimiter = ',', display_order = 0)]
         origin: Vec<String>, Live => add_origin(&mut more.routes, text)?,
+        /// Host header that the server of --origin is sent: origin, client (which many logins need) or a name [default: origin]
+        #[arg(env = "STRAIGHTWAY_HOST_HEADER", value_name = "HOST", display_order = 0)]
+        host_header: Option<String>, Live => set_host_header(&mut more.routes, text)?,
         /// Further data listener, without TLS even if there is a certificate; repeatable or comma-separated
         #[arg(env = "STRAIGHTWAY_LISTEN_PLAIN", value_name = "ADDR", value_delimiter = ',')]
         listen_plain: Vec<String>, Restart => more.listen_plain.push(listener(text)?),
@@ -85,6 +88,18 @@ impl MoreOptions {
         settings.routes.splice(..0, routes);
         Ok(settings)
     }
+
+    /// The warning for a `host_header` that has no effect.
+    pub(crate) fn idle_host_header(&self) -> Option<&'static str> {
+        let is_folder = |text: &String| matches!(text.parse(), Ok(OriginAddress::Folder(_)));
+        self.host_header.as_ref()?;
+        if self.origin.is_empty() {
+            Some("has no effect without origin; a [[route]] has its own key host_header")
+        } else {
+            let why = "has no effect, because a folder is sent no headers; leave it out";
+            self.origin.iter().all(is_folder).then_some(why)
+        }
+    }
 }
 
 /// Adds an address to the route for all requests, the only one so far.
@@ -93,6 +108,15 @@ fn add_origin(routes: &mut Vec<RouteSettings>, text: &str) -> Result<(), String>
     match routes.first_mut() {
         Some(route) => route.origins.push(origin),
         None => routes.push(RouteSettings::new(vec![origin])),
+    }
+    Ok(())
+}
+
+/// Sets the host header of the route that `origin` has made, if there is one. The `[[route]]` tables are added later.
+fn set_host_header(routes: &mut [RouteSettings], text: &str) -> Result<(), String> {
+    let host = host_header(clean(text))?;
+    if let Some(route) = routes.first_mut() {
+        route.host_header = host;
     }
     Ok(())
 }

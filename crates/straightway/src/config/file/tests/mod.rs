@@ -37,6 +37,8 @@ fn a_route_has_all_that_its_keys_say() {
         origin = "http://a"
         host_header = "Files.example:8080"
         ignore_query = ["utm_source"]
+        cache = false
+        rewrite_location = "no"
         "#,
     );
     assert_eq!(file.findings, []);
@@ -67,6 +69,7 @@ fn a_route_has_all_that_its_keys_say() {
         second.host_header,
         HostHeader::Fixed(http::HeaderValue::from_static("Files.example:8080"))
     );
+    assert!(first.cache && first.rewrite_location && !second.cache && !second.rewrite_location);
     assert!(last.takes("", "/") && last.origins.len() == 1);
 }
 
@@ -84,6 +87,10 @@ fn each_fault_is_reported_with_its_position_and_a_correction() {
         ("ttl = 1.5", "2:7", "text in quotes"),
         ("stall_timeout = 0", "2:17", "30s"),
         ("host_header = \"$host\"", "2:15", "\"client\""),
+        ("cache = \"a.cache\"", "2:9", "above the first [[route]]"),
+        ("cache = false\nttl = \"1m\"", "3:1", "warning: ttl has no effect"),
+        ("rewrite_location = 2", "2:20", "yes nor no"),
+        ("proxy_redirect = false", "2:1", "\"rewrite_location\""),
         ("query = \"v\"", "2:9", "[\"v\"]"),
         ("query = \"all\"\nignore_query = [\"a\"]", "3:16", "keep one"),
         ("keep_set_cookie = 3", "2:19", "yes nor no"),
@@ -109,6 +116,10 @@ fn each_fault_is_reported_with_its_position_and_a_correction() {
         ("[[route]]\nweb = true\norigin = \"http://a\"", "2:1", "leave it out"),
         ("[[route]]\nprotocol = \"maven\"", "2:12", "nx or bazel"),
         ("protocol = \"maven\"", "1:12", "nx or bazel"),
+        ("[[route]]\nweb = true\ncache = false", "3:1", "needs an origin"),
+        ("origin = \"http://a\"\nhost_header = \"a b\"", "2:15", "\"client\""),
+        ("host_header = \"client\"", "1:1", "warning: host_header has no effect without"),
+        ("origin = \"./\"\nhost_header = \"client\"", "2:1", "a folder is sent no"),
         ("web = 2", "1:7", "yes nor no"),
         ("[route]\norigin = \"http://a\"", "1:2", "two brackets"),
         ("[[routes]]\norigin = \"http://a\"", "1:3", "[[route]]"),
@@ -129,6 +140,20 @@ fn each_fault_is_reported_with_its_position_and_a_correction() {
         assert!(said.len() == 1 && said[0].starts_with(&format!("{place}: ")), "{text}: {said:?}");
         assert!(said[0].contains(words), "{text}: {said:?}");
     }
+}
+
+#[test]
+fn the_host_header_of_the_node_is_for_its_origin_alone() {
+    let mut file = ConfigFile::from_text(
+        "host_header = 'client'\n[[route]]\npath = '/a/'\norigin = 'http://a'",
+    );
+    assert_eq!(file.findings.len(), 1, "{:?}", file.findings);
+    file.forgive(&toml::toml! { origin = ["http://b"] });
+    assert_eq!(file.findings, []);
+    let flags = MoreOptions { origin: vec!["http://b".into()], ..MoreOptions::default() };
+    let routes = flags.over(file.more).settings().expect("good").routes;
+    let hosts: Vec<_> = routes.into_iter().map(|route| route.host_header).collect();
+    assert_eq!(hosts, [HostHeader::Origin, HostHeader::Client]);
 }
 
 #[test]
