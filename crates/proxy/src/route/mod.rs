@@ -53,10 +53,12 @@ pub struct Routes {
     by_path: bool,
 }
 
-/// The path of a request belongs to one route as it stands, and to another one, or to none, as an origin may read it.
+/// The path of a request belongs to one route as it stands, and to another one, or to none, as an origin may read it. Or it leads out
+/// of the origin's own path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error(
-    "the path belongs to different routes before and after it is decoded and resolved; send it in its resolved form"
+    "the path leads out of its route, as it stands or once it is decoded and resolved; send it in its resolved form, with a slash \
+     after the route's path"
 )]
 pub struct AmbiguousPath;
 
@@ -81,6 +83,8 @@ struct Place {
     host: HeaderValue,
     /// Takes the place of the route's path.
     base: String,
+    /// Whether `base` is a folder that requests must not leave.
+    is_confined: bool,
 }
 
 /// The target at the origin, and the cache key, of a request behind a route.
@@ -116,7 +120,13 @@ impl Routes {
     pub fn choose(&self, host: &str, path: &str) -> Result<Option<&Arc<Route>>, AmbiguousPath> {
         let host = bare_host(host);
         let literal = self.all.iter().find(|route| route.settings.takes(host, path));
-        if !self.by_path || reading::is_literal(path, self.longest_path) {
+        if !self.by_path {
+            return Ok(literal);
+        }
+        if literal.is_some_and(|route| route.is_glued(path)) {
+            return Err(AmbiguousPath);
+        }
+        if reading::is_literal(path, self.longest_path) {
             return Ok(literal);
         }
         let agrees = reading::all(path).enumerate().all(|(manner, read)| {
@@ -243,26 +253,32 @@ impl Route {
 
     /// Whether an origin is asked for other paths than the client.
     fn moves_paths(&self) -> bool {
-        self.origins().any(|(origin, place)| {
-            matches!(origin, OriginAddress::Folder(_)) || place.base != self.settings.path
-        })
+        self.places.iter().any(|place| place.is_confined)
     }
 
-    /// Whether each origin still takes the path for one below its own, however it resolves it.
+    /// What follows the route's path, with the slash that ends it.
+    fn rest<'a>(&self, path: &'a str) -> &'a str {
+        let own = &self.settings.path;
+        path.get(own.strip_suffix('/').unwrap_or(own).len()..).unwrap_or_default()
+    }
+
+    /// Whether the path continues the last segment of the route's path, although an origin has a folder in its place. `/filesa` would
+    /// be a second name of `/files/a`, with other rights, or name a neighbour of the folder.
+    fn is_glued(&self, path: &str) -> bool {
+        let rest = self.rest(path);
+        if rest.is_empty() || rest.starts_with('/') || self.settings.path.is_empty() {
+            return false;
+        }
+        // npm writes `/@scope%2fname`. A server that does not take this for a slash could resolve a dot segment out of the folder.
+        let has_slash = rest.get(..3).is_some_and(|start| start.eq_ignore_ascii_case("%2f"))
+            && reading::is_literal(rest, 0);
+        !has_slash && self.moves_paths()
+    }
+
+    /// Whether each origin stays below its own path, however it resolves this one. A path that leaves it and comes back is refused as
+    /// well, because rights were checked for another name than the one that it ends at.
     fn keeps_inside(&self, path: &str) -> bool {
-        self.origins().all(|(origin, place)| {
-            let mut moved = String::new();
-            push_moved(&mut moved, path, &self.settings.path, &place.base);
-            let is_folder = matches!(origin, OriginAddress::Folder(_));
-            let mut readings = reading::all(&moved).zip(reading::all(&place.base));
-            readings.all(|(read, base)| {
-                read.path.starts_with(&base.path) && !(is_folder && read.climbs)
-            })
-        })
-    }
-
-    fn origins(&self) -> impl Iterator<Item = (&OriginAddress, &Place)> {
-        self.settings.origins.iter().zip(&self.places)
+        !self.moves_paths() || reading::all(self.rest(path)).all(|read| !read.climbs)
     }
 }
 
@@ -273,12 +289,19 @@ impl Place {
             let bare = path.trim_end_matches('/');
             if route_path.ends_with('/') { format!("{bare}/") } else { bare.to_owned() }
         };
+        let is_top = |path: &str| matches!(path, "" | "/");
         match origin {
             OriginAddress::Server { authority, path, .. } => Self {
                 host: HeaderValue::from_str(authority.as_str()).unwrap_or_else(|_| no_host()),
                 base: path.as_deref().map_or_else(|| route_path.to_owned(), fitting),
+                // With `/` on both sides, nothing is renamed and nothing lies outside.
+                is_confined: path
+                    .as_deref()
+                    .is_some_and(|path| !is_top(path) || !is_top(route_path)),
             },
-            OriginAddress::Folder(_) => Self { host: no_host(), base: fitting("/") },
+            OriginAddress::Folder(_) => {
+                Self { host: no_host(), base: fitting("/"), is_confined: true }
+            }
         }
     }
 }

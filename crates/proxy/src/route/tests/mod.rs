@@ -75,6 +75,34 @@ fn a_path_that_an_origin_may_take_for_another_routes_goes_nowhere() {
 }
 
 #[test]
+fn a_file_of_an_origin_has_no_second_name_and_no_neighbour() {
+    for (path, origin, asked, is_taken) in [
+        ("/files", "/srv/files", "/files", true),
+        ("/files", "/srv/files", "/files/secret", true),
+        ("/files", "/srv/files", "/filessecret", false),
+        ("/app", "http://a/", "/appsecret", false),
+        ("/app", "http://a/", "/app;x/secret", false),
+        ("/app", "http://a/", "/app/a/../b", true),
+        ("/app", "http://a", "/apple", true),
+        ("/pool", "http://a/pub/", "/pool-internal", false),
+        ("/pool", "http://a/pool/", "/pool-internal", false),
+        ("/pool", "http://a/pool2/", "/pool/../pool2-internal", false),
+        ("/p", "http://a/pub/", "/p%2fa/../pub-internal", false),
+        ("/s", "http://a/", "/s/../secret", false),
+        ("", "http://a/base/", "/../base/secret", false),
+        ("", "http://a/base/", "*", true),
+        ("", "http://a/", "/../x", true),
+        ("/@scope", "http://a", "/@scope%2fname", true),
+        ("/@scope", "http://a/npm/@scope", "/@scope%2fname", true),
+        ("/@scope", "http://a/npm/@scope", "/@scope%2Fname", true),
+    ] {
+        let routes = Routes::new(vec![route(None, path, &[origin])]);
+        let expected = if is_taken { Ok(Some(0)) } else { Err(AmbiguousPath) };
+        assert_eq!(chosen(&routes, "", asked), expected, "{path} {origin} {asked}");
+    }
+}
+
+#[test]
 fn the_path_of_an_origin_takes_the_place_of_the_routes() {
     for (path, origin, asked, expected) in [
         ("/pool/", "http://a", "/pool/x", "http://a/pool/x"),
@@ -83,7 +111,7 @@ fn the_path_of_an_origin_takes_the_place_of_the_routes() {
         ("/pool/", "http://a/base", "/pool/x", "http://a/base/x"),
         ("/pool", "http://a/base/", "/pool/x", "http://a/base/x"),
         ("/pool", "http://a/base/", "/pool", "http://a/base"),
-        ("/pool", "http://a/base/", "/pools", "http://a/bases"),
+        ("/@a", "http://a/npm/@a", "/@a%2fb", "http://a/npm/@a%2fb"),
         ("/pool", "http://a/", "/pool/x", "http://a/x"),
         ("/pool", "http://a/", "/pool", "http://a/"),
         ("", "http://a/base/", "/x", "http://a/base/x"),
