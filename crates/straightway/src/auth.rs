@@ -106,9 +106,10 @@ impl Tokens {
         self.rules.read().judge(secret, act).is_ok()
     }
 
-    /// Whether the request has a token of this node. Such a token must not be sent to an origin.
+    /// Whether the request has a token of this node in any line of `Authorization`, even if it grants nothing there. Such a token must
+    /// not be sent to an origin.
     pub(crate) fn are_shown(&self, headers: &HeaderMap) -> bool {
-        credentials::secret(headers).is_some_and(|secret| self.rules.read().knows(&secret))
+        credentials::all_secrets(headers).any(|secret| self.rules.read().knows(&secret))
     }
 }
 
@@ -240,11 +241,25 @@ mod tests {
             assert!(!admits(wrong), "{wrong}");
         }
         assert_eq!(tokens.judge(&HeaderMap::new(), Act::Manage), Err(Refused::Unknown));
-        let mut headers = HeaderMap::new();
-        for _ in 0..2 {
-            headers.append(AUTHORIZATION, HeaderValue::from_static("Bearer s3cret"));
+    }
+
+    #[test]
+    fn a_token_among_several_values_is_seen_but_grants_nothing() {
+        let tokens = tokens();
+        for (lines, is_shown) in [
+            (&["Bearer s3cret", "Bearer s3cret"][..], true),
+            (&["Bearer other", "Basic Y2k6czNjcmV0"], true),
+            (&["Bearer reader", "Digest x"], true),
+            (&["Bearer other, Bearer s3cret"], true),
+            (&["Bearer other", "Bearer another"], false),
+        ] {
+            let mut headers = HeaderMap::new();
+            for line in lines {
+                headers.append(AUTHORIZATION, HeaderValue::from_static(line));
+            }
+            assert_eq!(tokens.are_shown(&headers), is_shown, "{lines:?}");
+            assert_eq!(tokens.judge(&headers, Act::List("/")), Err(Refused::Unknown), "{lines:?}");
         }
-        assert!(!tokens.are_shown(&headers), "two headers are ambiguous");
     }
 
     #[test]

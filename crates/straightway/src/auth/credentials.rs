@@ -17,7 +17,20 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 pub(super) fn secret(headers: &HeaderMap) -> Option<Cow<'_, [u8]>> {
     let mut values = headers.get_all(AUTHORIZATION).iter();
     let (Some(value), None) = (values.next(), values.next()) else { return None };
-    let value = value.as_bytes();
+    secret_in(value.as_bytes())
+}
+
+/// The secrets in all lines of the header, also in lines that a proxy has joined with commas.
+pub(super) fn all_secrets(headers: &HeaderMap) -> impl Iterator<Item = Cow<'_, [u8]>> {
+    let lines = headers.get_all(AUTHORIZATION).into_iter().map(http::HeaderValue::as_bytes);
+    let values = lines.flat_map(|line| {
+        let parts = line.split(|byte| *byte == b',').filter(move |part| part.len() < line.len());
+        std::iter::once(line).chain(parts.map(<[u8]>::trim_ascii))
+    });
+    values.filter_map(secret_in)
+}
+
+fn secret_in(value: &[u8]) -> Option<Cow<'_, [u8]>> {
     let (scheme, shown) = value.split_at(value.iter().position(|byte| *byte == b' ')?);
     let shown = shown.trim_ascii();
     if scheme.eq_ignore_ascii_case(b"Bearer") {

@@ -150,6 +150,7 @@ fn private_paths_hold_behind_routes_and_origins_see_no_token() {
     assert_eq!(node.request("GET", "/a/1", &[]).status, 401, "stored responses are private too");
     assert_eq!(node.request("POST", "/a/1", &[reader]).status, 403);
     assert_eq!(node.request("POST", "/b", &[reader]).body, b"none");
+    assert_eq!(node.request("POST", "/b", &[reader, reader]).body, b"none");
     assert_eq!(node.request("PURGE", "/a/1", &[reader]).status, 403);
     assert_eq!(node.request("PURGE", "/a/ci/1", &["authorization: Bearer ci"]).status, 200);
 }
