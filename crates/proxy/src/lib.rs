@@ -42,5 +42,5 @@ pub use upstream::counters::{
     ORIGIN_BOUNDS_US, OriginCounter, OriginCounters, OriginFault, OriginStats,
 };
 pub use upstream::{
-    ForwardedFor, OriginBody, OriginClient, OriginError, remove_unreliable, tls_config,
+    ForwardedFor, Handshake, OriginBody, OriginClient, OriginError, remove_unreliable, tls_config,
 };

@@ -14,6 +14,7 @@ use super::connect::Address;
 use super::connection::{Sender, Taken, speak};
 use super::error::OriginError;
 use super::fields::own_via;
+use super::login::Handshake;
 use crate::route::{OriginAddress, RouteSettings};
 use crate::upstream::counters::{OriginCounter, OriginCounters};
 
@@ -81,7 +82,20 @@ pub(super) struct Lease {
     pub(super) is_last: bool,
     /// Whether the request has a body, which hyper may still be sending during the response.
     pub(super) is_upload: bool,
+    /// Who may use it next.
+    pub(super) next_user: NextUser,
     slot: Slot,
+}
+
+/// Who may use a connection after its response.
+#[derive(Debug)]
+pub(super) enum NextUser {
+    /// Any request.
+    Any,
+    /// The client that is in the middle of a login on it.
+    Client(Handshake),
+    /// No request, because the origin may have signed it in.
+    None,
 }
 
 /// The right to use one of the connections to a server.
@@ -191,7 +205,12 @@ impl Server {
         }
     }
 
-    fn keep(self: &Arc<Self>, sender: Sender) {
+    fn keep(self: &Arc<Self>, sender: Sender, next_user: NextUser) {
+        match next_user {
+            NextUser::Any => {}
+            NextUser::Client(handshake) => return handshake.keep(self.address.to_string(), sender),
+            NextUser::None => return,
+        }
         let mut idle = self.idle.lock();
         if idle.connections.len() >= MAX_IDLE {
             idle.connections.remove(0);
@@ -214,9 +233,15 @@ impl Server {
 }
 
 impl Slot {
-    /// A kept connection, or a new one.
-    pub(super) async fn connect(self, reuse: Reuse, limit: Duration) -> Result<Lease, OriginError> {
-        if let Some(sender) = self.kept(reuse) {
+    /// The connection of a login that is under way, a kept one, or a new one.
+    pub(super) async fn connect(
+        self,
+        reuse: Reuse,
+        handshake: Option<&Handshake>,
+        limit: Duration,
+    ) -> Result<Lease, OriginError> {
+        let own = handshake.and_then(|handshake| handshake.take(&self.server.address.to_string()));
+        if let Some(sender) = own.or_else(|| self.kept(reuse)) {
             return Ok(self.lease(sender, true));
         }
         // Boxed: it is rare, and larger than all else that a request carries.
@@ -241,7 +266,14 @@ impl Slot {
     }
 
     fn lease(self, sender: Sender, is_reused: bool) -> Lease {
-        Lease { sender, is_reused, is_last: false, is_upload: false, slot: self }
+        Lease {
+            sender,
+            is_reused,
+            is_last: false,
+            is_upload: false,
+            next_user: NextUser::Any,
+            slot: self,
+        }
     }
 
     fn kept(&self, reuse: Reuse) -> Option<Sender> {
@@ -271,22 +303,22 @@ impl Lease {
             && socket.is_flushed
             && let Ok(sender) = speak(socket.io)
         {
-            self.slot.server.keep(sender);
+            self.slot.server.keep(sender, self.next_user);
         }
     }
 
     /// Keeps the connection for the next request. The response has arrived completely.
     pub(super) fn give_back(self) {
-        let Self { mut sender, slot, is_last, .. } = self;
+        let Self { mut sender, slot, is_last, next_user, .. } = self;
         if sender.is_ready() {
-            slot.server.keep(sender);
+            slot.server.keep(sender, next_user);
         } else if is_last {
             sender.abort();
         } else if !sender.is_closed() {
             // The server answered before it had the whole request.
             tokio::spawn(async move {
                 match tokio::time::timeout(REST_TIMEOUT, sender.ready()).await {
-                    Ok(Ok(())) => slot.server.keep(sender),
+                    Ok(Ok(())) => slot.server.keep(sender, next_user),
                     Ok(Err(_)) => {}
                     Err(_) => sender.abort(),
                 }

@@ -7,12 +7,13 @@ use http::{HeaderValue, Request, Response, StatusCode, request};
 use http_body::Body as _;
 use hyper::body::Incoming;
 
-use super::RequestBody;
 use super::body::{ServerBody, Source};
 use super::error::OriginError;
 use super::framing::{self, Chunks};
-use super::pool::{Lease, Reuse, Server};
+use super::login::{self, Handshake};
+use super::pool::{Lease, NextUser, Reuse, Server};
 use super::upload::Upload;
+use super::{RequestBody, SignedIn};
 use crate::route::RouteSettings;
 
 /// A request until it is answered.
@@ -58,13 +59,21 @@ impl Outgoing {
         settings: &RouteSettings,
     ) -> Result<Response<Source>, Failure> {
         let mut reuse = if self.is_repeatable { Reuse::Any } else { Reuse::SurelyOpen };
+        let signs_in = login::signs_in(&self.head.headers);
+        let handshake = self.head.extensions.get::<Handshake>().filter(|_| signs_in).cloned();
         loop {
             let slot = server.slot(settings.response_timeout).await.map_err(Failure::early)?;
-            let lease = slot.connect(reuse, settings.connect_timeout).await;
+            let lease = slot.connect(reuse, handshake.as_ref(), settings.connect_timeout).await;
             let mut lease = lease.map_err(Failure::early)?;
             let error = match self.send(&mut lease, settings).await {
-                Ok(response) => {
+                Ok(mut response) => {
                     server.note_answer();
+                    if signs_in {
+                        response.extensions_mut().insert(SignedIn);
+                        let is_challenge = response.status() == StatusCode::UNAUTHORIZED;
+                        let handshake = handshake.filter(|_| is_challenge);
+                        lease.next_user = handshake.map_or(NextUser::None, NextUser::Client);
+                    }
                     let has_switched = response.status() == StatusCode::SWITCHING_PROTOCOLS;
                     if has_switched && !self.head.headers.contains_key(UPGRADE) {
                         let cause = "it switches to a protocol that was not asked for".into();

@@ -6,7 +6,7 @@ use http_body_util::BodyExt as _;
 use super::mock::*;
 use crate::route::Route;
 use crate::route::RouteSettings;
-use crate::upstream::{OriginBody, OriginClient, OriginError};
+use crate::upstream::{Handshake, OriginBody, OriginClient, OriginError, SignedIn};
 
 #[test]
 fn clients_and_bodies_may_move_between_threads() {
@@ -65,5 +65,52 @@ async fn requests_beyond_the_limit_wait_for_a_connection() -> Result {
     let body = bodies.remove(0);
     let (late, first) = tokio::join!(fetch(&client, &route), body.collect());
     assert_eq!((late?, first?.to_bytes()), ("x".to_owned(), "x".into()));
+    Ok(())
+}
+
+/// Sends a `GET` with credentials, and reads the response. Returns whether it is marked as signed in.
+async fn sign_in(
+    (client, route): (&OriginClient, &Route),
+    credentials: &'static str,
+    handshake: &Handshake,
+) -> Result<bool> {
+    let mut request = get()?;
+    request.headers_mut().insert("authorization", credentials.parse()?);
+    request.extensions_mut().insert(handshake.clone());
+    let response = client.send(route, request).await?;
+    let is_marked = response.extensions().get::<SignedIn>().is_some();
+    read(crate::upstream::BodyReader::new(response.into_body())).await;
+    Ok(is_marked)
+}
+
+#[tokio::test]
+async fn a_connection_that_was_signed_in_serves_no_other_request() -> Result {
+    for (credentials, signs_in) in [("NTLM a", true), ("negotiate a", true), ("Basic YTpi", false)]
+    {
+        // The socket of a long body is taken from hyper, and returns to the pool in another way.
+        for len in [0, 5, 300_000] {
+            let mut origin = Mock::start(vec![vec![ok(&text(len)); 2]; 2]).await?;
+            let (client, route) = (client()?, route(vec![origin.address()]));
+            let is_marked = sign_in((&client, &route), credentials, &Handshake::default()).await?;
+            assert_eq!(is_marked, signs_in, "{credentials}");
+            fetch(&client, &route).await?;
+            let connections = [origin.next().await?.0, origin.next().await?.0];
+            assert_eq!(connections, [0, usize::from(signs_in)], "{credentials} {len}");
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn only_the_challenged_client_continues_on_its_connection() -> Result {
+    let challenge = answer("HTTP/1.1 401 Unauthorized\r\nContent-Length: 2\r\n\r\nno");
+    let scripts = vec![vec![challenge, ok("own"), ok("")], vec![ok(""); 2], vec![ok("")]];
+    let mut origin = Mock::start(scripts).await?;
+    let (client, route) = (client()?, route(vec![origin.address()]));
+    let (own, other) = (Handshake::default(), Handshake::default());
+    for (handshake, connection) in [(&own, 0), (&other, 1), (&own, 0), (&own, 2)] {
+        assert!(sign_in((&client, &route), "NTLM a", handshake).await?);
+        assert_eq!(origin.next().await?.0, connection);
+    }
     Ok(())
 }
