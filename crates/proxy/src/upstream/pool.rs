@@ -1,5 +1,6 @@
 //! The connections of one network thread to the servers of origins.
 use std::collections::HashMap;
+use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use http::HeaderValue;
 use http::uri::{Authority, Scheme};
 use parking_lot::Mutex;
 use rustls::ClientConfig;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
 use super::connect::Address;
@@ -18,9 +19,14 @@ use super::login::Handshake;
 use crate::route::{OriginAddress, RouteSettings};
 use crate::upstream::counters::{OriginCounter, OriginCounters};
 
-/// Connections to one server that answer requests at the same time. Further requests wait. A test has fewer, because a process may
-/// open few files on some systems.
-pub(super) const MAX_CONNECTIONS: usize = if cfg!(test) { 8 } else { 256 };
+/// Connections to one server that are in use at the same time. Further requests wait. A test has fewer, because a process may open
+/// few files on some systems.
+pub(super) const MAX_CONNECTIONS: usize = if cfg!(test) { 24 } else { 4096 };
+/// Requests that one server gets at the same time, so that a burst of misses does not flood it. Further requests wait. A request
+/// counts until the head of its response arrives, so streams do not count.
+pub(super) const MAX_STARTING: usize = if cfg!(test) { 8 } else { 256 };
+/// How long a request that was sent counts towards [`MAX_STARTING`] at most. It may be a long poll or a long upload.
+const START: Duration = Duration::from_secs(1);
 /// Connections to one server that are kept for later requests.
 const MAX_IDLE: usize = 32;
 /// How long a connection is kept without a request.
@@ -50,6 +56,7 @@ pub(super) struct Server {
     address: Address,
     pub(super) counter: Arc<OriginCounter>,
     slots: Arc<Semaphore>,
+    turns: Semaphore,
     idle: Mutex<Idle>,
     /// Until when the server is skipped because it could not be reached.
     skipped_until: Mutex<Option<Instant>>,
@@ -105,6 +112,12 @@ pub(super) struct Slot {
     _permit: OwnedSemaphorePermit,
 }
 
+/// The right to be one of the [`MAX_STARTING`] requests to a server.
+#[derive(Debug)]
+pub(super) struct Turn<'a> {
+    _permit: SemaphorePermit<'a>,
+}
+
 /// Which kept connections a request may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reuse {
@@ -151,6 +164,7 @@ impl Pool {
                 counter: self.counters.of(&address.to_string()),
                 address,
                 slots: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
+                turns: Semaphore::new(MAX_STARTING),
                 idle: Mutex::default(),
                 skipped_until: Mutex::default(),
                 crowded: Mutex::default(),
@@ -181,17 +195,23 @@ impl Server {
         *self.skipped_until.lock() = None;
     }
 
-    /// Waits until fewer than [`MAX_CONNECTIONS`] are in use, for as long as `limit`.
-    pub(super) async fn slot(self: &Arc<Self>, limit: Duration) -> Result<Slot, OriginError> {
-        let slots = self.slots.clone();
-        let permit = if let Ok(permit) = slots.clone().try_acquire_owned() {
-            permit
+    /// Waits until there is room below [`MAX_CONNECTIONS`] and [`MAX_STARTING`], for as long as `limit`.
+    pub(super) async fn slot(
+        self: &Arc<Self>,
+        limit: Duration,
+    ) -> Result<(Slot, Turn<'_>), OriginError> {
+        let free = self.slots.clone().try_acquire_owned().ok().zip(self.turns.try_acquire().ok());
+        let (slot, turn) = if let Some(free) = free {
+            free
         } else {
             self.note_crowd();
-            let permit = tokio::time::timeout(limit, slots.acquire_owned()).await;
-            permit.ok().and_then(Result::ok).ok_or(OriginError::Crowded)?
+            let both = async {
+                let slot = self.slots.clone().acquire_owned().await.ok()?;
+                Some((slot, self.turns.acquire().await.ok()?))
+            };
+            tokio::time::timeout(limit, both).await.ok().flatten().ok_or(OriginError::Crowded)?
         };
-        Ok(Slot { server: self.clone(), _permit: permit })
+        Ok((Slot { server: self.clone(), _permit: slot }, Turn { _permit: turn }))
     }
 
     fn note_crowd(&self) {
@@ -200,7 +220,7 @@ impl Server {
             *crowded = Some(Instant::now());
             tracing::warn!(
                 origin = %self.address,
-                "requests wait, because a network thread uses all {MAX_CONNECTIONS} connections that it may have to an origin"
+                "requests wait, because a network thread may have {MAX_STARTING} new requests and {MAX_CONNECTIONS} connections to an origin"
             );
         }
     }
@@ -229,6 +249,17 @@ impl Server {
         let oldest = idle.connections.first().map(|kept| kept.since);
         idle.is_watched = oldest.is_some();
         oldest
+    }
+}
+
+impl Turn<'_> {
+    /// Waits for the head of a response. The turn ends with it, or after [`START`].
+    pub(super) async fn until<F: Future>(self, mut head: Pin<&mut F>) -> F::Output {
+        if let Ok(head) = tokio::time::timeout(START, head.as_mut()).await {
+            return head;
+        }
+        drop(self);
+        head.await
     }
 }
 

@@ -1,4 +1,5 @@
 //! One request to one server, on a second connection if the first one turns out to be closed.
+use std::pin::pin;
 use std::sync::Arc;
 
 use http::header::{HOST, TRANSFER_ENCODING, UPGRADE};
@@ -62,10 +63,12 @@ impl Outgoing {
         let signs_in = login::signs_in(&self.head.headers);
         let handshake = self.head.extensions.get::<Handshake>().filter(|_| signs_in).cloned();
         loop {
-            let slot = server.slot(settings.response_timeout).await.map_err(Failure::early)?;
+            let (slot, turn) =
+                server.slot(settings.response_timeout).await.map_err(Failure::early)?;
             let lease = slot.connect(reuse, handshake.as_ref(), settings.connect_timeout).await;
             let mut lease = lease.map_err(Failure::early)?;
-            let error = match self.send(&mut lease, settings).await {
+            let answer = turn.until(pin!(self.send(&mut lease, settings))).await;
+            let error = match answer {
                 Ok(mut response) => {
                     server.note_answer();
                     if signs_in {

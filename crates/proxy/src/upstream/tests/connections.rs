@@ -114,3 +114,30 @@ async fn only_the_challenged_client_continues_on_its_connection() -> Result {
     }
     Ok(())
 }
+
+#[tokio::test]
+async fn streams_and_long_polls_leave_room_for_other_requests() -> Result {
+    let most = crate::upstream::pool::MAX_STARTING;
+    let stream = answer("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n");
+    let mut scripts = vec![vec![stream, Act::Hang]; most];
+    scripts.extend(vec![vec![Act::Hang]; most]);
+    scripts.push(vec![ok("page")]);
+    let mut origin = Mock::start(scripts).await?;
+    let (client, route) = (client()?, route(vec![origin.address()]));
+    let (mut streams, mut polls) = (Vec::new(), Vec::new());
+    for _ in 0..most {
+        streams.push(client.send(&route, get()?).await?);
+        polls.push(client.send(&route, get()?));
+    }
+    let page = async {
+        for _ in 0..2 * most {
+            origin.next().await?;
+        }
+        fetch(&client, &route).await
+    };
+    tokio::select! {
+        polls = futures_util::future::join_all(polls) => panic!("they have ended: {polls:?}"),
+        page = page => assert_eq!(page?, "page"),
+    }
+    Ok(())
+}
