@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 use crate::route::Route;
 use crate::route::{OriginAddress, RouteSettings};
 
-/// Marks a request of another member, which is not sent to a third one.
+/// Marks a request of another member, which is not sent to a third one. The value proves that the sender is a member.
 pub const FROM_MEMBER: HeaderName = HeaderName::from_static("straightway-member");
 /// Up to which entry of the log the member had applied purges before it looked for the response.
 const APPLIED: HeaderName = HeaderName::from_static("straightway-applied");
@@ -93,8 +93,13 @@ impl Peers {
     }
 
     /// Marks a request to the member `owner` as that of a member.
-    pub(crate) fn mark(&self, _owner: u64, headers: &mut HeaderMap) {
-        headers.insert(FROM_MEMBER, HeaderValue::from_static("1"));
+    ///
+    /// Without a valid proof, `owner` treats this node as a client. Its response then lacks [`APPLIED`], and is not used.
+    pub(crate) fn mark(&self, owner: u64, headers: &mut HeaderMap) {
+        let proof = self.cluster.proof_for(owner).and_then(|proof| proof.try_into().ok());
+        let mut value = proof.unwrap_or(HeaderValue::from_static("1"));
+        value.set_sensitive(true);
+        headers.insert(FROM_MEMBER, value);
     }
 
     /// Notes that this member has applied a purge.

@@ -257,4 +257,29 @@ impl Cluster {
     pub async fn others_may_keep(&self, key: &str) -> bool {
         self.0.unlogged.others_may_keep(key).await
     }
+
+    /// Text by which `peer` recognises this member outside the cluster's own connections. It holds for this pair and direction only,
+    /// and only while their control connection lasts. `None`: they are not connected.
+    #[doc(hidden)]
+    pub fn proof_for(&self, peer: RaftId) -> Option<String> {
+        Some(format!("{}:{}", self.id(), self.proof(peer, self.id())?.to_hex()))
+    }
+
+    /// Whether another member has made this text for this one, with [`Self::proof_for`].
+    #[doc(hidden)]
+    pub fn is_proof(&self, text: &str) -> bool {
+        let check = || {
+            let (peer, shown) = text.split_once(':')?;
+            let peer = peer.parse().ok()?;
+            // Hashes are compared in constant time.
+            Some(self.proof(peer, peer)? == blake3::Hash::from_hex(shown).ok()?)
+        };
+        check() == Some(true)
+    }
+
+    fn proof(&self, peer: RaftId, prover: RaftId) -> Option<blake3::Hash> {
+        let shared = self.0.peers.network.exporter_key(peer)?;
+        let key = blake3::derive_key("straightway member 1: proof", &shared);
+        Some(blake3::keyed_hash(&key, &prover.to_le_bytes()))
+    }
 }

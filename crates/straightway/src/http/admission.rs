@@ -1,5 +1,4 @@
 //! Whether a request is answered at all: limits for each client, and private paths.
-use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use http::header::RETRY_AFTER;
@@ -31,17 +30,30 @@ pub(super) fn examine(exchange: &Arc<Exchange>, parts: &Parts) -> Option<Problem
     too_many(exchange).or_else(|| private(node, parts))
 }
 
+/// Identifies another member and its client, if [`examine`] had no reason to. Only requests behind a route need this, and it is a
+/// step of its own so that plain hits do not pay for it.
+pub(super) fn identify_member(exchange: &Exchange, parts: &Parts) {
+    let node = exchange.node();
+    if node.cluster().is_some() && node.more.trust_proxy.is_empty() && node.rates.is_none() {
+        identify(exchange, parts);
+    }
+}
+
 /// Notes the client of the request.
 fn identify(exchange: &Exchange, parts: &Parts) {
-    let (node, client) = (exchange.node(), &exchange.client);
+    let (node, headers) = (exchange.node(), &parts.headers);
     let proxies = &node.more.trust_proxy;
-    let Some(peer) = client.connected() else { return };
-    let forwarded = (!proxies.is_empty()).then(|| Forwarded {
-        client: forwarded::client(&parts.headers, peer, proxies),
-        is_https: proxies.iter().any(|network| network.contains(peer))
-            && forwarded::is_https(&parts.headers),
-    });
-    client.identify(forwarded, is_member(&parts.headers, peer, node.cluster()));
+    let Some(peer) = exchange.client.connected() else { return };
+    let is_member = is_member(headers, node.cluster());
+    let client = if is_member {
+        Some(forwarded::client_of_member(headers).unwrap_or(peer))
+    } else {
+        let is_trusted = proxies.iter().any(|network| network.contains(peer));
+        is_trusted.then(|| forwarded::client(headers, peer, proxies))
+    };
+    let forwarded =
+        client.map(|client| Forwarded { client, is_https: forwarded::is_https(headers) });
+    exchange.client.identify(forwarded, is_member);
 }
 
 /// 429 if the client sends more requests than the node allows.
@@ -69,12 +81,10 @@ fn private(node: &NodeState, parts: &Parts) -> Option<Problem> {
     (!is_health).then_some(problem)
 }
 
-/// Whether another member of the cluster has sent the request: the request says so, and it comes from the address of one.
-fn is_member(headers: &HeaderMap, peer: IpAddr, cluster: Option<&Cluster>) -> bool {
-    let Some(cluster) = cluster.filter(|_| headers.contains_key(FROM_MEMBER)) else { return false };
-    let is_peer = |text: &String| {
-        text.parse::<SocketAddr>()
-            .is_ok_and(|address| address.ip().to_canonical() == peer.to_canonical())
-    };
-    cluster.catalogue().members().iter().any(|member| member.addresses.iter().any(is_peer))
+/// Whether the request proves that another member of the cluster has sent it. Its address does not, because clients can share it.
+fn is_member(headers: &HeaderMap, cluster: Option<&Cluster>) -> bool {
+    cluster.is_some_and(|cluster| {
+        let proof = headers.get(FROM_MEMBER).and_then(|proof| proof.to_str().ok());
+        proof.is_some_and(|proof| cluster.is_proof(proof))
+    })
 }

@@ -2,13 +2,14 @@
 use std::net::{IpAddr, SocketAddr};
 
 use parking_lot::Mutex;
+use straightway_proxy::Handshake;
 
 /// The two ends of a connection that may be a proxy's.
 #[derive(Debug)]
 pub(crate) struct Client {
     /// The socket's other end.
     peer: Option<SocketAddr>,
-    /// Information about the client from trusted proxies.
+    /// Information about the client from trusted proxies and members.
     told: Mutex<Told>,
 }
 
@@ -18,17 +19,19 @@ struct Told {
     connection: Option<SocketAddr>,
     /// For the current request.
     request: Option<IpAddr>,
-    /// Whether the client speaks HTTPS to the first proxy.
-    is_https: bool,
+    /// Whether the client speaks HTTPS to the first proxy. `None`: no proxy says so.
+    is_https: Option<bool>,
     /// Whether another member of the cluster asks, for clients that it has counted itself.
     is_member: bool,
+    /// Made when it is first needed.
+    handshake: Option<Handshake>,
 }
 
 /// Information about the client from the headers of a request.
 pub(super) struct Forwarded {
     pub(super) client: IpAddr,
-    /// Whether the client speaks HTTPS to the first proxy.
-    pub(super) is_https: bool,
+    /// Whether the client speaks HTTPS to the first proxy. `None`: no proxy says so.
+    pub(super) is_https: Option<bool>,
 }
 
 impl Client {
@@ -64,20 +67,37 @@ impl Client {
         self.told.lock().connection.or(self.peer).map(|peer| peer.ip())
     }
 
-    /// Notes the client of the current request. `forwarded` is left out if no proxies are trusted.
+    /// Notes the client of the current request. `forwarded` is left out unless a trusted proxy or a member has sent it.
     pub(super) fn identify(&self, forwarded: Option<Forwarded>, is_member: bool) {
         let mut told = self.told.lock();
         let connected = told.connection.or(self.peer).map(|peer| peer.ip().to_canonical());
-        if let Some(forwarded) = forwarded {
-            told.request = Some(forwarded.client).filter(|client| Some(*client) != connected);
-            told.is_https = forwarded.is_https;
-        }
+        let client = forwarded.as_ref().map(|forwarded| forwarded.client);
+        told.request = client.filter(|client| Some(*client) != connected);
+        told.is_https = forwarded.and_then(|forwarded| forwarded.is_https);
         told.is_member = is_member;
     }
 
-    /// Whether a trusted proxy says that the client speaks HTTPS.
+    /// Whether a trusted proxy or a member says that the client speaks HTTPS.
     pub(super) fn is_https(&self) -> bool {
-        self.told.lock().is_https
+        self.told.lock().is_https == Some(true)
+    }
+
+    /// Whether a trusted proxy or a member says that the client speaks plain HTTP, even if it uses TLS itself.
+    pub(super) fn is_plain_http(&self) -> bool {
+        self.told.lock().is_https == Some(false)
+    }
+
+    /// Whether the current request has proved that another member of the cluster sent it.
+    pub(super) fn is_member(&self) -> bool {
+        self.told.lock().is_member
+    }
+
+    /// The state of this connection's login at an origin. `None`: the connection is that of a proxy or a member, which many clients
+    /// share.
+    pub(super) fn handshake(&self) -> Option<Handshake> {
+        let mut told = self.told.lock();
+        let is_shared = told.is_member || told.request.is_some();
+        (!is_shared).then(|| told.handshake.get_or_insert_default().clone())
     }
 
     /// The address whose limits count; `None`: none do.

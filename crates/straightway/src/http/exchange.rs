@@ -213,9 +213,9 @@ impl Exchange {
         self.client.address().map(|client| client.ip().to_canonical())
     }
 
-    /// Whether the client speaks HTTPS, to this node or to a trusted proxy before it.
+    /// Whether the client speaks HTTPS, to this node, or to a trusted proxy or a member before it.
     pub(crate) fn is_https(&self) -> bool {
-        self.encrypted || self.client.is_https()
+        self.client.is_https() || self.encrypted && !self.client.is_plain_http()
     }
 
     /// Whether the bytes go to this machine.

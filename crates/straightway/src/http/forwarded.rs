@@ -26,12 +26,17 @@ pub(super) fn client(headers: &HeaderMap, peer: IpAddr, trusted: &[Network]) -> 
     client
 }
 
-/// Whether the client speaks HTTPS, as the first proxy says. The caller trusts the peer.
-pub(super) fn is_https(headers: &HeaderMap) -> bool {
+/// The client that another member names. A member replaces the list, so any further entries are those of proxies between members.
+pub(super) fn client_of_member(headers: &HeaderMap) -> Option<IpAddr> {
+    *told(headers).first()?
+}
+
+/// Whether the client speaks HTTPS, if the first proxy says so. The caller trusts the peer.
+pub(super) fn is_https(headers: &HeaderMap) -> Option<bool> {
     let first = |name| headers.get(name).and_then(|line| members(line.as_bytes()).next());
     let scheme = first(X_FORWARDED_PROTO)
         .or_else(|| first(FORWARDED).and_then(|element| parameter(element, b"proto")));
-    scheme.is_some_and(|scheme| scheme.trim_ascii().eq_ignore_ascii_case(b"https"))
+    scheme.map(|scheme| scheme.trim_ascii().eq_ignore_ascii_case(b"https"))
 }
 
 /// The addresses in their order; `None` for an entry that is not an address.
@@ -120,11 +125,11 @@ mod tests {
     #[test]
     fn the_first_proxy_names_the_scheme() {
         for (name, value, expected) in [
-            (X_FORWARDED_PROTO, "https", true),
-            (X_FORWARDED_PROTO, "HTTPS, http", true),
-            (X_FORWARDED_PROTO, "http", false),
-            (FORWARDED, "for=192.0.2.1;proto=https, for=10.0.0.1", true),
-            (FORWARDED, "for=192.0.2.1", false),
+            (X_FORWARDED_PROTO, "https", Some(true)),
+            (X_FORWARDED_PROTO, "HTTPS, http", Some(true)),
+            (X_FORWARDED_PROTO, "http", Some(false)),
+            (FORWARDED, "for=192.0.2.1;proto=https, for=10.0.0.1", Some(true)),
+            (FORWARDED, "for=192.0.2.1", None),
         ] {
             let headers = HeaderMap::from_iter([(name, HeaderValue::from_static(value))]);
             assert_eq!(is_https(&headers), expected, "{value}");

@@ -69,6 +69,7 @@ async fn respond(
             }
             match proxied::route(exchange.node(), origins, &parts) {
                 Ok(Some(route)) => {
+                    admission::identify_member(exchange, &parts);
                     // Boxed, so that connections to the node's own objects do not carry the state of a question to an origin.
                     let answer = || proxied::answer(exchange, origins, route, parts, body);
                     return boxed::in_place(answer).await;

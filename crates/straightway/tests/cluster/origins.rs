@@ -157,3 +157,17 @@ fn a_request_to_a_frozen_member_is_given_up_before_its_time_limit() {
         }
     });
 }
+
+#[test]
+fn a_client_that_claims_to_be_a_member_is_limited() {
+    let origin = Counting::start();
+    let flags = ["--origin", &origin.url, "--trust-proxy", "127.0.0.1", "--limit-requests", "1/s"];
+    let nodes = Nodes::start_with(3, &flags);
+    let made_up = format!("{}:{}", nodes.id(1), "0".repeat(64));
+    for (claim, address) in [("1", "192.0.2.1"), (made_up.as_str(), "192.0.2.2")] {
+        let headers = [("straightway-member", claim), ("x-forwarded-for", address)];
+        let mut client = nodes.client(0);
+        let mut ask = || client.request("GET", "/a", &headers, None).expect("an answer").status;
+        assert!((0..200).any(|_| ask() == 429), "{claim}");
+    }
+}
