@@ -1,9 +1,16 @@
 //! Which certificates of origins are trusted.
 use std::sync::Arc;
 
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::ring;
-use rustls::{ClientConfig, RootCertStore};
-use rustls_platform_verifier::BuilderVerifierExt;
+use rustls::server::ParsedCertificate;
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
+};
+use rustls_pki_types::pem::PemObject as _;
+use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls_platform_verifier::Verifier;
 use thiserror::Error;
 
 use crate::route::{OriginAddress, RouteSettings};
@@ -16,7 +23,7 @@ use crate::route::{OriginAddress, RouteSettings};
 )]
 pub struct CertificatesError(#[source] rustls::Error);
 
-/// The TLS settings for the origins of these routes: the system's certificates, and HTTP/1.1.
+/// The TLS settings for the origins of these routes: the system's certificates or those in `SSL_CERT_FILE`, and HTTP/1.1.
 ///
 /// Members of a cluster ask each other for responses behind routes, with TLS if they are `encrypted_members`. The certificates are
 /// read only if they are needed for this or for an https origin, so other nodes start on a system that has none.
@@ -24,16 +31,120 @@ pub fn tls_config(
     routes: &[RouteSettings],
     encrypted_members: bool,
 ) -> Result<Arc<ClientConfig>, CertificatesError> {
-    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let provider = Arc::new(ring::default_provider());
+    let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
         .map_err(CertificatesError)?;
     let has_encrypted_origin = routes.iter().flat_map(|route| &route.origins).any(
         |origin| matches!(origin, OriginAddress::Server { scheme, .. } if *scheme == http::uri::Scheme::HTTPS),
     );
     let builder = if has_encrypted_origin || encrypted_members && !routes.is_empty() {
-        builder.with_platform_verifier().map_err(CertificatesError)?
+        let system = Verifier::new(provider).map_err(CertificatesError)?;
+        let trust = Trust { system, named: named_certificates() };
+        builder.dangerous().with_custom_certificate_verifier(Arc::new(trust))
     } else {
         builder.with_root_certificates(RootCertStore::empty())
     };
     Ok(Arc::new(builder.with_no_client_auth()))
+}
+
+/// The certificates in `SSL_CERT_FILE`. The system's verifier reads the same file, and reports its faults.
+fn named_certificates() -> Vec<CertificateDer<'static>> {
+    let file = std::env::var_os("SSL_CERT_FILE");
+    let all = file.and_then(|file| CertificateDer::pem_file_iter(file).ok());
+    all.into_iter().flatten().map_while(Result::ok).collect()
+}
+
+/// Trusts what the system trusts, and a server that shows exactly one of the named certificates.
+///
+/// `openssl req -x509` marks a self-signed certificate as an authority, and the system's verifier refuses those for servers.
+#[derive(Debug)]
+struct Trust {
+    system: Verifier,
+    named: Vec<CertificateDer<'static>>,
+}
+
+/// Checks the dates and the host name of a certificate that needs no issuer.
+fn verify_named(
+    certificate: &CertificateDer<'_>,
+    name: &ServerName<'_>,
+    now: UnixTime,
+) -> Result<(), rustls::Error> {
+    let parsed = ParsedCertificate::try_from(certificate)?;
+    // rustls checks dates only as part of a chain, but does so before it comes to either of these errors. It has no variant for the
+    // second one.
+    match verify_server_cert_signed_by_trust_anchor(&parsed, &RootCertStore::empty(), &[], now, &[])
+    {
+        Err(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {}
+        Err(rustls::Error::InvalidCertificate(CertificateError::Other(other)))
+            if format!("{other:?}").contains("CaUsedAsEndEntity") => {}
+        result => result?,
+    }
+    verify_server_name(&parsed, name)
+}
+
+impl ServerCertVerifier for Trust {
+    fn verify_server_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        server_name: &ServerName<'_>,
+        ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        if self.named.iter().any(|named| named.as_ref() == end_entity.as_ref()) {
+            verify_named(end_entity, server_name, now)?;
+            return Ok(ServerCertVerified::assertion());
+        }
+        self.system.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.system.verify_tls12_signature(message, cert, dss)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.system.verify_tls13_signature(message, cert, dss)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.system.supported_verify_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn a_named_certificate_holds_for_its_hosts_and_its_time() {
+        let authority = &include_bytes!("tests/tls-self-signed.pem")[..];
+        for pem in [authority, include_bytes!("tests/tls-cert.pem")] {
+            let certificate = CertificateDer::from_pem_slice(pem).expect("a certificate");
+            for (host, year, is_valid) in [
+                ("localhost", 2030, true),
+                ("127.0.0.1", 2030, true),
+                ("other.example", 2030, false),
+                ("localhost", 2020, false),
+                ("localhost", 2200, false),
+            ] {
+                let now =
+                    UnixTime::since_unix_epoch(Duration::from_hours((year - 1970) * 365 * 24));
+                let result = verify_named(&certificate, &host.try_into().expect("a name"), now);
+                assert_eq!(result.is_ok(), is_valid, "{host} {year}: {result:?}");
+            }
+        }
+    }
 }
