@@ -153,7 +153,10 @@ impl Pool {
                     if own == scheme && named == authority)
             })
         };
-        self.servers.lock().retain(|(scheme, authority), _| is_named(scheme, authority));
+        // A server with TLS and its connections depend on the certificates that were trusted before.
+        self.servers.lock().retain(|(scheme, authority), _| {
+            *scheme != Scheme::HTTPS && is_named(scheme, authority)
+        });
     }
 
     pub(super) fn server(&self, scheme: &Scheme, authority: &Authority) -> Arc<Server> {

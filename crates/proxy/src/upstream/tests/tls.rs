@@ -17,7 +17,7 @@ use tokio_rustls::TlsAcceptor;
 use super::mock::*;
 use crate::route::OriginAddress;
 use crate::route::Route;
-use crate::upstream::{OriginClient, OriginError};
+use crate::upstream::{OriginClient, OriginError, tls_config};
 
 const CERTIFICATE: &[u8] = include_bytes!("tls-cert.pem");
 const KEY: &[u8] = include_bytes!("tls-key.pem");
@@ -112,5 +112,23 @@ async fn a_handshake_has_a_time_limit() -> Result {
     route.settings.connect_timeout = Duration::from_millis(50);
     let result = trusting()?.send(&route, get()?).await;
     assert!(matches!(result, Err(OriginError::TimedOut)), "{result:?}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn new_authorities_hold_for_a_server_that_was_asked_before() -> Result {
+    let (acceptor, listener) = (acceptor()?, TcpListener::bind("127.0.0.1:0").await?);
+    let (client, route) = (trusting()?, https(listener.local_addr()?.port())?);
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            if let Ok(stream) = acceptor.accept(stream).await {
+                tokio::spawn(play(stream, 0, vec![ok("a"); 2], mpsc::unbounded_channel().0));
+            }
+        }
+    });
+    assert_eq!(fetch(&client, &route).await?, "a");
+    client.prepare(std::slice::from_ref(&route.settings), &tls_config(&[], false)?);
+    let result = client.send(&route, get()?).await;
+    assert!(matches!(result, Err(OriginError::Unreachable(_))), "{result:?}");
     Ok(())
 }
