@@ -11,7 +11,6 @@ use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{Extensions, HeaderMap, HeaderValue, Method, Response, StatusCode, Uri, Version};
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
-use hyper::body::Incoming;
 use straightway_caching::remove_hop_by_hop;
 use tokio::sync::oneshot;
 
@@ -19,6 +18,7 @@ use super::authorize::authorize;
 use super::body::Body;
 use super::exchange::Exchange;
 use super::problem::Problem;
+use super::request_body::RequestBody;
 use super::{host, purge, tunnel};
 use crate::auth::Act;
 use crate::state::NodeState;
@@ -67,7 +67,7 @@ pub(super) async fn answer(
     origins: &Arc<Proxy>,
     route: Arc<Route>,
     parts: Parts,
-    body: Incoming,
+    body: RequestBody,
 ) -> Result<Response<Body>, Problem> {
     if exchange.node().tokens.guard_reads()
         && let Err(problem) = may_change(exchange.node(), &parts)
@@ -110,7 +110,7 @@ async fn answer_question(
     origins: &Arc<Proxy>,
     question: &ProxyRequest,
     codings: &[HeaderValue],
-    body: Incoming,
+    body: RequestBody,
 ) -> Result<Response<Body>, Problem> {
     let is_read = matches!(question.method, Method::GET | Method::HEAD);
     if is_read && !body.is_end_stream() {
@@ -238,7 +238,7 @@ async fn forward(
     exchange: &Arc<Exchange>,
     origins: &Arc<Proxy>,
     question: &ProxyRequest,
-    body: Incoming,
+    body: RequestBody,
 ) -> Result<Response<Body>, Problem> {
     if !body.is_end_stream() {
         // The origin may answer before it has taken all of it.

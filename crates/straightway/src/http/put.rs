@@ -6,7 +6,6 @@ use http::request::Parts;
 use http::{HeaderValue, Response, StatusCode};
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
-use hyper::body::Incoming;
 
 use super::authorize::authorize;
 use super::body::Body;
@@ -14,6 +13,7 @@ use super::described::{Described, bad_request};
 use super::digest::Announced;
 use super::exchange::{Exchange, Phase};
 use super::problem::Problem;
+use super::request_body::RequestBody;
 use super::{etag, key, protocols};
 use crate::auth::Act;
 use crate::counters::bump;
@@ -23,7 +23,7 @@ use crate::objects::{Condition, ObjectOptions, Storing};
 pub(crate) async fn answer(
     exchange: &Arc<Exchange>,
     mut parts: Parts,
-    body: Incoming,
+    body: RequestBody,
 ) -> Result<Response<Body>, Problem> {
     let mut upload = Upload { ended: body.is_end_stream(), body };
     let is_nx = protocols::only_new(exchange.node(), &mut parts);
@@ -44,7 +44,7 @@ pub(crate) async fn answer(
 
 /// The body of the request, and whether all of it has been read.
 struct Upload {
-    body: Incoming,
+    body: RequestBody,
     ended: bool,
 }
 

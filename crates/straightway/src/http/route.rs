@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use http::header::CONNECTION;
 use http::request::Parts;
-use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version};
 use hyper::body::{Body as _, Incoming};
 use tracing::Instrument;
 
@@ -14,6 +14,7 @@ use super::body::Body;
 use super::cors::Page;
 use super::exchange::{Exchange, Phase};
 use super::problem::Problem;
+use super::request_body::RequestBody;
 use super::{admission, date, delete, get, host, protocols, proxied, purge, put};
 use crate::boxed;
 
@@ -31,6 +32,7 @@ pub(crate) async fn handle(
     );
     let is_first = exchange.start_request();
     let (parts, body) = request.into_parts();
+    let body = RequestBody::new(body, parts.version == Version::HTTP_2);
     let target = exchange.logs().then(|| parts.uri.clone());
     let method = parts.method.clone();
     let page = Page::of(exchange.node(), &parts);
@@ -50,7 +52,7 @@ async fn respond(
     exchange: &Arc<Exchange>,
     is_first: bool,
     mut parts: Parts,
-    body: Incoming,
+    body: RequestBody,
 ) -> Result<Response<Body>, Problem> {
     // The client of a new connection could not know that the node stops.
     let refused = if !is_first && exchange.node().is_draining() {
@@ -130,7 +132,7 @@ fn refuse(exchange: &Exchange, parts: &Parts) -> Option<Problem> {
 fn change<'a>(
     exchange: &'a Arc<Exchange>,
     parts: Parts,
-    body: Incoming,
+    body: RequestBody,
 ) -> Pin<Box<dyn Future<Output = Result<Response<Body>, Problem>> + Send + 'a>> {
     Box::pin(async move {
         match parts.method {

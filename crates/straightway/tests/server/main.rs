@@ -14,6 +14,7 @@ mod feed_client;
 mod feed_peers;
 mod flatten_is_zero;
 mod http2;
+mod http2_frames;
 mod kept_headers;
 mod limits;
 mod objects;

@@ -7,7 +7,6 @@ use http::header::{HOST, HeaderName};
 use http::request::Parts;
 use http::uri::Authority;
 use http::{HeaderValue, Response, StatusCode};
-use hyper::body::Incoming;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -21,6 +20,7 @@ use crate::http::digest::{self, REPR_DIGEST};
 use crate::http::exchange::Exchange;
 use crate::http::key;
 use crate::http::problem::Problem;
+use crate::http::request_body::RequestBody;
 
 /// How the path of a batch request ends.
 pub(super) const BATCH: &str = "/objects/batch";
@@ -58,7 +58,7 @@ struct Wanted {
 pub(super) async fn batch(
     exchange: &Arc<Exchange>,
     parts: &Parts,
-    body: Incoming,
+    body: RequestBody,
 ) -> Result<Response<Body>, Problem> {
     let body = read(exchange, body, MAX_BODY_BYTES).await?;
     let refused = |detail: String| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail);

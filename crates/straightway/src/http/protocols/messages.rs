@@ -3,12 +3,12 @@ use bytes::Bytes;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use http::{HeaderValue, Response, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
-use hyper::body::Incoming;
 
 use crate::http::body::Body;
 use crate::http::exchange::{Exchange, Phase};
 use crate::http::key::{self, KeyError};
 use crate::http::problem::Problem;
+use crate::http::request_body::RequestBody;
 
 /// The key that a path names without its query, and the one that is meant if that has nothing ([`key::resolved`]). The key of the top
 /// folder is empty.
@@ -26,7 +26,7 @@ pub(super) fn keys_of(path: &str) -> Result<Vec<String>, Problem> {
 /// Reads a short body whole.
 pub(super) async fn read(
     exchange: &Exchange,
-    body: Incoming,
+    body: RequestBody,
     max_bytes: usize,
 ) -> Result<Bytes, Problem> {
     exchange.enter(Phase::Receiving);

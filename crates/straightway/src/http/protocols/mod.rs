@@ -19,12 +19,12 @@ use std::sync::Arc;
 
 use http::request::Parts;
 use http::{HeaderMap, Method, Response, Uri};
-use hyper::body::Incoming;
 
 use self::messages::keys_of;
 use super::body::Body;
 use super::exchange::Exchange;
 use super::problem::Problem;
+use super::request_body::RequestBody;
 use crate::config::settings::Protocol;
 
 pub(super) use nx::{answer as answer_nx, only_new};
@@ -59,7 +59,7 @@ pub(super) fn missing<'a>(
 pub(super) async fn answer(
     exchange: &Arc<Exchange>,
     parts: Parts,
-    body: Incoming,
+    body: RequestBody,
 ) -> Result<Response<Body>, Problem> {
     match parts.method.as_str() {
         "OPTIONS" => Ok(webdav::options()),
@@ -73,7 +73,7 @@ pub(super) async fn answer(
 async fn post(
     exchange: &Arc<Exchange>,
     parts: &Parts,
-    body: Incoming,
+    body: RequestBody,
 ) -> Result<Response<Body>, Problem> {
     match parts.uri.path() {
         path if path.ends_with(git_lfs::BATCH) => git_lfs::batch(exchange, parts, body).await,

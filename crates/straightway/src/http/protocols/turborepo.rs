@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use http::{Response, StatusCode};
-use hyper::body::Incoming;
 
 use super::messages::{document, read};
 use crate::http::body::Body;
 use crate::http::exchange::Exchange;
 use crate::http::problem::Problem;
+use crate::http::request_body::RequestBody;
 
 /// The path of the endpoint that reports whether caching is enabled.
 pub(super) const STATUS: &str = "/v8/artifacts/status";
@@ -27,7 +27,7 @@ pub(super) fn status() -> Response<Body> {
 /// Accepts a report and discards it, because the node has its own statistics.
 pub(super) async fn events(
     exchange: &Arc<Exchange>,
-    body: Incoming,
+    body: RequestBody,
 ) -> Result<Response<Body>, Problem> {
     read(exchange, body, MAX_BODY_BYTES).await?;
     Ok(document(StatusCode::OK, "application/json", "{}"))

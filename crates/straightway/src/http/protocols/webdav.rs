@@ -7,7 +7,6 @@ use std::sync::Arc;
 use http::header::{ALLOW, HeaderName};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
-use hyper::body::Incoming;
 use straightway_cache::ObjectMeta;
 
 use super::messages::{document, keys_of, read};
@@ -20,6 +19,7 @@ use crate::http::conditional::format_date;
 use crate::http::etag;
 use crate::http::exchange::Exchange;
 use crate::http::problem::Problem;
+use crate::http::request_body::RequestBody;
 use crate::objects::Objects;
 use crate::state::NodeState;
 
@@ -47,7 +47,7 @@ pub(super) fn options() -> Response<Body> {
 pub(super) async fn propfind(
     exchange: &Arc<Exchange>,
     parts: &Parts,
-    body: Incoming,
+    body: RequestBody,
 ) -> Result<Response<Body>, Problem> {
     let is_list = is_list(&parts.headers)?;
     let keys = keys_of(parts.uri.path())?;
@@ -106,7 +106,7 @@ fn is_list(headers: &HeaderMap) -> Result<bool, Problem> {
 pub(super) async fn make_collection(
     exchange: &Arc<Exchange>,
     parts: &Parts,
-    body: Incoming,
+    body: RequestBody,
 ) -> Result<Response<Body>, Problem> {
     authorize(exchange.node(), &parts.headers, Act::Write(parts.uri.path()))?;
     if !read(exchange, body, MAX_BODY_BYTES).await?.is_empty() {

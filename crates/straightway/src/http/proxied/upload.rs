@@ -6,15 +6,15 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
-use hyper::body::Incoming;
 use tokio::sync::oneshot;
 
 use crate::http::exchange::{Exchange, Phase};
+use crate::http::request_body::RequestBody;
 
 /// The body of a request on its way to the origin. The limit on a client that sends nothing holds for it too.
 pub(super) struct Upload {
     pub(super) exchange: Arc<Exchange>,
-    pub(super) body: Incoming,
+    pub(super) body: RequestBody,
     /// Closed without a message if the client leaves before the origin has answered: the body then ends with an error. hyper does not
     /// say so for a stream that this node resets.
     pub(super) has_left: Option<oneshot::Receiver<()>>,

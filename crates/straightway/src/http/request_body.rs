@@ -1,0 +1,58 @@
+//! The body of a request on the data listener, which ends normally only if the client has completed it.
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use http_body::{Body, Frame, SizeHint};
+use hyper::body::Incoming;
+use thiserror::Error;
+
+/// The body of a request. Handlers never get hyper's own, because that ends normally when an HTTP/2 stream is reset with `NO_ERROR`.
+#[derive(Debug)]
+pub(crate) struct RequestBody {
+    incoming: Incoming,
+    /// Whether only `END_STREAM` completes the body (RFC 9113 §8.1).
+    is_http2: bool,
+}
+
+/// Why the body of a request is incomplete.
+#[derive(Debug, Error)]
+pub(crate) enum BrokeOff {
+    /// The connection failed, or the framing is wrong.
+    #[error(transparent)]
+    Failed(#[from] hyper::Error),
+    /// The HTTP/2 stream ended without `END_STREAM`.
+    #[error("the stream was reset before the end of the body")]
+    Reset,
+}
+
+impl RequestBody {
+    pub(super) fn new(incoming: Incoming, is_http2: bool) -> Self {
+        Self { incoming, is_http2 }
+    }
+}
+
+impl Body for RequestBody {
+    type Data = Bytes;
+    type Error = BrokeOff;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BrokeOff>>> {
+        let this = self.get_mut();
+        Poll::Ready(match ready!(Pin::new(&mut this.incoming).poll_frame(cx)) {
+            Some(frame) => Some(frame.map_err(BrokeOff::from)),
+            None if this.is_http2 && !this.incoming.is_end_stream() => Some(Err(BrokeOff::Reset)),
+            None => None,
+        })
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.incoming.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.incoming.size_hint()
+    }
+}

@@ -1,0 +1,116 @@
+//! HTTP/2 frame by frame, for sequences that hyper's client does not send.
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test stops at the first surprise")]
+use http::uri::{Authority, Scheme};
+use straightway::config::settings::{OriginAddress, RouteSettings};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+
+use crate::support::{TestNode, within};
+
+const DATA: u8 = 0;
+const HEADERS: u8 = 1;
+const RST_STREAM: u8 = 3;
+const SETTINGS: u8 = 4;
+const END_STREAM: u8 = 1;
+const END_HEADERS: u8 = 4;
+
+fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+    let len = u32::try_from(payload.len()).unwrap().to_be_bytes();
+    [&len[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
+}
+
+/// The head of a request, in literal fields.
+fn head(stream: u32, method: &str, path: &str, flags: u8) -> Vec<u8> {
+    let mut block = Vec::new();
+    for field in [[":method", method], [":scheme", "http"], [":authority", "t"], [":path", path]] {
+        block.push(0);
+        for text in field {
+            block.push(u8::try_from(text.len()).unwrap());
+            block.extend(text.as_bytes());
+        }
+    }
+    frame(HEADERS, END_HEADERS | flags, stream, &block)
+}
+
+/// A client that answers nothing, not even a ping.
+struct Frames(TcpStream);
+
+impl Frames {
+    async fn connect(node: &TestNode) -> Self {
+        let mut this = Self(TcpStream::connect(node.address()).await.unwrap());
+        this.send(&[b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), frame(SETTINGS, 0, 0, &[])])
+            .await;
+        this
+    }
+
+    async fn send(&mut self, frames: &[Vec<u8>]) {
+        within(self.0.write_all(&frames.concat())).await.unwrap();
+    }
+
+    /// The payload of the next frame of this kind on this stream.
+    async fn next(&mut self, kind: u8, stream: u32) -> Vec<u8> {
+        loop {
+            let mut head = [0; 9];
+            within(self.0.read_exact(&mut head)).await.expect("another frame");
+            let len = u32::from_be_bytes([0, head[0], head[1], head[2]]);
+            let mut payload = vec![0; usize::try_from(len).unwrap()];
+            within(self.0.read_exact(&mut payload)).await.unwrap();
+            if head[3] == kind && head[5..] == stream.to_be_bytes() {
+                return payload;
+            }
+        }
+    }
+}
+
+/// A node whose `/app/` leads to an origin that the test plays itself.
+async fn start() -> (TestNode, TcpListener) {
+    let origin = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let authority = Authority::try_from(origin.local_addr().unwrap().to_string()).unwrap();
+    let address = OriginAddress::Server { scheme: Scheme::HTTP, authority, path: None };
+    let mut route = RouteSettings::new(vec![address]);
+    route.path = "/app/".into();
+    (TestNode::start_more(|_, more| more.routes.push(route)).await, origin)
+}
+
+/// Takes the next connection and reads from it up to `end`.
+async fn accept(origin: &TcpListener, end: &str) -> (TcpStream, String) {
+    let (mut stream, _) = within(origin.accept()).await.unwrap();
+    let mut read = Vec::new();
+    while !read.ends_with(end.as_bytes()) {
+        read.push(within(stream.read_u8()).await.unwrap());
+    }
+    (stream, String::from_utf8(read).unwrap())
+}
+
+#[tokio::test]
+async fn an_upload_that_is_reset_without_an_error_is_not_complete() {
+    let (node, origin) = start().await;
+    node.put("k", b"old").await;
+    let mut client = Frames::connect(&node).await;
+    let reset = |stream| [frame(DATA, 0, stream, b"half"), frame(RST_STREAM, 0, stream, &[0; 4])];
+    client.send(&[head(1, "PUT", "/k", 0), frame(DATA, 0, 1, b"first")]).await;
+    within(async {
+        while node.http().received_bytes < 8 {
+            tokio::task::yield_now().await;
+        }
+    })
+    .await;
+    client.send(&reset(1)).await;
+
+    client.send(&[head(3, "PUT", "/app/k", 0), frame(DATA, 0, 3, b"first")]).await;
+    let (mut upload, _) = accept(&origin, "first").await;
+    client.send(&reset(3)).await;
+    let mut rest = Vec::new();
+    while let Ok(byte) = within(upload.read_u8()).await {
+        rest.push(byte);
+        assert!(!rest.ends_with(b"0\r\n\r\n"), "the origin got the last chunk");
+    }
+
+    // Changes are committed in order, so the first upload would be visible after this one.
+    client.send(&[head(5, "PUT", "/later", 0), frame(DATA, END_STREAM, 5, b"whole")]).await;
+    client.next(HEADERS, 5).await;
+    assert_eq!(node.get("later", "").await.text(), "whole");
+    assert_eq!(node.get("k", "").await.text(), "old");
+    drop(client);
+    node.stop().await;
+}
