@@ -8,11 +8,11 @@
 //! node without tokens therefore accepts its own page only under an IP address or as `localhost`.
 use std::net::IpAddr;
 
+use http::StatusCode;
 use http::header::{HOST, HeaderMap, ORIGIN};
 use http::uri::Authority;
-use http::{StatusCode, Uri};
 
-use crate::http::host;
+use crate::http::host::{self, is_own};
 use crate::http::problem::Problem;
 use crate::state::NodeState;
 
@@ -38,14 +38,6 @@ pub(super) fn check(
             StatusCode::FORBIDDEN,
             "this page is not known to the node; list its origin with --allow-origin",
         )),
-    }
-}
-
-fn is_own(origin: &str, host: Option<&str>) -> bool {
-    let authority = origin.parse::<Uri>().ok().and_then(|origin| origin.authority().cloned());
-    match (authority, host) {
-        (Some(authority), Some(host)) => authority.as_str().eq_ignore_ascii_case(host),
-        _ => false,
     }
 }
 

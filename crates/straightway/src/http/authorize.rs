@@ -1,16 +1,23 @@
-//! Refusals of requests whose token does not allow what they ask for.
+//! Refusals of requests whose token does not allow what they ask for, and of changes by foreign web pages.
+use http::header::{HOST, ORIGIN};
 use http::{HeaderMap, StatusCode};
 
+use super::host;
 use super::problem::Problem;
 use crate::auth::{Act, Refused};
 use crate::state::NodeState;
 
-/// Refuses an operation that needs a token, unless the request has one that allows it.
+/// Refuses an operation that needs a token, unless the request has one that allows it. A node without tokens refuses changes
+/// by foreign web pages instead.
 pub(crate) fn authorize(
     node: &NodeState,
     headers: &HeaderMap,
     act: Act<'_>,
 ) -> Result<(), Problem> {
+    if matches!(act, Act::Write(_)) && is_foreign_page(node, headers) && !node.tokens.exist() {
+        let detail = "this page may not change objects; list its origin with --allow-origin, or its host with --host if that is a name of the node";
+        return Err(Problem::new(StatusCode::FORBIDDEN, detail));
+    }
     node.tokens.judge(headers, act).map_err(|refused| match (refused, act) {
         (Refused::Unknown, Act::Read(_) | Act::List(_)) => Problem::login(),
         (Refused::Unknown, _) => Problem::unauthorized(),
@@ -30,4 +37,18 @@ pub(crate) fn may_read(node: &NodeState, headers: &HeaderMap, key: &str) -> bool
 /// Refuses a request to change the node itself without a token that allows it.
 pub(crate) fn require_token(node: &NodeState, headers: &HeaderMap) -> Result<(), Problem> {
     authorize(node, headers, Act::Manage)
+}
+
+/// Whether a browser has sent the request for a page that is neither listed nor the node's own.
+///
+/// Browsers name the page in `Origin` of every request that can change something. After DNS rebinding, a foreign page has the same
+/// origin as the node and needs no preflight, so a page counts as the node's own only under a trusted host.
+fn is_foreign_page(node: &NodeState, headers: &HeaderMap) -> bool {
+    let Some(origin) = headers.get(ORIGIN) else { return false };
+    let Ok(origin) = origin.to_str() else { return true };
+    let named = headers.get(HOST).and_then(|named| named.to_str().ok());
+    let is_own = host::is_own(origin, named)
+        && named.is_some_and(|named| host::is_trusted(named, &node.more.hosts));
+    let is_listed = |page: &String| page != "*" && page == origin;
+    !is_own && !node.pages().is_some_and(|pages| pages.iter().any(is_listed))
 }

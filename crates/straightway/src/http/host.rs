@@ -7,6 +7,7 @@ use std::net::{IpAddr, UdpSocket};
 
 use http::header::HOST;
 use http::request::Parts;
+use http::uri::Authority;
 use http::{StatusCode, Uri, Version};
 
 use super::problem::Problem;
@@ -35,6 +36,22 @@ pub(super) fn misdirected() -> Problem {
 pub(crate) fn is_unambiguous(host: &str) -> bool {
     let host = host.trim_end_matches('.');
     is_localhost(host) || address(host).is_some()
+}
+
+/// Whether the page that `Origin` names came from the `host` that the request is sent to.
+pub(crate) fn is_own(origin: &str, host: Option<&str>) -> bool {
+    let authority = origin.parse::<Uri>().ok().and_then(|origin| origin.authority().cloned());
+    match (authority, host) {
+        (Some(authority), Some(host)) => authority.as_str().eq_ignore_ascii_case(host),
+        _ => false,
+    }
+}
+
+/// Whether a `Host` is one that a foreign site cannot have: an address, `localhost`, the machine's name or one of `further`.
+pub(super) fn is_trusted(host: &str, further: &[ServedHost]) -> bool {
+    host.parse::<Authority>().is_ok_and(|authority| {
+        address(authority.host()).is_some() || is_named(authority.host(), further, &machine_name())
+    })
 }
 
 fn is_named(host: &str, further: &[ServedHost], machine: &str) -> bool {

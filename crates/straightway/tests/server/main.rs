@@ -19,6 +19,7 @@ mod kept_headers;
 mod limits;
 mod objects;
 mod ranges;
+mod rights;
 #[path = "../support/mod.rs"]
 mod support;
 mod targets;
