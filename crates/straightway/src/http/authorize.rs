@@ -2,8 +2,8 @@
 use http::header::{HOST, ORIGIN};
 use http::{HeaderMap, StatusCode};
 
-use super::host;
 use super::problem::Problem;
+use super::{host, key};
 use crate::auth::{Act, Refused};
 use crate::state::NodeState;
 
@@ -18,7 +18,7 @@ pub(crate) fn authorize(
         let detail = "this page may not change objects; list its origin with --allow-origin, or its host with --host if that is a name of the node";
         return Err(Problem::new(StatusCode::FORBIDDEN, detail));
     }
-    node.tokens.judge(headers, act).map_err(|refused| match (refused, act) {
+    judge(node, headers, act).map_err(|refused| match (refused, act) {
         (Refused::Unknown, Act::Read(_) | Act::List(_)) => Problem::login(),
         (Refused::Unknown, _) => Problem::unauthorized(),
         (Refused::Limited, _) => {
@@ -30,8 +30,23 @@ pub(crate) fn authorize(
 
 /// Whether a request may read the object with this key. For answers about other objects than the one that the request names.
 pub(crate) fn may_read(node: &NodeState, headers: &HeaderMap, key: &str) -> bool {
-    !node.tokens.guard_reads()
-        || authorize(node, headers, Act::Read(&format!("/{}", key.replace('%', "%25")))).is_ok()
+    !node.tokens.guard_reads() || authorize(node, headers, Act::Read(&path_of(key))).is_ok()
+}
+
+/// Refuses to list the folder with this key, or to show the object with this key in a list. `--web` opens lists to every client.
+/// Elsewhere, a client without a token can only read objects whose keys it knows.
+pub(super) fn authorize_list(
+    node: &NodeState,
+    headers: &HeaderMap,
+    key: &str,
+) -> Result<(), Problem> {
+    if node.manner(key).web { Ok(()) } else { authorize(node, headers, Act::List(&path_of(key))) }
+}
+
+/// Whether a list may show the object or folder with this key. The key of a folder ends with a slash, and its name gives away no key.
+pub(super) fn may_show(node: &NodeState, headers: &HeaderMap, key: &str) -> bool {
+    may_read(node, headers, key)
+        && (key.ends_with('/') || authorize_list(node, headers, key).is_ok())
 }
 
 /// Refuses a request to change the node itself without a token that allows it.
@@ -51,4 +66,28 @@ fn is_foreign_page(node: &NodeState, headers: &HeaderMap) -> bool {
         && named.is_some_and(|named| host::is_trusted(named, &node.more.hosts));
     let is_listed = |page: &String| page != "*" && page == origin;
     !is_own && !node.pages().is_some_and(|pages| pages.iter().any(is_listed))
+}
+
+/// Judges an operation on its path, and on the key that the node uses if the path has no object ([`key::resolved`]).
+fn judge(node: &NodeState, headers: &HeaderMap, act: Act<'_>) -> Result<(), Refused> {
+    node.tokens.judge(headers, act)?;
+    let (Act::Read(path) | Act::Write(path) | Act::List(path)) = act else { return Ok(()) };
+    // The tokens know every other reading of a path. They do not know that an encoded `?` ends the part of a key that is resolved.
+    if !path.as_bytes().contains(&b'%') {
+        return Ok(());
+    }
+    let key = key::from_target(path, None).ok().filter(|key| key.contains('?'));
+    let Some(resolved) = key.and_then(|key| key::resolved(&key)) else { return Ok(()) };
+    let path = path_of(resolved.split_inclusive('?').next().unwrap_or_default());
+    let act = match act {
+        Act::Write(_) => Act::Write(&path),
+        Act::List(_) => Act::List(&path),
+        _ => Act::Read(&path),
+    };
+    node.tokens.judge(headers, act)
+}
+
+/// A path that names a key.
+fn path_of(key: &str) -> String {
+    format!("/{}", key.replace('%', "%25").replace('?', "%3F"))
 }

@@ -1,7 +1,9 @@
 //! Which clients may change and list which objects, whatever name and protocol they use.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test stops at the first surprise")]
 use http::uri::{Authority, Scheme};
-use straightway::config::settings::{OriginAddress, RouteSettings, ServedHost};
+use straightway::config::settings::{
+    OriginAddress, RouteSettings, Secret, ServedHost, TokenAccess, TokenSettings,
+};
 use tokio::net::TcpListener;
 
 use crate::support::{Client, Reply, TestNode, within};
@@ -50,5 +52,59 @@ async fn a_rebound_page_changes_nothing_but_reaches_the_origin() {
     };
     let (posted, _server) = tokio::join!(ask(&node, "POST /app/login", &rebound, ""), answer);
     assert_eq!(posted.status, 204);
+    node.stop().await;
+}
+
+const TOKEN: &str = "authorization: Bearer secret\r\n";
+
+#[tokio::test]
+async fn a_list_has_the_rights_of_the_keys_that_it_shows() {
+    let node = TestNode::start_more(|settings, more| {
+        (settings.token, more.web) = (Some(Secret::new("secret")), true);
+        for path in ["/nx/", "/pub/own-"] {
+            let mut route = RouteSettings::new(Vec::new());
+            (route.path, route.web) = (path.into(), Some(false));
+            more.routes.push(route);
+        }
+    })
+    .await;
+    for key in ["nx/hidden", "pub/own-hidden", "pub/shown"] {
+        node.client().await.put(key, TOKEN, b"").await;
+    }
+    let list = "host: t\r\ndepth: 1\r\n";
+    for request in ["PROPFIND /nx", "PROPFIND /nx/", "PROPFIND /pub/../nx", "PROPFIND //nx"] {
+        ask(&node, request, list, "").await.assert_problem(401);
+        assert!(ask(&node, request, &format!("{list}{TOKEN}"), "").await.text().contains("hidden"));
+    }
+    node.get("nx", "").await.assert_problem(404);
+    for request in ["PROPFIND /pub/", "GET /pub/"] {
+        let reply = ask(&node, request, list, "").await;
+        assert!(reply.text().contains("shown") && !reply.text().contains("hidden"), "{request}");
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_private_object_is_not_reached_under_another_name() {
+    let node = TestNode::start_more(|settings, more| {
+        settings.token = Some(Secret::new("secret"));
+        more.private.extend("/private/".parse());
+        let mut token = TokenSettings::new(Secret::new("narrow"), TokenAccess::Read);
+        token.paths.extend("/private/objects/".parse());
+        more.tokens.push(token);
+    })
+    .await;
+    node.client().await.put("private/a?/../../b", TOKEN, b"").await;
+    node.get("./private/a%3F/../../b", "").await.assert_problem(401);
+    assert_eq!(node.get("./private/a%3F/../../b", TOKEN).await.status, 200);
+
+    let oid = "0".repeat(64);
+    let batch =
+        format!(r#"{{"operation": "download", "objects": [{{"oid": "{oid}", "size": 0}}]}}"#);
+    for (token, status) in [("narrow", 403), ("secret", 200)] {
+        let headers = format!("host: t\r\nauthorization: Bearer {token}\r\n");
+        let reply = ask(&node, "POST /private/objects/batch", &headers, &batch).await;
+        assert_eq!(reply.status, status, "{token}");
+    }
     node.stop().await;
 }

@@ -71,16 +71,22 @@ pub(super) async fn batch(
         let detail = "objects are named by their SHA-256 here; leave out hash_algo";
         return Err(Problem::new(StatusCode::CONFLICT, detail));
     }
-    if batch.operation == Operation::Upload {
-        let folder = parts.uri.path().strip_suffix(BATCH).unwrap_or_default().to_owned() + "/";
-        authorize(exchange.node(), &parts.headers, Act::Write(&folder)).map_err(|problem| {
+    let place = Place::of(exchange, parts)?;
+    let permit = |act: Act<'_>| {
+        authorize(exchange.node(), &parts.headers, act).map_err(|problem| {
             let scheme = HeaderValue::from_static("Basic realm=\"straightway\"");
             problem.with(HeaderName::from_static("lfs-authenticate"), scheme)
-        })?;
+        })
+    };
+    if batch.operation == Operation::Upload {
+        permit(Act::Write(&place.path))?;
     }
-    let place = Place::of(exchange, parts)?;
     let mut objects = Vec::with_capacity(batch.objects.len());
     for wanted in &batch.objects {
+        // The objects do not lie below the path of the request, so their rights may differ.
+        if sha256(&wanted.oid).is_some() {
+            permit(Act::Read(&format!("{}{}", place.path, wanted.oid)))?;
+        }
         objects.push(place.find(exchange, batch.operation, wanted).await?);
     }
     let answer = json!({ "transfer": "basic", "objects": objects, "hash_algo": "sha256" });

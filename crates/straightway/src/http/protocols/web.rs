@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::messages::document;
 use super::text::{escaped, segment};
 use crate::http::accept::quality;
-use crate::http::authorize::may_read;
+use crate::http::authorize::{may_read, may_show};
 use crate::http::body::Body;
 use crate::http::conditional::format_date;
 use crate::http::exchange::Exchange;
@@ -68,16 +68,18 @@ async fn answer_key(
         let after = uri.query().and_then(place);
         let mut folder = objects.folder(&key, after.as_deref(), PAGE).await?;
         let is_there = !folder.children.is_empty() || folder.next.is_some() || after.is_some();
-        folder
-            .children
-            .retain(|child| may_read(exchange.node(), headers, &format!("{key}{}", child.name)));
+        folder.children.retain(|child| {
+            let slash = if child.object.is_none() { "/" } else { "" };
+            may_show(exchange.node(), headers, &format!("{key}{}{slash}", child.name))
+        });
         return if is_there || key.is_empty() || objects.is_folder(&key).await? {
             Ok(list(&key, &folder, quality(headers, JSON) > quality(headers, "text/html")))
         } else {
             Err(Problem::not_found())
         };
     }
-    if !objects.is_folder(&format!("{key}/")).await? {
+    let folder = format!("{key}/");
+    if !exchange.node().manner(&folder).web || !objects.is_folder(&folder).await? {
         return Err(Problem::not_found());
     }
     // Links in the page are relative to the folder. `./`: a name may hold a colon or begin with a slash.

@@ -13,7 +13,7 @@ use super::messages::{document, keys_of, read};
 use super::text::{escaped, path};
 use crate::auth::Act;
 use crate::clock::now_ms;
-use crate::http::authorize::{authorize, may_read};
+use crate::http::authorize::{authorize, authorize_list, may_show};
 use crate::http::body::Body;
 use crate::http::conditional::format_date;
 use crate::http::etag;
@@ -52,11 +52,6 @@ pub(super) async fn propfind(
     let is_list = is_list(&parts.headers)?;
     let keys = keys_of(parts.uri.path())?;
     let node = exchange.node();
-    // If every client may list folders, their names need no protection. Otherwise a client can only read objects whose keys it
-    // knows.
-    if is_list && !keys.iter().all(|key| node.manner(key).web) {
-        authorize(node, &parts.headers, Act::List(parts.uri.path()))?;
-    }
     read(exchange, body, MAX_BODY_BYTES).await?;
     for key in keys {
         if let Some(answer) = describe(node, &parts.headers, key, is_list).await? {
@@ -82,12 +77,15 @@ async fn describe(
         }
         key.push('/');
     }
+    if is_list {
+        authorize_list(node, headers, &key)?;
+    }
     if !key.is_empty() && !objects.is_folder(&key).await? {
         return Ok(None);
     }
     answer.add(&key, None);
     if is_list {
-        answer.add_children(objects, &key, |child| may_read(node, headers, child)).await?;
+        answer.add_children(objects, &key, |child| may_show(node, headers, child)).await?;
     }
     Ok(Some(answer.finish()))
 }
@@ -164,12 +162,12 @@ impl Answer {
         xml.push_str("</D:prop><D:status>HTTP/1.1 200 OK</D:status></D:propstat></D:response>");
     }
 
-    /// Adds the children that the client `may_read`.
+    /// Adds the children that the list `may_show`.
     async fn add_children(
         &mut self,
         objects: &Objects,
         key: &str,
-        may_read: impl Fn(&str) -> bool,
+        may_show: impl Fn(&str) -> bool,
     ) -> Result<(), Problem> {
         let mut after = None;
         loop {
@@ -177,7 +175,7 @@ impl Answer {
             for child in &folder.children {
                 let slash = if child.object.is_none() { "/" } else { "" };
                 let key = format!("{key}{}{slash}", child.name);
-                if may_read(&key) {
+                if may_show(&key) {
                     self.add(&key, child.object.as_ref());
                 }
             }
