@@ -10,7 +10,7 @@ use super::exchange::Exchange;
 use super::key;
 use super::problem::Problem;
 use crate::auth::Act;
-use crate::objects::Condition;
+use crate::objects::{Condition, ObjectError};
 
 /// Answers DELETE.
 pub(crate) async fn answer(
@@ -20,7 +20,16 @@ pub(crate) async fn answer(
     let headers = &parts.headers;
     authorize(exchange.node(), headers, Act::Write(parts.uri.path()))?;
     let key = key::from_target(parts.uri.path(), parts.uri.query())?;
-    exchange.node().objects.remove(&key, Condition::of(headers)).await?;
+    let objects = &exchange.node().objects;
+    match objects.remove(&key, Condition::of(headers)).await {
+        // A WebDAV client would conclude from 404 that the folder is gone (RFC 4918 §9.6.1).
+        Err(ObjectError::NotFound) if key.ends_with('/') && objects.is_folder(&key).await? => {
+            let detail =
+                "this is a folder that has objects; delete each of them, or purge the prefix";
+            return Err(Problem::new(StatusCode::CONFLICT, detail));
+        }
+        removed => removed?,
+    }
     let mut response = Response::new(Body::Empty);
     *response.status_mut() = StatusCode::NO_CONTENT;
     Ok(response)

@@ -103,3 +103,21 @@ async fn names_and_changes_need_the_token() {
     assert_eq!(hrefs(&ask(&mut client, "PROPFIND", "/d/1", "depth: 0\r\n", "").await), ["/d/1"]);
     node.stop().await;
 }
+
+#[tokio::test]
+async fn a_file_has_no_depth_and_a_folder_no_links_that_leave_it() {
+    let node = TestNode::start().await;
+    let mut client = node.client().await;
+    for key in ["d/file", "d/../odd", "d/./odd", "/odd"] {
+        client.put(key, "", b"").await;
+    }
+    for depth in ["", "depth: infinity\r\n"] {
+        assert_eq!(hrefs(&ask(&mut client, "PROPFIND", "/d/file", depth, "").await), ["/d/file"]);
+    }
+    for (folder, links) in [("/d/", ["/d/", "/d/file"]), ("/", ["/", "/d/"])] {
+        assert_eq!(hrefs(&ask(&mut client, "PROPFIND", folder, "depth: 1\r\n", "").await), links);
+    }
+    client.delete("d/", "").await.assert_problem(409);
+    client.delete("e/", "").await.assert_problem(404);
+    node.stop().await;
+}

@@ -1,4 +1,4 @@
-//! The part of WebDAV (RFC 4918, class 1) that sccache, rclone and file managers need.
+//! The subset of WebDAV (RFC 4918) that sccache, rclone and file managers need.
 //!
 //! A folder is a prefix of keys. It is there while it has objects, so `MKCOL` keeps nothing.
 use std::fmt::Write as _;
@@ -49,12 +49,12 @@ pub(super) async fn propfind(
     parts: &Parts,
     body: RequestBody,
 ) -> Result<Response<Body>, Problem> {
-    let is_list = is_list(&parts.headers)?;
+    let depth = Depth::of(&parts.headers);
     let keys = keys_of(parts.uri.path())?;
     let node = exchange.node();
     read(exchange, body, MAX_BODY_BYTES).await?;
     for key in keys {
-        if let Some(answer) = describe(node, &parts.headers, key, is_list).await? {
+        if let Some(answer) = describe(node, &parts.headers, key, depth).await? {
             return Ok(answer);
         }
     }
@@ -66,7 +66,7 @@ async fn describe(
     node: &NodeState,
     headers: &HeaderMap,
     mut key: String,
-    is_list: bool,
+    depth: Depth,
 ) -> Result<Option<Response<Body>>, Problem> {
     let objects = &node.objects;
     let mut answer = Answer::new();
@@ -77,26 +77,39 @@ async fn describe(
         }
         key.push('/');
     }
-    if is_list {
+    if depth == Depth::One {
         authorize_list(node, headers, &key)?;
     }
     if !key.is_empty() && !objects.is_folder(&key).await? {
         return Ok(None);
     }
+    if depth == Depth::Infinity {
+        // RFC 4918 §9.1 allows the refusal.
+        return Err(Problem::new(StatusCode::FORBIDDEN, "send Depth: 0 or Depth: 1"));
+    }
     answer.add(&key, None);
-    if is_list {
+    if depth == Depth::One {
         answer.add_children(objects, &key, |child| may_show(node, headers, child)).await?;
     }
     Ok(Some(answer.finish()))
 }
 
-/// Whether the children of a folder are asked for.
-fn is_list(headers: &HeaderMap) -> Result<bool, Problem> {
-    match headers.get("depth").map(|depth| depth.as_bytes().trim_ascii()) {
-        Some(b"0") => Ok(false),
-        Some(b"1") => Ok(true),
-        // A missing `Depth` means infinity (RFC 4918 §9.1), which may be refused.
-        _ => Err(Problem::new(StatusCode::FORBIDDEN, "send Depth: 0 or Depth: 1")),
+/// How far below a folder a request reaches. It is ignored for an object (RFC 4918 §10.2).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Depth {
+    Zero,
+    One,
+    Infinity,
+}
+
+impl Depth {
+    fn of(headers: &HeaderMap) -> Self {
+        match headers.get("depth").map(|depth| depth.as_bytes().trim_ascii()) {
+            Some(b"0") => Self::Zero,
+            Some(b"1") => Self::One,
+            // Also the meaning of a missing field (RFC 4918 §9.1).
+            _ => Self::Infinity,
+        }
     }
 }
 
@@ -113,7 +126,7 @@ pub(super) async fn make_collection(
     }
     for key in keys_of(parts.uri.path())? {
         let key = key.strip_suffix('/').unwrap_or(&key).to_owned();
-        if describe(exchange.node(), &parts.headers, key, false).await?.is_some() {
+        if describe(exchange.node(), &parts.headers, key, Depth::Zero).await?.is_some() {
             // The status for an existing resource (RFC 4918 §9.3.1).
             return Err(Problem::method(METHODS));
         }
@@ -173,6 +186,10 @@ impl Answer {
         loop {
             let folder = objects.folder(key, after.as_deref(), PAGE).await?;
             for child in &folder.children {
+                // Clients would resolve such a link to a place outside the folder (RFC 4918 §8.3).
+                if matches!(child.name.as_str(), "" | "." | "..") {
+                    continue;
+                }
                 let slash = if child.object.is_none() { "/" } else { "" };
                 let key = format!("{key}{}{slash}", child.name);
                 if may_show(&key) {
