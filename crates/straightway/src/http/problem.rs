@@ -124,6 +124,13 @@ impl Problem {
         self.status
     }
 
+    /// The answer with the explanation as plain text, for clients that cannot show a problem document.
+    pub(super) fn into_text_response<B: From<Bytes>>(self) -> Response<B> {
+        let text = B::from(Bytes::from(self.detail.clone()));
+        let plain = self.with(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
+        plain.into_response::<Bytes>().map(|_| text)
+    }
+
     /// The answer itself.
     pub fn into_response<B: From<Bytes>>(self) -> Response<B> {
         let title = self.status.canonical_reason().unwrap_or("Error");

@@ -86,7 +86,7 @@ async fn respond(
         exchange.linger();
     }
     match (refused, &parts.method) {
-        (Some(problem), _) => Err(problem),
+        (Some(problem), _) => protocols::refusal(exchange.node(), &parts, problem),
         (None, &Method::GET | &Method::HEAD) => get::answer(exchange, &mut parts).await,
         _ => change(exchange, parts, body).await,
     }

@@ -111,6 +111,20 @@ async fn nx_stores_an_entry_once() {
     node.stop().await.unwrap();
 }
 
+#[tokio::test]
+async fn nx_gets_401_as_plain_text() {
+    let node = TestNode::start_more(|settings, more| {
+        (settings.token, more.protocol) = (Some(Secret::new("secret")), Some(Protocol::Nx));
+        more.private.extend("/private/".parse());
+    })
+    .await;
+    for reply in [node.get("private/v1/cache/1", "").await, node.put("v1/cache/1", b"a").await] {
+        assert_eq!((reply.status, reply.header("content-type")), (401, Some("text/plain")));
+        assert!(reply.text().starts_with("this "), "{reply:?}");
+    }
+    node.stop().await;
+}
+
 /// Fields of a protobuf message, all of them bytes shorter than 16 KiB.
 fn message(fields: &[(u8, &[u8])]) -> Vec<u8> {
     let mut message = Vec::new();

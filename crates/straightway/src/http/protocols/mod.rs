@@ -27,7 +27,7 @@ use super::problem::Problem;
 use super::request_body::RequestBody;
 use crate::config::settings::Protocol;
 
-pub(super) use nx::{answer as answer_nx, only_new};
+pub(super) use nx::{answer as answer_nx, only_new, refusal};
 
 /// Methods that the plain cache answers, as its refusals name them.
 const PLAIN: &str = "GET, HEAD, PUT, DELETE, PURGE";

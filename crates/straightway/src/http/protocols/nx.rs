@@ -11,11 +11,7 @@ use crate::state::NodeState;
 
 /// Has a `PUT` store only a new entry, if this is the protocol of its key. `true`: [`answer`] is to be called with the result.
 pub(in crate::http) fn only_new(node: &NodeState, parts: &mut Parts) -> bool {
-    if node.protocols().is_none() {
-        return false;
-    }
-    let Ok(key) = key::from_target(parts.uri.path(), parts.uri.query()) else { return false };
-    if node.manner(&key).protocol != Some(Protocol::Nx) {
+    if !is_nx(node, parts) {
         return false;
     }
     for name in [IF_MATCH, IF_UNMODIFIED_SINCE] {
@@ -38,6 +34,31 @@ pub(in crate::http) fn answer(
             StatusCode::CONFLICT,
             "the entry is stored already, and stays as it is",
         )),
-        Err(problem) => Err(problem),
+        Err(problem) => readable(problem),
     }
+}
+
+/// The answer to a request that is refused before a handler sees it.
+pub(in crate::http) fn refusal(
+    node: &NodeState,
+    parts: &Parts,
+    problem: Problem,
+) -> Result<Response<Body>, Problem> {
+    if is_nx(node, parts) { readable(problem) } else { Err(problem) }
+}
+
+/// Nx shows the text of a 401 only if its type is exactly `text/plain`.
+fn readable(problem: Problem) -> Result<Response<Body>, Problem> {
+    if problem.status() == StatusCode::UNAUTHORIZED {
+        Ok(problem.into_text_response())
+    } else {
+        Err(problem)
+    }
+}
+
+fn is_nx(node: &NodeState, parts: &Parts) -> bool {
+    node.protocols().is_some_and(|protocols| {
+        key::from_target(parts.uri.path(), parts.uri.query())
+            .is_ok_and(|key| protocols.of(&key).protocol == Some(Protocol::Nx))
+    })
 }
