@@ -52,7 +52,7 @@ async fn respond(
     exchange: &Arc<Exchange>,
     is_first: bool,
     mut parts: Parts,
-    body: RequestBody,
+    mut body: RequestBody,
 ) -> Result<Response<Body>, Problem> {
     // The client of a new connection could not know that the node stops.
     let refused = if !is_first && exchange.node().is_draining() {
@@ -72,6 +72,9 @@ async fn respond(
             match proxied::route(exchange.node(), origins, &parts) {
                 Ok(Some(route)) => {
                     admission::identify_member(exchange, &parts);
+                    if body.may_be_empty() && matches!(parts.method, Method::GET | Method::HEAD) {
+                        Box::pin(look_ahead(exchange, &mut body)).await?;
+                    }
                     // Boxed, so that connections to the node's own objects do not carry the state of a question to an origin.
                     let answer = || proxied::answer(exchange, origins, route, parts, body);
                     return boxed::in_place(answer).await;
@@ -90,6 +93,15 @@ async fn respond(
         (None, &Method::GET | &Method::HEAD) => get::answer(exchange, &mut parts).await,
         _ => change(exchange, parts, body).await,
     }
+}
+
+/// Finds out whether a request has content, within the time limit of uploads. The cache answers only requests without any.
+async fn look_ahead(exchange: &Exchange, body: &mut RequestBody) -> Result<(), Problem> {
+    exchange.enter(Phase::Receiving);
+    let result = body.look_ahead().await;
+    exchange.enter(Phase::Handling);
+    result
+        .map_err(|_| Problem::new(StatusCode::BAD_REQUEST, "the request broke off; send it again"))
 }
 
 /// Counts and logs an answer, and notes when it is complete on this side.

@@ -169,6 +169,7 @@ async fn answer(
     as_in_http1(&mut request);
     let is_head = request.method() == Method::HEAD;
     let mut response = route::handle(exchange.clone(), request).await?;
+    state_length_once(response.headers_mut());
     if is_head {
         leave_out_body(&mut response);
     }
@@ -177,6 +178,22 @@ async fn answer(
         response.headers_mut().remove(name);
     }
     Ok(response.map(|body| StreamBody::new(body, exchange)))
+}
+
+/// Merges repetitions of `Content-Length`, which origins may send (RFC 9110 §8.6) and HTTP/2 clients refuse. Lengths that differ are
+/// removed.
+fn state_length_once(headers: &mut HeaderMap) {
+    let merged = {
+        let lines = headers.get_all(CONTENT_LENGTH).iter();
+        let mut lengths = lines
+            .flat_map(|line| line.as_bytes().split(|byte| *byte == b','))
+            .map(<[u8]>::trim_ascii);
+        let (Some(first), Some(second)) = (lengths.next(), lengths.next()) else { return };
+        let agree = first == second && lengths.all(|length| length == first);
+        HeaderValue::from_bytes(first).ok().filter(|_| agree)
+    };
+    headers.remove(CONTENT_LENGTH);
+    headers.extend(merged.map(|length| (CONTENT_LENGTH, length)));
 }
 
 /// Keeps the length of a body only. hyper does this for answers to `HEAD` in HTTP/1, but not here.

@@ -1,6 +1,11 @@
 //! HTTP/2 frame by frame, for sequences that hyper's client does not send.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test stops at the first surprise")]
+use bytes::Bytes;
+use http::Request;
 use http::uri::{Authority, Scheme};
+use http_body_util::Empty;
+use hyper::client::conn::http2::handshake;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use straightway::config::settings::{OriginAddress, RouteSettings};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -112,5 +117,39 @@ async fn an_upload_that_is_reset_without_an_error_is_not_complete() {
     assert_eq!(node.get("later", "").await.text(), "whole");
     assert_eq!(node.get("k", "").await.text(), "old");
     drop(client);
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_get_that_ends_with_an_empty_frame_has_no_body() {
+    let (node, origin) = start().await;
+    let mut client = Frames::connect(&node).await;
+    client.send(&[head(1, "GET", "/app/k", 0), frame(DATA, END_STREAM, 1, b"")]).await;
+    let (mut server, request) = accept(&origin, "\r\n\r\n").await;
+    assert!(!request.to_lowercase().contains("transfer-encoding"), "{request}");
+    let response = b"HTTP/1.1 200 OK\r\ncache-control: max-age=600\r\ncontent-length: 2\r\n\r\nok";
+    server.write_all(response).await.unwrap();
+    assert_eq!(client.next(DATA, 1).await, b"ok");
+    assert_eq!(node.get("app/k", "").await.text(), "ok", "the origin is not asked again");
+    drop(client);
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_length_that_the_origin_repeats_is_sent_once() {
+    let (node, origin) = start().await;
+    let io = TokioIo::new(TcpStream::connect(node.address()).await.unwrap());
+    let (mut sender, connection) = handshake(TokioExecutor::new(), io).await.unwrap();
+    tokio::spawn(connection);
+    for lengths in ["2\r\ncontent-length: 2", "2, 2"] {
+        let request = Request::post("http://t/app/k").body(Empty::<Bytes>::new()).unwrap();
+        let response = sender.send_request(request);
+        let (mut server, _) = accept(&origin, "\r\n\r\n").await;
+        let head = format!("HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {lengths}");
+        server.write_all(format!("{head}\r\n\r\nok").as_bytes()).await.unwrap();
+        let response = within(response).await.unwrap();
+        assert_eq!(Vec::from_iter(response.headers().get_all("content-length")), ["2"]);
+    }
+    drop(sender);
     node.stop().await;
 }
