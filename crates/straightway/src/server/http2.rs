@@ -29,9 +29,10 @@ use crate::http::route;
 /// Requests on one connection at a time. With the size of send buffers, it bounds the memory that a client can bind by not reading.
 /// Not fewer, because clients send as many before they have read the limit, and the others would be refused.
 const MAX_STREAMS: u32 = 100;
-/// Bytes of request bodies that a client may send ahead, on one stream and on all of them together. An upload moves at most this much
-/// in each round trip.
-const WINDOW_BYTES: u32 = 1024 * 1024;
+/// Bytes of a request body that a client may send ahead. An upload moves at most this much in each round trip.
+const STREAM_WINDOW_BYTES: u32 = 256 * 1024;
+/// The same for all streams together. Each has its full share, so that stalled uploads cannot block another one (RFC 9113 §5.2).
+const CONNECTION_WINDOW_BYTES: u32 = MAX_STREAMS * STREAM_WINDOW_BYTES;
 /// Bytes of one response that wait for the client, beside one piece of its body.
 const SEND_BUFFER_BYTES: usize = 16 * 1024;
 /// Largest request head in bytes, as for HTTP/1.1.
@@ -128,8 +129,8 @@ pub(super) async fn serve(
     };
     let mut serving = Builder::new(Streams(connection))
         .max_concurrent_streams(MAX_STREAMS)
-        .initial_stream_window_size(WINDOW_BYTES)
-        .initial_connection_window_size(WINDOW_BYTES)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_send_buf_size(SEND_BUFFER_BYTES)
         .max_header_list_size(MAX_HEAD_BYTES)
         .serve_connection(io, service);

@@ -16,6 +16,7 @@ const DATA: u8 = 0;
 const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
 const SETTINGS: u8 = 4;
+const WINDOW_UPDATE: u8 = 8;
 const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
 
@@ -151,5 +152,19 @@ async fn a_length_that_the_origin_repeats_is_sent_once() {
         assert_eq!(Vec::from_iter(response.headers().get_all("content-length")), ["2"]);
     }
     drop(sender);
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn the_window_of_the_connection_holds_those_of_all_streams() {
+    let node = TestNode::start().await;
+    let mut client = Frames::connect(&node).await;
+    let settings = client.next(SETTINGS, 0).await;
+    let number = |bytes: &[u8]| u32::from_be_bytes(bytes.try_into().unwrap());
+    let setting = |id| number(&settings.chunks(6).find(|entry| entry[1] == id).unwrap()[2..]);
+    let (streams, stream_window) = (setting(3), setting(4));
+    let window = 65_535 + number(&client.next(WINDOW_UPDATE, 0).await);
+    assert!(window >= streams * stream_window, "{window} for {streams} of {stream_window}");
+    drop(client);
     node.stop().await;
 }
