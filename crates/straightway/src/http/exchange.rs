@@ -251,11 +251,16 @@ impl Exchange {
         is_first
     }
 
+    /// Whether any request has begun on the connection.
+    pub(crate) fn had_request(&self) -> bool {
+        self.started_ns.load(Ordering::Relaxed) != 0
+    }
+
     /// Whether the client has only just connected and has not sent a whole request yet.
     pub(crate) fn is_new(&self) -> bool {
         let now_ms = self.clock_ms.load(Ordering::Relaxed);
         let age_ms = now_ms.saturating_sub(self.since_ms.load(Ordering::Relaxed));
-        self.started_ns.load(Ordering::Relaxed) == 0 && u128::from(age_ms) < NEW.as_millis()
+        !self.had_request() && u128::from(age_ms) < NEW.as_millis()
     }
 
     /// Request extensions that forward an origin's interim responses to the client of this request.

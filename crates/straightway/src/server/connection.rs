@@ -9,7 +9,6 @@ use hyper::service::service_fn;
 
 use super::http2;
 use super::pool::Pool;
-use super::rewound::Rewound;
 use super::socket::{Socket, Transport};
 use crate::counters::Cut;
 use crate::http::exchange::Exchange;
@@ -86,7 +85,7 @@ pub(super) async fn serve<T: Transport>(
     if is_http2 {
         let Parts { io, read_buf: early, .. } = connection.into_parts();
         // Boxed, so that other connections do not carry its state.
-        return Box::pin(http2::serve(pool, Rewound { early, io }, exchange)).await;
+        return Box::pin(http2::serve(pool, io, early, exchange)).await;
     }
     match exchange.take_tunnel() {
         Some(origin) if cut.is_none() => {

@@ -10,17 +10,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use http::header::{CONNECTION, CONTENT_LENGTH, COOKIE, HOST, UPGRADE};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, Uri};
 use http_body::{Body as _, Frame, SizeHint};
 use hyper::body::Incoming;
-use hyper::rt::{Executor, Read, Write};
+use hyper::rt::Executor;
 use hyper::server::conn::http2::Builder;
 use hyper::service::service_fn;
 use parking_lot::Mutex;
 
+use super::http2_closing::{Closing, Probe};
+use super::http2_socket::Http2Socket;
 use super::pool::{Pool, Registration};
+use super::socket::{Socket, Transport};
 use crate::counters::Cut;
 use crate::http::body::{Body, BodyError};
 use crate::http::exchange::{Exchange, Phase};
@@ -106,10 +109,12 @@ impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Streams {
     }
 }
 
-/// Answers requests until the client or a time limit ends the connection, or the node drains.
-pub(super) async fn serve(
+/// Answers requests until the client or a time limit ends the connection, or the node drains. The `early` bytes were read from
+/// the socket already.
+pub(super) async fn serve<T: Transport>(
     pool: &Arc<Pool>,
-    io: impl Read + Write + Unpin,
+    io: Socket<T>,
+    early: Bytes,
     exchange: Arc<Exchange>,
 ) -> Option<Cut> {
     let connection = Arc::new(Connection {
@@ -118,23 +123,24 @@ pub(super) async fn serve(
         open: AtomicUsize::new(0),
         begun: Mutex::new(None),
     });
+    let (unsent, probe) = (Unsent::default(), Arc::<Probe>::default());
     let service = {
-        let connection = connection.clone();
+        let (connection, unsent) = (connection.clone(), &unsent);
         service_fn(move |request| {
             let stream = Stream::begin(&connection);
             let exchange = stream.exchange.clone();
             *connection.begun.lock() = Some(stream);
-            answer(exchange, request)
+            answer(exchange, unsent.clone(), request)
         })
     };
-    let mut serving = Builder::new(Streams(connection))
+    let mut serving = Builder::new(Streams(connection.clone()))
         .max_concurrent_streams(MAX_STREAMS)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_send_buf_size(SEND_BUFFER_BYTES)
         .max_header_list_size(MAX_HEAD_BYTES)
-        .serve_connection(io, service);
-    let mut draining = false;
+        .serve_connection(Http2Socket { early, io, probe: probe.clone() }, service);
+    let mut closing = None;
     // The task's waker stays the same for its whole life.
     let mut registered = false;
     let cut = poll_fn(|cx| {
@@ -142,20 +148,32 @@ pub(super) async fn serve(
             exchange.register(cx.waker());
             registered = true;
         }
-        if let Some(cut) = exchange.cut() {
-            return Poll::Ready(Some(cut));
+        let cut = exchange.cut();
+        if matches!(cut, Some(Cut::Stalled | Cut::Revoked)) {
+            return Poll::Ready(cut);
         }
         // A client that has just connected gets an answer to its first request.
-        if !draining && exchange.node().is_draining() && !exchange.is_new() {
-            draining = true;
+        let is_ending = cut.is_some() || exchange.node().is_draining() && !exchange.is_new();
+        if is_ending && closing.is_none() {
+            closing = Some(Closing::begin());
             Pin::new(&mut serving).graceful_shutdown();
         }
-        Pin::new(&mut serving).poll(cx).map(|result| {
+        let is_used = || connection.open.load(Ordering::Relaxed) > 0;
+        let unused = closing.as_mut().and_then(|closing| closing.poll_unused(cx, is_used()));
+        if unused.is_some() {
+            probe.ask();
+        }
+        if let Poll::Ready(result) = Pin::new(&mut serving).poll(cx) {
             if let Err(error) = result {
                 tracing::debug!(%error, "an HTTP/2 connection ended early");
             }
-            None
-        })
+            return Poll::Ready(cut);
+        }
+        let Some(unused) = unused.filter(|_| !is_used()) else { return Poll::Pending };
+        let has_delivered = !exchange.had_request() || !unsent.exist() && probe.has_delivered();
+        // The sweep no longer watches a connection that it has cut.
+        let is_stuck = cut.is_some() && unused >= exchange.node().limits().send_timeout;
+        if has_delivered || is_stuck { Poll::Ready(cut) } else { Poll::Pending }
     })
     .await;
     // Its streams count the unanswered requests.
@@ -165,6 +183,7 @@ pub(super) async fn serve(
 
 async fn answer(
     exchange: Arc<Exchange>,
+    unsent: Unsent,
     mut request: Request<Incoming>,
 ) -> Result<Response<StreamBody>, Infallible> {
     as_in_http1(&mut request);
@@ -178,7 +197,7 @@ async fn answer(
     for name in [CONNECTION, UPGRADE] {
         response.headers_mut().remove(name);
     }
-    Ok(response.map(|body| StreamBody::new(body, exchange)))
+    Ok(response.map(|body| StreamBody::new(body, exchange, unsent)))
 }
 
 /// Merges repetitions of `Content-Length`, which origins may send (RFC 9110 §8.6) and HTTP/2 clients refuse. Lengths that differ are
@@ -228,17 +247,49 @@ fn join_cookies(headers: &mut HeaderMap) {
     }
 }
 
+/// Counts, by its clones, the responses of a connection that are not written completely. hyper keeps the last pieces of a body after
+/// the task of its stream has ended.
+#[derive(Clone, Default)]
+struct Unsent(Arc<()>);
+
+impl Unsent {
+    fn exist(&self) -> bool {
+        Arc::strong_count(&self.0) > 1
+    }
+}
+
+/// A piece of a body, which counts as unsent until hyper drops it.
+struct Piece {
+    bytes: Bytes,
+    _unsent: Unsent,
+}
+
+impl Buf for Piece {
+    fn remaining(&self) -> usize {
+        self.bytes.len()
+    }
+
+    fn chunk(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    fn advance(&mut self, count: usize) {
+        self.bytes.advance(count);
+    }
+}
+
 /// The body of an answer. It tells the stream's record what the client takes.
 struct StreamBody {
     body: Body,
     exchange: Arc<Exchange>,
+    unsent: Unsent,
     /// Bytes that were handed over last.
     given: usize,
 }
 
 impl StreamBody {
-    fn new(body: Body, exchange: Arc<Exchange>) -> Self {
-        let mut this = Self { body, exchange, given: 0 };
+    fn new(body: Body, exchange: Arc<Exchange>, unsent: Unsent) -> Self {
+        let mut this = Self { body, exchange, unsent, given: 0 };
         if this.body.is_end_stream() {
             this.finish();
         }
@@ -255,13 +306,13 @@ impl StreamBody {
 }
 
 impl http_body::Body for StreamBody {
-    type Data = Bytes;
+    type Data = Piece;
     type Error = BodyError;
 
     fn poll_frame(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+    ) -> Poll<Option<Result<Frame<Piece>, BodyError>>> {
         let this = self.get_mut();
         // hyper asks for the next piece once the client's window has room.
         this.exchange.sent(std::mem::take(&mut this.given), 0);
@@ -278,7 +329,8 @@ impl http_body::Body for StreamBody {
             Some(Err(_)) => {}
             None => this.finish(),
         }
-        Poll::Ready(frame)
+        let piece = |bytes| Piece { bytes, _unsent: this.unsent.clone() };
+        Poll::Ready(frame.map(|frame| Ok(frame?.map_data(piece))))
     }
 
     fn is_end_stream(&self) -> bool {

@@ -5,12 +5,13 @@
 mod connection;
 pub(crate) mod drain;
 mod http2;
+mod http2_closing;
+mod http2_socket;
 pub(crate) mod inherited;
 pub(crate) mod listen;
 mod pace;
 mod pool;
 mod proxy_protocol;
-mod rewound;
 mod socket;
 pub mod tls;
 pub(crate) mod worker;

@@ -24,6 +24,7 @@ use std::time::{Duration, Instant};
 use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_util::rt::TokioIo;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::net::sockopt;
 use straightway_cache::ReadPath;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
@@ -79,6 +80,21 @@ impl<T: Transport> Socket<T> {
     pub(crate) fn new(transport: T, exchange: Arc<Exchange>) -> Self {
         let pace = Pace::of(&exchange);
         Self { io: TokioIo::new(transport), exchange, reading: None, pace }
+    }
+
+    /// Whether the kernel's send queue is empty, except for a few KiB. A socket with the smallest send buffer is writable only then.
+    /// This switches off the automatic sizing of the buffer, so it is for connections that are about to close.
+    pub(super) fn has_delivered(&self) -> bool {
+        let tcp = self.io.inner().tcp();
+        let Ok(size) = sockopt::socket_send_buffer_size(tcp) else { return true };
+        let mut socket = [PollFd::new(tcp, PollFlags::OUT)];
+        let writable = sockopt::set_socket_send_buffer_size(tcp, 1)
+            .and_then(|()| poll(&mut socket, Some(&Timespec::default())));
+        // Linux doubles the size that is set.
+        if let Err(error) = sockopt::set_socket_send_buffer_size(tcp, size / 2) {
+            tracing::debug!(%error, "a send buffer stays small");
+        }
+        writable != Ok(0)
     }
 
     /// Sends slices, at most 256 KiB of the cache file at a time. Pages that are not in memory are read and sent by a thread
@@ -265,7 +281,7 @@ impl<T: Transport> Drop for Socket<T> {
         // A client that does not read leaves megabytes in the kernel; a reset gives them back at once.
         if matches!(self.exchange.cut(), Some(Cut::Stalled | Cut::Revoked))
             && let Err(error) =
-                rustix::net::sockopt::set_socket_linger(self.io.inner().tcp(), Some(Duration::ZERO))
+                sockopt::set_socket_linger(self.io.inner().tcp(), Some(Duration::ZERO))
         {
             tracing::debug!(%error, "a stuck connection could not be reset");
         }

@@ -1,5 +1,7 @@
 //! HTTP/2 frame by frame, for sequences that hyper's client does not send.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test stops at the first surprise")]
+use std::time::Duration;
+
 use bytes::Bytes;
 use http::Request;
 use http::uri::{Authority, Scheme};
@@ -16,6 +18,7 @@ const DATA: u8 = 0;
 const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
 const SETTINGS: u8 = 4;
+const GOAWAY: u8 = 7;
 const WINDOW_UPDATE: u8 = 8;
 const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
@@ -167,4 +170,39 @@ async fn the_window_of_the_connection_holds_those_of_all_streams() {
     assert!(window >= streams * stream_window, "{window} for {streams} of {stream_window}");
     drop(client);
     node.stop().await;
+}
+
+#[tokio::test]
+async fn an_idle_connection_gets_goaway_before_it_is_closed() {
+    let node =
+        TestNode::start_with(|settings| settings.idle_timeout = Duration::from_millis(100)).await;
+    let mut client = Frames::connect(&node).await;
+    client.send(&[head(1, "GET", "/healthz", END_STREAM)]).await;
+    assert_eq!(client.next(GOAWAY, 0).await[4..], [0; 4], "without an error");
+    within(client.0.read_to_end(&mut Vec::new())).await.unwrap();
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_stop_waits_for_the_end_of_a_response_but_not_for_an_idle_client() {
+    let node = TestNode::start_with(|settings| {
+        (settings.drain_timeout, settings.idle_timeout) =
+            (Duration::from_hours(1), Duration::from_hours(1));
+    })
+    .await;
+    node.put("k", b"ab").await;
+    let (mut idle, mut slow) = (Frames::connect(&node).await, Frames::connect(&node).await);
+    // The window of each stream is one byte.
+    slow.send(&[frame(SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 1]), head(1, "GET", "/k", END_STREAM)])
+        .await;
+    assert_eq!(slow.next(DATA, 1).await, b"a");
+    idle.send(&[head(1, "GET", "/k", END_STREAM)]).await;
+    assert_eq!(idle.next(DATA, 1).await, b"ab");
+    let (inner, _dir) = node.into_node();
+    let stopping = tokio::spawn(inner.stop());
+    idle.next(GOAWAY, 0).await;
+    within(idle.0.read_to_end(&mut Vec::new())).await.unwrap();
+    slow.send(&[frame(WINDOW_UPDATE, 0, 1, &[0, 0, 0, 1])]).await;
+    assert_eq!(slow.next(DATA, 1).await, b"b");
+    within(stopping).await.unwrap().unwrap();
 }

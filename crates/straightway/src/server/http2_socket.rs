@@ -1,18 +1,23 @@
-//! A connection whose first bytes have been read already.
+//! The socket of an HTTP/2 connection, whose first bytes may have been read already.
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 
 use bytes::{Buf as _, Bytes};
 use hyper::rt::{Read, ReadBufCursor, Write};
 
-/// Gives these bytes first, and then those of the connection.
-pub(super) struct Rewound<T> {
+use super::http2_closing::Probe;
+use super::socket::{Socket, Transport};
+
+/// Gives the `early` bytes first, and then those of the connection.
+pub(super) struct Http2Socket<T: Transport> {
     pub(super) early: Bytes,
-    pub(super) io: T,
+    pub(super) io: Socket<T>,
+    pub(super) probe: Arc<Probe>,
 }
 
-impl<T: Read + Unpin> Read for Rewound<T> {
+impl<T: Transport> Read for Http2Socket<T> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -28,7 +33,7 @@ impl<T: Read + Unpin> Read for Rewound<T> {
     }
 }
 
-impl<T: Write + Unpin> Write for Rewound<T> {
+impl<T: Transport> Write for Http2Socket<T> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -38,7 +43,9 @@ impl<T: Write + Unpin> Write for Rewound<T> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_flush(cx)
+        ready!(Pin::new(&mut self.io).poll_flush(cx))?;
+        self.probe.answer(|| self.io.has_delivered());
+        Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -1,0 +1,70 @@
+//! When an HTTP/2 connection is closed after its GOAWAY.
+//!
+//! hyper waits for the answer to a PING, which a client with a pool of idle connections does not send. RFC 9113 §6.8 asks only for time
+//! for the requests that are on their way. The node therefore closes a connection once it is unused and its responses were delivered.
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Context;
+use std::time::Duration;
+
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
+
+/// The time between two checks of a connection.
+const PERIOD: Duration = Duration::from_millis(500);
+/// How long a connection stays open for requests that the client sent before it read the GOAWAY.
+const GRACE: Duration = Duration::from_secs(1);
+
+/// A question to a socket that hyper owns: whether all bytes have reached the client. The socket answers when hyper flushes it, so
+/// there is no answer while hyper has bytes left to write.
+#[derive(Debug, Default)]
+pub(super) struct Probe {
+    is_asked: AtomicBool,
+    has_delivered: AtomicBool,
+}
+
+impl Probe {
+    /// Asks the question, and forgets the last answer.
+    pub(super) fn ask(&self) {
+        self.has_delivered.store(false, Ordering::Relaxed);
+        self.is_asked.store(true, Ordering::Relaxed);
+    }
+
+    /// Answers the question if it is asked.
+    pub(super) fn answer(&self, has_delivered: impl FnOnce() -> bool) {
+        if self.is_asked.load(Ordering::Relaxed) {
+            self.is_asked.store(false, Ordering::Relaxed);
+            self.has_delivered.store(has_delivered(), Ordering::Relaxed);
+        }
+    }
+
+    /// The answer since the last question; `false` if there is none.
+    pub(super) fn has_delivered(&self) -> bool {
+        self.has_delivered.load(Ordering::Relaxed)
+    }
+}
+
+/// The timer of a connection that has sent GOAWAY.
+pub(super) struct Closing {
+    checks: Interval,
+    unused: Duration,
+}
+
+impl Closing {
+    pub(super) fn begin() -> Self {
+        let mut checks = interval_at(Instant::now() + PERIOD, PERIOD);
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        Self { checks, unused: Duration::ZERO }
+    }
+
+    /// How long no stream has been open, if a check is due and the time of grace is over.
+    pub(super) fn poll_unused(&mut self, cx: &mut Context<'_>, is_used: bool) -> Option<Duration> {
+        let mut is_due = false;
+        while self.checks.poll_tick(cx).is_ready() {
+            is_due = true;
+            self.unused += PERIOD;
+        }
+        if is_used {
+            self.unused = Duration::ZERO;
+        }
+        (is_due && self.unused >= GRACE).then_some(self.unused)
+    }
+}
