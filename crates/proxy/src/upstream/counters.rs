@@ -160,6 +160,7 @@ pub struct OriginStats {
 
 impl OriginStats {
     /// The increase of the counters since an earlier snapshot.
+    #[must_use]
     pub fn since(&self, earlier: &Self) -> Self {
         let mut grown = self.clone();
         grown.requests = grown.requests.saturating_sub(earlier.requests);
