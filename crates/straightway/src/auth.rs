@@ -12,7 +12,8 @@ use parking_lot::RwLock;
 use sha2::{Digest, Sha256};
 
 use self::paths::Paths;
-use crate::config::settings::{MoreSettings, NodeSettings, TokenAccess};
+use crate::config::groups::Access;
+use crate::config::settings::TokenAccess;
 
 /// The tokens of a node.
 #[derive(Debug)]
@@ -63,14 +64,14 @@ pub(crate) enum Refused {
 
 impl Tokens {
     /// The tokens that the settings name.
-    pub(crate) fn new(settings: &NodeSettings, more: &MoreSettings) -> Self {
-        let rules = Rules::new(settings, more);
+    pub(crate) fn new(settings: &Access) -> Self {
+        let rules = Rules::new(settings);
         Self { guard_reads: AtomicBool::new(rules.guard_reads()), rules: RwLock::new(rules) }
     }
 
     /// Replaces all tokens and the list of private paths by those of the settings.
-    pub(crate) fn replace(&self, settings: &NodeSettings, more: &MoreSettings) {
-        let rules = Rules::new(settings, more);
+    pub(crate) fn replace(&self, settings: &Access) {
+        let rules = Rules::new(settings);
         let mut current = self.rules.write();
         self.guard_reads.store(rules.guard_reads(), Ordering::Relaxed);
         *current = rules;
@@ -114,18 +115,15 @@ impl Tokens {
 }
 
 impl Rules {
-    fn new(settings: &NodeSettings, more: &MoreSettings) -> Self {
-        let own = settings.token.iter().map(|secret| Token {
-            digest: digest(secret.expose().as_bytes()),
-            access: TokenAccess::Admin,
-            paths: None,
-        });
-        let others = more.tokens.iter().map(|token| Token {
+    fn new(settings: &Access) -> Self {
+        // `insecure` only decides whether settings are accepted.
+        let Access { tokens, private, insecure: _ } = settings;
+        let tokens = tokens.iter().map(|token| Token {
             digest: digest(token.secret.expose().as_bytes()),
             access: token.access,
             paths: (!token.paths.is_empty()).then(|| Paths::new(&token.paths)),
         });
-        Self { tokens: own.chain(others).collect(), private: Paths::new(&more.private) }
+        Self { tokens: tokens.collect(), private: Paths::new(private) }
     }
 
     fn guard_reads(&self) -> bool {
@@ -207,16 +205,16 @@ mod tests {
             token.paths.extend(path.parse());
             token
         };
-        let settings = NodeSettings { token: Some(Secret::new("s3cret")), ..Default::default() };
-        let mut more = MoreSettings::default();
-        more.private.extend("/a/".parse());
-        more.tokens = vec![
+        let mut settings = Access::default();
+        settings.private.extend("/a/".parse());
+        settings.tokens = vec![
+            token("s3cret", "", TokenAccess::Admin),
             token("reader", "", TokenAccess::Read),
             token("ci", "/a/", TokenAccess::Write),
             token("both", "/a/", TokenAccess::Read),
             token("both", "/b/", TokenAccess::Write),
         ];
-        Tokens::new(&settings, &more)
+        Tokens::new(&settings)
     }
 
     #[test]
@@ -294,7 +292,7 @@ mod tests {
 
     #[test]
     fn without_tokens_everything_is_allowed() {
-        let tokens = Tokens::new(&NodeSettings::default(), &MoreSettings::default());
+        let tokens = Tokens::new(&Access::default());
         assert!(!tokens.exist() && !tokens.guard_reads());
         for act in [Act::Read("/a"), Act::Write("/a"), Act::List("/"), Act::Purge, Act::Manage] {
             assert_eq!(tokens.judge(&HeaderMap::new(), act), Ok(()));

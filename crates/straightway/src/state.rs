@@ -15,6 +15,7 @@ use straightway_cluster::Cluster;
 
 use crate::access_log::AccessLogger;
 use crate::auth::Tokens;
+use crate::config::groups::{Limits, Listeners, Requests, Routing, Settings};
 use crate::config::settings::{MoreSettings, NodeSettings, RouteSettings};
 use crate::counters::{HttpStats, ServedStats, Shard};
 use crate::feed::Feed;
@@ -43,7 +44,8 @@ pub struct NodeState {
     limits: ArcSwap<Limits>,
     /// Connections that the data listeners may have open.
     pub(crate) slots: Slots,
-    pub(crate) more: MoreSettings,
+    pub(crate) listeners: Listeners,
+    pub(crate) requests: Requests,
     /// Objects up to this many bytes are verified and in memory when the cache has opened them.
     pub(crate) verify_ahead: u64,
     /// Handles requests for objects.
@@ -69,78 +71,38 @@ pub struct NodeState {
 /// The components from which a node is built.
 pub(crate) struct Parts {
     pub(crate) cache: RawDiskCache,
-    pub(crate) cache_path: PathBuf,
     pub(crate) url: String,
     pub(crate) cluster: Option<Cluster>,
-    pub(crate) tokens: Tokens,
     pub(crate) feed: Feed,
     pub(crate) access: AccessLogger,
-    pub(crate) default_ttl: Duration,
-    pub(crate) origins: Vec<String>,
-    pub(crate) more: MoreSettings,
     /// Which certificates of origins are trusted.
     pub(crate) tls: Arc<rustls::ClientConfig>,
     pub(crate) reloads: Reloads,
 }
 
-/// How long each state of a connection may last, and how many connections there may be.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Limits {
-    pub(crate) header_timeout: Duration,
-    pub(crate) idle_timeout: Duration,
-    pub(crate) send_timeout: Duration,
-    pub(crate) drain_timeout: Duration,
-    pub(crate) max_connections: usize,
-}
-
-impl Limits {
-    /// The limits from the settings.
-    pub(crate) fn of(settings: &NodeSettings) -> Self {
-        Self {
-            header_timeout: settings.header_timeout,
-            idle_timeout: settings.idle_timeout,
-            send_timeout: settings.send_timeout,
-            drain_timeout: settings.drain_timeout,
-            max_connections: settings.max_connections,
-        }
-    }
-}
-
 impl NodeState {
     /// State for a node of `workers` network threads.
-    pub(crate) fn new(parts: Parts, limits: Limits, verify_ahead: u64, workers: usize) -> Self {
-        let Parts {
-            cache,
-            cache_path,
-            url,
-            cluster,
-            tokens,
-            feed,
-            access,
-            default_ttl,
-            origins,
-            more,
-            tls,
-            reloads,
-        } = parts;
-        let default_ttl = (!default_ttl.is_zero()).then_some(default_ttl);
+    pub(crate) fn new(parts: Parts, settings: Settings, workers: usize) -> Self {
+        let Parts { cache, url, cluster, feed, access, tls, reloads } = parts;
+        let Settings { listeners, requests, storage, live, .. } = settings;
+        let default_ttl = (!storage.ttl.is_zero()).then_some(storage.ttl);
         let objects = Objects::new(&cache, cluster.as_ref(), default_ttl);
-        let routes = more.routes.clone();
         let node = Self {
             cache,
-            cache_path,
+            cache_path: storage.path,
             url,
             cluster,
-            tokens,
+            tokens: Tokens::new(&live.access),
             feed,
             access,
-            has_pages: AtomicBool::new(!origins.is_empty()),
-            pages: ArcSwap::from_pointee(origins),
-            limits: ArcSwap::from_pointee(limits),
-            slots: Slots::new(limits.max_connections),
-            rates: Rates::new(&more.client_limits),
-            more,
-            verify_ahead,
+            has_pages: AtomicBool::new(!live.pages.is_empty()),
+            pages: ArcSwap::from_pointee(live.pages),
+            limits: ArcSwap::from_pointee(live.limits),
+            slots: Slots::new(live.limits.max_connections),
+            rates: Rates::new(&requests.client_limits),
+            listeners,
+            requests,
+            verify_ahead: storage.verify_ahead,
             objects,
             protocols: ArcSwapOption::empty(),
             has_protocols: AtomicBool::new(false),
@@ -152,8 +114,8 @@ impl NodeState {
             started: Instant::now(),
             boundary: Boundary::new(),
         };
-        node.set_protocols(&node.more);
-        node.set_routes(routes, &tls);
+        node.set_protocols(&live.routing);
+        node.set_routes(live.routing.routes, &tls);
         node
     }
 
@@ -174,8 +136,8 @@ impl NodeState {
     }
 
     /// Answers requests for the node's own objects as these settings say.
-    pub(crate) fn set_protocols(&self, settings: &MoreSettings) {
-        let protocols = Protocols::new(settings).map(Arc::new);
+    pub(crate) fn set_protocols(&self, routing: &Routing) {
+        let protocols = Protocols::new(routing).map(Arc::new);
         let has_protocols = protocols.is_some();
         self.protocols.store(protocols);
         self.has_protocols.store(has_protocols, Ordering::Release);
@@ -215,7 +177,7 @@ impl NodeState {
 
     /// Replaces all tokens and the list of private paths by those of the settings. Requests that were admitted go on.
     pub fn swap_tokens(&self, settings: &NodeSettings, more: &MoreSettings) {
-        self.tokens.replace(settings, more);
+        self.tokens.replace(&Settings::new(settings.clone(), more.clone()).live.access);
     }
 
     /// The limits in force.

@@ -47,12 +47,12 @@ impl Serve {
             print_line(text.trim_end())?;
             return Ok(());
         }
-        let tracing = log_to_stderr(loaded.more.json_log);
+        let tracing = log_to_stderr(loaded.settings.events.json_log);
         for doubt in &loaded.findings {
             tracing::warn!("{}:{doubt}", loaded.path.display());
         }
         if !sources.more.origin.is_empty() {
-            warn_of_origin(&loaded.more.routes);
+            warn_of_origin(&loaded.settings.live.routing.routes);
         }
         // If the file alone is the cause, its findings have the warning.
         if let Some(why) = loaded.more_options.idle_host_header()
@@ -62,7 +62,7 @@ impl Serve {
         }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let mut told = Ok(());
-        let cache_file = loaded.settings.cache.clone();
+        let cache_file = loaded.settings.storage.path.clone();
         let size_before = file_len(&cache_file);
         let ended = runtime.block_on(node::run_from(loaded, sources, inherited, |ready| {
             let size = (size_before, file_len(&cache_file));

@@ -2,8 +2,8 @@
 use std::path::PathBuf;
 
 use super::file::{ConfigFile, Finding};
+use super::groups::Settings;
 use super::options::{ConfigError, MoreOptions, ServeOptions};
-use super::settings::{MoreSettings, NodeSettings};
 
 /// Flags and variables as typed, and the configuration file.
 #[derive(Debug, Clone, Default)]
@@ -19,8 +19,7 @@ pub(crate) struct Sources {
 /// Settings that were read and checked.
 #[derive(Debug)]
 pub(crate) struct Loaded {
-    pub(crate) settings: NodeSettings,
-    pub(crate) more: MoreSettings,
+    pub(crate) settings: Settings,
     /// The same as text.
     pub(crate) options: ServeOptions,
     /// Further settings as text.
@@ -44,10 +43,11 @@ impl Sources {
         let ConfigFile { path, options, more, findings, .. } = file;
         let (options, more_options) =
             (self.options.clone().over(options), self.more.clone().over(more));
-        let settings = options.settings()?;
+        let node = options.settings()?;
         let mut more = more_options.settings()?;
         more.keep_size = options.size.is_none();
-        Ok(Loaded { settings, more, options, more_options, path, findings })
+        let settings = Settings::new(node, more);
+        Ok(Loaded { settings, options, more_options, path, findings })
     }
 }
 

@@ -20,7 +20,7 @@ use straightway_proxy::FROM_MEMBER;
 /// This is the first step for every request. Rights to change objects are checked by the handlers of the methods.
 pub(super) fn examine(exchange: &Arc<Exchange>, parts: &Parts) -> Option<Problem> {
     let node = exchange.node();
-    let has_proxies = !node.more.trust_proxy.is_empty();
+    let has_proxies = !node.requests.trust_proxy.is_empty();
     if !has_proxies && node.rates.is_none() && !node.tokens.guard_reads() {
         return None;
     }
@@ -34,7 +34,7 @@ pub(super) fn examine(exchange: &Arc<Exchange>, parts: &Parts) -> Option<Problem
 /// step of its own so that plain hits do not pay for it.
 pub(super) fn identify_member(exchange: &Exchange, parts: &Parts) {
     let node = exchange.node();
-    if node.cluster().is_some() && node.more.trust_proxy.is_empty() && node.rates.is_none() {
+    if node.cluster().is_some() && node.requests.trust_proxy.is_empty() && node.rates.is_none() {
         identify(exchange, parts);
     }
 }
@@ -42,7 +42,7 @@ pub(super) fn identify_member(exchange: &Exchange, parts: &Parts) {
 /// Notes the client of the request.
 fn identify(exchange: &Exchange, parts: &Parts) {
     let (node, headers) = (exchange.node(), &parts.headers);
-    let proxies = &node.more.trust_proxy;
+    let proxies = &node.requests.trust_proxy;
     let Some(peer) = exchange.client.connected() else { return };
     let is_member = is_member(headers, node.cluster());
     let client = if is_member {

@@ -63,7 +63,7 @@ fn is_foreign_page(node: &NodeState, headers: &HeaderMap) -> bool {
     let Ok(origin) = origin.to_str() else { return true };
     let named = headers.get(HOST).and_then(|named| named.to_str().ok());
     let is_own = host::is_own(origin, named)
-        && named.is_some_and(|named| host::is_trusted(named, &node.more.hosts));
+        && named.is_some_and(|named| host::is_trusted(named, &node.requests.hosts));
     let is_listed = |page: &String| page != "*" && page == origin;
     !is_own && !node.pages().is_some_and(|pages| pages.iter().any(is_listed))
 }

@@ -55,7 +55,7 @@ pub(super) fn route(
     // Others are for the node's own objects.
     let route = route.filter(|route| !route.settings.origins.is_empty());
     let is_open = route.is_some_and(|route| route.settings.host.is_none());
-    if is_open && !host::is_served(&parts.uri, &node.more.hosts) {
+    if is_open && !host::is_served(&parts.uri, &node.requests.hosts) {
         return Err(host::misdirected());
     }
     Ok(route.cloned())

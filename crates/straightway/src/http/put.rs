@@ -57,7 +57,7 @@ async fn store(
     authorize(exchange.node(), headers, Act::Write(parts.uri.path()))?;
     let key = key::from_target(parts.uri.path(), parts.uri.query())?;
     let len = upload.body.size_hint().exact();
-    let described = Described::by(headers, &exchange.node().more)?;
+    let described = Described::by(headers, &exchange.node().requests)?;
     let Described { content_type, ttl, tags, fields, announced } = described;
     let options = ObjectOptions { len, content_type, ttl, tags, fields };
     let mut storing = exchange.node().objects.store(&key, options, Condition::of(headers)).await?;

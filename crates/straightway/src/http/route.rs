@@ -136,7 +136,7 @@ fn refuse(exchange: &Exchange, parts: &Parts) -> Option<Problem> {
     if !host::names_one(parts) {
         return Some(Problem::new(StatusCode::BAD_REQUEST, "send one Host header"));
     }
-    let is_served = host::is_served(&parts.uri, &exchange.node().more.hosts);
+    let is_served = host::is_served(&parts.uri, &exchange.node().requests.hosts);
     (!is_served).then(host::misdirected)
 }
 

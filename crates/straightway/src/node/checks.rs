@@ -4,7 +4,7 @@ use std::error::Error;
 use straightway_cache::RawDiskCache;
 
 use crate::config::file::ConfigFile;
-use crate::config::settings::{MoreSettings, NodeSettings};
+use crate::config::groups::{Access, Listeners, Settings};
 use crate::server::is_loopback;
 use crate::server::tls::Renewed;
 
@@ -12,22 +12,23 @@ use super::error::NodeError;
 
 /// Adds the faults that a start with this file would meet. Opens neither the cache nor a listener.
 pub(crate) fn check_start(file: &mut ConfigFile) {
-    let (Ok(settings), Ok(more)) = (file.options.settings(), file.more.settings()) else { return };
-    let cache = || RawDiskCache::builder(&settings.cache).block_size(settings.block_size);
+    let (Ok(node), Ok(more)) = (file.options.settings(), file.more.settings()) else { return };
+    let Settings { listeners, storage, live, .. } = Settings::new(node, more);
+    let cache = || RawDiskCache::builder(&storage.path).block_size(storage.block_size);
     if let Err(error) = cache().check() {
         file.add_finding("block_size", error.to_string(), false);
-    } else if let Err(error) = cache().size(settings.size).check() {
+    } else if let Some(Err(error)) = storage.size.map(|size| cache().size(size).check()) {
         file.add_finding("size", error.to_string(), false);
     }
-    if let Some(Err(error)) = settings.tls.as_ref().map(Renewed::read) {
+    if let Some(Err(error)) = live.certificate.as_ref().map(Renewed::read) {
         let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
         file.add_finding("tls_cert", format!("{error}{cause}"), false);
     }
-    let Err(error) = check_exposure(&settings, &more) else { return };
+    let Err(error) = check_exposure(&listeners, &live.access) else { return };
     let setting = match error {
         NodeError::Unreadable => "private",
-        NodeError::Unprotected { address } if address == settings.admin => "admin",
-        NodeError::Unprotected { address } if settings.listen.contains(&address) => "listen",
+        NodeError::Unprotected { address } if address == listeners.admin => "admin",
+        NodeError::Unprotected { address } if listeners.data.contains(&address) => "listen",
         NodeError::Unprotected { .. } => "listen_plain",
         _ if file.more.read_token_file.is_some() => "read_token_file",
         // A needless `[[token]]` has its warning already.
@@ -37,28 +38,19 @@ pub(crate) fn check_start(file: &mut ConfigFile) {
     file.add_finding(setting, error.to_string(), true);
 }
 
-/// The origins of pages that may talk to the node.
-pub(super) fn pages(settings: &NodeSettings, more: &MoreSettings) -> Vec<String> {
-    // `--origins *` has never allowed anything.
-    let older = settings.origins.iter().filter(|page| *page != "*");
-    older.chain(&more.allow_origins).cloned().collect()
-}
-
-pub(super) fn check_exposure(
-    settings: &NodeSettings,
-    more: &MoreSettings,
-) -> Result<(), NodeError> {
-    let has_token = settings.token.is_some() || !more.tokens.is_empty();
-    if !has_token && !more.private.is_empty() {
+/// Refuses tokens and private paths that do not fit together, and listeners beyond loopback that no token protects.
+pub(super) fn check_exposure(listeners: &Listeners, access: &Access) -> Result<(), NodeError> {
+    let has_token = !access.tokens.is_empty();
+    if !has_token && !access.private.is_empty() {
         return Err(NodeError::Unreadable);
     }
-    if more.tokens.iter().any(|token| token.is_needless(&more.private)) {
+    if access.tokens.iter().any(|token| token.is_needless(&access.private)) {
         return Err(NodeError::NeedlessToken);
     }
-    if settings.insecure || has_token {
+    if access.insecure || has_token {
         return Ok(());
     }
-    let mut addresses = settings.listen.iter().chain(&more.listen_plain).chain([&settings.admin]);
+    let mut addresses = listeners.data.iter().chain(&listeners.plain).chain([&listeners.admin]);
     match addresses.find(|address| !is_loopback(address)) {
         Some(address) => Err(NodeError::Unprotected { address: *address }),
         None => Ok(()),

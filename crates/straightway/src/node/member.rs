@@ -11,7 +11,8 @@ use tokio::runtime::Runtime;
 
 use super::error::NodeError;
 use super::names::{host_name, url};
-use crate::config::settings::{ClusterSettings, NodeSettings};
+use crate::config::groups::Settings;
+use crate::config::settings::ClusterSettings;
 use crate::objects::cluster::{CacheStore, ClusterObserver, import, sweep};
 use straightway_proxy::purge_all_responses;
 
@@ -66,18 +67,18 @@ fn cluster_runtime() -> Result<ClusterRuntime, NodeError> {
 }
 
 pub(super) fn cluster_config(
-    settings: &NodeSettings,
+    settings: &Settings,
     cluster: &ClusterSettings,
     data: &[SocketAddr],
     tls: bool,
 ) -> ClusterConfig {
     ClusterConfig {
-        data_dir: settings.data_dir.clone(),
+        data_dir: settings.storage.data_dir.clone(),
         start: cluster.start.clone(),
         listen: cluster.listen,
         advertise: cluster.advertise.clone(),
         discover: cluster.discover,
-        name: settings.node_name.clone().unwrap_or_else(host_name),
+        name: settings.events.node_name.clone().unwrap_or_else(host_name),
         http: url(data, tls),
         copies: cluster.copies,
         repair_after: cluster.repair_after,

@@ -3,20 +3,19 @@
 //! Everything is read and checked before anything changes, so that a fault keeps the old settings as a whole. No connection is closed.
 use std::collections::BTreeSet;
 use std::error::Error;
-use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 
-use super::checks::{check_exposure, pages};
+use super::checks::check_exposure;
+use crate::config::groups::{Listeners, Live};
 use crate::config::options;
-use crate::config::settings::{MoreSettings, NodeSettings};
-use crate::config::sources::{Loaded, Sources};
+use crate::config::sources::Sources;
 use crate::server::tls::{Certificate, Renewed};
+use crate::state::NodeState;
 use crate::state::reload::{Outcome, ReloadError, Reloaded};
-use crate::state::{Limits, NodeState};
 use straightway_proxy::tls_config;
 
 /// How often the files of the certificate are looked at.
@@ -37,15 +36,12 @@ struct Reader {
     sources: Option<Sources>,
     certificate: Option<Arc<Certificate>>,
     /// The addresses on which the node listens. They do not change, even if the settings do.
-    admin: SocketAddr,
-    data: Vec<SocketAddr>,
-    plain: Vec<SocketAddr>,
+    listeners: Listeners,
 }
 
 /// Settings that were read and checked, and are not in force yet.
 struct Checked {
-    settings: NodeSettings,
-    more: MoreSettings,
+    live: Live,
     text: toml::Table,
     renewed: Option<Renewed>,
     /// For connections to origins.
@@ -67,14 +63,12 @@ impl Reader {
             tracing::warn!("{}:{doubt}", loaded.path.display());
         }
         let text = loaded.text();
-        let Loaded { mut settings, mut more, .. } = loaded;
-        (settings.listen, settings.admin) = (self.data.clone(), self.admin);
-        more.listen_plain.clone_from(&self.plain);
-        check_exposure(&settings, &more)?;
-        let paths = settings.tls.as_ref().filter(|_| self.certificate.is_some());
+        let live = loaded.settings.live;
+        check_exposure(&self.listeners, &live.access)?;
+        let paths = live.certificate.as_ref().filter(|_| self.certificate.is_some());
         let renewed = paths.map(Renewed::read).transpose()?;
-        let tls = tls_config(&more.routes, is_member && self.certificate.is_some())?;
-        Ok(Some(Checked { settings, more, text, renewed, tls }))
+        let tls = tls_config(&live.routing.routes, is_member && self.certificate.is_some())?;
+        Ok(Some(Checked { live, text, renewed, tls }))
     }
 }
 
@@ -82,13 +76,10 @@ impl Reloader {
     pub(super) fn new(
         origin: Option<(Sources, toml::Table)>,
         certificate: Option<Arc<Certificate>>,
-        admin: SocketAddr,
-        data: &[SocketAddr],
-        plain: &[SocketAddr],
+        listeners: Listeners,
     ) -> Self {
         let (sources, text) = origin.unzip();
-        let (data, plain) = (data.to_vec(), plain.to_vec());
-        let reader = Arc::new(Reader { sources, certificate, admin, data, plain });
+        let reader = Arc::new(Reader { sources, certificate, listeners });
         Self { reader, text: text.unwrap_or_default() }
     }
 
@@ -142,32 +133,33 @@ impl Reloader {
 
     fn apply(&mut self, node: &NodeState, checked: Checked) -> Outcome {
         let changed = self.changed(&checked.text);
-        let (pending, live): (Vec<String>, Vec<String>) =
+        let (pending, applied): (Vec<String>, Vec<String>) =
             changed.into_iter().partition(|name| self.needs_restart(name, node, &checked));
-        let Checked { settings, more, text, renewed, tls } = checked;
-        let format = node.access.set_format(settings.access_log);
+        let Checked { live, text, renewed, tls } = checked;
+        // No `..` here: a new live setting must not compile until it is applied. The certificate was read into `renewed`.
+        let Live { access, pages, routing, limits, certificate: _, zero_copy, access_log } = live;
+        let format = node.access.set_format(access_log);
         format.map_err(|error| ReloadError::Refused(error.into()))?;
 
         // Nothing fails from here on.
-        node.set_protocols(&more);
-        node.swap_tokens(&settings, &more);
-        let pages = pages(&settings, &more);
+        node.set_protocols(&routing);
+        node.tokens.replace(&access);
         if let (Some(held), Some(renewed)) = (&self.reader.certificate, renewed) {
             held.replace(renewed);
         }
         if !pending.iter().any(|name| name == "route" || name == "origin") {
-            node.set_routes(more.routes, &tls);
+            node.set_routes(routing.routes, &tls);
         }
-        node.set_limits(Limits::of(&settings));
+        node.set_limits(limits);
         node.set_pages(pages);
-        node.cache().zero_copy().set_config(settings.zero_copy);
-        for name in &live {
+        node.cache().zero_copy().set_config(zero_copy);
+        for name in &applied {
             match text.get(name) {
                 Some(value) => drop(self.text.insert(name.clone(), value.clone())),
                 None => drop(self.text.remove(name)),
             }
         }
-        Ok(Reloaded { changed: live, needs_restart: pending })
+        Ok(Reloaded { changed: applied, needs_restart: pending })
     }
 
     /// The names of the settings whose text is another one than that in force.
@@ -183,11 +175,11 @@ impl Reloader {
         match name {
             // A listener cannot change between TLS and plain HTTP.
             "tls_cert" | "tls_key" => {
-                checked.settings.tls.is_some() != self.reader.certificate.is_some()
+                checked.live.certificate.is_some() != self.reader.certificate.is_some()
             }
             "origin" => lacks_purges(),
             // Routes without origins only say how the node's own objects are answered.
-            "route" | "host_header" => lacks_purges() && checked.more.has_origins(),
+            "route" | "host_header" => lacks_purges() && checked.live.routing.has_origins(),
             name => !options::is_live(name),
         }
     }

@@ -5,6 +5,7 @@ use futures_util::future::Fuse;
 use super::error::NodeError;
 use super::notify;
 use super::start::{Launch, Node, Ready};
+use crate::config::groups::Settings;
 use crate::config::settings::{MoreSettings, NodeSettings};
 use crate::config::sources::{Loaded, Sources};
 use crate::server::drain::{Asked, Signals};
@@ -21,7 +22,7 @@ pub async fn run_with(
     more: MoreSettings,
     ready: impl FnOnce(&Ready),
 ) -> Result<(), NodeError> {
-    run_until_stopped(settings, more, Launch::default(), ready).await
+    run_until_stopped(Settings::new(settings, more), Launch::default(), ready).await
 }
 
 /// As [`run`], with settings that SIGHUP has the node read again, and with sockets of a service manager.
@@ -32,13 +33,11 @@ pub(crate) async fn run_from(
     ready: impl FnOnce(&Ready),
 ) -> Result<(), NodeError> {
     let sources = Some((sources, loaded.text()));
-    let Loaded { settings, more, .. } = loaded;
-    run_until_stopped(settings, more, Launch { sources, inherited }, ready).await
+    run_until_stopped(loaded.settings, Launch { sources, inherited }, ready).await
 }
 
 async fn run_until_stopped(
-    settings: NodeSettings,
-    more: MoreSettings,
+    settings: Settings,
     launch: Launch,
     ready: impl FnOnce(&Ready),
 ) -> Result<(), NodeError> {
@@ -47,7 +46,7 @@ async fn run_until_stopped(
     // Installed before the node reports that it is ready, because signals may follow at once.
     let mut signals = Signals::install().map_err(refused)?;
     let node = {
-        let starting = notify::while_running(Node::start_from(settings, more, launch));
+        let starting = notify::while_running(Node::start_from(settings, launch));
         let mut starting = std::pin::pin!(starting);
         loop {
             tokio::select! {

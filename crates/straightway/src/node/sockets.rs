@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use tokio::net::TcpListener;
 
 use super::error::NodeError;
-use crate::config::settings::{MoreSettings, NodeSettings};
+use crate::config::groups::Listeners;
 use crate::server::inherited::Inherited;
 use crate::server::listen;
 
@@ -19,11 +19,7 @@ pub(super) struct Sockets {
 
 impl Sockets {
     /// Takes the sockets of a service manager. Their addresses replace those of the settings.
-    pub(super) fn adopt(
-        inherited: Inherited,
-        settings: &mut NodeSettings,
-        more: &mut MoreSettings,
-    ) -> Result<Self, NodeError> {
+    pub(super) fn adopt(inherited: Inherited, settings: &mut Listeners) -> Result<Self, NodeError> {
         let adopt = |socket| {
             TcpListener::from_std(socket).map_err(|source| NodeError::System {
                 what: "a socket of the service manager",
@@ -37,9 +33,7 @@ impl Sockets {
         if let Some(admin) = &admin {
             settings.admin = local(admin)?;
         }
-        for (sockets, addresses) in
-            [(&data, &mut settings.listen), (&plain, &mut more.listen_plain)]
-        {
+        for (sockets, addresses) in [(&data, &mut settings.data), (&plain, &mut settings.plain)] {
             if !sockets.is_empty() {
                 *addresses = sockets.iter().map(local).collect::<Result<_, _>>()?;
             }
@@ -48,19 +42,15 @@ impl Sockets {
     }
 
     /// Opens the sockets that the settings name and that are not open yet.
-    pub(super) fn open(
-        mut self,
-        settings: &NodeSettings,
-        more: &MoreSettings,
-    ) -> Result<Self, NodeError> {
+    pub(super) fn open(mut self, settings: &Listeners) -> Result<Self, NodeError> {
         let open = |addresses: &[SocketAddr]| {
             addresses.iter().map(|address| bind(*address)).collect::<Result<Vec<_>, _>>()
         };
         if self.data.is_empty() {
-            self.data = open(&settings.listen)?;
+            self.data = open(&settings.data)?;
         }
         if self.plain.is_empty() {
-            self.plain = open(&more.listen_plain)?;
+            self.plain = open(&settings.plain)?;
         }
         Ok(self)
     }

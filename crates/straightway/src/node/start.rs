@@ -7,7 +7,7 @@ use std::time::Duration;
 use straightway_cache::{CacheInfo, Observer, RawDiskCache};
 use straightway_cluster::Start;
 
-use super::checks::{check_exposure, pages};
+use super::checks::check_exposure;
 use super::error::NodeError;
 use super::member::{ClusterRuntime, Membership, cluster_config, join};
 use super::names::{host_name, url};
@@ -15,7 +15,7 @@ use super::reload::Reloader;
 use super::sockets::{Sockets, bind, local};
 use crate::access_log::AccessLogger;
 use crate::admin::{AdminServer, Starting};
-use crate::auth::Tokens;
+use crate::config::groups::{Listeners, Settings};
 use crate::config::settings::{MoreSettings, NodeSettings};
 use crate::config::sources::Sources;
 use crate::feed::{Feed, FeedError};
@@ -26,7 +26,7 @@ use crate::server::inherited::Inherited;
 use crate::server::listen::Listener;
 use crate::server::tls::{Certificate, Renewed};
 use crate::state::reload::Reloads;
-use crate::state::{Limits, NodeState, Parts};
+use crate::state::{NodeState, Parts};
 use straightway_proxy::tls_config;
 
 /// Information about a running node.
@@ -76,94 +76,81 @@ impl Node {
 
     /// As [`Self::start`], with further settings.
     pub async fn start_with(settings: NodeSettings, more: MoreSettings) -> Result<Self, NodeError> {
-        Self::start_from(settings, more, Launch::default()).await
+        Self::start_from(Settings::new(settings, more), Launch::default()).await
     }
 
     /// As [`Self::start_with`], with what only the program's own command line has.
     pub(super) async fn start_from(
-        settings: NodeSettings,
-        more: MoreSettings,
+        mut settings: Settings,
         launch: Launch,
     ) -> Result<Self, NodeError> {
         let Launch { sources, inherited } = launch;
-        let (mut settings, mut more) = (settings, more);
-        let sockets = Sockets::adopt(inherited, &mut settings, &mut more)?;
-        check_exposure(&settings, &more)?;
+        let sockets = Sockets::adopt(inherited, &mut settings.listeners)?;
+        let Settings { listeners, storage, events, live, .. } = &settings;
+        check_exposure(listeners, &live.access)?;
         allow_many_sockets();
-        let certificate = settings.tls.as_ref().map(Renewed::read).transpose();
+        let certificate = live.certificate.as_ref().map(Renewed::read).transpose();
         let certificate = certificate.map_err(NodeError::Tls)?.map(Certificate::new);
-        let acceptor = certificate.as_ref().map(|own| own.acceptor(more.http1_only)).transpose();
+        let acceptor =
+            certificate.as_ref().map(|own| own.acceptor(listeners.http1_only)).transpose();
         let acceptor = acceptor.map_err(NodeError::Tls)?;
         let is_encrypted = acceptor.is_some();
         let encrypted_members = settings.cluster.is_some() && is_encrypted;
-        let tls = tls_config(&more.routes, encrypted_members)
+        let tls = tls_config(&live.routing.routes, encrypted_members)
             .map_err(|error| NodeError::Origins(Box::new(error)))?;
         // Ports first: opening a cache may take seconds, and may format a file.
-        let Sockets { data, plain, admin } = sockets.open(&settings, &more)?;
+        let Sockets { data, plain, admin } = sockets.open(listeners)?;
         let starting = Starting::begin(match admin {
             Some(admin) => admin,
-            None => bind(settings.admin)?,
+            None => bind(listeners.admin)?,
         });
         let failed = |error: FeedError| NodeError::Feed(Box::new(error));
-        let name = settings.node_name.clone().unwrap_or_else(host_name);
-        let feed = Feed::start(name, settings.feed, settings.optimizer).map_err(failed)?;
+        let name = events.node_name.clone().unwrap_or_else(host_name);
+        let feed = Feed::start(name, events.feed, events.optimizer).map_err(failed)?;
         let data_addresses = data.iter().map(local).collect::<Result<Vec<_>, _>>()?;
         let plain_addresses = plain.iter().map(local).collect::<Result<Vec<_>, _>>()?;
         let observer = ClusterObserver::new(feed.observer());
         let cache = if settings.cluster.is_some() {
-            open_cache(&settings, &more, observer.clone()).await?
+            open_cache(&settings, observer.clone()).await?
         } else {
             let events = Arc::new(CacheEvents::new(feed.observer()));
-            let cache = open_cache(&settings, &more, events).await?;
-            warn_of_member(&cache, &settings.data_dir).await;
+            let cache = open_cache(&settings, events).await?;
+            warn_of_member(&cache, &storage.data_dir).await;
             cache
         };
         let joined = match &settings.cluster {
             Some(cluster) => {
                 if cluster.start == Start::First {
-                    let checked = check_new(&cache, &settings.cache, &settings.data_dir).await;
+                    let checked = check_new(&cache, &storage.path, &storage.data_dir).await;
                     checked.map_err(NodeError::Cluster)?;
                 }
                 let config = cluster_config(&settings, cluster, &data_addresses, is_encrypted);
-                let has_routes = more.has_origins();
+                let has_routes = live.routing.has_origins();
                 Some(join(config, has_routes, &cache, &observer).await?)
             }
             None => None,
         };
         let (runtime, joined) = joined.unzip();
         let (cluster, membership) = joined.unzip();
-        let workers = match settings.workers {
+        let workers = match listeners.workers {
             0 => available_parallelism().map_or(1, usize::from),
             workers => workers,
         };
-        let limits = Limits::of(&settings);
-        let tokens = Tokens::new(&settings, &more);
         let access = AccessLogger::default();
         access
-            .set_format(settings.access_log)
+            .set_format(live.access_log)
             .map_err(|source| NodeError::System { what: "a thread for the access log", source })?;
         let (reloads, requests) = Reloads::new();
-        let reloader =
-            Reloader::new(sources, certificate, settings.admin, &data_addresses, &plain_addresses);
-        let parts = Parts {
-            cache,
-            cache_path: settings.cache.clone(),
-            url: url(&data_addresses, is_encrypted),
-            cluster,
-            tokens,
-            feed,
-            access,
-            default_ttl: settings.ttl,
-            origins: pages(&settings, &more),
-            more,
-            tls,
-            reloads,
-        };
+        let (data_now, plain_now) = (data_addresses.clone(), plain_addresses.clone());
+        let bound = Listeners { data: data_now, plain: plain_now, ..listeners.clone() };
+        let reloader = Reloader::new(sources, certificate, bound);
+        let url = url(&data_addresses, is_encrypted);
+        let parts = Parts { cache, url, cluster, feed, access, tls, reloads };
         let admin_listener = starting
             .end()
             .await
             .map_err(|source| NodeError::System { what: "the admin listener", source })?;
-        let state = Arc::new(NodeState::new(parts, limits, settings.verify_ahead, workers));
+        let state = Arc::new(NodeState::new(parts, settings, workers));
         if let Some(origins) = state.proxied() {
             observer.asks_origins(origins);
         }
@@ -216,27 +203,27 @@ impl Node {
 }
 
 async fn open_cache(
-    settings: &NodeSettings,
-    more: &MoreSettings,
+    settings: &Settings,
     observer: Arc<dyn Observer>,
 ) -> Result<RawDiskCache, NodeError> {
-    let mut builder = RawDiskCache::builder(&settings.cache)
-        .block_size(settings.block_size)
+    let Settings { storage, cluster, live, .. } = settings;
+    let mut builder = RawDiskCache::builder(&storage.path)
+        .block_size(storage.block_size)
         // In a cluster the catalogue says when an object ends, the same for all members.
-        .ttl(if settings.cluster.is_some() { Duration::ZERO } else { settings.ttl })
-        .io(settings.io)
-        .format(settings.format)
-        .verify_ahead(settings.verify_ahead)
-        .scrub_rate(settings.scrub_rate)
-        .zero_copy(settings.zero_copy)
+        .ttl(if cluster.is_some() { Duration::ZERO } else { storage.ttl })
+        .io(storage.io)
+        .format(storage.format)
+        .verify_ahead(storage.verify_ahead)
+        .scrub_rate(storage.scrub_rate)
+        .zero_copy(live.zero_copy)
         .observer(observer);
-    if let Some(bytes) = more.index_memory {
+    if let Some(bytes) = storage.index_memory {
         builder = builder.index_memory(bytes);
     }
-    if !more.keep_size {
-        builder = builder.size(settings.size);
+    if let Some(bytes) = storage.size {
+        builder = builder.size(bytes);
     }
-    if let Some(bytes) = settings.max_object {
+    if let Some(bytes) = storage.max_object {
         builder = builder.max_object(bytes);
     }
     builder.open().await.map_err(|source| NodeError::Cache { act: "opened", source })

@@ -46,7 +46,7 @@ impl Pool {
 
     /// Whether connections may speak HTTP/2.
     pub(super) fn speaks_http2(&self) -> bool {
-        !self.node.more.http1_only
+        !self.node.listeners.http1_only
     }
 
     pub(super) fn wake_all(&self) {

@@ -28,7 +28,7 @@ pub(super) async fn admit(stream: TcpStream, exchange: &Exchange) -> Option<TcpS
 }
 
 fn is_expected(stream: &TcpStream, exchange: &Exchange) -> bool {
-    let peers = &exchange.node().more.proxy_protocol;
+    let peers = &exchange.node().listeners.proxy_protocol;
     if peers.is_empty() {
         return false;
     }

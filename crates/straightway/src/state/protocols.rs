@@ -1,7 +1,8 @@
 //! Which protocols are switched on, by the beginning of an object's key.
 use percent_encoding::percent_decode_str;
 
-use crate::config::settings::{MoreSettings, Protocol};
+use crate::config::groups::Routing;
+use crate::config::settings::Protocol;
 
 /// How requests for a node's own objects are answered, by the beginning of their keys.
 #[derive(Debug)]
@@ -19,9 +20,10 @@ pub(crate) struct Manner {
 
 impl Protocols {
     /// `None`: nothing is switched on.
-    pub(crate) fn new(settings: &MoreSettings) -> Option<Self> {
-        let all = Manner { web: settings.web, protocol: settings.protocol };
-        let own = settings.routes.iter().filter(|route| route.origins.is_empty()).map(|route| {
+    pub(crate) fn new(settings: &Routing) -> Option<Self> {
+        let Routing { routes, web, protocol } = settings;
+        let all = Manner { web: *web, protocol: *protocol };
+        let own = routes.iter().filter(|route| route.origins.is_empty()).map(|route| {
             let path = route.path.strip_prefix('/').unwrap_or(&route.path);
             let manner = Manner {
                 web: route.web.unwrap_or(all.web),
@@ -47,12 +49,12 @@ mod tests {
 
     #[test]
     fn the_first_matching_prefix_selects_the_protocols() {
-        let mut settings = MoreSettings::default();
+        let mut settings = Routing::default();
         assert!(Protocols::new(&settings).is_none());
         let mut route = RouteSettings::new(Vec::new());
         (route.path, route.protocol) = ("/n%20x/".into(), Some(Protocol::Nx));
         settings.routes.push(route);
-        let of = |settings: &MoreSettings, key| Protocols::new(settings).expect("some").of(key);
+        let of = |settings: &Routing, key| Protocols::new(settings).expect("some").of(key);
         let nx = Manner { web: false, protocol: Some(Protocol::Nx) };
         assert_eq!(of(&settings, "n x/1"), nx);
         assert_eq!(of(&settings, "n"), Manner::default());

@@ -51,18 +51,6 @@ pub struct MoreSettings {
     pub client_limits: ClientLimits,
 }
 
-impl MoreSettings {
-    /// Number of routes that lead to an origin.
-    pub(crate) fn routes_to_origins(&self) -> usize {
-        self.routes.iter().filter(|route| !route.origins.is_empty()).count()
-    }
-
-    /// Whether any requests go to an origin.
-    pub(crate) fn has_origins(&self) -> bool {
-        self.routes_to_origins() > 0
-    }
-}
-
 /// Names of headers that may be kept with an object: none that carries a credential or belongs to one request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KeptHeaders(Vec<HeaderName>);

@@ -164,7 +164,7 @@ fn a_route_without_an_origin_is_for_own_objects() {
     let settings = file.more.settings().expect("good");
     let kinds: Vec<_> = settings.routes.iter().map(|route| (route.web, route.protocol)).collect();
     assert_eq!(kinds, [(Some(false), Some(Protocol::Nx)), (Some(true), None)]);
-    assert!(settings.web && !settings.has_origins());
+    assert!(settings.web && settings.routes.iter().all(|route| route.origins.is_empty()));
 }
 
 #[test]

@@ -1,0 +1,282 @@
+//! The settings as the program uses them, grouped by subject.
+//!
+//! The public [`NodeSettings`] and [`MoreSettings`] are converted here, once. The conversion names every field, so a new one does not
+//! compile until it has a group. A reload replaces [`Live`] and no other group.
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use straightway_cache::{IoMode, ZeroCopyConfig};
+use straightway_codec::OptimizerMode;
+
+use super::settings::{
+    AccessLog, ClientLimits, ClusterSettings, KeptHeaders, MoreSettings, Network, NodeSettings,
+    PathPrefix, Protocol, ProxyPeers, RouteSettings, ServedHost, TlsPaths, TokenAccess,
+    TokenSettings,
+};
+use crate::feed::FeedLimits;
+
+/// All checked settings of a node. The fields of the groups are documented in [`NodeSettings`] and [`MoreSettings`].
+#[derive(Debug, Clone)]
+pub(crate) struct Settings {
+    pub(crate) listeners: Listeners,
+    pub(crate) requests: Requests,
+    pub(crate) storage: Storage,
+    pub(crate) events: Events,
+    /// The cluster that the node is a member of.
+    pub(crate) cluster: Option<ClusterSettings>,
+    pub(crate) live: Live,
+}
+
+/// Where the node listens, and how it takes connections.
+#[derive(Debug, Clone)]
+pub(crate) struct Listeners {
+    pub(crate) data: Vec<SocketAddr>,
+    /// Data listeners without TLS.
+    pub(crate) plain: Vec<SocketAddr>,
+    pub(crate) admin: SocketAddr,
+    /// Network threads; 0: one per core.
+    pub(crate) workers: usize,
+    pub(crate) http1_only: bool,
+    pub(crate) proxy_protocol: Vec<ProxyPeers>,
+}
+
+/// How requests are read and admitted.
+#[derive(Debug, Clone)]
+pub(crate) struct Requests {
+    pub(crate) hosts: Vec<ServedHost>,
+    pub(crate) keep_headers: KeptHeaders,
+    pub(crate) trust_proxy: Vec<Network>,
+    pub(crate) client_limits: ClientLimits,
+}
+
+/// The cache file and the data folder.
+#[derive(Debug, Clone)]
+pub(crate) struct Storage {
+    /// The cache file or block device.
+    pub(crate) path: PathBuf,
+    /// `None`: an existing cache keeps its size.
+    pub(crate) size: Option<u64>,
+    pub(crate) io: IoMode,
+    pub(crate) format: bool,
+    pub(crate) block_size: u32,
+    pub(crate) ttl: Duration,
+    pub(crate) max_object: Option<u64>,
+    pub(crate) index_memory: Option<u64>,
+    pub(crate) verify_ahead: u64,
+    pub(crate) scrub_rate: u64,
+    pub(crate) data_dir: PathBuf,
+}
+
+/// The feed of events and the log.
+#[derive(Debug, Clone)]
+pub(crate) struct Events {
+    pub(crate) node_name: Option<String>,
+    pub(crate) feed: FeedLimits,
+    pub(crate) optimizer: OptimizerMode,
+    pub(crate) json_log: bool,
+}
+
+/// The settings that a reload applies. `node/reload.rs` takes this apart without `..`, so it cannot forget a field.
+#[derive(Debug, Clone)]
+pub(crate) struct Live {
+    pub(crate) access: Access,
+    /// Origins of the web pages that may talk to the node.
+    pub(crate) pages: Vec<String>,
+    pub(crate) routing: Routing,
+    pub(crate) limits: Limits,
+    pub(crate) certificate: Option<TlsPaths>,
+    pub(crate) zero_copy: ZeroCopyConfig,
+    pub(crate) access_log: AccessLog,
+}
+
+/// Which clients may read and change what.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Access {
+    /// All tokens, including the one that may do everything.
+    pub(crate) tokens: Vec<TokenSettings>,
+    pub(crate) private: Vec<PathPrefix>,
+    pub(crate) insecure: bool,
+}
+
+/// Which requests go to origins, and how the others are answered.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Routing {
+    pub(crate) routes: Vec<RouteSettings>,
+    pub(crate) web: bool,
+    pub(crate) protocol: Option<Protocol>,
+}
+
+/// How long each state of a connection may last, and how many connections there may be.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Limits {
+    pub(crate) header_timeout: Duration,
+    pub(crate) idle_timeout: Duration,
+    pub(crate) send_timeout: Duration,
+    pub(crate) drain_timeout: Duration,
+    pub(crate) max_connections: usize,
+}
+
+impl Settings {
+    /// Sorts the public settings into their groups.
+    pub(crate) fn new(node: NodeSettings, more: MoreSettings) -> Self {
+        let NodeSettings {
+            listen,
+            admin,
+            cache,
+            size,
+            io,
+            token,
+            tls,
+            insecure,
+            format,
+            block_size,
+            ttl,
+            max_object,
+            zero_copy,
+            verify_ahead,
+            scrub_rate,
+            workers,
+            send_timeout,
+            header_timeout,
+            idle_timeout,
+            drain_timeout,
+            max_connections,
+            data_dir,
+            cluster,
+            node_name,
+            feed,
+            optimizer,
+            origins,
+            access_log,
+        } = node;
+        let MoreSettings {
+            listen_plain,
+            http1_only,
+            hosts,
+            keep_headers,
+            keep_size,
+            index_memory,
+            routes,
+            web,
+            protocol,
+            allow_origins,
+            json_log,
+            tokens,
+            private,
+            proxy_protocol,
+            trust_proxy,
+            client_limits,
+        } = more;
+        let own_token = token.map(|secret| TokenSettings::new(secret, TokenAccess::Admin));
+        let tokens = own_token.into_iter().chain(tokens).collect();
+        // Only `--allow-origin` takes `*` for all pages.
+        let pages = origins.into_iter().filter(|page| page != "*").chain(allow_origins).collect();
+        Self {
+            listeners: Listeners {
+                data: listen,
+                plain: listen_plain,
+                admin,
+                workers,
+                http1_only,
+                proxy_protocol,
+            },
+            requests: Requests { hosts, keep_headers, trust_proxy, client_limits },
+            storage: Storage {
+                path: cache,
+                size: (!keep_size).then_some(size),
+                io,
+                format,
+                block_size,
+                ttl,
+                max_object,
+                index_memory,
+                verify_ahead,
+                scrub_rate,
+                data_dir,
+            },
+            events: Events { node_name, feed, optimizer, json_log },
+            cluster,
+            live: Live {
+                access: Access { tokens, private, insecure },
+                pages,
+                routing: Routing { routes, web, protocol },
+                limits: Limits {
+                    header_timeout,
+                    idle_timeout,
+                    send_timeout,
+                    drain_timeout,
+                    max_connections,
+                },
+                certificate: tls,
+                zero_copy,
+                access_log,
+            },
+        }
+    }
+}
+
+impl Routing {
+    /// Whether any requests go to an origin.
+    pub(crate) fn has_origins(&self) -> bool {
+        self.routes.iter().any(|route| !route.origins.is_empty())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::options::{self, MoreOptions, ServeOptions};
+
+    /// Each setting accepts one of these texts, and changes by it.
+    const SAMPLES: &[&str] = &[
+        "yes",
+        "no",
+        "7",
+        "127.0.0.1:9",
+        "http://b",
+        "/a/",
+        "json",
+        "nx",
+        "10/s",
+        "10.0.0.0/8",
+        "off",
+        "portable",
+        "zstd",
+    ];
+
+    /// The live settings and all others, as text, of a member with an origin and a certificate. `None`: the change is refused.
+    fn groups(change: Option<(&str, &str)>) -> Option<(String, String)> {
+        let mut text = toml::toml! {
+            cluster = "yes"
+            origin = "http://a"
+            tls_cert = "cert"
+            tls_key = "key"
+        };
+        text.extend(change.map(|(key, value)| (key.to_owned(), value.into())));
+        let more: MoreOptions = text.clone().try_into().expect("options");
+        text.retain(|key, _| ServeOptions::ALL.iter().any(|setting| setting.key == key));
+        let node: ServeOptions = text.try_into().expect("options");
+        let Settings { listeners, requests, storage, events, cluster, live } =
+            Settings::new(node.settings().ok()?, more.settings().ok()?);
+        let others = (listeners, requests, storage, events, cluster);
+        Some((format!("{live:?}"), format!("{others:?}")))
+    }
+
+    #[test]
+    fn a_setting_is_declared_live_if_and_only_if_it_is_in_the_live_group() {
+        let token = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(&token, "s3cret").expect("written");
+        let samples = [SAMPLES, &[token.path().to_str().expect("text")]].concat();
+        let before = groups(None).expect("good");
+        // Tables have no text, and only a running cluster makes a ticket.
+        let has_sample = |key: &&str| !matches!(*key, "route" | "token" | "join");
+        for key in options::keys().into_iter().filter(has_sample) {
+            let mut changed = samples.iter().filter_map(|sample| groups(Some((key, sample))));
+            let after = changed.find(|after| *after != before);
+            let after = after.unwrap_or_else(|| panic!("no sample changes {key}; add one"));
+            let is_live = options::is_live(key);
+            assert_eq!((after.0 != before.0, after.1 != before.1), (is_live, !is_live), "{key}");
+        }
+    }
+}
