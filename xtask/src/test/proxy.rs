@@ -82,8 +82,8 @@ const CLIENTS: &[(&str, &str, &str)] = &[
 
 /// Where programs are installed that Debian does not have, or has too old.
 const PLACE: &str = "target/clients";
-/// Folders below [`PLACE`] in which npm, micromamba and cargo put programs.
-const FOLDERS: [&str; 3] = ["node_modules/.bin", "conda/bin", "bin"];
+/// Folders below [`PLACE`] in which npm, micromamba, cargo and pip put programs.
+const FOLDERS: [&str; 4] = ["node_modules/.bin", "conda/bin", "bin", "python/bin"];
 
 /// Has package managers install through the node, from registries that the tests start, and other programs keep their files in it.
 pub(super) fn clients(tally: &mut Tally) {
@@ -105,6 +105,7 @@ pub(super) fn clients(tally: &mut Tally) {
             succeeds(Command::new(installer).args(arguments).arg(program));
         }
     }
+    install_jupyter();
     let here = std::env::current_dir().unwrap_or_default().join(PLACE);
     let mut path = std::env::var("PATH").unwrap_or_default();
     for folder in FOLDERS {
@@ -113,6 +114,20 @@ pub(super) fn clients(tally: &mut Tally) {
     let these = ["--test", "proxy", "--", "--ignored"];
     let arguments = [&["test"][..], super::WHICH, &these, &["--show-output"]].concat();
     tally.tests("clients", &arguments, &[("PATH", &path)]);
+}
+
+/// Installs the application with a login in a virtual environment. The tests say so if it is still missing.
+fn install_jupyter() {
+    let environment = format!("{PLACE}/python");
+    if Path::new(&environment).join("bin/jupyter-server").exists() {
+        return;
+    }
+    println!("installing jupyter-server in {environment} by pip3");
+    // Without a pip of its own, because that would need the package python3-venv.
+    if succeeds(Command::new("python3").args(["-m", "venv", "--without-pip", &environment])) {
+        let install = ["--python", &environment, "install", "-q", "jupyter-server>=2,<3"];
+        succeeds(Command::new("pip3").args(install));
+    }
 }
 
 pub(super) fn succeeds(command: &mut Command) -> bool {

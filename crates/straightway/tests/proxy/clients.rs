@@ -100,7 +100,7 @@ fn block(heading: &str, language: &str) -> String {
 }
 
 /// Whether all of these programs are there; if not, says what was not tested.
-fn are_there(programs: &[&str]) -> bool {
+pub(crate) fn are_there(programs: &[&str]) -> bool {
     let is_missing = |program: &&&str| {
         let found = Command::new("sh").args(["-c", &format!("command -v {program}")]).output();
         !found.is_ok_and(|output| output.status.success())
