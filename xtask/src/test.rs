@@ -71,7 +71,8 @@ const STEPS: &[Step] = &[
     }),
     ("autobahn", autobahn),
     ("miri", miri),
-    ("fuzz", fuzz),
+    ("fuzz", |tally, _| fuzz(tally, "fuzz/Cargo.toml", FUZZ)),
+    ("fuzz-node", |tally, _| fuzz_node(tally)),
     ("tidy", |tally, _| tally.note("tidy", crate::tidy::run())),
     ("deny", deny),
 ];
@@ -86,10 +87,10 @@ pub(crate) fn names() -> Vec<&'static str> {
 
 /// Runs the steps, or only one; `true` when all went well.
 pub(crate) fn run(slow: bool, only: Option<&str>) -> bool {
-    // Package managers and packages take minutes, and test more than the node.
+    // Package managers and packages take minutes, and test more than the node. Fuzzing the node builds it a second time.
     let is_wanted = |name: &str| match only {
         Some(only) => only == name,
-        None => name != "package" && (slow || name != "clients"),
+        None => !matches!(name, "package" | "fuzz-node") && (slow || name != "clients"),
     };
     run_steps(STEPS.iter().copied().filter(|(name, _)| is_wanted(name)), slow)
 }
@@ -324,8 +325,21 @@ const FUZZ: &[&str] =
     &["frame", "reassemble", "overlay", "pcap", "pcapng", "websocket", "archive", "raft", "wire"];
 const FUZZ_SECONDS: u32 = 4;
 
+/// Fuzz targets for the node. The ordinary tests run the same checks on seeded inputs.
+const FUZZ_NODE: &[&str] = &["key", "digest", "settings", "rights", "request", "response"];
+
+/// Fuzzes the node, with the versions of dependencies that the product has.
+fn fuzz_node(tally: &mut Tally) {
+    if let Err(error) = std::fs::copy("Cargo.lock", "fuzz/node/Cargo.lock") {
+        println!("Cargo.lock could not be copied to fuzz/node: {error}");
+        tally.note("fuzz-node", false);
+        return;
+    }
+    fuzz(tally, "fuzz/node/Cargo.toml", FUZZ_NODE);
+}
+
 /// Builds the targets with the coverage of the stable compiler, and runs each of them on its corpus.
-fn fuzz(tally: &mut Tally, _slow: bool) {
+fn fuzz(tally: &mut Tally, manifest: &str, targets: &[&'static str]) {
     const COVERAGE: &str = "-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \
         -Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table \
         -Ccodegen-units=1 --cfg fuzzing";
@@ -334,9 +348,9 @@ fn fuzz(tally: &mut Tally, _slow: bool) {
     let host = answers("rustc", "-vV").unwrap_or_default();
     let host =
         host.lines().find_map(|line| line.strip_prefix("host: ")).unwrap_or_default().to_owned();
-    let build = ["build", "--manifest-path", "fuzz/Cargo.toml", "--target", &host];
+    let build = ["build", "--manifest-path", manifest, "--target", &host];
     tally.cargo("fuzz build", &build, &environment);
-    for target in FUZZ {
+    for target in targets {
         // New findings go to another folder, because the corpus in the repository is selected by hand.
         let found = format!("target/fuzz/found/{target}");
         let made = std::fs::create_dir_all(&found);

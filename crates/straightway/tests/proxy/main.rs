@@ -8,6 +8,7 @@ mod clients;
 mod failures;
 mod herd;
 mod hits;
+mod mutations;
 mod once;
 mod origins;
 mod package_managers;
