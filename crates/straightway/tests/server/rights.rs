@@ -4,6 +4,7 @@ use http::uri::{Authority, Scheme};
 use straightway::config::settings::{
     OriginAddress, RouteSettings, Secret, ServedHost, TokenAccess, TokenSettings,
 };
+use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpListener;
 
 use crate::support::{Client, Reply, TestNode, within};
@@ -44,14 +45,18 @@ async fn a_rebound_page_changes_nothing_but_reaches_the_origin() {
         assert_eq!(ask(&node, "PUT /k", &page(host), "").await.status, 204, "{host}");
     }
     let answer = async {
-        let (stream, _) = within(origin.accept()).await.unwrap();
-        within(stream.readable()).await.unwrap();
+        let (mut stream, _) = within(origin.accept()).await.unwrap();
+        let mut head = Vec::new();
+        while !head.ends_with(b"\r\n\r\n") {
+            head.push(within(stream.read_u8()).await.unwrap());
+        }
+        assert!(head.starts_with(b"POST "));
         let mut server = Client::new(stream);
         server.send("HTTP/1.1 204 No Content\r\n\r\n").await;
         server
     };
     let (posted, _server) = tokio::join!(ask(&node, "POST /app/login", &rebound, ""), answer);
-    assert_eq!(posted.status, 204);
+    assert_eq!(posted.status, 204, "{}", posted.text());
     node.stop().await;
 }
 
