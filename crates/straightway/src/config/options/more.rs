@@ -4,7 +4,8 @@ use http::Uri;
 use super::declare::{Effect, Setting, Typed, options, read};
 use super::{ConfigError, RouteOptions, TokenOptions};
 use crate::config::settings::{
-    MoreSettings, OriginAddress, RouteSettings, ServedHost, TokenAccess, TokenSettings, bandwidth,
+    HostHeader, MoreSettings, OriginAddress, RouteSettings, ServedHost, TokenAccess, TokenSettings,
+    bandwidth,
 };
 use crate::config::units::{clean, size};
 use crate::config::values::{choice, host_header, listener, path, token, yes_or_no};
@@ -92,7 +93,10 @@ impl MoreOptions {
     /// The warning for a `host_header` that has no effect.
     pub(crate) fn idle_host_header(&self) -> Option<&'static str> {
         let is_folder = |text: &String| matches!(text.parse(), Ok(OriginAddress::Folder(_)));
-        self.host_header.as_ref()?;
+        // `--print-config` shows the default, so writing it out must not cause a warning.
+        self.host_header
+            .as_ref()
+            .filter(|text| host_header(clean(text)) != Ok(HostHeader::Origin))?;
         if self.origin.is_empty() {
             Some("has no effect without origin; a [[route]] has its own key host_header")
         } else {
