@@ -133,7 +133,9 @@ impl Stored {
             return strong_tag(&self.headers)
                 .is_some_and(|stored| stored.matches(&tag, Comparison::Strong));
         }
-        self.strong_date().is_some_and(|modified| date::parse(line, now) == Some(modified))
+        // Origins that send a tag without quotes take it back so.
+        self.has_safe_validator() && self.etag().is_some_and(|tag| tag == line)
+            || self.strong_date().is_some_and(|modified| date::parse(line, now) == Some(modified))
     }
 }
 

@@ -68,7 +68,7 @@ pub(crate) fn remove_unstorable(
     for name in OF_PROXY.iter().chain(named.filter(|name| **name != VARY)) {
         headers.remove(name);
     }
-    if !policy.keep_set_cookie && !directives.public {
+    if !policy.keep_set_cookie {
         headers.remove(SET_COOKIE);
     }
 }

@@ -9,6 +9,9 @@ use crate::refusal::forbidden;
 use crate::structured::members;
 use crate::{Policy, Times, Timestamp, date};
 
+/// Longest heuristic lifetime of an error, such as a 404.
+const MAX_GUESS_FOR_ERRORS: Duration = Duration::from_mins(1);
+
 /// The age and lifetime of a stored response. Derived once, so that a hit parses no field of the response.
 ///
 /// ```
@@ -180,17 +183,23 @@ fn implicit_lifetime(
     if !is_heuristically_cacheable(status) && !directives.public {
         return Duration::ZERO;
     }
-    let chosen = match status {
-        StatusCode::NOT_FOUND | StatusCode::GONE => policy.not_found_lifetime,
-        _ if status.as_u16() < 400 => policy.default_lifetime,
-        _ => None,
-    };
-    chosen.unwrap_or_else(|| {
+    chosen_lifetime(policy, status).unwrap_or_else(|| {
         let modified = date_of(headers, &LAST_MODIFIED, date).unwrap_or(date);
         let unchanged = date.since(modified).as_secs();
         let share = unchanged.saturating_mul(policy.heuristic_percent.into()) / 100;
-        Duration::from_secs(share).min(policy.heuristic_max)
+        // The date of an error is that of the error page, and says nothing about when the resource will appear.
+        let most = if status.as_u16() < 400 { LONGEST } else { MAX_GUESS_FOR_ERRORS };
+        Duration::from_secs(share).min(policy.heuristic_max).min(most)
     })
+}
+
+/// The lifetime that the operator has set for responses that name none.
+pub(crate) fn chosen_lifetime(policy: &Policy, status: StatusCode) -> Option<Duration> {
+    match status {
+        StatusCode::NOT_FOUND | StatusCode::GONE => policy.not_found_lifetime,
+        _ if status.as_u16() < 400 => policy.default_lifetime,
+        _ => None,
+    }
 }
 
 /// The date in a field, if it has exactly one line and that is a date.

@@ -25,6 +25,7 @@
 
 mod answer;
 mod cache_status;
+mod coding;
 pub mod conditional;
 pub mod date;
 mod directives;
@@ -43,6 +44,7 @@ mod record;
 mod reference;
 mod refusal;
 mod selecting;
+mod sharing;
 mod stored;
 mod storing;
 pub mod structured;
@@ -55,6 +57,7 @@ mod vary;
 
 pub use answer::Answer;
 pub use cache_status::{CACHE_STATUS, CacheStatus, Forward};
+pub use coding::accepted_codings;
 /// The earlier name of [`DirectiveScope`].
 pub use directives::DirectiveScope as Scope;
 pub use directives::{DirectiveScope, RequestDirectives, ResponseDirectives};
@@ -67,6 +70,7 @@ pub use parts::{ContentRange, missing};
 pub use policy::Policy;
 pub use reconcile::Outcome;
 pub use refusal::NotStored;
+pub use sharing::Occasion;
 pub use stored::Stored;
 pub use storing::Storable;
 pub use time::{Times, Timestamp};

@@ -58,7 +58,7 @@ impl Policy {
             return Lookup::Forward(Forward::Method);
         }
         let directives = request.directives();
-        let found = match self.select(request.headers(), variants) {
+        let found = match self.select(request.sent(), variants) {
             Some(variant) => self.judge(&directives, variant, now),
             None if variants.is_empty() => Lookup::Forward(Forward::UriMiss),
             None => Lookup::Forward(Forward::VaryMiss),
@@ -136,7 +136,7 @@ impl Policy {
             Failure::Status(status) => status.as_u16(),
         };
         let freshness = stored.freshness();
-        if !matches!(status, 500 | 502 | 503 | 504) || freshness.must_validate() {
+        if !matches!(status, 429 | 500 | 502 | 503 | 504) || freshness.must_validate() {
             return false;
         }
         if freshness.is_fresh(now) {

@@ -22,6 +22,7 @@ pub struct RequestHead<'a> {
     method: &'a Method,
     target: &'a Uri,
     headers: &'a HeaderMap,
+    sent: &'a HeaderMap,
     pub(crate) has: Present,
 }
 
@@ -55,7 +56,18 @@ impl<'a> RequestHead<'a> {
                 _ => {}
             }
         }
-        Self { method, target, headers, has }
+        Self { method, target, headers, sent: headers, has }
+    }
+
+    /// The same request, with the fields that the origin gets if the cache changes any. `Vary` and credentials are judged by these;
+    /// directives, conditions and ranges remain the client's.
+    #[must_use]
+    pub fn sent_as(self, sent: &'a HeaderMap) -> Self {
+        Self { sent, ..self }
+    }
+
+    pub(crate) fn sent(&self) -> &'a HeaderMap {
+        self.sent
     }
 
     /// The method.

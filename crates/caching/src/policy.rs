@@ -13,6 +13,7 @@ pub(crate) const CDN_CACHE_CONTROL: HeaderName = HeaderName::from_static("cdn-ca
 /// | [`look_up`](Self::look_up) | Can a stored response answer this request? |
 /// | [`reconcile`](Self::reconcile) | What does the origin's response do to the stored ones? |
 /// | [`store`](Self::store) | May this response be stored? |
+/// | [`may_share`](Self::may_share) | May a response answer a request that did not cause it? |
 /// | [`may_serve_on_error`](Self::may_serve_on_error) | May a stored response stand in for an origin that fails? |
 ///
 /// ```
@@ -34,25 +35,28 @@ pub struct Policy {
     pub heuristic_max: Duration,
     /// Lifetime of a successful response or redirect that names none, instead of the heuristic one. Default: none.
     pub default_lifetime: Option<Duration>,
-    /// Lifetime of a 404 or 410 that names none, instead of the heuristic one. Default: none.
+    /// Lifetime of a 404 or 410 that names none, instead of the heuristic one, which is a minute at most for errors. Default: none.
     pub not_found_lifetime: Option<Duration>,
     /// Longest lifetime of a 5xx response, whatever it says itself. Default: 10 seconds.
     pub error_lifetime_max: Duration,
     /// How long a stale response may be used while it is validated, unless it says so itself (RFC 5861 §3). A change applies to
     /// responses that are stored or updated after it. Default: not at all.
     pub stale_while_revalidate: Duration,
-    /// How long a stale response may be used if the origin cannot be reached or answers 502, 503 or 504, unless the response
+    /// How long a stale response may be used if the origin cannot be reached or answers 429, 502, 503 or 504, unless the response
     /// says so itself (RFC 9111 §4.2.4). A change applies to all stored responses at once. Default: one hour.
     pub stale_if_error: Duration,
     /// A client can have a fresh response validated if its last validation is at least this long ago. The limit keeps clients
     /// from sending all their requests to the origin. Default: one second. [`Duration::MAX`] ignores such wishes.
     pub client_validation_interval: Duration,
-    /// Whether the cache keeps `Set-Cookie` of responses that are not `public`. Default: false, so that one client's cookie
+    /// Whether the cache keeps `Set-Cookie`. Default: false, so that one client's cookie
     /// is not given to others.
     pub keep_set_cookie: bool,
     /// Whether a response that varies by `Accept-Language` also fits requests that prefer its `Content-Language` to all other
     /// languages. This saves requests, but goes beyond RFC 9111 §4.1, which wants equal fields. Default: false.
     pub match_language: bool,
+    /// Whether a response that varies by `Accept-Encoding` also fits requests that accept its coding and only such others as the origin
+    /// was offered. Default: false.
+    pub match_encoding: bool,
 }
 
 impl Default for Policy {
@@ -69,6 +73,7 @@ impl Default for Policy {
             client_validation_interval: Duration::from_secs(1),
             keep_set_cookie: false,
             match_language: false,
+            match_encoding: false,
         }
     }
 }

@@ -72,7 +72,7 @@ impl Policy {
         if let Some((variant, range)) = asked.iter().find_map(extended) {
             return self.partial(request, variant, range, response, now);
         }
-        let fitting = self.select(request.headers(), asked);
+        let fitting = self.select(request.sent(), asked);
         if concerns_the_request(response.status) {
             return match fitting {
                 Some(variant) => self.failed(request, variant, response.status, now),
@@ -144,7 +144,7 @@ impl Policy {
         asked: &'a [V],
         response: &ResponseHead<'_>,
     ) -> Outcome<'a, V> {
-        let is_validated = self.select(request.headers(), asked).is_some();
+        let is_validated = self.select(request.sent(), asked).is_some();
         let is_confirmed = |variant: &&'a V| {
             let stored = variant.as_ref();
             if is_validated {
@@ -152,7 +152,7 @@ impl Policy {
             }
             // Chosen among the tags of other variants. Nothing but a strong tag tells variants apart.
             let (old, new) = (strong_tag(stored.headers()), strong_tag(response.headers));
-            old.is_some() && old == new && can_be_offered(stored, request.headers())
+            old.is_some() && old == new && can_be_offered(stored, request.sent())
         };
         let newest = asked.iter().filter(is_confirmed).max_by_key(|variant| {
             let stored = variant.as_ref();

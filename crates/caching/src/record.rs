@@ -21,6 +21,9 @@ const IMMUTABLE: u8 = 4;
 /// The response fits only the request that it was made for.
 const VARIES_BY_ALL: u8 = 8;
 const STRONG_DATE: u8 = 16;
+const CREDENTIALS: u8 = 32;
+const HTTP: u8 = 64;
+const HTTPS: u8 = 128;
 
 impl Stored {
     /// The head as bytes, to be kept beside the body. They take about as much space as the fields of the response.
@@ -34,6 +37,9 @@ impl Stored {
             (freshness.immutable, IMMUTABLE),
             (selecting.is_none(), VARIES_BY_ALL),
             (self.has_strong_date, STRONG_DATE),
+            (self.had_credentials, CREDENTIALS),
+            (self.is_https == Some(false), HTTP),
+            (self.is_https == Some(true), HTTPS),
         ];
         let flags = flags.iter().filter(|(set, _)| *set).fold(0, |flags, (_, flag)| flags | flag);
         bytes.extend([VERSION, flags]);
@@ -104,7 +110,18 @@ impl Stored {
         }
         let times = Times { requested, received, validated };
         let has_strong_date = has(STRONG_DATE);
-        Some(Self { status, headers, selecting, times, date, modified, has_strong_date, freshness })
+        Some(Self {
+            status,
+            headers,
+            selecting,
+            times,
+            date,
+            modified,
+            has_strong_date,
+            freshness,
+            had_credentials: has(CREDENTIALS),
+            is_https: has(HTTP | HTTPS).then_some(has(HTTPS)),
+        })
     }
 }
 

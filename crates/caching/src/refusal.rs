@@ -41,12 +41,19 @@ pub enum NotStored {
         "the response does not say how long it is fresh, and its status code does not allow a guess"
     )]
     NotExplicit,
-    /// The 206 has several parts, no valid `Content-Range` or no strong `ETag` (RFC 9111 §3.4).
+    /// The 206 has several parts, no valid `Content-Range` or no [safe validator](crate::Stored::has_safe_validator) (RFC 9111 §3.4).
     #[error("the partial response cannot be combined with others")]
     Part,
     /// The response must be validated before its first use, and has no validator.
     #[error("the response must be validated before each use, and has no validator")]
     Useless,
+    /// The request has [credentials](RequestHead::has_credentials), and nothing says that the response is the same for other users: its
+    /// lifetime is guessed, or it is never fresh and not `public`.
+    #[error("the request has credentials; a lifetime in the response would allow storing")]
+    Credentials,
+    /// The body is a stream of events, of which a later client must get the later ones.
+    #[error("the response is a stream")]
+    Stream,
 }
 
 /// The reason for which the request or directives of the response forbid this cache to store any part of the response.
@@ -61,7 +68,7 @@ pub(crate) fn forbidden_for(
         Some(reason)
     } else if request.directives().no_store {
         Some(NotStored::RequestNoStore)
-    } else if request.headers().contains_key(AUTHORIZATION) && !is_shared {
+    } else if request.passes_on(&AUTHORIZATION) && !is_shared {
         Some(NotStored::Authorization)
     } else {
         None

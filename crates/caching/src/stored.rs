@@ -4,8 +4,10 @@ use http::{HeaderValue, StatusCode};
 
 use crate::directives::ResponseDirectives;
 use crate::freshness::date_of;
+use crate::parts::strong_tag;
 use crate::selecting::{Selecting, selecting};
-use crate::{Freshness, Policy, Times, Timestamp};
+use crate::sharing::is_https;
+use crate::{Freshness, Policy, RequestHead, Times, Timestamp};
 
 /// The head of a stored response: everything that decisions need. The caller keeps the body.
 ///
@@ -24,13 +26,17 @@ pub struct Stored {
     /// Whether that date is a strong validator: within the same second, there may have been another version (RFC 9110 §8.8.2.2).
     pub(crate) has_strong_date: bool,
     pub(crate) freshness: Freshness,
+    /// Whether the request that fetched or last validated the response had credentials.
+    pub(crate) had_credentials: bool,
+    /// Whether the origin was told that the client uses HTTPS. `None`: it was told no scheme.
+    pub(crate) is_https: Option<bool>,
 }
 
 impl Stored {
     /// Makes the head from its fields and derives its lifetime by this policy. [`from_bytes`](Self::from_bytes) keeps the lifetime
     /// that was derived when the response was stored.
     ///
-    /// `request` are the fields of the request, as for a [`RequestHead`](crate::RequestHead). Only those that `Vary` names are
+    /// `request` are the fields of the request, as for a [`RequestHead`]. Only those that `Vary` names are
     /// kept.
     ///
     /// ```
@@ -67,7 +73,34 @@ impl Stored {
         // An update brings a later `Date`, but the body remains as old as it is.
         let made = date.min(times.received);
         let has_strong_date = modified.is_some_and(|modified| made.since(modified).as_secs() >= 1);
-        Self { status, headers, selecting, times, date, modified, has_strong_date, freshness }
+        Self {
+            status,
+            headers,
+            selecting,
+            times,
+            date,
+            modified,
+            has_strong_date,
+            freshness,
+            had_credentials: false,
+            is_https: None,
+        }
+    }
+
+    /// Notes for which request the origin made or confirmed the response.
+    pub(crate) fn caused_by(self, request: &RequestHead<'_>) -> Self {
+        Self {
+            had_credentials: request.has_credentials(),
+            is_https: is_https(request.sent()),
+            ..self
+        }
+    }
+
+    /// Whether equal validators prove equal bytes, so that parts of the body can be combined: the `ETag` is strong, or it is not
+    /// marked weak and `Last-Modified` is a strong validator (RFC 9110 §8.8.2.2).
+    pub fn has_safe_validator(&self) -> bool {
+        let is_weak = self.etag().is_some_and(|tag| tag.as_bytes().starts_with(b"W/"));
+        strong_tag(&self.headers).is_some() || self.has_strong_date && !is_weak
     }
 
     /// The status code. A part of a representation is stored with the status 200 of the whole (RFC 9111 §3.3).

@@ -1,11 +1,13 @@
 //! Whether a response may be stored (RFC 9111 §3).
-use http::header::{CONTENT_LENGTH, CONTENT_LOCATION, CONTENT_RANGE, EXPIRES, IF_RANGE};
+use http::header::{
+    CONTENT_LENGTH, CONTENT_LOCATION, CONTENT_RANGE, CONTENT_TYPE, EXPIRES, IF_RANGE,
+};
 use http::{HeaderMap, Method, StatusCode};
 
 use crate::directives::ResponseDirectives;
 use crate::fields::{add_date, remove_unstorable};
-use crate::freshness::is_heuristically_cacheable;
-use crate::parts::strong_tag;
+use crate::freshness::{chosen_lifetime, is_heuristically_cacheable};
+
 use crate::reference::resolve_same_origin;
 use crate::refusal::{NotStored, forbidden_for};
 use crate::selecting::selecting;
@@ -61,7 +63,7 @@ impl Policy {
         if let Some(reason) = forbidden_for(request, response.status, &directives) {
             return Err(reason);
         }
-        let selecting = selecting(request.headers(), response.headers);
+        let selecting = selecting(request.sent(), response.headers);
         if selecting.is_none() {
             return Err(NotStored::Varies);
         }
@@ -69,6 +71,9 @@ impl Policy {
             return Err(NotStored::NotExplicit);
         }
 
+        if is_stream(response.headers, explicit) {
+            return Err(NotStored::Stream);
+        }
         let mut headers = response.headers.clone();
         remove_unstorable(&mut headers, self, &directives);
         add_date(&mut headers, received);
@@ -80,7 +85,19 @@ impl Policy {
         };
         let status = if part.is_some() { StatusCode::OK } else { response.status };
         let times = Times::new(requested, received);
-        let stored = Stored::judged(self, status, headers, selecting, times, &directives);
+        let stored =
+            Stored::judged(self, status, headers, selecting, times, &directives).caused_by(request);
+        let is_for_all = if stored.is_never_fresh() {
+            directives.public || directives.s_maxage.is_some()
+        } else {
+            explicit || chosen_lifetime(self, status).is_some()
+        };
+        if stored.had_credentials && !is_for_all {
+            return Err(NotStored::Credentials);
+        }
+        if part.is_some_and(|range| !range.is_complete()) && !stored.has_safe_validator() {
+            return Err(NotStored::Part);
+        }
         let freshness = stored.freshness();
         let may_be_stale = !freshness.never_stale()
             && (!freshness.stale_while_revalidate().is_zero()
@@ -107,13 +124,21 @@ fn answers_get(request: &RequestHead<'_>, response: &ResponseHead<'_>) -> bool {
         && location.is_some_and(|location| location == *request.target())
 }
 
+/// Whether the body is one that goes on while things happen. Some types are used for files too, which have a length or a lifetime.
+fn is_stream(headers: &HeaderMap, has_lifetime: bool) -> bool {
+    let Some(value) = headers.get(CONTENT_TYPE) else { return false };
+    let name = value.as_bytes().split(|byte| *byte == b';').next().unwrap_or_default().trim_ascii();
+    let is_any =
+        |types: [&str; 2]| types.iter().any(|one| name.eq_ignore_ascii_case(one.as_bytes()));
+    !headers.contains_key(CONTENT_LENGTH)
+        && (is_any(["text/event-stream", "multipart/x-mixed-replace"])
+            || !has_lifetime && is_any(["application/x-ndjson", "application/stream+json"]))
+}
+
 /// Turns the head of a 206 into that of the whole representation (RFC 9111 §3.3).
 fn part(request: &RequestHead<'_>, headers: &mut HeaderMap) -> Option<ContentRange> {
     // The answer to `If-Range` may lack fields that the client has already (RFC 9110 §15.3.7).
-    let range = ContentRange::of(headers).filter(|_| !request.headers().contains_key(IF_RANGE))?;
-    if !range.is_complete() {
-        strong_tag(headers)?;
-    }
+    let range = ContentRange::of(headers).filter(|_| !request.sent().contains_key(IF_RANGE))?;
     headers.remove(CONTENT_RANGE);
     headers.insert(CONTENT_LENGTH, range.complete_len().into());
     Some(range)

@@ -37,13 +37,13 @@ impl Stored {
         remove_unstorable(&mut headers, policy, &directives);
         add_date(&mut headers, received);
         let times = Times { requested, received: self.times().received, validated: Some(received) };
-        let selecting = vary::updated_selecting(policy, self, request.headers(), &headers);
+        let selecting = vary::updated_selecting(policy, self, request.sent(), &headers);
         let updated = Self::judged(policy, self.status(), headers, selecting, times, &directives);
         // The same date stays as weak or strong as it was when the body came.
         let is_same_date = updated.modified == self.modified;
         let has_strong_date =
             if is_same_date { self.has_strong_date } else { updated.has_strong_date };
-        Self { has_strong_date, ..updated }
+        Self { has_strong_date, ..updated }.caused_by(request)
     }
 }
 

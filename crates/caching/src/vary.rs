@@ -2,17 +2,18 @@
 use std::cmp::Ordering;
 
 use http::HeaderValue;
-use http::header::{ACCEPT_LANGUAGE, CONTENT_LANGUAGE, HeaderMap};
+use http::header::{ACCEPT_ENCODING, ACCEPT_LANGUAGE, CONTENT_LANGUAGE, HeaderMap};
 
 use crate::selecting::{Selecting, are_named, is_equal, selecting};
+use crate::sharing::is_https;
 use crate::structured::members;
 use crate::{Policy, Stored, normal};
 
 /// How well a stored response fits a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Fit {
-    /// It is in the language that the client prefers to all others.
-    Language,
+    /// It is in the language that the client prefers to all others, or in the coding that the client would get.
+    Negotiated,
     /// All selecting fields are equal.
     Equal,
 }
@@ -97,6 +98,10 @@ impl Stored {
 }
 
 impl Policy {
+    pub(crate) fn fits(&self, stored: &Stored, request: &HeaderMap) -> bool {
+        fit(self, stored, request).is_some()
+    }
+
     /// The stored response that fits the request best. `None`: none fits.
     ///
     /// One with a `Vary` goes before one without, and a newer one before an older one (RFC 9111 §4.1).
@@ -116,16 +121,23 @@ impl Policy {
 }
 
 fn fit(policy: &Policy, stored: &Stored, request: &HeaderMap) -> Option<Fit> {
+    // Origins answer by the scheme without saying so in `Vary`, such as with a redirect to https.
+    if stored.is_https.is_some_and(|own| is_https(request).is_some_and(|other| own != other)) {
+        return None;
+    }
     let mut fit = Fit::Equal;
     for (name, value) in stored.selecting.as_deref()? {
         if is_equal(name, value.as_ref(), request) {
             continue;
         }
         let by_language = policy.match_language && *name == ACCEPT_LANGUAGE;
-        if !by_language || !is_preferred_language(stored.headers(), request) {
+        let by_coding = policy.match_encoding && *name == ACCEPT_ENCODING;
+        if !(by_language && is_preferred_language(stored.headers(), request)
+            || by_coding && stored.has_coding_for(request))
+        {
             return None;
         }
-        fit = Fit::Language;
+        fit = Fit::Negotiated;
     }
     Some(fit)
 }

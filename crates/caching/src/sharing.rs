@@ -1,0 +1,185 @@
+//! Whether a response that was fetched for one request may answer another one.
+use http::header::COOKIE;
+use http::{HeaderMap, HeaderName, HeaderValue};
+
+use crate::{Policy, RequestHead, Stored, Timestamp};
+
+/// How a response comes to a request that did not cause it.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub enum Occasion<'a> {
+    /// The request came after the head of the response. [`Policy::look_up`] or [`Policy::may_serve_on_error`] has allowed its age.
+    Later,
+    /// The request waited while this other request fetched or validated the response.
+    Waited(RequestHead<'a>),
+}
+
+impl Policy {
+    /// Whether a response may answer a request that did not cause it. Ask this on every way by which a response can reach a client.
+    ///
+    /// The response must fit the request by `Vary` and by the scheme that the origin was told. Beyond that:
+    ///
+    /// | the response | may answer |
+    /// |---|---|
+    /// | has a lifetime | every request. [`store`](Self::store) has refused it if the lifetime is guessed and its request had credentials |
+    /// | [is never fresh](Stored::is_never_fresh) | waiting requests with equal credentials. Later ones only while it may be used stale, and only if the origin allows that or neither request had credentials |
+    ///
+    /// ```
+    /// use straightway_caching::{Occasion, Policy, Storable, Timestamp};
+    ///
+    /// let (policy, now) = (Policy::default(), Timestamp::from_unix_ms(0));
+    /// let anonymous = http::Request::get("/a").body(())?;
+    /// let signed_in = http::Request::get("/a").header("cookie", "user=1").body(())?;
+    /// let response = http::Response::builder().header("etag", "\"1\"").body(())?;
+    /// let cause = (&anonymous).into();
+    /// let Ok(Storable::Whole(stored)) = policy.store(&cause, &(&response).into(), now, now) else { panic!() };
+    ///
+    /// assert!(policy.may_share(&stored, &cause, Occasion::Waited(cause), now));
+    /// assert!(!policy.may_share(&stored, &(&signed_in).into(), Occasion::Waited(cause), now));
+    /// # Ok::<(), http::Error>(())
+    /// ```
+    pub fn may_share(
+        &self,
+        stored: &Stored,
+        request: &RequestHead<'_>,
+        occasion: Occasion<'_>,
+        now: Timestamp,
+    ) -> bool {
+        if !self.fits(stored, request.sent()) {
+            return false;
+        }
+        if !stored.is_never_fresh() {
+            return true;
+        }
+        let freshness = stored.freshness();
+        match occasion {
+            Occasion::Waited(cause) => cause.has_same_credentials(request),
+            Occasion::Later if freshness.must_validate() => false,
+            Occasion::Later if freshness.stale_if_error().is_some() => true,
+            Occasion::Later => {
+                let is_allowed = freshness.stale_for(now) < freshness.stale_while_revalidate();
+                !stored.had_credentials && (is_allowed || !request.has_credentials())
+            }
+        }
+    }
+}
+
+impl Stored {
+    /// Whether the response must be validated before each use: it says so, or it had no lifetime left when it arrived.
+    pub fn is_never_fresh(&self) -> bool {
+        self.freshness.must_validate || self.freshness.lifetime <= self.freshness.initial_age
+    }
+}
+
+impl RequestHead<'_> {
+    /// Whether the origin gets credentials of the client: `Cookie`, or a field whose name contains `auth`, `token`, `key` or `secret`.
+    pub fn has_credentials(&self) -> bool {
+        self.credentials().next().is_some()
+    }
+
+    /// Whether the origin gets the same credentials with both requests, or none with either.
+    pub fn has_same_credentials(&self, other: &RequestHead<'_>) -> bool {
+        let is_equal = |name| self.sent().get_all(name) == other.sent().get_all(name);
+        self.credentials().chain(other.credentials()).all(is_equal)
+    }
+
+    /// Whether the origin gets this field from the client. A value that the cache sets for all clients tells none apart.
+    pub(crate) fn passes_on(&self, name: &HeaderName) -> bool {
+        self.headers().contains_key(name)
+            && self.headers().get_all(name) == self.sent().get_all(name)
+    }
+
+    fn credentials(&self) -> impl Iterator<Item = &HeaderName> {
+        self.headers().keys().filter(|name| is_credential(name) && self.passes_on(name))
+    }
+}
+
+fn is_credential(name: &HeaderName) -> bool {
+    name == COOKIE
+        || ["auth", "token", "key", "secret"].iter().any(|part| name.as_str().contains(part))
+}
+
+/// Whether the origin is told that the client uses HTTPS. `None`: it is told no scheme.
+pub(crate) fn is_https(request: &HeaderMap) -> Option<bool> {
+    const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+    request.get(X_FORWARDED_PROTO).map(|scheme: &HeaderValue| scheme == "https")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{NotStored, Storable};
+
+    type Fields<'a> = &'a [(&'static str, &'static str)];
+
+    const NOW: Timestamp = Timestamp::from_unix_ms(1_800_000_000_000);
+    const ALICE: Fields = &[("cookie", "alice")];
+    const BOB: Fields = &[("x-api-key", "bob")];
+    const OLD: (&str, &str) = ("last-modified", "Mon, 01 Jan 2024 00:00:00 GMT");
+
+    fn request(fields: Fields) -> http::Request<()> {
+        let request = fields
+            .iter()
+            .fold(http::Request::get("/a"), |to, (name, value)| to.header(*name, *value));
+        request.body(()).unwrap()
+    }
+
+    fn store(cause: Fields, response: Fields) -> Result<Stored, NotStored> {
+        let mut head = http::Response::new(());
+        *head.headers_mut() = request(response).headers().clone();
+        match Policy::default().store(&(&request(cause)).into(), &(&head).into(), NOW, NOW)? {
+            Storable::Whole(stored) | Storable::Part(stored, _) => {
+                Ok(Stored::from_bytes(stored.to_bytes().into()).unwrap())
+            }
+        }
+    }
+
+    #[test]
+    fn a_response_to_credentials_is_stored_only_by_the_word_of_the_origin() {
+        for (directives, is_stored) in [
+            ("", false),
+            ("public", false),
+            ("no-cache", false),
+            ("max-age=0, must-revalidate", false),
+            ("max-age=60", true),
+            ("public, no-cache", true),
+        ] {
+            let response = [OLD, ("cache-control", directives)];
+            assert!(store(&[], &response).is_ok(), "{directives}");
+            for user in [ALICE, BOB] {
+                assert_eq!(store(user, &response).is_ok(), is_stored, "{directives}, {user:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn who_may_get_a_response() {
+        let https: Fields = &[("x-forwarded-proto", "https")];
+        let none: Fields = &[];
+        for (cause, directives, other, waiting, later) in [
+            (ALICE, "max-age=60", BOB, true, true),
+            (ALICE, "public, no-cache", ALICE, true, false),
+            (ALICE, "public, no-cache", BOB, false, false),
+            (ALICE, "public, max-age=0", none, false, false),
+            (none, "max-age=0", none, true, true),
+            (none, "max-age=0", ALICE, false, false),
+            (none, "max-age=0, stale-if-error=60", ALICE, false, true),
+            (&[("x-forwarded-proto", "http")], "max-age=60", https, false, false),
+            (https, "max-age=60", https, true, true),
+        ] {
+            let stored = store(cause, &[OLD, ("cache-control", directives)]).unwrap();
+            let (cause, other) = (request(cause), request(other));
+            let shared = [Occasion::Waited((&cause).into()), Occasion::Later].map(|occasion| {
+                Policy::default().may_share(&stored, &(&other).into(), occasion, NOW)
+            });
+            assert_eq!(shared, [waiting, later], "{cause:?}, {directives}, {other:?}");
+        }
+    }
+
+    #[test]
+    fn fields_that_the_cache_sets_or_removes_are_no_credentials() {
+        let (client, sent) = (request(ALICE), request(BOB));
+        assert!(RequestHead::from(&client).has_credentials());
+        assert!(!RequestHead::from(&client).sent_as(sent.headers()).has_credentials());
+    }
+}
