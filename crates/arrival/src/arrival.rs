@@ -2,7 +2,7 @@
 //!
 //! The newest bytes are kept in memory and shared by reference. A reader that falls behind them reads what the store has already, and goes
 //! on with the stored body as soon as there is one. So no reader slows the others or the upstream.
-//! If the body cannot be stored, its bytes are kept until the slowest reader has taken them.
+//! If the body cannot be stored, its bytes are kept until the slowest reader has taken them, or another one has overtaken it.
 use std::collections::{HashMap, VecDeque};
 use std::fmt;
 use std::future::Future;
@@ -69,6 +69,8 @@ enum End {
 struct Waiting {
     at: u64,
     waker: Option<Waker>,
+    /// Whether the body goes on without waiting for this reader.
+    is_overtaken: bool,
 }
 
 impl Progress {
@@ -82,6 +84,16 @@ impl Progress {
         let (start, piece) = self.recent.get(next.checked_sub(1)?)?;
         let skipped = usize::try_from(at - start).ok()?;
         (skipped < piece.len()).then(|| piece.slice(skipped..))
+    }
+
+    /// The place of the slowest reader that the body waits for. `None`: there are no readers.
+    fn slowest(&self) -> Option<u64> {
+        self.readers.values().map(|reader| (reader.is_overtaken, reader.at)).min().map(|(_, at)| at)
+    }
+
+    /// Whether a body that is not stored has to wait for a reader at this place.
+    fn waits_for(&self, at: u64) -> bool {
+        self.arrived.saturating_sub(at.max(self.start())) >= RECENT_BYTES
     }
 
     fn wakers(&mut self) -> Vec<Waker> {
@@ -106,6 +118,11 @@ impl Arrival {
         self.progress.lock().end.is_some()
     }
 
+    /// Whether any reader exists.
+    pub fn has_readers(&self) -> bool {
+        !self.progress.lock().readers.is_empty()
+    }
+
     /// Whether the store has the body, once that is known.
     pub fn outcome(&self) -> Option<bool> {
         self.progress.lock().outcome()
@@ -127,7 +144,7 @@ impl Arrival {
         let mut progress = self.progress.lock();
         let id = progress.next_reader;
         progress.next_reader += 1;
-        progress.readers.insert(id, Waiting { at: start, waker: None });
+        progress.readers.insert(id, Waiting { at: start, ..Waiting::default() });
         drop(progress);
         Reader { arrival: self.clone(), id, at: start, end, stays: false, copying: None }
     }
@@ -160,12 +177,11 @@ impl Arrival {
             let taken = self.taken.notified();
             {
                 let mut progress = self.progress.lock();
-                let slowest = progress.readers.values().map(|reader| reader.at).min();
-                let Some(slowest) = slowest else { return false };
+                let Some(slowest) = progress.slowest() else { return false };
                 while progress.recent.get(1).is_some_and(|(next, _)| *next <= slowest) {
                     progress.recent.pop_front();
                 }
-                if progress.arrived.saturating_sub(slowest.max(progress.start())) < RECENT_BYTES {
+                if !progress.waits_for(slowest) {
                     return true;
                 }
             }
@@ -288,11 +304,33 @@ impl Reader {
     }
 
     /// Goes on after [`Next::Elsewhere`] if the store does not have the body, or has lost it since: from now on it reads the bytes where
-    /// they were written. `false`: the body has not arrived whole. If the store refused a part of it, [`Next::Elsewhere`] can come
+    /// they were written. `false`: the body broke off, or is still being stored. If the store refused a part of it, [`Next::Elsewhere`] can come
     /// again.
     pub fn stay(&mut self) -> bool {
-        self.stays = self.arrival.progress.lock().end == Some(End::Whole);
+        let progress = self.arrival.progress.lock();
+        self.stays = progress.end.map_or(progress.unstored, |end| end == End::Whole);
         self.stays
+    }
+
+    /// Whether the body is not stored and waits for a slower reader.
+    pub fn is_held_back(&self) -> bool {
+        let progress = self.arrival.progress.lock();
+        progress.unstored
+            && progress.slowest().is_some_and(|at| at < self.at && progress.waits_for(at))
+    }
+
+    /// Lets the body go on without the readers that [hold it back](Self::is_held_back). They get [`Next::Elsewhere`] unless they catch
+    /// up before their bytes are gone.
+    pub fn overtake(&self) {
+        let mut progress = self.arrival.progress.lock();
+        let mut readers = std::mem::take(&mut progress.readers);
+        for (id, reader) in &mut readers {
+            reader.is_overtaken =
+                *id != self.id && (reader.is_overtaken || progress.waits_for(reader.at));
+        }
+        progress.readers = readers;
+        drop(progress);
+        self.arrival.taken.notify_one();
     }
 
     /// The next bytes, or why there are none.
@@ -321,6 +359,7 @@ impl Reader {
         let unstored = progress.unstored;
         if let Some(reader) = progress.readers.get_mut(&self.id) {
             reader.at = self.at;
+            reader.is_overtaken = false;
             reader.waker = Some(cx.waker().clone());
         }
         if unstored {
