@@ -1,49 +1,26 @@
-//! Why an object could not be found, stored, removed, purged or listed.
-use straightway_cache::CacheError;
-use straightway_cluster::ClusterError;
+//! Why a request behind a route gets no response, or not all of it.
+use std::sync::Arc;
+
 use thiserror::Error;
 
-/// An error of an operation on an object. The messages are for clients.
-#[derive(Debug, Error)]
-pub enum ObjectError {
-    /// Nothing is stored under the key.
-    #[error("nothing is stored under this key")]
-    NotFound,
-    /// The condition of a write does not hold for the object that it would change.
-    #[error("a precondition does not hold; look the object up again")]
-    Precondition,
-    /// The request cannot be carried out as it is, now or later.
-    #[error("{0}")]
-    Invalid(String),
-    /// The cache moved the object on disk while a conditional write of it came in.
-    #[error("the object was moved while the body came in; nothing was stored, send it again")]
-    Moved,
-    /// The cache of this node failed.
+use crate::upstream::OriginError;
+
+/// Why a request behind a route gets no response, or not all of it.
+#[derive(Debug, Clone, Error)]
+pub enum ProxyError {
+    /// No origin answered, or its response broke off.
     #[error(transparent)]
-    Cache(#[from] CacheError),
-    /// The members of the cluster cannot do it now.
-    #[error(transparent)]
-    Cluster(ClusterError),
-    /// Too few members have room for the object.
-    #[error("a majority of the members has no room")]
-    NoRoom,
-    /// No member that was asked sent any bytes of the object.
-    #[error("no member sent the object's bytes")]
-    NoBytes,
-    /// The cache is collecting the keys after a crash, and has too many objects to sort them for one request.
-    #[error("the keys are being sorted after a crash; ask again in a minute")]
-    Unsorted,
-    /// The response of an origin ended before its last byte.
-    #[error("the origin's response broke off")]
-    BrokeOff,
+    Origin(#[from] Arc<OriginError>),
+    /// The stored response may not be used unless an origin confirms it, and none answered.
+    #[error("the stored response cannot be confirmed: {0}")]
+    Unconfirmed(Arc<OriginError>),
+    /// The client wants a stored response, and there is none.
+    #[error("nothing is stored, and the request has Cache-Control: only-if-cached")]
+    NotStored,
 }
 
-impl From<ClusterError> for ObjectError {
-    fn from(error: ClusterError) -> Self {
-        match error {
-            // The request itself is wrong. Errors of other members are temporary.
-            ClusterError::Config { .. } => Self::Invalid(error.to_string()),
-            other => Self::Cluster(other),
-        }
+impl From<OriginError> for ProxyError {
+    fn from(error: OriginError) -> Self {
+        Self::Origin(Arc::new(error))
     }
 }

@@ -1,76 +1,96 @@
-//! Requests with other methods than `GET` and `HEAD`: they go to the origin, and may make stored responses invalid.
+//! Requests that only the origin can answer: other methods than `GET` and `HEAD`, requests with a body, and WebSockets.
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use http::Response;
-use straightway_caching::{CacheStatus, Forward, invalidated_uris, remove_hop_by_hop};
-use tokio::sync::oneshot;
+use http::{Extensions, Method};
+use straightway_caching::{Forward, invalidated_uris};
 
-use crate::collapse::fetch::Fetch;
-use crate::collapse::in_flight::Collapse;
-use crate::proxy::Proxy;
-use crate::request::{CacheResult, ProxyError, ProxyRequest, ProxyResponse};
-use crate::served::Served;
-use crate::store::responses::now;
-use crate::upstream::{OriginBody, RequestBody};
+use crate::background::Detachable;
+use crate::error::ProxyError;
+use crate::fetch::Fetch;
+use crate::plan::Plan;
+use crate::proxy::{HadBody, OriginResponse, Proxy, Via};
+use crate::request::ProxyRequest;
+use crate::response::{CacheResult, ProxyResponse};
+use crate::upstream::RequestBody;
 
 impl Proxy {
-    /// Sends a request that only the origin can answer, and removes what its response invalidates.
+    /// Sends a request to the origin, and removes the stored responses that its response invalidates.
+    ///
+    /// # Cancel safety
+    /// A request that may change something goes on if the future is dropped, because the origin applies the change all the same.
     pub async fn forward(
         self: &Arc<Self>,
-        worker: usize,
-        question: &ProxyRequest,
+        request: &Arc<ProxyRequest>,
         body: RequestBody,
+        extensions: Extensions,
     ) -> Result<ProxyResponse, ProxyError> {
-        let client = &self.clients[worker % self.clients.len()];
-        let request = question.request(question.headers.clone(), body);
-        let requested = now();
-        let mut response: Response<OriginBody> = self.send(client, question, request).await?;
-        let received = now();
-        remove_hop_by_hop(response.headers_mut());
-        let mut outdated = Vec::new();
-        for uri in invalidated_uris(&question.head(), &(&response).into()) {
-            let is_target = uri == question.uri;
-            let key = if is_target { question.target.key.clone() } else { uri.to_string() };
-            self.invalidate(&key).await;
-            outdated.push(key);
+        let forwarding =
+            Box::pin(self.clone().send_and_invalidate(request.clone(), body, extensions));
+        Detachable::new(forwarding, |forwarding| {
+            if !request.method.is_safe() {
+                self.background.spawn(async move { drop(forwarding.await) });
+            }
+        })
+        .await
+    }
+
+    async fn send_and_invalidate(
+        self: Arc<Self>,
+        request: Arc<ProxyRequest>,
+        body: RequestBody,
+        extensions: Extensions,
+    ) -> Result<ProxyResponse, ProxyError> {
+        let mut outgoing = request.to_origin(request.method.clone(), request.forwarded(), body);
+        *outgoing.extensions_mut() = extensions;
+        let mut response = self.send(&request, outgoing, Via::Origin).await?;
+        response.head.extensions.insert(HadBody);
+        self.invalidate_after(&request, &response).await;
+        let is_read = matches!(request.method, Method::GET | Method::HEAD);
+        if is_read || !request.route.settings.cache {
+            return Ok(ProxyResponse::passed(
+                &self,
+                &request,
+                response,
+                CacheResult::bypass(Forward::Bypass),
+            ));
+        }
+        let head = (&response.head).into();
+        if request
+            .policy()
+            .store(&request.head(), &head, response.times.requested, response.times.received)
+            .is_err()
+        {
+            return Ok(ProxyResponse::passed(
+                &self,
+                &request,
+                response,
+                CacheResult::bypass(Forward::Method),
+            ));
+        }
+        // The response to a POST can be the one to a later GET (RFC 9110 §9.3.3).
+        let fetch = Fetch::new(
+            &self,
+            &request,
+            Plan::AS_SENT,
+            None,
+            Forward::Method,
+            self.in_flight.purges(),
+        );
+        fetch.answer_with(response).await.unwrap_or(Err(ProxyError::NotStored))
+    }
+
+    async fn invalidate_after(&self, request: &ProxyRequest, response: &OriginResponse) {
+        let uris = invalidated_uris(&request.head(), &(&response.head).into());
+        let key_of = |uri: http::Uri| {
+            if uri == request.uri { request.key().to_owned() } else { uri.to_string() }
+        };
+        let keys: Vec<String> = uris.into_iter().map(key_of).collect();
+        for key in &keys {
+            self.invalidate(key).await;
         }
         if let Some(members) = &self.members {
-            join_all(outdated.iter().map(|key| members.invalidate(key))).await;
+            join_all(keys.iter().map(|key| members.invalidate(key))).await;
         }
-        let purges = self.fills.purges();
-        let stored =
-            question.policy().store(&question.head(), &(&response).into(), requested, received);
-        if stored.is_ok()
-            && let Collapse::Leader(place) = self.fills.enter(
-                &question.target.key,
-                &question.headers,
-                question.policy(),
-                None,
-                purges,
-            )
-        {
-            // The response to a POST can be the one to a later GET (RFC 9110 §9.3.3).
-            let (sender, own) = oneshot::channel();
-            let (origins, client, question) = (self.clone(), client.clone(), question.clone());
-            let mut asking = Fetch {
-                origins,
-                client,
-                question,
-                asked: None,
-                why: Forward::Method,
-                place,
-                part: None,
-            };
-            tokio::spawn(Box::pin(async move {
-                asking.replaced(response, (requested, received), sender).await;
-            }));
-            return own.await.unwrap_or(Err(ProxyError::Ending));
-        }
-        let status = CacheStatus::forwarded(Forward::Method);
-        Ok(ProxyResponse::Passing(
-            Box::new(response),
-            CacheResult { status, served: Served::Bypass },
-        ))
     }
 }

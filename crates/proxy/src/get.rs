@@ -1,311 +1,282 @@
-//! `GET` and `HEAD` behind a route: from the cache, from a request that is under way, or from the origin.
+//! `GET` and `HEAD` behind a route, from top to bottom: look up, collapse, then fetch or follow.
 //!
-//! Futures of rare cases are boxed, because every miss allocates and copies as much state as its largest case needs.
-use std::ops::Range;
+//! Futures of rare cases are boxed, because every request allocates and copies as much state as its largest case needs.
 use std::sync::Arc;
+use std::time::Duration;
 
-use http::header::AUTHORIZATION;
 use http::{Extensions, Method};
-use straightway_caching::{CacheStatus, Forward, Lookup, Outcome, remove_hop_by_hop};
-use tokio::sync::oneshot;
+use straightway_caching::{CacheStatus, Forward, Lookup, Occasion};
+use tokio::time::{Instant, timeout_at};
 
-use crate::boxed;
-use crate::collapse::fetch::Fetch;
-use crate::collapse::in_flight::{Collapse, FetchState, authorized, ranges_of};
-use crate::collapse::shared_body::Reader;
-use crate::hot;
+use crate::background::Detachable;
+use crate::collapse::in_flight::{Collapse, FetchState, InFlight, LeaderGuard};
+use crate::error::ProxyError;
+use crate::fetch::{Fetch, failure};
+use crate::lookup::Candidate;
+use crate::plan::Plan;
 use crate::proxy::Proxy;
-use crate::request::{CacheResult, ProxyError, ProxyRequest, ProxyResponse, no_body};
+use crate::request::ProxyRequest;
+use crate::respond::respond;
+use crate::response::{CacheResult, ProxyResponse};
 use crate::served::Served;
-use crate::slice::read::{Progress, SliceReader, Unread, Walk};
+use crate::sharing::{CachedResponse, Grant};
 use crate::store::responses::now;
-use crate::store::stored_response::{Found, Slices, StoredResponse};
-use crate::upstream::{OriginClient, OriginError};
+use crate::upstream::OriginError;
+use crate::{boxed, hot};
 
-/// Times that a client waits for the same question before it gives up: each time, the origin has failed.
+/// How long a client waits for the heads of other clients' responses. A long poll looks like a slow origin until then.
+const MAX_WAIT: Duration = Duration::from_secs(5);
+/// Most fetches of other clients that a client waits for in vain.
 const MAX_WAITS: u32 = 3;
 
+type Answer = Result<ProxyResponse, ProxyError>;
+
+/// What a lookup means for a request.
+enum Decision {
+    Serve(Grant, CacheResult),
+    /// Ask the origin, about this stale response if there is one.
+    Fetch(Option<CachedResponse>, Forward),
+    /// The client wants a stored response or none.
+    Unavailable,
+}
+
+/// A request that the cache cannot answer by itself.
+struct Miss {
+    proxy: Arc<Proxy>,
+    request: Arc<ProxyRequest>,
+    /// For the first request to the origin.
+    extensions: Extensions,
+    /// The fetches of other clients that it has waited for.
+    waits: u32,
+    deadline: Instant,
+    /// Whether it waits for no other client any more.
+    is_alone: bool,
+}
+
 impl Proxy {
-    /// Answers `GET` or `HEAD` from the cache or the origin. To be called on network thread number `worker`. `about` builds the client
-    /// information that is sent to the origin.
+    /// Answers `GET` or `HEAD` without a body, from the cache or the origin. To be called on the client's network thread. `extensions`
+    /// makes those of the request to the origin, if there is one.
+    ///
+    /// # Cancel safety
+    /// Dropping the future ends its request to the origin, unless other clients wait for that.
     pub async fn get(
         self: &Arc<Self>,
-        worker: usize,
-        question: &ProxyRequest,
-        about: impl FnOnce() -> Extensions,
-    ) -> Result<ProxyResponse, ProxyError> {
-        let found = self.find(question).await?;
-        let now = now();
-        if let Lookup::Serve(entry) =
-            question.policy().look_up(&question.head(), found.entry.as_slice(), now)
-        {
-            if question.is_plain {
-                hot::note(question, &found, entry);
-            }
-            return Ok(hit(entry, now));
+        request: &Arc<ProxyRequest>,
+        extensions: impl FnOnce() -> Extensions,
+    ) -> Answer {
+        if !request.route.settings.cache {
+            return Box::pin(self.pass(request, Forward::Bypass, extensions())).await;
         }
-        let question = ProxyRequest { extensions: about(), ..question.clone() };
-        // Boxed: a connection that is served from the cache does not carry the state of a question.
-        boxed::in_place(|| self.ask(worker, question, found)).await
+        let mut found = self.look_up(request, true).await;
+        let mut decision = self.decide(request, &found);
+        if let Decision::Serve(grant, result) = &decision {
+            if request.client.is_plain && result.served == Served::Hit {
+                hot::note(request, found.variants.as_ref(), grant);
+            }
+            if let Ok(response) = respond(self, request, grant, *result).await {
+                return Ok(response);
+            }
+            // A slice may have shown that the origin has another version.
+            found = Box::pin(self.look_up(request, false)).await;
+            decision = self.decide(request, &found);
+        }
+        let (proxy, request, deadline) = (self.clone(), request.clone(), Instant::now() + MAX_WAIT);
+        let miss =
+            Miss { proxy, request, extensions: extensions(), waits: 0, deadline, is_alone: false };
+        boxed::in_place(|| miss.run(found, decision)).await
     }
 
-    /// Asks the origin, or waits for another client that does so. `found` is the result of the last look-up; a response that was stored
-    /// after it is found as well.
-    pub(crate) async fn ask(
-        self: &Arc<Self>,
-        worker: usize,
-        question: ProxyRequest,
-        mut found: Found,
-    ) -> Result<ProxyResponse, ProxyError> {
-        let client = &self.clients[worker % self.clients.len()];
-        let mut waits = 0;
-        loop {
-            if let Some(arrival) = self.fills.ended(&question) {
-                // Only the last step of storing it is under way.
-                arrival.settled().await;
-                found = self.find(&question).await?;
-            }
-            let (now, head) = (now(), question.head());
-            let looked_up = question.policy().look_up(&head, found.entry.as_slice(), now);
-            let (asked, why) = match looked_up {
-                Lookup::Serve(entry) => return Ok(hit(entry, now)),
-                Lookup::ServeAndValidate(entry) => {
-                    self.validate_behind(client, &question, entry, &found);
-                    let ProxyResponse::Stored(entry, account) = hit(entry, now) else { continue };
-                    return Ok(ProxyResponse::Stored(
-                        entry,
-                        CacheResult { served: Served::Stale, ..account },
-                    ));
+    fn decide(self: &Arc<Self>, request: &Arc<ProxyRequest>, found: &Candidate) -> Decision {
+        let now = found.now;
+        let (response, served) =
+            match request.policy().look_up(&request.head(), found.response.as_slice(), now) {
+                Lookup::Serve(response) => (response, Served::Hit),
+                Lookup::ServeAndValidate(response) => (response, Served::Stale),
+                Lookup::Validate(response, why) => {
+                    return Decision::Fetch(Some(response.clone()), why);
                 }
-                Lookup::Validate(entry, why) => (Some(entry.clone()), why),
-                Lookup::Forward(_) if found.variants.is_some() => (None, Forward::VaryMiss),
-                Lookup::Forward(why) => (None, why),
-                Lookup::Unavailable => return Err(ProxyError::NotStored),
+                Lookup::Forward(_) if found.variants.is_some() => {
+                    return Decision::Fetch(None, Forward::VaryMiss);
+                }
+                Lookup::Forward(why) => return Decision::Fetch(None, why),
+                Lookup::Unavailable => return Decision::Unavailable,
             };
-            if question.method == Method::HEAD {
-                return Box::pin(self.directly(client, &question, asked, why)).await;
-            }
-            if let Some(reply) = self.apart(client, &question, asked.as_ref(), why).await? {
-                return Ok(reply);
-            }
-            let (key, headers) = (&question.target.key, &question.headers);
-            let known = found.variants.as_deref();
-            match self.fills.enter(key, headers, question.policy(), known, found.purges) {
-                Collapse::Bypass => {
-                    return self.alone(client, &question, CacheStatus::forwarded(why)).await;
+        let only_if_cached = request.directives().only_if_cached;
+        match Grant::shared(response, request, Occasion::Later, now) {
+            Some(_) if response.is_arriving() && only_if_cached => Decision::Unavailable,
+            Some(grant) if response.is_arriving() => Decision::Serve(
+                grant,
+                CacheResult::joined(CacheStatus::forwarded(Forward::UriMiss)),
+            ),
+            Some(grant) => {
+                if served == Served::Stale {
+                    self.revalidate_in_background(request, response, found);
                 }
-                Collapse::Leader(place) => {
-                    // Another client's question may have ended after the look-up.
-                    let again = self.find_again(&question).await?;
-                    let (head, known) = (question.head(), again.entry.as_slice());
-                    if matches!(question.policy().look_up(&head, known, now), Lookup::Serve(_)) {
-                        // Clients that have joined repeat their lookup too.
-                        place.enter(FetchState::Again);
-                        found = again;
-                        continue;
-                    }
-                    let (sender, own) = oneshot::channel();
-                    let (origins, client) = (self.clone(), client.clone());
-                    let at = question.begins_at().filter(|_| asked.is_none());
-                    if at.is_some() && self.fills.is_unshared(&ranges_of(&question.target.key)) {
-                        // The other clients cannot use the response to this request.
-                        place.enter(FetchState::Again);
-                        drop(place);
-                        return self.alone(&client, &question, CacheStatus::forwarded(why)).await;
-                    }
-                    let piece = at.and_then(|at| question.for_piece(at, self.store.piece_len()));
-                    let (question, part) = match piece {
-                        Some(piece) => (piece, Some(Box::new(question))),
-                        None => (question, None),
-                    };
-                    let asking = Fetch { origins, client, question, asked, why, place, part };
-                    asking.start(sender);
-                    // The sender is only dropped unused if the node ends.
-                    return own.await.unwrap_or(Err(ProxyError::Ending));
-                }
-                Collapse::Outdated => {}
-                Collapse::Follower(fill) => {
-                    let status = CacheStatus::forwarded(why);
-                    match fill.stage().await {
-                        FetchState::Arriving(arrival) if question.fits(&arrival.head) => {
-                            let reader = arrival.reader(0, None);
-                            if reader.is_too_late() {
-                                let status = status.collapsed(false);
-                                return self.alone(client, &question, status).await;
-                            }
-                            return Ok(joined(reader, status));
-                        }
-                        FetchState::Stored(entry, status)
-                            if question.fits(&entry.head) && question.accepts(&entry.head, now) =>
-                        {
-                            let account = CacheResult {
-                                status: status.collapsed(true),
-                                served: Served::Joined,
-                            };
-                            return Ok(ProxyResponse::Stored(entry, account));
-                        }
-                        FetchState::Unshared => {
-                            return self.alone(client, &question, status.collapsed(false)).await;
-                        }
-                        FetchState::Failed(error) => {
-                            waits += 1;
-                            if waits == MAX_WAITS || matches!(*error, OriginError::TimedOut) {
-                                return Err(error.into());
-                            }
-                        }
-                        _ => {}
-                    }
-                }
+                Decision::Serve(grant, CacheResult::hit(&response.head, served, now))
             }
-            found = self.find(&question).await?;
+            None if only_if_cached => Decision::Unavailable,
+            None => Decision::Fetch(Some(response.clone()), Forward::Stale),
         }
     }
 
-    /// Begins to read the body of a stored response that lies in pieces, or a part of it. Missing pieces are fetched, and the account says
-    /// so; `None`: all are in the cache. `is_bare`: whether the client's socket can send slices of the mapping.
-    pub async fn read_pieces(
+    /// Revalidates a stale response that is being served meanwhile.
+    fn revalidate_in_background(
         self: &Arc<Self>,
-        worker: usize,
-        question: ProxyRequest,
-        entry: &StoredResponse,
-        pieces: Slices,
-        range: Range<u64>,
-        is_bare: bool,
-    ) -> Result<(SliceReader, Option<CacheResult>), Unread> {
-        let (origins, entry) = (self.clone(), entry.clone());
-        let client = self.clients[worker % self.clients.len()].clone();
-        let progress = Progress::default();
-        let mut walk = Walk { origins, client, question, entry, pieces, range, is_bare, progress };
-        let account = walk.begin().await?;
-        Ok((SliceReader::new(walk), account))
-    }
-
-    /// Sends a separate request if the response cannot be shared or the client wants only its end. `None`: the client uses the shared
-    /// request.
-    async fn apart(
-        &self,
-        client: &OriginClient,
-        question: &ProxyRequest,
-        asked: Option<&StoredResponse>,
-        why: Forward,
-    ) -> Result<Option<ProxyResponse>, ProxyError> {
-        let key = &question.target.key;
-        let is_private = || {
-            question.headers.contains_key(AUTHORIZATION) && self.fills.is_unshared(&authorized(key))
-        };
-        let Some(entry) = asked else {
-            let is_alone = question.forbids_storing() || question.wants_the_end() || is_private();
-            if !is_alone {
-                return Ok(None);
-            }
-            return self.alone(client, question, CacheStatus::forwarded(why)).await.map(Some);
-        };
-        if !is_private() {
-            return Ok(None);
-        }
-        let reply = Box::pin(self.directly(client, question, Some(entry.clone()), why)).await?;
-        let reply = match reply {
-            ProxyResponse::Passing(response, account)
-                if question.is_error_for_one(response.status()) =>
-            {
-                let account = CacheResult { served: Served::Bypass, ..account };
-                return Ok(Some(ProxyResponse::Passing(response, account)));
-            }
-            // The origin has failed, which says nothing about the credentials.
-            ProxyResponse::Stored(_, CacheResult { served: Served::Stale, .. }) => {
-                return Ok(Some(reply));
-            }
-            // A new response is fetched once for all.
-            ProxyResponse::Passing(..) => None,
-            confirmed => Some(confirmed),
-        };
-        self.fills.note_shared(&authorized(key));
-        Ok(reply)
-    }
-
-    /// Sends a request for one client. The answer tells whether the stored response is still right, and is not stored.
-    async fn directly(
-        &self,
-        client: &OriginClient,
-        question: &ProxyRequest,
-        asked: Option<StoredResponse>,
-        why: Forward,
-    ) -> Result<ProxyResponse, ProxyError> {
-        let mut headers = question.headers.clone();
-        if let Some(entry) = &asked {
-            entry.head.make_conditional(&question.method, &mut headers);
-        }
-        let requested = now();
-        let sent = self.send(client, question, question.request(headers, no_body())).await;
-        let mut response = match (sent, asked.as_ref()) {
-            (Ok(response), _) => response,
-            (Err(_), Some(entry)) if question.may_be_stale(&entry.head, now()) => {
-                return Ok(stale(entry.clone(), now()));
-            }
-            (Err(error), Some(_)) => return Err(ProxyError::Unconfirmed(Arc::new(error))),
-            (Err(error), None) => return Err(error.into()),
-        };
-        let received = now();
-        remove_hop_by_hop(response.headers_mut());
-        let status = CacheStatus::forwarded(why);
-        let (head, newer) = (question.head(), (&response).into());
-        match question.policy().reconcile(&head, asked.as_slice(), &newer, received) {
-            Outcome::Unchanged(entry) => {
-                let updated =
-                    entry.head.updated(question.policy(), &head, &newer, requested, received);
-                let entry = self.store.renewed(entry, updated).await;
-                let account = CacheResult {
-                    status: status.status(response.status()),
-                    served: Served::Revalidated,
-                };
-                return Ok(ProxyResponse::Stored(entry, account));
-            }
-            Outcome::Stale(entry) => return Ok(stale(entry.clone(), received)),
-            Outcome::Outdated(_) if !question.may_be_refused(response.status()) => {
-                self.invalidate(&question.target.key).await;
-            }
-            _ => {}
-        }
-        Ok(ProxyResponse::Passing(Box::new(response), CacheResult { status, served: Served::Miss }))
-    }
-
-    /// Validates a stale response that is being served meanwhile.
-    fn validate_behind(
-        self: &Arc<Self>,
-        client: &OriginClient,
-        question: &ProxyRequest,
-        entry: &StoredResponse,
-        found: &Found,
+        request: &ProxyRequest,
+        stale: &CachedResponse,
+        found: &Candidate,
     ) {
-        let headers = entry.head.selecting();
-        let question = ProxyRequest { headers, method: Method::GET, ..question.clone() };
-        let (key, known) = (&question.target.key, found.variants.as_deref());
-        let part = self.fills.enter(key, &question.headers, question.policy(), known, found.purges);
-        if let Collapse::Leader(place) = part {
-            let (origins, client) = (self.clone(), client.clone());
-            let asked = Some(entry.clone());
-            let why = Forward::Stale;
-            let asking = Fetch { origins, client, question, asked, why, place, part: None };
-            asking.start(oneshot::channel().0);
+        let request = Arc::new(request.for_background(&stale.head));
+        let is_same = |flight: &InFlight| {
+            flight.arriving().is_some() || is_same_variant(found, flight, &request)
+        };
+        if let Collapse::Leader(guard) =
+            self.in_flight.enter(request.key(), &request, Some(found.purges), is_same)
+        {
+            let plan = Plan::new(self, &request, Some(stale), false);
+            let fetch =
+                Fetch::new(self, &request, plan, Some(stale.clone()), Forward::Stale, found.purges);
+            self.background.spawn(fetch.leading(guard).run_in_background());
         }
     }
 }
 
-/// A stale response that stands in for an origin that failed.
-fn stale(entry: StoredResponse, now: straightway_caching::Timestamp) -> ProxyResponse {
-    let status = CacheStatus::hit(entry.head.freshness().ttl_seconds(now));
-    ProxyResponse::Stored(
-        entry,
-        CacheResult { status: status.detail("origin-error"), served: Served::Stale },
-    )
+/// Whether a fetch has no head yet, and is for the variant that the request selects, as far as that is known.
+fn is_same_variant(found: &Candidate, flight: &InFlight, request: &ProxyRequest) -> bool {
+    let variants = found.variants.as_ref();
+    flight.is_waiting()
+        && flight.cause.client.is_https == request.client.is_https
+        && variants
+            .is_none_or(|(variants, _)| variants.are_same(request.sent(), flight.cause.sent()))
 }
 
-fn hit(entry: &StoredResponse, now: straightway_caching::Timestamp) -> ProxyResponse {
-    let status = CacheStatus::hit(entry.head.freshness().ttl_seconds(now));
-    ProxyResponse::Stored(entry.clone(), CacheResult { status, served: Served::Hit })
-}
+impl Miss {
+    async fn run(mut self, mut found: Candidate, mut decision: Decision) -> Answer {
+        loop {
+            let answer = match decision {
+                Decision::Serve(grant, result) => Some(Box::pin(self.serve(&grant, result)).await),
+                Decision::Unavailable => Some(Err(ProxyError::NotStored)),
+                Decision::Fetch(stale, why) => self.collapse(&found, stale, why).await,
+            };
+            if let Some(answer) = answer {
+                return answer;
+            }
+            self.is_alone |= self.waits >= MAX_WAITS || Instant::now() >= self.deadline;
+            found = Box::pin(self.proxy.look_up(&self.request, true)).await;
+            decision = self.proxy.decide(&self.request, &found);
+        }
+    }
 
-fn joined(reader: Reader, status: CacheStatus) -> ProxyResponse {
-    let account = CacheResult { status: status.collapsed(true), served: Served::Joined };
-    ProxyResponse::Arriving(reader, None, account)
+    /// Leads a fetch, follows one, or asks alone. `None`: the request begins anew with a lookup.
+    async fn collapse(
+        &mut self,
+        found: &Candidate,
+        stale: Option<CachedResponse>,
+        why: Forward,
+    ) -> Option<Answer> {
+        let (proxy, request) = (self.proxy.clone(), self.request.clone());
+        // After a wait in vain there may be further followers, to whom a 304 for this client's condition would be of no use.
+        let plan = Plan::new(&proxy, &request, stale.as_ref(), self.waits > 0 && !self.is_alone);
+        let guard = if self.is_alone || request.method == Method::HEAD || !plan.is_shareable() {
+            None
+        } else {
+            let is_personal = stale.as_ref().is_some_and(|stale| stale.head.is_never_fresh());
+            let fits = |flight: &InFlight| {
+                is_same_variant(found, flight, &request)
+                    && (!is_personal || flight.cause.head().has_same_credentials(&request.head()))
+            };
+            match proxy.in_flight.enter(request.key(), &request, Some(found.purges), fits) {
+                Collapse::Leader(guard) => Some(self.confirm_lead(guard, stale.as_ref()).await?),
+                Collapse::Follower(flight) => {
+                    return Box::pin(self.follow(&flight, stale, why)).await;
+                }
+                Collapse::Outdated => return None,
+            }
+        };
+        let mut fetch = Fetch::new(&proxy, &request, plan, stale, why, found.purges);
+        fetch.extensions = std::mem::take(&mut self.extensions);
+        let Some(guard) = guard else {
+            fetch.has_waited = self.waits > 0;
+            return Some(boxed::in_place(|| fetch.run()).await);
+        };
+        let flight = guard.flight.clone();
+        let leading =
+            Detachable::new(boxed::in_place(|| fetch.leading(guard).run()), move |fetch| {
+                if flight.has_followers() {
+                    proxy.background.spawn(async move {
+                        tokio::select! {
+                            _ = fetch => {}
+                            () = flight.abandoned() => {}
+                        }
+                    });
+                }
+            });
+        Some(leading.await)
+    }
+
+    /// Gives up the lead if another client's fetch has brought a response since the lookup.
+    async fn confirm_lead(
+        &self,
+        guard: LeaderGuard,
+        stale: Option<&CachedResponse>,
+    ) -> Option<LeaderGuard> {
+        let again = self.proxy.look_up(&self.request, false).await;
+        let asked_at = |response: &CachedResponse| response.head.times().requested;
+        let is_newer = again.response.is_some_and(|response| {
+            stale.is_none_or(|stale| {
+                asked_at(&response) > asked_at(stale) && !response.head.is_never_fresh()
+            })
+        });
+        (!is_newer).then_some(guard)
+    }
+
+    /// Waits for the head of another client's response. `None`: it is of no use to this client.
+    async fn follow(
+        &mut self,
+        flight: &InFlight,
+        stale: Option<CachedResponse>,
+        why: Forward,
+    ) -> Option<Answer> {
+        self.waits += 1;
+        let (response, status) = match timeout_at(self.deadline, flight.state()).await.ok()? {
+            FetchState::Arriving(body) => (body.into(), CacheStatus::forwarded(why)),
+            FetchState::Stored(response, status) => (response, status),
+            FetchState::Waiting | FetchState::Retry => return None,
+            FetchState::Unshared => {
+                self.is_alone = true;
+                return None;
+            }
+            FetchState::Failed(how, error) => {
+                if let Some(grant) =
+                    stale.as_ref().and_then(|stale| Grant::on_error(stale, &self.request, how))
+                {
+                    let status = CacheResult::origin_error(grant.head(), now()).status;
+                    return Some(self.serve(&grant, CacheResult::joined(status)).await);
+                }
+                let is_final = |error: &Arc<OriginError>| {
+                    self.waits >= MAX_WAITS || matches!(**error, OriginError::TimedOut)
+                };
+                return error.filter(is_final).map(|error| Err(failure(error, stale.is_some())));
+            }
+        };
+        let Some(grant) =
+            Grant::shared(&response, &self.request, Occasion::Waited(flight.cause.head()), now())
+        else {
+            // Clients with another variant can still share a fetch. Those with other credentials cannot.
+            self.is_alone |= self.request.fits(&response.head);
+            return None;
+        };
+        Some(self.serve(&grant, CacheResult::joined(status)).await)
+    }
+
+    async fn serve(&mut self, grant: &Grant, result: CacheResult) -> Answer {
+        match respond(&self.proxy, &self.request, grant, result).await {
+            Ok(response) => Ok(response),
+            Err(_) => {
+                self.proxy
+                    .pass(&self.request, Forward::Miss, std::mem::take(&mut self.extensions))
+                    .await
+            }
+        }
+    }
 }

@@ -7,16 +7,19 @@ use std::cell::RefCell;
 use std::ops::Range;
 use std::sync::Arc;
 
-use http::header::HeaderMap;
+use http::header::{CONTENT_LENGTH, FORWARDED, HeaderMap, LOCATION, SET_COOKIE, VARY};
 use http::uri::PathAndQuery;
-use http::{HeaderValue, StatusCode};
+use http::{HeaderName, HeaderValue, StatusCode};
 use straightway_cache::{Known, Object};
-use straightway_caching::{Stored, Timestamp};
+use straightway_caching::structured::members;
+use straightway_caching::{CACHE_STATUS, CacheStatus, Stored, Timestamp};
 
 use crate::proxy::Proxy;
 use crate::request::ProxyRequest;
+use crate::response::CACHE_NAME;
+use crate::sharing::{CachedBody, Grant};
 use crate::store::responses::now;
-use crate::store::stored_response::{Found, StoredResponse};
+use crate::store::variants::Variants;
 
 /// Responses that a thread remembers; a power of two.
 const SLOTS: usize = 1024;
@@ -37,14 +40,15 @@ struct Hot {
     known: Known,
     /// The list of variants that leads to it.
     list: Option<Known>,
+    /// Whether the clients use HTTPS.
+    is_https: bool,
+    /// The fields that `Vary` names, as the client had them to whom the response was granted.
+    varied: Box<[(HeaderName, Option<HeaderValue>)]>,
     head: Arc<Stored>,
     /// The headers to send with it at any time in `valid_ms`.
     fields: HeaderMap,
     valid_ms: Range<u64>,
 }
-
-/// Makes the fields to send with a response. They may change when its age in whole seconds does.
-type Format = fn(&Stored, Timestamp) -> HeaderMap;
 
 impl Proxy {
     /// The fresh response to a `GET` without conditions, range, cache directives and credentials, if this thread remembers it.
@@ -53,7 +57,7 @@ impl Proxy {
         host: &HeaderValue,
         target: &PathAndQuery,
         request: &HeaderMap,
-        format: Format,
+        is_https: bool,
     ) -> Option<(Object, HeaderMap)> {
         // Checked first, because a response that is found while this holds cannot be covered by an earlier acknowledged purge.
         if self.members.as_ref().is_some_and(|members| !members.is_surely_current()) {
@@ -67,12 +71,12 @@ impl Proxy {
                     hot.routes == routes
                         && hot.target == *target
                         && hot.host == *host
-                        && hot.head.is_selected_by(request)
+                        && hot.is_for(request, is_https)
                 })
             };
             let slot = [slot, slot ^ 1].into_iter().find(fits)?;
             let hot = slots[slot].as_mut()?;
-            if !hot.turn_to(now, format) {
+            if !hot.turn_to(now) {
                 return None;
             }
             let object = self.store.find_again(&hot.known, hot.list.as_ref())?;
@@ -81,16 +85,32 @@ impl Proxy {
     }
 }
 
-/// Remembers the response to a request for [`Proxy::find_hot`]. `entry` was found by `question`.
-pub(crate) fn note(question: &ProxyRequest, found: &Found, entry: &StoredResponse) {
-    let (head, object) = (&entry.head, &entry.object);
-    let (host, target) = (&question.asked.host, &question.asked.path_and_query);
+/// Remembers a fresh response that was granted to a plain request, for [`Proxy::find_hot`].
+pub(crate) fn note(
+    request: &ProxyRequest,
+    variants: Option<&(Arc<Variants>, Known)>,
+    grant: &Grant,
+) {
+    let CachedBody::Stored(entry) = grant.body() else { return };
+    let (head, object) = (grant.head(), &entry.object);
+    let (host, target) = (&request.original.host, &request.original.path_and_query);
+    let names = head.headers().get_all(VARY).iter().flat_map(|line| members(line.as_bytes()));
+    // Copies, because the originals are slices of the connection's read buffer.
+    let copy = |value: &HeaderValue| HeaderValue::from_bytes(value.as_bytes()).ok();
+    let varied: Box<[_]> = names
+        .filter_map(|name| HeaderName::from_bytes(name).ok())
+        .map(|name| (name.clone(), request.headers.get(name).and_then(copy)))
+        .collect();
     // With several `Vary` fields, a newer variant may fit another request better.
-    let is_the_only_fit = found.variants.as_ref().is_none_or(|variants| variants.sets.len() == 1)
-        && head.is_selected_by(&question.headers);
-    let bytes = object.attributes().len() + target.as_str().len();
+    let is_the_only_fit = variants.is_none_or(|(variants, _)| variants.sets.len() == 1);
+    let is_personal = varied.iter().any(|(name, _)| name == FORWARDED || name == "x-forwarded-for")
+        || [SET_COOKIE, LOCATION].iter().any(|name| head.headers().contains_key(name));
+    let values: usize =
+        varied.iter().filter_map(|(_, value)| value.as_ref()).map(HeaderValue::len).sum();
+    let bytes = object.attributes().len() + target.as_str().len() + values;
     if !is_the_only_fit
-        || entry.pieces.is_some()
+        || is_personal
+        || entry.slices.is_some()
         || object.is_empty()
         || head.status() != StatusCode::OK
         || head.freshness().must_validate()
@@ -101,11 +121,13 @@ pub(crate) fn note(question: &ProxyRequest, found: &Found, entry: &StoredRespons
     // A copy, because the original is a slice of the connection's read buffer, and keeps all of it.
     let Ok(copy) = PathAndQuery::try_from(target.as_str()) else { return };
     let hot = Hot {
-        routes: question.route.routes,
+        routes: request.route.routes,
         host: host.clone(),
         target: copy,
         known: object.known(),
-        list: found.list.clone(),
+        list: variants.map(|(_, list)| list.clone()),
+        is_https: request.client.is_https,
+        varied,
         head: head.clone(),
         fields: HeaderMap::new(),
         valid_ms: 0..0,
@@ -114,7 +136,7 @@ pub(crate) fn note(question: &ProxyRequest, found: &Found, entry: &StoredRespons
     HOT.with_borrow_mut(|slots| {
         // Another variant, or another response with this slot, keeps a place beside it.
         let is_replaced =
-            |was: &Hot| was.target == hot.target && was.head.is_selected_by(&question.headers);
+            |was: &Hot| was.target == hot.target && was.is_for(&request.headers, hot.is_https);
         if slots[slot].as_deref().is_some_and(|was| !is_replaced(was)) {
             slots[slot ^ 1] = slots[slot].take();
         }
@@ -123,8 +145,14 @@ pub(crate) fn note(question: &ProxyRequest, found: &Found, entry: &StoredRespons
 }
 
 impl Hot {
+    /// Whether the rules of sharing would see the same request as the one to which they granted the response.
+    fn is_for(&self, request: &HeaderMap, is_https: bool) -> bool {
+        self.is_https == is_https
+            && self.varied.iter().all(|(name, value)| request.get(name) == value.as_ref())
+    }
+
     /// Makes the fields anew if they are not right for this time. `false`: the response is not fresh any more.
-    fn turn_to(&mut self, now: Timestamp, format: Format) -> bool {
+    fn turn_to(&mut self, now: Timestamp) -> bool {
         let now_ms = now.unix_ms();
         if self.valid_ms.contains(&now_ms) {
             return true;
@@ -138,7 +166,13 @@ impl Hot {
             0 => 1,
             over => 1000 - u64::from(over),
         };
-        self.fields = format(&self.head, now);
+        self.fields = self.head.headers_at(now);
+        // hyper writes the length of the body.
+        self.fields.remove(CONTENT_LENGTH);
+        self.fields.append(
+            CACHE_STATUS,
+            CacheStatus::hit(freshness.ttl_seconds(now)).to_value(CACHE_NAME),
+        );
         self.valid_ms = now_ms..now_ms + left_ms;
         true
     }

@@ -1,47 +1,111 @@
-//! The state of a node's origins, and the steps that all requests to them share.
+//! [`Proxy`]: the state that all requests behind routes share, and the one way by which they reach an origin.
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
 use arc_swap::ArcSwap;
-use http::header::{AUTHORIZATION, UPGRADE};
-use http::{HeaderName, HeaderValue, Method, Request, Response};
+use http::{HeaderName, HeaderValue, Method, Request, response};
 use straightway_cache::{CacheError, Purge, RawDiskCache};
-use straightway_caching::{CacheStatus, remove_hop_by_hop};
+use straightway_caching::{RequestHead, ResponseHead, Stored, Times, remove_hop_by_hop};
 use straightway_cluster::Cluster;
 
-use crate::collapse::in_flight::{InFlightTable, authorized};
+use crate::background::Background;
+use crate::collapse::budget::MemoryBudget;
+use crate::collapse::hints::Hints;
+use crate::collapse::in_flight::InFlightTable;
 use crate::peers::Peers;
-use crate::request::{CacheResult, ProxyError, ProxyRequest, ProxyResponse, no_body};
-use crate::route::RouteSettings;
-use crate::route::Routes;
-use crate::served::Served;
+use crate::request::ProxyRequest;
+use crate::route::{RouteSettings, Routes};
 use crate::store::responses::{ResponseStore, now};
-use crate::store::stored_response::Found;
 use crate::upstream::counters::OriginStats;
-use crate::upstream::{OriginBody, OriginClient, OriginError, RequestBody};
+use crate::upstream::{OriginBody, OriginClient, OriginError, RequestBody, SignedIn, signs_in};
 
 /// The origins of a node, and their stored responses.
 #[derive(Debug)]
 pub struct Proxy {
+    /// The routes that new requests take.
     pub routes: ArcSwap<Routes>,
     /// One for each network thread.
-    pub(crate) clients: Box<[OriginClient]>,
+    clients: Box<[OriginClient]>,
     pub(crate) store: ResponseStore,
-    pub(crate) fills: Arc<InFlightTable>,
+    pub(crate) in_flight: Arc<InFlightTable>,
+    pub(crate) hints: Hints,
+    pub(crate) memory: MemoryBudget,
+    pub(crate) background: Background,
     /// The cluster that this node is a member of.
     pub(crate) members: Option<Peers>,
 }
 
+/// Where a request goes first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Via {
+    /// To the member of the cluster that owns the response, if that is another one.
+    Owner,
+    Origin,
+}
+
+/// The extension of a response to a request with a body, which cannot be sent again.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct HadBody;
+
+/// A response of an origin, after the route's changes and without the fields of its connection.
+#[derive(Debug)]
+pub(crate) struct OriginResponse {
+    pub(crate) head: response::Parts,
+    pub(crate) body: OriginBody,
+    pub(crate) times: Times,
+    /// The member that it came through.
+    pub(crate) owner: Option<u64>,
+}
+
+impl OriginResponse {
+    /// Whether it came over a connection that the origin has signed in, so that it is for one client whatever it says.
+    pub(crate) fn is_signed_in(&self) -> bool {
+        self.head.extensions.get::<SignedIn>().is_some()
+    }
+
+    /// A stored head as this 304 or 206 updates it.
+    pub(crate) fn update(&self, request: &ProxyRequest, head: &Stored) -> Stored {
+        head.updated(
+            request.policy(),
+            &request.head(),
+            &(&self.head).into(),
+            self.times.requested,
+            self.times.received,
+        )
+    }
+
+    /// Whether this 304 or 206 may add to a stored response: only if it could be stored as a whole response to this request.
+    pub(crate) fn may_extend(&self, request: &ProxyRequest, head: &Stored) -> bool {
+        let updated = self.update(request, head);
+        let as_get =
+            RequestHead::new(&Method::GET, &request.uri, &request.headers).sent_as(request.sent());
+        let whole = ResponseHead { status: updated.status(), headers: updated.headers() };
+        !self.is_signed_in()
+            && request
+                .policy()
+                .store(&as_get, &whole, self.times.requested, self.times.received)
+                .is_ok()
+    }
+}
+
 impl Proxy {
+    /// A proxy that stores responses in `cache`. `clients` has one client for each network thread, and at least one.
     pub fn new(
         routes: Routes,
         cache: RawDiskCache,
         clients: Vec<OriginClient>,
         cluster: Option<Cluster>,
     ) -> Self {
-        let (store, members) = (ResponseStore::new(cache), cluster.map(Peers::new));
-        let routes = ArcSwap::from_pointee(routes);
-        Self { routes, clients: clients.into(), store, fills: Arc::default(), members }
+        Self {
+            routes: ArcSwap::from_pointee(routes),
+            clients: clients.into(),
+            store: ResponseStore::new(cache),
+            in_flight: Arc::default(),
+            hints: Hints::default(),
+            memory: MemoryBudget::default(),
+            background: Background::default(),
+            members: cluster.map(Peers::new),
+        }
     }
 
     /// Replaces the routes. Current requests keep using the old ones.
@@ -57,38 +121,56 @@ impl Proxy {
         self.members.as_ref().map(Peers::applied)
     }
 
-    /// Sends a request to the member that keeps its response, if that is another one, or else to an origin.
+    /// Sends `outgoing` on behalf of `request`. Every response of an origin enters here.
     pub(crate) async fn send(
         &self,
-        client: &OriginClient,
-        question: &ProxyRequest,
-        request: Request<RequestBody>,
-    ) -> Result<Response<OriginBody>, OriginError> {
-        if let Some(members) = &self.members
-            && !question.is_from_member
-            && matches!(question.method, Method::GET | Method::HEAD)
-            // Nothing is kept of a WebSocket.
-            && !question.headers.contains_key(UPGRADE)
-            && let Some((keeper, way)) = members.keeper(&question.target.key, &question.route.settings)
-        {
-            let request = question.for_member(request.headers());
-            let to_members = client.to_members();
-            let sent = tokio::select! {
-                sent = to_members.send(&way, request) => sent,
-                () = members.keeper_replaced(&question.target.key, keeper) => Err(OriginError::TimedOut),
-            };
-            match sent {
-                Ok(mut response) => {
-                    if !members.may_be_purged(response.headers_mut()) {
-                        return Ok(response);
-                    }
-                }
-                Err(error) => {
-                    tracing::debug!(key = question.target.key, %error, "the member that keeps a response failed; asking the origin");
-                }
-            }
+        request: &ProxyRequest,
+        outgoing: Request<RequestBody>,
+        via: Via,
+    ) -> Result<OriginResponse, OriginError> {
+        let client = &self.clients[request.client.worker % self.clients.len()];
+        let requested = now();
+        let mut from_owner = None;
+        if let Some(members) = self.members.as_ref().filter(|_| {
+            via == Via::Owner && !request.client.is_member && !signs_in(&request.headers)
+        }) {
+            from_owner =
+                Box::pin(ask_owner(members, client, request, request.to_member(&outgoing))).await;
         }
-        client.send(&question.route, request).await
+        let (response, owner) = match from_owner {
+            Some((response, owner)) => (response, Some(owner)),
+            None => (client.send(&request.route, outgoing).await?, None),
+        };
+        let (mut head, body) = response.into_parts();
+        remove_hop_by_hop(&mut head.headers);
+        Ok(OriginResponse { head, body, times: Times::new(requested, now()), owner })
+    }
+
+    /// Awaits the next bytes of a body. Fails if they come from the member `owner`, and another one has taken its place.
+    pub(crate) async fn while_owner<T>(
+        &self,
+        request: &ProxyRequest,
+        owner: Option<u64>,
+        read: impl Future<Output = Result<T, OriginError>>,
+    ) -> Result<T, OriginError> {
+        let replaced = async {
+            match self.members.as_ref().zip(owner) {
+                Some((members, owner)) => {
+                    Box::pin(members.keeper_replaced(request.key(), owner)).await
+                }
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            read = read => read,
+            () = replaced => Err(OriginError::TimedOut),
+        }
+    }
+
+    /// The length of the largest body that is stored for a request, whole or in slices.
+    pub(crate) fn max_object(&self, request: &ProxyRequest) -> u64 {
+        request.route.settings.max_object.unwrap_or(u64::MAX).min(self.store.max_object())
     }
 
     /// Adds the counters of each origin.
@@ -100,7 +182,7 @@ impl Proxy {
 
     /// To be called before a purge: responses under way that it covers are not stored. Whether the key has variants.
     pub async fn before_purge(&self, what: &Purge) -> Result<bool, CacheError> {
-        self.fills.outdate(what);
+        self.in_flight.outdate(what);
         match what {
             Purge::Key(key) => self.store.varies(key).await,
             _ => Ok(false),
@@ -110,7 +192,7 @@ impl Proxy {
     /// To be called after a purge, because a request to the origin may have started from a response that was found in between. If the key
     /// had variants, no request finds them any more; they are removed, and counted.
     pub async fn after_purge(&self, what: &Purge, varied: bool) -> Result<u64, CacheError> {
-        self.fills.outdate(what);
+        self.in_flight.outdate(what);
         match what {
             Purge::Key(key) if varied => self.store.remove_variants(key).await,
             _ => Ok(0),
@@ -129,75 +211,50 @@ impl Proxy {
         if let Some(members) = &self.members {
             members.note_purge(index);
         }
-        self.fills.outdate(what);
+        self.in_flight.outdate(what);
     }
 
     /// Whether a response with this key may be stored soon.
     pub fn is_asking_for(&self, key: &str) -> bool {
-        self.fills.is_asking_for(key)
+        self.in_flight.contains(key)
     }
 
-    pub(crate) async fn find(&self, question: &ProxyRequest) -> Result<Found, CacheError> {
-        // Checked first, because a response that is found while this holds cannot be covered by an earlier acknowledged purge.
-        let is_current = match &self.members {
-            Some(members) => members.is_current().await,
-            None => true,
-        };
-        self.look_up(question, is_current).await
-    }
-
-    /// As [`Self::find`], right after it: a member that is cut off does not wait for the others a second time.
-    pub(crate) async fn find_again(&self, question: &ProxyRequest) -> Result<Found, CacheError> {
-        self.look_up(question, self.members.as_ref().is_none_or(Peers::is_surely_current)).await
-    }
-
-    async fn look_up(
-        &self,
-        question: &ProxyRequest,
-        is_current: bool,
-    ) -> Result<Found, CacheError> {
-        let by_language = question.policy().match_language;
-        let purges = self.fills.purges();
-        let found = self.store.find(&question.target.key, &question.headers, by_language).await?;
-        let found = Found { purges, ..found };
-        Ok(if is_current { found } else { found.invalidated() })
-    }
-
-    /// Sends a request for one client. Its response is not stored. In a cluster too it goes straight to the origin.
-    pub(crate) fn alone(
-        &self,
-        client: &OriginClient,
-        question: &ProxyRequest,
-        status: CacheStatus,
-    ) -> impl Future<Output = Result<ProxyResponse, ProxyError>> {
-        // Boxed, so that a miss that is stored does not carry this state.
-        Box::pin(async move {
-            let request = question.request(question.headers.clone(), no_body());
-            let requested = now();
-            let mut response = client.send(&question.route, request).await?;
-            remove_hop_by_hop(response.headers_mut());
-            let head = question.head();
-            if question.policy().store(&head, &(&response).into(), requested, now()).is_ok() {
-                let key = &question.target.key;
-                self.fills.note_shared(key);
-                if question.headers.contains_key(AUTHORIZATION) {
-                    self.fills.note_shared(&authorized(key));
-                }
-            }
-            Ok(ProxyResponse::Passing(
-                Box::new(response),
-                CacheResult { status, served: Served::Bypass },
-            ))
-        })
-    }
-
-    /// Removes the stored responses with a key, and keeps those under way from being stored.
+    /// Removes the stored responses with a key, and keeps those in flight from being stored.
     pub(crate) async fn invalidate(&self, key: &str) {
         let what = Purge::Key(key.to_owned());
-        let is_asked_for = self.fills.outdate(&what);
-        if let Err(error) = self.store.invalidate(key, is_asked_for).await {
+        self.in_flight.outdate(&what);
+        self.remove(key, self.in_flight.contains(key)).await;
+        self.in_flight.outdate(&what);
+    }
+
+    /// Removes the stored responses for a request, which the origin no longer sends. Those in flight are newer, and stay.
+    pub(crate) async fn invalidate_stale(&self, request: &ProxyRequest) {
+        Box::pin(self.remove(request.key(), false)).await;
+    }
+
+    async fn remove(&self, key: &str, is_in_flight: bool) {
+        if let Err(error) = self.store.invalidate(key, is_in_flight).await {
             tracing::warn!(key, %error, "an outdated response was not removed");
         }
-        self.fills.outdate(&what);
     }
+}
+
+/// The response of the member that owns it, and that member's number. `None`: this node has to ask the origin.
+async fn ask_owner(
+    members: &Peers,
+    client: &OriginClient,
+    request: &ProxyRequest,
+    mut outgoing: Request<RequestBody>,
+) -> Option<(http::Response<OriginBody>, u64)> {
+    let key = request.key();
+    let (owner, way) = members.keeper(key, &request.route.settings)?;
+    members.mark(owner, outgoing.headers_mut());
+    let client = client.to_members();
+    let sent = tokio::select! {
+        sent = client.send(&way, outgoing) => sent,
+        () = members.keeper_replaced(key, owner) => Err(OriginError::TimedOut),
+    };
+    let failed = |error: &OriginError| tracing::debug!(key, %error, "the member that owns a response failed; asking the origin");
+    let mut response = sent.inspect_err(failed).ok()?;
+    (!members.may_be_purged(response.headers_mut())).then_some((response, owner))
 }

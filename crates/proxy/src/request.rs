@@ -1,171 +1,239 @@
-//! [`ProxyRequest`], a request for an origin, and [`ProxyResponse`], the result.
-use std::sync::Arc;
-use std::time::Duration;
+//! [`ProxyRequest`]: a client's request, and the one place where it is changed for the origin.
+use std::net::IpAddr;
+use std::sync::{Arc, OnceLock};
 
 use http::header::{
-    AUTHORIZATION, CACHE_CONTROL, HeaderMap, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_RANGE,
+    AUTHORIZATION, CACHE_CONTROL, HOST, HeaderMap, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH,
     IF_UNMODIFIED_SINCE, RANGE,
 };
-use http::uri::PathAndQuery;
-use http::{Extensions, HeaderValue, Method, Request, Response, StatusCode, Uri, Version, header};
+use http::uri::{PathAndQuery, Scheme};
+use http::{HeaderName, HeaderValue, Method, Request, Uri};
 use http_body_util::{BodyExt as _, Empty};
-use straightway_cache::CacheError;
-use straightway_caching::{
-    CacheStatus, Failure, Policy, RequestDirectives, RequestHead, Stored, Timestamp,
-};
-use thiserror::Error;
+use straightway_caching::{Policy, RequestDirectives, RequestHead, Stored};
 
-use crate::collapse::shared_body::Reader;
-use crate::peers::FROM_MEMBER;
-use crate::route::{Route, Target};
-use crate::served::Served;
-use crate::store::stored_response::StoredResponse;
-use crate::upstream::{OriginBody, OriginError, RequestBody};
+use crate::route::{OriginAddress, Route, Target};
+use crate::upstream::{ForwardedFor, RequestBody, fields};
 
-/// How long ago an origin may have confirmed a response for clients that waited for that.
-const JUST_NOW: Duration = Duration::from_secs(5);
+/// The fields that make a request conditional.
+pub(crate) static CONDITIONS: [HeaderName; 4] =
+    [IF_MATCH, IF_NONE_MATCH, IF_MODIFIED_SINCE, IF_UNMODIFIED_SINCE];
+/// The fields of a client that a revalidation in the background keeps. They say nothing about the user.
+const HARMLESS: [&str; 5] = ["accept", "accept-encoding", "accept-language", "user-agent", "via"];
 
-/// A request for an origin, without the parts that belong to the client's connection.
-#[derive(Debug, Clone)]
+/// A request behind a route.
+#[derive(Debug)]
 pub struct ProxyRequest {
-    pub route: Arc<Route>,
-    pub target: Target,
-    /// The request target and the host as the client sent them, for another member of the cluster.
-    pub asked: OriginalTarget,
-    /// Whether another member of the cluster asks, because this one keeps the response.
-    pub is_from_member: bool,
-    /// Whether the answer depends on nothing but the target and the fields that `Vary` names.
-    pub is_plain: bool,
-    /// The client's.
-    pub version: Version,
-    pub method: Method,
-    /// The target URI, by which references in responses are resolved. For `GET` and `HEAD`, the one that the client sent.
-    pub uri: Uri,
-    pub headers: HeaderMap,
-    /// The information about the client that is sent to the origin.
-    pub extensions: Extensions,
+    pub(crate) route: Arc<Route>,
+    pub(crate) target: Target,
+    pub(crate) original: OriginalTarget,
+    pub(crate) method: Method,
+    /// The target URI, by which references in responses are resolved.
+    pub(crate) uri: Uri,
+    /// The client's fields, without those that an origin must not believe.
+    pub(crate) headers: HeaderMap,
+    pub(crate) client: ClientInfo,
+    /// Whether a signature may cover the range and the conditions, so that they must not be changed.
+    pub(crate) is_signed: bool,
+    /// Made on first use, because most hits do not need them.
+    upstream: OnceLock<UpstreamFields>,
 }
 
-/// The request of a client before a route changed it.
+/// The target of a request before its route changed it.
 #[derive(Debug, Clone)]
-pub struct OriginalTarget {
-    pub path_and_query: PathAndQuery,
-    pub host: HeaderValue,
-    /// The token that reading needed here, since the other member asks for one too.
+pub(crate) struct OriginalTarget {
+    pub(crate) path_and_query: PathAndQuery,
+    pub(crate) host: HeaderValue,
+}
+
+/// What the server knows about the client of a request.
+#[derive(Debug, Clone, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
+pub struct ClientInfo {
+    /// The client's address, as the socket, a trusted proxy or a member reports it.
+    pub address: Option<IpAddr>,
+    /// Whether the client uses HTTPS, by the same report.
+    pub is_https: bool,
+    /// Whether another member of the cluster asks, because this one owns the response.
+    pub is_member: bool,
+    /// The node's token, if reading needed one. Another member asks for it too.
     pub token: Option<HeaderValue>,
+    /// The number of the network thread that serves the client.
+    pub worker: usize,
+    /// Whether the client's socket can send slices of the cache's mapping.
+    pub takes_mapped: bool,
+    /// Whether the response depends on nothing but the target and the fields that `Vary` names.
+    pub is_plain: bool,
+}
+
+#[derive(Debug)]
+struct UpstreamFields {
+    forwarded: HeaderMap,
+    /// The same after the route's `request_headers`, if it has any.
+    changed: Option<HeaderMap>,
 }
 
 impl ProxyRequest {
-    /// As the caching rules see it.
-    pub fn head(&self) -> RequestHead<'_> {
-        RequestHead::new(&self.method, &self.uri, &self.headers)
+    /// A request for `host`, with its port. The caller has removed the fields that end with the client's connection or are meant for
+    /// the node.
+    pub fn new(
+        route: Arc<Route>,
+        host: &str,
+        method: Method,
+        uri: Uri,
+        mut headers: HeaderMap,
+        client: ClientInfo,
+    ) -> Self {
+        let target = route.target(host, &uri);
+        let is_signed = is_signed(&headers, target.path_and_query.query());
+        fields::remove_unreliable(&mut headers, is_signed);
+        let original = OriginalTarget {
+            path_and_query: uri.path_and_query().cloned().unwrap_or(PathAndQuery::from_static("/")),
+            host: HeaderValue::from_str(host).unwrap_or(HeaderValue::from_static("")),
+        };
+        // Only changes and their invalidations look at it.
+        let uri = if matches!(method, Method::GET | Method::HEAD) {
+            uri
+        } else {
+            Uri::try_from(target.key.as_str()).unwrap_or(uri)
+        };
+        Self {
+            route,
+            target,
+            original,
+            method,
+            uri,
+            headers,
+            client,
+            is_signed,
+            upstream: OnceLock::new(),
+        }
     }
 
-    /// Whether a response fits the selecting fields of the request.
-    pub(crate) fn fits(&self, head: &Stored) -> bool {
-        self.policy().select(&self.headers, std::slice::from_ref(head)).is_some()
+    /// The key of its responses in the cache.
+    pub fn key(&self) -> &str {
+        &self.target.key
     }
 
-    /// Whether a stored response may stand in for an origin that cannot be reached.
-    pub(crate) fn may_be_stale(&self, head: &Stored, now: Timestamp) -> bool {
-        self.policy().may_serve_on_error(&self.head(), head, Failure::Unreachable, now)
-    }
-
-    /// Whether a response that another client waited for is usable, because it has been confirmed or may be stale for this client too.
-    pub(crate) fn accepts(&self, head: &Stored, now: Timestamp) -> bool {
-        let confirmed = head.times().validated.is_some_and(|time| now.since(time) < JUST_NOW);
-        confirmed || head.freshness().is_fresh(now) || self.may_be_stale(head, now)
-    }
-
-    /// Whether the client wants that nothing of the response is stored.
-    pub(crate) fn forbids_storing(&self) -> bool {
-        self.headers.contains_key(CACHE_CONTROL) && RequestDirectives::of(&self.headers).no_store
-    }
-
-    /// Whether a response with this status may be about the client's credentials alone, and not about the stored response.
-    pub(crate) fn may_be_refused(&self, status: StatusCode) -> bool {
-        self.headers.contains_key(AUTHORIZATION) && status.is_client_error()
-    }
-
-    /// Whether a response with this status is an error that clients with other credentials may not get.
-    pub(crate) fn is_error_for_one(&self, status: StatusCode) -> bool {
-        self.headers.contains_key(AUTHORIZATION)
-            && (status.is_client_error() || status.is_server_error())
-    }
-
-    /// Whether the client accepts only a cached response.
-    pub(crate) fn wants_no_request(&self) -> bool {
-        self.headers.contains_key(CACHE_CONTROL)
-            && RequestDirectives::of(&self.headers).only_if_cached
-    }
-
-    /// Whether the client wants the last bytes, however many there are.
-    pub(crate) fn wants_the_end(&self) -> bool {
-        let range = self.headers.get(RANGE).map(HeaderValue::as_bytes);
-        range.is_some_and(|range| range.starts_with(b"bytes=-")) && self.method == Method::GET
+    /// The request that revalidates a stored response in the background, for no client.
+    pub(crate) fn for_background(&self, stale: &Stored) -> Self {
+        let selecting = stale.selecting();
+        let is_kept =
+            |name: &HeaderName| HARMLESS.contains(&name.as_str()) || selecting.contains_key(name);
+        let kept = self.headers.iter().filter(|(name, _)| is_kept(name));
+        Self {
+            route: self.route.clone(),
+            target: self.target.clone(),
+            original: self.original.clone(),
+            method: Method::GET,
+            uri: self.uri.clone(),
+            headers: kept.map(|(name, value)| (name.clone(), value.clone())).collect(),
+            client: self.client.clone(),
+            is_signed: false,
+            upstream: OnceLock::new(),
+        }
     }
 
     pub(crate) fn policy(&self) -> &Policy {
         &self.route.settings.policy
     }
 
-    /// The request as it goes to the origin, with these fields.
-    pub(crate) fn request(&self, headers: HeaderMap, body: RequestBody) -> Request<RequestBody> {
+    /// The request as the rules of caching see it.
+    pub(crate) fn head(&self) -> RequestHead<'_> {
+        self.client_head().sent_as(self.sent())
+    }
+
+    /// The request as the client sent it, for its own directives, conditions and range.
+    pub(crate) fn client_head(&self) -> RequestHead<'_> {
+        RequestHead::new(&self.method, &self.uri, &self.headers)
+    }
+
+    /// Whether a response is the one for this request, by `Vary` and the scheme.
+    pub(crate) fn fits(&self, head: &Stored) -> bool {
+        self.policy().select(self.sent(), &[head]).is_some()
+    }
+
+    /// The fields that the origin gets.
+    pub(crate) fn sent(&self) -> &HeaderMap {
+        let upstream = self.upstream();
+        upstream.changed.as_ref().unwrap_or(&upstream.forwarded)
+    }
+
+    /// The fields with which a request to an origin or a member begins. The route's `request_headers` are applied last, by the node that
+    /// asks the origin.
+    pub(crate) fn forwarded(&self) -> HeaderMap {
+        self.upstream().forwarded.clone()
+    }
+
+    fn upstream(&self) -> &UpstreamFields {
+        self.upstream.get_or_init(|| {
+            let settings = &self.route.settings;
+            let mut forwarded = self.headers.clone();
+            forwarded.insert(HOST, self.target.host.clone());
+            // A folder has the same files for all clients.
+            if settings.origins.iter().any(|origin| matches!(origin, OriginAddress::Server { .. }))
+            {
+                let host = &self.original.host;
+                let is_told = !self.method.is_safe() || fields::is_host_in_key(host, settings);
+                let from = ForwardedFor {
+                    peer: self.client.address,
+                    scheme: self.scheme(),
+                    host: (is_told && !host.is_empty()).then(|| host.clone()),
+                };
+                fields::forward(&mut forwarded, &from);
+            }
+            let changes = &settings.request_headers;
+            let changed = (!changes.set.is_empty() || !changes.remove.is_empty()).then(|| {
+                let mut changed = forwarded.clone();
+                changes.apply(&mut changed);
+                changed
+            });
+            UpstreamFields { forwarded, changed }
+        })
+    }
+
+    /// The scheme that the client uses.
+    pub(crate) fn scheme(&self) -> Scheme {
+        if self.client.is_https { Scheme::HTTPS } else { Scheme::HTTP }
+    }
+
+    pub(crate) fn directives(&self) -> RequestDirectives {
+        if self.headers.contains_key(CACHE_CONTROL) {
+            RequestDirectives::of(&self.headers)
+        } else {
+            RequestDirectives::default()
+        }
+    }
+
+    /// The range that the origin would be asked for.
+    pub(crate) fn range(&self) -> Option<&HeaderValue> {
+        self.sent().get(RANGE).filter(|_| self.method == Method::GET)
+    }
+
+    /// The request for the origin, with these fields.
+    pub(crate) fn to_origin(
+        &self,
+        method: Method,
+        headers: HeaderMap,
+        body: RequestBody,
+    ) -> Request<RequestBody> {
         let mut request = Request::new(body);
-        *request.method_mut() = self.method.clone();
+        *request.method_mut() = method;
         *request.uri_mut() = Uri::from(self.target.path_and_query.clone());
         *request.headers_mut() = headers;
-        request.headers_mut().insert(header::HOST, self.target.host.clone());
-        *request.extensions_mut() = self.extensions.clone();
         request
     }
 
     /// The same request for another member of the cluster.
-    pub(crate) fn for_member(&self, headers: &HeaderMap) -> Request<RequestBody> {
-        let mut request = self.request(headers.clone(), no_body());
-        *request.uri_mut() = Uri::from(self.asked.path_and_query.clone());
-        request.headers_mut().insert(header::HOST, self.asked.host.clone());
-        request.headers_mut().insert(FROM_MEMBER, HeaderValue::from_static("1"));
-        if let Some(token) = &self.asked.token {
-            request.headers_mut().insert(header::AUTHORIZATION, token.clone());
+    pub(crate) fn to_member(&self, request: &Request<RequestBody>) -> Request<RequestBody> {
+        let mut copy =
+            self.to_origin(request.method().clone(), request.headers().clone(), no_body());
+        *copy.uri_mut() = Uri::from(self.original.path_and_query.clone());
+        *copy.extensions_mut() = request.extensions().clone();
+        copy.headers_mut().insert(HOST, self.original.host.clone());
+        if let Some(token) = &self.client.token {
+            copy.headers_mut().insert(AUTHORIZATION, token.clone());
         }
-        request
-    }
-
-    /// The fields with which the whole response is asked for.
-    pub(crate) fn whole_headers(&self) -> HeaderMap {
-        let mut headers = self.headers.clone();
-        headers.remove(RANGE);
-        headers.remove(IF_RANGE);
-        headers
-    }
-
-    /// The request of a client that has nothing of the response yet.
-    pub(crate) fn without_conditions(&self) -> Self {
-        let mut question = self.clone();
-        for name in [IF_MATCH, IF_NONE_MATCH, IF_MODIFIED_SINCE, IF_UNMODIFIED_SINCE] {
-            question.headers.remove(name);
-        }
-        question
-    }
-
-    /// Where the range begins that the client wants; `None` if it wants everything, the end, or several ranges.
-    pub(crate) fn begins_at(&self) -> Option<u64> {
-        let range = self.headers.get(RANGE)?.to_str().ok()?;
-        let (first, last) = range.strip_prefix("bytes=")?.split_once('-')?;
-        let is_whole = first == "0" && last.is_empty();
-        let is_one = last.bytes().all(|byte| byte.is_ascii_digit());
-        if is_one && !is_whole && self.method == Method::GET { first.parse().ok() } else { None }
-    }
-
-    /// The request for the piece of `len` bytes in which the client's range begins.
-    pub(crate) fn for_piece(&self, at: u64, len: u64) -> Option<Self> {
-        let start = at / len * len;
-        let range = format!("bytes={start}-{}", start.checked_add(len)? - 1);
-        let mut question = self.clone();
-        question.headers.remove(IF_RANGE);
-        question.headers.insert(RANGE, HeaderValue::try_from(range).ok()?);
-        Some(question)
+        copy
     }
 }
 
@@ -174,55 +242,43 @@ pub(crate) fn no_body() -> RequestBody {
     Empty::new().map_err(|never| match never {}).boxed_unsync()
 }
 
-/// The response for a client.
-pub enum ProxyResponse {
-    /// A stored response.
-    Stored(StoredResponse, CacheResult),
-    /// A response that is being stored while it arrives. The reader stands at its beginning: if it turns out that the response cannot be
-    /// stored, no byte is lost before the client reads. The client that caused the question also gets the fields as the origin sent them,
-    /// since some are not stored.
-    Arriving(Reader, Option<HeaderMap>, CacheResult),
-    /// A response for this client alone.
-    Passing(Box<Response<OriginBody>>, CacheResult),
+/// Whether a request has a signature of an object store, or one of RFC 9421.
+fn is_signed(headers: &HeaderMap, query: Option<&str>) -> bool {
+    const SCHEMES: [&str; 6] = ["AWS", "GOOG", "OSS", "SharedKey", "Signature", "HMAC"];
+    const PARAMETERS: [&str; 2] = ["X-Amz-Signature=", "X-Goog-Signature="];
+    const SIGNATURE: HeaderName = HeaderName::from_static("signature");
+    let begins = |text: &[u8], starts: &[&str]| {
+        starts.iter().any(|start| {
+            text.get(..start.len()).is_some_and(|text| text.eq_ignore_ascii_case(start.as_bytes()))
+        })
+    };
+    headers.contains_key(SIGNATURE)
+        || headers.get(AUTHORIZATION).is_some_and(|value| begins(value.as_bytes(), &SCHEMES))
+        || query
+            .is_some_and(|query| query.split('&').any(|one| begins(one.as_bytes(), &PARAMETERS)))
 }
 
-/// How a reply came about.
-#[derive(Debug, Clone, Copy)]
-pub struct CacheResult {
-    /// For the client.
-    pub status: CacheStatus,
-    /// For the operator.
-    pub served: Served,
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::route::RouteSettings;
 
-/// Why there is no reply.
-#[derive(Debug, Clone, Error)]
-pub enum ProxyError {
-    /// No origin answered.
-    #[error(transparent)]
-    Origin(#[from] Arc<OriginError>),
-    /// The stored response may not be used unless an origin confirms it, and none answered.
-    #[error("the stored response cannot be confirmed: {0}")]
-    Unconfirmed(Arc<OriginError>),
-    /// The client wants a stored response, and there is none.
-    #[error("nothing is stored, and the request has Cache-Control: only-if-cached")]
-    NotStored,
-    /// The node is being stopped.
-    #[error("the node is being stopped")]
-    Ending,
-    /// The cache failed.
-    #[error(transparent)]
-    Cache(Arc<CacheError>),
-}
-
-impl From<CacheError> for ProxyError {
-    fn from(error: CacheError) -> Self {
-        Self::Cache(Arc::new(error))
-    }
-}
-
-impl From<OriginError> for ProxyError {
-    fn from(error: OriginError) -> Self {
-        Self::Origin(Arc::new(error))
+    #[test]
+    fn an_origin_learns_the_host_if_the_response_is_not_stored_for_others() {
+        let route = Arc::new(Route::new(RouteSettings::new(vec!["http://app".parse().unwrap()])));
+        for (method, told) in [(Method::GET, false), (Method::POST, true)] {
+            let (uri, client) =
+                (Uri::from_static("/"), ClientInfo { is_https: true, ..ClientInfo::default() });
+            let request = ProxyRequest::new(
+                route.clone(),
+                "any.example",
+                method,
+                uri,
+                HeaderMap::new(),
+                client,
+            );
+            assert_eq!(request.sent()["x-forwarded-proto"], "https");
+            assert_eq!(request.sent().contains_key("x-forwarded-host"), told);
+        }
     }
 }

@@ -1,27 +1,29 @@
-//! Receives the body of a response and passes it on to the cache and to waiting clients.
+//! Receives the body of a response and passes it on to the cache and to its readers.
 //!
-//! The body is read into the cache's own buffers. Clients get each read as a slice of its buffer, and the cache gets each full buffer.
+//! The body is read into the cache's own buffers. Readers get each read as a slice of its buffer, and the cache gets each full buffer.
 use std::future::poll_fn;
-use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
-use straightway_arrival::{Publisher, Sink, Unfilled, Upstream, fill};
+use straightway_arrival::{Arrival, Publisher, Sink, Unfilled, Upstream, fill};
 use straightway_buffer::{AppendBuffer, BufferError, BufferTier};
 use straightway_cache::{CacheError, ObjectWriter};
-use straightway_caching::Stored;
+
 use thiserror::Error;
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::InCache;
-use crate::collapse::in_flight::{FetchState, LeaderGuard};
-use crate::collapse::shared_body::SharedBody;
-use crate::store::responses::ResponseStore;
-use crate::upstream::{BodyReader, OriginBody, OriginError};
+use super::hints::Hint;
+use super::in_flight::{FetchState, LeaderGuard};
+use super::shared_body::SharedBody;
+use crate::boxed;
+use crate::delivery::fallback::{Continuation, Fallback};
+use crate::proxy::{OriginResponse, Proxy};
+use crate::store::in_cache::InCache;
+use crate::upstream::{BodyReader, OriginError};
 
-/// Most consecutive attempts to resume a body without receiving a byte.
-const MAX_ATTEMPTS: u32 = 3;
-
+/// How often a body of unknown length checks that it still has a reader. It may be a stream that never ends.
+const READER_CHECK: Duration = Duration::from_secs(1);
 /// A body that ends with its connection counts as whole (RFC 9112 §8), although nothing tells its end from a server that died. So
 /// only a short one is stored.
 const MAX_UNCERTAIN_BYTES: u64 = 1 << 20;
@@ -32,65 +34,107 @@ const BURST_BYTES: u64 = 256 * 1024;
 
 /// A body that is about to arrive.
 pub(crate) struct BodyWriter {
-    pub(crate) arrival: Arc<SharedBody>,
+    shared: Arc<SharedBody>,
     publisher: Publisher,
     /// Boxed, because each enclosing future would otherwise reserve space for it.
     writer: Box<ObjectWriter>,
+    guard: LeaderGuard,
+    fallback: Fallback,
     /// Held until the body is stored.
-    _room: OwnedSemaphorePermit,
+    memory: OwnedSemaphorePermit,
 }
 
 impl BodyWriter {
-    /// Lets the clients that wait read the body that `writer` stores under `own_key`.
+    /// Prepares for `len` bytes of the response of `fallback`, which `writer` stores under `own_key`.
     pub(crate) fn new(
-        place: &LeaderGuard,
-        store: &ResponseStore,
-        (head, len): (Arc<Stored>, Option<u64>),
+        guard: LeaderGuard,
+        fallback: Fallback,
+        len: Option<u64>,
         (mut writer, own_key): (ObjectWriter, String),
-        room: OwnedSemaphorePermit,
+        memory: OwnedSemaphorePermit,
     ) -> Self {
         // No client waits for the end of the store.
         writer.share_writes();
         let publisher = Publisher::default();
         publisher.read_along(Some(Arc::new(InCache(writer.follow()))));
-        let (body, store) = (publisher.arrival().clone(), store.clone());
-        let arrival = Arc::new(SharedBody::new(head, len, body, store, own_key));
-        place.enter(FetchState::Arriving(arrival.clone()));
-        Self { arrival, publisher, writer: Box::new(writer), _room: room }
+        let (arrival, store) = (publisher.arrival().clone(), fallback.proxy.store.clone());
+        let shared = Arc::new(SharedBody::new(
+            fallback.head.clone(),
+            len,
+            arrival,
+            guard.mark(),
+            store,
+            own_key,
+        ));
+        Self { shared, publisher, writer: Box::new(writer), guard, fallback, memory }
+    }
+
+    pub(crate) fn shared(&self) -> &Arc<SharedBody> {
+        &self.shared
+    }
+
+    /// Receives a whole body in a task of its own, and lets the followers read it. `is_for_client`: a client's request caused it.
+    pub(crate) fn start(self, response: OriginResponse, is_for_client: bool) {
+        self.guard.publish(FetchState::Arriving(self.shared.clone()));
+        tokio::spawn(boxed::in_place(|| self.run(response, 0, is_for_client)));
+    }
+
+    /// As [`Self::start`], for the slice at this offset.
+    pub(crate) fn start_slice(self, response: OriginResponse, offset: u64) -> Arc<SharedBody> {
+        let shared = self.shared.clone();
+        self.guard.publish(FetchState::Arriving(shared.clone()));
+        tokio::spawn(boxed::in_place(|| self.run(response, offset, false)));
+        shared
+    }
+
+    async fn run(self, response: OriginResponse, offset: u64, is_for_client: bool) {
+        let Self { shared, publisher, writer, guard, fallback, memory: _memory } = self;
+        let (proxy, request) = (fallback.proxy.clone(), fallback.request.clone());
+        let mut left = proxy.max_object(&request);
+        if shared.len.is_none() && !response.body.has_certain_end() {
+            left = left.min(MAX_UNCERTAIN_BYTES);
+        }
+        let sink = Storing {
+            writer: Some(writer),
+            left,
+            guard: &guard,
+            proxy: &proxy,
+            last: Bytes::new(),
+        };
+        let (body, owner) = (BodyReader::new(response.body), response.owner);
+        let mut upstream =
+            Transfer { fallback, len: shared.len, body, owner, offset, skip: 0, buffer: None };
+        let filled = tokio::select! {
+            biased;
+            filled = fill(&publisher, &mut upstream, sink) => filled,
+            () = shared.superseded() => return,
+            () = unread(publisher.arrival()), if is_for_client && shared.len.is_none() => return,
+        };
+        let key = request.key();
+        match filled {
+            Ok(()) => {}
+            Err(Unfilled::Upstream(error)) => {
+                tracing::debug!(key, %error, "a response is incomplete")
+            }
+            Err(Unfilled::Store(error)) => {
+                if matches!(error, NotStored::TooLong) {
+                    proxy.hints.note(
+                        key,
+                        Hint::HitForPass { with_credentials: request.head().has_credentials() },
+                    );
+                }
+                tracing::debug!(key, %error, "a response is not stored");
+            }
+        }
     }
 }
 
-/// Asks the origin again for the rest of a body that broke off.
-pub(crate) trait Resume: Sync {
-    /// Requests a range of the response with this `head`. `None`: the origin has another version now, or does not support ranges.
-    fn rest(
-        &self,
-        head: &Stored,
-        range: Range<u64>,
-    ) -> impl Future<Output = Result<Option<OriginBody>, OriginError>> + Send;
-}
-
-/// Stores the body of the question at `place`, at most `limit` bytes of it. `start` is its offset in the whole response.
-pub(crate) async fn receive(
-    origin: &impl Resume,
-    place: &LeaderGuard,
-    limit: Option<u64>,
-    begun: BodyWriter,
-    body: OriginBody,
-    start: u64,
-) {
-    let BodyWriter { arrival, publisher, writer, _room } = begun;
-    let key = &place.key;
-    let largest = limit.unwrap_or(u64::MAX);
-    let left = if body.has_certain_end() { largest } else { largest.min(MAX_UNCERTAIN_BYTES) };
-    let sink = Storing { writer, left, place, last: Bytes::new() };
-    let body = BodyReader::new(body);
-    let mut upstream =
-        Response { origin, key, arrival: &arrival, body, start, attempts: 0, buffer: None };
-    match fill(&publisher, &mut upstream, sink).await {
-        Ok(()) => place.fills().note_shared(key),
-        Err(Unfilled::Upstream(error)) => tracing::debug!(key, %error, "a response is incomplete"),
-        Err(Unfilled::Store(error)) => tracing::debug!(key, %error, "a response is not stored"),
+/// Returns once an unfinished body has had no reader at two checks in a row.
+async fn unread(arrival: &Arrival) {
+    let mut checks = 0;
+    while checks < 2 {
+        Box::pin(tokio::time::sleep(READER_CHECK)).await;
+        checks = if arrival.has_readers() || arrival.has_ended() { 0 } else { checks + 1 };
     }
 }
 
@@ -112,38 +156,50 @@ impl From<Received> for Bytes {
 }
 
 /// The origin, as long as it sends the body.
-struct Response<'a, R> {
-    origin: &'a R,
-    key: &'a str,
-    arrival: &'a SharedBody,
+struct Transfer {
+    fallback: Fallback,
+    len: Option<u64>,
     body: BodyReader,
-    start: u64,
-    attempts: u32,
+    /// The member that sends `body`.
+    owner: Option<u64>,
+    /// The offset of the first byte in the whole response.
+    offset: u64,
+    /// Bytes at the start of `body` that have arrived before.
+    skip: u64,
     /// The buffer that is partly filled.
     buffer: Option<AppendBuffer>,
 }
 
-impl<R: Resume> Response<'_, R> {
+impl Transfer {
     /// Reads into the current buffer or a new one. `at` bytes of the body have been read.
     async fn read(&mut self, at: u64) -> Result<Option<Received>, OriginError> {
-        if self.body.is_at_end() {
+        let left = self.len.map(|len| len - at);
+        if left == Some(0) || self.skip == 0 && self.body.is_at_end() {
             return Ok(None);
         }
+        let Fallback { proxy, request, .. } = &self.fallback;
         let buffer = match &mut self.buffer {
             Some(buffer) => buffer,
             none => {
                 if at > 0 && at.is_multiple_of(BURST_BYTES) {
                     tokio::task::yield_now().await;
                 }
-                let left = self.arrival.len.and_then(|len| len.checked_sub(at));
                 let tier = left.and_then(|left| BufferTier::for_size(left.try_into().ok()?));
-                let buffers = self.arrival.buffers();
-                let buffer = buffers.acquire_tier(tier.unwrap_or(BufferTier::Large));
+                let buffer = proxy.store.buffers().acquire_tier(tier.unwrap_or(BufferTier::Large));
                 none.insert(buffer.map_err(no_buffer)?.into())
             }
         };
         let from = buffer.len();
-        let read = poll_fn(|cx| self.body.poll_read(cx, buffer.unfilled())).await?;
+        let read = loop {
+            let most = if self.skip > 0 { self.skip } else { left.unwrap_or(u64::MAX) };
+            let most = usize::try_from(most).unwrap_or(usize::MAX).min(buffer.unfilled().len());
+            let reading = poll_fn(|cx| self.body.poll_read(cx, &mut buffer.unfilled()[..most]));
+            match proxy.while_owner(request, self.owner, reading).await? {
+                read if self.skip == 0 => break read,
+                0 => return Err(OriginError::Replaced),
+                skipped => self.skip -= skipped as u64,
+            }
+        };
         buffer.advance(read).map_err(no_buffer)?;
         let is_full = buffer.unfilled().is_empty();
         let received = (read > 0).then(|| Received { buffer: buffer.filled(), from, is_full });
@@ -158,37 +214,39 @@ fn no_buffer(error: BufferError) -> OriginError {
     OriginError::Broken(error.into())
 }
 
-impl<R: Resume> Upstream<Received> for Response<'_, R> {
+impl Upstream<Received> for Transfer {
     type Error = OriginError;
     const HAS_DIGEST: bool = false;
 
     async fn next(&mut self, at: u64) -> Result<Option<Received>, OriginError> {
         loop {
             let error = match self.read(at).await {
-                Ok(received) => {
-                    self.attempts = 0;
-                    return Ok(received);
+                Ok(None) if self.len.is_some_and(|len| at < len) => {
+                    OriginError::Broken("it sent a shorter range than it was asked for".into())
                 }
                 Err(error) => error,
+                done => return done,
             };
-            tracing::debug!(key = self.key, %error, at, "a response broke off");
-            self.attempts += 1;
-            let Some(len) = self.arrival.len.filter(|_| self.attempts <= MAX_ATTEMPTS) else {
+            tracing::debug!(key = self.fallback.request.key(), %error, at, "a response broke off");
+            if !self.fallback.head.has_safe_validator() {
                 return Err(error);
-            };
-            let missing = self.start + at..self.start + len;
-            let rest = Box::pin(self.origin.rest(&self.arrival.head, missing)).await?;
-            self.body = BodyReader::new(rest.ok_or(error)?);
+            }
+            let missing = self.offset + at..self.len.map_or(u64::MAX, |len| self.offset + len);
+            let Continuation { body, start } =
+                Box::pin(self.fallback.resume(missing.clone(), missing.start, true)).await?;
+            (self.body, self.owner, self.skip) =
+                (BodyReader::new(body), None, missing.start - start);
         }
     }
 }
 
 /// The cache, as long as it takes the body.
 struct Storing<'a> {
-    writer: Box<ObjectWriter>,
+    writer: Option<Box<ObjectWriter>>,
     /// Bytes that it may still take.
     left: u64,
-    place: &'a LeaderGuard,
+    guard: &'a LeaderGuard,
+    proxy: &'a Proxy,
     /// The bytes of the buffer that is not full yet.
     last: Bytes,
 }
@@ -209,23 +267,30 @@ impl Sink<Received> for Storing<'_> {
 
     async fn write(&mut self, received: &Received) -> Result<(), NotStored> {
         let new = received.buffer.len() - received.from;
-        self.left = self.left.checked_sub(new as u64).ok_or(NotStored::TooLong)?;
-        self.last = received.buffer.clone();
-        if received.is_full {
-            self.writer.write_shared(std::mem::take(&mut self.last)).await?;
+        let Some(left) = self.left.checked_sub(new as u64) else {
+            // Readers that are behind go on with the bytes that were written.
+            if let Some(writer) = self.writer.take() {
+                Box::pin(writer.finish_unstored()).await?;
+            }
+            return Err(NotStored::TooLong);
+        };
+        (self.left, self.last) = (left, received.buffer.clone());
+        if let Some(writer) = self.writer.as_mut().filter(|_| received.is_full) {
+            writer.write_shared(std::mem::take(&mut self.last)).await?;
         }
         Ok(())
     }
 
-    async fn finish(mut self) -> Result<(), NotStored> {
-        self.writer.write_shared(self.last).await?;
-        let _waiting = self.place.fills().room().add_to_backlog(self.writer.written());
-        if self.place.fill.is_outdated() {
+    async fn finish(self) -> Result<(), NotStored> {
+        let mut writer = self.writer.ok_or(NotStored::TooLong)?;
+        writer.write_shared(self.last).await?;
+        let _waiting = self.proxy.memory.add_to_backlog(writer.written());
+        if self.guard.is_outdated() {
             // Clients that have begun to read it may finish.
-            self.writer.finish_unstored().await?;
+            writer.finish_unstored().await?;
             return Err(NotStored::Purged);
         }
-        self.writer.finish(None).await?;
+        writer.finish(None).await?;
         Ok(())
     }
 }

@@ -72,16 +72,6 @@ impl MemoryBudget {
         }
     }
 
-    /// As [`MemoryBudget::take`], but always waits. For a piece of a response whose head may be sent already: its client cannot be served
-    /// otherwise.
-    pub(crate) async fn take_for_piece(&self, len: u64) -> Option<OwnedSemaphorePermit> {
-        let units = units(Some(len));
-        match self.try_take(units) {
-            None => self.wait(units).await,
-            room => room,
-        }
-    }
-
     /// Counts a complete body of this length as waiting for the device, until the result is dropped.
     pub(crate) fn add_to_backlog(&self, len: u64) -> Backlog<'_> {
         // The earlier parts of a long body are written already.

@@ -1,128 +1,94 @@
-//! Table of the current requests to origins, so that clients with the same request share one.
+//! The table of requests to origins that are in flight, so that clients that want the same response share one.
 use std::collections::HashMap;
-use std::collections::hash_map::Entry as Slot;
+use std::collections::hash_map::Entry;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use http::HeaderMap;
 use parking_lot::Mutex;
 use straightway_cache::Purge;
-use straightway_caching::{CacheStatus, Policy};
+use straightway_caching::{CacheStatus, Failure, Stored};
 use tokio::sync::watch;
 
-use crate::collapse::budget::MemoryBudget;
-use crate::collapse::shared_body::SharedBody;
+use super::purge_mark::PurgeMark;
+use super::shared_body::SharedBody;
 use crate::request::ProxyRequest;
-use crate::store::responses;
-use crate::store::stored_response::StoredResponse;
-use crate::store::variants::Variants;
+use crate::sharing::CachedResponse;
 use crate::upstream::OriginError;
 
-/// After a response that could not be shared, requests with its key go to the origin in parallel for this time.
-const UNSHARED: Duration = Duration::from_mins(2);
-/// Keys that are remembered for that.
-const MAX_UNSHARED: usize = 64 * 1024;
-
-/// The state of a question, for all clients that wait for it.
+/// The state of a fetch, for the clients that wait for it.
 #[derive(Debug, Clone)]
 pub(crate) enum FetchState {
     /// No head yet.
     Waiting,
-    /// The response is on its way, and is being stored.
+    /// The body is on its way, and is being stored.
     Arriving(Arc<SharedBody>),
-    /// A stored response is the answer: the origin has confirmed it, or has failed.
-    Stored(StoredResponse, CacheStatus),
-    /// The response is for one client only.
+    /// The origin has confirmed this response, or has sent its head with a first slice.
+    Stored(CachedResponse, CacheStatus),
+    /// The response is for the leader alone.
     Unshared,
-    /// The response is about a condition or range of the client that asked. The others ask anew, together.
-    Again,
-    /// There is no response.
-    Failed(Arc<OriginError>),
+    /// The response says nothing about what the others would get. They begin anew, together.
+    Retry,
+    /// The origin has failed, with this error if there is no response.
+    Failed(Failure, Option<Arc<OriginError>>),
 }
 
-/// A question, that is, a request to the origin that several clients can share.
+/// A request to the origin that several clients can share.
 #[derive(Debug)]
 pub(crate) struct InFlight {
-    number: u64,
-    /// The fields of the request that caused it.
-    request: HeaderMap,
-    stage: watch::Receiver<FetchState>,
-    /// Whether a purge covers the response: later requests do not join, and it is not stored.
-    outdated: AtomicBool,
+    /// The request of the leader.
+    pub(crate) cause: Arc<ProxyRequest>,
+    state: watch::Sender<FetchState>,
+    mark: Arc<PurgeMark>,
 }
 
 impl InFlight {
-    pub(crate) fn is_outdated(&self) -> bool {
-        self.outdated.load(Ordering::Acquire)
+    /// Waits for the head of the response. The fetch counts the caller as a follower meanwhile.
+    pub(crate) async fn state(&self) -> FetchState {
+        let mut state = self.state.subscribe();
+        let known = state.wait_for(|state| !matches!(state, FetchState::Waiting)).await;
+        known.map_or(FetchState::Retry, |state| state.clone())
     }
 
-    /// Waits for the head of the response.
-    pub(crate) async fn stage(&self) -> FetchState {
-        let mut stage = self.stage.clone();
-        let known = stage.wait_for(|stage| !matches!(stage, FetchState::Waiting)).await;
-        // The task has ended without a result, so each client sends its own request.
-        known.map_or(FetchState::Unshared, |stage| stage.clone())
+    pub(crate) fn has_followers(&self) -> bool {
+        self.state.receiver_count() > 0
     }
 
-    /// Whether the response has this tag. Its tags are not known before its head is here.
-    fn may_have_tag(&self, tag: &str) -> bool {
-        match &*self.stage.borrow() {
-            FetchState::Arriving(arrival) => responses::tags(&arrival.head).any(|own| own == tag),
-            _ => true,
+    /// Returns once no client waits for the head, unless the head is here.
+    pub(crate) async fn abandoned(&self) {
+        self.state.closed().await;
+        if !self.is_waiting() {
+            std::future::pending::<()>().await;
         }
     }
 
-    fn can_be_joined(
-        &self,
-        policy: &Policy,
-        request: &HeaderMap,
-        known: Option<&Variants>,
-    ) -> bool {
-        !self.is_outdated()
-            && match &*self.stage.borrow() {
-                FetchState::Waiting => {
-                    known.is_none_or(|known| known.are_same(request, &self.request))
-                }
-                FetchState::Arriving(arrival) => {
-                    let head = std::slice::from_ref(&*arrival.head);
-                    !arrival.is_settled() && policy.select(request, head).is_some()
-                }
-                _ => false,
-            }
+    pub(crate) fn is_waiting(&self) -> bool {
+        matches!(*self.state.borrow(), FetchState::Waiting)
+    }
+
+    /// The body, while it is being stored.
+    pub(crate) fn arriving(&self) -> Option<Arc<SharedBody>> {
+        match &*self.state.borrow() {
+            FetchState::Arriving(body) if !body.is_settled() => Some(body.clone()),
+            _ => None,
+        }
     }
 }
 
-/// The questions under way, by the key of the response.
+/// The requests in flight, by the key of their response.
 #[derive(Debug, Default)]
 pub(crate) struct InFlightTable {
-    under_way: Mutex<HashMap<String, Vec<Arc<InFlight>>>>,
-    unshared: Mutex<HashMap<String, Instant>>,
-    next: AtomicU64,
-    /// Purges and invalidations so far. Only changed while `under_way` is locked.
+    flights: Mutex<HashMap<String, Vec<Arc<InFlight>>>>,
+    /// Purges and invalidations so far. Only changed while `flights` is locked.
     purges: AtomicU64,
-    room: MemoryBudget,
 }
 
-/// The name under which `unshared` notes that ranges of a response cannot be stored.
-pub(crate) fn ranges_of(key: &str) -> String {
-    format!("{key}#ranges")
-}
-
-/// The name under which `unshared` notes that responses to requests with `Authorization` cannot be shared.
-pub(crate) fn authorized(key: &str) -> String {
-    format!("{key}#authorized")
-}
-
-/// A client's part in a question.
+/// A client's part in a fetch.
 pub(crate) enum Collapse {
-    /// This client sends the request. It is under way until the [`LeaderGuard`] is dropped.
+    /// This client sends the request.
     Leader(LeaderGuard),
-    /// Another client has sent the request.
+    /// Another client has sent it.
     Follower(Arc<InFlight>),
-    /// Responses with this key are not shared.
-    Bypass,
-    /// Something was purged since the client looked for a stored response: it must look again.
+    /// Something was purged since the client looked for a stored response, so it must look again.
     Outdated,
 }
 
@@ -132,131 +98,106 @@ impl InFlightTable {
         self.purges.load(Ordering::Acquire)
     }
 
-    /// Joins a question under way, or begins one. `known`: by what responses with this key vary. `purges`: as they were before the
-    /// client looked for a stored response.
+    /// Joins a fetch that `fits`, or begins one. `purges`: as they were before the client looked for a stored response.
     pub(crate) fn enter(
         self: &Arc<Self>,
         key: &str,
-        request: &HeaderMap,
-        policy: &Policy,
-        known: Option<&Variants>,
-        purges: u64,
+        request: &Arc<ProxyRequest>,
+        purges: Option<u64>,
+        fits: impl Fn(&InFlight) -> bool,
     ) -> Collapse {
-        if self.is_unshared(key) {
-            return Collapse::Bypass;
-        }
-        let mut under_way = self.under_way.lock();
-        if self.purges() != purges {
+        let mut flights = self.flights.lock();
+        if purges.is_some_and(|before| before != self.purges()) {
             return Collapse::Outdated;
         }
-        let fills = under_way.entry(key.to_owned()).or_default();
-        if let Some(fill) = fills.iter().find(|fill| fill.can_be_joined(policy, request, known)) {
-            return Collapse::Follower(fill.clone());
+        let flights = flights.entry(key.to_owned()).or_default();
+        if let Some(flight) = flights.iter().find(|flight| !flight.mark.is_purged() && fits(flight))
+        {
+            return Collapse::Follower(flight.clone());
         }
-        let (sender, stage) = watch::channel(FetchState::Waiting);
-        let number = self.next.fetch_add(1, Ordering::Relaxed);
-        let request = request.clone();
-        let fill = Arc::new(InFlight { number, request, stage, outdated: AtomicBool::new(false) });
-        fills.push(fill.clone());
-        Collapse::Leader(LeaderGuard {
-            fills: self.clone(),
-            key: key.to_owned(),
-            fill,
-            stage: sender,
-        })
+        let state = watch::Sender::new(FetchState::Waiting);
+        let flight = Arc::new(InFlight { cause: request.clone(), state, mark: Arc::default() });
+        flights.push(flight.clone());
+        Collapse::Leader(LeaderGuard { table: self.clone(), key: key.to_owned(), flight })
     }
 
-    /// Whether a question for this key is under way.
-    pub(crate) fn is_asking_for(&self, key: &str) -> bool {
-        self.under_way.lock().contains_key(key)
+    /// The newest body with this key that is being stored and whose head `fits`.
+    pub(crate) fn arriving(
+        &self,
+        key: &str,
+        fits: impl Fn(&Stored) -> bool,
+    ) -> Option<Arc<SharedBody>> {
+        let flights = self.flights.lock();
+        let mut bodies = flights.get(key)?.iter().rev().filter_map(|flight| flight.arriving());
+        bodies.find(|body| !body.is_outdated() && fits(&body.head))
     }
 
-    /// A response for this request that has arrived, but is not stored yet.
-    pub(crate) fn ended(&self, question: &ProxyRequest) -> Option<Arc<SharedBody>> {
-        let under_way = self.under_way.lock();
-        under_way.get(&question.target.key)?.iter().find_map(|fill| match &*fill.stage.borrow() {
-            FetchState::Arriving(arrival) if arrival.has_ended() && !arrival.is_settled() => {
-                question.fits(&arrival.head).then(|| arrival.clone())
-            }
-            _ => None,
-        })
+    pub(crate) fn contains(&self, key: &str) -> bool {
+        self.flights.lock().contains_key(key)
     }
 
-    /// Notes that responses with a key are for one client each, so that requests do not wait for each other.
-    pub(crate) fn note_unshared(&self, key: &str) {
-        let mut unshared = self.unshared.lock();
-        if unshared.len() >= MAX_UNSHARED {
-            unshared.clear();
-        }
-        unshared.insert(key.to_owned(), Instant::now());
-    }
-
-    /// Whether such responses were not shared lately.
-    pub(crate) fn is_unshared(&self, key: &str) -> bool {
-        self.unshared.lock().get(key).is_some_and(|since| since.elapsed() < UNSHARED)
-    }
-
-    /// The memory for responses that are being stored.
-    pub(crate) fn room(&self) -> &MemoryBudget {
-        &self.room
-    }
-
-    /// Notes that responses with a key can be shared after all.
-    pub(crate) fn note_shared(&self, key: &str) {
-        self.unshared.lock().remove(key);
-    }
-
-    /// Keeps the responses to questions under way from being stored, as far as a purge covers them. Whether there are any.
-    pub(crate) fn outdate(&self, purged: &Purge) -> bool {
-        let is_covered = |key: &str, fill: &InFlight| match purged {
-            Purge::Key(purged) => key == purged,
-            Purge::Prefix(prefix) => key.starts_with(prefix.as_str()),
-            Purge::Tag(tag) => fill.may_have_tag(tag),
-            _ => true,
-        };
-        let under_way = self.under_way.lock();
+    /// Keeps the responses in flight from being shared and stored, as far as a purge covers them.
+    pub(crate) fn outdate(&self, purged: &Purge) {
+        let flights = self.flights.lock();
         self.purges.fetch_add(1, Ordering::AcqRel);
-        let all =
-            under_way.iter().flat_map(|(key, fills)| fills.iter().map(move |fill| (key, fill)));
-        let covered = all.filter(|(key, fill)| is_covered(key, fill)).map(|(_, fill)| fill);
-        covered.map(|fill| fill.outdated.store(true, Ordering::Release)).count() > 0
+        for (key, flight) in
+            flights.iter().flat_map(|(key, all)| all.iter().map(move |one| (key, one)))
+        {
+            match purged {
+                Purge::Key(purged) if key != purged => {}
+                Purge::Prefix(prefix) if !key.starts_with(prefix.as_str()) => {}
+                Purge::Tag(tag) => flight.mark.purge_tag(tag),
+                _ => flight.mark.purge(),
+            }
+        }
     }
 }
 
-/// The place of a question in the table. Dropping it ends the question.
+/// The leader's place in the table. Dropping it ends the fetch, and clients that still wait begin anew.
 #[derive(Debug)]
 pub(crate) struct LeaderGuard {
-    fills: Arc<InFlightTable>,
-    pub(crate) key: String,
-    pub(crate) fill: Arc<InFlight>,
-    stage: watch::Sender<FetchState>,
+    table: Arc<InFlightTable>,
+    key: String,
+    pub(crate) flight: Arc<InFlight>,
 }
 
 impl LeaderGuard {
-    /// Publishes the state to all clients that wait.
-    pub(crate) fn enter(&self, stage: FetchState) {
-        self.stage.send_replace(stage);
+    /// Tells the followers the result. A purged response is not for them, because they may have come after the purge of its tag.
+    pub(crate) fn publish(&self, state: FetchState) {
+        let is_response = matches!(state, FetchState::Arriving(..) | FetchState::Stored(..));
+        self.flight.state.send_replace(if is_response && self.is_outdated() {
+            FetchState::Retry
+        } else {
+            state
+        });
     }
 
-    /// Whether other clients wait for the head of the response.
-    pub(crate) fn is_waited_for(&self) -> bool {
-        // One receiver is that of the table.
-        self.stage.receiver_count() > 1
+    /// To be called with the head of the response before it is published.
+    pub(crate) fn learn_tags(&self, head: &Stored) {
+        self.flight.mark.learn_tags(head);
     }
 
-    pub(crate) fn fills(&self) -> &Arc<InFlightTable> {
-        &self.fills
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.flight.mark.is_purged()
+    }
+
+    pub(crate) fn mark(&self) -> Arc<PurgeMark> {
+        self.flight.mark.clone()
     }
 }
 
 impl Drop for LeaderGuard {
     fn drop(&mut self) {
-        let mut under_way = self.fills.under_way.lock();
-        if let Slot::Occupied(mut fills) = under_way.entry(std::mem::take(&mut self.key)) {
-            fills.get_mut().retain(|fill| fill.number != self.fill.number);
-            if fills.get().is_empty() {
-                fills.remove();
+        if let Entry::Occupied(mut flights) =
+            self.table.flights.lock().entry(std::mem::take(&mut self.key))
+        {
+            flights.get_mut().retain(|flight| !Arc::ptr_eq(flight, &self.flight));
+            if flights.get().is_empty() {
+                flights.remove();
             }
+        }
+        if self.flight.is_waiting() {
+            self.publish(FetchState::Retry);
         }
     }
 }

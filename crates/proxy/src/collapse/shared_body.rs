@@ -1,131 +1,124 @@
-//! A response on its way from the origin, as its readers see it.
-use std::ops::Range;
+//! A body on its way from the origin to the cache, as its readers see it.
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
 
 use http::header::ETAG;
-use straightway_arrival::{Arrival as Body, Next as Step, Reader as Place};
-use straightway_buffer::LargeBufferPool;
-use straightway_cache::Object;
+use straightway_arrival::{Arrival, Reader};
+use straightway_cache::{CacheError, Object};
 use straightway_caching::Stored;
+use tokio::sync::{Notify, OnceCell};
 
+use super::purge_mark::PurgeMark;
 use crate::store::responses::ResponseStore;
 use crate::store::stored_response::StoredResponse;
-use crate::{Finding, Next, ObjectError, Rest, Source};
 
 /// Bytes that arrive sooner than the response to another request.
 const FAR_BYTES: u64 = 16 << 20;
 
-/// A response on its way from the origin.
+/// The body of a response, or one slice of it, while it arrives.
 #[derive(Debug)]
-pub struct SharedBody {
-    /// Its head, as it is stored.
-    pub head: Arc<Stored>,
-    /// The length that the origin announced.
-    pub len: Option<u64>,
-    body: Arc<Body>,
+pub(crate) struct SharedBody {
+    /// The head of the response, as it is stored.
+    pub(crate) head: Arc<Stored>,
+    /// The length of this body, if it is known.
+    pub(crate) len: Option<u64>,
+    arrival: Arc<Arrival>,
+    mark: Arc<PurgeMark>,
     store: ResponseStore,
     own_key: String,
+    /// The same response in slices, which has taken the place of this transfer.
+    successor: OnceCell<StoredResponse>,
+    superseded: Notify,
 }
 
 impl SharedBody {
-    pub(crate) fn new(
+    /// A body that is being stored under `own_key`.
+    pub(super) fn new(
         head: Arc<Stored>,
         len: Option<u64>,
-        body: Arc<Body>,
+        arrival: Arc<Arrival>,
+        mark: Arc<PurgeMark>,
         store: ResponseStore,
         own_key: String,
     ) -> Self {
-        Self { head, len, body, store, own_key }
+        Self {
+            head,
+            len,
+            arrival,
+            mark,
+            store,
+            own_key,
+            successor: OnceCell::new(),
+            superseded: Notify::new(),
+        }
     }
 
-    /// The buffers that the body is to be read into.
-    pub(crate) fn buffers(&self) -> &LargeBufferPool {
-        self.store.buffers()
+    /// A reader of this range of the body; the end is left out if it is not known yet.
+    pub(crate) fn reader(&self, start: u64, end: Option<u64>) -> Reader {
+        self.arrival.reader(start, end)
     }
 
-    /// Whether it is known if the body is in the cache. Later requests look there.
-    pub(crate) fn is_settled(&self) -> bool {
-        self.body.outcome().is_some()
-    }
-
-    /// Waits until it is known whether the body is in the cache.
-    pub(crate) async fn settled(&self) {
-        self.is_stored().await;
-    }
-
-    async fn is_stored(&self) -> bool {
-        self.store.hurry();
-        self.body.is_stored().await
+    pub(crate) fn arrived(&self) -> u64 {
+        self.arrival.arrived()
     }
 
     /// Whether this byte is so far from those that are here that a request of its own brings it sooner.
-    pub fn is_far(&self, at: u64) -> bool {
-        at > self.body.arrived().saturating_add(FAR_BYTES)
+    pub(crate) fn is_far(&self, at: u64) -> bool {
+        at > self.arrived().saturating_add(FAR_BYTES)
     }
 
     /// Whether all bytes are here, or the body broke off.
     pub(crate) fn has_ended(&self) -> bool {
-        self.body.has_ended()
+        self.arrival.has_ended() || self.len == Some(self.arrived())
+    }
+
+    /// Whether it is known if the body is in the cache. Later requests look there.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.arrival.outcome().is_some()
+    }
+
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.mark.is_purged()
+    }
+
+    /// Waits until it is known whether the body is in the cache.
+    pub(crate) async fn is_stored(&self) -> bool {
+        self.store.hurry();
+        self.arrival.is_stored().await
     }
 
     /// The body in the cache, once it is there.
-    async fn object(&self) -> Result<Object, ObjectError> {
+    pub(crate) async fn object(&self) -> Option<Object> {
         if !self.is_stored().await {
-            return Err(ObjectError::BrokeOff);
+            return None;
         }
         // Another response may have taken the place of this one since, or a 304 may have given it a newer head.
-        let entry = self.store.reopen(&self.own_key).await?;
-        let is_this = |entry: &StoredResponse| {
-            let (found, own) = (&entry.head, &self.head);
-            found.times().received == own.times().received
-                && found.headers().get(ETAG) == own.headers().get(ETAG)
-                && entry.object.len() == self.body.arrived()
-        };
-        entry.filter(is_this).map(|entry| entry.object).ok_or(ObjectError::BrokeOff)
+        let entry = self.store.reopen(&self.own_key).await.ok()??;
+        let is_this = entry.head.times().received == self.head.times().received
+            && entry.head.headers().get(ETAG) == self.head.headers().get(ETAG)
+            && entry.object.len() == self.arrived();
+        is_this.then_some(entry.object)
     }
 
-    /// A reader of this range of the body; the end is left out if it is not known yet.
-    pub fn reader(self: &Arc<Self>, start: u64, end: Option<u64>) -> Reader {
-        Reader { arrival: self.clone(), place: self.body.reader(start, end) }
-    }
-}
-
-/// One client's place in the body.
-pub struct Reader {
-    arrival: Arc<SharedBody>,
-    place: Place,
-}
-
-impl Reader {
-    /// The response that it reads.
-    pub fn arrival(&self) -> &Arc<SharedBody> {
-        &self.arrival
+    pub(crate) fn successor(&self) -> Option<&StoredResponse> {
+        self.successor.get()
     }
 
-    /// Whether the response is not stored, and its first bytes are gone already.
-    pub(crate) fn is_too_late(&self) -> bool {
-        self.place.is_too_late()
-    }
-}
-
-impl Source for Reader {
-    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Next, ObjectError>> {
-        Poll::Ready(match ready!(self.place.poll_next(cx)) {
-            Step::Bytes(bytes) => Ok(Next::Bytes(bytes)),
-            Step::Elsewhere => Ok(Next::Elsewhere),
-            Step::End => Ok(Next::End),
-            Step::Broken => Err(ObjectError::BrokeOff),
-        })
+    /// Ends the transfer in favour of the sliced response that `store` makes, unless that has happened already.
+    pub(crate) async fn supersede(
+        &self,
+        store: impl Future<Output = Result<Option<StoredResponse>, CacheError>>,
+    ) -> Option<&StoredResponse> {
+        let sliced = self
+            .successor
+            .get_or_try_init(|| async { store.await.ok().flatten().ok_or(()) })
+            .await
+            .ok()?;
+        self.superseded.notify_one();
+        Some(sliced)
     }
 
-    fn rest(mut self: Box<Self>, _range: Range<u64>) -> Finding {
-        Box::pin(async move {
-            match self.arrival.object().await {
-                // It was purged or replaced, but this client may finish.
-                Err(_) if self.place.stay() => Ok(Rest::Arriving(self)),
-                found => found.map(Rest::Here),
-            }
-        })
+    /// Returns once slices have taken the place of the transfer.
+    pub(super) async fn superseded(&self) {
+        self.superseded.notified().await;
     }
 }

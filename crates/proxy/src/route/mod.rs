@@ -4,6 +4,7 @@
 //! ([`reading`]), so `/public/%2e%2e/private` may mean another route's `/private`. Such a request goes to no route.
 mod address;
 mod hosts;
+mod location;
 mod protocol;
 mod query;
 pub mod reading;

@@ -136,6 +136,7 @@ fn meet(one: Option<&HostPattern>, other: Option<&HostPattern>) -> bool {
 fn policy() -> Policy {
     let mut policy = Policy::default();
     policy.match_language = true;
+    policy.match_encoding = true;
     policy
 }
 

@@ -1,24 +1,41 @@
 //! The attributes that are stored with the bodies of responses: their heads, and how to find variants.
 use std::cell::RefCell;
 use std::hash::{Hash, Hasher};
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 use straightway_cache::{Object, Version};
 use straightway_caching::Stored;
 
-use crate::store::stored_response::Slices;
 use crate::store::variants::{VARIANTS, Variants};
 
 /// First byte of the attributes of a response; the rest is [`Stored::to_bytes`]. Attributes of other objects begin with 1.
 const RESPONSE: u8 = 0xc1;
 /// First byte of the attributes of an object that names a variant by its language. The rest of the variant's key follows.
 pub(crate) const ALIAS: u8 = 0xc3;
-/// First byte of the attributes of a response whose body lies in pieces. The number and the length of the pieces follow, then the
+/// First byte of the attributes of a response whose body lies in slices. The number and the length of the slices follow, then the
 /// head.
-const PIECES: u8 = 0xc4;
+const SLICES: u8 = 0xc4;
 /// Heads that a network thread remembers; a power of two.
 const SLOTS: usize = 1024;
+
+/// The slices of a large body, of which some may be missing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Slices {
+    /// Part of their keys.
+    pub(crate) number: u64,
+    /// Length of each but the last.
+    pub(crate) len: u64,
+}
+
+impl Slices {
+    /// The bytes of a slice, in a body of `total` bytes.
+    pub(crate) fn range(self, index: u64, total: u64) -> Range<u64> {
+        let at = |index: u64| index.saturating_mul(self.len).min(total);
+        at(index)..at(index.saturating_add(1))
+    }
+}
 
 /// The decoded attributes of a cached object.
 #[derive(Debug, Clone)]
@@ -38,7 +55,7 @@ thread_local! {
 
 /// Whether an object with these attributes is a response of an origin, or belongs to one.
 pub fn is_response(attributes: &[u8]) -> bool {
-    matches!(attributes.first(), Some(&(RESPONSE | VARIANTS | ALIAS | PIECES)))
+    matches!(attributes.first(), Some(&(RESPONSE | VARIANTS | ALIAS | SLICES)))
 }
 
 /// Reads the attributes of an object. `None`: it is no response of an origin.
@@ -56,10 +73,10 @@ pub(crate) fn describe(object: &Object) -> Option<Described> {
         let mut bytes = object.attributes().clone();
         let described = match bytes.try_get_u8().ok()? {
             RESPONSE => Described::Response(Arc::new(Stored::from_bytes(bytes)?), None),
-            PIECES => {
+            SLICES => {
                 let (number, len) = (bytes.try_get_u64_le().ok()?, bytes.try_get_u64_le().ok()?);
-                let pieces = Some(Slices { number, len }).filter(|pieces| pieces.len > 0);
-                Described::Response(Arc::new(Stored::from_bytes(bytes)?), Some(pieces?))
+                let slices = Some(Slices { number, len }).filter(|slices| slices.len > 0);
+                Described::Response(Arc::new(Stored::from_bytes(bytes)?), Some(slices?))
             }
             VARIANTS => Described::Variants(Arc::new(Variants::from_bytes(bytes)?)),
             ALIAS => Described::Alias(std::str::from_utf8(&bytes).ok()?.into()),
@@ -70,9 +87,9 @@ pub(crate) fn describe(object: &Object) -> Option<Described> {
     })
 }
 
-pub(crate) fn of_response(head: &Stored, pieces: Option<Slices>) -> Bytes {
-    let mut bytes = vec![if pieces.is_some() { PIECES } else { RESPONSE }];
-    if let Some(Slices { number, len }) = pieces {
+pub(crate) fn of_response(head: &Stored, slices: Option<Slices>) -> Bytes {
+    let mut bytes = vec![if slices.is_some() { SLICES } else { RESPONSE }];
+    if let Some(Slices { number, len }) = slices {
         bytes.put_u64_le(number);
         bytes.put_u64_le(len);
     }

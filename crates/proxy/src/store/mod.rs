@@ -1,5 +1,7 @@
 //! Responses of origins in the cache.
 pub(crate) mod attributes;
+pub(crate) mod find;
+pub(crate) mod in_cache;
 pub(crate) mod responses;
 pub(crate) mod stored_response;
 pub(crate) mod variants;

@@ -13,11 +13,13 @@ use straightway_buffer::LargeBufferPool;
 use straightway_cache::{
     CacheError, Expect, Known, Object, ObjectWriter, Purge, RawDiskCache, StoreOptions,
 };
-use straightway_caching::{Stored, Timestamp, with_preferred_language};
+use straightway_caching::{Stored, Timestamp};
 
-use crate::store::attributes::{self, ALIAS, Described, describe};
-use crate::store::stored_response::{Found, Slices, StoredResponse, piece_len};
-use crate::store::variants::Variants;
+use crate::request::ProxyRequest;
+use crate::store::attributes::{self, ALIAS, Described, Slices, describe};
+use crate::store::stored_response::{StoredResponse, slice_len};
+use crate::store::variants::{Variants, joined, name_by_coding};
+use crate::upstream::fields::X_FORWARDED_PROTO;
 
 /// Tags of a response, comma-separated.
 const CACHE_TAG: HeaderName = HeaderName::from_static("cache-tag");
@@ -31,75 +33,19 @@ const REMOVED_TOGETHER: usize = 64;
 /// The responses of origins in a cache.
 #[derive(Debug, Clone)]
 pub(crate) struct ResponseStore {
-    cache: RawDiskCache,
+    pub(super) cache: RawDiskCache,
+    max_object: u64,
 }
 
 impl ResponseStore {
     pub(crate) fn new(cache: RawDiskCache) -> Self {
-        Self { cache }
-    }
-
-    /// Looks for a response that fits the fields of a request. `by_language`: see
-    /// [`Policy::match_language`](straightway_caching::Policy::match_language).
-    pub(crate) async fn find(
-        &self,
-        key: &str,
-        request: &HeaderMap,
-        by_language: bool,
-    ) -> Result<Found, CacheError> {
-        let Some(object) = self.cache.open_expired(key).await? else { return Ok(Found::default()) };
-        match describe(&object) {
-            Some(Described::Response(head, pieces)) => {
-                let entry = Some(StoredResponse { head, object, pieces });
-                Ok(Found { entry, ..Found::default() })
-            }
-            Some(Described::Variants(variants)) => {
-                let entry = self.find_variant(key, request, &variants, by_language).await?;
-                let list = Some(object.known());
-                Ok(Found { entry, variants: Some(variants), list, ..Found::default() })
-            }
-            _ => Ok(Found::default()),
-        }
+        Self { max_object: cache.info().max_object, cache }
     }
 
     /// Finds a response again, and the list of variants that led to it, if nothing has changed and nothing has to be read.
     pub(crate) fn find_again(&self, known: &Known, list: Option<&Known>) -> Option<Object> {
         let is_current = list.is_none_or(|list| self.cache.is_current(list));
         if is_current { self.cache.open_known(known) } else { None }
-    }
-
-    async fn find_variant(
-        &self,
-        key: &str,
-        request: &HeaderMap,
-        variants: &Variants,
-        by_language: bool,
-    ) -> Result<Option<StoredResponse>, CacheError> {
-        for set in &variants.sets {
-            let Some(key) = variants.key(key, request, set) else { continue };
-            if let Some(entry) = self.reopen(&key).await? {
-                return Ok(Some(entry));
-            }
-        }
-        // Another client may have got the language that this one prefers.
-        let Some(request) = with_preferred_language(request).filter(|_| by_language) else {
-            return Ok(None);
-        };
-        for set in &variants.sets {
-            let Some(own_key) = variants.key(key, &request, set) else { continue };
-            let Some(object) = self.cache.open_expired(&own_key).await? else { continue };
-            let found = match describe(&object) {
-                Some(Described::Response(head, pieces)) => {
-                    Some(StoredResponse { head, object, pieces })
-                }
-                Some(Described::Alias(variant)) => self.reopen(&format!("{key}{variant}")).await?,
-                _ => None,
-            };
-            if found.is_some() {
-                return Ok(found);
-            }
-        }
-        Ok(None)
     }
 
     /// Makes a variant known under the language that it has, as well as under the languages of the request.
@@ -109,6 +55,7 @@ impl ResponseStore {
         own_key: &str,
         request: &HeaderMap,
         head: &Stored,
+        vary: &HeaderMap,
     ) -> Result<(), CacheError> {
         let mut languages = head.headers().get_all(CONTENT_LANGUAGE).iter();
         let (Some(language), None) = (languages.next(), languages.next()) else { return Ok(()) };
@@ -119,7 +66,7 @@ impl ResponseStore {
         else {
             return Ok(());
         };
-        let alias = variants.key(key, &request, head.headers());
+        let alias = variants.key(key, &request, vary);
         let (Some(alias), Some(variant)) = (alias, own_key.strip_prefix(key)) else {
             return Ok(());
         };
@@ -133,28 +80,26 @@ impl ResponseStore {
         writer.finish(None).await.map(drop)
     }
 
-    /// Begins to store a response. Returns the writer for its body, and the key that it will have in the cache.
+    /// Begins to store the response to a request. Returns the writer for its body, and the key that it will have in the cache.
     pub(crate) async fn begin(
         &self,
-        key: &str,
-        request: &HeaderMap,
+        request: &ProxyRequest,
         head: &Stored,
         len: Option<u64>,
-        by_language: bool,
     ) -> Result<(ObjectWriter, String), CacheError> {
-        let vary: HeaderMap =
-            head.headers().get_all(VARY).iter().map(|value| (VARY, value.clone())).collect();
+        let key = request.key();
+        let known = self.cache.open_expired(key).await?.as_ref().and_then(describe);
         // Beside variants, a response without `Vary` is one of them: it fits requests that no other one fits.
-        let own_key = if vary.is_empty() && !self.has_variants(key).await? {
+        let is_alone = match &known {
+            Some(Described::Variants(_)) => false,
+            Some(Described::Response(other, _)) => request.fits(other),
+            _ => true,
+        };
+        let own_key = if is_alone && !head.headers().contains_key(VARY) {
             key.to_owned()
         } else {
             // Boxed, because most responses do not vary, and each would carry this state.
-            let variants = Box::pin(self.list(key, &vary)).await?;
-            let own_key = variants.key(key, request, &vary).unwrap_or_else(|| key.to_owned());
-            if by_language {
-                Box::pin(self.add_language(key, &own_key, request, head)).await?;
-            }
-            own_key
+            Box::pin(self.add_variant(request, head, known)).await?
         };
         let mut writer = self.cache.writer(&own_key, len, options(head)).await?;
         writer.set_attributes(attributes::of_response(head, None))?;
@@ -162,28 +107,85 @@ impl ResponseStore {
         Ok((writer, own_key))
     }
 
-    /// Stores the head of a response whose body will come in pieces, unless `is_outdated` says that it was purged. That is checked late,
+    /// Prepares the list of variants for a response, and returns the response's key. `known` is under the key of the list now.
+    async fn add_variant(
+        &self,
+        request: &ProxyRequest,
+        head: &Stored,
+        known: Option<Described>,
+    ) -> Result<String, CacheError> {
+        let key = request.key();
+        let mut vary: HeaderMap =
+            head.headers().get_all(VARY).iter().map(|value| (VARY, value.clone())).collect();
+        let mut fields = head.selecting();
+        if let Some(scheme) = request.sent().get(X_FORWARDED_PROTO) {
+            fields.insert(X_FORWARDED_PROTO, scheme.clone());
+        }
+        if request.policy().match_encoding {
+            name_by_coding(&mut fields, head);
+        }
+        // The scheme becomes part of the keys only once a response is needed for both.
+        let is_other_scheme = |other: &Stored| {
+            let mut same = other.selecting();
+            same.extend(
+                fields.get(X_FORWARDED_PROTO).map(|scheme| (X_FORWARDED_PROTO, scheme.clone())),
+            );
+            request.policy().select(&same, &[other]).is_none()
+        };
+        let by_scheme = match known {
+            Some(Described::Response(other, _)) => is_other_scheme(&other),
+            Some(Described::Variants(variants)) => {
+                let place = variants.key(key, &fields, &vary).unwrap_or_default();
+                variants.name_scheme()
+                    || self.reopen(&place).await?.is_some_and(|other| is_other_scheme(&other.head))
+            }
+            _ => false,
+        };
+        if by_scheme {
+            vary.append(VARY, X_FORWARDED_PROTO.into());
+        }
+        let vary = joined(&vary);
+        let own_key =
+            self.list(key, &vary).await?.key(key, &fields, &vary).unwrap_or_else(|| key.to_owned());
+        if request.policy().match_language {
+            self.add_language(key, &own_key, &fields, head, &vary).await?;
+        }
+        Ok(own_key)
+    }
+
+    /// Removes one variant that a response under another key has replaced.
+    pub(crate) async fn discard(&self, entry: &StoredResponse) {
+        if let Err(error) = self.cache.discard(std::slice::from_ref(&entry.object.meta().key)).await
+        {
+            tracing::debug!(key = entry.object.meta().key, %error, "a replaced response was not removed");
+        }
+    }
+
+    /// The length of the largest object of the cache.
+    pub(crate) fn max_object(&self) -> u64 {
+        self.max_object
+    }
+
+    /// Stores the head of a response whose body will come in slices, unless `is_outdated` says that it was purged. That is checked late,
     /// because the cache only applies purges that happen after the writer is created.
     pub(crate) async fn store_head(
         &self,
-        key: &str,
-        request: &HeaderMap,
+        request: &ProxyRequest,
         head: &Stored,
-        by_language: bool,
         is_outdated: impl Fn() -> bool,
     ) -> Result<Option<StoredResponse>, CacheError> {
-        let (mut writer, own_key) = self.begin(key, request, head, Some(0), by_language).await?;
+        let (mut writer, own_key) = self.begin(request, head, Some(0)).await?;
         if is_outdated() {
             return Ok(None);
         }
-        let pieces = Slices { number: random()?, len: self.piece_len() };
-        writer.set_attributes(attributes::of_response(head, Some(pieces)))?;
+        let slices = Slices { number: random()?, len: self.slice_len() };
+        writer.set_attributes(attributes::of_response(head, Some(slices)))?;
         writer.finish(None).await?;
         self.reopen(&own_key).await
     }
 
-    /// Begins to store a piece. Lists do not show it.
-    pub(crate) async fn begin_piece(
+    /// Begins to store a slice. Lists do not show it.
+    pub(crate) async fn begin_slice(
         &self,
         key: &str,
         head: &Stored,
@@ -207,9 +209,9 @@ impl ResponseStore {
         self.cache.hurry();
     }
 
-    /// The length of the pieces of new responses.
-    pub(crate) fn piece_len(&self) -> u64 {
-        piece_len(self.cache.info().max_object)
+    /// The length of the slices of new responses.
+    pub(crate) fn slice_len(&self) -> u64 {
+        slice_len(self.max_object)
     }
 
     /// The list of variants of a key, with this `Vary` field in it.
@@ -240,45 +242,20 @@ impl ResponseStore {
         Ok(Arc::new(variants))
     }
 
-    /// Gives a stored response a newer head. Its body stays as it is.
-    pub(crate) async fn renew(
-        &self,
-        entry: &StoredResponse,
-        head: Stored,
-    ) -> Result<StoredResponse, CacheError> {
-        let attributes = attributes::of_response(&head, entry.pieces);
-        self.cache.renew(&entry.object, attributes, Some(ttl(&head))).await?;
-        Ok(StoredResponse { head: Arc::new(head), ..entry.clone() })
-    }
-
-    /// As [`Self::renew`]. If the head cannot be stored, it serves for this answer only.
-    pub(crate) async fn renewed(&self, entry: &StoredResponse, head: Stored) -> StoredResponse {
-        match self.renew(entry, head.clone()).await {
-            Ok(renewed) => renewed,
-            Err(error) => {
-                tracing::debug!(key = entry.object.meta().key, %error, "a newer head was not stored");
-                StoredResponse { head: Arc::new(head), ..entry.clone() }
-            }
+    /// Gives a stored response a newer head. Its body stays as it is. If that fails, the response is revalidated again next time.
+    pub(crate) async fn renew(&self, entry: &StoredResponse, head: &Stored) {
+        let attributes = attributes::of_response(head, entry.slices);
+        if let Err(error) = self.cache.renew(&entry.object, attributes, Some(ttl(head))).await {
+            tracing::debug!(key = entry.object.meta().key, %error, "a newer head was not stored");
         }
     }
 
     /// Opens a response by the key that [`Self::begin`] returned.
     pub(crate) async fn reopen(&self, own_key: &str) -> Result<Option<StoredResponse>, CacheError> {
-        let Some(object) = self.cache.open_expired(own_key).await? else { return Ok(None) };
-        match describe(&object) {
-            Some(Described::Response(head, pieces)) => {
-                Ok(Some(StoredResponse { head, object, pieces }))
-            }
-            _ => Ok(None),
-        }
+        Ok(self.cache.open_expired(own_key).await?.and_then(StoredResponse::of))
     }
 
-    async fn has_variants(&self, key: &str) -> Result<bool, CacheError> {
-        let object = self.cache.open_expired(key).await?;
-        Ok(matches!(object.as_ref().and_then(describe), Some(Described::Variants(_))))
-    }
-
-    /// Whether the key leads to variants or pieces.
+    /// Whether the key leads to variants or slices.
     pub(crate) async fn varies(&self, key: &str) -> Result<bool, CacheError> {
         let object = self.cache.open_expired(key).await?;
         let known = object.as_ref().and_then(describe);
@@ -347,6 +324,6 @@ fn options(head: &Stored) -> StoreOptions {
 }
 
 /// The time now.
-pub fn now() -> Timestamp {
+pub(crate) fn now() -> Timestamp {
     Timestamp::from_unix_ms(crate::clock::now_ms())
 }

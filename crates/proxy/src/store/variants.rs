@@ -1,11 +1,12 @@
 //! Responses with one key that differ by fields of the request.
 use bytes::{Buf, BufMut, Bytes};
 use http::HeaderValue;
-use http::header::{HeaderMap, VARY};
+use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, HeaderMap, VARY};
 use sha2::{Digest, Sha256};
-use straightway_caching::variant_key;
+use straightway_caching::{Stored, accepted_codings, variant_key};
 
 use crate::hex;
+use crate::upstream::fields::X_FORWARDED_PROTO;
 
 /// First byte of the attributes of a list of variants.
 pub(crate) const VARIANTS: u8 = 0xc2;
@@ -24,6 +25,12 @@ impl Variants {
     pub(crate) fn key(&self, key: &str, request: &HeaderMap, vary: &HeaderMap) -> Option<String> {
         let digest = Sha256::digest(variant_key(request, vary)?);
         Some(format!("{key}#{:016x}-{}", self.number, hex::encode(&digest[..16])))
+    }
+
+    /// Whether the keys of some variants tell http and https apart.
+    pub(crate) fn name_scheme(&self) -> bool {
+        let mut lines = self.sets.iter().flat_map(HeaderMap::values);
+        lines.any(|line| line.as_bytes().ends_with(X_FORWARDED_PROTO.as_str().as_bytes()))
     }
 
     /// Whether two requests select the same variant, whichever `Vary` the next response has.
@@ -53,5 +60,21 @@ impl Variants {
             sets.push(line.map(|line| (VARY, line)).into_iter().collect());
         }
         Some(Self { number, sets })
+    }
+}
+
+/// A `Vary` field on one line, as a list of variants keeps it.
+pub(crate) fn joined(vary: &HeaderMap) -> HeaderMap {
+    let lines: Vec<&[u8]> = vary.values().map(HeaderValue::as_bytes).collect();
+    let line = HeaderValue::from_bytes(&lines.join(&b", "[..])).ok();
+    line.filter(|line| !line.is_empty()).map(|line| (VARY, line)).into_iter().collect()
+}
+
+/// Puts the coding of a response in place of the list that it was chosen from, so that all lists with this result lead to one key.
+pub(crate) fn name_by_coding(selecting: &mut HeaderMap, head: &Stored) {
+    let identity = HeaderValue::from_static("identity");
+    let coding = head.headers().get(CONTENT_ENCODING).unwrap_or(&identity);
+    if accepted_codings(selecting).is_some_and(|accepted| accepted.contains(&coding.as_bytes())) {
+        selecting.insert(ACCEPT_ENCODING, coding.clone());
     }
 }

@@ -1,17 +1,19 @@
 //! The fields of a request on its way to an origin.
 use std::net::IpAddr;
 
-use http::header::{EXPECT, FORWARDED, PROXY_AUTHORIZATION, VIA};
+use http::header::{EXPECT, EXPIRES, FORWARDED, PROXY_AUTHORIZATION, VIA};
 use http::uri::Scheme;
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 
 use super::error::OriginError;
 use crate::route::{FieldChanges, HostHeader, HostPattern, RouteSettings};
 
 const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
-const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+pub(crate) const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 
+/// How the names of the fields of object stores begin.
+const OF_OBJECT_STORES: [&str; 4] = ["x-amz-", "x-goog-", "x-ms-", "x-oss-"];
 /// With these headers, a client could make the origin answer another request than the one that the response is stored for.
 const OVERRIDES: [&str; 5] = [
     "x-http-method-override",
@@ -21,9 +23,9 @@ const OVERRIDES: [&str; 5] = [
     "x-rewrite-url",
 ];
 
-/// The information about the client for the origin. It is passed in the extensions of the request.
+/// The information about the client for the origin.
 #[derive(Debug, Clone)]
-pub struct ForwardedFor {
+pub(crate) struct ForwardedFor {
     /// The client's address.
     pub peer: Option<IpAddr>,
     /// How the client speaks to the node.
@@ -40,13 +42,18 @@ pub(super) fn own_via() -> HeaderValue {
 }
 
 /// Removes the fields that an origin must not believe, because any client can send them: where a request comes from, and overrides of its
-/// method and target. Names with `_` are removed too, since some servers take them for names with `-`.
-pub fn remove_unreliable(headers: &mut HeaderMap) {
+/// method and target. Names with `_` are removed too, since some servers take them for names with `-`. A signed request
+/// keeps those of its object store, such as `x-amz-meta-git_sha`, because the signature covers them.
+pub(crate) fn remove_unreliable(headers: &mut HeaderMap, is_signed: bool) {
+    // hyper sends the body without waiting for the origin's consent, and `Proxy-Authorization` is for this node.
     let is_unreliable = |name: &&HeaderName| {
         let name = name.as_str();
         name.starts_with("x-forwarded")
             || name == FORWARDED
+            || name == EXPECT
+            || name == PROXY_AUTHORIZATION
             || name.contains('_')
+                && !(is_signed && OF_OBJECT_STORES.iter().any(|start| name.starts_with(start)))
             || OVERRIDES.contains(&name)
     };
     let unreliable: Vec<HeaderName> = headers.keys().filter(is_unreliable).cloned().collect();
@@ -57,19 +64,13 @@ pub fn remove_unreliable(headers: &mut HeaderMap) {
 
 /// Whether the response to this host may be stored for others: its key holds the host, or the route is for this one only. A page may
 /// contain links to the host that was sent to the origin, and a client can ask for any.
-pub(super) fn is_host_in_key(host: &HeaderValue, settings: &RouteSettings) -> bool {
+pub(crate) fn is_host_in_key(host: &HeaderValue, settings: &RouteSettings) -> bool {
     settings.host_header == HostHeader::Client
         || matches!(&settings.host, Some(HostPattern::Exact(only)) if host.as_bytes().eq_ignore_ascii_case(only.as_bytes()))
 }
 
-/// Turns the fields of a client's request into those of this node's request to an origin. The caller has removed the fields that end
-/// with the client's connection.
-pub(super) fn forward(
-    headers: &mut HeaderMap,
-    from: Option<&ForwardedFor>,
-    own_via: &HeaderValue,
-    changes: &FieldChanges,
-) -> Result<(), OriginError> {
+/// Adds this node to `Via`, unless the request has passed it already.
+pub(super) fn add_via(headers: &mut HeaderMap, own_via: &HeaderValue) -> Result<(), OriginError> {
     let own_name = own_via.as_bytes().rsplit(|byte| *byte == b' ').next().unwrap_or_default();
     let mut passed = headers
         .get_all(VIA)
@@ -78,19 +79,26 @@ pub(super) fn forward(
     if passed.any(|word| word == own_name) {
         return Err(OriginError::Loop);
     }
-    remove_unreliable(headers);
-    // hyper sends the body without waiting for the origin's consent. The other field is for this node.
-    headers.remove(EXPECT);
-    headers.remove(PROXY_AUTHORIZATION);
     headers.append(VIA, own_via.clone());
-    if let Some(from) = from {
-        tell_source(headers, from);
-    }
-    changes.apply(headers);
     Ok(())
 }
 
-fn tell_source(headers: &mut HeaderMap, from: &ForwardedFor) {
+/// Applies a route's `response_headers`. A lifetime among them is for successes and redirects, not for an error of the moment.
+pub(super) fn change_response(status: StatusCode, headers: &mut HeaderMap, changes: &FieldChanges) {
+    if status.as_u16() < 400 || changes.set.is_empty() {
+        return changes.apply(headers);
+    }
+    let sets_lifetime = |(name, value): &(HeaderName, HeaderValue)| {
+        let text = value.to_str().unwrap_or_default().to_ascii_lowercase();
+        let restricts = ["no-store", "private"].iter().any(|directive| text.contains(directive));
+        name == EXPIRES || name.as_str().ends_with("cache-control") && !restricts
+    };
+    let set = changes.set.iter().filter(|change| !sets_lifetime(change)).cloned().collect();
+    FieldChanges { remove: changes.remove.clone(), set }.apply(headers);
+}
+
+/// Tells the origin about the client, after [`remove_unreliable`].
+pub(crate) fn forward(headers: &mut HeaderMap, from: &ForwardedFor) {
     let mut all = String::with_capacity(128);
     let mut tell = |name: HeaderName, value: &str| {
         if let Ok(value) = HeaderValue::from_str(value) {
@@ -144,7 +152,13 @@ mod tests {
     ) -> Option<HeaderMap> {
         let mut headers = fields(lines);
         let via = HeaderValue::from_static("1.1 straightway-5");
-        forward(&mut headers, from, &via, changes).ok().map(|()| headers)
+        remove_unreliable(&mut headers, false);
+        if let Some(from) = from {
+            forward(&mut headers, from);
+        }
+        add_via(&mut headers, &via).ok()?;
+        changes.apply(&mut headers);
+        Some(headers)
     }
 
     #[test]

@@ -37,7 +37,7 @@ impl Handshake {
 }
 
 /// Whether an origin may sign in the connection that carries a request with these fields.
-pub(super) fn signs_in(headers: &HeaderMap) -> bool {
+pub(crate) fn signs_in(headers: &HeaderMap) -> bool {
     let lines = headers.get_all(AUTHORIZATION).into_iter();
     let mut values = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b','));
     values.any(|value| {

@@ -7,7 +7,7 @@ mod connect;
 mod connection;
 pub(crate) mod counters;
 mod error;
-mod fields;
+pub(crate) mod fields;
 mod folder;
 mod framing;
 mod login;
@@ -27,11 +27,12 @@ use rustls::ClientConfig;
 
 pub use body::OriginBody;
 pub use error::OriginError;
-pub use fields::{ForwardedFor, remove_unreliable};
+pub(crate) use fields::ForwardedFor;
 pub use login::Handshake;
+pub(crate) use login::signs_in;
 pub(crate) use reader::BodyReader;
 pub use tls::tls_config;
-pub(crate) use upload::RequestBody;
+pub use upload::RequestBody;
 
 use crate::route::Route;
 use crate::route::{OriginAddress, RouteSettings};
@@ -62,6 +63,7 @@ impl OriginClient {
     }
 
     /// A client of the same node, with connections of its own.
+    #[must_use]
     pub fn another(&self) -> Self {
         Self::with(self.pool.another())
     }
@@ -71,7 +73,7 @@ impl OriginClient {
     }
 
     /// The same client for requests to other members of the cluster. They are not counted as requests to origins.
-    pub fn to_members(&self) -> Self {
+    pub(crate) fn to_members(&self) -> Self {
         Self { pool: self.members.clone(), members: self.members.clone() }
     }
 
@@ -93,9 +95,6 @@ impl OriginClient {
     /// what lies in the same place below their own path. A `GET` or `HEAD` without a body is sent again if a kept connection turns
     /// out to be closed.
     ///
-    /// If the extensions of the request hold a [`ForwardedFor`], the origin gets this information about the client. Headers in
-    /// which the client itself says so are removed ([`remove_unreliable`]).
-    ///
     /// An origin that cannot be reached is skipped for a few seconds, unless that holds for all of them. A request that may have
     /// reached an origin is sent to another one only if it has no body and its method is safe.
     ///
@@ -106,14 +105,8 @@ impl OriginClient {
         route: &Route,
         mut request: Request<RequestBody>,
     ) -> Result<Response<OriginBody>, OriginError> {
-        let mut from = request.extensions_mut().remove::<ForwardedFor>();
-        if let Some(from) = &mut from
-            && request.method().is_safe()
-        {
-            from.host.take_if(|host| !fields::is_host_in_key(host, &route.settings));
-        }
-        let changes = &route.settings.request_headers;
-        fields::forward(request.headers_mut(), from.as_ref(), &self.pool.via, changes)?;
+        fields::add_via(request.headers_mut(), &self.pool.via)?;
+        route.settings.request_headers.apply(request.headers_mut());
         *request.version_mut() = Version::HTTP_11;
         let mut outgoing = Outgoing::new(request);
         let first = (outgoing.head.uri.path_and_query().cloned(), outgoing.host().cloned());
@@ -152,7 +145,11 @@ impl OriginClient {
                 let Failure { error, is_final } = match answer {
                     Ok(mut response) => {
                         counter.answered(response.status(), began.elapsed());
-                        route.settings.response_headers.apply(response.headers_mut());
+                        fields::change_response(
+                            response.status(),
+                            response.headers_mut(),
+                            &route.settings.response_headers,
+                        );
                         return Ok(response.map(|body| OriginBody::new(body, counter)));
                     }
                     Err(failure) => failure,

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use super::error::Cause;
 
 /// The body of a request to an origin.
-pub(crate) type RequestBody = UnsyncBoxBody<Bytes, Cause>;
+pub type RequestBody = UnsyncBoxBody<Bytes, Cause>;
 
 /// The body of a request, or none.
 #[derive(Debug, Default)]

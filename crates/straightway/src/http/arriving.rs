@@ -22,7 +22,11 @@ pub struct ArrivingBody {
     rest: Range<u64>,
     /// The offset at which it last switched to another source.
     resumed: Option<u64>,
+    fallback: Option<Fallback>,
 }
+
+/// Makes the source for the rest of a stored body that the cache fails to send, given the number of bytes sent.
+pub(super) type Fallback = Box<dyn FnOnce(u64) -> Option<Box<dyn Source>> + Send>;
 
 /// The source of the next bytes.
 enum Way {
@@ -42,7 +46,7 @@ impl ArrivingBody {
     /// A body of this range of an object, whose `first` bytes have come.
     pub(crate) fn new(exchange: Arc<Exchange>, range: Range<u64>, begun: Arriving) -> Self {
         let (first, way) = (Some(begun.first), Way::Arriving(begun.source));
-        Self { exchange, first, way, rest: range, resumed: None }
+        Self { exchange, first, way, rest: range, resumed: None, fallback: None }
     }
 
     /// A body of this range, from a source that has sent nothing yet. `end` is left out if it is not known.
@@ -53,7 +57,24 @@ impl ArrivingBody {
         source: Box<dyn Source>,
     ) -> Self {
         let rest = start..end.unwrap_or(u64::MAX);
-        Self { exchange, first: None, way: Way::Arriving(source), rest, resumed: None }
+        Self {
+            exchange,
+            first: None,
+            way: Way::Arriving(source),
+            rest,
+            resumed: None,
+            fallback: None,
+        }
+    }
+
+    /// A stored body that goes on from another source if the cache fails.
+    pub(super) fn stored(
+        exchange: Arc<Exchange>,
+        body: Box<ObjectBody>,
+        fallback: Fallback,
+    ) -> Self {
+        let (rest, way) = (0..body.remaining, Way::Here(body));
+        Self { exchange, first: None, way, rest, resumed: None, fallback: Some(fallback) }
     }
 
     /// Bytes that are still to be sent, if that is known.
@@ -102,7 +123,13 @@ impl ArrivingBody {
                     if let Some(Ok(bytes)) = &piece {
                         self.rest.start += bytes.len() as u64;
                     }
-                    return Poll::Ready(piece);
+                    let fallback = self.fallback.take_if(|_| matches!(piece, Some(Err(_))));
+                    let Some(source) = fallback.and_then(|fallback| fallback(self.rest.start))
+                    else {
+                        return Poll::Ready(piece);
+                    };
+                    self.way = Way::Arriving(source);
+                    self.exchange.leave_object();
                 }
                 Way::Over => return self.lost(None),
             }

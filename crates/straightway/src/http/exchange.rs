@@ -314,6 +314,12 @@ impl Exchange {
         }
     }
 
+    /// Notes that the body goes on without its object, which is unpinned once the bytes that are queued have left.
+    pub(crate) fn leave_object(&self) {
+        drop(self.sending.lock().take());
+        self.enter(Phase::Handling);
+    }
+
     /// How the current body is sent.
     pub(crate) fn way(&self) -> Option<ReadPath> {
         match self.way.load(Ordering::Relaxed) {
@@ -550,7 +556,8 @@ impl Exchange {
     }
 
     fn is_revoked(&self) -> bool {
-        self.sending.lock().as_ref().is_some_and(Object::is_revoked)
+        // A response of an origin gives up its object by itself, and goes on from the origin.
+        self.route.how().is_none() && self.sending.lock().as_ref().is_some_and(Object::is_revoked)
     }
 }
 

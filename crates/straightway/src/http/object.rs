@@ -8,6 +8,7 @@ use bytes::Bytes;
 use http::header::{CONTENT_RANGE, CONTENT_TYPE, HeaderMap};
 use http::{HeaderValue, Method, Response, StatusCode};
 use straightway_cache::{CacheError, Object, ReadPath, Slices};
+use straightway_proxy::ranges::{Multipart, content_range};
 
 use super::arriving::ArrivingBody;
 use super::body::Body;
@@ -177,8 +178,7 @@ fn respond(
         }
         Plan::Multi(_, boundary) => {
             head.representation(headers, now_ms);
-            headers
-                .insert(CONTENT_TYPE, text(format!("multipart/byteranges; boundary={boundary}")));
+            headers.insert(CONTENT_TYPE, Multipart::content_type(boundary));
             StatusCode::PARTIAL_CONTENT
         }
         Plan::NotModified => {
@@ -241,7 +241,7 @@ pub(super) async fn single(
 }
 
 /// The body of several ranges (RFC 9110 §14.6).
-pub(super) fn several(
+fn several(
     exchange: &Arc<Exchange>,
     object: &Object,
     ranges: &[Range<u64>],
@@ -249,17 +249,12 @@ pub(super) fn several(
     content_type: &HeaderValue,
 ) -> Body {
     let mut pieces = VecDeque::with_capacity(2 * ranges.len() + 1);
+    let framing = Multipart::new(boundary, content_type.clone(), object.len());
     for range in ranges {
-        let mut framing = Vec::with_capacity(160);
-        framing.extend(format!("\r\n--{boundary}\r\ncontent-type: ").into_bytes());
-        framing.extend(content_type.as_bytes());
-        framing.extend(b"\r\ncontent-range: ");
-        framing.extend(content_range(range, object.len()).as_bytes());
-        framing.extend(b"\r\n\r\n");
-        pieces.push_back(Piece::Framing(Bytes::from(framing)));
+        pieces.push_back(Piece::Framing(framing.before(range)));
         pieces.push_back(Piece::Span(range.clone()));
     }
-    pieces.push_back(Piece::Framing(Bytes::from(format!("\r\n--{boundary}--\r\n"))));
+    pieces.push_back(Piece::Framing(framing.end()));
     let len = ranges.iter().map(|range| range.end - range.start).sum();
     let (way, mapped) = way_out(exchange, object, len)
         .map_or((ReadPath::Pread, None), |(way, mapped)| (way, Some(mapped)));
@@ -276,10 +271,6 @@ fn way_out(exchange: &Exchange, object: &Object, len: u64) -> Option<(ReadPath, 
         ReadPath::Pread => None,
         way => Some((way, object.slices()?)),
     }
-}
-
-pub(super) fn content_range(range: &Range<u64>, len: u64) -> HeaderValue {
-    text(format!("bytes {}-{}/{len}", range.start, range.end - 1))
 }
 
 /// A header value made here, of characters that are allowed there.

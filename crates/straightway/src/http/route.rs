@@ -65,7 +65,7 @@ async fn respond(
         (None, None) => refuse(exchange, &parts),
         (None, Some(origins)) => {
             if body.is_end_stream()
-                && let Some(response) = proxied::plain::answer(exchange, origins, &parts).await
+                && let Some(response) = proxied::plain::answer(exchange, origins, &mut parts).await
             {
                 return Ok(response);
             }

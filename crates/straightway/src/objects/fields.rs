@@ -123,12 +123,6 @@ fn field(kind: u8, payload: &[u8]) -> Option<(HeaderName, &[u8])> {
     Some((name.clone(), payload))
 }
 
-impl From<TooLong> for super::ObjectError {
-    fn from(error: TooLong) -> Self {
-        Self::Invalid(error.to_string())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

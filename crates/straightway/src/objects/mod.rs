@@ -2,8 +2,10 @@
 //!
 //! [`local`] is the cache of a node outside a cluster, [`cluster`] a member of one. Neither knows the other, nor how requests are
 //! answered.
+mod arriving;
 pub(crate) mod cluster;
 mod condition;
+mod error;
 mod events;
 pub(crate) mod fields;
 mod folder;
@@ -16,8 +18,10 @@ mod page;
 mod recent;
 mod storing;
 
+pub(crate) use arriving::{Arriving, Finding, Next, Rest, Source};
 pub(crate) use cluster::{Description, Remote};
 pub(crate) use condition::Condition;
+pub(crate) use error::ObjectError;
 pub(crate) use events::CacheEvents;
 pub(crate) use folder::{Child, Folder};
 pub(crate) use found::Found;
@@ -25,4 +29,3 @@ pub(crate) use front::Objects;
 pub(crate) use options::ObjectOptions;
 pub(crate) use page::{Cursor, Page};
 pub(crate) use storing::Storing;
-pub(crate) use straightway_proxy::{Arriving, Finding, InCache, Next, ObjectError, Rest, Source};

@@ -12,7 +12,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
 use super::mock::*;
-use crate::upstream::{ForwardedFor, OriginBody, OriginError};
+use crate::upstream::{OriginBody, OriginError};
 
 #[tokio::test]
 async fn requests_go_out_as_they_are() -> Result {
@@ -25,22 +25,6 @@ async fn requests_go_out_as_they_are() -> Result {
         head.starts_with("GET /a%3Fb/../c//?d=%zz HTTP/1.1\r\nhost: example.org\r\n"),
         "{head}"
     );
-    Ok(())
-}
-
-#[tokio::test]
-async fn an_origin_learns_the_host_if_the_response_is_not_stored_for_others() -> Result {
-    let mut origin = Mock::start(vec![vec![ok(""), ok("")]]).await?;
-    let (client, route) = (client()?, route(vec![origin.address()]));
-    for (method, told) in [(Method::GET, false), (Method::POST, true)] {
-        let mut request = request(method, "")?;
-        let host = Some(HeaderValue::from_static("any.example"));
-        request.extensions_mut().insert(ForwardedFor { peer: None, scheme: Scheme::HTTPS, host });
-        client.send(&route, request).await?;
-        let (_, head) = origin.next().await?;
-        assert!(head.contains("\r\nx-forwarded-proto: https\r\n"), "{head}");
-        assert_eq!(head.contains("any.example"), told, "{head}");
-    }
     Ok(())
 }
 

@@ -12,8 +12,8 @@ use straightway_cluster::{
 };
 
 use crate::clock::now_ms;
-use crate::objects::InCache;
 use crate::objects::names::object_key;
+use straightway_proxy::InCache;
 
 /// An object's description as a client sees it.
 pub(crate) fn meta_of(entry: &Entry) -> ObjectMeta {

@@ -1,0 +1,62 @@
+//! Work that goes on without a client, within one limit.
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+
+/// Most tasks at a time. The limits on connections and streams do not count them, so cancelled requests could pile them up.
+const MAX_TASKS: usize = 1024;
+
+/// Starts tasks that no client waits for.
+#[derive(Debug, Clone)]
+pub(crate) struct Background(Arc<Semaphore>);
+
+impl Default for Background {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(MAX_TASKS)))
+    }
+}
+
+impl Background {
+    /// Runs the work in a task, or drops it if too many run already or the thread is ending.
+    pub(crate) fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
+        if let (Ok(permit), Ok(runtime)) =
+            (self.0.clone().try_acquire_owned(), Handle::try_current())
+        {
+            runtime.spawn(Box::pin(async move {
+                work.await;
+                drop(permit);
+            }));
+        }
+    }
+}
+
+/// A future that runs in its client's task. If the client leaves, the unfinished future is given to `on_leave`.
+pub(crate) struct Detachable<F, L: FnOnce(Pin<Box<F>>)>(Option<(Pin<Box<F>>, L)>);
+
+impl<F, L: FnOnce(Pin<Box<F>>)> Detachable<F, L> {
+    pub(crate) fn new(work: Pin<Box<F>>, on_leave: L) -> Self {
+        Self(Some((work, on_leave)))
+    }
+}
+
+impl<F: Future, L: FnOnce(Pin<Box<F>>) + Unpin> Future for Detachable<F, L> {
+    type Output = F::Output;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
+        let Some((work, _)) = &mut self.0 else { return Poll::Pending };
+        let output = ready!(work.as_mut().poll(cx));
+        self.0 = None;
+        Poll::Ready(output)
+    }
+}
+
+impl<F, L: FnOnce(Pin<Box<F>>)> Drop for Detachable<F, L> {
+    fn drop(&mut self) {
+        if let Some((work, on_leave)) = self.0.take().filter(|_| !std::thread::panicking()) {
+            on_leave(work);
+        }
+    }
+}

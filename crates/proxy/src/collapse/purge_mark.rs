@@ -1,0 +1,59 @@
+//! Whether a purge covers a response that is still in flight.
+use parking_lot::Mutex;
+use straightway_caching::Stored;
+
+use crate::store::responses::tags;
+
+/// Purged tags that are kept until the head of a response is here. With more, it counts as purged.
+const MAX_PURGED_TAGS: usize = 256;
+
+/// The purges that have met a response in flight. Later requests do not join a purged one, and it is not stored.
+#[derive(Debug, Default)]
+pub(crate) struct PurgeMark(Mutex<State>);
+
+#[derive(Debug)]
+enum State {
+    /// The head is not here yet, and these tags were purged meanwhile.
+    Unknown(Vec<String>),
+    /// The response has these tags.
+    Tagged(Vec<String>),
+    Purged,
+}
+
+impl Default for State {
+    fn default() -> Self {
+        Self::Unknown(Vec::new())
+    }
+}
+
+impl PurgeMark {
+    pub(crate) fn is_purged(&self) -> bool {
+        matches!(*self.0.lock(), State::Purged)
+    }
+
+    pub(crate) fn purge(&self) {
+        *self.0.lock() = State::Purged;
+    }
+
+    pub(crate) fn purge_tag(&self, tag: &str) {
+        let mut state = self.0.lock();
+        match &mut *state {
+            State::Unknown(purged) if purged.len() < MAX_PURGED_TAGS => purged.push(tag.to_owned()),
+            State::Tagged(own) if !own.iter().any(|own| own == tag) => {}
+            _ => *state = State::Purged,
+        }
+    }
+
+    /// Applies the purges of tags so far to the head that has come.
+    pub(crate) fn learn_tags(&self, head: &Stored) {
+        let mut state = self.0.lock();
+        if let State::Unknown(purged) = &*state {
+            let is_purged = tags(head).any(|own| purged.iter().any(|tag| tag == own));
+            *state = if is_purged {
+                State::Purged
+            } else {
+                State::Tagged(tags(head).map(str::to_owned).collect())
+            };
+        }
+    }
+}

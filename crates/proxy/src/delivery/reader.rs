@@ -1,0 +1,400 @@
+//! One client's way through a range of a body, from source to source.
+use std::future::poll_fn;
+use std::ops::Range;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use bytes::{Buf as _, Bytes};
+use crc_fast::{CrcAlgorithm, Digest};
+use http::header::{CONTENT_RANGE, ETAG, LAST_MODIFIED};
+use http::{Method, StatusCode, response};
+use http_body::Body as _;
+use http_body_util::BodyExt as _;
+use straightway_arrival::{Next, Reader as SharedReader};
+use straightway_buffer::Reason;
+use straightway_cache::{CacheError, Object};
+use straightway_caching::{ContentRange, Stored, Times};
+use tokio::time::{Instant, timeout};
+
+use super::fallback::{Continuation, Fallback};
+use crate::collapse::shared_body::SharedBody;
+use crate::proxy::Proxy;
+use crate::request::ProxyRequest;
+use crate::sharing::CachedBody;
+use crate::slice::{self, Slice, SliceSource};
+use crate::store::stored_response::StoredResponse;
+use crate::upstream::{OriginBody, OriginError};
+
+/// Bytes that are copied at a time where they have to be.
+const COPY_BYTES: u64 = 64 * 1024;
+/// Bytes of the mapping that are sent at a time. Few, because the socket does not look again whether they are in memory.
+const MAPPED_BYTES: u64 = 256 * 1024;
+/// How long in all a reader lets slower ones hold back a body that is not stored.
+const PATIENCE: Duration = Duration::from_millis(250);
+/// The same for a body without a safe validator, which the slower ones have to fetch again from its start.
+const PATIENCE_WITHOUT_VALIDATOR: Duration = Duration::from_secs(5);
+
+/// Reads a range of one version of a response.
+pub(crate) struct Reader {
+    proxy: Arc<Proxy>,
+    request: Arc<ProxyRequest>,
+    /// `None`: the response is for this client alone, and cannot be resumed.
+    fallback: Option<Fallback>,
+    /// The body in the cache or in flight. `None`: only the origin has the rest.
+    cached: Option<CachedBody>,
+    source: Source,
+    /// The offset of the client's first byte.
+    start: u64,
+    /// The bytes that are still to be read. Ends with [`u64::MAX`] if the length is unknown.
+    rest: Range<u64>,
+    /// Of all bytes so far, if no validator can tell whether another response of the origin continues them.
+    checksum: Option<Box<Digest>>,
+}
+
+/// Where the next bytes come from. `base` is the offset of the source's first byte in the whole body.
+enum Source {
+    None,
+    /// `stays`: the origin cannot take over, so the reader keeps the object although the cache needs its space.
+    Object {
+        object: Object,
+        base: u64,
+        stays: bool,
+    },
+    /// `held` is the time for which slower readers have held this one back. `stays`: it reads what was written of an unstored body.
+    Shared {
+        body: Arc<SharedBody>,
+        reader: SharedReader,
+        base: u64,
+        held: Duration,
+        stays: bool,
+    },
+    /// `at` is the offset of its next byte, and `skipped` the checksum of the bytes that the client has already.
+    Origin {
+        body: OriginBody,
+        at: u64,
+        owner: Option<u64>,
+        skipped: Option<Box<Digest>>,
+    },
+}
+
+/// The result of reading from a source.
+enum Step {
+    Bytes(Bytes),
+    /// The source has changed, or has skipped bytes.
+    Again,
+    /// The source has ended as it should.
+    End,
+    Lost(Option<OriginError>),
+}
+
+impl Reader {
+    pub(crate) fn new(
+        proxy: &Arc<Proxy>,
+        request: &Arc<ProxyRequest>,
+        head: Arc<Stored>,
+        body: CachedBody,
+        range: Range<u64>,
+    ) -> Self {
+        let len = match &body {
+            CachedBody::Stored(entry) => Some(entry.len()),
+            CachedBody::Arriving(body) => body.len,
+        };
+        let fallback = Some(Fallback::new(proxy, request, head, len));
+        Self { fallback, cached: Some(body), ..Self::of(proxy, request, range) }
+    }
+
+    fn of(proxy: &Arc<Proxy>, request: &Arc<ProxyRequest>, rest: Range<u64>) -> Self {
+        let (proxy, request, start) = (proxy.clone(), request.clone(), rest.start);
+        Self {
+            proxy,
+            request,
+            fallback: None,
+            cached: None,
+            source: Source::None,
+            start,
+            rest,
+            checksum: None,
+        }
+    }
+
+    /// Reads a response that is for this client alone.
+    pub(crate) fn passing(
+        proxy: &Arc<Proxy>,
+        request: &Arc<ProxyRequest>,
+        head: &response::Parts,
+        times: Times,
+        body: OriginBody,
+        owner: Option<u64>,
+    ) -> Self {
+        let own_len = body.size_hint().exact();
+        let part =
+            head.headers.get(CONTENT_RANGE).and_then(|range| ContentRange::parse(range.as_bytes()));
+        let part = part.filter(|_| head.status == StatusCode::PARTIAL_CONTENT);
+        let start = part.map_or(0, |part| part.bytes().start);
+        let mut reader = Self::of(
+            proxy,
+            request,
+            start..own_len.map_or(u64::MAX, |len| start.saturating_add(len)),
+        );
+        let is_file = request.method == Method::GET
+            && (head.status == StatusCode::OK || part.is_some() && own_len.is_some())
+            && head.extensions.get::<crate::proxy::HadBody>().is_none()
+            && (head.headers.contains_key(ETAG) || head.headers.contains_key(LAST_MODIFIED));
+        if is_file {
+            let version = Stored::restore(
+                request.policy(),
+                StatusCode::OK,
+                head.headers.clone(),
+                request.sent(),
+                times,
+            );
+            let len = part.map_or(own_len, |part| Some(part.complete_len()));
+            reader.fallback = version
+                .has_safe_validator()
+                .then(|| Fallback::new(proxy, request, Arc::new(version), len));
+        }
+        reader.source = Source::Origin { body, at: start, owner, skipped: None };
+        reader
+    }
+
+    /// Reads a range of a stored response, of which the client has the first `sent` bytes.
+    pub(crate) fn continuing(
+        proxy: &Arc<Proxy>,
+        request: &Arc<ProxyRequest>,
+        object: Object,
+        range: Range<u64>,
+        sent: u64,
+    ) -> Option<Self> {
+        let entry = StoredResponse::of(object)?;
+        let mut reader =
+            Self::new(proxy, request, entry.head.clone(), CachedBody::Stored(entry), range);
+        reader.rest.start += sent;
+        if sent == 0 {
+            reader.keep_checksum();
+        }
+        Some(reader)
+    }
+
+    /// Begins at this place in a body that arrives.
+    pub(crate) fn reading(self, body: Arc<SharedBody>, reader: SharedReader) -> Self {
+        Self { source: Source::shared(body, reader, 0), ..self }
+    }
+
+    /// Lets the reader go on with a new response of the origin that begins with the same bytes. The client must have no others.
+    pub(crate) fn keep_checksum(&mut self) {
+        if self.fallback.as_ref().is_some_and(|fallback| !fallback.head.has_safe_validator()) {
+            self.checksum = Some(new_checksum());
+        }
+    }
+
+    /// Opens the first slice, if the body lies in slices. Returns where the range comes from, or `None` if it cannot be had.
+    pub(crate) async fn open_first(&mut self) -> Option<SliceSource> {
+        let Some(CachedBody::Stored(entry @ StoredResponse { slices: Some(_), .. })) = &self.cached
+        else {
+            return Some(SliceSource::Cache);
+        };
+        let is_complete = slice::are_stored(&self.proxy, entry, &self.rest).await;
+        if !is_complete && self.request.directives().only_if_cached {
+            return None;
+        }
+        Some(match self.open().await? {
+            SliceSource::Cache if !is_complete => SliceSource::Origin(Vec::new()),
+            source => source,
+        })
+    }
+
+    /// The next bytes, or `None` at the end.
+    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, OriginError> {
+        while !self.rest.is_empty() {
+            let lost = match self.step().await {
+                Step::Bytes(bytes) => {
+                    self.rest.start += bytes.len() as u64;
+                    if let Some(checksum) = &mut self.checksum {
+                        checksum.update(&bytes);
+                    }
+                    return Ok(Some(bytes));
+                }
+                Step::Again => continue,
+                Step::End if self.rest.end == u64::MAX => break,
+                // The end of a slice, or of a range that the origin has shortened.
+                Step::End => {
+                    self.source = Source::None;
+                    continue;
+                }
+                Step::Lost(error) => error,
+            };
+            // The object is unpinned and the shared transfer goes on, however long the origin takes.
+            (self.source, self.cached) = (Source::None, None);
+            tracing::debug!(
+                key = self.request.key(),
+                at = self.rest.start,
+                ?lost,
+                "a response goes on from the origin"
+            );
+            // Boxed, as are all rare steps, so that each response does not carry their state.
+            Box::pin(self.resume(true)).await.map_err(|error| lost.unwrap_or(error))?;
+        }
+        Ok(None)
+    }
+
+    /// Goes on from the origin.
+    async fn resume(&mut self, is_patient: bool) -> Result<(), OriginError> {
+        let fallback = self.fallback.as_mut().ok_or(OriginError::Replaced)?;
+        let from = match (fallback.head.has_safe_validator(), &self.checksum) {
+            (true, _) => self.rest.start,
+            (false, Some(_)) => self.start,
+            (false, None) => return Err(OriginError::Replaced),
+        };
+        let Continuation { body, start } =
+            fallback.resume(from..self.rest.end, self.rest.start, is_patient).await?;
+        let skipped = (from < self.rest.start).then(new_checksum);
+        (self.source, self.cached) =
+            (Source::Origin { body, at: start, owner: None, skipped }, None);
+        Ok(())
+    }
+
+    /// Finds the source of the next byte in the cache or in flight.
+    async fn open(&mut self) -> Option<SliceSource> {
+        let (slice, base, source) = match self.cached.as_ref()? {
+            CachedBody::Arriving(body) => (Slice::Arriving(body.clone()), 0, SliceSource::Joined),
+            CachedBody::Stored(entry) if entry.slices.is_none() => {
+                (Slice::Stored(entry.object.clone()), 0, SliceSource::Cache)
+            }
+            CachedBody::Stored(entry) => {
+                slice::open_at(&self.proxy, &self.request, entry, &self.rest).await?
+            }
+        };
+        self.source = match slice {
+            Slice::Stored(object) => Source::Object { object, base, stays: false },
+            Slice::Arriving(body) => {
+                let reader = body.reader(
+                    self.rest.start - base,
+                    body.len.map(|len| len.min(self.rest.end - base)),
+                );
+                Source::shared(body, reader, base)
+            }
+        };
+        Some(source)
+    }
+
+    async fn step(&mut self) -> Step {
+        match &mut self.source {
+            Source::None => Box::pin(self.open()).await.map_or(Step::Lost(None), |_| Step::Again),
+            Source::Object { object, stays: stays @ false, .. } if object.is_revoked() => {
+                *stays = true;
+                drop(Box::pin(self.resume(false)).await);
+                Step::Again
+            }
+            Source::Object { object, base, .. } => {
+                let wanted = self.rest.start - *base..object.len().min(self.rest.end - *base);
+                if wanted.is_empty() {
+                    return Step::End;
+                }
+                let read =
+                    Box::pin(read_object(object, wanted, self.request.client.takes_mapped)).await;
+                read.map_or(Step::Lost(None), Step::Bytes)
+            }
+            Source::Shared { body, reader, base, held, stays } => {
+                let patience = if body.head.has_safe_validator() {
+                    PATIENCE
+                } else {
+                    PATIENCE_WITHOUT_VALIDATOR
+                };
+                let next = read_shared(reader, held, patience).await;
+                if let Next::Bytes(bytes) = next {
+                    return Step::Bytes(bytes);
+                }
+                if matches!(next, Next::End) {
+                    return Step::End;
+                }
+                if let Some(sliced) = body.successor() {
+                    (self.source, self.cached) =
+                        (Source::None, Some(CachedBody::Stored(sliced.clone())));
+                } else if let Some(object) = Box::pin(body.object()).await {
+                    self.source = Source::Object { object, base: *base, stays: false };
+                } else if std::mem::replace(stays, true) || !reader.stay() {
+                    return Step::Lost(None);
+                }
+                Step::Again
+            }
+            Source::Origin { body, at, owner, skipped } => {
+                let frame = async { body.frame().await.transpose() };
+                let mut bytes = match self.proxy.while_owner(&self.request, *owner, frame).await {
+                    // Trailers are not sent on.
+                    Ok(Some(frame)) => frame.into_data().unwrap_or_default(),
+                    Ok(None) if *at < self.rest.start => return Step::Lost(None),
+                    Ok(None) => return Step::End,
+                    Err(error) => return Step::Lost(Some(error)),
+                };
+                let within = |offset: u64| {
+                    usize::try_from(offset.saturating_sub(*at))
+                        .map_or(bytes.len(), |at| at.min(bytes.len()))
+                };
+                let (known, new, end) =
+                    (within(self.start), within(self.rest.start), within(self.rest.end));
+                *at += bytes.len() as u64;
+                if let Some(skipped) = skipped {
+                    skipped.update(&bytes[known..new]);
+                }
+                if let Some(skipped) = skipped.take_if(|_| *at >= self.rest.start)
+                    && self.checksum.as_ref().is_none_or(|own| own.finalize() != skipped.finalize())
+                {
+                    self.fallback = None;
+                    return Step::Lost(Some(OriginError::Replaced));
+                }
+                bytes.truncate(end);
+                bytes.advance(new);
+                if bytes.is_empty() { Step::Again } else { Step::Bytes(bytes) }
+            }
+        }
+    }
+}
+
+impl Source {
+    fn shared(body: Arc<SharedBody>, reader: SharedReader, base: u64) -> Self {
+        Self::Shared { body, reader, base, held: Duration::ZERO, stays: false }
+    }
+}
+
+fn new_checksum() -> Box<Digest> {
+    Box::new(Digest::new(CrcAlgorithm::Crc64Nvme))
+}
+
+/// The next step in a shared body. Overtakes the readers that have `held` this one back for longer than its `patience`.
+async fn read_shared(reader: &mut SharedReader, held: &mut Duration, patience: Duration) -> Next {
+    loop {
+        let unhindered = poll_fn(|cx| match reader.poll_next(cx) {
+            Poll::Pending if reader.is_held_back() => Poll::Ready(None),
+            next => next.map(Some),
+        });
+        if let Some(next) = unhindered.await {
+            return next;
+        }
+        let began = Instant::now();
+        let next = poll_fn(|cx| reader.poll_next(cx));
+        if let Ok(next) = Box::pin(timeout(patience.saturating_sub(*held), next)).await {
+            *held += began.elapsed();
+            return next;
+        }
+        reader.overtake();
+        *held = Duration::ZERO;
+    }
+}
+
+/// The first bytes of this range of an object.
+async fn read_object(
+    object: &Object,
+    wanted: Range<u64>,
+    takes_mapped: bool,
+) -> Result<Bytes, CacheError> {
+    let start = wanted.start;
+    let window = start..wanted.end.min(object.window_at(start).end).min(start + MAPPED_BYTES);
+    if takes_mapped
+        && object.is_ready(window.clone())
+        && let Some(bytes) = object.slice(window)
+    {
+        return Ok(bytes);
+    }
+    object.read(start..wanted.end.min(start + COPY_BYTES), Reason::SmallRead).await
+}

@@ -1,0 +1,57 @@
+//! [`Delivery`]: the bytes of a response as a stream. Every body that is not sent straight from the cache passes here.
+use std::fmt;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use futures_core::Stream;
+use futures_util::{StreamExt as _, stream};
+
+use super::reader::Reader;
+use crate::error::ProxyError;
+
+/// The bytes of a response for one client. It ends with an error unless it is complete.
+pub struct Delivery {
+    bytes: Pin<Box<dyn Stream<Item = Result<Bytes, ProxyError>> + Send>>,
+    len: Option<u64>,
+}
+
+impl Delivery {
+    pub(crate) fn new(reader: Reader, len: Option<u64>) -> Self {
+        Self { bytes: Box::pin(read(reader)), len }
+    }
+
+    /// Several ranges, each after its framing. `len` counts all bytes.
+    pub(crate) fn multipart(parts: Vec<(Bytes, Reader)>, end: Bytes, len: u64) -> Self {
+        let framing = |bytes| stream::iter([Ok(bytes)]);
+        let parts = stream::iter(parts)
+            .flat_map(move |(before, reader)| framing(before).chain(read(reader)));
+        Self { bytes: Box::pin(parts.chain(framing(end))), len: Some(len) }
+    }
+
+    /// The number of all its bytes, if that is known.
+    pub fn content_length(&self) -> Option<u64> {
+        self.len
+    }
+}
+
+fn read(reader: Reader) -> impl Stream<Item = Result<Bytes, ProxyError>> + Send {
+    // Boxed, because the state moves with each chunk.
+    stream::try_unfold(Box::new(reader), |mut reader| async move {
+        Ok(reader.next().await?.map(|bytes| (bytes, reader)))
+    })
+}
+
+impl Stream for Delivery {
+    type Item = Result<Bytes, ProxyError>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.bytes.as_mut().poll_next(cx)
+    }
+}
+
+impl fmt::Debug for Delivery {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Delivery").field("len", &self.len).finish_non_exhaustive()
+    }
+}

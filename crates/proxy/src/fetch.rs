@@ -1,0 +1,495 @@
+//! One client's request to the origin, and what its response does to the cache.
+//!
+//! [`Fetch::run`] sends the request as its [`Plan`] says. The response confirms the stale one, is stored whole or as a first slice, or
+//! is passed on. If a change to the request has made it useless for the client, the request is repeated as the client sent it.
+use std::sync::Arc;
+
+use http::header::{HeaderMap, SET_COOKIE};
+use http::{Extensions, HeaderValue, Method, StatusCode};
+use http_body::Body as _;
+use straightway_caching::{
+    CacheStatus, ContentRange, Failure, Forward, NotStored, Outcome, Storable, Stored,
+};
+
+use crate::collapse::body::BodyWriter;
+use crate::collapse::hints::Hint;
+use crate::collapse::in_flight::{Collapse, FetchState, LeaderGuard};
+use crate::delivery::fallback::Fallback;
+use crate::error::ProxyError;
+use crate::plan::Plan;
+use crate::proxy::{OriginResponse, Proxy, Via};
+use crate::request::{ProxyRequest, no_body};
+use crate::respond::respond;
+use crate::response::{CacheResult, ProxyResponse};
+use crate::served::Served;
+use crate::sharing::{CachedResponse, Grant};
+use crate::slice;
+use crate::store::responses::now;
+use crate::upstream::OriginError;
+
+/// A request to the origin.
+pub(crate) struct Fetch {
+    proxy: Arc<Proxy>,
+    request: Arc<ProxyRequest>,
+    plan: Plan,
+    /// The response that the node has for the request, and may not use without the origin.
+    stale: Option<CachedResponse>,
+    why: Forward,
+    /// The place in the in-flight table. A fetch that no client may join takes one only if it has something to store.
+    guard: Option<LeaderGuard>,
+    /// The number of purges before the lookup.
+    purges: u64,
+    is_for_client: bool,
+    /// The change that was taken back after an error. It is remembered if the request succeeds without it.
+    blamed: Option<Hint>,
+    /// The cookies of a response that the client does not get.
+    cookies: Vec<HeaderValue>,
+    pub(crate) extensions: Extensions,
+    /// Whether the client has waited for another one in vain.
+    pub(crate) has_waited: bool,
+}
+
+/// What follows from a response of the origin.
+enum Step {
+    /// Answer from a response that other clients may get as well. The reader keeps the first bytes of an arriving one.
+    Respond(Grant, CacheResult, Option<straightway_arrival::Reader>),
+    /// Give it to this client alone.
+    Pass(Box<OriginResponse>),
+    Repeat(Plan),
+}
+
+impl Fetch {
+    pub(crate) fn new(
+        proxy: &Arc<Proxy>,
+        request: &Arc<ProxyRequest>,
+        plan: Plan,
+        stale: Option<CachedResponse>,
+        why: Forward,
+        purges: u64,
+    ) -> Self {
+        Self {
+            proxy: proxy.clone(),
+            request: request.clone(),
+            plan,
+            stale,
+            why,
+            guard: None,
+            purges,
+            is_for_client: true,
+            blamed: None,
+            cookies: Vec::new(),
+            extensions: Extensions::new(),
+            has_waited: false,
+        }
+    }
+
+    /// The same fetch, for all clients that follow it.
+    pub(crate) fn leading(self, guard: LeaderGuard) -> Self {
+        Self { guard: Some(guard), ..self }
+    }
+
+    pub(crate) async fn run_in_background(self) {
+        drop(Self { is_for_client: false, ..self }.run().await);
+    }
+
+    /// Asks the origin and answers the client. Each repeat has fewer changes, so there are at most three.
+    pub(crate) async fn run(mut self) -> Result<ProxyResponse, ProxyError> {
+        loop {
+            let mut fields = self.request.forwarded();
+            self.plan.apply(&mut fields, &self.request, self.stale.as_ref());
+            let mut outgoing =
+                self.request.to_origin(self.request.method.clone(), fields, no_body());
+            *outgoing.extensions_mut() = self.extensions.clone();
+            let is_shared = self.guard.is_some() || self.request.method == Method::HEAD;
+            let via = if is_shared { Via::Owner } else { Via::Origin };
+            let step = match self.proxy.send(&self.request, outgoing, via).await {
+                Ok(response) => self.examine(response).await,
+                Err(error) => self.failed(error)?,
+            };
+            if let Some(answer) = self.finish(step).await {
+                return answer;
+            }
+        }
+    }
+
+    /// Answers with a response that has come already, and stores it if that is allowed.
+    pub(crate) async fn answer_with(
+        mut self,
+        response: OriginResponse,
+    ) -> Option<Result<ProxyResponse, ProxyError>> {
+        let step = self.store(response).await;
+        self.finish(step).await
+    }
+
+    /// Makes the client's response. `None`: the request is to be repeated.
+    async fn finish(&mut self, step: Step) -> Option<Result<ProxyResponse, ProxyError>> {
+        if let Step::Repeat(plan) = step {
+            self.plan = plan;
+            return None;
+        }
+        // The followers know the result, and later clients must not wait for this one.
+        self.guard = None;
+        let mut answer = match step {
+            Step::Respond(grant, result, _first_bytes) => {
+                match respond(&self.proxy, &self.request, &grant, result).await {
+                    Ok(response) => Ok(response),
+                    Err(_) => {
+                        Box::pin(self.proxy.pass(&self.request, self.why, self.extensions.clone()))
+                            .await
+                    }
+                }
+            }
+            Step::Pass(response) => {
+                let served =
+                    if self.request.method == Method::HEAD { Served::Miss } else { Served::Bypass };
+                let result = CacheResult { status: self.status(response.head.status), served };
+                Ok(ProxyResponse::passed(&self.proxy, &self.request, *response, result))
+            }
+            Step::Repeat(_) => return None,
+        };
+        if let Ok(ProxyResponse { head, .. }) = &mut answer
+            && !head.headers().contains_key(SET_COOKIE)
+        {
+            for cookie in self.cookies.drain(..) {
+                head.headers_mut().append(SET_COOKIE, cookie);
+            }
+        }
+        Some(answer)
+    }
+
+    /// Decides what a response means for the stale one.
+    async fn examine(&mut self, response: OriginResponse) -> Step {
+        let (request, status) = (self.request.clone(), response.head.status);
+        if response.head.headers.contains_key(SET_COOKIE) {
+            self.cookies = response.head.headers.get_all(SET_COOKIE).iter().cloned().collect();
+        }
+        if let Some(step) = self.serve_stale(Failure::Status(status), None) {
+            return step;
+        }
+        if let Some(hint) = self.plan.blame(&request, status) {
+            self.blamed = Some(hint);
+            return Step::Repeat(Plan::AS_SENT);
+        }
+        if let Some(hint) = self.blamed.take().filter(|_| status.as_u16() < 400) {
+            self.proxy.hints.note(request.key(), hint);
+        }
+        let asked =
+            self.stale.as_ref().filter(|_| self.plan.revalidates() || status.as_u16() >= 400);
+        let asked = asked.map(std::slice::from_ref).unwrap_or_default();
+        match request.policy().reconcile(
+            &request.head(),
+            asked,
+            &(&response.head).into(),
+            response.times.received,
+        ) {
+            Outcome::Unchanged(stale) | Outcome::Extended(stale, _) => {
+                let stale = stale.clone();
+                Box::pin(self.revalidated(stale, response)).await
+            }
+            Outcome::Replaced => self.store(response).await,
+            Outcome::Repeat if self.plan.revalidates() => {
+                Step::Repeat(self.plan.without_revalidation())
+            }
+            Outcome::Outdated(_) => {
+                self.remove_stale(status).await;
+                self.pass(response)
+            }
+            _ => {
+                if status.as_u16() >= 400 {
+                    self.note_unshared(status);
+                }
+                self.pass(response)
+            }
+        }
+    }
+
+    /// The origin has confirmed the stale response. Other clients learn of it only if the message could have been stored itself.
+    async fn revalidated(&mut self, stale: CachedResponse, response: OriginResponse) -> Step {
+        let status = self.status(response.head.status);
+        let may_extend = response.may_extend(&self.request, &stale.head);
+        let head = response.update(&self.request, &stale.head);
+        let confirmed = stale.with_head(head);
+        if may_extend {
+            self.proxy.hints.forget(self.request.key(), self.hit_for_pass());
+            if let Some(entry) = confirmed.entry() {
+                self.proxy.store.renew(entry, &confirmed.head).await;
+            }
+            if let Some(guard) = &self.guard {
+                guard.learn_tags(&confirmed.head);
+                guard.publish(FetchState::Stored(confirmed.clone(), status));
+            }
+        } else {
+            self.note_unshared(StatusCode::OK);
+            self.publish(FetchState::Unshared);
+        }
+        let result = CacheResult { status, served: Served::Revalidated };
+        Step::Respond(Grant::caused(confirmed, response.head.headers), result, None)
+    }
+
+    /// Stores a new response, if that is allowed and possible.
+    async fn store(&mut self, response: OriginResponse) -> Step {
+        let (request, status) = (self.request.clone(), response.head.status);
+        // The rules must see whether the range was asked for with `If-Range`.
+        let sliced: Option<HeaderMap> = self.plan.slices().then(|| {
+            let mut sent = request.sent().clone();
+            sent.remove(http::header::IF_RANGE);
+            sent
+        });
+        let head = request.client_head().sent_as(sliced.as_ref().unwrap_or(request.sent()));
+        let storable = if response.is_signed_in() {
+            Err(NotStored::Credentials)
+        } else {
+            request.policy().store(
+                &head,
+                &(&response.head).into(),
+                response.times.requested,
+                response.times.received,
+            )
+        };
+        let limit = self.proxy.max_object(&request);
+        let part = response
+            .head
+            .headers
+            .get(http::header::CONTENT_RANGE)
+            .and_then(|range| ContentRange::parse(range.as_bytes()));
+        let part = part.filter(|_| status == StatusCode::PARTIAL_CONTENT);
+        let len = part.map_or(response.body.size_hint().exact(), |part| Some(part.complete_len()));
+        let is_too_long = len.map_or(limit == 0, |len| len > limit);
+        if storable.is_ok() && !is_too_long {
+            self.proxy.hints.forget(request.key(), self.hit_for_pass());
+        }
+        let response = match storable {
+            // Without a length, the client's range cannot be cut from it.
+            Ok(Storable::Whole(_))
+                if len.is_none()
+                    && status.is_success()
+                    && self.plan.changes_range(&request)
+                    && self.plan.slices() =>
+            {
+                response
+            }
+            Ok(Storable::Whole(head)) if !is_too_long => {
+                match self.store_whole(head, len, response).await {
+                    Ok(step) => return step,
+                    Err(response) => *response,
+                }
+            }
+            Ok(Storable::Part(head, range)) if !is_too_long && self.plan.slices() => {
+                match Box::pin(self.store_sliced(head, range, response)).await {
+                    Ok(step) => return step,
+                    Err(response) => *response,
+                }
+            }
+            Ok(Storable::Part(..)) if !is_too_long => response,
+            // Without a safe validator, ranges can only be cut from a whole body.
+            Err(NotStored::Part) if part.is_some() && !is_too_long && self.plan.slices() => {
+                return Step::Repeat(self.plan.without_range());
+            }
+            Err(NotStored::Part | NotStored::RequestNoStore | NotStored::Method)
+                if !is_too_long =>
+            {
+                response
+            }
+            refused => {
+                tracing::debug!(key = request.key(), reason = ?refused.err(), is_too_long, "a response is not stored");
+                self.note_unshared(status);
+                response
+            }
+        };
+        self.remove_stale(status).await;
+        self.pass(response)
+    }
+
+    /// Begins to store a whole body while the clients read it. Gives the response back if the cache cannot take it now.
+    async fn store_whole(
+        &mut self,
+        head: Stored,
+        len: Option<u64>,
+        response: OriginResponse,
+    ) -> Result<Step, Box<OriginResponse>> {
+        let Some(writer) = self.begin_body(head, len).await else { return Err(Box::new(response)) };
+        let (shared, fields) = (writer.shared().clone(), response.head.headers.clone());
+        let first_bytes = shared.reader(0, None);
+        let status = self.status(response.head.status).stored();
+        let is_ignored = len.is_none() && self.plan.changes_range(&self.request);
+        writer.start(response, self.is_for_client && !is_ignored);
+        if is_ignored {
+            return Ok(Step::Repeat(Plan::AS_SENT));
+        }
+        let result = CacheResult { status, served: Served::Miss };
+        Ok(Step::Respond(Grant::caused(shared.into(), fields), result, Some(first_bytes)))
+    }
+
+    async fn begin_body(&mut self, head: Stored, len: Option<u64>) -> Option<BodyWriter> {
+        self.claim(&head)?;
+        let memory = self.proxy.memory.take(len).await?;
+        let begun = self.proxy.store.begin(&self.request, &head, len).await;
+        let failed = |error: &_| tracing::debug!(key = self.request.key(), %error, "a response cannot be stored");
+        let (writer, own_key) = begun.inspect_err(failed).ok()?;
+        self.replace_stale(&own_key).await;
+        let fallback = Fallback::new(&self.proxy, &self.request, Arc::new(head), len);
+        Some(BodyWriter::new(self.guard.take()?, fallback, len, (writer, own_key), memory))
+    }
+
+    /// Stores the head of a large response, and the body of the message as its first slice.
+    async fn store_sliced(
+        &mut self,
+        head: Stored,
+        range: ContentRange,
+        response: OriginResponse,
+    ) -> Result<Step, Box<OriginResponse>> {
+        let Some(mark) = self.claim(&head).map(LeaderGuard::mark) else {
+            return Err(Box::new(response));
+        };
+        let Ok(Some(entry)) =
+            self.proxy.store.store_head(&self.request, &head, || mark.is_purged()).await
+        else {
+            return Err(Box::new(response));
+        };
+        self.replace_stale(&entry.object.meta().key).await;
+        let status = CacheStatus::forwarded(self.why).status(response.head.status).stored();
+        let fields = response.head.headers.clone();
+        // In this order, so that the followers find the slice in flight.
+        let unused =
+            slice::fill_first(&self.proxy, &self.request, &entry, response, range.bytes().start)
+                .await;
+        self.publish(FetchState::Stored(entry.clone().into(), status));
+        Ok(match unused {
+            Some(suffix) if self.plan.suits(&self.request, suffix.head.status) => {
+                Step::Pass(Box::new(suffix))
+            }
+            _ => Step::Respond(
+                Grant::caused(entry.into(), fields),
+                CacheResult { status, served: Served::Miss },
+                None,
+            ),
+        })
+    }
+
+    /// The right to store a response. `None`: a purge may cover it, or another client stores the same one.
+    fn claim(&mut self, head: &Stored) -> Option<&LeaderGuard> {
+        if self.guard.is_none() {
+            let request = &self.request;
+            let is_same = |flight: &crate::collapse::in_flight::InFlight| {
+                flight.arriving().is_some_and(|body| request.fits(&body.head))
+            };
+            let Collapse::Leader(guard) =
+                self.proxy.in_flight.enter(request.key(), request, Some(self.purges), is_same)
+            else {
+                return None;
+            };
+            self.guard = Some(guard);
+        }
+        self.guard
+            .as_ref()
+            .inspect(|guard| guard.learn_tags(head))
+            .filter(|guard| !guard.is_outdated())
+    }
+
+    /// Removes the stale response if its successor has another key, because lookups might find the stale one first.
+    async fn replace_stale(&mut self, own_key: &str) {
+        let stale = self.stale.take();
+        // A response that was only offered for further codings is still right for its own clients.
+        let is_replaced = |stale: &&CachedResponse| stale.head.times().validated.is_some();
+        if let Some(entry) = stale.as_ref().filter(is_replaced).and_then(CachedResponse::entry)
+            && entry.object.meta().key != own_key
+            && entry.object.meta().key != self.request.key()
+        {
+            Box::pin(self.proxy.store.discard(entry)).await;
+        }
+    }
+
+    /// Removes the stale response, which the origin no longer sends. A response to credentials says nothing about other clients.
+    async fn remove_stale(&mut self, status: StatusCode) {
+        let is_about_request =
+            matches!(status.as_u16(), 304 | 412 | 416) || status.is_server_error();
+        let is_comparable = self.plan.revalidates() || status != StatusCode::PARTIAL_CONTENT;
+        let is_personal = self.request.head().has_credentials()
+            && (!status.is_success() || self.request.method != Method::HEAD);
+        if !is_about_request && is_comparable && !is_personal && self.stale.take().is_some() {
+            self.proxy.invalidate_stale(&self.request).await;
+        }
+    }
+
+    /// Gives a response to this client alone, or repeats the request if the client would have got another one.
+    fn pass(&mut self, response: OriginResponse) -> Step {
+        let status = response.head.status;
+        let is_about_request = matches!(status.as_u16(), 206 | 304 | 412 | 416);
+        let is_outdated = self.guard.as_ref().is_some_and(LeaderGuard::is_outdated);
+        self.publish(if is_about_request || is_outdated {
+            FetchState::Retry
+        } else {
+            FetchState::Unshared
+        });
+        self.guard = None;
+        if self.plan == Plan::AS_SENT || self.plan.suits(&self.request, status) {
+            return Step::Pass(Box::new(response));
+        }
+        if !is_outdated
+            && self.plan.changes_range(&self.request)
+            && !self.proxy.hints.has(self.request.key(), self.hit_for_pass())
+        {
+            self.proxy.hints.note(self.request.key(), Hint::KeepRange);
+        }
+        Step::Repeat(Plan::AS_SENT)
+    }
+
+    /// No response has come.
+    fn failed(&mut self, error: OriginError) -> Result<Step, ProxyError> {
+        let error = Arc::new(error);
+        if let Some(step) = self.serve_stale(Failure::Unreachable, Some(&error)) {
+            tracing::debug!(key = self.request.key(), %error, "a stale response is served");
+            return Ok(step);
+        }
+        if matches!(*error, OriginError::Broken(_))
+            && let Some(hint) = self.plan.blame(&self.request, StatusCode::BAD_GATEWAY)
+        {
+            self.blamed = Some(hint);
+            return Ok(Step::Repeat(Plan::AS_SENT));
+        }
+        self.publish(FetchState::Failed(Failure::Unreachable, Some(error.clone())));
+        Err(failure(error, self.stale.is_some()))
+    }
+
+    /// Lets the stale response stand in for an origin that has failed, if that is allowed.
+    fn serve_stale(&self, how: Failure, error: Option<&Arc<OriginError>>) -> Option<Step> {
+        let grant = Grant::on_error(self.stale.as_ref()?, &self.request, how)?;
+        self.publish(FetchState::Failed(how, error.cloned()));
+        let result = CacheResult::origin_error(grant.head(), now());
+        Some(Step::Respond(grant, result, None))
+    }
+
+    fn publish(&self, state: FetchState) {
+        if let Some(guard) = &self.guard {
+            guard.publish(state);
+        }
+    }
+
+    /// Keeps later requests from waiting for each other, unless the status is about this request's own range or conditions.
+    fn note_unshared(&self, status: StatusCode) {
+        if !matches!(status.as_u16(), 304 | 412 | 416) && self.request.method == Method::GET {
+            self.proxy.hints.note(self.request.key(), self.hit_for_pass());
+        }
+    }
+
+    fn hit_for_pass(&self) -> Hint {
+        Hint::HitForPass { with_credentials: self.request.head().has_credentials() }
+    }
+
+    fn status(&self, answered: StatusCode) -> CacheStatus {
+        let mut status = CacheStatus::forwarded(self.why);
+        if self.has_waited {
+            status = status.collapsed(false);
+        }
+        if matches!(self.why, Forward::Stale | Forward::Request) {
+            status.status(answered)
+        } else {
+            status
+        }
+    }
+}
+
+/// The error for a client whose origin gave no response.
+pub(crate) fn failure(error: Arc<OriginError>, has_stale: bool) -> ProxyError {
+    if has_stale { ProxyError::Unconfirmed(error) } else { ProxyError::Origin(error) }
+}

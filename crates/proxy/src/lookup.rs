@@ -1,0 +1,71 @@
+//! The first step of a `GET`: finds the response that fits the request, in the cache or in flight.
+use std::sync::Arc;
+
+use straightway_cache::Known;
+use straightway_caching::Timestamp;
+
+use crate::proxy::Proxy;
+use crate::request::ProxyRequest;
+use crate::sharing::CachedResponse;
+use crate::store::find::Found;
+use crate::store::responses::now;
+use crate::store::variants::Variants;
+
+/// What the node has for a request.
+#[derive(Debug)]
+pub(crate) struct Candidate {
+    /// The response that fits the request, fresh or not.
+    pub(crate) response: Option<CachedResponse>,
+    /// The list of variants, if responses with this key vary, and the object that holds it.
+    pub(crate) variants: Option<(Arc<Variants>, Known)>,
+    /// How many purges there were before the lookup.
+    pub(crate) purges: u64,
+    /// The time after the lookup.
+    pub(crate) now: Timestamp,
+}
+
+impl Proxy {
+    /// Looks for the response to a request. `may_wait`: a member without a serve lease waits for the other members.
+    pub(crate) async fn look_up(&self, request: &ProxyRequest, may_wait: bool) -> Candidate {
+        // Checked first, because a response that is found while this holds cannot be covered by an earlier acknowledged purge.
+        let is_current = match &self.members {
+            Some(members) => {
+                members.is_surely_current() || may_wait && Box::pin(members.is_current()).await
+            }
+            None => true,
+        };
+        let purges = self.in_flight.purges();
+        let mut found = self.find_stored(request).await;
+        let mut response = found.entry.take().map(CachedResponse::from);
+        let is_fresh = |response: &CachedResponse| {
+            !response.head.is_never_fresh() && response.head.freshness().is_fresh(now())
+        };
+        if !response.as_ref().is_some_and(is_fresh)
+            && let Some(body) = self.in_flight.arriving(request.key(), |head| request.fits(head))
+        {
+            if body.has_ended() {
+                // Only the last step of storing it is under way.
+                body.is_stored().await;
+                found = self.find_stored(request).await;
+                response = found.entry.take().map(CachedResponse::from);
+            } else {
+                response = Some(body.into());
+            }
+        }
+        if !is_current {
+            response = response.map(|response| {
+                let head = response.head.invalidated();
+                response.with_head(head)
+            });
+        }
+        Candidate { response, variants: found.variants, purges, now: now() }
+    }
+
+    /// A cache that fails has nothing, and the origin answers.
+    async fn find_stored(&self, request: &ProxyRequest) -> Found {
+        self.store.find(request).await.unwrap_or_else(|error| {
+            tracing::debug!(key = request.key(), %error, "the cache cannot be read");
+            Found::default()
+        })
+    }
+}

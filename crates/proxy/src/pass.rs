@@ -1,0 +1,29 @@
+//! Requests that go to the origin as the client sent them, and whose response the cache does not see.
+use std::sync::Arc;
+
+use http::Extensions;
+use straightway_caching::Forward;
+
+use crate::error::ProxyError;
+use crate::proxy::{Proxy, Via};
+use crate::request::{ProxyRequest, no_body};
+use crate::response::{CacheResult, ProxyResponse};
+
+impl Proxy {
+    /// Answers `GET` or `HEAD` from the origin alone, also in a cluster.
+    pub async fn pass(
+        self: &Arc<Self>,
+        request: &Arc<ProxyRequest>,
+        why: Forward,
+        extensions: Extensions,
+    ) -> Result<ProxyResponse, ProxyError> {
+        if request.route.settings.cache && request.directives().only_if_cached {
+            return Err(ProxyError::NotStored);
+        }
+        let mut outgoing =
+            request.to_origin(request.method.clone(), request.forwarded(), no_body());
+        *outgoing.extensions_mut() = extensions;
+        let response = self.send(request, outgoing, Via::Origin).await?;
+        Ok(ProxyResponse::passed(self, request, response, CacheResult::bypass(why)))
+    }
+}

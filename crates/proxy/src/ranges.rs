@@ -1,0 +1,58 @@
+//! The fields and the framing of responses to ranges (RFC 9110 §14), for responses of origins and the node's own objects.
+use std::ops::Range;
+
+use bytes::Bytes;
+use http::HeaderValue;
+
+/// The `Content-Range` for these bytes of a body of `len` bytes. The range must not be empty.
+pub fn content_range(range: &Range<u64>, len: u64) -> HeaderValue {
+    value(format!("bytes {}-{}/{len}", range.start, range.end - 1))
+}
+
+/// The `Range` that asks for these bytes, of which there is at least one. An end of [`u64::MAX`] is left open.
+pub(crate) fn range_field(range: &Range<u64>) -> HeaderValue {
+    value(match range.end {
+        u64::MAX => format!("bytes={}-", range.start),
+        end => format!("bytes={}-{}", range.start, end - 1),
+    })
+}
+
+/// The framing of a `multipart/byteranges` body.
+#[derive(Debug)]
+pub struct Multipart<'a> {
+    boundary: &'a str,
+    content_type: HeaderValue,
+    len: u64,
+}
+
+impl<'a> Multipart<'a> {
+    /// The framing for ranges of a body of `len` bytes with this type.
+    pub fn new(boundary: &'a str, content_type: HeaderValue, len: u64) -> Self {
+        Self { boundary, content_type, len }
+    }
+
+    /// The `Content-Type` of the whole response.
+    pub fn content_type(boundary: &str) -> HeaderValue {
+        value(format!("multipart/byteranges; boundary={boundary}"))
+    }
+
+    /// The bytes before a range.
+    pub fn before(&self, range: &Range<u64>) -> Bytes {
+        let mut framing = format!("\r\n--{}\r\ncontent-type: ", self.boundary).into_bytes();
+        framing.extend(self.content_type.as_bytes());
+        framing.extend(b"\r\ncontent-range: ");
+        framing.extend(content_range(range, self.len).as_bytes());
+        framing.extend(b"\r\n\r\n");
+        framing.into()
+    }
+
+    /// The bytes after the last range.
+    pub fn end(&self) -> Bytes {
+        format!("\r\n--{}--\r\n", self.boundary).into()
+    }
+}
+
+/// A value that is made of digits and plain text.
+fn value(text: String) -> HeaderValue {
+    HeaderValue::from_maybe_shared(Bytes::from(text)).unwrap_or(HeaderValue::from_static(""))
+}

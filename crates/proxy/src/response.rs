@@ -1,0 +1,152 @@
+//! [`ProxyResponse`]: the result of every request behind a route, and the one place where its head is changed for the client.
+use std::ops::Range;
+use std::sync::Arc;
+
+use http::header::LOCATION;
+use http::{Method, Response, Version};
+use http_body::Body as _;
+use straightway_cache::Object;
+use straightway_caching::{CACHE_STATUS, CacheStatus, Forward, Stored, Timestamp};
+
+use crate::delivery::reader::Reader;
+use crate::delivery::stream::Delivery;
+use crate::proxy::{OriginResponse, Proxy};
+use crate::request::ProxyRequest;
+use crate::served::Served;
+
+/// The name of this cache in `Cache-Status`.
+pub(crate) const CACHE_NAME: &str = "straightway";
+
+/// The response for a client, with its conditions and range applied.
+#[derive(Debug)]
+pub struct ProxyResponse {
+    /// Status and fields.
+    pub head: Response<()>,
+    /// The bytes to send.
+    pub body: ProxyBody,
+    /// How it came about.
+    pub result: CacheResult,
+}
+
+/// The bytes of a [`ProxyResponse`].
+#[derive(Debug)]
+pub enum ProxyBody {
+    /// None.
+    Empty,
+    /// None, because no range lies inside a body of this length. The server explains the 416.
+    Unsatisfiable(u64),
+    /// A range of an object in the cache, which the server can send without a copy.
+    Stored(StoredBody),
+    /// Bytes from any source.
+    Stream(Delivery),
+}
+
+/// A range of a stored body.
+#[derive(Debug)]
+pub struct StoredBody {
+    /// The whole body.
+    pub object: Object,
+    /// The bytes to send.
+    pub range: Range<u64>,
+    /// The proxy that found it.
+    pub proxy: Arc<Proxy>,
+    /// The request that it answers.
+    pub request: Arc<ProxyRequest>,
+}
+
+/// How a response came about.
+#[derive(Debug, Clone, Copy)]
+pub struct CacheResult {
+    /// For the client.
+    pub status: CacheStatus,
+    /// For the operator.
+    pub served: Served,
+}
+
+impl CacheResult {
+    pub(crate) fn hit(head: &Stored, served: Served, now: Timestamp) -> Self {
+        Self { status: CacheStatus::hit(head.freshness().ttl_seconds(now)), served }
+    }
+
+    /// A stale response stands in for an origin that failed.
+    pub(crate) fn origin_error(head: &Stored, now: Timestamp) -> Self {
+        let hit = Self::hit(head, Served::Stale, now);
+        Self { status: hit.status.detail("origin-error"), ..hit }
+    }
+
+    pub(crate) fn joined(status: CacheStatus) -> Self {
+        Self { status: status.collapsed(true), served: Served::Joined }
+    }
+
+    pub(crate) fn bypass(why: Forward) -> Self {
+        Self { status: CacheStatus::forwarded(why), served: Served::Bypass }
+    }
+}
+
+impl ProxyResponse {
+    pub(crate) fn new(
+        request: &ProxyRequest,
+        mut head: Response<()>,
+        body: ProxyBody,
+        result: CacheResult,
+    ) -> Self {
+        // A member stores the origin's own words, and maps them for its clients.
+        if !request.client.is_member
+            && let Some(location) = head.headers_mut().get_mut(LOCATION)
+            && let Some(mapped) = request.route.map_location(
+                location,
+                &request.original.host,
+                &request.target.host,
+                &request.scheme(),
+            )
+        {
+            *location = mapped;
+        }
+        // After the entries of upstream caches.
+        head.headers_mut().append(CACHE_STATUS, result.status.to_value(CACHE_NAME));
+        Self { head, body, result }
+    }
+
+    /// A response of the origin for this client alone, which goes at the client's pace.
+    pub(crate) fn passed(
+        proxy: &Arc<Proxy>,
+        request: &Arc<ProxyRequest>,
+        response: OriginResponse,
+        result: CacheResult,
+    ) -> Self {
+        let OriginResponse { mut head, body, times, owner } = response;
+        // With the version of an older origin, the end of the connection would end a body of unknown length, whole or not.
+        head.version = Version::HTTP_11;
+        let body = if request.method == Method::HEAD || body.is_end_stream() {
+            ProxyBody::Empty
+        } else {
+            let len = body.size_hint().exact();
+            ProxyBody::Stream(Delivery::new(
+                Reader::passing(proxy, request, &head, times, body, owner),
+                len,
+            ))
+        };
+        Self::new(request, Response::from_parts(head, ()), body, result)
+    }
+}
+
+impl ProxyBody {
+    /// The bytes as a stream; `None` if there are none.
+    pub fn into_delivery(self) -> Option<Delivery> {
+        match self {
+            Self::Empty | Self::Unsatisfiable(_) => None,
+            Self::Stored(body) => body.rest(0),
+            Self::Stream(delivery) => Some(delivery),
+        }
+    }
+}
+
+impl StoredBody {
+    /// The bytes after the first `sent` ones, for a server that cannot go on with the object: from the origin, if the object is damaged
+    /// or the cache needs its space. `None`: the object is no response of an origin.
+    pub fn rest(self, sent: u64) -> Option<Delivery> {
+        let Self { object, range, proxy, request } = self;
+        let len = range.end - range.start - sent;
+        Some(Delivery::new(Reader::continuing(&proxy, &request, object, range, sent)?, Some(len)))
+    }
+}

@@ -1,0 +1,92 @@
+//! Maps a `Location` that names an origin back to the route.
+use http::uri::{Authority, Scheme};
+use http::{HeaderValue, Uri};
+
+use super::{OriginAddress, Route};
+
+impl Route {
+    /// The path at this node for a URL of one of the route's origins. `None`: the value stays as it is.
+    ///
+    /// The client asked for `client_host` by `client_scheme`, and the first origin was sent `sent_host`.
+    pub(crate) fn map_location(
+        &self,
+        location: &HeaderValue,
+        client_host: &HeaderValue,
+        sent_host: &HeaderValue,
+        client_scheme: &Scheme,
+    ) -> Option<HeaderValue> {
+        let text = location.to_str().ok().filter(|_| self.settings.rewrite_location)?;
+        let (url, fragment) = text.split_at(text.find('#').unwrap_or(text.len()));
+        let url: Uri = url.parse().ok()?;
+        let (scheme, named) = (url.scheme()?, url.authority()?);
+        let names = |host: &[u8]| is_same_host(named, host, scheme);
+        let (_, place) = self.settings.origins.iter().zip(&self.places).find(|(origin, _)| {
+            let OriginAddress::Server { scheme: own, authority, .. } = origin else { return false };
+            // Applications take the scheme from `X-Forwarded-Proto`. Any other one is a redirect to that scheme.
+            (scheme == own || scheme == client_scheme)
+                && (names(authority.as_str().as_bytes()) || names(sent_host.as_bytes()))
+        })?;
+        let own_path = &self.settings.path;
+        // An origin that knows the node's name has made the URL for clients. With another scheme, a path would lose the redirect.
+        if names(client_host.as_bytes())
+            && (place.base == *own_path
+                || scheme != client_scheme
+                || url.path().starts_with(own_path.as_str()) && !own_path.is_empty())
+        {
+            return None;
+        }
+        let rest = url.path().strip_prefix(place.base.as_str())?;
+        let is_inside = place.base.ends_with('/') || rest.is_empty() || rest.starts_with('/');
+        let path = format!("{own_path}{rest}");
+        // Two slashes would begin a host, and browsers take a backslash for a slash.
+        let guard = if path.starts_with("//") || path.starts_with("/\\") {
+            "/."
+        } else if path.is_empty() {
+            "/"
+        } else {
+            ""
+        };
+        let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
+        format!("{guard}{path}{query}{fragment}").try_into().ok().filter(|_| is_inside)
+    }
+}
+
+fn is_same_host(named: &Authority, host: &[u8], scheme: &Scheme) -> bool {
+    let host = std::str::from_utf8(host).unwrap_or_default();
+    let bare = |host| super::without_default_port(host, scheme.as_str());
+    bare(named.as_str()).eq_ignore_ascii_case(bare(host))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::route::RouteSettings;
+
+    #[test]
+    fn only_urls_below_the_origin_are_mapped() {
+        for (path, origin, location, expected) in [
+            ("", "http://app:3000", "http://app:3000/docs/?a#b", Some("/docs/?a#b")),
+            ("", "http://app", "http://APP:80", Some("/")),
+            ("/app/", "http://app/pub/", "http://app/pub/x", Some("/app/x")),
+            ("/app/", "http://app/pub/", "http://app/other", None),
+            ("/app", "http://app/pub", "http://app/public", None),
+            ("", "http://app", "http://app//other.example/", Some("/.//other.example/")),
+            ("", "http://app", "https://app/x", None),
+            ("", "http://app", "http://other.example/x", None),
+            ("", "http://app", "/x", None),
+        ] {
+            let mut settings = RouteSettings::new(vec![origin.parse().unwrap()]);
+            settings.path = path.into();
+            let [location, client, sent] = [location, "node", "app"].map(HeaderValue::from_static);
+            let map = |settings| {
+                Route::new(settings).map_location(&location, &client, &sent, &Scheme::HTTP)
+            };
+            assert_eq!(
+                map(settings.clone()),
+                expected.map(HeaderValue::from_static),
+                "{location:?}"
+            );
+            assert_eq!(map(RouteSettings { rewrite_location: false, ..settings }), None);
+        }
+    }
+}

@@ -1,0 +1,246 @@
+//! Large responses of which clients want ranges: fixed slices, each fetched and stored when a client first needs it.
+//!
+//! The key of the response leads to its head alone. Each slice is an object with a key of its own, and a safe validator ensures that
+//! all of them belong to one version.
+use std::ops::Range;
+use std::sync::Arc;
+
+use http::header::{ACCEPT_RANGES, SET_COOKIE};
+use http::{HeaderValue, StatusCode};
+use straightway_cache::Object;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::timeout;
+
+use crate::collapse::body::BodyWriter;
+use crate::collapse::hints::Hint;
+use crate::collapse::in_flight::{Collapse, FetchState, LeaderGuard};
+use crate::collapse::shared_body::SharedBody;
+use crate::delivery::fallback::Fallback;
+use crate::proxy::{OriginResponse, Proxy, Via};
+use crate::request::ProxyRequest;
+use crate::store::stored_response::StoredResponse;
+
+/// Times that a slice may disappear before it is read.
+const TRIES: usize = 3;
+/// Slices that are looked for before a response begins, to tell whether it is a hit. With all of them here, the others hardly ever miss.
+const MAX_LOOKED_FOR: usize = 128;
+
+/// An open slice.
+pub(crate) enum Slice {
+    Stored(Object),
+    Arriving(Arc<SharedBody>),
+}
+
+/// Where a client gets a slice.
+pub(crate) enum SliceSource {
+    Cache,
+    /// From the request of another client.
+    Joined,
+    /// From a request of its own, whose response set these cookies.
+    Origin(Vec<HeaderValue>),
+}
+
+/// One slice of a response, for one client.
+struct Wanted {
+    proxy: Arc<Proxy>,
+    request: Arc<ProxyRequest>,
+    entry: StoredResponse,
+    key: String,
+    bytes: Range<u64>,
+}
+
+/// Opens the slice in which a range begins, and has the next one fetched if the range reaches it. Also returns the slice's offset.
+/// `None`: it is not stored and cannot be stored now.
+pub(crate) async fn open_at(
+    proxy: &Arc<Proxy>,
+    request: &Arc<ProxyRequest>,
+    entry: &StoredResponse,
+    range: &Range<u64>,
+) -> Option<(Slice, u64, SliceSource)> {
+    let wanted = Wanted::at(proxy, request, entry, range.start)?;
+    let (slice, source) = wanted.open().await?;
+    if wanted.bytes.end < range.end {
+        let next = Wanted::at(proxy, request, entry, wanted.bytes.end)?;
+        proxy.background.spawn(async move { drop(next.open().await) });
+    }
+    Some((slice, wanted.bytes.start, source))
+}
+
+/// Whether the cache has the slices of a range.
+pub(crate) async fn are_stored(proxy: &Proxy, entry: &StoredResponse, range: &Range<u64>) -> bool {
+    let mut at = range.start;
+    for _ in 0..MAX_LOOKED_FOR {
+        let Some((key, bytes)) = entry.slice_at(at).filter(|_| at < range.end) else { break };
+        if stored(proxy, &key, &bytes).await.is_none() {
+            return false;
+        }
+        at = bytes.end;
+    }
+    true
+}
+
+/// Stores the response that brought the head of `entry` as a slice, if it begins with one. Otherwise gives the response back.
+pub(crate) async fn fill_first(
+    proxy: &Arc<Proxy>,
+    request: &Arc<ProxyRequest>,
+    entry: &StoredResponse,
+    response: OriginResponse,
+    start: u64,
+) -> Option<OriginResponse> {
+    let wanted =
+        Wanted::at(proxy, request, entry, start).filter(|wanted| wanted.bytes.start == start);
+    let Some(wanted) = wanted else { return Some(response) };
+    if let Collapse::Leader(guard) = wanted.enter()
+        && let Some(memory) = wanted.memory().await
+    {
+        wanted.fill(guard, memory, response).await;
+    }
+    None
+}
+
+/// Replaces the transfer of a whole body by slices, for a long range far ahead of it. A download over several connections then costs the
+/// origin the file about once. The readers of the transfer go on with the slices.
+///
+/// `None`: the range is cheaper to pass on, or the body cannot be sliced.
+pub(crate) async fn take_over(
+    proxy: &Proxy,
+    request: &ProxyRequest,
+    body: &SharedBody,
+    range: &Range<u64>,
+) -> Option<StoredResponse> {
+    // The bytes that have arrived are fetched a second time.
+    let pays = range.end - range.start >= proxy.store.slice_len() && body.arrived() < body.len? / 4;
+    let has_ranges = body.head.headers().get(ACCEPT_RANGES).is_some_and(|unit| unit == "bytes");
+    let is_open = !request.is_signed && !proxy.hints.has(request.key(), Hint::KeepRange);
+    if !(pays && has_ranges && is_open && body.head.has_safe_validator()) {
+        return body.successor().cloned();
+    }
+    body.supersede(proxy.store.store_head(request, &body.head, || body.is_outdated()))
+        .await
+        .cloned()
+}
+
+async fn stored(proxy: &Proxy, key: &str, bytes: &Range<u64>) -> Option<Object> {
+    let object = proxy.store.reopen(key).await.ok()??.object;
+    (object.len() == bytes.end - bytes.start).then_some(object)
+}
+
+impl Wanted {
+    fn at(
+        proxy: &Arc<Proxy>,
+        request: &Arc<ProxyRequest>,
+        entry: &StoredResponse,
+        offset: u64,
+    ) -> Option<Self> {
+        let (key, bytes) = entry.slice_at(offset)?;
+        Some(Self {
+            proxy: proxy.clone(),
+            request: request.clone(),
+            entry: entry.clone(),
+            key,
+            bytes,
+        })
+    }
+
+    async fn open(&self) -> Option<(Slice, SliceSource)> {
+        for _ in 0..TRIES {
+            if let Some(object) = stored(&self.proxy, &self.key, &self.bytes).await {
+                return Some((Slice::Stored(object), SliceSource::Cache));
+            }
+            let flight = match self.enter() {
+                Collapse::Leader(guard) => return self.fetch(guard).await,
+                Collapse::Follower(flight) => flight,
+                Collapse::Outdated => continue,
+            };
+            match timeout(self.request.route.settings.response_timeout, flight.state())
+                .await
+                .ok()?
+            {
+                FetchState::Arriving(body) => {
+                    return Some((Slice::Arriving(body), SliceSource::Joined));
+                }
+                FetchState::Retry => {}
+                _ => return None,
+            }
+        }
+        None
+    }
+
+    /// A client that has begun to read a response may finish, so purges before this moment do not count.
+    fn enter(&self) -> Collapse {
+        self.proxy.in_flight.enter(&self.key, &self.request, None, |flight| {
+            flight.is_waiting() || flight.arriving().is_some()
+        })
+    }
+
+    async fn memory(&self) -> Option<OwnedSemaphorePermit> {
+        self.proxy.memory.take(Some(self.bytes.end - self.bytes.start)).await
+    }
+
+    async fn fetch(&self, guard: LeaderGuard) -> Option<(Slice, SliceSource)> {
+        // Another client's request may have ended after the lookup.
+        if let Some(object) = stored(&self.proxy, &self.key, &self.bytes).await {
+            return Some((Slice::Stored(object), SliceSource::Cache));
+        }
+        let Some((memory, response)) = self.ask().await else {
+            guard.publish(FetchState::Unshared);
+            return None;
+        };
+        let cookies = response.head.headers.get_all(SET_COOKIE).iter().cloned().collect();
+        Some((
+            Slice::Arriving(self.fill(guard, memory, response).await?),
+            SliceSource::Origin(cookies),
+        ))
+    }
+
+    /// The origin's response, if it begins with the slice and may be stored for all clients.
+    async fn ask(&self) -> Option<(OwnedSemaphorePermit, OriginResponse)> {
+        let (proxy, request) = (&self.proxy, &self.request);
+        if request.is_signed || request.directives().no_store {
+            return None;
+        }
+        // Before the origin is asked, because its response would be useless without it.
+        let memory = self.memory().await?;
+        let fallback = self.fallback();
+        let response = fallback.ask_for(&self.bytes, Via::Owner).await.ok()?;
+        let (status, bytes) = (response.head.status, fallback.bytes_in(&response));
+        if status == StatusCode::PARTIAL_CONTENT
+            && bytes.as_ref().is_some_and(|bytes| bytes.start == self.bytes.start)
+        {
+            return response.may_extend(request, &self.entry.head).then_some((memory, response));
+        }
+        if bytes.is_some() {
+            proxy.hints.note(request.key(), Hint::KeepRange);
+        }
+        // The origin has another version or sends no slices any more, so the stored ones can never be completed.
+        if status.is_success() || matches!(status.as_u16(), 404 | 410 | 416) {
+            proxy.invalidate_stale(request).await;
+        }
+        None
+    }
+
+    async fn fill(
+        &self,
+        guard: LeaderGuard,
+        memory: OwnedSemaphorePermit,
+        response: OriginResponse,
+    ) -> Option<Arc<SharedBody>> {
+        let len = self.bytes.end - self.bytes.start;
+        guard.learn_tags(&self.entry.head);
+        let writer = match self.proxy.store.begin_slice(&self.key, &self.entry.head, len).await {
+            Ok(writer) => writer,
+            Err(error) => {
+                tracing::debug!(key = self.key, %error, "a slice cannot be stored");
+                guard.publish(FetchState::Unshared);
+                return None;
+            }
+        };
+        let writer =
+            BodyWriter::new(guard, self.fallback(), Some(len), (writer, self.key.clone()), memory);
+        Some(writer.start_slice(response, self.bytes.start))
+    }
+
+    fn fallback(&self) -> Fallback {
+        Fallback::new(&self.proxy, &self.request, self.entry.head.clone(), Some(self.entry.len()))
+    }
+}

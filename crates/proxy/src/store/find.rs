@@ -1,0 +1,95 @@
+//! Finds the stored response that fits a request.
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use http::header::ACCEPT_ENCODING;
+use http::{HeaderMap, HeaderValue};
+use straightway_cache::{CacheError, Known};
+use straightway_caching::{accepted_codings, with_preferred_language};
+
+use super::attributes::{Described, describe};
+use super::responses::ResponseStore;
+use super::stored_response::StoredResponse;
+use super::variants::Variants;
+use crate::request::ProxyRequest;
+
+/// The result of a lookup in the cache.
+#[derive(Debug, Default)]
+pub(crate) struct Found {
+    /// The response that fits the request.
+    pub(crate) entry: Option<StoredResponse>,
+    /// The list of variants, if responses with this key vary, and the object that holds it.
+    pub(crate) variants: Option<(Arc<Variants>, Known)>,
+}
+
+impl ResponseStore {
+    pub(crate) async fn find(&self, request: &ProxyRequest) -> Result<Found, CacheError> {
+        let Some(object) = self.cache.open_expired(request.key()).await? else {
+            return Ok(Found::default());
+        };
+        Ok(match describe(&object) {
+            Some(Described::Response(head, slices)) => {
+                let entry = request.fits(&head).then_some(StoredResponse { head, object, slices });
+                Found { entry, variants: None }
+            }
+            Some(Described::Variants(variants)) => {
+                let entry = Box::pin(self.find_variant(request, &variants)).await?;
+                Found { entry, variants: Some((variants, object.known())) }
+            }
+            _ => Found::default(),
+        })
+    }
+
+    async fn find_variant(
+        &self,
+        request: &ProxyRequest,
+        variants: &Variants,
+    ) -> Result<Option<StoredResponse>, CacheError> {
+        let (key, sent) = (request.key(), request.sent());
+        // Another client may have got the language that this one prefers.
+        let by_language = with_preferred_language(sent).filter(|_| request.policy().match_language);
+        let mut confirmable = None;
+        for fields in [Some(sent), by_language.as_ref()].into_iter().flatten() {
+            for set in &variants.sets {
+                for fields in by_coding(fields, set) {
+                    let Some(own_key) = variants.key(key, &fields, set) else { continue };
+                    let Some(entry) = self.open_variant(key, &own_key).await? else { continue };
+                    if request.fits(&entry.head) {
+                        return Ok(Some(entry));
+                    }
+                    let wider = entry.head.for_more_codings(sent).filter(|head| request.fits(head));
+                    confirmable = confirmable
+                        .or(wider.map(|head| StoredResponse { head: Arc::new(head), ..entry }));
+                }
+            }
+        }
+        Ok(confirmable)
+    }
+
+    async fn open_variant(
+        &self,
+        key: &str,
+        own_key: &str,
+    ) -> Result<Option<StoredResponse>, CacheError> {
+        let Some(object) = self.cache.open_expired(own_key).await? else { return Ok(None) };
+        match describe(&object) {
+            Some(Described::Alias(variant)) => self.reopen(&format!("{key}{variant}")).await,
+            _ => Ok(StoredResponse::of(object)),
+        }
+    }
+}
+
+/// The fields under which a response for this request may be stored: with each coding that it accepts, and then as they are.
+fn by_coding<'a>(fields: &'a HeaderMap, vary: &HeaderMap) -> Vec<Cow<'a, HeaderMap>> {
+    let name = ACCEPT_ENCODING.as_str().as_bytes();
+    let mut names =
+        vary.values().flat_map(|line| straightway_caching::structured::members(line.as_bytes()));
+    let varies = names.any(|named| named.eq_ignore_ascii_case(name));
+    let codings = accepted_codings(fields).filter(|_| varies).into_iter().flatten();
+    let with_coding = codings.filter_map(|coding| {
+        let mut fields = fields.clone();
+        fields.insert(ACCEPT_ENCODING, HeaderValue::from_bytes(coding).ok()?);
+        Some(Cow::Owned(fields))
+    });
+    with_coding.chain([Cow::Borrowed(fields)]).collect()
+}

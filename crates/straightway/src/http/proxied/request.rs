@@ -1,0 +1,114 @@
+//! Finds the route of a request, and prepares the request for the proxy.
+use std::sync::Arc;
+
+use http::header::{AUTHORIZATION, CONNECTION, HOST};
+use http::request::Parts;
+use http::uri::Authority;
+use http::{HeaderMap, Method, StatusCode, Uri};
+use straightway_caching::remove_hop_by_hop;
+use straightway_proxy::{ClientInfo, FROM_MEMBER, Proxy, ProxyRequest, Route};
+
+use crate::http::exchange::Exchange;
+use crate::http::problem::Problem;
+use crate::http::{host, tunnel};
+use crate::state::NodeState;
+
+/// The route that takes a request, if there is one.
+pub(in crate::http) fn route(
+    node: &NodeState,
+    origins: &Proxy,
+    parts: &Parts,
+) -> Result<Option<Arc<Route>>, Problem> {
+    let refused = |detail| Problem::new(StatusCode::BAD_REQUEST, detail);
+    if !host::names_one(parts) {
+        return Err(refused("send one Host header".to_owned()));
+    }
+    let host = host_of(&parts.uri, &parts.headers);
+    // Origins may read anything else in different ways (RFC 9112 §3.2).
+    if !is_host(host) {
+        return Err(refused(
+            "the Host header is no host; send a name, and a port if needed".to_owned(),
+        ));
+    }
+    let routes = origins.routes.load();
+    let route = routes.choose(host, parts.uri.path());
+    let route = route.map_err(|error| refused(error.to_string()))?;
+    // Others are for the node's own objects.
+    let route = route.filter(|route| !route.settings.origins.is_empty());
+    let is_open = route.is_some_and(|route| route.settings.host.is_none());
+    if is_open && !host::is_served(&parts.uri, &node.requests.hosts) {
+        return Err(host::misdirected());
+    }
+    Ok(route.cloned())
+}
+
+/// The request without the parts that concern only this node.
+pub(super) fn request(exchange: &Exchange, route: Arc<Route>, parts: Parts) -> Arc<ProxyRequest> {
+    let (is_plain, is_websocket) = (is_plain(&parts), tunnel::is_asked_for(&parts));
+    let Parts { method, uri, mut headers, .. } = parts;
+    remove_hop_by_hop(&mut headers);
+    if is_websocket {
+        tunnel::add_fields(&mut headers);
+    }
+    headers.remove(FROM_MEMBER);
+    // A token of this node is for the node and the other members; all other credentials are the origin's.
+    let tokens = &exchange.node().tokens;
+    let is_only_line = headers.get_all(AUTHORIZATION).iter().nth(1).is_none();
+    let token = tokens.are_shown(&headers).then(|| headers.remove(AUTHORIZATION)).flatten();
+    let client = ClientInfo {
+        address: exchange.peer(),
+        is_https: exchange.is_https(),
+        is_member: exchange.client.is_member(),
+        token: token.filter(|_| is_only_line && tokens.guard_reads()),
+        worker: exchange.worker(),
+        takes_mapped: !exchange.copies(),
+        is_plain,
+    };
+    let host = host_of(&uri, &headers).to_owned();
+    Arc::new(ProxyRequest::new(route, &host, method, uri, headers, client))
+}
+
+/// Whether this is a host with or without a port, and nothing else.
+fn is_host(text: &str) -> bool {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b':');
+    text.bytes().all(is_plain) || !text.contains('@') && text.parse::<Authority>().is_ok()
+}
+
+/// The host that a request names, with its port.
+pub(super) fn host_of<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> &'a str {
+    let named = headers.get(HOST).and_then(|host| host.to_str().ok());
+    uri.authority().map(Authority::as_str).or(named).unwrap_or_default()
+}
+
+/// Whether a request is a `GET` whose answer depends on nothing but its target and the fields that `Vary` names. May say no for others.
+pub(super) fn is_plain(parts: &Parts) -> bool {
+    let headers = &parts.headers;
+    let is_special = |name: &str| {
+        matches!(
+            name,
+            "authorization"
+                | "cache-control"
+                | "if-match"
+                | "if-modified-since"
+                | "if-none-match"
+                | "if-range"
+                | "if-unmodified-since"
+                | "range"
+                | "straightway-member"
+                | "transfer-encoding"
+                | "upgrade"
+        )
+    };
+    // A host in the target goes before the field.
+    parts.method == Method::GET
+        && parts.uri.authority().is_none()
+        // No field has several lines.
+        && headers.len() == headers.keys_len()
+        && !headers.keys().any(|name| is_special(name.as_str()))
+        // `Connection` can name any other field, which then does not count.
+        && headers.get(CONNECTION).is_none_or(|options| {
+            ["keep-alive", "close"].iter().any(|plain| {
+                options.as_bytes().eq_ignore_ascii_case(plain.as_bytes())
+            })
+        })
+}
