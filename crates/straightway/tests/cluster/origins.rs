@@ -6,7 +6,7 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::nodes::Nodes;
+use crate::nodes::{Nodes, Setup};
 
 /// An origin whose every response says how many there have been.
 struct Counting {
@@ -170,4 +170,50 @@ fn a_client_that_claims_to_be_a_member_is_limited() {
         let mut ask = || client.request("GET", "/a", &headers, None).expect("an answer").status;
         assert!((0..200).any(|_| ask() == 429), "{claim}");
     }
+}
+
+/// Answers each request with the address and the scheme of its client, and with any field of members.
+fn name_clients(mut stream: TcpStream) {
+    let lines = BufReader::new(stream.try_clone().expect("a socket")).lines();
+    let mut told = Vec::new();
+    for line in lines.map_while(Result::ok) {
+        if line.is_empty() {
+            told.sort();
+            let body = std::mem::take(&mut told).join(", ");
+            let head = "HTTP/1.1 200 OK\r\nCache-Control: no-store\r\n";
+            let _ = write!(stream, "{head}Content-Length: {}\r\n\r\n{body}", body.len());
+        } else if ["x-forwarded-for", "x-forwarded-proto", "straightway-"]
+            .iter()
+            .any(|name| line.starts_with(name))
+        {
+            told.push(line);
+        }
+    }
+}
+
+#[test]
+fn the_origin_learns_the_client_through_any_member() {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let url = format!("http://{}", listener.local_addr().expect("an address"));
+    std::thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            std::thread::spawn(move || name_clients(stream));
+        }
+    });
+    // Only the first member trusts the proxy. The others believe that member for its proof.
+    let args = vec!["--trust-proxy".into(), "127.0.0.1".into()];
+    let nodes = Nodes::start_as(3, &["--origin", &url], vec![Setup { args, ..Setup::default() }]);
+    let headers = [("x-forwarded-for", "192.0.2.1"), ("x-forwarded-proto", "https")];
+    let (mut number, mut through_members) = (0, 0);
+    nodes.wait_for("other members have answered", |nodes| {
+        number += 1;
+        let answer = nodes.client(0).request("GET", &format!("/{number}"), &headers, None);
+        let answer = answer.expect("an answer");
+        let told = String::from_utf8_lossy(&answer.body);
+        assert_eq!(told, "x-forwarded-for: 192.0.2.1, x-forwarded-proto: https");
+        let caches =
+            answer.headers.iter().filter(|(name, _)| name.eq_ignore_ascii_case("cache-status"));
+        through_members += usize::from(caches.count() > 1);
+        through_members >= 4
+    });
 }
