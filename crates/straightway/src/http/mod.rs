@@ -32,7 +32,7 @@ pub(crate) mod protocols;
 mod proxied;
 pub(crate) mod purge;
 mod put;
-mod request_body;
+pub(crate) mod request_body;
 pub(crate) mod route;
 pub(crate) mod tunnel;
 

@@ -3,19 +3,32 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
+use h2::RecvStream;
+use http::HeaderMap;
+use http::header::{CONTENT_LENGTH, EXPECT};
 use http_body::{Body, Frame, SizeHint};
-use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use thiserror::Error;
+use tokio::sync::oneshot;
 
-/// The body of a request. Handlers never get hyper's own, because that ends normally when an HTTP/2 stream is reset with `NO_ERROR`.
+/// The body of a request.
 #[derive(Debug)]
-pub(crate) struct RequestBody {
-    incoming: Incoming,
-    /// Whether only `END_STREAM` completes the body (RFC 9113 §8.1).
-    is_http2: bool,
-    /// The bytes that [`Self::look_ahead`] has read. Boxed, because every request carries this field.
-    ahead: Option<Box<Bytes>>,
+pub(crate) enum RequestBody {
+    Http1(Incoming),
+    /// Boxed, so that requests of HTTP/1 do not carry its state.
+    Http2(Box<Http2Body>),
+}
+
+/// The content of an HTTP/2 stream. Only `END_STREAM` completes it: a reset is an error, whatever its code (RFC 9113 §8.1).
+#[derive(Debug)]
+pub(crate) struct Http2Body {
+    stream: RecvStream,
+    /// Bytes that are announced and not read yet.
+    remaining: Option<u64>,
+    /// The bytes that [`RequestBody::look_ahead`] has read.
+    ahead: Option<Bytes>,
+    /// Has `100 Continue` sent, at the first attempt to read.
+    wanted: Option<oneshot::Sender<()>>,
 }
 
 /// Why the body of a request is incomplete.
@@ -23,31 +36,48 @@ pub(crate) struct RequestBody {
 pub(crate) enum BrokeOff {
     /// The connection failed, or the framing is wrong.
     #[error(transparent)]
-    Failed(#[from] hyper::Error),
-    /// The HTTP/2 stream ended without `END_STREAM`.
-    #[error("the stream was reset before the end of the body")]
-    Reset,
+    Http1(#[from] hyper::Error),
+    /// The connection failed, or the stream was reset.
+    #[error(transparent)]
+    Http2(#[from] h2::Error),
 }
 
 impl RequestBody {
-    pub(super) fn new(incoming: Incoming, is_http2: bool) -> Self {
-        Self { incoming, is_http2, ahead: None }
+    /// The body of an HTTP/2 request. If the client waits for `100 Continue`, the receiver is notified once a handler reads the body.
+    pub(crate) fn of_stream(
+        stream: RecvStream,
+        headers: &HeaderMap,
+    ) -> (Self, Option<oneshot::Receiver<()>>) {
+        // h2 has checked the length, and compares it with the frames.
+        let remaining = headers.get(CONTENT_LENGTH).and_then(|len| len.to_str().ok()?.parse().ok());
+        let waits = headers
+            .get(EXPECT)
+            .is_some_and(|what| what.as_bytes().eq_ignore_ascii_case(b"100-continue"));
+        let (wanted, is_wanted) = (waits && !stream.is_end_stream()).then(oneshot::channel).unzip();
+        (Self::Http2(Box::new(Http2Body { stream, remaining, ahead: None, wanted })), is_wanted)
     }
 
     /// Whether the body has not ended, but may turn out to be empty: some HTTP/2 clients end every request with a DATA frame.
     pub(super) fn may_be_empty(&self) -> bool {
-        self.is_http2 && !self.is_end_stream() && self.size_hint().lower() == 0
+        matches!(self, Self::Http2(body) if !body.stream.is_end_stream() && matches!(body.remaining, None | Some(0)))
     }
 
-    /// Waits for the first byte or the end, so that [`Body::is_end_stream`] says whether there is any content.
+    /// Waits for the first byte or the end of an HTTP/2 body, so that [`Body::is_end_stream`] says whether there is any content.
     pub(super) async fn look_ahead(&mut self) -> Result<(), BrokeOff> {
-        while let Some(frame) = self.frame().await {
-            if let Some(bytes) = frame?.into_data().ok().filter(|bytes| !bytes.is_empty()) {
-                self.ahead = Some(Box::new(bytes));
+        let Self::Http2(body) = self else { return Ok(()) };
+        while let Some(frame) = std::future::poll_fn(|cx| body.poll_frame(cx)).await {
+            body.ahead = frame?.into_data().ok().filter(|bytes| !bytes.is_empty());
+            if body.ahead.is_some() {
                 break;
             }
         }
         Ok(())
+    }
+}
+
+impl From<Incoming> for RequestBody {
+    fn from(incoming: Incoming) -> Self {
+        Self::Http1(incoming)
     }
 }
 
@@ -59,22 +89,47 @@ impl Body for RequestBody {
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BrokeOff>>> {
-        let this = self.get_mut();
-        if let Some(bytes) = this.ahead.take() {
-            return Poll::Ready(Some(Ok(Frame::data(*bytes))));
+        match self.get_mut() {
+            Self::Http1(body) => Pin::new(body).poll_frame(cx).map_err(BrokeOff::from),
+            Self::Http2(body) => body.poll_frame(cx).map_err(BrokeOff::from),
         }
-        Poll::Ready(match ready!(Pin::new(&mut this.incoming).poll_frame(cx)) {
-            Some(frame) => Some(frame.map_err(BrokeOff::from)),
-            None if this.is_http2 && !this.incoming.is_end_stream() => Some(Err(BrokeOff::Reset)),
-            None => None,
-        })
     }
 
     fn is_end_stream(&self) -> bool {
-        self.incoming.is_end_stream() && self.ahead.is_none()
+        match self {
+            Self::Http1(body) => body.is_end_stream(),
+            Self::Http2(body) => body.ahead.is_none() && body.stream.is_end_stream(),
+        }
     }
 
     fn size_hint(&self) -> SizeHint {
-        if self.ahead.is_some() { SizeHint::default() } else { self.incoming.size_hint() }
+        match self {
+            Self::Http1(body) => body.size_hint(),
+            Self::Http2(body) => body.remaining.map(SizeHint::with_exact).unwrap_or_default(),
+        }
+    }
+}
+
+impl Http2Body {
+    fn poll_frame(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
+        if let Some(wanted) = self.wanted.take() {
+            // Fails if the response has begun, and the client then needs no interim one.
+            let _ = wanted.send(());
+        }
+        if let Some(bytes) = self.ahead.take() {
+            return Poll::Ready(Some(Ok(Frame::data(bytes))));
+        }
+        let Some(bytes) = ready!(self.stream.poll_data(cx)?) else {
+            return self
+                .stream
+                .poll_trailers(cx)
+                .map(|trailers| Some(trailers.transpose()?.map(Frame::trailers)));
+        };
+        self.stream.flow_control().release_capacity(bytes.len())?;
+        self.remaining = self.remaining.map(|len| len.saturating_sub(bytes.len() as u64));
+        Poll::Ready(Some(Ok(Frame::data(bytes))))
     }
 }

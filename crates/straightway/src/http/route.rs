@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use http::header::CONNECTION;
 use http::request::Parts;
-use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version};
-use hyper::body::{Body as _, Incoming};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
+use http_body::Body as _;
 use tracing::Instrument;
 
 use super::body::Body;
@@ -21,7 +21,7 @@ use crate::boxed;
 /// Answers one request. Errors become answers, so that this never fails.
 pub(crate) async fn handle(
     exchange: Arc<Exchange>,
-    request: Request<Incoming>,
+    request: Request<impl Into<RequestBody>>,
 ) -> Result<Response<Body>, Infallible> {
     // Costs nothing unless this level is enabled with `STRAIGHTWAY_LOG=straightway=debug`.
     let span = tracing::debug_span!(
@@ -32,12 +32,11 @@ pub(crate) async fn handle(
     );
     let is_first = exchange.start_request();
     let (parts, body) = request.into_parts();
-    let body = RequestBody::new(body, parts.version == Version::HTTP_2);
     let target = exchange.logs().then(|| parts.uri.clone());
     let method = parts.method.clone();
     let page = Page::of(exchange.node(), &parts);
     // Pinned first, because `instrument` would copy the whole future.
-    let responding = pin!(respond(&exchange, is_first, parts, body));
+    let responding = pin!(respond(&exchange, is_first, parts, body.into()));
     let result = responding.instrument(span.clone()).await;
     let mut response = result.unwrap_or_else(Problem::into_response);
     if let Some(page) = page {

@@ -3,7 +3,8 @@
 //! The connection has a record like every other one ([`Exchange`]), and each of its streams has one too, because that describes one
 //! request with its answer. The time limits of requests therefore hold for streams, and a stream that breaks one is reset alone.
 //! Frames are made in user space, so bodies are copied out of the cache, as for TLS.
-use std::convert::Infallible;
+//!
+//! This drives h2, the library below hyper, directly, because hyper's HTTP/2 server cannot send `100 Continue`.
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -11,22 +12,21 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes};
-use http::header::{CONNECTION, CONTENT_LENGTH, COOKIE, HOST, UPGRADE};
-use http::{HeaderMap, HeaderValue, Method, Request, Response, Uri};
-use http_body::{Body as _, Frame, SizeHint};
-use hyper::body::Incoming;
-use hyper::rt::Executor;
-use hyper::server::conn::http2::Builder;
-use hyper::service::service_fn;
-use parking_lot::Mutex;
+use h2::server::{Builder, SendResponse};
+use h2::{Reason, RecvStream, SendStream};
+use http::header::{CONNECTION, CONTENT_LENGTH, COOKIE, HOST, TE, TRANSFER_ENCODING, UPGRADE};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri};
+use http_body::Body as _;
+use hyper_util::rt::TokioIo;
 
 use super::http2_closing::{Closing, Probe};
 use super::http2_socket::Http2Socket;
 use super::pool::{Pool, Registration};
 use super::socket::{Socket, Transport};
 use crate::counters::Cut;
-use crate::http::body::{Body, BodyError};
+use crate::http::body::Body;
 use crate::http::exchange::{Exchange, Phase};
+use crate::http::request_body::RequestBody;
 use crate::http::route;
 
 /// Requests on one connection at a time. With the size of send buffers, it bounds the memory that a client can bind by not reading.
@@ -46,8 +46,6 @@ struct Connection {
     pool: Arc<Pool>,
     exchange: Arc<Exchange>,
     open: AtomicUsize,
-    /// The stream that hyper is about to spawn the task of.
-    begun: Mutex<Option<Stream>>,
 }
 
 /// An open stream, with its place in the table of the network thread.
@@ -66,6 +64,28 @@ impl Stream {
         let registration = Registration::of_stream(connection.pool.clone(), exchange.clone());
         Self { connection: connection.clone(), exchange, _registration: registration }
     }
+
+    /// Answers the request in a task of its own, which ends early if the stream is cut.
+    fn spawn(self, request: Request<RecvStream>, reply: SendResponse<Piece>, unsent: Unsent) {
+        tokio::spawn(async move {
+            // Moves all of `self` into the task.
+            let stream = self;
+            let exchange = &stream.exchange;
+            let mut task = pin!(answer(exchange, request, reply, &unsent));
+            let mut is_registered = false;
+            let result = poll_fn(|cx| {
+                if !is_registered {
+                    exchange.register(cx.waker());
+                    is_registered = true;
+                }
+                // h2 resets a stream whose handles are dropped.
+                if exchange.cut().is_some() { Poll::Ready(Ok(())) } else { task.as_mut().poll(cx) }
+            });
+            if let Err(error) = result.await {
+                tracing::debug!(%error, "an HTTP/2 stream ended early");
+            }
+        });
+    }
 }
 
 impl Drop for Stream {
@@ -75,37 +95,6 @@ impl Drop for Stream {
         if connection.open.fetch_sub(1, Ordering::Relaxed) == 1 {
             connection.exchange.enter(Phase::Waiting);
         }
-    }
-}
-
-/// Spawns the tasks of streams, and ends them when they are cut.
-#[derive(Clone)]
-struct Streams(Arc<Connection>);
-
-impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Streams {
-    fn execute(&self, task: F) {
-        // hyper calls the service and then this, for one stream after the other.
-        let Some(stream) = self.0.begun.lock().take() else {
-            drop(tokio::spawn(task));
-            return;
-        };
-        tokio::spawn(async move {
-            let mut task = pin!(task);
-            let mut is_registered = false;
-            poll_fn(|cx| {
-                if !is_registered {
-                    stream.exchange.register(cx.waker());
-                    is_registered = true;
-                }
-                // Without its task, hyper resets the stream.
-                if stream.exchange.cut().is_some() {
-                    Poll::Ready(())
-                } else {
-                    task.as_mut().poll(cx)
-                }
-            })
-            .await;
-        });
     }
 }
 
@@ -121,25 +110,30 @@ pub(super) async fn serve<T: Transport>(
         pool: pool.clone(),
         exchange: exchange.clone(),
         open: AtomicUsize::new(0),
-        begun: Mutex::new(None),
     });
     let (unsent, probe) = (Unsent::default(), Arc::<Probe>::default());
-    let service = {
-        let (connection, unsent) = (connection.clone(), &unsent);
-        service_fn(move |request| {
-            let stream = Stream::begin(&connection);
-            let exchange = stream.exchange.clone();
-            *connection.begun.lock() = Some(stream);
-            answer(exchange, unsent.clone(), request)
-        })
-    };
-    let mut serving = Builder::new(Streams(connection.clone()))
+    let mut handshake = Builder::new()
         .max_concurrent_streams(MAX_STREAMS)
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .max_send_buf_size(SEND_BUFFER_BYTES)
+        .max_send_buffer_size(SEND_BUFFER_BYTES)
         .max_header_list_size(MAX_HEAD_BYTES)
-        .serve_connection(Http2Socket { early, io, probe: probe.clone() }, service);
+        .handshake::<_, Piece>(TokioIo::new(Http2Socket { early, io, probe: probe.clone() }));
+    let mut serving = None;
+    let mut poll_requests = |cx: &mut Context<'_>, is_ending: bool| {
+        let serving = match &mut serving {
+            Some(serving) => serving,
+            none => none.insert(ready!(Pin::new(&mut handshake).poll(cx))?),
+        };
+        if is_ending {
+            // Only the first call has an effect.
+            serving.graceful_shutdown();
+        }
+        while let Some((request, reply)) = ready!(serving.poll_accept(cx)?) {
+            Stream::begin(&connection).spawn(request, reply, unsent.clone());
+        }
+        Poll::Ready(Ok::<(), h2::Error>(()))
+    };
     let mut closing = None;
     // The task's waker stays the same for its whole life.
     let mut registered = false;
@@ -156,14 +150,13 @@ pub(super) async fn serve<T: Transport>(
         let is_ending = cut.is_some() || exchange.node().is_draining() && !exchange.is_new();
         if is_ending && closing.is_none() {
             closing = Some(Closing::begin());
-            Pin::new(&mut serving).graceful_shutdown();
         }
         let is_used = || connection.open.load(Ordering::Relaxed) > 0;
         let unused = closing.as_mut().and_then(|closing| closing.poll_unused(cx, is_used()));
         if unused.is_some() {
             probe.ask();
         }
-        if let Poll::Ready(result) = Pin::new(&mut serving).poll(cx) {
+        if let Poll::Ready(result) = poll_requests(cx, is_ending) {
             if let Err(error) = result {
                 tracing::debug!(%error, "an HTTP/2 connection ended early");
             }
@@ -181,23 +174,91 @@ pub(super) async fn serve<T: Transport>(
     cut
 }
 
+/// Handles a request and sends the response. The handler is dropped as soon as the client resets the stream.
 async fn answer(
-    exchange: Arc<Exchange>,
-    unsent: Unsent,
-    mut request: Request<Incoming>,
-) -> Result<Response<StreamBody>, Infallible> {
+    exchange: &Arc<Exchange>,
+    mut request: Request<RecvStream>,
+    mut reply: SendResponse<Piece>,
+    unsent: &Unsent,
+) -> Result<(), h2::Error> {
     as_in_http1(&mut request);
     let is_head = request.method() == Method::HEAD;
-    let mut response = route::handle(exchange.clone(), request).await?;
-    state_length_once(response.headers_mut());
-    if is_head {
-        leave_out_body(&mut response);
+    let (parts, stream) = request.into_parts();
+    let (body, mut is_wanted) = RequestBody::of_stream(stream, &parts.headers);
+    let mut handling = pin!(route::handle(exchange.clone(), Request::from_parts(parts, body)));
+    let response = poll_fn(|cx| {
+        if let Poll::Ready(Ok(response)) = handling.as_mut().poll(cx) {
+            return Poll::Ready(Ok(response));
+        }
+        if let Some(receiver) = &mut is_wanted
+            && let Poll::Ready(wanted) = Pin::new(receiver).poll(cx)
+        {
+            is_wanted = None;
+            if wanted.is_ok() {
+                let mut interim = Response::new(());
+                *interim.status_mut() = StatusCode::CONTINUE;
+                reply.send_informational(interim)?;
+            }
+        }
+        reply.poll_reset(cx).map(|reason| Err(h2::Error::from(reason?)))
+    });
+    let (mut head, body) = response.await?.into_parts();
+    state_length_once(&mut head.headers);
+    if let Some(len) = body.size_hint().exact().filter(|_| !body.is_end_stream()) {
+        head.headers.entry(CONTENT_LENGTH).or_insert(len.into());
     }
-    // They are about connections, which HTTP/2 has frames for.
-    for name in [CONNECTION, UPGRADE] {
-        response.headers_mut().remove(name);
+    // They are about connections, which HTTP/2 has frames for (RFC 9113 §8.2.2).
+    let [keep_alive, proxy] = ["keep-alive", "proxy-connection"].map(HeaderName::from_static);
+    for name in [CONNECTION, UPGRADE, TE, TRANSFER_ENCODING, keep_alive, proxy] {
+        head.headers.remove(name);
     }
-    Ok(response.map(|body| StreamBody::new(body, exchange, unsent)))
+    let body = Some(body).filter(|body| !is_head && !body.is_end_stream());
+    let mut stream = reply.send_response(Response::from_parts(head, ()), body.is_none())?;
+    if let Some(body) = body {
+        send_body(exchange, body, &mut stream, unsent).await?;
+    }
+    // The last bytes are on their way. h2 keeps at most `SEND_BUFFER_BYTES` of them and one piece.
+    exchange.enter(Phase::Flushing);
+    exchange.flushed();
+    Ok(())
+}
+
+/// Sends a body at the client's pace, and tells the stream's record what the client takes.
+async fn send_body(
+    exchange: &Exchange,
+    mut body: Body,
+    stream: &mut SendStream<Piece>,
+    unsent: &Unsent,
+) -> Result<(), h2::Error> {
+    loop {
+        let frame = poll_fn(|cx| match stream.poll_reset(cx) {
+            Poll::Ready(reason) => Poll::Ready(Err(h2::Error::from(reason?))),
+            Poll::Pending => Pin::new(&mut body).poll_frame(cx).map(Ok),
+        });
+        let (bytes, is_last) = match frame.await? {
+            Some(Ok(frame)) => (frame.into_data().unwrap_or_default(), body.is_end_stream()),
+            Some(Err(error)) => {
+                tracing::debug!(%error, "a response broke off");
+                stream.send_reset(Reason::INTERNAL_ERROR);
+                return Err(Reason::INTERNAL_ERROR.into());
+            }
+            None => (Bytes::new(), true),
+        };
+        let len = bytes.len();
+        if len > 0 {
+            exchange.refused();
+            // One byte only, so that a stream that waits does not bind the window of the connection.
+            stream.reserve_capacity(1);
+            while stream.capacity() == 0 {
+                poll_fn(|cx| stream.poll_capacity(cx)).await.ok_or(Reason::CANCEL)??;
+            }
+        }
+        stream.send_data(Piece { bytes, _unsent: unsent.clone() }, is_last)?;
+        exchange.sent(len, 0);
+        if is_last {
+            return Ok(());
+        }
+    }
 }
 
 /// Merges repetitions of `Content-Length`, which origins may send (RFC 9110 §8.6) and HTTP/2 clients refuse. Lengths that differ are
@@ -214,16 +275,6 @@ fn state_length_once(headers: &mut HeaderMap) {
     };
     headers.remove(CONTENT_LENGTH);
     headers.extend(merged.map(|length| (CONTENT_LENGTH, length)));
-}
-
-/// Keeps the length of a body only. hyper does this for answers to `HEAD` in HTTP/1, but not here.
-fn leave_out_body(response: &mut Response<Body>) {
-    let body = std::mem::take(response.body_mut());
-    if !body.is_end_stream()
-        && let Some(len) = body.size_hint().exact()
-    {
-        response.headers_mut().entry(CONTENT_LENGTH).or_insert(len.into());
-    }
 }
 
 /// Writes the target, the host and the cookies as a request of HTTP/1.1 has them (RFC 9113 §8.2.3, §8.3.1).
@@ -247,7 +298,7 @@ fn join_cookies(headers: &mut HeaderMap) {
     }
 }
 
-/// Counts, by its clones, the responses of a connection that are not written completely. hyper keeps the last pieces of a body after
+/// Counts, by its clones, the responses of a connection that are not written completely. h2 keeps the last pieces of a body after
 /// the task of its stream has ended.
 #[derive(Clone, Default)]
 struct Unsent(Arc<()>);
@@ -258,7 +309,7 @@ impl Unsent {
     }
 }
 
-/// A piece of a body, which counts as unsent until hyper drops it.
+/// A piece of a body, which counts as unsent until h2 drops it.
 struct Piece {
     bytes: Bytes,
     _unsent: Unsent,
@@ -275,70 +326,6 @@ impl Buf for Piece {
 
     fn advance(&mut self, count: usize) {
         self.bytes.advance(count);
-    }
-}
-
-/// The body of an answer. It tells the stream's record what the client takes.
-struct StreamBody {
-    body: Body,
-    exchange: Arc<Exchange>,
-    unsent: Unsent,
-    /// Bytes that were handed over last.
-    given: usize,
-}
-
-impl StreamBody {
-    fn new(body: Body, exchange: Arc<Exchange>, unsent: Unsent) -> Self {
-        let mut this = Self { body, exchange, unsent, given: 0 };
-        if this.body.is_end_stream() {
-            this.finish();
-        }
-        this
-    }
-
-    /// The last bytes are on their way. hyper keeps at most [`SEND_BUFFER_BYTES`] of them and one piece.
-    fn finish(&mut self) {
-        self.exchange.sent(std::mem::take(&mut self.given), 0);
-        self.body = Body::Empty;
-        self.exchange.enter(Phase::Flushing);
-        self.exchange.flushed();
-    }
-}
-
-impl http_body::Body for StreamBody {
-    type Data = Piece;
-    type Error = BodyError;
-
-    fn poll_frame(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Piece>, BodyError>>> {
-        let this = self.get_mut();
-        // hyper asks for the next piece once the client's window has room.
-        this.exchange.sent(std::mem::take(&mut this.given), 0);
-        let frame = ready!(Pin::new(&mut this.body).poll_frame(cx));
-        match &frame {
-            Some(Ok(piece)) => {
-                this.given = piece.data_ref().map_or(0, Bytes::len);
-                if this.body.is_end_stream() {
-                    this.finish();
-                } else {
-                    this.exchange.refused();
-                }
-            }
-            Some(Err(_)) => {}
-            None => this.finish(),
-        }
-        let piece = |bytes| Piece { bytes, _unsent: this.unsent.clone() };
-        Poll::Ready(frame.map(|frame| Ok(frame?.map_data(piece))))
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
     }
 }
 

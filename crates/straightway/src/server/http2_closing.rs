@@ -1,6 +1,6 @@
 //! When an HTTP/2 connection is closed after its GOAWAY.
 //!
-//! hyper waits for the answer to a PING, which a client with a pool of idle connections does not send. RFC 9113 §6.8 asks only for time
+//! h2 waits for the answer to a PING, which a client with a pool of idle connections does not send. RFC 9113 §6.8 asks only for time
 //! for the requests that are on their way. The node therefore closes a connection once it is unused and its responses were delivered.
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Context;
@@ -13,8 +13,8 @@ const PERIOD: Duration = Duration::from_millis(500);
 /// How long a connection stays open for requests that the client sent before it read the GOAWAY.
 const GRACE: Duration = Duration::from_secs(1);
 
-/// A question to a socket that hyper owns: whether all bytes have reached the client. The socket answers when hyper flushes it, so
-/// there is no answer while hyper has bytes left to write.
+/// A question to a socket that h2 owns: whether all bytes have reached the client. The socket answers when h2 flushes it, so
+/// there is no answer while h2 has bytes left to write.
 #[derive(Debug, Default)]
 pub(super) struct Probe {
     is_asked: AtomicBool,

@@ -30,8 +30,13 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
 
 /// The head of a request, in literal fields.
 fn head(stream: u32, method: &str, path: &str, flags: u8) -> Vec<u8> {
+    head_with(stream, method, path, flags, &[])
+}
+
+fn head_with(stream: u32, method: &str, path: &str, flags: u8, more: &[[&str; 2]]) -> Vec<u8> {
     let mut block = Vec::new();
-    for field in [[":method", method], [":scheme", "http"], [":authority", "t"], [":path", path]] {
+    let fields = [[":method", method], [":scheme", "http"], [":authority", "t"], [":path", path]];
+    for field in fields.iter().chain(more) {
         block.push(0);
         for text in field {
             block.push(u8::try_from(text.len()).unwrap());
@@ -205,4 +210,19 @@ async fn a_stop_waits_for_the_end_of_a_response_but_not_for_an_idle_client() {
     slow.send(&[frame(WINDOW_UPDATE, 0, 1, &[0, 0, 0, 1])]).await;
     assert_eq!(slow.next(DATA, 1).await, b"b");
     within(stopping).await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn a_client_that_expects_100_gets_it_before_it_sends_the_body() {
+    let (node, _origin) = start().await;
+    let mut client = Frames::connect(&node).await;
+    for (stream, path) in [(1, "/k"), (3, "/app/k")] {
+        client.send(&[head_with(stream, "PUT", path, 0, &[["expect", "100-continue"]])]).await;
+        assert!(client.next(HEADERS, stream).await.len() <= 5, "a status and no other field");
+    }
+    client.send(&[frame(DATA, END_STREAM, 1, b"hello")]).await;
+    client.next(HEADERS, 1).await;
+    assert_eq!(node.get("k", "").await.text(), "hello");
+    drop(client);
+    node.stop().await;
 }
