@@ -11,7 +11,8 @@ const IDENTITY: &[u8] = b"identity";
 
 /// The content codings that a request accepts, `identity` last. `None`: it weighs them, or has `*`, so only equal fields compare.
 ///
-/// A store that finds variants by their [`variant_key`](crate::variant_key) keeps a response under the key for its own coding alone,
+/// A store that finds variants by their [`variant_key`](crate::variant_key) keeps a response under the key for its
+/// [`shared_coding`](Stored::shared_coding) alone,
 /// and tries each of these.
 pub fn accepted_codings(request: &HeaderMap) -> Option<Vec<&[u8]>> {
     accepted(request.get_all(ACCEPT_ENCODING).iter())
@@ -31,9 +32,7 @@ impl Stored {
     /// first, and then fits both. `None`: the origin cannot confirm it for this request.
     pub fn for_more_codings(&self, request: &HeaderMap) -> Option<Self> {
         let (mut offered, wanted) = (self.offered_codings()?, accepted_codings(request)?);
-        // A tag may be the same for all codings, and would confirm an uncompressed response although the origin can compress.
-        let was_chosen = self.coding() != IDENTITY || offered.contains(&&b"gzip"[..]);
-        if !was_chosen || !wanted.contains(&self.coding()) || !self.headers.contains_key(ETAG) {
+        if !wanted.contains(&self.shared_coding()?) || !self.headers.contains_key(ETAG) {
             return None;
         }
         offered.extend(wanted);
@@ -46,20 +45,28 @@ impl Stored {
         Some(wider)
     }
 
-    /// Whether the request accepts the coding, and the origin chose it from a list with all that the request accepts.
-    pub(crate) fn has_coding_for(&self, request: &HeaderMap) -> bool {
-        self.offered_codings().zip(accepted_codings(request)).is_some_and(|(offered, wanted)| {
-            wanted.contains(&self.coding()) && wanted.iter().all(|coding| offered.contains(coding))
-        })
+    /// The content coding, if the response may fit other lists of codings than that of its request.
+    ///
+    /// An uncompressed response counts only if it has an `ETag` and the origin was offered `gzip`. A tag may be the same for all codings,
+    /// and would otherwise confirm the uncompressed response although the origin can compress.
+    pub fn shared_coding(&self) -> Option<&[u8]> {
+        let offered = self.offered_codings()?;
+        let mut lines = self.headers.get_all(CONTENT_ENCODING).iter().map(HeaderValue::as_bytes);
+        let coding = lines.next().unwrap_or(IDENTITY);
+        let was_chosen = coding != IDENTITY
+            || offered.contains(&&b"gzip"[..]) && self.headers.contains_key(ETAG);
+        (was_chosen && offered.contains(&coding) && lines.next().is_none()).then_some(coding)
     }
 
-    fn coding(&self) -> &[u8] {
-        let mut lines = self.headers.get_all(CONTENT_ENCODING).iter().map(HeaderValue::as_bytes);
-        match (lines.next(), lines.next()) {
-            (None, _) => IDENTITY,
-            (Some(coding), None) => coding,
-            _ => b"",
-        }
+    /// Whether the request accepts the coding, and the origin chose it from a list with all that the request accepts. Without an `ETag`
+    /// the origin cannot confirm it for a longer list, so the first condition is enough.
+    pub(crate) fn has_coding_for(&self, request: &HeaderMap) -> bool {
+        let Some((offered, wanted)) = self.offered_codings().zip(accepted_codings(request)) else {
+            return false;
+        };
+        self.shared_coding().is_some_and(|coding| wanted.contains(&coding))
+            && (!self.headers.contains_key(ETAG)
+                || wanted.iter().all(|coding| offered.contains(coding)))
     }
 
     fn offered_codings(&self) -> Option<Vec<&[u8]>> {

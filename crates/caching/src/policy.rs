@@ -54,8 +54,8 @@ pub struct Policy {
     /// Whether a response that varies by `Accept-Language` also fits requests that prefer its `Content-Language` to all other
     /// languages. This saves requests, but goes beyond RFC 9111 §4.1, which wants equal fields. Default: false.
     pub match_language: bool,
-    /// Whether a response that varies by `Accept-Encoding` also fits requests that accept its coding and only such others as the origin
-    /// was offered. Default: false.
+    /// Whether a response that varies by `Accept-Encoding` also fits requests that word the field differently and would get the same
+    /// coding ([`Stored::shared_coding`](crate::Stored::shared_coding)). Default: false.
     pub match_encoding: bool,
 }
 

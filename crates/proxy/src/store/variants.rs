@@ -1,9 +1,9 @@
 //! Responses with one key that differ by fields of the request.
 use bytes::{Buf, BufMut, Bytes};
 use http::HeaderValue;
-use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, HeaderMap, VARY};
+use http::header::{ACCEPT_ENCODING, HeaderMap, VARY};
 use sha2::{Digest, Sha256};
-use straightway_caching::{Stored, accepted_codings, variant_key};
+use straightway_caching::{Stored, variant_key};
 
 use crate::hex;
 use crate::upstream::fields::X_FORWARDED_PROTO;
@@ -72,9 +72,7 @@ pub(crate) fn joined(vary: &HeaderMap) -> HeaderMap {
 
 /// Puts the coding of a response in place of the list that it was chosen from, so that all lists with this result lead to one key.
 pub(crate) fn name_by_coding(selecting: &mut HeaderMap, head: &Stored) {
-    let identity = HeaderValue::from_static("identity");
-    let coding = head.headers().get(CONTENT_ENCODING).unwrap_or(&identity);
-    if accepted_codings(selecting).is_some_and(|accepted| accepted.contains(&coding.as_bytes())) {
-        selecting.insert(ACCEPT_ENCODING, coding.clone());
+    if let Some(Ok(coding)) = head.shared_coding().map(HeaderValue::from_bytes) {
+        selecting.insert(ACCEPT_ENCODING, coding);
     }
 }
