@@ -165,7 +165,7 @@ impl RouteSettings {
     /// Whether responses to requests of one route are served to clients of the other one, although the routes change requests
     /// differently: the key of a response holds what its origin is asked for, but no header except the host.
     pub fn mixes_with(&self, other: &Self) -> bool {
-        if self.request_headers == other.request_headers {
+        if self.request_headers == other.request_headers || !self.cache || !other.cache {
             return false;
         }
         let (Some((origin, path)), Some((other_origin, other_path))) =

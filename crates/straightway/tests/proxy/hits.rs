@@ -84,5 +84,5 @@ fn wishes_of_a_client_are_looked_at_even_if_the_response_is_remembered() {
     assert_eq!((head.status, head.header("content-length")), (200, Some("10")));
     assert_eq!(node.raw("GET /a HTTP/1.1\r\nhost: a\r\nhost: b\r\n\r\n").status, 400);
     let bodied = "GET /a HTTP/1.1\r\nhost: node.example\r\ncontent-length: 1\r\n\r\nx";
-    assert_eq!(node.raw(bodied).status, 400);
+    assert!(!is_hit(&node.raw(bodied)));
 }

@@ -319,7 +319,7 @@ fn an_origin_that_answers_304_to_everything_is_asked_at_most_twice_for_each_clie
 fn a_range_that_cannot_be_stored_does_not_scatter_the_others() {
     for is_first in [true, false] {
         let origin = Origin::start();
-        let part = || Reply::part("bo").with(FRESH).with("content-range: bytes 0-1/4");
+        let part = || Reply::part("bo").with(FRESH).with("content-range: bytes 0-1/*");
         let (slow, hold) = part().held();
         origin.decides("/a", move |asked| match (asked.field("range"), asked.field("x-slow")) {
             (None, _) => Reply::ok("body").with(FRESH),

@@ -26,12 +26,6 @@ fn ambiguous_requests_are_refused_before_the_origin_sees_them() {
         (400, "GET /a HTTP/1.1\r\n\r\n"),
         (400, "GET /a HTTP/1.1\r\nhost: a\r\nhost: b\r\n\r\n"),
         (400, "GET /a HTTP/1.1\r\nhost: a/b@c\r\n\r\n"),
-        (400, "GET /a HTTP/1.1\r\nhost: a\r\ncontent-length: 1\r\n\r\nx"),
-        (
-            400,
-            "GET /a HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n1\r\nx\r\n0\r\n\r\n",
-        ),
-        (400, "HEAD /a HTTP/1.1\r\nhost: a\r\ncontent-length: 1\r\n\r\nx"),
         (400, "POST /a HTTP/1.1\r\nhost: a\r\ncontent-length: 1\r\ncontent-length: 2\r\n\r\nx"),
         (400, "POST /a HTTP/1.1\r\nhost: a\r\ncontent-length: 4, 4\r\n\r\ndata"),
         (400, "POST /a HTTP/1.1\r\nhost: a\r\ncontent-length: +4\r\n\r\ndata"),

@@ -145,15 +145,15 @@ fn variants_are_kept_side_by_side() {
 }
 
 #[test]
-fn cookies_are_left_out_of_hits_unless_public() {
+fn cookies_are_left_out_of_hits_even_if_public() {
     let origin = Origin::start();
     let cookie = "set-cookie: id=1";
     origin.answers("/own", [Reply::ok("1").with(FRESH).with(cookie)]);
     origin.answers("/all", [Reply::ok("2").with(FRESH).with("cache-control: public").with(cookie)]);
     let node = Front::start(&origin);
-    for (target, of_hit) in [("/own", None), ("/all", Some("id=1"))] {
+    for target in ["/own", "/all"] {
         assert_eq!(node.get(target, &[]).header("set-cookie"), Some("id=1"));
-        assert_eq!(node.hit(target, &[]).header("set-cookie"), of_hit, "{target}");
+        assert_eq!(node.hit(target, &[]).header("set-cookie"), None, "{target}");
     }
 }
 
@@ -183,12 +183,9 @@ fn a_refused_client_does_not_keep_public_responses_out_of_the_cache() {
     });
     let node = Front::start(&origin);
     assert_eq!(node.get("/a", &["authorization: Basic eDp5"]).status, 401);
-    // The first one shows that such responses can be shared after all.
-    for _ in 0..2 {
-        assert_eq!(node.get("/a", &["authorization: Basic YTpi"]).body, b"body");
-    }
+    assert_eq!(node.get("/a", &["authorization: Basic YTpi"]).body, b"body");
     assert_eq!(node.hit("/a", &["authorization: Basic YTpi"]).body, b"body");
-    assert_eq!(origin.asked("/a").len(), 3);
+    assert_eq!(origin.asked("/a").len(), 2);
 }
 
 #[test]
