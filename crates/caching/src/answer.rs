@@ -1,14 +1,11 @@
 //! A client's own conditions and ranges, applied to a stored response (RFC 9111 §4.3.2, RFC 9110 §13 and §14).
 use std::ops::Range;
 
-use http::header::{
-    HeaderMap, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_RANGE, IF_UNMODIFIED_SINCE,
-    LAST_MODIFIED, RANGE,
-};
+use http::header::{HeaderMap, IF_RANGE, RANGE};
 use http::{HeaderValue, Method, StatusCode};
 
-use crate::etag::{self, Comparison, EntityTag};
-use crate::freshness::date_of;
+use crate::conditional::Validators;
+use crate::etag::{Comparison, EntityTag};
 use crate::parts::strong_tag;
 use crate::range::{self, Decision};
 use crate::{RequestHead, Stored, Timestamp, date};
@@ -55,10 +52,15 @@ impl Stored {
             return Answer::Whole;
         }
         let headers = request.headers();
-        if request.has.condition_of_origin && !self.meets_conditions_of_origin(headers, now) {
+        let etag = self.etag().map(HeaderValue::as_bytes);
+        let validators = Validators { etag, modified: self.modified, now };
+        // A cache may ignore these, but must not refuse a request by them. Clients send `If-Match` with each range of a parallel download.
+        if request.has.condition_of_origin && !validators.are_expected(headers) {
             return Answer::Forward;
         }
-        if request.has.condition && self.is_known_to_client(headers, now) {
+        // Without `Last-Modified`, the date of the response stands for it (RFC 9111 §4.3.2).
+        let dated = Validators { modified: self.modified.or(Some(self.date)), ..validators };
+        if request.has.condition && dated.are_known(headers) {
             return Answer::NotModified;
         }
         // Only GET defines ranges (RFC 9110 §14.2).
@@ -80,49 +82,6 @@ impl Stored {
             }
             _ => Answer::Whole,
         }
-    }
-
-    /// `If-Match` and `If-Unmodified-Since`. A cache may ignore them, but must not refuse a request by them. Requests that the
-    /// stored response satisfies are common: clients send `If-Match` with each range of a parallel download.
-    fn meets_conditions_of_origin(&self, request: &HeaderMap, now: Timestamp) -> bool {
-        if request.contains_key(IF_MATCH) {
-            let stored = strong_tag(self.headers());
-            return request.get_all(IF_MATCH).iter().any(|line| {
-                let line = line.as_bytes();
-                let is_stored = |tag: EntityTag<'_>| {
-                    stored.is_some_and(|stored| stored.matches(&tag, Comparison::Strong))
-                };
-                line.trim_ascii() == b"*" || etag::list(line).any(is_stored)
-            });
-        }
-        let limit = date_of(request, &IF_UNMODIFIED_SINCE, now);
-        self.modified.is_none_or(|modified| limit.is_none_or(|limit| modified <= limit))
-    }
-
-    /// `If-None-Match`, or else `If-Modified-Since` (RFC 9110 §13.2.2).
-    fn is_known_to_client(&self, request: &HeaderMap, now: Timestamp) -> bool {
-        let mut tags = request.get_all(IF_NONE_MATCH).iter();
-        if let Some(first) = tags.next() {
-            return self.is_listed(first) || tags.any(|line| self.is_listed(line));
-        }
-        // A date that is malformed or repeated does not count (RFC 9110 §13.1.3).
-        let mut dates = request.get_all(IF_MODIFIED_SINCE).iter();
-        let (Some(line), None) = (dates.next(), dates.next()) else { return false };
-        // Most clients send exactly the text that they received.
-        self.modified.is_some() && self.headers.get(LAST_MODIFIED) == Some(line)
-            || date::parse(line.as_bytes(), now)
-                .is_some_and(|since| self.modified.unwrap_or(self.date) <= since)
-    }
-
-    fn is_listed(&self, line: &HeaderValue) -> bool {
-        let text = line.as_bytes().trim_ascii();
-        let Some(stored) = self.etag() else { return text == b"*" };
-        // Equal texts match even if they are not valid entity tags.
-        stored.as_bytes() == text
-            || text == b"*"
-            || EntityTag::parse(stored.as_bytes()).is_some_and(|tag| {
-                etag::list(text).any(|other| other.matches(&tag, Comparison::Weak))
-            })
     }
 
     /// Whether `If-Range` names exactly this response by a strong validator (RFC 9110 §13.1.5).

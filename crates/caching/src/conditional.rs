@@ -2,11 +2,13 @@
 //!
 //! Conditions are looked at in the order of §13.2.2 and only where the request would otherwise succeed; the caller
 //! answers a GET of a missing object with 404 without asking here.
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
-
-use http::header::{HeaderMap, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_UNMODIFIED_SINCE};
+use http::header::{
+    HeaderMap, HeaderName, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_UNMODIFIED_SINCE,
+};
 
 use crate::etag::{self, Comparison, EntityTag};
+use crate::freshness::date_of;
+use crate::{Timestamp, date};
 
 /// The kind of request that the conditions belong to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,28 +39,66 @@ pub enum Outcome {
     Failed,
 }
 
+/// The validators of an existing representation: of an object, or of a stored response.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Validators<'a> {
+    pub(crate) etag: Option<&'a [u8]>,
+    /// In whole seconds, as HTTP dates are.
+    pub(crate) modified: Option<Timestamp>,
+    /// Gives the century of dates with a two-digit year.
+    pub(crate) now: Timestamp,
+}
+
+impl Validators<'_> {
+    /// Whether `If-Match` holds, or else `If-Unmodified-Since`.
+    pub(crate) fn are_expected(&self, headers: &HeaderMap) -> bool {
+        if headers.contains_key(IF_MATCH) {
+            return self.are_listed(headers, &IF_MATCH, Comparison::Strong);
+        }
+        let limit = date_of(headers, &IF_UNMODIFIED_SINCE, self.now);
+        self.modified.zip(limit).is_none_or(|(modified, limit)| modified <= limit)
+    }
+
+    /// Whether the client has this version, by `If-None-Match` or else `If-Modified-Since`. A date that is malformed or repeated does not
+    /// count (§13.1.3).
+    pub(crate) fn are_known(&self, headers: &HeaderMap) -> bool {
+        if headers.contains_key(IF_NONE_MATCH) {
+            return self.are_listed(headers, &IF_NONE_MATCH, Comparison::Weak);
+        }
+        let since = date_of(headers, &IF_MODIFIED_SINCE, self.now);
+        self.modified.zip(since).is_some_and(|(modified, since)| modified <= since)
+    }
+
+    fn are_listed(&self, headers: &HeaderMap, name: &HeaderName, how: Comparison) -> bool {
+        headers.get_all(name).iter().any(|line| {
+            let text = line.as_bytes().trim_ascii();
+            // Equal texts match weakly even if they are not valid entity tags.
+            text == b"*"
+                || how == Comparison::Weak && self.etag == Some(text)
+                || self
+                    .etag
+                    .and_then(EntityTag::parse)
+                    .is_some_and(|own| etag::list(text).any(|tag| tag.matches(&own, how)))
+        })
+    }
+}
+
 /// Evaluates all preconditions against the stored object, or its absence.
 pub fn evaluate(action: Action, headers: &HeaderMap, current: Option<Current<'_>>) -> Outcome {
-    if headers.contains_key(IF_MATCH) {
-        if !any_tag(headers, &IF_MATCH, current, Comparison::Strong) {
-            return Outcome::Failed;
+    let Some(current) = current else {
+        return if headers.contains_key(IF_MATCH) { Outcome::Failed } else { Outcome::Proceed };
+    };
+    let modified = changed(current);
+    let validators =
+        Validators { etag: Some(current.etag), modified: Some(modified), now: modified };
+    match action {
+        _ if !validators.are_expected(headers) => Outcome::Failed,
+        Action::Read if validators.are_known(headers) => Outcome::NotModified,
+        Action::Change if validators.are_listed(headers, &IF_NONE_MATCH, Comparison::Weak) => {
+            Outcome::Failed
         }
-    } else if let (Some(limit), Some(current)) = (date(headers, &IF_UNMODIFIED_SINCE), current)
-        && seconds(current) > limit
-    {
-        return Outcome::Failed;
+        _ => Outcome::Proceed,
     }
-    if headers.contains_key(IF_NONE_MATCH) {
-        if any_tag(headers, &IF_NONE_MATCH, current, Comparison::Weak) {
-            return if action == Action::Read { Outcome::NotModified } else { Outcome::Failed };
-        }
-    } else if action == Action::Read
-        && let (Some(limit), Some(current)) = (date(headers, &IF_MODIFIED_SINCE), current)
-        && seconds(current) <= limit
-    {
-        return Outcome::NotModified;
-    }
-    Outcome::Proceed
 }
 
 /// Whether a `Range` header counts, given an entity tag in `If-Range` (§13.1.5): only a strong one will do. For a date ask
@@ -73,51 +113,16 @@ pub fn range_applies(if_range: &[u8], current: Current<'_>) -> bool {
 /// Whether `If-Range` holds exactly the date of the object's last change, and that second is over: another version may still get
 /// the same date before. Whether one had it already is for the caller to know (§8.8.2.2).
 pub fn is_date_of(if_range: &[u8], current: Current<'_>, now_ms: u64) -> bool {
-    let changed = seconds(current);
-    let date = std::str::from_utf8(if_range).ok().and_then(parse_date);
-    date == Some(changed) && changed < now_ms / 1000
-}
-
-/// `*` matches any stored object; a list matches when one of its tags does.
-fn any_tag(
-    headers: &HeaderMap,
-    name: &http::HeaderName,
-    current: Option<Current<'_>>,
-    how: Comparison,
-) -> bool {
-    let Some(stored) = current.and_then(|current| EntityTag::parse(current.etag)) else {
-        return false;
-    };
-    headers.get_all(name).iter().any(|value| {
-        let text = value.as_bytes().trim_ascii();
-        text == b"*" || etag::list(text).any(|tag| tag.matches(&stored, how))
-    })
-}
-
-/// The date of a header in seconds since the epoch; a malformed or repeated one counts as absent (§13.1.3, §13.1.4).
-fn date(headers: &HeaderMap, name: &http::HeaderName) -> Option<u64> {
-    let mut values = headers.get_all(name).iter();
-    let value = values.next()?;
-    if values.next().is_some() {
-        return None;
-    }
-    parse_date(value.to_str().ok()?)
-}
-
-fn parse_date(text: &str) -> Option<u64> {
-    let time = httpdate::parse_http_date(text.trim()).ok()?;
-    time.duration_since(UNIX_EPOCH).ok().map(|since| since.as_secs())
+    let changed = changed(current);
+    date::parse(if_range, changed) == Some(changed) && changed.unix_ms() / 1000 < now_ms / 1000
 }
 
 /// HTTP dates have a resolution of one second.
-fn seconds(current: Current<'_>) -> u64 {
-    current.last_modified_ms / 1000
+fn changed(current: Current<'_>) -> Timestamp {
+    Timestamp::from_unix_ms(current.last_modified_ms / 1000 * 1000)
 }
 
 /// Formats a time as an HTTP date.
 pub fn format_date(ms: u64) -> String {
-    // httpdate panics on years after 9999; a time there can only come from a damaged header.
-    const YEAR_9999_MS: u64 = 253_402_300_799_000;
-    let time: SystemTime = UNIX_EPOCH + Duration::from_millis(ms.min(YEAR_9999_MS));
-    httpdate::fmt_http_date(time)
+    date::format(Timestamp::from_unix_ms(ms))
 }
