@@ -24,12 +24,12 @@ const APPLIED: HeaderName = HeaderName::from_static("straightway-applied");
 /// Additional time for a member, which itself waits for the origin.
 const MARGIN: Duration = Duration::from_secs(5);
 /// How often a request to another member checks that this member can still be reached.
-const KEEPER_CHECK: Duration = Duration::from_millis(500);
+const OWNER_CHECK: Duration = Duration::from_millis(500);
 /// How long a member without a serve lease waits for confirmation by a majority.
-const PATIENCE: Duration = Duration::from_secs(2);
+const MAJORITY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a client waits until the others have removed a response. Longer than the serve lease of a member that is cut off.
-const REMOVAL_PATIENCE: Duration = Duration::from_secs(3);
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Most removals that continue after their requests were answered, each of one key. The cluster itself limits how many are
 /// proposed at a time.
 const MAX_REMOVALS: usize = 16 * 1024;
@@ -56,7 +56,7 @@ impl Peers {
 
     /// Whether this member has applied all purges that were answered. If not, a stored response must be validated.
     pub(crate) async fn is_current(&self) -> bool {
-        self.is_surely_current() || !self.is_overdue() && self.cluster.ready(PATIENCE).await
+        self.is_surely_current() || !self.is_overdue() && self.cluster.ready(MAJORITY_TIMEOUT).await
     }
 
     /// As [`Self::is_current`], without waiting for the other members.
@@ -73,22 +73,22 @@ impl Peers {
         let _ = self.overdue.set(overdue.clone());
     }
 
-    /// The member that keeps the responses with this key, and the way to it; `None`: this one does.
-    pub(crate) fn keeper(&self, key: &str, route: &RouteSettings) -> Option<(u64, Route)> {
-        let keeper = self.cluster.keeper(key)?;
-        let origin = address_of(&keeper)?;
+    /// The member that owns the responses with this key, and the way to it; `None`: this one does.
+    pub(crate) fn owner(&self, key: &str, route: &RouteSettings) -> Option<(u64, Route)> {
+        let owner = self.cluster.keeper(key)?;
+        let origin = address_of(&owner)?;
         let mut settings = RouteSettings::new(vec![origin]);
         // It waits for the origin itself.
         settings.response_timeout = route.response_timeout + route.connect_timeout + MARGIN;
         settings.stall_timeout = route.stall_timeout + MARGIN;
-        Some((keeper.id, Route::new(settings)))
+        Some((owner.id, Route::new(settings)))
     }
 
     /// Returns once another member is responsible for the key. A frozen member, or one without power, closes no connection, so a request
     /// to it would otherwise wait as long as one to a slow origin.
-    pub(crate) async fn keeper_replaced(&self, key: &str, keeper: u64) {
-        while self.cluster.keeper(key).is_some_and(|now| now.id == keeper) {
-            sleep(KEEPER_CHECK).await;
+    pub(crate) async fn owner_replaced(&self, key: &str, owner: u64) {
+        while self.cluster.keeper(key).is_some_and(|now| now.id == owner) {
+            sleep(OWNER_CHECK).await;
         }
     }
 
@@ -108,7 +108,7 @@ impl Peers {
     }
 
     /// Removes the responses with a key that other members keep, by a purge of the cluster. If they keep none, that is one
-    /// question to each of them. Without a majority, the purge continues after the request was answered. Meanwhile, members
+    /// query to each of them. Without a majority, the purge continues after the request was answered. Meanwhile, members
     /// validate responses before they serve them.
     pub(crate) async fn invalidate(&self, key: &str) {
         if !self.cluster.others_may_keep(key).await {
@@ -126,7 +126,7 @@ impl Peers {
             remove(&cluster, &key).await;
             drop(place);
         });
-        if timeout(REMOVAL_PATIENCE, removal).await.is_err() {
+        if timeout(REMOVAL_TIMEOUT, removal).await.is_err() {
             tracing::warn!("an outdated response could not be removed from all members in time");
         }
     }

@@ -156,7 +156,7 @@ impl Proxy {
         let replaced = async {
             match self.members.as_ref().zip(owner) {
                 Some((members, owner)) => {
-                    Box::pin(members.keeper_replaced(request.key(), owner)).await
+                    Box::pin(members.owner_replaced(request.key(), owner)).await
                 }
                 None => std::future::pending().await,
             }
@@ -247,12 +247,12 @@ async fn ask_owner(
     mut outgoing: Request<RequestBody>,
 ) -> Option<(http::Response<OriginBody>, u64)> {
     let key = request.key();
-    let (owner, way) = members.keeper(key, &request.route.settings)?;
+    let (owner, way) = members.owner(key, &request.route.settings)?;
     members.mark(owner, outgoing.headers_mut());
     let client = client.to_members();
     let sent = tokio::select! {
         sent = client.send(&way, outgoing) => sent,
-        () = members.keeper_replaced(key, owner) => Err(OriginError::TimedOut),
+        () = members.owner_replaced(key, owner) => Err(OriginError::TimedOut),
     };
     let failed = |error: &OriginError| tracing::debug!(key, %error, "the member that owns a response failed; asking the origin");
     let mut response = sent.inspect_err(failed).ok()?;

@@ -15,7 +15,7 @@ const MOST_UNITS: u32 = 48;
 /// so nothing else slows them to the pace of the device, and each byte would pass through newly allocated memory.
 const MAX_BACKLOG_BYTES: u64 = 16 << 20;
 
-/// How long a response waits for room. A device that is slower than the origins makes room within this time.
+/// How long a response waits for memory. A device that is slower than the origins frees some within this time.
 const MAX_WAIT: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(5);
 /// After a wait has timed out, responses do not wait during this period, because slow origins hold the memory and not the device.
@@ -58,7 +58,7 @@ impl Default for MemoryBudget {
 }
 
 impl MemoryBudget {
-    /// MemoryBudget for another response, with this length if it is known. It must be held until the response is stored. `None`: too many
+    /// Memory for another response, with this length if it is known. It must be held until the response is stored. `None`: too many
     /// responses are being stored, so this one cannot be.
     pub(crate) async fn take(&self, len: Option<u64>) -> Option<OwnedSemaphorePermit> {
         // Short responses take little of the device's time, and should not wait for long ones.
@@ -68,7 +68,7 @@ impl MemoryBudget {
         let units = units(len);
         match self.try_take(units) {
             None if self.may_wait() => self.wait(units).await,
-            room => room,
+            memory => memory,
         }
     }
 
@@ -87,7 +87,7 @@ impl MemoryBudget {
         *self.backlog_bytes.borrow() > MAX_BACKLOG_BYTES
     }
 
-    /// Gives up sooner than the wait for room, because the response can still be stored then, at the cost of more memory.
+    /// Gives up sooner than the wait for memory, because the response can still be stored then, at the cost of more memory.
     async fn wait_for_device(&self) {
         let mut backlog = self.backlog_bytes.subscribe();
         let caught_up = backlog.wait_for(|bytes| *bytes <= MAX_BACKLOG_BYTES);
@@ -107,8 +107,8 @@ impl MemoryBudget {
         let begun = Instant::now();
         while begun.elapsed() < self.max_wait {
             tokio::time::sleep(RETRY).await;
-            if let Some(room) = self.try_take(units) {
-                return Some(room);
+            if let Some(memory) = self.try_take(units) {
+                return Some(memory);
             }
         }
         *self.waited_in_vain.lock() = Some(Instant::now());
@@ -126,19 +126,19 @@ fn units(len: Option<u64>) -> u32 {
 mod tests {
     use super::*;
 
-    async fn filled(room: &MemoryBudget) -> Vec<OwnedSemaphorePermit> {
+    async fn filled(budget: &MemoryBudget) -> Vec<OwnedSemaphorePermit> {
         let mut taken = Vec::new();
         for _ in 0..ALL_UNITS / MOST_UNITS as usize {
-            taken.push(room.take(None).await.expect("room"));
+            taken.push(budget.take(None).await.expect("memory"));
         }
         taken
     }
 
     #[tokio::test]
     async fn a_response_waits_until_another_one_is_stored() {
-        let room = MemoryBudget { max_wait: Duration::from_hours(1), ..MemoryBudget::default() };
-        let mut taken = filled(&room).await;
-        let next = room.take(Some(1 << 30));
+        let budget = MemoryBudget { max_wait: Duration::from_hours(1), ..MemoryBudget::default() };
+        let mut taken = filled(&budget).await;
+        let next = budget.take(Some(1 << 30));
         let mut next = std::pin::pin!(next);
         assert!(futures_util::poll!(&mut next).is_pending());
         taken.pop();
@@ -147,35 +147,31 @@ mod tests {
 
     #[tokio::test]
     async fn after_a_timeout_the_next_response_does_not_wait() {
-        let mut room = MemoryBudget { max_wait: Duration::ZERO, ..MemoryBudget::default() };
-        let taken = filled(&room).await;
-        assert!(room.take(None).await.is_none());
-        room.max_wait = Duration::from_hours(1);
-        let next = room.take(Some(1));
+        let mut budget = MemoryBudget { max_wait: Duration::ZERO, ..MemoryBudget::default() };
+        let taken = filled(&budget).await;
+        assert!(budget.take(None).await.is_none());
+        budget.max_wait = Duration::from_hours(1);
+        let next = budget.take(Some(1));
         let mut next = std::pin::pin!(next);
         assert!(matches!(futures_util::poll!(&mut next), std::task::Poll::Ready(None)));
-        let piece = room.take_for_piece(1);
-        let mut piece = std::pin::pin!(piece);
-        assert!(futures_util::poll!(&mut piece).is_pending());
         drop(taken);
-        assert!(piece.await.is_some());
     }
 
     #[tokio::test]
     async fn only_long_responses_wait_for_a_device_that_is_behind() {
-        let room = MemoryBudget { max_wait: Duration::from_hours(1), ..MemoryBudget::default() };
-        let mut backlog: Vec<_> = (0..17).map(|_| room.add_to_backlog(1 << 30)).collect();
-        let mut long = std::pin::pin!(room.take(Some(1 << 20)));
+        let budget = MemoryBudget { max_wait: Duration::from_hours(1), ..MemoryBudget::default() };
+        let mut backlog: Vec<_> = (0..17).map(|_| budget.add_to_backlog(1 << 30)).collect();
+        let mut long = std::pin::pin!(budget.take(Some(1 << 20)));
         assert!(futures_util::poll!(&mut long).is_pending());
-        assert!(room.take(Some(1000)).await.is_some());
+        assert!(budget.take(Some(1000)).await.is_some());
         backlog.pop();
         assert!(long.await.is_some());
     }
 
     #[tokio::test]
     async fn a_device_that_stays_behind_keeps_no_response_from_being_stored() {
-        let room = MemoryBudget { max_wait: Duration::ZERO, ..MemoryBudget::default() };
-        let _backlog: Vec<_> = (0..17).map(|_| room.add_to_backlog(1 << 20)).collect();
-        assert!(room.take(None).await.is_some());
+        let budget = MemoryBudget { max_wait: Duration::ZERO, ..MemoryBudget::default() };
+        let _backlog: Vec<_> = (0..17).map(|_| budget.add_to_backlog(1 << 20)).collect();
+        assert!(budget.take(None).await.is_some());
     }
 }

@@ -39,7 +39,7 @@ const IN_FOLDER: &AsciiSet = &CONTROLS
     .add(b'`')
     .add(b'{')
     .add(b'}');
-/// Longest key of a response. The store appends up to 84 bytes for a variant and the number of a piece.
+/// Longest key of a response. The store appends up to 84 bytes for a variant and the number of a slice.
 const MAX_KEY_BYTES: usize = straightway_cache::MAX_KEY_BYTES - 100;
 
 /// The routes of a node, in the order in which they are tried.

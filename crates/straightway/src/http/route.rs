@@ -74,7 +74,7 @@ async fn respond(
                     if body.may_be_empty() && matches!(parts.method, Method::GET | Method::HEAD) {
                         Box::pin(look_ahead(exchange, &mut body)).await?;
                     }
-                    // Boxed, so that connections to the node's own objects do not carry the state of a question to an origin.
+                    // Boxed, so that connections to the node's own objects do not carry the state of a request to an origin.
                     let answer = || proxied::answer(exchange, origins, route, parts, body);
                     return boxed::in_place(answer).await;
                 }
