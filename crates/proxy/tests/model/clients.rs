@@ -1,0 +1,168 @@
+//! Clients, which call the proxy directly, and purges.
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use futures_util::StreamExt as _;
+use http::{Extensions, HeaderMap, HeaderValue, Method, Uri};
+use straightway_cache::{CacheError, Purge, RawDiskCache};
+use straightway_proxy::{ClientInfo, Proxy, ProxyError, ProxyRequest, ProxyResponse, Route};
+use tokio::sync::watch;
+
+use crate::content::Content;
+use crate::history::{NEVER, Recorder, State, Visit};
+use crate::scenario::{Client, Condition, Pace, Resource, Wants};
+
+pub(crate) const HOST: &str = "model.example";
+
+/// The proxy of one scenario, as its clients reach it.
+pub(crate) struct Node {
+    pub(crate) proxy: Arc<Proxy>,
+    pub(crate) route: Arc<Route>,
+    pub(crate) cache: RawDiskCache,
+    pub(crate) uri: Uri,
+    pub(crate) resource: Resource,
+    pub(crate) recorder: Arc<Recorder>,
+    /// Each change resumes the paused clients. While it is true, none pauses.
+    pub(crate) gate: watch::Sender<bool>,
+}
+
+impl Node {
+    /// Records a new client and returns its number.
+    pub(crate) fn admit(&self, client: Client) -> usize {
+        let visits = &mut self.recorder.history.lock().visits;
+        visits.push(Visit {
+            client,
+            status: 0,
+            headers: HeaderMap::new(),
+            body: Vec::new(),
+            served: String::new(),
+            state: State::Running,
+            began: self.recorder.tick(),
+            answered: NEVER,
+            ended: NEVER,
+        });
+        visits.len() - 1
+    }
+
+    pub(crate) async fn visit(self: Arc<Self>, number: usize, client: Client) {
+        let state = self.download(number, client).await;
+        self.end(number, state.unwrap_or_else(|error| State::Failed(format!("{error:?}"))));
+    }
+
+    /// Records the end of a client, unless it has ended before.
+    pub(crate) fn end(&self, number: usize, state: State) {
+        self.note(number, |visit| {
+            if visit.ended == NEVER {
+                (visit.state, visit.ended) = (state, self.recorder.now());
+            }
+        });
+    }
+
+    pub(crate) async fn get(
+        &self,
+        uri: Uri,
+        number: usize,
+        client: Client,
+    ) -> Result<ProxyResponse, ProxyError> {
+        let method = if client.wants == Wants::Head { Method::HEAD } else { Method::GET };
+        let mut info = ClientInfo::default();
+        info.address = Some(IpAddr::from([192, 0, 2, if client.is_abroad { 1 } else { 2 }]));
+        // The proxy may keep the schemes apart, so they differ only where the scenario is about them.
+        info.is_https = client.is_abroad && self.resource.vary == crate::scenario::Vary::Scheme;
+        let headers = headers(&self.resource, number, &client);
+        let request = ProxyRequest::new(self.route.clone(), HOST, method, uri, headers, info);
+        self.proxy.get(&Arc::new(request), Extensions::new).await
+    }
+
+    /// Purges as the program does.
+    pub(crate) async fn purge(&self, what: Purge) -> Result<(), CacheError> {
+        let varied = self.proxy.before_purge(&what).await?;
+        self.cache.purge(what.clone()).await?;
+        self.proxy.after_purge(&what, varied).await.map(drop)
+    }
+
+    async fn download(&self, number: usize, client: Client) -> Result<State, ProxyError> {
+        let ProxyResponse { head, body, result, .. } =
+            self.get(self.uri.clone(), number, client).await?;
+        self.note(number, |visit| {
+            (visit.status, visit.headers) = (head.status().as_u16(), head.headers().clone());
+            (visit.served, visit.answered) = (result.served.name().to_owned(), self.recorder.now());
+        });
+        let delivery = body.into_delivery().filter(|_| client.wants != Wants::Head);
+        let Some(delivery) = delivery else { return Ok(State::Complete) };
+        let mut delivery = std::pin::pin!(delivery);
+        let (mut pace, mut len) = (client.pace, 0);
+        loop {
+            match pace {
+                Pace::LeavesAt(at) if len >= at => return Ok(State::Left),
+                Pace::PausesAt(at) if len >= at => {
+                    self.pause(number).await;
+                    pace = Pace::Fast;
+                }
+                _ => {}
+            }
+            let Some(chunk) = delivery.next().await.transpose()? else {
+                return Ok(State::Complete);
+            };
+            len += chunk.len();
+            self.note(number, |visit| visit.body.extend_from_slice(&chunk));
+        }
+    }
+
+    async fn pause(&self, number: usize) {
+        let mut gate = self.gate.subscribe();
+        if !*gate.borrow() {
+            self.note(number, |visit| visit.state = State::Paused);
+            drop(gate.changed().await);
+            self.note(number, |visit| visit.state = State::Running);
+        }
+    }
+
+    fn note(&self, number: usize, change: impl FnOnce(&mut Visit)) {
+        self.recorder.tick();
+        change(&mut self.recorder.history.lock().visits[number]);
+    }
+}
+
+/// The client's `Range`.
+pub(crate) fn range(resource: &Resource, client: &Client) -> Option<String> {
+    match client.wants {
+        Wants::Whole | Wants::Head => None,
+        Wants::Range(first, last) => Some(format!("bytes={first}-{last}")),
+        Wants::From(first) => Some(format!("bytes={first}-")),
+        Wants::Suffix(len) => Some(format!("bytes=-{len}")),
+        Wants::TwoRanges => Some(format!("bytes=0-0,{}-", resource.len * 3 / 4 + 2)),
+    }
+}
+
+/// The field with the client's condition, if the resource has a validator for it.
+pub(crate) fn condition(resource: &Resource, client: &Client) -> Option<(&'static str, String)> {
+    match client.condition {
+        Condition::None => None,
+        Condition::NoCache => Some(("cache-control", "no-cache".to_owned())),
+        Condition::NoStore => Some(("cache-control", "no-store".to_owned())),
+        Condition::IfNoneMatch(version) => {
+            Some(("if-none-match", Content::of(resource, version, client).tag(resource, 0)?))
+        }
+        Condition::IfRange(version) => {
+            let content = Content::of(resource, version, client);
+            let tag = content.tag(resource, 0).filter(|tag| tag.starts_with('"'));
+            range(resource, client).and(Some(("if-range", tag.or(content.date(resource))?)))
+        }
+    }
+}
+
+fn headers(resource: &Resource, number: usize, client: &Client) -> HeaderMap {
+    let fields = [
+        Some(("x-client", number.to_string())),
+        Some(("accept-language", if client.is_abroad { "fr" } else { "en" }.to_owned())),
+        client.user.field().map(|(name, value)| (name, value.to_owned())),
+        range(resource, client).map(|range| ("range", range)),
+        condition(resource, client),
+    ];
+    let mut headers = HeaderMap::new();
+    for (name, value) in fields.into_iter().flatten() {
+        headers.insert(name, HeaderValue::try_from(value).expect("a field value"));
+    }
+    headers
+}

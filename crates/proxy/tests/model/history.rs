@@ -1,0 +1,134 @@
+//! The record of a run: what the origin was asked, what the clients got, and in which order.
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use http::HeaderMap;
+use parking_lot::Mutex;
+
+use crate::content::Content;
+use crate::scenario::{Caching, Client, Fault, Scope, User};
+
+/// The position of an event among all events of a run.
+pub(crate) type Tick = u64;
+/// The tick of an event that has not happened.
+pub(crate) const NEVER: Tick = Tick::MAX;
+
+/// Collects the [`History`] while the scenario runs.
+#[derive(Debug, Default)]
+pub(crate) struct Recorder {
+    ticks: AtomicU64,
+    pub(crate) history: Mutex<History>,
+}
+
+impl Recorder {
+    /// Notes that something has moved.
+    pub(crate) fn tick(&self) -> Tick {
+        self.ticks.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    pub(crate) fn now(&self) -> Tick {
+        self.ticks.load(Ordering::Relaxed)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct History {
+    pub(crate) exchanges: Vec<Exchange>,
+    pub(crate) visits: Vec<Visit>,
+    pub(crate) purges: Vec<PurgeCall>,
+    /// The origin's current version.
+    pub(crate) version: usize,
+    /// Time on the paused clock.
+    pub(crate) elapsed: Duration,
+    /// What the run waited for in vain.
+    pub(crate) stuck: Option<&'static str>,
+}
+
+/// A request that the origin got, and its response.
+#[derive(Debug)]
+pub(crate) struct Exchange {
+    /// The number of the client whose fields the request has.
+    pub(crate) client: Option<usize>,
+    pub(crate) user: User,
+    /// The method, the range and the conditions.
+    pub(crate) request: String,
+    pub(crate) has_range: bool,
+    pub(crate) status: u16,
+    pub(crate) caching: Caching,
+    pub(crate) content: Content,
+    pub(crate) fault: Fault,
+    pub(crate) began: Tick,
+    pub(crate) ended: Tick,
+}
+
+/// A client's request, and what it got.
+#[derive(Debug)]
+pub(crate) struct Visit {
+    pub(crate) client: Client,
+    /// 0 without a response.
+    pub(crate) status: u16,
+    pub(crate) headers: HeaderMap,
+    pub(crate) body: Vec<u8>,
+    /// How the proxy says that it answered. The oracle does not read it.
+    pub(crate) served: String,
+    pub(crate) state: State,
+    pub(crate) began: Tick,
+    pub(crate) answered: Tick,
+    pub(crate) ended: Tick,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum State {
+    Running,
+    Paused,
+    Complete,
+    Left,
+    Failed(String),
+}
+
+#[derive(Debug)]
+pub(crate) struct PurgeCall {
+    pub(crate) scope: Scope,
+    pub(crate) began: Tick,
+    pub(crate) ended: Tick,
+    pub(crate) has_succeeded: bool,
+}
+
+impl Exchange {
+    /// Whether the response says something about the content.
+    pub(crate) fn is_answer(&self) -> bool {
+        matches!(self.status, 200 | 206 | 304 | 416)
+    }
+
+    pub(crate) fn is_broken(&self) -> bool {
+        matches!(self.fault, Fault::Cut(_) | Fault::Stall(_))
+    }
+}
+
+impl Visit {
+    pub(crate) fn field(&self, name: &str) -> Option<&str> {
+        self.headers.get(name)?.to_str().ok()
+    }
+}
+
+impl std::fmt::Display for History {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        for (number, exchange) in self.exchanges.iter().enumerate() {
+            let Exchange { client, request, status, content, fault, began, .. } = exchange;
+            let content = content.number();
+            writeln!(
+                f,
+                "  exchange {number} at {began} for {client:?}: {request} -> {status}, content {content}, {fault:?}"
+            )?;
+        }
+        for (number, visit) in self.visits.iter().enumerate() {
+            let Visit { status, headers, served, state, began, ended, .. } = visit;
+            let len = visit.body.len();
+            writeln!(
+                f,
+                "  client {number} at {began}..{ended}: {status} {served}, {len} bytes, {state:?}, {headers:?}"
+            )?;
+        }
+        self.purges.iter().try_for_each(|purge| writeln!(f, "  {purge:?}"))
+    }
+}

@@ -1,0 +1,363 @@
+//! Judges a run by what the origin said and did. It uses none of the proxy's rules of caching.
+use std::ops::Range;
+use std::time::Duration;
+
+use crate::clients::{condition, range};
+use crate::content::{Content, satisfiable};
+use crate::history::{Exchange, History, State, Tick, Visit};
+use crate::scenario::{
+    Caching, Condition, Fault, Ranges, Resource, Scenario, Scope, Store, User, Validator, Wants,
+};
+
+/// Failures of the origin that one download must survive.
+const MAX_FAILURES: usize = 2;
+
+/// A broken promise.
+#[derive(Debug)]
+pub(crate) struct Violation {
+    pub(crate) rule: &'static str,
+    pub(crate) client: Option<usize>,
+}
+
+type Verdict = Result<(), &'static str>;
+
+pub(crate) fn judge(scenario: &Scenario, history: &History) -> Result<(), Violation> {
+    if let Some(rule) = history.stuck {
+        return Err(Violation { rule, client: None });
+    }
+    for (number, visit) in history.visits.iter().enumerate() {
+        let case = Case { scenario, resource: &scenario.resource, history, number, visit };
+        case.judge().map_err(|rule| Violation { rule, client: Some(number) })?;
+    }
+    asked_once(scenario, history).map_err(|rule| Violation { rule, client: None })
+}
+
+fn require(holds: bool, rule: &'static str) -> Verdict {
+    if holds { Ok(()) } else { Err(rule) }
+}
+
+/// One client of a run.
+struct Case<'a> {
+    scenario: &'a Scenario,
+    resource: &'a Resource,
+    history: &'a History,
+    number: usize,
+    visit: &'a Visit,
+}
+
+impl Case<'_> {
+    fn judge(&self) -> Verdict {
+        match self.visit.status {
+            0 if self.visit.state == State::Left => Ok(()),
+            0 => require(
+                self.own().any(|own| !own.is_answer() || own.is_broken()),
+                "no response, although the origin did not fail this client",
+            ),
+            200 | 206 | 304 | 416 => {
+                let content = self.content()?;
+                self.fields()?;
+                self.cookies()?;
+                self.status(content)?;
+                self.body(content)
+            }
+            status => require(
+                self.own().any(|own| own.fault == Fault::Refuse(status)),
+                "an error that the origin did not give to this client",
+            ),
+        }
+    }
+
+    /// The exchanges that the client caused.
+    fn own(&self) -> impl Iterator<Item = &Exchange> {
+        self.history.exchanges.iter().filter(|exchange| self.is_own(exchange))
+    }
+
+    fn is_own(&self, exchange: &Exchange) -> bool {
+        exchange.client == Some(self.number) && exchange.user == self.visit.client.user
+    }
+
+    /// The content of the response. The origin must have given or confirmed it to this client, or to all, since the last purge.
+    fn content(&self) -> Result<Content, &'static str> {
+        let answers = || self.history.exchanges.iter().filter(|exchange| exchange.is_answer());
+        let named = self.visit.field("x-content").and_then(|number| number.parse::<usize>().ok());
+        let is_named = |content: &Content| match (named, self.visit.status) {
+            (Some(number), _) => content.number() == number,
+            (None, 304) => self.has_tag_of(*content),
+            (None, status) => {
+                status == 416 && self.wanted(*content).is_some_and(|ranges| ranges.is_empty())
+            }
+        };
+        let mut verdict = Err("a response that the origin never gave");
+        for content in answers().map(|exchange| exchange.content).filter(is_named) {
+            let mut sources = answers()
+                .filter(|source| source.content.is_equivalent(content, self.resource))
+                .filter(|source| source.began < self.visit.answered && self.may_answer(source))
+                .peekable();
+            verdict = match sources.peek() {
+                None => Err("a response that was meant for another request"),
+                Some(_) => Err("a response that is older than an answered purge"),
+            };
+            if sources.any(|source| source.began > self.purged()) {
+                return Ok(content);
+            }
+        }
+        verdict
+    }
+
+    /// When the last purge began that was answered before the client began.
+    fn purged(&self) -> Tick {
+        let purges = self.history.purges.iter().filter(|purge| purge.scope != Scope::OtherTag);
+        let answered = purges.filter(|purge| purge.has_succeeded && purge.ended < self.visit.began);
+        answered.map(|purge| purge.began).max().unwrap_or(0)
+    }
+
+    /// Whether the origin allows that a response answers this client.
+    fn may_answer(&self, source: &Exchange) -> bool {
+        if self.is_own(source) {
+            return true;
+        }
+        let client = &self.visit.client;
+        if source.content.variant != Content::of(self.resource, 0, client).variant
+            || !self.may_see(source)
+        {
+            return false;
+        }
+        let is_equal = source.user == client.user;
+        let cause = source.client.map_or(0, |number| self.history.visits[number].ended);
+        let has_waited = self.visit.began < source.ended.max(cause);
+        let is_outage = self
+            .history
+            .exchanges
+            .iter()
+            .any(|other| !other.is_answer() && other.began > source.began);
+        match source.caching {
+            Caching::MaxAge | Caching::Public | Caching::Revalidating => true,
+            Caching::Unstated if self.scenario.has_ttl || self.resource.validator.has_date() => {
+                true
+            }
+            Caching::Unstated | Caching::MaxAgeZero => is_equal && (has_waited || is_outage),
+            Caching::NoCache => is_equal && has_waited,
+            Caching::Expired => has_waited || is_outage,
+            Caching::Private | Caching::NoStore => false,
+        }
+    }
+
+    /// Whether the fields of a response may reach this client, at least after a validation.
+    fn may_see(&self, source: &Exchange) -> bool {
+        let is_equal = source.user == self.visit.client.user;
+        let is_authorized = matches!(source.user, User::BearerA | User::BearerB);
+        match source.caching {
+            _ if self.is_own(source) => true,
+            Caching::Private | Caching::NoStore => false,
+            Caching::Public => true,
+            Caching::Unstated if !self.scenario.has_ttl => {
+                is_equal || source.user == User::Anonymous
+            }
+            _ => is_equal || !is_authorized,
+        }
+    }
+
+    fn fields(&self) -> Verdict {
+        let traces =
+            self.visit.headers.iter().filter(|(name, _)| name.as_str().starts_with("x-for-"));
+        let mut sources = traces.map(|(_, value)| self.exchange(value.as_bytes()));
+        require(
+            sources.all(|source| source.is_some_and(|source| self.may_see(source))),
+            "a field that was meant for another client",
+        )
+    }
+
+    fn exchange(&self, number: &[u8]) -> Option<&Exchange> {
+        self.history.exchanges.get(str::from_utf8(number).ok()?.parse::<usize>().ok()?)
+    }
+
+    fn cookies(&self) -> Verdict {
+        let cookies = self.visit.headers.get_all("set-cookie");
+        for cookie in &cookies {
+            let source = cookie
+                .as_bytes()
+                .strip_prefix(b"exchange=")
+                .and_then(|number| self.exchange(number));
+            require(
+                source.is_some_and(|source| self.is_own(source)),
+                "the cookie of another client",
+            )?;
+        }
+        // A client does not wait for a validation in the background.
+        let is_due = self.resource.sets_cookie
+            && self.resource.caching != Caching::Revalidating
+            && self.own().any(|own| {
+                own.is_answer() && own.fault == Fault::None && own.ended < self.visit.answered
+            });
+        require(!is_due || cookies.iter().next().is_some(), "the client's cookie is lost")
+    }
+
+    fn has_tag_of(&self, content: Content) -> bool {
+        let tag = content.tag(self.resource, 0).map(|tag| ("if-none-match", tag));
+        tag.is_some() && tag == condition(self.resource, &self.visit.client)
+    }
+
+    /// The satisfiable ranges that the client wants of a content. `None`: it wants the whole.
+    fn wanted(&self, content: Content) -> Option<Vec<Range<usize>>> {
+        let client = &self.visit.client;
+        if let Some(("if-range", value)) = condition(self.resource, client) {
+            let validators = [content.tag(self.resource, 0), content.date(self.resource)];
+            if !validators.contains(&Some(value)) {
+                return None;
+            }
+        }
+        Some(satisfiable(&range(self.resource, client)?, content.bytes(self.resource).len()))
+    }
+
+    fn status(&self, content: Content) -> Verdict {
+        let wanted = self.wanted(content);
+        match self.visit.status {
+            304 => {
+                require(self.has_tag_of(content), "304 for a content that the client does not have")
+            }
+            416 => require(
+                wanted.is_some_and(|ranges| ranges.is_empty()),
+                "416 for a satisfiable range",
+            ),
+            206 => require(
+                wanted.is_some_and(|ranges| !ranges.is_empty()),
+                "206 without a range that applies",
+            ),
+            _ => {
+                let is_tag_unsure = self.resource.validator == Validator::TagPerServer
+                    && matches!(self.visit.client.condition, Condition::IfRange(_));
+                let may_be_whole = self.resource.ranges == Ranges::Ignored || is_tag_unsure;
+                require(
+                    may_be_whole || wanted.is_none_or(|ranges| ranges.is_empty()),
+                    "200 where the origin gives 206",
+                )
+            }
+        }
+    }
+
+    fn body(&self, content: Content) -> Verdict {
+        let Visit { status, body, state, client, .. } = self.visit;
+        if let State::Failed(_) = state {
+            require(
+                self.may_be_cut(content),
+                "a download that the origin could have completed is cut",
+            )?;
+        }
+        if matches!(status, 304 | 416) {
+            return Ok(());
+        }
+        let bytes = content.bytes(self.resource);
+        let wanted = self.wanted(content).unwrap_or_default();
+        let boundary =
+            self.visit.field("content-type").and_then(|value| value.split_once("boundary="));
+        let expected = match (status, boundary) {
+            (200, _) => bytes,
+            (_, Some(_)) if *state != State::Complete => return Ok(()),
+            (_, Some((_, boundary))) => return parts(body, boundary, bytes, &wanted),
+            (_, None) => {
+                let sent = self
+                    .visit
+                    .field("content-range")
+                    .and_then(|value| content_range(value, bytes.len()));
+                let sent = sent.ok_or("a wrong Content-Range")?;
+                let (Some(first), Some(last)) = (wanted.first(), wanted.last()) else {
+                    return Err("no range");
+                };
+                let may_be_short = self.resource.ranges == Ranges::Capped && sent.end < last.end;
+                require(
+                    sent.start == first.start && (sent.end == last.end || may_be_short),
+                    "another range than asked",
+                )?;
+                &bytes[sent]
+            }
+        };
+        let stated = self.visit.field("content-length");
+        require(
+            stated.is_none_or(|len| len == expected.len().to_string()),
+            "a wrong Content-Length",
+        )?;
+        require(expected.starts_with(body), "wrong bytes")?;
+        let is_whole = *state == State::Complete && client.wants != Wants::Head;
+        require(!is_whole || body.len() == expected.len(), "a short body that ends as if complete")
+    }
+
+    /// Whether the origin could not have completed the response.
+    fn may_be_cut(&self, content: Content) -> bool {
+        let exchanges = &self.history.exchanges;
+        let failures =
+            exchanges.iter().filter(|other| other.is_broken() || !other.is_answer()).count();
+        let is_broken = exchanges.iter().any(Exchange::is_broken);
+        let is_safe = !matches!(self.resource.validator, Validator::None | Validator::Weak);
+        let can_resume = is_safe && self.resource.ranges != Ranges::Ignored;
+        // The rest of a content is gone if the origin has another one for this client.
+        let is_gone =
+            content != Content::of(self.resource, self.history.version, &self.visit.client);
+        let is_in_parts = exchanges.iter().any(|other| other.has_range);
+        let is_multipart = self.visit.client.wants == Wants::TwoRanges;
+        failures > MAX_FAILURES
+            || is_broken && (!can_resume || is_multipart)
+            || is_gone && (is_broken || is_in_parts)
+    }
+}
+
+/// The range that a `Content-Range` names, if it lies in a body of `len` bytes.
+fn content_range(value: &str, len: usize) -> Option<Range<usize>> {
+    let range = value.trim().strip_prefix("bytes ")?.strip_suffix(&format!("/{len}"))?;
+    let (first, last) = range.split_once('-')?;
+    let range = first.parse().ok()?..last.parse::<usize>().ok()? + 1;
+    (!range.is_empty() && range.end <= len).then_some(range)
+}
+
+/// Checks a `multipart/byteranges` body.
+fn parts(mut body: &[u8], boundary: &str, bytes: &[u8], wanted: &[Range<usize>]) -> Verdict {
+    let mut sent = Vec::new();
+    while let Some(end) = body.windows(4).position(|window| window == b"\r\n\r\n") {
+        let head = String::from_utf8_lossy(&body[..end]).to_ascii_lowercase();
+        let value = head.lines().find_map(|line| line.strip_prefix("content-range:"));
+        let range =
+            value.and_then(|value| content_range(value, bytes.len())).ok_or("a wrong part")?;
+        body = body[end + 4..].strip_prefix(&bytes[range.clone()]).ok_or("wrong bytes")?;
+        sent.push(range);
+    }
+    require(body.trim_ascii() == format!("--{boundary}--").as_bytes(), "a wrong last boundary")?;
+    let is_sent = |range: &Range<usize>| {
+        sent.iter().any(|part| part.start <= range.start && range.end <= part.end)
+    };
+    require(wanted.iter().all(is_sent), "a range is missing")
+}
+
+/// Where nothing stands against sharing, the origin is asked once for each variant.
+fn asked_once(scenario: &Scenario, history: &History) -> Verdict {
+    let is_shareable = |exchange: &Exchange| {
+        let is_authorized = matches!(exchange.user, User::BearerA | User::BearerB);
+        let is_fresh = match exchange.caching {
+            Caching::Public => true,
+            Caching::MaxAge => !is_authorized,
+            Caching::Unstated if scenario.has_ttl => !is_authorized,
+            Caching::Unstated => {
+                scenario.resource.validator.has_date() && exchange.user == User::Anonymous
+            }
+            _ => false,
+        };
+        is_fresh && exchange.is_answer() && !exchange.is_broken()
+    };
+    let is_plain = |visit: &Visit| {
+        visit.client.wants == Wants::Whole
+            && visit.client.condition == Condition::None
+            && visit.state == State::Complete
+    };
+    let applies = scenario.store == Store::Roomy
+        && history.elapsed < Duration::from_millis(500)
+        && history.exchanges.iter().all(is_shareable)
+        && history.visits.iter().all(is_plain);
+    let count = |variant| {
+        history.exchanges.iter().filter(|exchange| exchange.content.variant == variant).count()
+    };
+    // A purge can cost the response that is under way, and one that begins while the purge runs.
+    let most = 1 + 2 * history.purges.len();
+    let is_once = history.exchanges.iter().all(|exchange| count(exchange.content.variant) <= most);
+    require(
+        !applies || is_once,
+        "the origin is asked again for a response that it let the proxy share",
+    )
+}

@@ -1,0 +1,309 @@
+//! Runs a scenario on a runtime of its own, whose clock moves only when the driver moves it.
+//!
+//! The cache has real threads, so two runs of a scenario can differ. The oracle holds for every order of events.
+use std::sync::{Arc, mpsc};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use straightway_cache::{IoMode, Object, Purge, RawDiskCache};
+use straightway_proxy::route::RouteSettings;
+use straightway_proxy::{OriginClient, Proxy, Routes, tls_config};
+use tempfile::TempDir;
+use tokio::net::TcpListener;
+use tokio::runtime::{Builder, Runtime};
+use tokio::sync::watch;
+use tokio::task::{AbortHandle, yield_now};
+
+use crate::clients::{HOST, Node};
+use crate::history::{History, NEVER, PurgeCall, Recorder, State};
+use crate::origin::{ENDLESS, Origin};
+use crate::scenario::{Client, Fault, SMALL_OBJECT_BYTES, Scenario, Scope, Step, Store, Then};
+
+const CACHE_BYTES: u64 = 64 << 20;
+/// More responses of unknown length than the proxy has memory for.
+const ENDLESS_RESPONSES: usize = 140;
+/// Turns of the runtime without an event, after which only other threads and timers can cause one.
+const QUIET_TURNS: u32 = 8;
+/// Real time without an event, after which a run is stuck.
+const PATIENCE: Duration = Duration::from_secs(20);
+/// The longest step of the clock. It is well below the route's timeouts, so a healthy origin always answers in time.
+const MAX_STEP: Duration = Duration::from_secs(2);
+
+/// What scenarios share, because it is slow to make. Each scenario has its own URL.
+pub(crate) struct Bench {
+    roomy: RawDiskCache,
+    small: RawDiskCache,
+    full: RawDiskCache,
+    failing: RawDiskCache,
+    tls: Arc<rustls::ClientConfig>,
+    runs: u64,
+    _pins: Vec<Object>,
+    _runtime: Runtime,
+    _folder: TempDir,
+}
+
+impl Bench {
+    pub(crate) fn new() -> Self {
+        let folder = tempfile::tempdir_in("/dev/shm").ok().filter(|folder| has_room(folder.path()));
+        let folder = folder.unwrap_or_else(|| tempfile::tempdir().expect("a folder"));
+        let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
+        let open = |name: &str, max_object: u64| {
+            let cache = RawDiskCache::builder(folder.path().join(name)).size(CACHE_BYTES);
+            let cache = cache.max_object(max_object).io(IoMode::Standard).pin_wait(Duration::ZERO);
+            runtime.block_on(cache.open()).expect("a cache")
+        };
+        let (roomy, small) = (open("roomy", 8 << 20), open("small", SMALL_OBJECT_BYTES));
+        let (full, failing) = (open("full", 8 << 20), open("failing", 8 << 20));
+        let pins = runtime.block_on(pin_all(&full));
+        runtime.block_on(failing.close()).expect("a closed cache");
+        let tls = tls_config(&[], false).expect("TLS settings");
+        Self {
+            roomy,
+            small,
+            full,
+            failing,
+            tls,
+            runs: 0,
+            _pins: pins,
+            _runtime: runtime,
+            _folder: folder,
+        }
+    }
+
+    pub(crate) fn run(&mut self, scenario: &Scenario) -> History {
+        self.runs += 1;
+        // The proxy keeps decoded heads for each thread, and assumes that a thread uses only one cache.
+        std::thread::scope(|scope| scope.spawn(|| self.run_here(scenario)).join()).expect("a run")
+    }
+
+    fn run_here(&self, scenario: &Scenario) -> History {
+        let runtime = Builder::new_current_thread().enable_all().start_paused(true).build();
+        let runtime = runtime.expect("a runtime");
+        // Tokio moves a paused clock whenever it is idle, unless a blocking task runs.
+        let (running, ended) = mpsc::channel::<()>();
+        runtime.spawn_blocking(move || ended.recv());
+        let history = runtime.block_on(async { self.driver(scenario).await.drive(scenario).await });
+        drop(running);
+        history
+    }
+
+    async fn driver(&self, scenario: &Scenario) -> Driver {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a listener");
+        let address = format!("http://{}", listener.local_addr().expect("an address"));
+        let recorder = Arc::new(Recorder::default());
+        let origin = Arc::new(Origin {
+            scenario: scenario.clone(),
+            recorder: recorder.clone(),
+            tag: format!("run-{}", self.runs),
+            gate: watch::Sender::new(false),
+        });
+        tokio::spawn(origin.clone().listen(listener));
+
+        let mut route = RouteSettings::new(vec![address.parse().expect("an origin")]);
+        route.policy.default_lifetime = scenario.has_ttl.then_some(Duration::from_hours(1));
+        route.max_object = (scenario.store == Store::LimitedByRoute).then_some(1000);
+        // Longer than all waits of a scenario together, so that a held response does not time out.
+        (route.response_timeout, route.stall_timeout) =
+            (Duration::from_secs(100), Duration::from_secs(100));
+        let cache = match scenario.store {
+            Store::Roomy | Store::LimitedByRoute | Store::NoMemory => self.roomy.clone(),
+            Store::Small => self.small.clone(),
+            Store::Full => self.full.clone(),
+            Store::Failing => self.failing.clone(),
+        };
+        let clients = vec![OriginClient::new(self.tls.clone())];
+        let proxy = Arc::new(Proxy::new(Routes::new(vec![route]), cache.clone(), clients, None));
+        let path = format!("/{}/file", self.runs);
+        let route =
+            proxy.routes.load().choose(HOST, &path).ok().flatten().expect("a route").clone();
+        let (uri, resource) = (path.parse().expect("a path"), scenario.resource);
+        let gate = watch::Sender::new(false);
+        let node = Node { proxy, route, cache, uri, resource, recorder: recorder.clone(), gate };
+        Driver { node: Arc::new(node), origin, recorder, last_client: None }
+    }
+}
+
+struct Driver {
+    node: Arc<Node>,
+    origin: Arc<Origin>,
+    recorder: Arc<Recorder>,
+    last_client: Option<(usize, AbortHandle)>,
+}
+
+impl Driver {
+    async fn drive(mut self, scenario: &Scenario) -> History {
+        if scenario.store == Store::NoMemory {
+            self.take_memory().await;
+        }
+        let began = tokio::time::Instant::now();
+        for (step, then) in &scenario.steps {
+            self.take(*step).await;
+            match then {
+                Then::Settle => self.settle().await,
+                Then::Turns(turns) => {
+                    for _ in 0..*turns {
+                        yield_now().await;
+                    }
+                }
+            }
+        }
+        self.origin.gate.send_replace(true);
+        let is_idle = |history: &History| {
+            history.visits.iter().all(|visit| visit.state != State::Running)
+                && history.purges.iter().all(|purge| purge.ended != NEVER)
+        };
+        self.until("clients that read, and purges", is_idle).await;
+        self.node.gate.send_replace(true);
+        let has_ended = |history: &History| history.visits.iter().all(|visit| visit.ended != NEVER);
+        self.until("clients that had paused", has_ended).await;
+        History { elapsed: began.elapsed(), ..std::mem::take(&mut self.recorder.history.lock()) }
+    }
+
+    async fn take(&mut self, step: Step) {
+        match step {
+            Step::Start(client) => {
+                let number = self.node.admit(client);
+                let task = tokio::spawn(self.node.clone().visit(number, client));
+                self.last_client = Some((number, task.abort_handle()));
+            }
+            Step::Leave => {
+                if let Some((number, task)) = self.last_client.take() {
+                    task.abort();
+                    self.node.end(number, State::Left);
+                }
+            }
+            Step::Release => drop(self.origin.gate.send_replace(false)),
+            Step::Resume => drop(self.node.gate.send_replace(false)),
+            Step::Change => self.recorder.history.lock().version += 1,
+            Step::Purge(scope) => self.start_purge(scope),
+            Step::Wait => {
+                for _ in 0..3 {
+                    self.quiet().await;
+                    tokio::time::advance(MAX_STEP).await;
+                }
+            }
+        }
+    }
+
+    fn start_purge(&self, scope: Scope) {
+        let key = self.node.route.target(HOST, &self.node.uri).key.to_string();
+        let what = match scope {
+            Scope::Key => Purge::Key(key),
+            Scope::Prefix => Purge::Prefix(key.trim_end_matches("file").to_owned()),
+            Scope::Tag => Purge::Tag(self.origin.tag.clone()),
+            Scope::OtherTag => Purge::Tag("other".to_owned()),
+        };
+        let purges = &mut self.recorder.history.lock().purges;
+        let (node, number) = (self.node.clone(), purges.len());
+        purges.push(PurgeCall {
+            scope,
+            began: self.recorder.tick(),
+            ended: NEVER,
+            has_succeeded: false,
+        });
+        tokio::spawn(async move {
+            let has_succeeded = node.purge(what).await.is_ok();
+            let purge = &mut node.recorder.history.lock().purges[number];
+            (purge.ended, purge.has_succeeded) = (node.recorder.tick(), has_succeeded);
+        });
+    }
+
+    async fn take_memory(&self) {
+        for number in 0..ENDLESS_RESPONSES {
+            let uri = format!("{}/{number}{ENDLESS}", self.node.uri).parse().expect("a path");
+            let node = self.node.clone();
+            tokio::spawn(async move {
+                let _response = node.get(uri, number, Client::PLAIN).await;
+                node.recorder.tick();
+                std::future::pending::<()>().await;
+            });
+        }
+        self.settle().await;
+    }
+
+    /// Turns the runtime until no task causes an event.
+    async fn quiet(&self) {
+        let mut turns = 0;
+        while turns < QUIET_TURNS {
+            let before = self.recorder.now();
+            yield_now().await;
+            turns = if self.recorder.now() == before { turns + 1 } else { 0 };
+        }
+    }
+
+    /// As [`Self::quiet`], and gives the threads of the cache time for their part.
+    async fn settle(&self) {
+        let is_purging =
+            |history: &History| history.purges.iter().any(|purge| purge.ended == NEVER);
+        self.until("a purge", |history| !is_purging(history)).await;
+        loop {
+            let before = self.recorder.now();
+            self.quiet().await;
+            // The committer works in order, so it has done the earlier stores when it answers this one.
+            drop(self.node.cache.store("barrier", Bytes::new()).await);
+            self.quiet().await;
+            if self.recorder.now() == before {
+                return;
+            }
+        }
+    }
+
+    /// Waits for a state of the history. The longer nothing happens, the faster the clock moves.
+    async fn until(&self, what: &'static str, holds: impl Fn(&History) -> bool) {
+        let (mut since, mut idle) = (Instant::now(), 0_u32);
+        loop {
+            let has_failed = {
+                let history = self.recorder.history.lock();
+                if history.stuck.is_some() || holds(&history) {
+                    return;
+                }
+                history.exchanges.iter().any(|exchange| {
+                    !matches!(exchange.fault, Fault::None | Fault::Hold(_) | Fault::HoldHead)
+                })
+            };
+            let before = self.recorder.now();
+            self.quiet().await;
+            if self.recorder.now() != before {
+                (since, idle) = (Instant::now(), 0);
+                continue;
+            }
+            if since.elapsed() > PATIENCE {
+                self.recorder.history.lock().stuck = Some(what);
+            }
+            // Pause: the threads of the cache need the processor, and do not say when they are idle.
+            std::thread::sleep(Duration::from_micros(20));
+            idle += 1;
+            // A held response must not time out because the cache is slow.
+            if *self.origin.gate.borrow() {
+                let doublings = idle.saturating_sub(if has_failed { 0 } else { 20 }).min(11);
+                tokio::time::advance(MAX_STEP.min(Duration::from_millis(1 << doublings))).await;
+            }
+        }
+    }
+}
+
+/// Fills a cache with objects that cannot be evicted while the result is held.
+async fn pin_all(cache: &RawDiskCache) -> Vec<Object> {
+    let mut pins = Vec::new();
+    for len in [1 << 20, 64 << 10] {
+        let bytes = Bytes::from(vec![0; len]);
+        for _ in 0..CACHE_BYTES / len as u64 {
+            let key = format!("pinned-{}", pins.len());
+            if cache.store(&key, bytes.clone()).await.is_err() {
+                break;
+            }
+            pins.extend(cache.open(&key).await.expect("a lookup"));
+        }
+    }
+    assert!(cache.store("more", vec![0; 200_000].into()).await.is_err(), "the cache has space");
+    pins
+}
+
+/// Whether the caches fit into a folder. Containers often have little shared memory.
+fn has_room(folder: &std::path::Path) -> bool {
+    #[cfg(unix)]
+    return rustix::fs::statvfs(folder)
+        .is_ok_and(|space| space.f_bavail * space.f_frsize > 8 * CACHE_BYTES);
+    #[cfg(not(unix))]
+    return folder.exists();
+}

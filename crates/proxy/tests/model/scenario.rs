@@ -1,0 +1,364 @@
+//! Scenarios: one URL of an origin, its faults, its clients and the order of events. All of it follows from a seed.
+use straightway_testing::Random;
+
+/// Largest object of [`Store::Small`]. Its slices are half as long, rounded up.
+pub(crate) const SMALL_OBJECT_BYTES: u64 = 16 * 1024 - 1;
+/// Longest body of a first version.
+pub(crate) const MAX_BODY_BYTES: usize = 1_200_000;
+/// Most steps of a scenario, which also limits its clients and versions.
+pub(crate) const MAX_STEPS: usize = 12;
+
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Scenario {
+    pub(crate) resource: Resource,
+    pub(crate) store: Store,
+    /// Whether the route sets a lifetime for responses that state none.
+    pub(crate) has_ttl: bool,
+    /// The fault of each request, in the order in which the origin gets them. Later requests have none.
+    pub(crate) faults: Vec<Fault>,
+    pub(crate) steps: Vec<(Step, Then)>,
+}
+
+/// How the origin answers.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) struct Resource {
+    pub(crate) len: usize,
+    pub(crate) caching: Caching,
+    /// Whether responses to requests with credentials are `private`, whatever `caching` says.
+    pub(crate) hides_users: bool,
+    /// Whether each user has another body.
+    pub(crate) is_personal: bool,
+    pub(crate) sets_cookie: bool,
+    pub(crate) validator: Validator,
+    pub(crate) vary: Vary,
+    pub(crate) ranges: Ranges,
+    pub(crate) framing: Framing,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Caching {
+    MaxAge,
+    Public,
+    Unstated,
+    NoCache,
+    MaxAgeZero,
+    /// Older than its `max-age` when it arrives.
+    Expired,
+    /// The same, but within its `stale-while-revalidate`.
+    Revalidating,
+    Private,
+    NoStore,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Validator {
+    Strong,
+    Date,
+    WeakAndDate,
+    UnquotedAndDate,
+    /// Two servers take turns. They have the same bytes and date, and different tags.
+    TagPerServer,
+    /// A weak tag that stays the same when the bytes change.
+    Weak,
+    None,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Vary {
+    None,
+    Language,
+    Cookie,
+    Scheme,
+    Address,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Ranges {
+    Honoured,
+    /// A range is at most a third of the body.
+    Capped,
+    Ignored,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Framing {
+    Length,
+    Chunked,
+}
+
+/// What happens to one response. The numbers are eighths of its body.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Fault {
+    None,
+    /// Waits for [`Step::Release`] before the head.
+    HoldHead,
+    /// Waits for [`Step::Release`] within the body.
+    Hold(usize),
+    Cut(usize),
+    Stall(usize),
+    Refuse(u16),
+    /// Closes the connection without a response.
+    Disconnect,
+}
+
+/// The state of the cache.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Store {
+    Roomy,
+    /// Takes objects up to [`SMALL_OBJECT_BYTES`].
+    Small,
+    /// The route takes objects up to 1,000 bytes.
+    LimitedByRoute,
+    /// Readers pin all of its space.
+    Full,
+    /// Closed, so that every write fails.
+    Failing,
+    /// Unfinished responses of other URLs hold the proxy's memory.
+    NoMemory,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Step {
+    Start(Client),
+    /// The client that started last leaves, whatever it has got.
+    Leave,
+    /// The origin goes on with the responses that it holds.
+    Release,
+    /// Paused clients go on.
+    Resume,
+    /// The origin gets a new version.
+    Change,
+    Purge(Scope),
+    /// More time passes than a client waits for the response head of another one.
+    Wait,
+}
+
+/// When the next step follows.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Then {
+    /// When nothing moves any more.
+    Settle,
+    /// After this many turns of the runtime.
+    Turns(u64),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Scope {
+    Key,
+    Prefix,
+    Tag,
+    OtherTag,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) struct Client {
+    pub(crate) user: User,
+    /// Selects one of two languages, schemes and addresses.
+    pub(crate) is_abroad: bool,
+    pub(crate) wants: Wants,
+    pub(crate) condition: Condition,
+    pub(crate) pace: Pace,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum User {
+    Anonymous,
+    CookieA,
+    CookieB,
+    BearerA,
+    BearerB,
+    ApiKey,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Wants {
+    Whole,
+    Head,
+    /// The first and the last byte.
+    Range(usize, usize),
+    From(usize),
+    Suffix(usize),
+    TwoRanges,
+}
+
+/// The numbers are versions, whose validators the client has.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Condition {
+    None,
+    IfNoneMatch(usize),
+    IfRange(usize),
+    NoCache,
+    NoStore,
+}
+
+/// The numbers are bytes of the body.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Pace {
+    Fast,
+    PausesAt(usize),
+    LeavesAt(usize),
+}
+
+impl Resource {
+    pub(crate) const PLAIN: Self = Self {
+        len: 100,
+        caching: Caching::MaxAge,
+        hides_users: false,
+        is_personal: false,
+        sets_cookie: false,
+        validator: Validator::Strong,
+        vary: Vary::None,
+        ranges: Ranges::Honoured,
+        framing: Framing::Length,
+    };
+
+    fn generate(random: &mut Random) -> Self {
+        use {Caching as C, Validator as V};
+        let lens = [0, 1, 100, 100, 3000, 8192, 8193, 12_000, 16_383, 16_384, 40_000, 200_000];
+        let caching = [C::MaxAge, C::Public, C::Unstated, C::NoCache, C::MaxAgeZero, C::Expired];
+        let rare_caching = [C::Unstated, C::Revalidating, C::Private, C::NoStore];
+        let validators =
+            [V::Date, V::WeakAndDate, V::UnquotedAndDate, V::TagPerServer, V::Weak, V::None];
+        let vary = [Vary::Language, Vary::Cookie, Vary::Scheme, Vary::Address];
+        let usual = random.one_of(&caching);
+        Self {
+            len: if random.one_in(60) { MAX_BODY_BYTES } else { random.one_of(&lens) },
+            caching: sometimes(random, 5, &rare_caching, usual),
+            hides_users: random.one_in(5),
+            is_personal: random.one_in(3),
+            sets_cookie: random.one_in(2),
+            validator: sometimes(random, 2, &validators, V::Strong),
+            vary: sometimes(random, 4, &vary, Vary::None),
+            ranges: sometimes(random, 3, &[Ranges::Capped, Ranges::Ignored], Ranges::Honoured),
+            framing: sometimes(random, 3, &[Framing::Chunked], Framing::Length),
+        }
+    }
+}
+
+impl Client {
+    pub(crate) const PLAIN: Self = Self {
+        user: User::Anonymous,
+        is_abroad: false,
+        wants: Wants::Whole,
+        condition: Condition::None,
+        pace: Pace::Fast,
+    };
+
+    fn generate(random: &mut Random, len: usize, mix: Mix) -> Self {
+        let mut client = Self { is_abroad: random.one_in(3), ..Self::PLAIN };
+        let (one, other) = (offset(random, len), offset(random, len));
+        if mix.has_users {
+            client.user = sometimes(random, 2, &User::ALL, User::CookieA);
+            client.user = sometimes(random, 3, &[User::Anonymous], client.user);
+        }
+        if mix.has_ranges {
+            let range = Wants::Range(one.min(other), one.max(other));
+            let rare = [Wants::From(one), Wants::From(0), Wants::Suffix(one + 1), Wants::TwoRanges];
+            client.wants = sometimes(random, 3, &[Wants::Whole], range);
+            client.wants = sometimes(random, 3, &rare, client.wants);
+        }
+        if mix.has_conditions {
+            let version = below(random, 2);
+            let conditions = [
+                Condition::IfNoneMatch(version),
+                Condition::IfRange(version),
+                Condition::NoCache,
+                Condition::NoStore,
+            ];
+            client.condition = sometimes(random, 2, &conditions, Condition::None);
+            client.wants = sometimes(random, 6, &[Wants::Head], client.wants);
+        }
+        let paces = [Pace::PausesAt(0), Pace::PausesAt(one), Pace::LeavesAt(other)];
+        client.pace = sometimes(random, 4, &paces, Pace::Fast);
+        client
+    }
+}
+
+impl User {
+    pub(crate) const ALL: [Self; 6] =
+        [Self::Anonymous, Self::CookieA, Self::CookieB, Self::BearerA, Self::BearerB, Self::ApiKey];
+
+    /// The field with the user's credentials.
+    pub(crate) fn field(self) -> Option<(&'static str, &'static str)> {
+        match self {
+            Self::Anonymous => None,
+            Self::CookieA => Some(("cookie", "user=a")),
+            Self::CookieB => Some(("cookie", "user=b")),
+            Self::BearerA => Some(("authorization", "Bearer a")),
+            Self::BearerB => Some(("authorization", "Bearer b")),
+            Self::ApiKey => Some(("x-api-key", "a")),
+        }
+    }
+}
+
+impl Validator {
+    pub(crate) fn has_date(self) -> bool {
+        matches!(self, Self::Date | Self::WeakAndDate | Self::UnquotedAndDate | Self::TagPerServer)
+    }
+}
+
+impl Scenario {
+    pub(crate) fn generate(seed: u64) -> Self {
+        let random = &mut Random::new(seed);
+        let resource = Resource::generate(random);
+        // Each scenario leaves some features out, because features hide each other's faults.
+        let mix = Mix {
+            has_users: random.one_in(2),
+            has_ranges: random.one_in(2),
+            has_conditions: random.one_in(3),
+        };
+        let (has_faults, has_events) = (random.one_in(3), random.one_in(2));
+        let troubles =
+            [Store::Small, Store::Small, Store::LimitedByRoute, Store::Full, Store::Failing];
+        let store = sometimes(random, 2, &troubles, Store::Roomy);
+        let store = sometimes(random, 300, &[Store::NoMemory], store);
+        let faults = (0..below(random, 5)).map(|_| fault(random, has_faults)).collect();
+        let steps = (0..2 + below(random, MAX_STEPS - 1)).map(|index| {
+            let start = Step::Start(Client::generate(random, resource.len, mix));
+            let purge = Step::Purge(random.one_of(&[
+                Scope::Key,
+                Scope::Prefix,
+                Scope::Tag,
+                Scope::OtherTag,
+            ]));
+            let events = [purge, purge, purge, Step::Change, Step::Change, Step::Leave, Step::Wait];
+            let step = sometimes(random, 5, &[Step::Release, Step::Release, Step::Resume], start);
+            let step = if has_events { sometimes(random, 3, &events, step) } else { step };
+            let soon = [Then::Turns(0), Then::Turns(random.below(8))];
+            (if index == 0 { start } else { step }, sometimes(random, 3, &soon, Then::Settle))
+        });
+        let steps = steps.collect();
+        Self { resource, store, has_ttl: random.one_in(6), faults, steps }
+    }
+}
+
+/// The features that the clients of a scenario use.
+#[derive(Clone, Copy)]
+struct Mix {
+    has_users: bool,
+    has_ranges: bool,
+    has_conditions: bool,
+}
+
+fn fault(random: &mut Random, may_fail: bool) -> Fault {
+    let at = below(random, 8);
+    let refusal = Fault::Refuse(random.one_of(&[429, 503]));
+    let failures = [Fault::Cut(at), Fault::Cut(at), Fault::Stall(at), refusal, Fault::Disconnect];
+    let harmless = random.one_of(&[Fault::None, Fault::None, Fault::HoldHead, Fault::Hold(at)]);
+    if may_fail { sometimes(random, 2, &failures, harmless) } else { harmless }
+}
+
+/// An offset in a body, at its edges or at those of a slice more often than elsewhere.
+fn offset(random: &mut Random, len: usize) -> usize {
+    let any = below(random, len + 1);
+    sometimes(random, 3, &[0, len.saturating_sub(1), len, len.min(8191), len.min(8192)], any)
+}
+
+/// One of `rare` once in `n` times, and otherwise `usual`.
+fn sometimes<T: Copy>(random: &mut Random, n: u64, rare: &[T], usual: T) -> T {
+    if random.one_in(n) { random.one_of(rare) } else { usual }
+}
+
+fn below(random: &mut Random, bound: usize) -> usize {
+    usize::try_from(random.below(bound as u64)).unwrap_or_default()
+}
