@@ -220,8 +220,9 @@ impl Upstream<Received> for Transfer {
 
     async fn next(&mut self, at: u64) -> Result<Option<Received>, OriginError> {
         loop {
+            let len = self.len.or(self.fallback.complete_len());
             let error = match self.read(at).await {
-                Ok(None) if self.len.is_some_and(|len| at < len) => {
+                Ok(None) if len.is_some_and(|len| at < len) => {
                     OriginError::Broken("it sent a shorter range than it was asked for".into())
                 }
                 Err(error) => error,

@@ -63,6 +63,11 @@ impl Fallback {
         Self { proxy: proxy.clone(), request: request.clone(), head, len, attempts: (0, 0) }
     }
 
+    /// The length of the whole body, if the first response or a later range has named it.
+    pub(crate) fn complete_len(&self) -> Option<u64> {
+        self.len
+    }
+
     /// Asks for a body that holds the first byte of `wanted`, for a reader that has come to `at`. `is_patient`: waits while the origin is
     /// unavailable.
     ///
@@ -103,6 +108,10 @@ impl Fallback {
                 if way != Way::Rest && has_ranges {
                     self.proxy.hints.note(self.request.key(), Hint::KeepRange);
                 }
+                // The origin may have shortened the range, so its end need not be that of the body.
+                let range = response.head.headers.get(CONTENT_RANGE);
+                let range = range.and_then(|range| ContentRange::parse(range.as_bytes()));
+                self.len = self.len.or(range.map(|range| range.complete_len()));
                 return Ok(Continuation { body: response.body, start: bytes.start });
             }
         }

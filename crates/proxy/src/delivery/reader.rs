@@ -248,6 +248,7 @@ impl Reader {
         };
         let Continuation { body, start } =
             fallback.resume(from..self.rest.end, self.rest.start, is_patient).await?;
+        self.rest.end = self.rest.end.min(fallback.complete_len().unwrap_or(u64::MAX));
         let skipped = (from < self.rest.start).then(new_checksum);
         (self.source, self.cached) =
             (Source::Origin { body, at: start, owner: None, skipped }, None);
