@@ -132,13 +132,11 @@ impl Reader {
             head.headers.get(CONTENT_RANGE).and_then(|range| ContentRange::parse(range.as_bytes()));
         let part = part.filter(|_| head.status == StatusCode::PARTIAL_CONTENT);
         let start = part.map_or(0, |part| part.bytes().start);
-        let mut reader = Self::of(
-            proxy,
-            request,
-            start..own_len.map_or(u64::MAX, |len| start.saturating_add(len)),
-        );
+        let end =
+            own_len.map(|len| start.saturating_add(len)).or(part.map(|part| part.bytes().end));
+        let mut reader = Self::of(proxy, request, start..end.unwrap_or(u64::MAX));
         let is_file = request.method == Method::GET
-            && (head.status == StatusCode::OK || part.is_some() && own_len.is_some())
+            && (head.status == StatusCode::OK || part.is_some())
             && head.extensions.get::<crate::proxy::HadBody>().is_none()
             && (head.headers.contains_key(ETAG) || head.headers.contains_key(LAST_MODIFIED));
         if is_file {
