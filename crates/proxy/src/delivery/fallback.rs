@@ -20,6 +20,8 @@ use crate::upstream::{OriginBody, OriginError};
 
 /// Most times that a body is resumed at the same offset.
 const MAX_ATTEMPTS: u32 = 3;
+/// Most times that all ways are tried while servers with other tags answer.
+const MAX_ROUNDS: usize = 3;
 /// The pauses between requests while the origin is unavailable: enough for a restart, and less than clients wait for a byte.
 const PAUSES_MS: [u64; 6] = [100, 400, 700, 1300, 2500, 3000];
 
@@ -90,7 +92,14 @@ impl Fallback {
             (Way::Whole, !is_signed),
         ];
         let mut pauses = PAUSES_MS.into_iter().filter(|_| is_patient);
-        for (way, _) in ways.into_iter().filter(|(_, is_open)| *is_open) {
+        let ways = ways.into_iter().filter_map(|(way, is_open)| is_open.then_some(way));
+        let mut has_other_servers = false;
+        for (round, way) in
+            (0..MAX_ROUNDS).flat_map(|round| ways.clone().map(move |way| (round, way)))
+        {
+            if round > 0 && !has_other_servers {
+                break;
+            }
             let response = loop {
                 let error = match self.ask(self.fields(way, &wanted), Via::Origin).await {
                     Ok(response) if !is_unavailable(response.head.status) => break response,
@@ -114,6 +123,7 @@ impl Fallback {
                 self.len = self.len.or(range.map(|range| range.complete_len()));
                 return Ok(Continuation { body: response.body, start: bytes.start });
             }
+            has_other_servers |= self.differs_only_in_tag(&response);
         }
         Err(OriginError::Replaced)
     }
@@ -182,6 +192,13 @@ impl Fallback {
             && (is_left_out || is_equal(CONTENT_ENCODING))
             && self.len.zip(len).is_none_or(|(own, new)| own == new);
         is_same.then_some(bytes)
+    }
+
+    /// Whether a response seems to be the same file from another server. The next request may reach the first server again.
+    fn differs_only_in_tag(&self, response: &OriginResponse) -> bool {
+        let (own, new) = (self.head.headers(), &response.head.headers);
+        own.get(ETAG) != new.get(ETAG)
+            && own.get(LAST_MODIFIED).is_some_and(|date| Some(date) == new.get(LAST_MODIFIED))
     }
 
     fn has_strong_tag(&self) -> bool {
