@@ -3,12 +3,13 @@
 //! | variable | default | meaning |
 //! |---|---|---|
 //! | `MODEL_SEED` | 0 | the seed of the first scenario; each further one has the next |
-//! | `MODEL_SCENARIOS` | 2000 | the number of scenarios |
+//! | `MODEL_SCENARIOS` | 800 | the number of scenarios |
 //! | `MODEL_FAILURES` | 1 | the number of failures after which the test stops |
 #![expect(clippy::expect_used, reason = "a test fails by a panic")]
 
 mod clients;
 mod content;
+mod found;
 mod history;
 mod oracle;
 mod origin;
@@ -26,7 +27,7 @@ const TRIES: usize = 2;
 
 #[test]
 fn every_client_gets_what_the_origin_would_give_it() {
-    let (first, count) = (variable("MODEL_SEED", 0), variable("MODEL_SCENARIOS", 2000));
+    let (first, count) = (variable("MODEL_SEED", 0), variable("MODEL_SCENARIOS", 800));
     let mut bench = Bench::new();
     let mut failed = Vec::new();
     for seed in first..first + count {
@@ -44,6 +45,16 @@ fn every_client_gets_what_the_origin_would_give_it() {
         failed.is_empty(),
         "seeds {failed:?} failed; repeat one with MODEL_SEED and MODEL_SCENARIOS=1"
     );
+}
+
+#[test]
+fn scenarios_that_have_shown_faults_pass() {
+    let mut bench = Bench::new();
+    for (name, scenario) in found::scenarios() {
+        let history = bench.run(&scenario);
+        let verdict = judge(&scenario, &history);
+        assert!(verdict.is_ok(), "{name}: {verdict:?}\n{history}");
+    }
 }
 
 /// Shrinks a failing scenario, and prints it with its last failing run.

@@ -287,15 +287,19 @@ impl Case<'_> {
         let failures =
             exchanges.iter().filter(|other| other.is_broken() || !other.is_answer()).count();
         let is_broken = exchanges.iter().any(Exchange::is_broken);
-        let is_safe = !matches!(self.resource.validator, Validator::None | Validator::Weak);
+        let is_safe = !matches!(
+            self.resource.validator,
+            Validator::None | Validator::Weak | Validator::WeakAndDate
+        );
         let can_resume = is_safe && self.resource.ranges != Ranges::Ignored;
         // The rest of a content is gone if the origin has another one for this client.
         let is_gone =
             content != Content::of(self.resource, self.history.version, &self.visit.client);
         let is_in_parts = exchanges.iter().any(|other| other.has_range);
-        let is_multipart = self.visit.client.wants == Wants::TwoRanges;
+        // No range names the rest of such a body.
+        let is_generated = self.visit.client.wants == Wants::TwoRanges || self.visit.status == 416;
         failures > MAX_FAILURES
-            || is_broken && (!can_resume || is_multipart)
+            || is_broken && (!can_resume || is_generated)
             || is_gone && (is_broken || is_in_parts)
     }
 }

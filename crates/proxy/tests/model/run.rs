@@ -50,7 +50,8 @@ impl Bench {
         let open = |name: &str, max_object: u64| {
             let cache = RawDiskCache::builder(folder.path().join(name)).size(CACHE_BYTES);
             let cache = cache.max_object(max_object).io(IoMode::Standard).pin_wait(Duration::ZERO);
-            runtime.block_on(cache.open()).expect("a cache")
+            // A small index, because checkpoints and the search for space walk all of it.
+            runtime.block_on(cache.average_object(8 << 10).open()).expect("a cache")
         };
         let (roomy, small) = (open("roomy", 8 << 20), open("small", SMALL_OBJECT_BYTES));
         let (full, failing) = (open("full", 8 << 20), open("failing", 8 << 20));

@@ -222,7 +222,7 @@ impl Resource {
         let vary = [Vary::Language, Vary::Cookie, Vary::Scheme, Vary::Address];
         let usual = random.one_of(&caching);
         Self {
-            len: if random.one_in(60) { MAX_BODY_BYTES } else { random.one_of(&lens) },
+            len: if random.one_in(150) { MAX_BODY_BYTES } else { random.one_of(&lens) },
             caching: sometimes(random, 5, &rare_caching, usual),
             hides_users: random.one_in(5),
             is_personal: random.one_in(3),

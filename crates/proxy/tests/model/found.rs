@@ -1,0 +1,44 @@
+//! Shrunk scenarios that have shown faults. They stay the same when the generator changes.
+use crate::scenario::{
+    Caching, Client, Fault, Framing, Ranges, Resource, Scenario, Step, Store, Then, Validator,
+    Wants,
+};
+
+pub(crate) fn scenarios() -> Vec<(&'static str, Scenario)> {
+    let chunked = Resource { framing: Framing::Chunked, ..Resource::PLAIN };
+    let capped = Resource { ranges: Ranges::Capped, ..Resource::PLAIN };
+    let private = Resource { caching: Caching::Private, ..chunked };
+    let start = |wants| Step::Start(Client { wants, ..Client::PLAIN });
+    let whole = start(Wants::Whole);
+    vec![
+        (
+            "the rest of a stored body without a length comes in short ranges",
+            scenario(
+                Resource { ranges: Ranges::Capped, ..chunked },
+                &[Fault::Cut(4)],
+                &[whole, whole],
+            ),
+        ),
+        (
+            "the rest of a private body without a length comes in short ranges",
+            scenario(Resource { ranges: Ranges::Capped, ..private }, &[Fault::Cut(4)], &[whole]),
+        ),
+        (
+            "a chunked range breaks off",
+            scenario(private, &[Fault::Cut(4)], &[start(Wants::Suffix(50))]),
+        ),
+        (
+            "servers with different tags take turns",
+            scenario(
+                Resource { validator: Validator::TagPerServer, ..capped },
+                &[],
+                &[start(Wants::From(0))],
+            ),
+        ),
+    ]
+}
+
+fn scenario(resource: Resource, faults: &[Fault], steps: &[Step]) -> Scenario {
+    let steps = steps.iter().map(|step| (*step, Then::Settle)).collect();
+    Scenario { resource, store: Store::Small, has_ttl: false, faults: faults.to_vec(), steps }
+}
