@@ -11,7 +11,7 @@ use http::HeaderName;
 use http::header::{ACCEPT_LANGUAGE, CONTENT_LANGUAGE, CONTENT_TYPE, HeaderMap, VARY};
 use straightway_buffer::LargeBufferPool;
 use straightway_cache::{
-    CacheError, Expect, Known, Object, ObjectWriter, Purge, RawDiskCache, StoreOptions,
+    CacheError, Known, Object, ObjectWriter, Purge, RawDiskCache, StoreOptions,
 };
 use straightway_caching::{Stored, Timestamp};
 
@@ -218,24 +218,24 @@ impl ResponseStore {
     async fn list(&self, key: &str, vary: &HeaderMap) -> Result<Arc<Variants>, CacheError> {
         let object = self.cache.open_expired(key).await?;
         let known = object.as_ref().and_then(describe);
-        let (variants, expect) =
-            if let (Some(Described::Variants(known)), Some(object)) = (known, &object) {
-                if known.sets.first() == Some(vary)
-                    || vary.is_empty() && known.sets.last() == Some(vary)
-                {
-                    return Ok(known);
-                }
-                let others = known.sets.iter().filter(|set| *set != vary).cloned();
-                let mut sets: Vec<_> =
-                    [vary.clone()].into_iter().chain(others).take(MAX_SETS).collect();
-                // The one without names is tried last.
-                sets.sort_by_key(HeaderMap::is_empty);
-                (Variants { number: known.number, sets }, Expect::Version(object.version()))
-            } else {
-                (Variants { number: random()?, sets: vec![vary.clone()] }, Expect::Any)
-            };
-        let mut writer =
-            self.cache.writer(key, Some(0), StoreOptions { expect, ..hidden() }).await?;
+        if let (Some(Described::Variants(known)), Some(object)) = (known, &object) {
+            if known.sets.first() == Some(vary)
+                || vary.is_empty() && known.sets.last() == Some(vary)
+            {
+                return Ok(known);
+            }
+            let others = known.sets.iter().filter(|set| *set != vary).cloned();
+            let mut sets: Vec<_> =
+                [vary.clone()].into_iter().chain(others).take(MAX_SETS).collect();
+            // The one without names is tried last.
+            sets.sort_by_key(HeaderMap::is_empty);
+            let variants = Variants { number: known.number, sets };
+            // This fails if a purge has removed the list. A writer cannot check that, because a hidden object counts as absent.
+            self.cache.renew(object, variants.to_bytes(), hidden().ttl).await?;
+            return Ok(Arc::new(variants));
+        }
+        let variants = Variants { number: random()?, sets: vec![vary.clone()] };
+        let mut writer = self.cache.writer(key, Some(0), hidden()).await?;
         writer.set_attributes(variants.to_bytes())?;
         writer.keep_when_expired();
         writer.finish(None).await?;
