@@ -2,9 +2,9 @@
 use std::pin::pin;
 use std::sync::Arc;
 
-use http::header::{HOST, TRANSFER_ENCODING, UPGRADE};
+use http::header::{CONTENT_LENGTH, HOST, TRANSFER_ENCODING, UPGRADE};
 use http::uri::PathAndQuery;
-use http::{HeaderValue, Request, Response, StatusCode, request};
+use http::{HeaderValue, Method, Request, Response, StatusCode, request};
 use http_body::Body as _;
 use hyper::body::Incoming;
 
@@ -37,7 +37,15 @@ pub(super) struct Failure {
 
 impl Outgoing {
     pub(super) fn new(request: Request<RequestBody>) -> Self {
-        let (head, body) = request.into_parts();
+        let (mut head, body) = request.into_parts();
+        // Without this field, hyper leaves out a body of unknown length for these methods.
+        if matches!(head.method, Method::GET | Method::HEAD)
+            && !body.is_end_stream()
+            && body.size_hint().exact().is_none()
+            && !head.headers.contains_key(CONTENT_LENGTH)
+        {
+            head.headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
+        }
         let body = Upload::new(body);
         let is_repeatable = head.method.is_safe() && body.pace().is_none();
         Self { head, body: Some(body), is_repeatable }
