@@ -5,6 +5,7 @@
 mod application;
 mod client_addresses;
 mod clients;
+mod delivery;
 mod failures;
 mod herd;
 mod hits;
@@ -17,8 +18,11 @@ mod parts;
 #[path = "../process/mod.rs"]
 mod process;
 mod purges;
+mod ranges;
+mod real_origins;
 mod requests;
 mod rules;
+mod sharing;
 #[path = "../support/mod.rs"]
 mod support;
 mod tokens;
