@@ -243,7 +243,9 @@ impl Miss {
             FetchState::Stored(response, status) => (response, status),
             FetchState::Waiting | FetchState::Retry => return None,
             FetchState::Unshared => {
-                self.is_alone = true;
+                // The leader's credentials may have been the reason, so clients without any try once more together.
+                self.is_alone =
+                    self.request.head().has_credentials() || !flight.cause.head().has_credentials();
                 return None;
             }
             FetchState::Failed(how, error) => {

@@ -265,3 +265,20 @@ fn responses_are_still_stored_after_the_origin_has_changed_its_vary() {
     assert_eq!(node.request("PURGE", "/a", &[]).status, 200);
     assert_eq!(text(&node.get("/a", &["x-a: 1"])), "4");
 }
+
+#[test]
+fn clients_without_credentials_share_a_request_after_waiting_for_a_personal_response() {
+    let origin = Origin::start();
+    let (personal, hold) = Reply::ok("ann").with(FRESH).held();
+    origin.answers("/a", [personal, Reply::ok("guest").with(FRESH)]);
+    let node = Front::start(&origin);
+    let ann = Pending::send(&node, "/a", &["authorization: ann"]);
+    origin.wait_for("/a", |asked| !asked.is_empty());
+    let guests = [(); 10].map(|()| Pending::send(&node, "/a", &[]));
+    hold.release();
+    assert_eq!(text(&ann.answer()), "ann");
+    for guest in guests {
+        assert_eq!(text(&guest.answer()), "guest");
+    }
+    assert_eq!(origin.lines().len(), 2);
+}
