@@ -9,8 +9,8 @@ use straightway_proxy::{ClientInfo, Proxy, ProxyError, ProxyRequest, ProxyRespon
 use tokio::sync::watch;
 
 use crate::content::Content;
-use crate::history::{NEVER, Recorder, State, Visit};
-use crate::scenario::{Client, Condition, Pace, Resource, Wants};
+use crate::history::{History, NEVER, Recorder, State, Visit};
+use crate::scenario::{Client, Condition, Pace, Resource, Vary, Wants};
 
 pub(crate) const HOST: &str = "model.example";
 
@@ -29,9 +29,10 @@ pub(crate) struct Node {
 impl Node {
     /// Records a new client and returns its number.
     pub(crate) fn admit(&self, client: Client) -> usize {
-        let visits = &mut self.recorder.history.lock().visits;
+        let History { visits, version, .. } = &mut *self.recorder.history.lock();
         visits.push(Visit {
             client,
+            version: *version,
             status: 0,
             headers: HeaderMap::new(),
             body: Vec::new(),
@@ -65,10 +66,10 @@ impl Node {
         client: Client,
     ) -> Result<ProxyResponse, ProxyError> {
         let method = if client.wants == Wants::Head { Method::HEAD } else { Method::GET };
-        let mut info = ClientInfo::default();
-        info.address = Some(IpAddr::from([192, 0, 2, if client.is_abroad { 1 } else { 2 }]));
+        let address = Some(IpAddr::from([192, 0, 2, if client.is_abroad { 1 } else { 2 }]));
         // The proxy may keep the schemes apart, so they differ only where the scenario is about them.
-        info.is_https = client.is_abroad && self.resource.vary == crate::scenario::Vary::Scheme;
+        let is_https = client.is_abroad && self.resource.vary == Vary::Scheme;
+        let info = ClientInfo { address, is_https, ..ClientInfo::default() };
         let headers = headers(&self.resource, number, &client);
         let request = ProxyRequest::new(self.route.clone(), HOST, method, uri, headers, info);
         self.proxy.get(&Arc::new(request), Extensions::new).await

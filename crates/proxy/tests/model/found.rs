@@ -10,7 +10,17 @@ pub(crate) fn scenarios() -> Vec<(&'static str, Scenario)> {
     let private = Resource { caching: Caching::Private, ..chunked };
     let start = |wants| Step::Start(Client { wants, ..Client::PLAIN });
     let whole = start(Wants::Whole);
+    let sliced = Resource { len: 12_000, ..Resource::PLAIN };
+    let first_slice = start(Wants::Range(0, 9));
     vec![
+        (
+            "the file has changed since its first slice was stored",
+            scenario(sliced, &[], &[first_slice, Step::Change, whole]),
+        ),
+        (
+            "the same, and the second of two ranges needs another slice",
+            scenario(sliced, &[], &[first_slice, Step::Change, start(Wants::TwoRanges)]),
+        ),
         (
             "the rest of a stored body without a length comes in short ranges",
             scenario(

@@ -54,6 +54,7 @@ pub(crate) struct Exchange {
     pub(crate) request: String,
     pub(crate) has_range: bool,
     pub(crate) status: u16,
+    pub(crate) body_bytes: usize,
     pub(crate) caching: Caching,
     pub(crate) content: Content,
     pub(crate) fault: Fault,
@@ -65,6 +66,8 @@ pub(crate) struct Exchange {
 #[derive(Debug)]
 pub(crate) struct Visit {
     pub(crate) client: Client,
+    /// The origin's version when the client began.
+    pub(crate) version: usize,
     /// 0 without a response.
     pub(crate) status: u16,
     pub(crate) headers: HeaderMap,

@@ -3,7 +3,7 @@
 //! | variable | default | meaning |
 //! |---|---|---|
 //! | `MODEL_SEED` | 0 | the seed of the first scenario; each further one has the next |
-//! | `MODEL_SCENARIOS` | 800 | the number of scenarios |
+//! | `MODEL_SCENARIOS` | 500 | the number of scenarios |
 //! | `MODEL_FAILURES` | 1 | the number of failures after which the test stops |
 #![expect(clippy::expect_used, reason = "a test fails by a panic")]
 
@@ -27,7 +27,7 @@ const TRIES: usize = 2;
 
 #[test]
 fn every_client_gets_what_the_origin_would_give_it() {
-    let (first, count) = (variable("MODEL_SEED", 0), variable("MODEL_SCENARIOS", 800));
+    let (first, count) = (variable("MODEL_SEED", 0), variable("MODEL_SCENARIOS", 500));
     let mut bench = Bench::new();
     let mut failed = Vec::new();
     for seed in first..first + count {

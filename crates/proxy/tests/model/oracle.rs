@@ -6,7 +6,8 @@ use crate::clients::{condition, range};
 use crate::content::{Content, satisfiable};
 use crate::history::{Exchange, History, State, Tick, Visit};
 use crate::scenario::{
-    Caching, Condition, Fault, Ranges, Resource, Scenario, Scope, Store, User, Validator, Wants,
+    Caching, Condition, Fault, Framing, Ranges, Resource, SMALL_OBJECT_BYTES, Scenario, Scope,
+    Store, User, Validator, Wants,
 };
 
 /// Failures of the origin that one download must survive.
@@ -296,11 +297,18 @@ impl Case<'_> {
         let is_gone =
             content != Content::of(self.resource, self.history.version, &self.visit.client);
         let is_in_parts = exchanges.iter().any(|other| other.has_range);
+        // Before the head is sent, the proxy can still find out that the origin has a newer version.
+        let is_recent = self.visit.version < self.history.version
+            || exchanges.iter().any(|other| {
+                other.content == content
+                    && other.ended > self.visit.began
+                    && other.began < self.visit.began
+            });
         // No range names the rest of such a body.
         let is_generated = self.visit.client.wants == Wants::TwoRanges || self.visit.status == 416;
         failures > MAX_FAILURES
             || is_broken && (!can_resume || is_generated)
-            || is_gone && (is_broken || is_in_parts)
+            || is_gone && (is_broken || is_in_parts && is_recent)
     }
 }
 
@@ -345,23 +353,43 @@ fn asked_once(scenario: &Scenario, history: &History) -> Verdict {
         };
         is_fresh && exchange.is_answer() && !exchange.is_broken()
     };
-    let is_plain = |visit: &Visit| {
-        visit.client.wants == Wants::Whole
-            && visit.client.condition == Condition::None
-            && visit.state == State::Complete
-    };
-    let applies = scenario.store == Store::Roomy
+    let is_plain =
+        |visit: &Visit| visit.client.condition == Condition::None && visit.state == State::Complete;
+    let has_room = scenario.store == Store::Roomy
+        || scenario.store == Store::Small
+            && (scenario.resource.len + history.version) as u64 <= SMALL_OBJECT_BYTES;
+    let applies = has_room
         && history.elapsed < Duration::from_millis(500)
         && history.exchanges.iter().all(is_shareable)
         && history.visits.iter().all(is_plain);
-    let count = |variant| {
-        history.exchanges.iter().filter(|exchange| exchange.content.variant == variant).count()
-    };
+    if !applies {
+        return Ok(());
+    }
+    let Resource { len, validator, ranges, framing, is_personal, .. } = scenario.resource;
+    let is_whole = history.visits.iter().all(|visit| visit.client.wants == Wants::Whole);
+    let has_slices = (validator, ranges, framing)
+        == (Validator::Strong, Ranges::Honoured, Framing::Length)
+        && !is_personal
+        && history.version == 0;
     // A purge can cost the response that is under way, and one that begins while the purge runs.
     let most = 1 + 2 * history.purges.len();
-    let is_once = history.exchanges.iter().all(|exchange| count(exchange.content.variant) <= most);
-    require(
-        !applies || is_once,
-        "the origin is asked again for a response that it let the proxy share",
-    )
+    // The place of a suffix is not known before its response, and `HEAD` has no body to share.
+    let is_apart = |exchange: &Exchange| {
+        let wants = exchange.client.map(|number| history.visits[number].client.wants);
+        matches!(wants, Some(Wants::Suffix(_) | Wants::Head))
+    };
+    history.exchanges.iter().try_for_each(|one| {
+        let all =
+            history.exchanges.iter().filter(|other| other.content.variant == one.content.variant);
+        let bytes: usize =
+            all.clone().filter(|other| !is_apart(other)).map(|other| other.body_bytes).sum();
+        require(
+            !is_whole || all.count() <= most,
+            "the origin is asked again for a response that it let the proxy share",
+        )?;
+        require(
+            !has_slices || !history.purges.is_empty() || bytes <= 2 * len,
+            "ranges cost the origin the file more than twice",
+        )
+    })
 }

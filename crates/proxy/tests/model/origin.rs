@@ -90,6 +90,7 @@ impl Origin {
             request: format!("{} {shown:?}", &request.line[..4]),
             has_range: request.field("range").is_some(),
             status: response.status,
+            body_bytes: response.body.len(),
             caching,
             content,
             fault: response.fault,

@@ -187,7 +187,7 @@ impl Driver {
     }
 
     fn start_purge(&self, scope: Scope) {
-        let key = self.node.route.target(HOST, &self.node.uri).key.to_string();
+        let key = self.node.route.target(HOST, &self.node.uri).key;
         let what = match scope {
             Scope::Key => Purge::Key(key),
             Scope::Prefix => Purge::Prefix(key.trim_end_matches("file").to_owned()),
@@ -241,7 +241,9 @@ impl Driver {
             let before = self.recorder.now();
             self.quiet().await;
             // The committer works in order, so it has done the earlier stores when it answers this one.
-            drop(self.node.cache.store("barrier", Bytes::new()).await);
+            if self.origin.scenario.store != Store::Full {
+                drop(self.node.cache.store("barrier", Bytes::new()).await);
+            }
             self.quiet().await;
             if self.recorder.now() == before {
                 return;

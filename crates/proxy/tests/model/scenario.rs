@@ -300,11 +300,17 @@ impl Validator {
 impl Scenario {
     pub(crate) fn generate(seed: u64) -> Self {
         let random = &mut Random::new(seed);
-        let resource = Resource::generate(random);
+        let mut resource = Resource::generate(random);
+        // Bodies lie in several slices only if much comes together, which chance alone seldom brings about.
+        let is_sliced = random.one_in(5);
+        if is_sliced {
+            resource.len = random.one_of(&[8193, 12_000, 16_000]);
+            resource.caching = sometimes(random, 2, &[Caching::Public], resource.caching);
+        }
         // Each scenario leaves some features out, because features hide each other's faults.
         let mix = Mix {
             has_users: random.one_in(2),
-            has_ranges: random.one_in(2),
+            has_ranges: is_sliced || random.one_in(2),
             has_conditions: random.one_in(3),
         };
         let (has_faults, has_events) = (random.one_in(3), random.one_in(2));
@@ -312,6 +318,7 @@ impl Scenario {
             [Store::Small, Store::Small, Store::LimitedByRoute, Store::Full, Store::Failing];
         let store = sometimes(random, 2, &troubles, Store::Roomy);
         let store = sometimes(random, 300, &[Store::NoMemory], store);
+        let store = if is_sliced { Store::Small } else { store };
         let faults = (0..below(random, 5)).map(|_| fault(random, has_faults)).collect();
         let steps = (0..2 + below(random, MAX_STEPS - 1)).map(|index| {
             let start = Step::Start(Client::generate(random, resource.len, mix));
