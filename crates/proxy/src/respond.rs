@@ -128,7 +128,8 @@ impl Responder<'_> {
         for range in ranges {
             let before = framing.before(&range);
             total += before.len() as u64 + range.end - range.start;
-            let reader = if parts.is_empty() || self.request.directives().only_if_cached {
+            // Until the origin has been asked, a missing slice of any part may turn out to be of another version.
+            let reader = if parts.is_empty() || self.result.served.is_from_cache() {
                 self.open(range).await?
             } else {
                 self.reader(self.grant.body().clone(), range)

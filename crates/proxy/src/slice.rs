@@ -4,6 +4,7 @@
 //! all of them belong to one version.
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use http::header::{ACCEPT_RANGES, SET_COOKIE};
 use http::{HeaderValue, StatusCode};
@@ -24,6 +25,8 @@ use crate::store::stored_response::StoredResponse;
 const TRIES: usize = 3;
 /// Slices that are looked for before a response begins, to tell whether it is a hit. With all of them here, the others hardly ever miss.
 const MAX_LOOKED_FOR: usize = 128;
+/// How long stored slices wait for the origin to confirm their version.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An open slice.
 pub(crate) enum Slice {
@@ -66,17 +69,38 @@ pub(crate) async fn open_at(
     Some((slice, wanted.bytes.start, source))
 }
 
-/// Whether the cache has the slices of a range.
-pub(crate) async fn are_stored(proxy: &Proxy, entry: &StoredResponse, range: &Range<u64>) -> bool {
+/// The first offset in a range whose slice the cache does not have.
+pub(crate) async fn first_missing(
+    proxy: &Proxy,
+    entry: &StoredResponse,
+    range: &Range<u64>,
+) -> Option<u64> {
     let mut at = range.start;
     for _ in 0..MAX_LOOKED_FOR {
-        let Some((key, bytes)) = entry.slice_at(at).filter(|_| at < range.end) else { break };
+        let (key, bytes) = entry.slice_at(at).filter(|_| at < range.end)?;
         if stored(proxy, &key, &bytes).await.is_none() {
-            return false;
+            return Some(at);
         }
         at = bytes.end;
     }
-    true
+    None
+}
+
+/// Has the missing slice at `offset` fetched, to learn whether the origin still has this version. Once a client has got the stored
+/// slices, another version could only cut its download. `None`: the response cannot be completed.
+pub(crate) async fn confirm(
+    proxy: &Arc<Proxy>,
+    request: &Arc<ProxyRequest>,
+    entry: &StoredResponse,
+    offset: u64,
+) -> Option<SliceSource> {
+    let wanted = Wanted::at(proxy, request, entry, offset).filter(Wanted::may_ask)?;
+    if let Ok(Some((_, source))) = timeout(CONFIRM_TIMEOUT, wanted.open()).await {
+        return Some(source);
+    }
+    // Another version removes the stored one. While the origin is only unavailable, the stored slices are still of use.
+    let found = proxy.store.find(request).await.ok()?.entry?;
+    (found.slices == entry.slices).then(|| SliceSource::Origin(Vec::new()))
 }
 
 /// Stores the response that brought the head of `entry` as a slice, if it begins with one. Otherwise gives the response back.
@@ -193,10 +217,14 @@ impl Wanted {
         ))
     }
 
+    fn may_ask(&self) -> bool {
+        !self.request.is_signed && !self.request.directives().no_store
+    }
+
     /// The origin's response, if it begins with the slice and may be stored for all clients.
     async fn ask(&self) -> Option<(OwnedSemaphorePermit, OriginResponse)> {
         let (proxy, request) = (&self.proxy, &self.request);
-        if request.is_signed || request.directives().no_store {
+        if !self.may_ask() {
             return None;
         }
         // Before the origin is asked, because its response would be useless without it.

@@ -192,13 +192,20 @@ impl Reader {
         else {
             return Some(SliceSource::Cache);
         };
-        let is_complete = slice::are_stored(&self.proxy, entry, &self.rest).await;
-        if !is_complete && self.request.directives().only_if_cached {
-            return None;
-        }
-        Some(match self.open().await? {
-            SliceSource::Cache if !is_complete => SliceSource::Origin(Vec::new()),
-            source => source,
+        let missing = slice::first_missing(&self.proxy, entry, &self.rest).await;
+        let later = match missing {
+            Some(_) if self.request.directives().only_if_cached => return None,
+            Some(at) if at > self.rest.start => {
+                Some(Box::pin(slice::confirm(&self.proxy, &self.request, entry, at)).await?)
+            }
+            _ => None,
+        };
+        Some(match (self.open().await?, later) {
+            (SliceSource::Cache, Some(later @ (SliceSource::Joined | SliceSource::Origin(_)))) => {
+                later
+            }
+            (SliceSource::Cache, _) if missing.is_some() => SliceSource::Origin(Vec::new()),
+            (source, _) => source,
         })
     }
 
