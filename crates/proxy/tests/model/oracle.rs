@@ -12,6 +12,8 @@ use crate::scenario::{
 
 /// Failures of the origin that one download must survive.
 const MAX_FAILURES: usize = 2;
+/// Requests after which a download may give up on servers with other tags.
+const UNLUCKY_REQUESTS: usize = 6;
 
 /// A broken promise.
 #[derive(Debug)]
@@ -51,7 +53,8 @@ impl Case<'_> {
         match self.visit.status {
             0 if self.visit.state == State::Left => Ok(()),
             0 => require(
-                self.own().any(|own| !own.is_answer() || own.is_broken()),
+                self.own().any(|own| !own.is_answer() || own.is_broken())
+                    || self.failures() > MAX_FAILURES,
                 "no response, although the origin did not fail this client",
             ),
             200 | 206 | 304 | 416 => {
@@ -59,7 +62,12 @@ impl Case<'_> {
                 self.fields()?;
                 self.cookies()?;
                 self.status(content)?;
-                self.body(content)
+                // A body that starts anew is that of the new request, and no validator says otherwise.
+                let is_unnamed =
+                    matches!(self.resource.validator, Validator::None | Validator::Weak);
+                let is_anew =
+                    || self.own().any(|own| own.is_answer() && self.body(own.content).is_ok());
+                self.body(content).or_else(|rule| require(is_unnamed && is_anew(), rule))
             }
             status => require(
                 self.own().any(|own| own.fault == Fault::Refuse(status)),
@@ -282,11 +290,17 @@ impl Case<'_> {
         require(!is_whole || body.len() == expected.len(), "a short body that ends as if complete")
     }
 
+    fn failures(&self) -> usize {
+        self.history
+            .exchanges
+            .iter()
+            .filter(|other| other.is_broken() || !other.is_answer())
+            .count()
+    }
+
     /// Whether the origin could not have completed the response.
     fn may_be_cut(&self, content: Content) -> bool {
         let exchanges = &self.history.exchanges;
-        let failures =
-            exchanges.iter().filter(|other| other.is_broken() || !other.is_answer()).count();
         let is_broken = exchanges.iter().any(Exchange::is_broken);
         let is_safe = !matches!(
             self.resource.validator,
@@ -299,14 +313,15 @@ impl Case<'_> {
         let is_in_parts = exchanges.iter().any(|other| other.has_range);
         // Before the head is sent, the proxy can still find out that the origin has a newer version.
         let is_recent = self.visit.version < self.history.version
-            || exchanges.iter().any(|other| {
-                other.content == content
-                    && other.ended > self.visit.began
-                    && other.began < self.visit.began
-            });
+            || exchanges.iter().any(|other| !self.is_own(other) && other.ended > self.visit.began);
+        // Other clients can take all turns of the server that has the right tag.
+        let is_unlucky = self.resource.validator == Validator::TagPerServer
+            && self.history.visits.len() > 1
+            && self.own().count() >= UNLUCKY_REQUESTS;
         // No range names the rest of such a body.
         let is_generated = self.visit.client.wants == Wants::TwoRanges || self.visit.status == 416;
-        failures > MAX_FAILURES
+        self.failures() > MAX_FAILURES
+            || is_unlucky
             || is_broken && (!can_resume || is_generated)
             || is_gone && (is_broken || is_in_parts && is_recent)
     }
