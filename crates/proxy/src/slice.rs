@@ -4,6 +4,7 @@
 //! all of them belong to one version.
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use http::header::{ACCEPT_RANGES, SET_COOKIE};
@@ -50,6 +51,8 @@ struct Wanted {
     entry: StoredResponse,
     key: String,
     bytes: Range<u64>,
+    /// Whether the origin has sent this client bytes for it, usable or not.
+    was_sent: AtomicBool,
 }
 
 /// Opens the slice in which a range begins, and has the next one fetched if the range reaches it. Also returns the slice's offset.
@@ -97,6 +100,10 @@ pub(crate) async fn confirm(
     let wanted = Wanted::at(proxy, request, entry, offset).filter(Wanted::may_ask)?;
     if let Ok(Some((_, source))) = timeout(CONFIRM_TIMEOUT, wanted.open()).await {
         return Some(source);
+    }
+    // The response could not be stored, so the client needs one of its own, with its cookies.
+    if wanted.was_sent.load(Ordering::Relaxed) {
+        return None;
     }
     // Another version removes the stored one. While the origin is only unavailable, the stored slices are still of use.
     let found = proxy.store.find(request).await.ok()?.entry?;
@@ -163,6 +170,7 @@ impl Wanted {
             entry: entry.clone(),
             key,
             bytes,
+            was_sent: AtomicBool::new(false),
         })
     }
 
@@ -232,6 +240,7 @@ impl Wanted {
         let fallback = self.fallback();
         let response = fallback.ask_for(&self.bytes, Via::Owner).await.ok()?;
         let (status, bytes) = (response.head.status, fallback.bytes_in(&response));
+        self.was_sent.store(status.is_success(), Ordering::Relaxed);
         if status == StatusCode::PARTIAL_CONTENT
             && bytes.as_ref().is_some_and(|bytes| bytes.start == self.bytes.start)
         {
