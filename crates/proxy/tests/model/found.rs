@@ -1,7 +1,7 @@
 //! Shrunk scenarios that have shown faults. They stay the same when the generator changes.
 use crate::scenario::{
-    Caching, Client, Fault, Framing, Ranges, Resource, Scenario, Step, Store, Then, Validator,
-    Wants,
+    Caching, Client, Fault, Framing, Ranges, Resource, Scenario, Step, Store, Then, User,
+    Validator, Wants,
 };
 
 pub(crate) fn scenarios() -> Vec<(&'static str, Scenario)> {
@@ -12,7 +12,13 @@ pub(crate) fn scenarios() -> Vec<(&'static str, Scenario)> {
     let whole = start(Wants::Whole);
     let sliced = Resource { len: 12_000, ..Resource::PLAIN };
     let first_slice = start(Wants::Range(0, 9));
+    let hiding = Resource { hides_users: true, sets_cookie: true, ..sliced };
+    let signed_in = Step::Start(Client { user: User::CookieA, ..Client::PLAIN });
     vec![
+        (
+            "a missing slice is private and sets a cookie",
+            scenario(hiding, &[], &[first_slice, signed_in]),
+        ),
         (
             "the file has changed since its first slice was stored",
             scenario(sliced, &[], &[first_slice, Step::Change, whole]),
