@@ -201,9 +201,8 @@ impl Reader {
             _ => None,
         };
         Some(match (self.open().await?, later) {
-            (SliceSource::Cache, Some(later @ (SliceSource::Joined | SliceSource::Origin(_)))) => {
-                later
-            }
+            (SliceSource::Cache | SliceSource::Joined, Some(own @ SliceSource::Origin(_))) => own,
+            (SliceSource::Cache, Some(SliceSource::Joined)) => SliceSource::Joined,
             (SliceSource::Cache, _) if missing.is_some() => SliceSource::Origin(Vec::new()),
             (source, _) => source,
         })
