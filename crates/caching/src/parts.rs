@@ -88,6 +88,13 @@ pub(crate) fn strong_tag(headers: &HeaderMap) -> Option<EntityTag<'_>> {
 }
 
 impl Stored {
+    /// Whether equal validators prove equal bytes, so that parts of the body can be combined: the `ETag` is strong, or it is not
+    /// marked weak and `Last-Modified` is a strong validator (RFC 9110 §8.8.2.2).
+    pub fn has_safe_validator(&self) -> bool {
+        let is_weak = self.etag().is_some_and(|tag| tag.as_bytes().starts_with(b"W/"));
+        strong_tag(&self.headers).is_some() || self.has_strong_date && !is_weak
+    }
+
     /// The bytes with which a 206 completes this response, of which only parts are stored. `None`: it is a part of another
     /// version, or cannot be compared, and must not be combined with it (RFC 9111 §3.4).
     pub fn combines_with(&self, response: &ResponseHead<'_>) -> Option<ContentRange> {

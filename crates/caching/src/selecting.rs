@@ -70,3 +70,9 @@ pub(crate) fn is_equal(
         _ => false,
     }
 }
+
+/// Whether the origin is told that the client uses HTTPS. `None`: it is told no scheme.
+pub(crate) fn is_https(request: &HeaderMap) -> Option<bool> {
+    const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+    request.get(X_FORWARDED_PROTO).map(|scheme: &HeaderValue| scheme == "https")
+}

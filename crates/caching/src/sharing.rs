@@ -1,6 +1,6 @@
 //! Whether a response that was fetched for one request may answer another one.
+use http::HeaderName;
 use http::header::COOKIE;
-use http::{HeaderMap, HeaderName, HeaderValue};
 
 use crate::{Policy, RequestHead, Stored, Timestamp};
 
@@ -97,12 +97,6 @@ impl RequestHead<'_> {
 fn is_credential(name: &HeaderName) -> bool {
     name == COOKIE
         || ["auth", "token", "key", "secret"].iter().any(|part| name.as_str().contains(part))
-}
-
-/// Whether the origin is told that the client uses HTTPS. `None`: it is told no scheme.
-pub(crate) fn is_https(request: &HeaderMap) -> Option<bool> {
-    const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
-    request.get(X_FORWARDED_PROTO).map(|scheme: &HeaderValue| scheme == "https")
 }
 
 #[cfg(test)]

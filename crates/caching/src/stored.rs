@@ -4,9 +4,8 @@ use http::{HeaderValue, StatusCode};
 
 use crate::directives::ResponseDirectives;
 use crate::freshness::date_of;
-use crate::parts::strong_tag;
+use crate::selecting::is_https;
 use crate::selecting::{Selecting, selecting};
-use crate::sharing::is_https;
 use crate::{Freshness, Policy, RequestHead, Times, Timestamp};
 
 /// The head of a stored response: everything that decisions need. The caller keeps the body.
@@ -94,13 +93,6 @@ impl Stored {
             is_https: is_https(request.sent()),
             ..self
         }
-    }
-
-    /// Whether equal validators prove equal bytes, so that parts of the body can be combined: the `ETag` is strong, or it is not
-    /// marked weak and `Last-Modified` is a strong validator (RFC 9110 §8.8.2.2).
-    pub fn has_safe_validator(&self) -> bool {
-        let is_weak = self.etag().is_some_and(|tag| tag.as_bytes().starts_with(b"W/"));
-        strong_tag(&self.headers).is_some() || self.has_strong_date && !is_weak
     }
 
     /// The status code. A part of a representation is stored with the status 200 of the whole (RFC 9111 §3.3).

@@ -4,8 +4,8 @@ use std::cmp::Ordering;
 use http::HeaderValue;
 use http::header::{ACCEPT_ENCODING, ACCEPT_LANGUAGE, CONTENT_LANGUAGE, HeaderMap};
 
-use crate::selecting::{Selecting, are_named, is_equal, selecting};
-use crate::sharing::is_https;
+use crate::selecting::{Selecting, are_named, is_equal, is_https, selecting};
+
 use crate::structured::members;
 use crate::{Policy, Stored, normal};
 

@@ -50,6 +50,7 @@ pub(crate) struct Fetch {
 }
 
 /// What follows from a response of the origin.
+#[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
 enum Step {
     /// Answer from a response that other clients may get as well. The reader keeps the first bytes of an arriving one.
     Respond(Grant, CacheResult, Option<straightway_arrival::Reader>),

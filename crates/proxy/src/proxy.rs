@@ -156,7 +156,7 @@ impl Proxy {
         let replaced = async {
             match self.members.as_ref().zip(owner) {
                 Some((members, owner)) => {
-                    Box::pin(members.owner_replaced(request.key(), owner)).await
+                    Box::pin(members.owner_replaced(request.key(), owner)).await;
                 }
                 None => std::future::pending().await,
             }

@@ -146,7 +146,7 @@ pub(crate) async fn take_over(
     if !(pays && has_ranges && is_open && body.head.has_safe_validator()) {
         return body.successor().cloned();
     }
-    body.supersede(proxy.store.store_head(request, &body.head, || body.is_outdated()))
+    body.supersede(Box::pin(proxy.store.store_head(request, &body.head, || body.is_outdated())))
         .await
         .cloned()
 }

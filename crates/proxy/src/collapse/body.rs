@@ -114,7 +114,7 @@ impl BodyWriter {
         match filled {
             Ok(()) => {}
             Err(Unfilled::Upstream(error)) => {
-                tracing::debug!(key, %error, "a response is incomplete")
+                tracing::debug!(key, %error, "a response is incomplete");
             }
             Err(Unfilled::Store(error)) => {
                 if matches!(error, NotStored::TooLong) {

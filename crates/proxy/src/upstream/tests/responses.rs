@@ -3,8 +3,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::VIA;
-use http::uri::Scheme;
-use http::{HeaderValue, Method, Request, Response};
+use http::{Method, Request, Response};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
