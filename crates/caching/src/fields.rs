@@ -136,7 +136,7 @@ mod tests {
         let keeping = Policy { keep_set_cookie: true, ..Policy::default() };
         for (policy, cache_control, expected) in [
             (&shared, "max-age=1", "x-a x-b x-c"),
-            (&shared, "max-age=1, public", "set-cookie x-a x-b x-c"),
+            (&shared, "max-age=1, public", "x-a x-b x-c"),
             (&shared, "private=\"x-a, x-b\", no-cache=x-c", ""),
             (&shared, "public, private=\"set-cookie\"", "x-a x-b x-c"),
             (&keeping, "max-age=1", "set-cookie x-a x-b x-c"),

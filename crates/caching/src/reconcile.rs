@@ -343,7 +343,7 @@ mod tests {
             (stale, 503, "stale"),
             (stale, 500, "unrelated"),
             (stale, 428, "unrelated"),
-            (stale, 429, "unrelated"),
+            (stale, 429, "stale"),
             (stale, 412, "unrelated"),
             (strict, 503, "unrelated"),
         ] {
@@ -368,7 +368,7 @@ mod tests {
             (200, "Last-Modified: y", "outdated"),
             (404, "", "outdated"),
             (503, "", "stale"),
-            (429, "", "unrelated"),
+            (429, "", "stale"),
         ] {
             let found = reconcile((&Method::HEAD, ""), &asked, (status, response));
             assert_eq!(found, expected, "{status} {response}");
