@@ -43,6 +43,8 @@ pub(crate) struct Continuation {
     pub(crate) body: OriginBody,
     /// The offset of its first byte. The bytes before the wanted one are to be skipped.
     pub(crate) start: u64,
+    /// Whether its bytes may be stored and given to other clients.
+    pub(crate) is_shareable: bool,
 }
 
 /// How the origin is asked, from the cheapest way to the surest.
@@ -121,7 +123,8 @@ impl Fallback {
                 let range = response.head.headers.get(CONTENT_RANGE);
                 let range = range.and_then(|range| ContentRange::parse(range.as_bytes()));
                 self.len = self.len.or(range.map(|range| range.complete_len()));
-                return Ok(Continuation { body: response.body, start: bytes.start });
+                let is_shareable = response.may_extend(&self.request, &self.head);
+                return Ok(Continuation { body: response.body, start: bytes.start, is_shareable });
             }
             has_other_servers |= self.differs_only_in_tag(&response);
         }
@@ -186,11 +189,21 @@ impl Fallback {
         };
         let is_equal = |name| own.get(&name) == new.get(&name);
         // The response to `If-Range` may leave out fields that the client has already (RFC 9110 §15.3.7).
-        let is_left_out = is_part && self.has_strong_tag() && !new.contains_key(CONTENT_ENCODING);
+        // Only the length then tells it from a range of another coding with the same tag.
+        let is_left_out = is_part
+            && self.has_strong_tag()
+            && self.len.is_some()
+            && !new.contains_key(CONTENT_ENCODING);
+        // Without a validator, equal first bytes say nothing about the length.
+        let is_as_long = match (self.len, len) {
+            (Some(own), Some(new)) => own == new,
+            (Some(_), None) => self.head.has_safe_validator(),
+            (None, _) => true,
+        };
         let is_same = is_equal(ETAG)
             && (self.has_strong_tag() || is_equal(LAST_MODIFIED))
             && (is_left_out || is_equal(CONTENT_ENCODING))
-            && self.len.zip(len).is_none_or(|(own, new)| own == new);
+            && is_as_long;
         is_same.then_some(bytes)
     }
 

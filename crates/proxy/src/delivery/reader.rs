@@ -250,7 +250,7 @@ impl Reader {
             (false, Some(_)) => self.start,
             (false, None) => return Err(OriginError::Replaced),
         };
-        let Continuation { body, start } =
+        let Continuation { body, start, .. } =
             fallback.resume(from..self.rest.end, self.rest.start, is_patient).await?;
         self.rest.end = self.rest.end.min(fallback.complete_len().unwrap_or(u64::MAX));
         let skipped = (from < self.rest.start).then(new_checksum);
