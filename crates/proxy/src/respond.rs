@@ -114,6 +114,12 @@ impl Responder<'_> {
         ranges: Vec<Range<u64>>,
         len: u64,
     ) -> Result<ProxyBody, Unusable> {
+        // Nothing could prove that a new response of the origin continues the earlier ranges.
+        if matches!(self.grant.body(), CachedBody::Arriving(_))
+            && !self.grant.head().has_safe_validator()
+        {
+            return Err(Unusable);
+        }
         let octets = HeaderValue::from_static("application/octet-stream");
         let boundary = format!("{:016x}", getrandom::u64().map_err(|_| Unusable)?);
         let framing = Multipart::new(

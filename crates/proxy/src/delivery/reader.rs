@@ -32,8 +32,6 @@ const COPY_BYTES: u64 = 64 * 1024;
 const MAPPED_BYTES: u64 = 256 * 1024;
 /// How long in all a reader lets slower ones hold back a body that is not stored.
 const PATIENCE: Duration = Duration::from_millis(250);
-/// The same for a body without a safe validator, which the slower ones have to fetch again from its start.
-const PATIENCE_WITHOUT_VALIDATOR: Duration = Duration::from_secs(5);
 
 /// Reads a range of one version of a response.
 pub(crate) struct Reader {
@@ -61,20 +59,19 @@ enum Source {
         base: u64,
         stays: bool,
     },
-    /// `held` is the time for which slower readers have held this one back. `stays`: it reads what was written of an unstored body.
+    /// `patience` is the time for which slower readers may still hold this one back. `stays`: it reads what was written of an unstored body.
     Shared {
         body: Arc<SharedBody>,
         reader: SharedReader,
         base: u64,
-        held: Duration,
+        patience: Duration,
         stays: bool,
     },
-    /// `at` is the offset of its next byte, and `skipped` the checksum of the bytes that the client has already.
+    /// `unread` are bytes that were read from `body` together with skipped ones. `owner` is the member that sends it.
     Origin {
         body: OriginBody,
-        at: u64,
+        unread: Bytes,
         owner: Option<u64>,
-        skipped: Option<Box<Digest>>,
     },
 }
 
@@ -152,7 +149,7 @@ impl Reader {
                 .has_safe_validator()
                 .then(|| Fallback::new(proxy, request, Arc::new(version), len));
         }
-        reader.source = Source::Origin { body, at: start, owner, skipped: None };
+        reader.source = Source::Origin { body, unread: Bytes::new(), owner };
         reader
     }
 
@@ -242,7 +239,7 @@ impl Reader {
         Ok(None)
     }
 
-    /// Goes on from the origin.
+    /// Goes on from the origin. The current source is kept until the origin has reached the same byte of the same version.
     async fn resume(&mut self, is_patient: bool) -> Result<(), OriginError> {
         let fallback = self.fallback.as_mut().ok_or(OriginError::Replaced)?;
         let from = match (fallback.head.has_safe_validator(), &self.checksum) {
@@ -250,12 +247,23 @@ impl Reader {
             (false, Some(_)) => self.start,
             (false, None) => return Err(OriginError::Replaced),
         };
-        let Continuation { body, start, .. } =
-            fallback.resume(from..self.rest.end, self.rest.start, is_patient).await?;
+        let (body, unread) = loop {
+            let Continuation { mut body, start, .. } =
+                fallback.resume(from..self.rest.end, self.rest.start, is_patient).await?;
+            // The fallback limits the attempts at one offset.
+            let Some((unread, skipped)) = skip(&mut body, start, from..self.rest.start).await
+            else {
+                continue;
+            };
+            if from < self.rest.start
+                && self.checksum.as_ref().is_none_or(|own| own.finalize() != skipped)
+            {
+                return Err(OriginError::Replaced);
+            }
+            break (body, unread);
+        };
         self.rest.end = self.rest.end.min(fallback.complete_len().unwrap_or(u64::MAX));
-        let skipped = (from < self.rest.start).then(new_checksum);
-        (self.source, self.cached) =
-            (Source::Origin { body, at: start, owner: None, skipped }, None);
+        (self.source, self.cached) = (Source::Origin { body, unread, owner: None }, None);
         Ok(())
     }
 
@@ -300,13 +308,19 @@ impl Reader {
                     Box::pin(read_object(object, wanted, self.request.client.takes_mapped)).await;
                 read.map_or(Step::Lost(None), Step::Bytes)
             }
-            Source::Shared { body, reader, base, held, stays } => {
-                let patience = if body.head.has_safe_validator() {
-                    PATIENCE
-                } else {
-                    PATIENCE_WITHOUT_VALIDATOR
+            Source::Shared { body, reader, base, patience, stays } => {
+                let Some(next) = read_shared(reader, patience).await else {
+                    if body.head.has_safe_validator() {
+                        reader.overtake();
+                        *patience = PATIENCE;
+                    } else {
+                        // The slower readers might never get these bytes again. So this one leaves if the origin repeats them, and
+                        // otherwise keeps their pace.
+                        *patience = Duration::MAX;
+                        drop(Box::pin(self.resume(false)).await);
+                    }
+                    return Step::Again;
                 };
-                let next = read_shared(reader, held, patience).await;
                 if let Next::Bytes(bytes) = next {
                     return Step::Bytes(bytes);
                 }
@@ -323,33 +337,20 @@ impl Reader {
                 }
                 Step::Again
             }
-            Source::Origin { body, at, owner, skipped } => {
-                let frame = async { body.frame().await.transpose() };
-                let mut bytes = match self.proxy.while_owner(&self.request, *owner, frame).await {
-                    // Trailers are not sent on.
-                    Ok(Some(frame)) => frame.into_data().unwrap_or_default(),
-                    Ok(None) if *at < self.rest.start => return Step::Lost(None),
-                    Ok(None) => return Step::End,
-                    Err(error) => return Step::Lost(Some(error)),
-                };
-                let within = |offset: u64| {
-                    usize::try_from(offset.saturating_sub(*at))
-                        .map_or(bytes.len(), |at| at.min(bytes.len()))
-                };
-                let (known, new, end) =
-                    (within(self.start), within(self.rest.start), within(self.rest.end));
-                *at += bytes.len() as u64;
-                if let Some(skipped) = skipped {
-                    skipped.update(&bytes[known..new]);
+            Source::Origin { body, unread, owner } => {
+                let mut bytes = std::mem::take(unread);
+                if bytes.is_empty() {
+                    let frame = async { body.frame().await.transpose() };
+                    bytes = match self.proxy.while_owner(&self.request, *owner, frame).await {
+                        // Trailers are not sent on.
+                        Ok(Some(frame)) => frame.into_data().unwrap_or_default(),
+                        Ok(None) => return Step::End,
+                        Err(error) => return Step::Lost(Some(error)),
+                    };
                 }
-                if let Some(skipped) = skipped.take_if(|_| *at >= self.rest.start)
-                    && self.checksum.as_ref().is_none_or(|own| own.finalize() != skipped.finalize())
-                {
-                    self.fallback = None;
-                    return Step::Lost(Some(OriginError::Replaced));
-                }
-                bytes.truncate(end);
-                bytes.advance(new);
+                bytes.truncate(
+                    usize::try_from(self.rest.end - self.rest.start).unwrap_or(usize::MAX),
+                );
                 if bytes.is_empty() { Step::Again } else { Step::Bytes(bytes) }
             }
         }
@@ -358,7 +359,7 @@ impl Reader {
 
 impl Source {
     fn shared(body: Arc<SharedBody>, reader: SharedReader, base: u64) -> Self {
-        Self::Shared { body, reader, base, held: Duration::ZERO, stays: false }
+        Self::Shared { body, reader, base, patience: PATIENCE, stays: false }
     }
 }
 
@@ -366,25 +367,36 @@ fn new_checksum() -> Box<Digest> {
     Box::new(Digest::new(CrcAlgorithm::Crc64Nvme))
 }
 
-/// The next step in a shared body. Overtakes the readers that have `held` this one back for longer than its `patience`.
-async fn read_shared(reader: &mut SharedReader, held: &mut Duration, patience: Duration) -> Next {
-    loop {
-        let unhindered = poll_fn(|cx| match reader.poll_next(cx) {
-            Poll::Pending if reader.is_held_back() => Poll::Ready(None),
-            next => next.map(Some),
-        });
-        if let Some(next) = unhindered.await {
-            return next;
-        }
-        let began = Instant::now();
-        let next = poll_fn(|cx| reader.poll_next(cx));
-        if let Ok(next) = Box::pin(timeout(patience.saturating_sub(*held), next)).await {
-            *held += began.elapsed();
-            return next;
-        }
-        reader.overtake();
-        *held = Duration::ZERO;
+/// Reads a body that begins at offset `at` up to the end of `known`. Returns the bytes that were read beyond it, and the checksum of
+/// `known`. `None`: the body ends before.
+async fn skip(body: &mut OriginBody, mut at: u64, known: Range<u64>) -> Option<(Bytes, u64)> {
+    let (mut checksum, mut bytes) = (new_checksum(), Bytes::new());
+    while at < known.end {
+        bytes = body.frame().await?.ok()?.into_data().unwrap_or_default();
+        let within = |offset: u64| {
+            usize::try_from(offset.saturating_sub(at)).map_or(bytes.len(), |at| at.min(bytes.len()))
+        };
+        let (start, end) = (within(known.start), within(known.end));
+        checksum.update(&bytes[start..end]);
+        bytes.advance(end);
+        at += end as u64;
     }
+    Some((bytes, checksum.finalize()))
+}
+
+/// The next step in a shared body. `None`: slower readers have used up this one's `patience`.
+async fn read_shared(reader: &mut SharedReader, patience: &mut Duration) -> Option<Next> {
+    let unhindered = poll_fn(|cx| match reader.poll_next(cx) {
+        Poll::Pending if reader.is_held_back() => Poll::Ready(None),
+        next => next.map(Some),
+    });
+    if let Some(next) = unhindered.await {
+        return Some(next);
+    }
+    let began = Instant::now();
+    let next = Box::pin(timeout(*patience, poll_fn(|cx| reader.poll_next(cx)))).await;
+    *patience = patience.saturating_sub(began.elapsed());
+    next.ok()
 }
 
 /// The first bytes of this range of an object.
