@@ -52,11 +52,31 @@ pub(crate) struct Fetch {
 /// What follows from a response of the origin.
 #[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
 enum Step {
-    /// Answer from a response that other clients may get as well. The reader keeps the first bytes of an arriving one.
-    Respond(Grant, CacheResult, Option<straightway_arrival::Reader>),
-    /// Give it to this client alone.
-    Pass(Box<OriginResponse>),
+    Done(Obtained),
     Repeat(Plan),
+}
+
+/// The response for the client.
+#[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
+enum Obtained {
+    /// One that other clients may get as well. The reader keeps the first bytes of an arriving one.
+    Cached(Grant, CacheResult, Option<straightway_arrival::Reader>),
+    /// One for this client alone.
+    Own(Box<OriginResponse>),
+}
+
+impl Step {
+    fn cached(
+        grant: Grant,
+        result: CacheResult,
+        first_bytes: Option<straightway_arrival::Reader>,
+    ) -> Self {
+        Self::Done(Obtained::Cached(grant, result, first_bytes))
+    }
+
+    fn own(response: OriginResponse) -> Self {
+        Self::Done(Obtained::Own(Box::new(response)))
+    }
 }
 
 impl Fetch {
@@ -89,12 +109,20 @@ impl Fetch {
         Self { guard: Some(guard), ..self }
     }
 
-    pub(crate) async fn run_in_background(self) {
-        drop(Self { is_for_client: false, ..self }.run().await);
+    /// Updates the cache, and answers no client.
+    pub(crate) async fn run_in_background(mut self) {
+        self.is_for_client = false;
+        drop(self.obtain().await);
     }
 
-    /// Asks the origin and answers the client. Each repeat has fewer changes, so there are at most three.
+    /// Asks the origin and answers the client.
     pub(crate) async fn run(mut self) -> Result<ProxyResponse, ProxyError> {
+        let obtained = self.obtain().await?;
+        self.finish(obtained).await
+    }
+
+    /// Asks the origin until its response is of use. Each repeat has fewer changes, so there are at most three.
+    async fn obtain(&mut self) -> Result<Obtained, ProxyError> {
         loop {
             let mut fields = self.request.forwarded();
             self.plan.apply(&mut fields, &self.request, self.stale.as_ref());
@@ -107,31 +135,31 @@ impl Fetch {
                 Ok(response) => self.examine(response).await,
                 Err(error) => self.failed(error)?,
             };
-            if let Some(answer) = self.finish(step).await {
-                return answer;
+            match step {
+                Step::Done(obtained) => return Ok(obtained),
+                Step::Repeat(plan) => self.plan = plan,
             }
         }
     }
 
-    /// Answers with a response that has come already, and stores it if that is allowed.
+    /// Answers with the response to a request that was sent unchanged, and stores it if that is allowed.
     pub(crate) async fn answer_with(
         mut self,
         response: OriginResponse,
-    ) -> Option<Result<ProxyResponse, ProxyError>> {
-        let step = self.store(response).await;
-        self.finish(step).await
+    ) -> Result<ProxyResponse, ProxyError> {
+        match self.store(response).await {
+            Step::Done(obtained) => self.finish(obtained).await,
+            // Only a changed request is repeated.
+            Step::Repeat(_) => Err(OriginError::Replaced.into()),
+        }
     }
 
-    /// Makes the client's response. `None`: the request is to be repeated.
-    async fn finish(&mut self, step: Step) -> Option<Result<ProxyResponse, ProxyError>> {
-        if let Step::Repeat(plan) = step {
-            self.plan = plan;
-            return None;
-        }
+    /// Makes the client's response.
+    async fn finish(&mut self, obtained: Obtained) -> Result<ProxyResponse, ProxyError> {
         // The followers know the result, and later clients must not wait for this one.
         self.guard = None;
-        let mut answer = match step {
-            Step::Respond(grant, result, _first_bytes) => {
+        let mut answer = match obtained {
+            Obtained::Cached(grant, result, _first_bytes) => {
                 match respond(&self.proxy, &self.request, &grant, result).await {
                     Ok(response) => Ok(response),
                     Err(_) => {
@@ -140,13 +168,12 @@ impl Fetch {
                     }
                 }
             }
-            Step::Pass(response) => {
+            Obtained::Own(response) => {
                 let served =
                     if self.request.method == Method::HEAD { Served::Miss } else { Served::Bypass };
                 let result = CacheResult { status: self.status(response.head.status), served };
                 Ok(ProxyResponse::passed(&self.proxy, &self.request, *response, result))
             }
-            Step::Repeat(_) => return None,
         };
         if let Ok(ProxyResponse { head, .. }) = &mut answer
             && !head.headers().contains_key(SET_COOKIE)
@@ -155,7 +182,7 @@ impl Fetch {
                 head.headers_mut().append(SET_COOKIE, cookie);
             }
         }
-        Some(answer)
+        answer
     }
 
     /// Decides what a response means for the stale one.
@@ -224,7 +251,7 @@ impl Fetch {
             self.publish(FetchState::Unshared);
         }
         let result = CacheResult { status, served: Served::Revalidated };
-        Step::Respond(Grant::caused(confirmed, response.head.headers), result, None)
+        Step::cached(Grant::caused(confirmed, response.head.headers), result, None)
     }
 
     /// Stores a new response, if that is allowed and possible.
@@ -262,10 +289,7 @@ impl Fetch {
         let response = match storable {
             // Without a length, the client's range cannot be cut from it.
             Ok(Storable::Whole(_))
-                if len.is_none()
-                    && status.is_success()
-                    && self.plan.changes_range(&request)
-                    && self.plan.slices() =>
+                if len.is_none() && status.is_success() && self.plan.changes_range(&request) =>
             {
                 response
             }
@@ -312,13 +336,9 @@ impl Fetch {
         let (shared, fields) = (writer.shared().clone(), response.head.headers.clone());
         let first_bytes = shared.reader(0, None);
         let status = self.status(response.head.status).stored();
-        let is_ignored = len.is_none() && self.plan.changes_range(&self.request);
-        writer.start(response, self.is_for_client && !is_ignored);
-        if is_ignored {
-            return Ok(Step::Repeat(Plan::AS_SENT));
-        }
+        writer.start(response, self.is_for_client);
         let result = CacheResult { status, served: Served::Miss };
-        Ok(Step::Respond(Grant::caused(shared.into(), fields), result, Some(first_bytes)))
+        Ok(Step::cached(Grant::caused(shared.into(), fields), result, Some(first_bytes)))
     }
 
     async fn begin_body(&mut self, head: Stored, len: Option<u64>) -> Option<BodyWriter> {
@@ -356,10 +376,8 @@ impl Fetch {
                 .await;
         self.publish(FetchState::Stored(entry.clone().into(), status));
         Ok(match unused {
-            Some(suffix) if self.plan.suits(&self.request, suffix.head.status) => {
-                Step::Pass(Box::new(suffix))
-            }
-            _ => Step::Respond(
+            Some(suffix) if self.plan.suits(&self.request, suffix.head.status) => Step::own(suffix),
+            _ => Step::cached(
                 Grant::caused(entry.into(), fields),
                 CacheResult { status, served: Served::Miss },
                 None,
@@ -424,7 +442,7 @@ impl Fetch {
         });
         self.guard = None;
         if self.plan == Plan::AS_SENT || self.plan.suits(&self.request, status) {
-            return Step::Pass(Box::new(response));
+            return Step::own(response);
         }
         if !is_outdated
             && self.plan.changes_range(&self.request)
@@ -457,7 +475,7 @@ impl Fetch {
         let grant = Grant::on_error(self.stale.as_ref()?, &self.request, how)?;
         self.publish(FetchState::Failed(how, error.cloned()));
         let result = CacheResult::origin_error(grant.head(), now());
-        Some(Step::Respond(grant, result, None))
+        Some(Step::cached(grant, result, None))
     }
 
     fn publish(&self, state: FetchState) {

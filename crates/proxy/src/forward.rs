@@ -77,7 +77,7 @@ impl Proxy {
             Forward::Method,
             self.in_flight.purges(),
         );
-        fetch.answer_with(response).await.unwrap_or(Err(ProxyError::NotStored))
+        fetch.answer_with(response).await
     }
 
     async fn invalidate_after(&self, request: &ProxyRequest, response: &OriginResponse) {
