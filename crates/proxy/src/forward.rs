@@ -43,9 +43,10 @@ impl Proxy {
     ) -> Result<ProxyResponse, ProxyError> {
         let mut outgoing = request.to_origin(request.method.clone(), request.forwarded(), body);
         *outgoing.extensions_mut() = extensions;
+        let purges = self.in_flight.purges();
         let mut response = self.send(&request, outgoing, Via::Origin).await?;
         response.head.extensions.insert(HadBody);
-        self.invalidate_after(&request, &response).await;
+        let purges = purges + self.invalidate_after(&request, &response).await;
         let is_read = matches!(request.method, Method::GET | Method::HEAD);
         if is_read || !request.route.settings.cache {
             return Ok(ProxyResponse::passed(
@@ -56,10 +57,11 @@ impl Proxy {
             ));
         }
         let head = (&response.head).into();
-        if request
-            .policy()
-            .store(&request.head(), &head, response.times.requested, response.times.received)
-            .is_err()
+        if !request.has_trusted_host()
+            || request
+                .policy()
+                .store(&request.head(), &head, response.times.requested, response.times.received)
+                .is_err()
         {
             return Ok(ProxyResponse::passed(
                 &self,
@@ -69,28 +71,24 @@ impl Proxy {
             ));
         }
         // The response to a POST can be the one to a later GET (RFC 9110 §9.3.3).
-        let fetch = Fetch::new(
-            &self,
-            &request,
-            Plan::AS_SENT,
-            None,
-            Forward::Method,
-            self.in_flight.purges(),
-        );
+        let fetch = Fetch::new(&self, &request, Plan::AS_SENT, None, Forward::Method, purges);
         fetch.answer_with(response).await
     }
 
-    async fn invalidate_after(&self, request: &ProxyRequest, response: &OriginResponse) {
+    /// Removes what a response invalidates. Returns by how much that has raised the number of purges on this node.
+    async fn invalidate_after(&self, request: &ProxyRequest, response: &OriginResponse) -> u64 {
         let uris = invalidated_uris(&request.head(), &(&response.head).into());
         let key_of = |uri: http::Uri| {
             if uri == request.uri { request.key().to_owned() } else { uri.to_string() }
         };
         let keys: Vec<String> = uris.into_iter().map(key_of).collect();
+        let mut purges = 0;
         for key in &keys {
-            self.invalidate(key).await;
+            purges += self.invalidate(key).await;
         }
         if let Some(members) = &self.members {
             join_all(keys.iter().map(|key| members.invalidate(key))).await;
         }
+        purges
     }
 }

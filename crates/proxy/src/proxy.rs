@@ -219,12 +219,14 @@ impl Proxy {
         self.in_flight.contains(key)
     }
 
-    /// Removes the stored responses with a key, and keeps those in flight from being stored.
-    pub(crate) async fn invalidate(&self, key: &str) {
+    /// Removes the stored responses with a key, and keeps those in flight from being stored. Returns as how many purges that
+    /// counts in the in-flight table.
+    pub(crate) async fn invalidate(&self, key: &str) -> u64 {
         let what = Purge::Key(key.to_owned());
         self.in_flight.outdate(&what);
         self.remove(key, self.in_flight.contains(key)).await;
         self.in_flight.outdate(&what);
+        2
     }
 
     /// Removes the stored responses for a request, which the origin no longer sends. Those in flight are newer, and stay.

@@ -55,6 +55,8 @@ pub struct ClientInfo {
     pub is_https: bool,
     /// Whether another member of the cluster asks, because this one owns the response.
     pub is_member: bool,
+    /// Whether the host of a `POST` is an address that the node listens on, so that the client has not made it up.
+    pub names_listener: bool,
     /// The node's token, if reading needed one. Another member asks for it too.
     pub token: Option<HeaderValue>,
     /// The number of the network thread that serves the client.
@@ -189,6 +191,12 @@ impl ProxyRequest {
             });
             UpstreamFields { forwarded, changed }
         })
+    }
+
+    /// Whether a response that shows the client's host may be stored for others. The origin learns the host with every unsafe method.
+    pub(crate) fn has_trusted_host(&self) -> bool {
+        self.client.names_listener
+            || fields::is_host_in_key(&self.original.host, &self.route.settings)
     }
 
     /// The scheme that the client uses.

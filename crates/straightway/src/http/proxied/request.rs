@@ -8,6 +8,7 @@ use http::{HeaderMap, Method, StatusCode, Uri};
 use straightway_caching::remove_hop_by_hop;
 use straightway_proxy::{ClientInfo, FROM_MEMBER, Proxy, ProxyRequest, Route};
 
+use crate::config::groups::Listeners;
 use crate::http::exchange::Exchange;
 use crate::http::problem::Problem;
 use crate::http::{host, tunnel};
@@ -55,7 +56,11 @@ pub(super) fn request(exchange: &Exchange, route: Arc<Route>, parts: Parts) -> A
     let tokens = &exchange.node().tokens;
     let is_only_line = headers.get_all(AUTHORIZATION).iter().nth(1).is_none();
     let token = tokens.are_shown(&headers).then(|| headers.remove(AUTHORIZATION)).flatten();
+    let host = host_of(&uri, &headers).to_owned();
+    let Listeners { data, plain, .. } = &exchange.node().listeners;
+    let is_listener = |address| data.contains(&address) || plain.contains(&address);
     let client = ClientInfo {
+        names_listener: method == Method::POST && host.parse().is_ok_and(is_listener),
         address: exchange.peer(),
         is_https: exchange.is_https(),
         is_member: exchange.client.is_member(),
@@ -64,7 +69,7 @@ pub(super) fn request(exchange: &Exchange, route: Arc<Route>, parts: Parts) -> A
         takes_mapped: !exchange.copies(),
         is_plain,
     };
-    let host = host_of(&uri, &headers).to_owned();
+
     Arc::new(ProxyRequest::new(route, &host, method, uri, headers, client))
 }
 
