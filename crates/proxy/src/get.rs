@@ -76,8 +76,11 @@ impl Proxy {
             if let Ok(response) = respond(self, request, grant, *result).await {
                 return Ok(response);
             }
-            // A slice may have shown that the origin has another version.
+            // A slice may have shown that the origin has another version, which can be stored.
             found = Box::pin(self.look_up(request, false)).await;
+            if found.response.is_some() {
+                return Box::pin(self.pass(request, Forward::Miss, extensions())).await;
+            }
             decision = self.decide(request, &found);
         }
         let (proxy, request, deadline) = (self.clone(), request.clone(), Instant::now() + MAX_WAIT);

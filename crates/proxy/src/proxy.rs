@@ -3,9 +3,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
 use arc_swap::ArcSwap;
-use http::{HeaderName, HeaderValue, Method, Request, response};
+use http::{HeaderName, HeaderValue, Request, response};
 use straightway_cache::{CacheError, Purge, RawDiskCache};
-use straightway_caching::{RequestHead, ResponseHead, Stored, Times, remove_hop_by_hop};
+use straightway_caching::{Stored, Times, remove_hop_by_hop};
 use straightway_cluster::Cluster;
 
 use crate::background::Background;
@@ -76,15 +76,7 @@ impl OriginResponse {
 
     /// Whether this 304 or 206 may add to a stored response: only if it could be stored as a whole response to this request.
     pub(crate) fn may_extend(&self, request: &ProxyRequest, head: &Stored) -> bool {
-        let updated = self.update(request, head);
-        let as_get =
-            RequestHead::new(&Method::GET, &request.uri, &request.headers).sent_as(request.sent());
-        let whole = ResponseHead { status: updated.status(), headers: updated.headers() };
-        !self.is_signed_in()
-            && request
-                .policy()
-                .store(&as_get, &whole, self.times.requested, self.times.received)
-                .is_ok()
+        !self.is_signed_in() && request.may_store(&self.update(request, head))
     }
 }
 

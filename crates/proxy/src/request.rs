@@ -9,7 +9,7 @@ use http::header::{
 use http::uri::{PathAndQuery, Scheme};
 use http::{HeaderName, HeaderValue, Method, Request, Uri};
 use http_body_util::{BodyExt as _, Empty};
-use straightway_caching::{Policy, RequestDirectives, RequestHead, Stored};
+use straightway_caching::{Policy, RequestDirectives, RequestHead, ResponseHead, Stored};
 
 use crate::route::{OriginAddress, Route, Target};
 use crate::upstream::{ForwardedFor, RequestBody, fields};
@@ -152,6 +152,14 @@ impl ProxyRequest {
     /// Whether a response is the one for this request, by `Vary` and the scheme.
     pub(crate) fn fits(&self, head: &Stored) -> bool {
         self.policy().select(self.sent(), &[head]).is_some()
+    }
+
+    /// Whether a whole response with this head could be stored if the origin sent it to a `GET` with the fields of this request.
+    pub(crate) fn may_store(&self, head: &Stored) -> bool {
+        let as_get = RequestHead::new(&Method::GET, &self.uri, &self.headers).sent_as(self.sent());
+        let whole = ResponseHead { status: head.status(), headers: head.headers() };
+        let at = head.times().requested;
+        self.policy().store(&as_get, &whole, at, at).is_ok()
     }
 
     /// The fields that the origin gets.

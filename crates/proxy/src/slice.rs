@@ -226,7 +226,7 @@ impl Wanted {
     }
 
     fn may_ask(&self) -> bool {
-        !self.request.is_signed && !self.request.directives().no_store
+        !self.request.is_signed && self.request.may_store(&self.entry.head)
     }
 
     /// The origin's response, if it begins with the slice and may be stored for all clients.
