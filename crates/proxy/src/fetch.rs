@@ -343,7 +343,7 @@ impl Fetch {
 
     async fn begin_body(&mut self, head: Stored, len: Option<u64>) -> Option<BodyWriter> {
         self.claim(&head)?;
-        let memory = self.proxy.memory.take(len).await?;
+        let memory = self.proxy.memory.take_first(len).await?;
         let begun = self.proxy.store.begin(&self.request, &head, len).await;
         let failed = |error: &_| tracing::debug!(key = self.request.key(), %error, "a response cannot be stored");
         let (writer, own_key) = begun.inspect_err(failed).ok()?;

@@ -13,6 +13,7 @@ use straightway_cache::{CacheError, ObjectWriter};
 use thiserror::Error;
 use tokio::sync::OwnedSemaphorePermit;
 
+use super::budget::UNIT_BYTES;
 use super::hints::Hint;
 use super::in_flight::{FetchState, LeaderGuard};
 use super::shared_body::SharedBody;
@@ -88,7 +89,7 @@ impl BodyWriter {
     }
 
     async fn run(self, response: OriginResponse, offset: u64, is_for_client: bool) {
-        let Self { shared, publisher, writer, guard, fallback, memory: _memory } = self;
+        let Self { shared, publisher, writer, guard, fallback, mut memory } = self;
         let (proxy, request) = (fallback.proxy.clone(), fallback.request.clone());
         let mut left = proxy.max_object(&request);
         if shared.len.is_none() && !response.body.has_certain_end() {
@@ -99,6 +100,7 @@ impl BodyWriter {
             left,
             guard: &guard,
             proxy: &proxy,
+            first_memory: shared.len.is_none().then_some(&mut memory),
             last: Bytes::new(),
         };
         let (body, owner) = (BodyReader::new(response.body), response.owner);
@@ -251,6 +253,8 @@ struct Storing<'a> {
     left: u64,
     guard: &'a LeaderGuard,
     proxy: &'a Proxy,
+    /// The memory of a body of unknown length, as long as it covers only the first bytes.
+    first_memory: Option<&'a mut OwnedSemaphorePermit>,
     /// The bytes of the buffer that is not full yet.
     last: Bytes,
 }
@@ -260,6 +264,8 @@ struct Storing<'a> {
 enum NotStored {
     #[error("it is longer than the route allows, or than is safe without a certain end")]
     TooLong,
+    #[error("too many others are being stored")]
+    NoMemory,
     #[error("it was purged meanwhile")]
     Purged,
     #[error(transparent)]
@@ -278,6 +284,11 @@ impl Sink<Received> for Storing<'_> {
             }
             return Err(NotStored::TooLong);
         };
+        if let Some(first) =
+            self.first_memory.take_if(|_| received.buffer.len() as u64 >= UNIT_BYTES)
+        {
+            *first = Box::pin(self.proxy.memory.take(None)).await.ok_or(NotStored::NoMemory)?;
+        }
         (self.left, self.last) = (left, received.buffer.clone());
         if let Some(writer) = self.writer.as_mut().filter(|_| received.is_full) {
             writer.write_shared(std::mem::take(&mut self.last)).await?;

@@ -7,7 +7,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 /// Memory for all of them, in units of [`UNIT_BYTES`]: 384 MiB.
 const ALL_UNITS: usize = 128 * MOST_UNITS as usize;
-const UNIT_BYTES: u64 = 64 * 1024;
+pub(super) const UNIT_BYTES: u64 = 64 * 1024;
 /// Units for a long response: its last MiB, and the bytes that are being written to the device.
 const MOST_UNITS: u32 = 48;
 
@@ -70,6 +70,12 @@ impl MemoryBudget {
             None if self.may_wait() => self.wait(units).await,
             memory => memory,
         }
+    }
+
+    /// Memory for the first [`UNIT_BYTES`] of a response of unknown length, or for all of one whose length is known. Many streams never
+    /// send more, and must not use up the budget.
+    pub(crate) async fn take_first(&self, len: Option<u64>) -> Option<OwnedSemaphorePermit> {
+        self.take(len.or(Some(UNIT_BYTES - 1))).await
     }
 
     /// Counts a complete body of this length as waiting for the device, until the result is dropped.
