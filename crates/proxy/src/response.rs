@@ -96,7 +96,7 @@ impl ProxyResponse {
             && let Some(mapped) = request.route.map_location(
                 location,
                 &request.original.host,
-                &request.target.host,
+                &request.target,
                 &request.scheme(),
             )
         {

@@ -2,17 +2,17 @@
 use http::uri::{Authority, Scheme};
 use http::{HeaderValue, Uri};
 
-use super::{OriginAddress, Route};
+use super::{OriginAddress, Route, Target, query};
 
 impl Route {
     /// The path at this node for a URL of one of the route's origins. `None`: the value stays as it is.
     ///
-    /// The client asked for `client_host` by `client_scheme`, and the first origin was sent `sent_host`.
+    /// The client asked for `client_host` by `client_scheme`, and the first origin for `sent`.
     pub(crate) fn map_location(
         &self,
         location: &HeaderValue,
         client_host: &HeaderValue,
-        sent_host: &HeaderValue,
+        sent: &Target,
         client_scheme: &Scheme,
     ) -> Option<HeaderValue> {
         let text = location.to_str().ok().filter(|_| self.settings.rewrite_location)?;
@@ -22,9 +22,11 @@ impl Route {
         let names = |host: &[u8]| is_same_host(named, host, scheme);
         let (_, place) = self.settings.origins.iter().zip(&self.places).find(|(origin, _)| {
             let OriginAddress::Server { scheme: own, authority, .. } = origin else { return false };
-            // Applications take the scheme from `X-Forwarded-Proto`. Any other one is a redirect to that scheme.
-            (scheme == own || scheme == client_scheme)
-                && (names(authority.as_str().as_bytes()) || names(sent_host.as_bytes()))
+            // Applications take the scheme from `X-Forwarded-Proto`. Any other one, or the same URL with another scheme, is a redirect to
+            // that scheme, which the node would not follow.
+            (scheme == own
+                || scheme == client_scheme && url.path_and_query() != Some(&sent.path_and_query))
+                && (names(authority.as_str().as_bytes()) || names(sent.host.as_bytes()))
         })?;
         let own_path = &self.settings.path;
         // An origin that knows the node's name has made the URL for clients. With another scheme, a path would lose the redirect.
@@ -47,7 +49,13 @@ impl Route {
             ""
         };
         let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
-        format!("{guard}{path}{query}{fragment}").try_into().ok().filter(|_| is_inside)
+        // The origin would not get the parameters that the route drops, and would redirect again.
+        let mut kept = String::new();
+        query::push(&mut kept, url.query(), &self.settings.query);
+        format!("{guard}{path}{query}{fragment}")
+            .try_into()
+            .ok()
+            .filter(|_| is_inside && kept == query)
     }
 }
 
@@ -61,6 +69,26 @@ fn is_same_host(named: &Authority, host: &[u8], scheme: &Scheme) -> bool {
 mod tests {
     use super::*;
     use crate::route::RouteSettings;
+
+    #[test]
+    fn a_redirect_that_would_come_again_is_not_mapped() {
+        let mut settings = RouteSettings::new(vec!["http://app".parse().unwrap()]);
+        settings.query = crate::route::QueryRule::Ignore;
+        let route = Route::new(settings);
+        let (client, sent) =
+            (HeaderValue::from_static("node"), route.target("node", &Uri::from_static("/a")));
+        for (location, is_mapped) in
+            [("https://app/a", false), ("https://app/a/", true), ("http://app/a?sig=1", false)]
+        {
+            let mapped = route.map_location(
+                &HeaderValue::from_static(location),
+                &client,
+                &sent,
+                &Scheme::HTTPS,
+            );
+            assert_eq!(mapped.is_some(), is_mapped, "{location}");
+        }
+    }
 
     #[test]
     fn only_urls_below_the_origin_are_mapped() {
@@ -77,7 +105,8 @@ mod tests {
         ] {
             let mut settings = RouteSettings::new(vec![origin.parse().unwrap()]);
             settings.path = path.into();
-            let [location, client, sent] = [location, "node", "app"].map(HeaderValue::from_static);
+            let [location, client] = [location, "node"].map(HeaderValue::from_static);
+            let sent = Route::new(settings.clone()).target("node", &Uri::from_static("/app/a"));
             let map = |settings| {
                 Route::new(settings).map_location(&location, &client, &sent, &Scheme::HTTP)
             };
