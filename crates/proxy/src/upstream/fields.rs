@@ -1,9 +1,11 @@
 //! The fields of a request on its way to an origin.
 use std::net::IpAddr;
 
-use http::header::{EXPECT, EXPIRES, FORWARDED, PROXY_AUTHORIZATION, VIA};
+use http::header::{CACHE_CONTROL, EXPECT, EXPIRES, FORWARDED, PROXY_AUTHORIZATION, VIA};
 use http::uri::Scheme;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+
+use straightway_caching::ResponseDirectives;
 
 use super::error::OriginError;
 use crate::route::{FieldChanges, HostHeader, HostPattern, RouteSettings};
@@ -89,9 +91,10 @@ pub(super) fn change_response(status: StatusCode, headers: &mut HeaderMap, chang
         return changes.apply(headers);
     }
     let sets_lifetime = |(name, value): &(HeaderName, HeaderValue)| {
-        let text = value.to_str().unwrap_or_default().to_ascii_lowercase();
-        let restricts = ["no-store", "private"].iter().any(|directive| text.contains(directive));
-        name == EXPIRES || name.as_str().ends_with("cache-control") && !restricts
+        let said =
+            ResponseDirectives::of(&HeaderMap::from_iter([(CACHE_CONTROL, value.clone())]), &[]);
+        let grants = said.s_maxage.or(said.max_age).is_some_and(|lifetime| !lifetime.is_zero());
+        name == EXPIRES || name.as_str().ends_with("cache-control") && grants
     };
     let set = changes.set.iter().filter(|change| !sets_lifetime(change)).cloned().collect();
     FieldChanges { remove: changes.remove.clone(), set }.apply(headers);
@@ -250,6 +253,24 @@ mod tests {
             (settings.host_header, settings.host) = (sent, of_route);
             let found = is_host_in_key(&HeaderValue::from_static("A.example"), &settings);
             assert_eq!(found, expected, "{settings:?}");
+        }
+    }
+
+    #[test]
+    fn errors_get_restrictions_of_the_route_but_no_lifetime() {
+        for (set, status, is_applied) in [
+            ("max-age=60", 301, true),
+            ("max-age=60", 404, false),
+            ("no-cache", 404, true),
+            ("max-age=0", 404, true),
+        ] {
+            let changes = FieldChanges {
+                remove: Vec::new(),
+                set: vec![(CACHE_CONTROL, HeaderValue::from_static(set))],
+            };
+            let mut headers = fields("cache-control: max-age=5");
+            change_response(StatusCode::from_u16(status).unwrap(), &mut headers, &changes);
+            assert_eq!(headers[CACHE_CONTROL] == set, is_applied, "{set}, {status}");
         }
     }
 
