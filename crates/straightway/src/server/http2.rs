@@ -36,6 +36,8 @@ const MAX_STREAMS: u32 = 100;
 const STREAM_WINDOW_BYTES: u32 = 256 * 1024;
 /// The same for all streams together. Each has its full share, so that stalled uploads cannot block another one (RFC 9113 §5.2).
 const CONNECTION_WINDOW_BYTES: u32 = MAX_STREAMS * STREAM_WINDOW_BYTES;
+/// Memory for keeping track of small DATA frames. A client that needs more is disconnected. h2 would allow half the window.
+const SMALL_FRAMES_BYTES: usize = 512 * 1024;
 /// Bytes of one response that wait for the client, beside one piece of its body.
 const SEND_BUFFER_BYTES: usize = 16 * 1024;
 /// Largest request head in bytes, as for HTTP/1.1.
@@ -116,6 +118,7 @@ pub(super) async fn serve<T: Transport>(
         .max_concurrent_streams(MAX_STREAMS)
         .initial_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .data_frame_budget(SMALL_FRAMES_BYTES)
         .max_send_buffer_size(SEND_BUFFER_BYTES)
         .max_header_list_size(MAX_HEAD_BYTES)
         .handshake::<_, Piece>(TokioIo::new(Http2Socket { early, io, probe: probe.clone() }));
