@@ -23,6 +23,8 @@ struct Told {
     is_https: Option<bool>,
     /// Whether another member of the cluster asks, for clients that it has counted itself.
     is_member: bool,
+    /// Whether a trusted proxy or a member has sent the current request, so that other clients use the connection too.
+    is_shared: bool,
     /// Made when it is first needed.
     handshake: Option<Handshake>,
 }
@@ -73,6 +75,7 @@ impl Client {
         let connected = told.connection.or(self.peer).map(|peer| peer.ip().to_canonical());
         let client = forwarded.as_ref().map(|forwarded| forwarded.client);
         told.request = client.filter(|client| Some(*client) != connected);
+        told.is_shared = is_member || forwarded.is_some();
         told.is_https = forwarded.and_then(|forwarded| forwarded.is_https);
         told.is_member = is_member;
     }
@@ -96,8 +99,7 @@ impl Client {
     /// share.
     pub(super) fn handshake(&self) -> Option<Handshake> {
         let mut told = self.told.lock();
-        let is_shared = told.is_member || told.request.is_some();
-        (!is_shared).then(|| told.handshake.get_or_insert_default().clone())
+        (!told.is_shared).then(|| told.handshake.get_or_insert_default().clone())
     }
 
     /// The address whose limits count; `None`: none do.
