@@ -193,7 +193,7 @@ impl RouteSettings {
     }
 
     /// Whether the origin is sent the host that the client asked for.
-    pub fn asks_as_client(&self) -> bool {
+    fn asks_as_client(&self) -> bool {
         self.host_header == HostHeader::Client
     }
 

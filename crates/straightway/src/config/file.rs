@@ -333,7 +333,10 @@ pub(crate) fn doubt(routes: &[&RouteSettings], name: impl Fn(usize) -> String) -
         ));
     }
     let first = earlier.iter().position(|earlier| earlier.mixes_with(last))?;
-    let advice = if last.asks_as_client() && earlier[first].asks_as_client() {
+    let advice = if [last, &earlier[first]]
+        .iter()
+        .all(|route| route.host_header == super::settings::HostHeader::Client)
+    {
         "send one of them to another path of the origin"
     } else {
         "set host_header = \"client\" in both"
