@@ -22,6 +22,7 @@ use straightway_cache::{FileRange, Object, ReadPath};
 
 use super::client::Client;
 use super::interim::Interim;
+use super::presence::Presence;
 use crate::access_log::Record;
 use crate::counters::{Cut, Shard, bump};
 use crate::served::{Served, ServedNote};
@@ -117,6 +118,7 @@ pub(crate) struct Exchange {
     route: ServedNote,
     /// Interim responses of an origin that are not sent yet.
     pub(crate) interim: Interim,
+    pub(crate) presence: Presence,
     /// The origin's side of the tunnel that the connection becomes after the current answer.
     tunnel: Mutex<Option<OnUpgrade>>,
     cut: AtomicU8,
@@ -160,6 +162,7 @@ impl Exchange {
             is_logged: AtomicBool::new(false),
             route: ServedNote::default(),
             interim: Interim::default(),
+            presence: Presence::default(),
             tunnel: Mutex::new(None),
             cut: AtomicU8::new(NOT_CUT),
             waker: Mutex::new(None),
@@ -268,6 +271,7 @@ impl Exchange {
         self.interim.open();
         let (exchange, started_ns) =
             (Arc::downgrade(self), self.started_ns.load(Ordering::Relaxed));
+        self.presence.watch(started_ns);
         let mut carrier = Request::new(());
         hyper::ext::on_informational(&mut carrier, move |response| {
             let Some(exchange) = exchange.upgrade() else { return };
@@ -548,11 +552,20 @@ impl Exchange {
                 Cut::Stalled
             }
             Phase::Handling | Phase::Flushing if self.is_revoked() => Cut::Revoked,
+            // Its socket looks whether the client is still there.
+            Phase::Handling if stalled_ms == 0 && self.is_silent(now_ms) => return self.wake(),
             _ => return,
         };
         self.cut.store(cut as u8 + 1, Ordering::Relaxed);
         self.counters().count_cut(cut);
         self.wake();
+    }
+
+    /// Whether the request has long waited for an origin, for the head or for more of a body that may never end.
+    fn is_silent(&self, now_ms: u64) -> bool {
+        let load = |number: &AtomicU64| number.load(Ordering::Relaxed);
+        let is_open_ended = self.interim.is_open() || load(&self.body_len) == 0;
+        is_open_ended && self.presence.is_silent(load(&self.started_ns), load(&self.sent), now_ms)
     }
 
     fn is_revoked(&self) -> bool {

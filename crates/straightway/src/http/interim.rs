@@ -34,9 +34,14 @@ impl Interim {
         self.is_open.store(true, Ordering::Release);
     }
 
+    /// Whether the response to the request has not begun yet.
+    pub(crate) fn is_open(&self) -> bool {
+        self.is_open.load(Ordering::Acquire)
+    }
+
     /// Queues the head of an interim response. 100 and 101 are about a connection, and are not sent on.
     pub(crate) fn push(&self, status: StatusCode, headers: &HeaderMap) {
-        if !self.is_open.load(Ordering::Acquire) || matches!(status.as_u16(), 100 | 101) {
+        if !self.is_open() || matches!(status.as_u16(), 100 | 101) {
             return;
         }
         let mut headers = headers.clone();

@@ -27,6 +27,7 @@ mod object;
 mod object_body;
 mod object_headers;
 mod plan;
+mod presence;
 pub mod problem;
 pub(crate) mod protocols;
 mod proxied;

@@ -97,6 +97,28 @@ impl<T: Transport> Socket<T> {
         writable != Ok(0)
     }
 
+    /// Whether the client of a silent request is gone. If it has closed its half before the head, it is sent an interim response, which
+    /// a closed socket answers with a reset. A body has no place for that, so there the closed half counts.
+    #[cold]
+    fn has_client_left(&self) -> bool {
+        let tcp = self.io.inner().tcp();
+        #[cfg(any(target_os = "linux", target_os = "android"))]
+        let closed_half = PollFlags::RDHUP;
+        #[cfg(not(any(target_os = "linux", target_os = "android")))]
+        let closed_half = PollFlags::HUP;
+        let mut socket = [PollFd::new(tcp, closed_half)];
+        if poll(&mut socket, Some(&Timespec::default())) != Ok(1) {
+            return false;
+        }
+        let Exchange { interim, presence, .. } = &*self.exchange;
+        let is_gone =
+            socket[0].revents().intersects(PollFlags::HUP | PollFlags::ERR) || !interim.is_open();
+        if !is_gone && presence.take_probe() {
+            interim.push(http::StatusCode::PROCESSING, &http::HeaderMap::new());
+        }
+        is_gone
+    }
+
     /// Sends slices, at most 256 KiB of the cache file at a time. Pages that are not in memory are read and sent by a thread
     /// that may block, while this one serves other connections.
     fn poll_send(
@@ -218,6 +240,9 @@ impl<T: Transport> Write for Socket<T> {
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
+        if this.exchange.presence.take_due() && this.has_client_left() {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+        }
         if this.exchange.interim.waits() {
             let io = &mut this.io;
             let written =

@@ -293,7 +293,21 @@ fn a_cancelled_http2_request_ends_its_request_to_the_origin() {
     }
 }
 
-/// An HTTP/1 client may close its half of the connection and still read, so only a write shows that it has left.
+#[test]
+fn a_silent_long_poll_or_stream_ends_when_its_http1_client_has_left() {
+    let (server, node) = before_socket();
+    let upstreams = [("/poll", ""), ("/stream", STREAM)].map(|(target, sent)| {
+        let client = Pending::send(&node, target, &[]);
+        (accept(&server, sent), client)
+    });
+    for mut upstream in upstreams.map(|(upstream, _client)| upstream) {
+        // Sooner than the timeouts of the route.
+        upstream.set_read_timeout(Some(std::time::Duration::from_secs(20))).unwrap();
+        let end = upstream.read(&mut [0]).map_err(|error| error.kind());
+        assert!(matches!(end, Ok(0) | Err(ErrorKind::ConnectionReset)), "{end:?}");
+    }
+}
+
 #[test]
 fn a_stream_ends_when_its_http1_client_has_left() {
     let (server, node) = before_socket();

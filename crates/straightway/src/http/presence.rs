@@ -1,0 +1,51 @@
+//! Notices that an HTTP/1 client has left while its request waits for a silent origin, as in a long poll or a stream.
+//!
+//! The end of the client's bytes alone does not show that, because a client may close its half of the connection and still read.
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+
+/// How long nothing is sent to a client before its socket is examined, in milliseconds.
+const SILENCE_MS: u64 = 1500;
+
+/// What the sweep and the socket of one connection know about its silence. All use it on the same thread.
+#[derive(Debug, Default)]
+pub(crate) struct Presence {
+    /// The start time of the last request that went to an origin.
+    request: AtomicU64,
+    /// The bytes sent when the sweep last saw that number change, and the time of that sweep. Time 0: it has not looked yet.
+    sent: AtomicU64,
+    since_ms: AtomicU64,
+    is_due: AtomicBool,
+    is_probed: AtomicBool,
+}
+
+impl Presence {
+    /// Watches the request that began at this time.
+    pub(super) fn watch(&self, request: u64) {
+        self.request.store(request, Relaxed);
+        self.since_ms.store(0, Relaxed);
+        self.is_probed.store(false, Relaxed);
+    }
+
+    /// Whether the request is watched and has been silent for long. The socket is then due for a look.
+    pub(super) fn is_silent(&self, request: u64, sent: u64, now_ms: u64) -> bool {
+        if self.request.load(Relaxed) != request {
+            return false;
+        }
+        if self.sent.swap(sent, Relaxed) != sent || self.since_ms.load(Relaxed) == 0 {
+            self.since_ms.store(now_ms, Relaxed);
+        }
+        let is_silent = now_ms.saturating_sub(self.since_ms.load(Relaxed)) >= SILENCE_MS;
+        self.is_due.store(is_silent, Relaxed);
+        is_silent
+    }
+
+    /// Whether the socket is to be examined now.
+    pub(crate) fn take_due(&self) -> bool {
+        self.is_due.load(Relaxed) && self.is_due.swap(false, Relaxed)
+    }
+
+    /// Whether this is the first time for the request that the client is to be sent something, to see if it still reads.
+    pub(crate) fn take_probe(&self) -> bool {
+        !self.is_probed.swap(true, Relaxed)
+    }
+}
