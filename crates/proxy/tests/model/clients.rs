@@ -154,10 +154,14 @@ pub(crate) fn condition(resource: &Resource, client: &Client) -> Option<(&'stati
 }
 
 fn headers(resource: &Resource, number: usize, client: &Client) -> HeaderMap {
+    // Different lists, of which the origin makes the same.
+    let lists = if client.is_abroad { ["gzip", "gzip, br"] } else { ["identity", "br"] };
+    let codings = lists[number % 2];
     let fields = [
         Some(("x-client", number.to_string())),
         Some(("accept-language", if client.is_abroad { "fr" } else { "en" }.to_owned())),
         client.user.field().map(|(name, value)| (name, value.to_owned())),
+        Some(("accept-encoding", codings.to_owned())),
         range(resource, client).map(|range| ("range", range)),
         condition(resource, client),
     ];

@@ -52,7 +52,7 @@ pub(crate) struct Exchange {
     pub(crate) user: User,
     /// The method, the range and the conditions.
     pub(crate) request: String,
-    pub(crate) has_range: bool,
+    pub(crate) range: Option<String>,
     pub(crate) status: u16,
     pub(crate) body_bytes: usize,
     pub(crate) caching: Caching,

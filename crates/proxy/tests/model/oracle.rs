@@ -6,8 +6,8 @@ use crate::clients::{condition, range};
 use crate::content::{Content, satisfiable};
 use crate::history::{Exchange, History, State, Tick, Visit};
 use crate::scenario::{
-    Caching, Condition, Fault, Framing, Ranges, Resource, SMALL_OBJECT_BYTES, Scenario, Scope,
-    Store, User, Validator, Wants,
+    Caching, Condition, Fault, Framing, MAX_BODY_BYTES, Ranges, Resource, SMALL_OBJECT_BYTES,
+    Scenario, Scope, Store, User, Validator, Vary, Wants,
 };
 
 /// Failures of the origin that one download must survive.
@@ -50,6 +50,11 @@ struct Case<'a> {
 
 impl Case<'_> {
     fn judge(&self) -> Verdict {
+        let asked = range(self.resource, &self.visit.client);
+        require(
+            self.own().all(|own| own.user != User::Signed || own.range == asked),
+            "a signed request is changed",
+        )?;
         match self.visit.status {
             0 if self.visit.state == State::Left => Ok(()),
             0 => require(
@@ -154,7 +159,7 @@ impl Case<'_> {
     /// Whether the fields of a response may reach this client, at least after a validation.
     fn may_see(&self, source: &Exchange) -> bool {
         let is_equal = source.user == self.visit.client.user;
-        let is_authorized = matches!(source.user, User::BearerA | User::BearerB);
+        let is_authorized = source.user.has_authorization();
         match source.caching {
             _ if self.is_own(source) => true,
             Caching::Private | Caching::NoStore => false,
@@ -310,7 +315,7 @@ impl Case<'_> {
         // The rest of a content is gone if the origin has another one for this client.
         let is_gone =
             content != Content::of(self.resource, self.history.version, &self.visit.client);
-        let is_in_parts = exchanges.iter().any(|other| other.has_range);
+        let is_in_parts = exchanges.iter().any(|other| other.range.is_some());
         // Before the head is sent, the proxy can still find out that the origin has a newer version.
         let is_recent = self.visit.version < self.history.version
             || exchanges.iter().any(|other| !self.is_own(other) && other.ended > self.visit.began);
@@ -356,7 +361,7 @@ fn parts(mut body: &[u8], boundary: &str, bytes: &[u8], wanted: &[Range<usize>])
 /// Where nothing stands against sharing, the origin is asked once for each variant.
 fn asked_once(scenario: &Scenario, history: &History) -> Verdict {
     let is_shareable = |exchange: &Exchange| {
-        let is_authorized = matches!(exchange.user, User::BearerA | User::BearerB);
+        let is_authorized = exchange.user.has_authorization();
         let is_fresh = match exchange.caching {
             Caching::Public => true,
             Caching::MaxAge => !is_authorized,
@@ -373,7 +378,10 @@ fn asked_once(scenario: &Scenario, history: &History) -> Verdict {
     let has_room = scenario.store == Store::Roomy
         || scenario.store == Store::Small
             && (scenario.resource.len + history.version) as u64 <= SMALL_OBJECT_BYTES;
+    // Long bodies evict each other, and each list of codings may need a request to learn its variant.
     let applies = has_room
+        && scenario.resource.len < MAX_BODY_BYTES
+        && scenario.resource.vary != Vary::Encoding
         && history.elapsed < Duration::from_millis(500)
         && history.exchanges.iter().all(is_shareable)
         && history.visits.iter().all(is_plain);
@@ -381,17 +389,19 @@ fn asked_once(scenario: &Scenario, history: &History) -> Verdict {
         return Ok(());
     }
     let Resource { len, validator, ranges, framing, is_personal, .. } = scenario.resource;
-    let is_whole = history.visits.iter().all(|visit| visit.client.wants == Wants::Whole);
+    // The proxy stores a body without a certain end only up to 1 MiB.
+    let is_whole = (framing != Framing::UntilClose || len < 1 << 20)
+        && history.visits.iter().all(|visit| visit.client.wants == Wants::Whole);
     let has_slices = (validator, ranges, framing)
         == (Validator::Strong, Ranges::Honoured, Framing::Length)
         && !is_personal
         && history.version == 0;
     // A purge can cost the response that is under way, and one that begins while the purge runs.
     let most = 1 + 2 * history.purges.len();
-    // The place of a suffix is not known before its response, and `HEAD` has no body to share.
+    // The place of a suffix is not known before its response, `HEAD` has no body, and a signed range cannot be widened.
     let is_apart = |exchange: &Exchange| {
         let wants = exchange.client.map(|number| history.visits[number].client.wants);
-        matches!(wants, Some(Wants::Suffix(_) | Wants::Head))
+        matches!(wants, Some(Wants::Suffix(_) | Wants::Head)) || exchange.user == User::Signed
     };
     history.exchanges.iter().try_for_each(|one| {
         let all =

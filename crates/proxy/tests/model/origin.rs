@@ -71,6 +71,10 @@ impl Origin {
             has_body: !request.line.starts_with("HEAD"),
             fault: self.scenario.faults.get(number).copied().unwrap_or(Fault::None),
         };
+        // A cut could not be told from the end of the body.
+        if let (Framing::UntilClose, Fault::Cut(at)) = (resource.framing, response.fault) {
+            response.fault = Fault::Stall(at);
+        }
         match response.fault {
             Fault::Disconnect => {}
             Fault::Refuse(status) => response.status = status,
@@ -88,7 +92,7 @@ impl Origin {
             client: request.field("x-client").and_then(|number| number.parse().ok()),
             user,
             request: format!("{} {shown:?}", &request.line[..4]),
-            has_range: request.field("range").is_some(),
+            range: request.field("range").map(str::to_owned),
             status: response.status,
             body_bytes: response.body.len(),
             caching,
@@ -104,10 +108,11 @@ impl Origin {
     async fn send(&self, stream: &mut TcpStream, response: &Response) -> io::Result<bool> {
         let Response { status, fields, body, fault, .. } = response;
         let is_chunked = response.framing == Framing::Chunked;
-        let framing = match (status, is_chunked) {
+        let framing = match (status, response.framing) {
             (304, _) => String::new(),
-            (_, true) => "transfer-encoding: chunked\r\n".to_owned(),
-            (_, false) => format!("content-length: {}\r\n", body.len()),
+            (_, Framing::Chunked) => "transfer-encoding: chunked\r\n".to_owned(),
+            (_, Framing::Length) => format!("content-length: {}\r\n", body.len()),
+            (_, Framing::UntilClose) => "connection: close\r\n".to_owned(),
         };
         let mut bytes = format!("HTTP/1.1 {status} Status\r\n{fields}{framing}\r\n").into_bytes();
         let has_body = response.has_body && *status != 304;
@@ -128,19 +133,24 @@ impl Origin {
             stream.write_all(&std::mem::take(&mut bytes)).await?;
             self.recorder.tick();
         }
+        let has_more = has_body && (response.framing != Framing::Length || !rest.is_empty());
         match fault {
             Fault::Cut(_) | Fault::Disconnect => return stream.shutdown().await.map(|()| false),
             // A response without a body is complete, and its connection must not swallow the next request.
-            Fault::Stall(_) if has_body && (is_chunked || !rest.is_empty()) => return Ok(false),
+            Fault::Stall(_) if has_more => return Ok(false),
             Fault::HoldHead => self.hold().await,
-            Fault::Hold(_) if has_body && (is_chunked || !rest.is_empty()) => self.hold().await,
+            Fault::Hold(_) if has_more => self.hold().await,
             _ => {}
         }
         append(&mut bytes, rest);
         if has_body && is_chunked {
             bytes.extend_from_slice(b"0\r\n\r\n");
         }
-        stream.write_all(&bytes).await.map(|()| true)
+        stream.write_all(&bytes).await?;
+        if has_body && response.framing == Framing::UntilClose {
+            return stream.shutdown().await.map(|()| false);
+        }
+        Ok(true)
     }
 
     async fn hold(&self) {
@@ -185,6 +195,9 @@ impl Request {
             Vary::Language => self.field("accept-language") == Some("fr"),
             Vary::Scheme => self.field("x-forwarded-proto") == Some("https"),
             Vary::Address => self.field("x-forwarded-for") == Some("192.0.2.1"),
+            Vary::Encoding => {
+                self.field("accept-encoding").is_some_and(|list| list.contains("gzip"))
+            }
             Vary::None | Vary::Cookie => false,
         }
     }
@@ -275,13 +288,16 @@ impl Response {
             Vary::Language => Some("Accept-Language"),
             Vary::Cookie => Some("Cookie"),
             Vary::Scheme => Some("X-Forwarded-Proto"),
+            Vary::Encoding => Some("Accept-Encoding"),
             Vary::Address => Some("X-Forwarded-For"),
         };
+        let is_coded = resource.vary == Vary::Encoding && content.variant == 1;
         let is_old = matches!(caching, Caching::Expired | Caching::Revalidating);
         let fields = [
             ("cache-control", control.map(str::to_owned)),
             ("age", is_old.then(|| "3700".to_owned())),
             ("vary", vary.map(str::to_owned)),
+            ("content-encoding", is_coded.then(|| "gzip".to_owned())),
             ("etag", content.tag(resource, number)),
             ("last-modified", content.date(resource)),
             ("accept-ranges", (resource.ranges != Ranges::Ignored).then(|| "bytes".to_owned())),

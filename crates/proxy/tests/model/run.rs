@@ -47,14 +47,18 @@ impl Bench {
         let folder = tempfile::tempdir_in("/dev/shm").ok().filter(|folder| has_room(folder.path()));
         let folder = folder.unwrap_or_else(|| tempfile::tempdir().expect("a folder"));
         let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
-        let open = |name: &str, max_object: u64| {
-            let cache = RawDiskCache::builder(folder.path().join(name)).size(CACHE_BYTES);
+        let open = |name: &str, size: u64, max_object: u64| {
+            let cache = RawDiskCache::builder(folder.path().join(name)).size(size);
             let cache = cache.max_object(max_object).io(IoMode::Standard).pin_wait(Duration::ZERO);
             // A small index, because checkpoints and the search for space walk all of it.
             runtime.block_on(cache.average_object(8 << 10).open()).expect("a cache")
         };
-        let (roomy, small) = (open("roomy", 8 << 20), open("small", SMALL_OBJECT_BYTES));
-        let (full, failing) = (open("full", 8 << 20), open("failing", 8 << 20));
+        let (roomy, small) = (
+            open("roomy", 2 * CACHE_BYTES, 30 << 20),
+            open("small", CACHE_BYTES, SMALL_OBJECT_BYTES),
+        );
+        let (full, failing) =
+            (open("full", CACHE_BYTES, 8 << 20), open("failing", CACHE_BYTES, 8 << 20));
         let pins = runtime.block_on(pin_all(&full));
         runtime.block_on(failing.close()).expect("a closed cache");
         let tls = tls_config(&[], false).expect("TLS settings");

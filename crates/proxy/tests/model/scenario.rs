@@ -3,8 +3,8 @@ use straightway_testing::Random;
 
 /// Largest object of [`Store::Small`]. Its slices are half as long, rounded up.
 pub(crate) const SMALL_OBJECT_BYTES: u64 = 16 * 1024 - 1;
-/// Longest body of a first version.
-pub(crate) const MAX_BODY_BYTES: usize = 1_200_000;
+/// Longest body of a first version. It has several slices of the usual length, and ranges far ahead of its transfer.
+pub(crate) const MAX_BODY_BYTES: usize = 28 << 20;
 /// Most steps of a scenario, which also limits its clients and versions.
 pub(crate) const MAX_STEPS: usize = 12;
 
@@ -70,6 +70,7 @@ pub(crate) enum Vary {
     Cookie,
     Scheme,
     Address,
+    Encoding,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -84,6 +85,8 @@ pub(crate) enum Ranges {
 pub(crate) enum Framing {
     Length,
     Chunked,
+    /// The body ends with the connection.
+    UntilClose,
 }
 
 /// What happens to one response. The numbers are eighths of its body.
@@ -153,7 +156,7 @@ pub(crate) enum Scope {
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Client {
     pub(crate) user: User,
-    /// Selects one of two languages, schemes and addresses.
+    /// Selects one of two languages, schemes, addresses and codings.
     pub(crate) is_abroad: bool,
     pub(crate) wants: Wants,
     pub(crate) condition: Condition,
@@ -168,6 +171,8 @@ pub(crate) enum User {
     BearerA,
     BearerB,
     ApiKey,
+    /// Its signature covers the range and the conditions.
+    Signed,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -219,10 +224,12 @@ impl Resource {
         let rare_caching = [C::Unstated, C::Revalidating, C::Private, C::NoStore];
         let validators =
             [V::Date, V::WeakAndDate, V::UnquotedAndDate, V::TagPerServer, V::Weak, V::None];
-        let vary = [Vary::Language, Vary::Cookie, Vary::Scheme, Vary::Address];
+        let vary = [Vary::Language, Vary::Cookie, Vary::Scheme, Vary::Address, Vary::Encoding];
+        let len = random.one_of(&lens);
+        let len = sometimes(random, 150, &[1_200_000], len);
         let usual = random.one_of(&caching);
         Self {
-            len: if random.one_in(150) { MAX_BODY_BYTES } else { random.one_of(&lens) },
+            len: sometimes(random, 600, &[MAX_BODY_BYTES], len),
             caching: sometimes(random, 5, &rare_caching, usual),
             hides_users: random.one_in(5),
             is_personal: random.one_in(3),
@@ -230,7 +237,12 @@ impl Resource {
             validator: sometimes(random, 2, &validators, V::Strong),
             vary: sometimes(random, 4, &vary, Vary::None),
             ranges: sometimes(random, 3, &[Ranges::Capped, Ranges::Ignored], Ranges::Honoured),
-            framing: sometimes(random, 3, &[Framing::Chunked], Framing::Length),
+            framing: sometimes(
+                random,
+                3,
+                &[Framing::Chunked, Framing::Chunked, Framing::UntilClose],
+                Framing::Length,
+            ),
         }
     }
 }
@@ -275,8 +287,15 @@ impl Client {
 }
 
 impl User {
-    pub(crate) const ALL: [Self; 6] =
-        [Self::Anonymous, Self::CookieA, Self::CookieB, Self::BearerA, Self::BearerB, Self::ApiKey];
+    pub(crate) const ALL: [Self; 7] = [
+        Self::Anonymous,
+        Self::CookieA,
+        Self::CookieB,
+        Self::BearerA,
+        Self::BearerB,
+        Self::ApiKey,
+        Self::Signed,
+    ];
 
     /// The field with the user's credentials.
     pub(crate) fn field(self) -> Option<(&'static str, &'static str)> {
@@ -287,7 +306,12 @@ impl User {
             Self::BearerA => Some(("authorization", "Bearer a")),
             Self::BearerB => Some(("authorization", "Bearer b")),
             Self::ApiKey => Some(("x-api-key", "a")),
+            Self::Signed => Some(("authorization", "AWS4-HMAC-SHA256 a")),
         }
+    }
+
+    pub(crate) fn has_authorization(self) -> bool {
+        matches!(self, Self::BearerA | Self::BearerB | Self::Signed)
     }
 }
 
