@@ -4,6 +4,7 @@
 //! Each variant then has a key of its own: the key, `#`, the list's number and a digest of the fields that select the variant.
 //! No request target contains `#`. The number is drawn when the list is made, so once a purge has removed the list, no
 //! request finds its variants any more.
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use straightway_cache::{
     CacheError, Known, Object, ObjectWriter, Purge, RawDiskCache, StoreOptions,
 };
 use straightway_caching::{Stored, Timestamp};
+use tokio::sync::Mutex;
 
 use crate::request::ProxyRequest;
 use crate::store::attributes::{self, ALIAS, Described, Slices, describe};
@@ -25,6 +27,8 @@ use crate::upstream::fields::X_FORWARDED_PROTO;
 const CACHE_TAG: HeaderName = HeaderName::from_static("cache-tag");
 /// Different `Vary` fields that a list keeps; the oldest one is dropped.
 const MAX_SETS: usize = 8;
+/// Lists of variants that can be changed at a time.
+const LIST_LOCKS: usize = 256;
 /// Longest media type that the cache keeps; it is only for lists, as the head has it too.
 const MAX_CONTENT_TYPE_BYTES: usize = 256;
 /// Variants that are removed at a time.
@@ -35,11 +39,14 @@ const REMOVED_TOGETHER: usize = 64;
 pub(crate) struct ResponseStore {
     pub(super) cache: RawDiskCache,
     max_object: u64,
+    /// One of them, chosen by the key, is held while a list of variants is read and changed.
+    list_locks: Arc<[Mutex<()>]>,
 }
 
 impl ResponseStore {
     pub(crate) fn new(cache: RawDiskCache) -> Self {
-        Self { max_object: cache.info().max_object, cache }
+        let list_locks = (0..LIST_LOCKS).map(|_| Mutex::new(())).collect();
+        Self { max_object: cache.info().max_object, cache, list_locks }
     }
 
     /// Finds a response again, and the list of variants that led to it, if nothing has changed and nothing has to be read.
@@ -216,6 +223,10 @@ impl ResponseStore {
 
     /// The list of variants of a key, with this `Vary` field in it.
     async fn list(&self, key: &str, vary: &HeaderMap) -> Result<Arc<Variants>, CacheError> {
+        // Two first variants would otherwise each make a list, and no request would find the variant of the replaced one.
+        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(key);
+        let lock = usize::try_from(hash % LIST_LOCKS as u64).unwrap_or_default();
+        let _changing = self.list_locks[lock].lock().await;
         let object = self.cache.open_expired(key).await?;
         let known = object.as_ref().and_then(describe);
         if let (Some(Described::Variants(known)), Some(object)) = (known, &object) {
