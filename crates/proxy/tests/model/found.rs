@@ -1,7 +1,7 @@
 //! Shrunk scenarios that have shown faults. They stay the same when the generator changes.
 use crate::scenario::{
     Caching, Client, Fault, Framing, Ranges, Resource, Scenario, Step, Store, Then, User,
-    Validator, Wants,
+    Validator, Vary, Wants,
 };
 
 pub(crate) fn scenarios() -> Vec<(&'static str, Scenario)> {
@@ -14,7 +14,12 @@ pub(crate) fn scenarios() -> Vec<(&'static str, Scenario)> {
     let first_slice = start(Wants::Range(0, 9));
     let hiding = Resource { hides_users: true, sets_cookie: true, ..sliced };
     let signed_in = Step::Start(Client { user: User::CookieA, ..Client::PLAIN });
+    let abroad = Step::Start(Client { is_abroad: true, ..Client::PLAIN });
+    let varied = Resource { vary: Vary::Scheme, ..Resource::PLAIN };
+    let mut together = scenario(varied, &[], &[abroad, whole, abroad, whole]);
+    together.steps[0].1 = Then::Turns(0);
     vec![
+        ("the first two variants arrive together", together),
         (
             "a missing slice is private and sets a cookie",
             scenario(hiding, &[], &[first_slice, signed_in]),

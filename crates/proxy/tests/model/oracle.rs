@@ -197,11 +197,20 @@ impl Case<'_> {
                 "the cookie of another client",
             )?;
         }
+        // If a slice shows that the stored response is outdated, the proxy drops it whole, and the client may share the new response.
+        let is_shared = |other: &Exchange| !self.is_own(other) && other.ended > self.visit.began;
+        let mut traces =
+            self.visit.headers.iter().filter(|(name, _)| name.as_str().starts_with("x-for-"));
+        let has_joined =
+            traces.any(|(_, value)| self.exchange(value.as_bytes()).is_some_and(is_shared));
         // A client does not wait for a validation in the background.
         let is_due = self.resource.sets_cookie
             && self.resource.caching != Caching::Revalidating
             && self.own().any(|own| {
-                own.is_answer() && own.fault == Fault::None && own.ended < self.visit.answered
+                own.is_answer()
+                    && !(has_joined && own.range.is_some())
+                    && own.fault == Fault::None
+                    && own.ended < self.visit.answered
             });
         require(!is_due || cookies.iter().next().is_some(), "the client's cookie is lost")
     }
