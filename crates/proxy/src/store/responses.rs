@@ -188,7 +188,8 @@ impl ResponseStore {
         let slices = Slices { number: random()?, len: self.slice_len() };
         writer.set_attributes(attributes::of_response(head, Some(slices)))?;
         writer.finish(None).await?;
-        self.reopen(&own_key).await
+        // Another response may have taken the key meanwhile, and the caller's bytes must not become a slice of that one.
+        Ok(self.reopen(&own_key).await?.filter(|entry| entry.slices == Some(slices)))
     }
 
     /// Begins to store a slice. Lists do not show it.
