@@ -24,6 +24,8 @@ use scenario::Scenario;
 
 /// Runs of a smaller scenario before it counts as passing, because the threads of the cache can change the order of events.
 const TRIES: usize = 2;
+/// Runs of each scenario that has shown a fault, because some faults are races.
+const REPEATS: usize = 20;
 
 #[test]
 fn every_client_gets_what_the_origin_would_give_it() {
@@ -51,9 +53,11 @@ fn every_client_gets_what_the_origin_would_give_it() {
 fn scenarios_that_have_shown_faults_pass() {
     let mut bench = Bench::new();
     for (name, scenario) in found::scenarios() {
-        let history = bench.run(&scenario);
-        let verdict = judge(&scenario, &history);
-        assert!(verdict.is_ok(), "{name}: {verdict:?}\n{history}");
+        for _ in 0..REPEATS {
+            let history = bench.run(&scenario);
+            let verdict = judge(&scenario, &history);
+            assert!(verdict.is_ok(), "{name}: {verdict:?}\n{history}");
+        }
     }
 }
 

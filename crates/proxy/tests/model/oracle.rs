@@ -327,6 +327,7 @@ impl Case<'_> {
         let is_in_parts = exchanges.iter().any(|other| other.range.is_some());
         // Before the head is sent, the proxy can still find out that the origin has a newer version.
         let is_recent = self.visit.version < self.history.version
+            || self.history.purges.iter().any(|purge| purge.ended > self.visit.began)
             || exchanges.iter().any(|other| !self.is_own(other) && other.ended > self.visit.began);
         // Other clients can take all turns of the server that has the right tag.
         let is_unlucky = self.resource.validator == Validator::TagPerServer
