@@ -81,6 +81,11 @@ pub(crate) async fn first_missing(
     let mut at = range.start;
     for _ in 0..MAX_LOOKED_FOR {
         let (key, bytes) = entry.slice_at(at).filter(|_| at < range.end)?;
+        // A slice that has arrived completely only lacks the last step of storing it.
+        if let Some(body) = proxy.in_flight.arriving(&key, |_| true).filter(|body| body.has_ended())
+        {
+            body.is_stored().await;
+        }
         if stored(proxy, &key, &bytes).await.is_none() {
             return Some(at);
         }
