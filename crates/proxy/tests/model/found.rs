@@ -1,6 +1,6 @@
 //! Shrunk scenarios that have shown faults. They stay the same when the generator changes.
 use crate::scenario::{
-    Caching, Client, Fault, Framing, Ranges, Resource, Scenario, Scope, Step, Store, Then, User,
+    Caching, Client, Fault, Framing, Ranges, Resource, Scenario, Step, Store, Then, User,
     Validator, Vary, Wants,
 };
 
@@ -18,12 +18,9 @@ pub(crate) fn scenarios() -> Vec<(&'static str, Scenario)> {
     let varied = Resource { vary: Vary::Scheme, ..Resource::PLAIN };
     let mut together = scenario(varied, &[], &[abroad, whole, abroad, whole]);
     together.steps[0].1 = Then::Turns(0);
-    let personal = Resource { caching: Caching::Public, is_personal: true, ..sliced };
-    let other_user =
-        Step::Start(Client { user: User::CookieA, wants: Wants::Range(0, 9), ..Client::PLAIN });
-    let steps = [start(Wants::From(9000)), Step::Purge(Scope::OtherTag), Step::Release, other_user];
-    let mut two_heads = scenario(personal, &[Fault::HoldHead], &steps);
-    (two_heads.steps[0].1, two_heads.steps[2].1) = (Then::Turns(0), Then::Turns(0));
+    let steps =
+        [start(Wants::From(9000)), Step::Change, first_slice, Step::Wait, Step::Release, whole];
+    let two_heads = scenario(sliced, &[Fault::HoldHead, Fault::HoldHead], &steps);
     vec![
         ("the heads of two sliced versions are stored together", two_heads),
         ("the first two variants arrive together", together),
