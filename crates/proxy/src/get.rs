@@ -91,8 +91,12 @@ impl Proxy {
 
     fn decide(self: &Arc<Self>, request: &Arc<ProxyRequest>, found: &Candidate) -> Decision {
         let now = found.now;
+        let head = found
+            .response
+            .as_ref()
+            .map_or_else(|| request.client_head(), |response| request.head_for(&response.head));
         let (response, served) =
-            match request.policy().look_up(&request.head(), found.response.as_slice(), now) {
+            match request.policy().look_up(&head, found.response.as_slice(), now) {
                 Lookup::Serve(response) => (response, Served::Hit),
                 Lookup::ServeAndValidate(response) => (response, Served::Stale),
                 Lookup::Validate(response, why) => {

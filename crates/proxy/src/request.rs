@@ -1,10 +1,10 @@
 //! [`ProxyRequest`]: a client's request, and the one place where it is changed for the origin.
 use std::net::IpAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 
 use http::header::{
     AUTHORIZATION, CACHE_CONTROL, HOST, HeaderMap, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH,
-    IF_UNMODIFIED_SINCE, RANGE,
+    IF_UNMODIFIED_SINCE, RANGE, VARY,
 };
 use http::uri::{PathAndQuery, Scheme};
 use http::{HeaderName, HeaderValue, Method, Request, Uri};
@@ -151,7 +151,33 @@ impl ProxyRequest {
 
     /// Whether a response is the one for this request, by `Vary` and the scheme.
     pub(crate) fn fits(&self, head: &Stored) -> bool {
-        self.policy().select(self.sent(), &[head]).is_some()
+        self.policy().select(self.sent_for(head), &[head]).is_some()
+    }
+
+    /// As [`Self::head`], to ask only whether this response may answer the request.
+    pub(crate) fn head_for(&self, head: &Stored) -> RequestHead<'_> {
+        self.client_head().sent_as(self.sent_for(head))
+    }
+
+    /// As [`Self::sent`], as far as the fields matter for this response. Most hits depend on the scheme alone, and format no field.
+    fn sent_for(&self, head: &Stored) -> &HeaderMap {
+        static SCHEMES: LazyLock<[HeaderMap; 2]> = LazyLock::new(|| {
+            ["http", "https"].map(|scheme| {
+                HeaderMap::from_iter([(
+                    fields::X_FORWARDED_PROTO,
+                    HeaderValue::from_static(scheme),
+                )])
+            })
+        });
+        if self.changes_fields() || head.is_never_fresh() || head.headers().contains_key(VARY) {
+            return self.sent();
+        }
+        &SCHEMES[usize::from(self.client.is_https)]
+    }
+
+    fn changes_fields(&self) -> bool {
+        let changes = &self.route.settings.request_headers;
+        !changes.set.is_empty() || !changes.remove.is_empty()
     }
 
     /// Whether a whole response with this head could be stored if the origin sent it to a `GET` with the fields of this request.
@@ -191,10 +217,9 @@ impl ProxyRequest {
                 };
                 fields::forward(&mut forwarded, &from);
             }
-            let changes = &settings.request_headers;
-            let changed = (!changes.set.is_empty() || !changes.remove.is_empty()).then(|| {
+            let changed = self.changes_fields().then(|| {
                 let mut changed = forwarded.clone();
-                changes.apply(&mut changed);
+                settings.request_headers.apply(&mut changed);
                 changed
             });
             UpstreamFields { forwarded, changed }

@@ -77,7 +77,12 @@ impl Grant {
         occasion: Occasion<'_>,
         now: Timestamp,
     ) -> Option<Self> {
-        let may_share = request.policy().may_share(&response.head, &request.head(), occasion, now);
+        let may_share = request.policy().may_share(
+            &response.head,
+            &request.head_for(&response.head),
+            occasion,
+            now,
+        );
         may_share.then(|| Self { response: response.clone(), own: None })
     }
 
