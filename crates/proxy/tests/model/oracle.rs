@@ -12,8 +12,8 @@ use crate::scenario::{
 
 /// Failures of the origin that one download must survive.
 const MAX_FAILURES: usize = 2;
-/// Requests after which a download may give up on servers with other tags.
-const UNLUCKY_REQUESTS: usize = 6;
+/// Requests after which a download may give up on servers with other tags. A signed request has the fewest ways to ask.
+const UNLUCKY_REQUESTS: usize = 3;
 
 /// A broken promise.
 #[derive(Debug)]
