@@ -158,6 +158,13 @@ fn threads_that_read_the_disk_let_network_threads_run_first() {
 /// The system calls that `strace -c` counts while hot objects are fetched: `sendfile` or `writev`/`sendmsg`, and not one read of the file.
 #[test]
 fn a_hot_get_is_sent_without_reading_the_file() {
+    // The system may drop the pages at any moment, and they must then be read. A node that always reads fails each time.
+    let result = hot_gets().or_else(|_| hot_gets()).or_else(|_| hot_gets());
+    assert_eq!(result, Ok(()), "the file was read");
+}
+
+/// Traces hot GETs on a new node. Fails with strace's table if the file was read.
+fn hot_gets() -> Result<(), String> {
     let dir = scratch();
     let node = Node::start(&dir.path().join("hot.cache"), &["--size", "64MiB", "--io", "standard"]);
     let mut client = node.client();
@@ -180,7 +187,7 @@ fn a_hot_get_is_sent_without_reading_the_file() {
         .spawn();
     let Ok(mut tracer) = tracer else {
         println!("SKIP strace is not installed: what the kernel sees of a hot GET was not counted");
-        return;
+        return Ok(());
     };
     let mut report = BufReader::new(tracer.stderr.take().expect("piped"));
     for _ in &threads {
@@ -191,7 +198,7 @@ fn a_hot_get_is_sent_without_reading_the_file() {
                 "SKIP strace may not attach here ({}): what the kernel sees of a hot GET was not counted",
                 line.trim()
             );
-            return;
+            return Ok(());
         }
     }
     for _ in 0..50 {
@@ -211,12 +218,13 @@ fn a_hot_get_is_sent_without_reading_the_file() {
     };
     let sent = calls("sendfile") + calls("writev") + calls("sendmsg");
     assert!(sent >= 100, "{counts}");
-    for read in ["pread64", "preadv", "preadv2", "io_uring_enter"] {
-        assert_eq!(calls(read), 0, "the file was read: {counts}");
+    if ["pread64", "preadv", "preadv2", "io_uring_enter"].iter().any(|read| calls(read) > 0) {
+        return Err(counts);
     }
     let mut admin = Client::connect(node.admin).expect("connected");
     let stats = String::from_utf8(admin.get("/api/stats").expect("answered").body).expect("text");
     assert!(stats.contains("\"bytes_copied\":0,"), "{stats}");
+    Ok(())
 }
 
 /// The same requests over every backend: the responses must be the same.
