@@ -19,7 +19,6 @@ mod pass;
 mod peers;
 mod plan;
 mod proxy;
-mod purge;
 pub mod ranges;
 mod request;
 mod respond;
@@ -36,13 +35,13 @@ pub use delivery::stream::Delivery;
 pub use error::ProxyError;
 pub use peers::FROM_MEMBER;
 pub use proxy::Proxy;
-pub use purge::{purge_all_responses, purge_responses};
 pub use request::{ClientInfo, ProxyRequest};
 pub use response::{CacheResult, ProxyBody, ProxyResponse, StoredBody};
 pub use route::{Route, Routes, reading};
 pub use served::Served;
 pub use store::attributes::is_response;
 pub use store::in_cache::InCache;
+pub use store::responses::ResponseStore;
 pub use upstream::counters::{
     ORIGIN_BOUNDS_US, OriginCounter, OriginCounters, OriginFault, OriginStats,
 };

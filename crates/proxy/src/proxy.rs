@@ -4,7 +4,7 @@ use std::sync::atomic::AtomicUsize;
 
 use arc_swap::ArcSwap;
 use http::{HeaderName, HeaderValue, Request, response};
-use straightway_cache::{CacheError, Purge, RawDiskCache};
+use straightway_cache::{CacheError, Purge};
 use straightway_caching::{Stored, Times, remove_hop_by_hop};
 use straightway_cluster::Cluster;
 
@@ -81,17 +81,17 @@ impl OriginResponse {
 }
 
 impl Proxy {
-    /// A proxy that stores responses in `cache`. `clients` has one client for each network thread, and at least one.
+    /// A proxy that keeps responses in `store`. `clients` has one client for each network thread, and at least one.
     pub fn new(
         routes: Routes,
-        cache: RawDiskCache,
+        store: ResponseStore,
         clients: Vec<OriginClient>,
         cluster: Option<Cluster>,
     ) -> Self {
         Self {
             routes: ArcSwap::from_pointee(routes),
             clients: clients.into(),
-            store: ResponseStore::new(cache),
+            store,
             in_flight: Arc::default(),
             hints: Hints::default(),
             memory: MemoryBudget::default(),

@@ -5,7 +5,7 @@
 //! [`node::run`] starts a node from checked settings; [`node::Node`] is the same for programs that hold one.
 //!
 //! Arrows point down: [`cli`] → [`node`], [`client`], [`mod@bench`], [`probe`] → [`mod@server`], [`admin`] → [`mod@http`] → [`state`] →
-//! `objects` → [`feed`] → `validators`, [`counters`], [`config`].
+//! `objects` → `storage`, [`feed`] → `validators`, [`counters`], [`config`].
 #![forbid(unsafe_code)]
 
 mod access_log;
@@ -25,6 +25,7 @@ mod rates;
 mod served;
 pub mod server;
 pub mod state;
+mod storage;
 mod validators;
 
 use straightway_proxy::{boxed, clock, hex, media_type};

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use parking_lot::Mutex;
-use straightway_cache::{Presence, RawDiskCache};
+use straightway_cache::Presence;
 use straightway_cluster::Cluster;
 
 use crate::access_log::AccessLogger;
@@ -21,6 +21,7 @@ use crate::counters::{HttpStats, ServedStats, Shard};
 use crate::feed::Feed;
 use crate::objects::Objects;
 use crate::rates::Rates;
+use crate::storage::{Disk, Storage};
 pub(crate) use protocols::{Manner, Protocols};
 use reload::Reloads;
 use slots::Slots;
@@ -29,7 +30,7 @@ use straightway_proxy::{OriginClient, Proxy, Routes};
 /// The shared state of a node. Network threads hold it behind one `Arc` for each connection.
 #[derive(Debug)]
 pub struct NodeState {
-    pub(crate) cache: RawDiskCache,
+    pub(crate) storage: Storage,
     cache_path: PathBuf,
     /// The URL of the data listener.
     pub(crate) url: String,
@@ -70,7 +71,7 @@ pub struct NodeState {
 
 /// The components from which a node is built.
 pub(crate) struct Parts {
-    pub(crate) cache: RawDiskCache,
+    pub(crate) storage: Storage,
     pub(crate) url: String,
     pub(crate) cluster: Option<Cluster>,
     pub(crate) feed: Feed,
@@ -83,13 +84,13 @@ pub(crate) struct Parts {
 impl NodeState {
     /// State for a node of `workers` network threads.
     pub(crate) fn new(parts: Parts, settings: Settings, workers: usize) -> Self {
-        let Parts { cache, url, cluster, feed, access, tls, reloads } = parts;
-        let Settings { listeners, requests, storage, live, .. } = settings;
-        let default_ttl = (!storage.ttl.is_zero()).then_some(storage.ttl);
-        let objects = Objects::new(&cache, cluster.as_ref(), default_ttl);
+        let Parts { storage, url, cluster, feed, access, tls, reloads } = parts;
+        let Settings { listeners, requests, storage: files, live, .. } = settings;
+        let default_ttl = (!files.ttl.is_zero()).then_some(files.ttl);
+        let objects = Objects::new(&storage, cluster.as_ref(), default_ttl);
         let node = Self {
-            cache,
-            cache_path: storage.path,
+            storage,
+            cache_path: files.path,
             url,
             cluster,
             tokens: Tokens::new(&live.access),
@@ -102,7 +103,7 @@ impl NodeState {
             rates: Rates::new(&requests.client_limits),
             listeners,
             requests,
-            verify_ahead: storage.verify_ahead,
+            verify_ahead: files.verify_ahead,
             objects,
             protocols: ArcSwapOption::empty(),
             has_protocols: AtomicBool::new(false),
@@ -129,8 +130,8 @@ impl NodeState {
             let first = OriginClient::new(tls.clone());
             let others = (1..self.shards.len()).map(|_| first.another()).collect::<Vec<_>>();
             let clients = std::iter::once(first).chain(others).collect();
-            let (cache, cluster) = (self.cache.clone(), self.cluster.clone());
-            Arc::new(Proxy::new(Routes::default(), cache, clients, cluster))
+            let (store, cluster) = (self.storage.responses().clone(), self.cluster.clone());
+            Arc::new(Proxy::new(Routes::default(), store, clients, cluster))
         });
         origins.set_routes(routes, tls);
     }
@@ -192,8 +193,8 @@ impl NodeState {
     }
 
     /// The cache that the node serves from.
-    pub fn cache(&self) -> &RawDiskCache {
-        &self.cache
+    pub fn cache(&self) -> &Disk {
+        self.storage.first_disk()
     }
 
     /// The path of the cache file.

@@ -2,6 +2,7 @@
 pub(crate) mod attributes;
 pub(crate) mod find;
 pub(crate) mod in_cache;
+mod purge;
 pub(crate) mod responses;
 pub(crate) mod stored_response;
 pub(crate) mod variants;

@@ -36,7 +36,7 @@ const REMOVED_TOGETHER: usize = 64;
 
 /// The responses of origins in a cache.
 #[derive(Debug, Clone)]
-pub(crate) struct ResponseStore {
+pub struct ResponseStore {
     pub(super) cache: RawDiskCache,
     max_object: u64,
     /// One of them, chosen by the key, is held while a list of variants is read and changed.
@@ -44,7 +44,8 @@ pub(crate) struct ResponseStore {
 }
 
 impl ResponseStore {
-    pub(crate) fn new(cache: RawDiskCache) -> Self {
+    /// The responses in `cache`. All users of one cache share one store, by cloning it.
+    pub fn new(cache: RawDiskCache) -> Self {
         let list_locks = (0..LIST_LOCKS).map(|_| Mutex::new(())).collect();
         Self { max_object: cache.info().max_object, cache, list_locks }
     }

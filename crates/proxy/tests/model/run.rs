@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use straightway_cache::{IoMode, Object, Purge, RawDiskCache};
 use straightway_proxy::route::RouteSettings;
-use straightway_proxy::{OriginClient, Proxy, Routes, tls_config};
+use straightway_proxy::{OriginClient, Proxy, ResponseStore, Routes, tls_config};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Runtime};
@@ -117,7 +117,8 @@ impl Bench {
             Store::Failing => self.failing.clone(),
         };
         let clients = vec![OriginClient::new(self.tls.clone())];
-        let proxy = Arc::new(Proxy::new(Routes::new(vec![route]), cache.clone(), clients, None));
+        let store = ResponseStore::new(cache.clone());
+        let proxy = Arc::new(Proxy::new(Routes::new(vec![route]), store, clients, None));
         let path = format!("/{}/file", self.runs);
         let route =
             proxy.routes.load().choose(HOST, &path).ok().flatten().expect("a route").clone();

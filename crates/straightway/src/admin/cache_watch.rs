@@ -23,7 +23,7 @@ pub(super) async fn watch(node: Arc<NodeState>, mut stop: watch::Receiver<bool>)
             _ = ticks.tick() => {}
             _ = stop.changed() => return,
         }
-        match node.cache().presence().await {
+        match node.storage.presence().await {
             Ok(found) => {
                 unknown = false;
                 report(node.cache_path(), node.note_cache_file(found), found);

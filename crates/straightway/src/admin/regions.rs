@@ -25,8 +25,8 @@ struct Segment {
 
 /// The map at this moment.
 pub(super) fn current(node: &NodeState) -> Regions {
-    let info = node.cache().info();
-    let segments = node.cache().segments().into_iter().map(|segment| Segment {
+    let info = node.storage.info();
+    let segments = node.storage.segments().into_iter().map(|segment| Segment {
         first: segment.first_region,
         regions: segment.regions,
         kind: match segment.kind {

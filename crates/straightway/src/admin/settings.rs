@@ -34,7 +34,7 @@ struct Change {
 /// Answers GET.
 pub(super) fn current(node: &NodeState) -> Settings {
     let ZeroCopyConfig { mmap_threshold, enable_sendfile, adaptive } =
-        node.cache().zero_copy().config();
+        node.storage.zero_copy().config();
     Settings { mmap_threshold, enable_sendfile, adaptive }
 }
 
@@ -45,7 +45,7 @@ pub(super) async fn change(
 ) -> Result<Response<Answer>, Problem> {
     require_token(node, request.headers())?;
     let change: Change = read_json(request).await?;
-    let manager = node.cache().zero_copy();
+    let manager = node.storage.zero_copy();
     let old = manager.config();
     manager.set_config(ZeroCopyConfig {
         mmap_threshold: change.mmap_threshold.unwrap_or(old.mmap_threshold),

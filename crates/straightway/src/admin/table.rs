@@ -207,17 +207,17 @@ pub(crate) struct Snapshot {
 
 impl Snapshot {
     pub(crate) async fn take(node: &NodeState) -> Self {
-        let pool = node.cache().buffers();
+        let pool = node.storage.buffers();
         Self {
-            cache: node.cache().stats(),
+            cache: node.storage.stats(),
             cache_file: node.cache_file(),
-            zero_copy: node.cache().zero_copy_stats().await,
+            zero_copy: node.storage.zero_copy_stats().await,
             pools: vec![
                 (pool.name().to_owned(), pool.stats()),
                 ("feed".to_owned(), node.feed.forms().encoder.pool_stats()),
             ],
             copies: straightway_buffer::copied(),
-            info: node.cache().info().clone(),
+            info: node.storage.info().clone(),
             url: node.url.clone(),
             http: node.http_stats(),
             routes: Routed { configured: node.routes(), served: node.served_stats() },

@@ -376,7 +376,7 @@ impl Exchange {
         // The socket has room.
         self.resumed();
         let way = self.way().unwrap_or(ReadPath::Pread);
-        Some(Box::pin(self.node.cache.send_from_disk(object, socket, slices, way)))
+        Some(Box::pin(self.node.storage.send_from_disk(object, socket, slices, way)))
     }
 
     /// Whether part of the current body had to be read from the disk. The rest of it is then worth reading ahead.
@@ -472,7 +472,7 @@ impl Exchange {
             return;
         }
         let len = self.body_len.load(Ordering::Relaxed);
-        let manager = self.node.cache.zero_copy();
+        let manager = self.node.storage.zero_copy();
         manager.record(way, sent.min(len));
         let cost_ns = self.cost_ns.load(Ordering::Relaxed);
         // The cost of a part from the disk arose on another thread.

@@ -1,12 +1,11 @@
 //! Rules that several settings have to obey together, and the checks of a start for `straightway check`.
 use std::error::Error;
 
-use straightway_cache::RawDiskCache;
-
 use crate::config::file::ConfigFile;
 use crate::config::groups::{Access, Listeners, Settings};
 use crate::server::is_loopback;
 use crate::server::tls::Renewed;
+use crate::storage::Storage;
 
 use super::error::NodeError;
 
@@ -14,7 +13,7 @@ use super::error::NodeError;
 pub(crate) fn check_start(file: &mut ConfigFile) {
     let (Ok(node), Ok(more)) = (file.options.settings(), file.more.settings()) else { return };
     let Settings { listeners, storage, live, .. } = Settings::new(node, more);
-    let cache = || RawDiskCache::builder(&storage.path).block_size(storage.block_size);
+    let cache = || Storage::builder(&storage);
     if let Err(error) = cache().check() {
         file.add_finding("block_size", error.to_string(), false);
     } else if let Some(Err(error)) = storage.size.map(|size| cache().size(size).check()) {

@@ -5,7 +5,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use straightway_cache::RawDiskCache;
 use straightway_cluster::{Cluster, ClusterConfig, JoinRole, Start};
 use tokio::runtime::Runtime;
 
@@ -14,7 +13,7 @@ use super::names::{host_name, url};
 use crate::config::groups::Settings;
 use crate::config::settings::ClusterSettings;
 use crate::objects::cluster::{CacheStore, ClusterObserver, import, sweep};
-use straightway_proxy::purge_all_responses;
+use crate::storage::Storage;
 
 /// Information about a running member of a cluster.
 #[derive(Debug, Clone)]
@@ -108,22 +107,22 @@ fn data_folder(source: io::Error) -> NodeError {
 pub(super) async fn join(
     config: ClusterConfig,
     has_routes: bool,
-    cache: &RawDiskCache,
+    storage: &Storage,
     observer: &Arc<ClusterObserver>,
 ) -> Result<(ClusterRuntime, (Cluster, Membership)), NodeError> {
     let runtime = cluster_runtime()?;
-    observer.open(cache);
+    observer.open(storage);
     let had_routes = config.data_dir.join(ROUTES_MARKER);
     if has_routes {
-        observer.keeps_responses(cache);
+        observer.keeps_responses(storage);
         mark(&had_routes).map_err(data_folder)?;
     } else if had_routes.exists() {
         // Purges do not reach them any more.
-        let purged = purge_all_responses(cache).await;
+        let purged = storage.responses().purge_all().await;
         purged.map_err(|source| NodeError::Cache { act: "purged", source })?;
         std::fs::remove_file(&had_routes).map_err(data_folder)?;
     }
-    let starting = member(config, cache.clone(), observer.clone());
+    let starting = member(config, storage.clone(), observer.clone());
     let started = runtime.handle().spawn(starting).await;
     let member = started.map_err(|_| NodeError::Expelled {
         reason: "could not start its part of the cluster".to_owned(),
@@ -134,13 +133,13 @@ pub(super) async fn join(
 /// Starts the node's part of the cluster.
 async fn member(
     config: ClusterConfig,
-    cache: RawDiskCache,
+    storage: Storage,
     observer: Arc<ClusterObserver>,
 ) -> Result<(Cluster, Membership), NodeError> {
     let first = config.start == Start::First;
     let data_dir = config.data_dir.clone();
-    let held = cache.clone();
-    let store = Arc::new(CacheStore::new(cache));
+    let held = storage.clone();
+    let store = Arc::new(CacheStore::new(storage));
     let cluster =
         Cluster::start(config, store, observer.clone()).await.map_err(NodeError::Cluster)?;
     observer.joined(cluster.clone());

@@ -152,7 +152,7 @@ impl Reloader {
         }
         node.set_limits(limits);
         node.set_pages(pages);
-        node.cache().zero_copy().set_config(zero_copy);
+        node.storage.zero_copy().set_config(zero_copy);
         for name in &applied {
             match text.get(name) {
                 Some(value) => drop(self.text.insert(name.clone(), value.clone())),

@@ -2,9 +2,8 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::thread::available_parallelism;
-use std::time::Duration;
 
-use straightway_cache::{CacheInfo, Observer, RawDiskCache};
+use straightway_cache::{CacheInfo, Observer};
 use straightway_cluster::Start;
 
 use super::checks::check_exposure;
@@ -27,6 +26,7 @@ use crate::server::listen::Listener;
 use crate::server::tls::{Certificate, Renewed};
 use crate::state::reload::Reloads;
 use crate::state::{NodeState, Parts};
+use crate::storage::Storage;
 use straightway_proxy::tls_config;
 
 /// Information about a running node.
@@ -86,7 +86,7 @@ impl Node {
     ) -> Result<Self, NodeError> {
         let Launch { sources, inherited } = launch;
         let sockets = Sockets::adopt(inherited, &mut settings.listeners)?;
-        let Settings { listeners, storage, events, live, .. } = &settings;
+        let Settings { listeners, storage: files, events, live, .. } = &settings;
         check_exposure(listeners, &live.access)?;
         allow_many_sockets();
         let certificate = live.certificate.as_ref().map(Renewed::read).transpose();
@@ -110,23 +110,23 @@ impl Node {
         let data_addresses = data.iter().map(local).collect::<Result<Vec<_>, _>>()?;
         let plain_addresses = plain.iter().map(local).collect::<Result<Vec<_>, _>>()?;
         let observer = ClusterObserver::new(feed.observer());
-        let cache = if settings.cluster.is_some() {
-            open_cache(&settings, observer.clone()).await?
+        let storage = if settings.cluster.is_some() {
+            open_storage(&settings, observer.clone()).await?
         } else {
             let events = Arc::new(CacheEvents::new(feed.observer()));
-            let cache = open_cache(&settings, events).await?;
-            warn_of_member(&cache, &storage.data_dir).await;
-            cache
+            let storage = open_storage(&settings, events).await?;
+            warn_of_member(&storage, &files.data_dir).await;
+            storage
         };
         let joined = match &settings.cluster {
             Some(cluster) => {
                 if cluster.start == Start::First {
-                    let checked = check_new(&cache, &storage.path, &storage.data_dir).await;
+                    let checked = check_new(&storage, &files.path, &files.data_dir).await;
                     checked.map_err(NodeError::Cluster)?;
                 }
                 let config = cluster_config(&settings, cluster, &data_addresses, is_encrypted);
                 let has_routes = live.routing.has_origins();
-                Some(join(config, has_routes, &cache, &observer).await?)
+                Some(join(config, has_routes, &storage, &observer).await?)
             }
             None => None,
         };
@@ -145,7 +145,7 @@ impl Node {
         let bound = Listeners { data: data_now, plain: plain_now, ..listeners.clone() };
         let reloader = Reloader::new(sources, certificate, bound);
         let url = url(&data_addresses, is_encrypted);
-        let parts = Parts { cache, url, cluster, feed, access, tls, reloads };
+        let parts = Parts { storage, url, cluster, feed, access, tls, reloads };
         let admin_listener = starting
             .end()
             .await
@@ -160,7 +160,7 @@ impl Node {
             tls: is_encrypted,
             plain: plain_addresses,
             workers,
-            cache: state.cache().info().clone(),
+            cache: state.storage.info().clone(),
             cluster: membership,
         };
         let data = data.into_iter().map(|socket| Listener { socket, is_encrypted });
@@ -195,38 +195,19 @@ impl Node {
         drop(tokio::task::spawn_blocking(move || state.feed.stop()).await);
         self.admin.stop().await;
         self.state
-            .cache()
+            .storage
             .close()
             .await
             .map_err(|source| NodeError::Cache { act: "closed", source })
     }
 }
 
-async fn open_cache(
+async fn open_storage(
     settings: &Settings,
     observer: Arc<dyn Observer>,
-) -> Result<RawDiskCache, NodeError> {
-    let Settings { storage, cluster, live, .. } = settings;
-    let mut builder = RawDiskCache::builder(&storage.path)
-        .block_size(storage.block_size)
-        // In a cluster the catalogue says when an object ends, the same for all members.
-        .ttl(if cluster.is_some() { Duration::ZERO } else { storage.ttl })
-        .io(storage.io)
-        .format(storage.format)
-        .verify_ahead(storage.verify_ahead)
-        .scrub_rate(storage.scrub_rate)
-        .zero_copy(live.zero_copy)
-        .observer(observer);
-    if let Some(bytes) = storage.index_memory {
-        builder = builder.index_memory(bytes);
-    }
-    if let Some(bytes) = storage.size {
-        builder = builder.size(bytes);
-    }
-    if let Some(bytes) = storage.max_object {
-        builder = builder.max_object(bytes);
-    }
-    builder.open().await.map_err(|source| NodeError::Cache { act: "opened", source })
+) -> Result<Storage, NodeError> {
+    let opened = Storage::open_file(settings, observer).await;
+    opened.map_err(|source| NodeError::Cache { act: "opened", source })
 }
 
 /// Raises the soft limit on open files to the hard one, because each connection and subscriber needs a socket.

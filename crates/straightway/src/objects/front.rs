@@ -2,7 +2,7 @@
 use std::time::Duration;
 
 use http::HeaderMap;
-use straightway_cache::{CacheError, ObjectMeta, Purge, Purged, RawDiskCache};
+use straightway_cache::{CacheError, ObjectMeta, Purge, Purged};
 use straightway_cluster::Cluster;
 
 use super::ObjectError;
@@ -13,6 +13,7 @@ use super::local::{self, Local};
 use super::options::ObjectOptions;
 use super::page::Page;
 use super::storing::{Put, Storing};
+use crate::storage::Storage;
 
 /// The objects that a node serves.
 #[derive(Debug)]
@@ -24,18 +25,18 @@ pub(crate) enum Objects {
 }
 
 impl Objects {
-    /// The objects of a node with this `cache`, or of its `cluster` if it is a member of one. `default_ttl` is the lifetime of the
+    /// The objects of a node with this `storage`, or of its `cluster` if it is a member of one. `default_ttl` is the lifetime of the
     /// cluster's objects that are stored without one; the cache has its own.
     pub(crate) fn new(
-        cache: &RawDiskCache,
+        storage: &Storage,
         cluster: Option<&Cluster>,
         default_ttl: Option<Duration>,
     ) -> Self {
         match cluster {
             Some(cluster) => {
-                Self::Cluster(Member::new(cluster.clone(), cache.clone(), default_ttl))
+                Self::Cluster(Member::new(cluster.clone(), storage.clone(), default_ttl))
             }
-            None => Self::Local(Local::new(cache.clone())),
+            None => Self::Local(Local::new(storage.clone())),
         }
     }
 

@@ -5,7 +5,7 @@
 //! 1. hyper's bodies are buffers: there is no body that means "these bytes of that file" (hyper#140 was closed, #3026 is
 //!    open), so something below hyper has to turn a buffer back into a place in a file.
 //! 2. A slice that lies in the cache's mapping can be recognised by its address, in safe code: the cache answers
-//!    [`locate`](straightway_cache::RawDiskCache::locate). A copy of the same bytes lies elsewhere and is not taken for it.
+//!    [`locate`](crate::storage::Storage::locate). A copy of the same bytes lies elsewhere and is not taken for it.
 //! 3. hyper hands slices over one by one only if [`Write::is_write_vectored`] says true; otherwise it copies the body
 //!    behind the head, in user code, out of the mapping. For the same reason the server must not switch `pipeline_flush`
 //!    on: it forces that copy. `flattened_bytes` counts what arrives copied, and a test expects 0.
@@ -129,8 +129,8 @@ impl<T: Transport> Socket<T> {
         let Some(tcp) = self.io.inner().bare() else {
             return Pin::new(&mut self.io).poll_write_vectored(cx, slices);
         };
-        let cache = &self.exchange.node().cache;
-        let next = cache.next_part(slices);
+        let storage = &self.exchange.node().storage;
+        let next = storage.next_part(slices);
         loop {
             if let Some(reading) = &mut self.reading {
                 let result = ready!(reading.as_mut().poll(cx));
@@ -149,7 +149,7 @@ impl<T: Transport> Socket<T> {
                 }
             }
             let way = self.exchange.way().unwrap_or(ReadPath::Pread);
-            match tcp.try_io(Interest::WRITABLE, || cache.try_send(tcp.as_fd(), slices, way)) {
+            match tcp.try_io(Interest::WRITABLE, || storage.try_send(tcp.as_fd(), slices, way)) {
                 Err(error) if is_passing(&error) => {}
                 result => return Poll::Ready(result),
             }
@@ -160,7 +160,7 @@ impl<T: Transport> Socket<T> {
     fn inspect(&self, slices: &[IoSlice<'_>]) -> io::Result<()> {
         let counters = self.exchange.counters();
         for slice in slices.iter().filter(|slice| slice.len() > LONGEST_FRAMING_BYTES) {
-            let mapped = self.exchange.node().cache.locate(slice).is_some();
+            let mapped = self.exchange.node().storage.locate(slice).is_some();
             if mapped && self.exchange.is_encrypted() {
                 bump(&counters.mapped_bytes_refused, slice.len() as u64);
                 return Err(io::Error::other("mapped bytes must not be encrypted in place"));

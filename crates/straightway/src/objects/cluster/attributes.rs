@@ -4,12 +4,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::HeaderValue;
 use http::header::CACHE_CONTROL;
-use straightway_cache::{Object, RawDiskCache};
+use straightway_cache::Object;
 use straightway_cluster::Cluster;
 use straightway_cluster::catalogue::Entry;
 
 use crate::clock::now_ms;
 use crate::objects::fields::Fields;
+use crate::storage::Storage;
 
 /// The attributes of an object, of which `here` is this node's copy if it has one.
 ///
@@ -17,7 +18,7 @@ use crate::objects::fields::Fields;
 /// served without them if no holder has them. If a holder does not answer, the response says `no-cache`.
 pub(super) async fn of(
     cluster: &Cluster,
-    cache: &RawDiskCache,
+    storage: &Storage,
     entry: &Entry,
     here: Option<&Object>,
 ) -> Bytes {
@@ -37,15 +38,15 @@ pub(super) async fn of(
         }
     };
     if let Some(object) = here.filter(|_| !found.is_empty()) {
-        complete(cache, entry, object, found.clone()).await;
+        complete(storage, entry, object, found.clone()).await;
     }
     found
 }
 
-async fn complete(cache: &RawDiskCache, entry: &Entry, object: &Object, attributes: Bytes) {
+async fn complete(storage: &Storage, entry: &Entry, object: &Object, attributes: Bytes) {
     let left_ms = entry.expires_ms.saturating_sub(now_ms());
     let ttl = (entry.expires_ms != 0).then(|| Duration::from_millis(left_ms));
-    if let Err(error) = cache.renew(object, attributes, ttl).await {
+    if let Err(error) = storage.renew(object, attributes, ttl).await {
         // Another reader was first, or the next one tries again.
         tracing::debug!(key = %entry.key, %error, "the headers could not be added to the local copy");
     }

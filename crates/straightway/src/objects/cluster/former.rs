@@ -2,12 +2,12 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use straightway_cache::RawDiskCache;
 use straightway_cluster::ClusterError;
 use straightway_cluster::net::Identity;
 use tokio::time::timeout;
 
 use crate::objects::names::{MARK, is_object_key};
+use crate::storage::Storage;
 
 /// Entries of a folder that are looked at.
 const MAX_ENTRIES: usize = 1000;
@@ -23,11 +23,11 @@ const MAX_TIME: Duration = Duration::from_secs(2);
 /// # Errors
 /// [`ClusterError::Config`] says what was found and what to do.
 pub(crate) async fn check_new(
-    cache: &RawDiskCache,
+    storage: &Storage,
     cache_path: &Path,
     data_dir: &Path,
 ) -> Result<(), ClusterError> {
-    if member_in(data_dir)?.is_some() || !has_objects(cache, usize::MAX).await {
+    if member_in(data_dir)?.is_some() || !has_objects(storage, usize::MAX).await {
         return Ok(());
     }
     let folders = [cache_path.parent(), data_dir.parent()];
@@ -52,7 +52,7 @@ pub(crate) async fn check_new(
 }
 
 /// Logs a warning if this node is a member of a cluster, but is started without it.
-pub(crate) async fn warn_of_member(cache: &RawDiskCache, data_dir: &Path) {
+pub(crate) async fn warn_of_member(storage: &Storage, data_dir: &Path) {
     if let Ok(Some(member)) = member_in(data_dir) {
         tracing::warn!(
             data_dir = %data_dir.display(),
@@ -60,7 +60,7 @@ pub(crate) async fn warn_of_member(cache: &RawDiskCache, data_dir: &Path) {
             "this node is a member of a cluster but was started without --cluster, so it does not serve the cluster's objects; \
              start it with --cluster to go on as that member"
         );
-    } else if timeout(MAX_TIME, has_objects(cache, MAX_OBJECTS)).await == Ok(true) {
+    } else if timeout(MAX_TIME, has_objects(storage, MAX_OBJECTS)).await == Ok(true) {
         tracing::warn!(
             "the cache holds objects of a cluster, which this node does not serve; to go on as a member, start it with --cluster \
              and name the member's folder with --data-dir"
@@ -75,8 +75,8 @@ fn member_in(folder: &Path) -> Result<Option<u64>, ClusterError> {
 }
 
 /// Whether an object of a cluster is among the first `at_most` candidates.
-async fn has_objects(cache: &RawDiskCache, at_most: usize) -> bool {
-    let mut walk = cache.iter_prefix(MARK, 0).await;
+async fn has_objects(storage: &Storage, at_most: usize) -> bool {
+    let mut walk = storage.walk_prefix(MARK, 0).await;
     for _ in 0..at_most {
         let Some(found) = walk.next().await else { break };
         if found.is_ok_and(|meta| is_object_key(&meta.key)) {

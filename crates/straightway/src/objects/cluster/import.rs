@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use sha2::{Digest, Sha256};
 use straightway_buffer::Reason;
-use straightway_cache::{CacheError, ObjectMeta, RawDiskCache};
+use straightway_cache::{CacheError, ObjectMeta};
 use straightway_cluster::catalogue::Condition;
 use straightway_cluster::{Cluster, ClusterError, ObjectInfo};
 use tokio::time::{Instant, sleep};
@@ -21,6 +21,7 @@ use super::store::options;
 use crate::clock::now_ms;
 use crate::objects::fields::Fields;
 use crate::objects::names::{is_object_key, object_key};
+use crate::storage::Storage;
 use straightway_proxy::is_response;
 
 /// Marks that the import is complete.
@@ -45,7 +46,7 @@ const REASONS: usize = 16;
 /// If the mark cannot be written. Otherwise the next start would bring back objects that were purged meanwhile.
 pub(crate) async fn run(
     cluster: &Cluster,
-    cache: &RawDiskCache,
+    storage: &Storage,
     data_dir: &Path,
     first: bool,
 ) -> io::Result<()> {
@@ -59,24 +60,24 @@ pub(crate) async fn run(
         sleep(RETRY_DELAY).await;
     }
     let alone = alone();
-    let evicted = cache.stats().evictions;
+    let evicted = storage.stats().evictions;
     let mut done = Done::default();
     let mut told = Instant::now();
     let mut gone = Vec::with_capacity(REMOVAL_BATCH);
-    let mut walk = cache.iter();
+    let mut walk = storage.walk();
     while let Some(found) = walk.next().await {
         match found {
             Ok(meta) if is_object_key(&meta.key) => continue,
             Ok(meta) => {
                 let brought =
-                    if alone { insist(cluster, cache, &meta).await } else { Ok(Brought::Here) };
+                    if alone { insist(cluster, storage, &meta).await } else { Ok(Brought::Here) };
                 done.count(brought);
                 gone.push(meta.key);
             }
             Err(error) => done.count(Err(error.into())),
         }
         if gone.len() == REMOVAL_BATCH {
-            discard(cache, &mut gone).await;
+            discard(storage, &mut gone).await;
         }
         if told.elapsed() >= PROGRESS_INTERVAL {
             told = Instant::now();
@@ -86,16 +87,16 @@ pub(crate) async fn run(
             );
         }
     }
-    discard(cache, &mut gone).await;
-    let evicted = cache.stats().evictions.saturating_sub(evicted);
+    discard(storage, &mut gone).await;
+    let evicted = storage.stats().evictions.saturating_sub(evicted);
     done.tell(alone, evicted);
     File::create(&marker)?.sync_all()?;
     File::open(data_dir)?.sync_all()
 }
 
 /// Objects that reappear after a crash are ignored, or handled by the start that continues the import.
-async fn discard(cache: &RawDiskCache, keys: &mut Vec<String>) {
-    if let Err(error) = cache.discard(keys).await {
+async fn discard(storage: &Storage, keys: &mut Vec<String>) {
+    if let Err(error) = storage.discard(keys).await {
         // In a cluster, no client can request them. Their space will be reused.
         tracing::warn!(%error, "objects stored before the node joined could not be removed");
     }
@@ -171,12 +172,12 @@ enum NotImported {
 /// Imports an object, and retries after errors that may be temporary.
 async fn insist(
     cluster: &Cluster,
-    cache: &RawDiskCache,
+    storage: &Storage,
     meta: &ObjectMeta,
 ) -> Result<Brought, NotImported> {
     let mut tries = 1;
     loop {
-        match import(cluster, cache, meta).await {
+        match import(cluster, storage, meta).await {
             // An object that the catalogue rejects will always be rejected.
             Err(NotImported::Cluster(
                 error @ (ClusterError::Invalid { .. } | ClusterError::Config { .. }),
@@ -194,14 +195,14 @@ async fn insist(
 /// Stores an object once more under a number of its own, and announces it, unless the key has one already.
 async fn import(
     cluster: &Cluster,
-    cache: &RawDiskCache,
+    storage: &Storage,
     meta: &ObjectMeta,
 ) -> Result<Brought, NotImported> {
     // An interrupted start has imported it.
     if cluster.catalogue().get(&meta.key).is_some() {
         return Ok(Brought::Here);
     }
-    let Some(object) = cache.open(&meta.key).await? else { return Ok(Brought::Gone) };
+    let Some(object) = storage.open(&meta.key).await? else { return Ok(Brought::Gone) };
     if is_response(object.attributes()) {
         // It is a response of an origin, and can be fetched again.
         return Ok(Brought::Gone);
@@ -225,7 +226,7 @@ async fn import(
         cluster.new_object_with_attributes()
     };
     let options = options(&info, now_ms());
-    let mut writer = cache.writer(&object_key(new.id()), info.len, options).await?;
+    let mut writer = storage.writer(&object_key(new.id()), info.len, options).await?;
     writer.set_attributes(attributes)?;
     let mut hasher = Sha256::new();
     let mut at = 0;

@@ -1,20 +1,18 @@
 //! The copy of a cluster's object in this node's cache.
-use straightway_cache::{CacheError, Expect, Object, RawDiskCache};
+use straightway_cache::{CacheError, Expect, Object};
 use straightway_cluster::catalogue::Entry;
 
 use crate::objects::names::object_key;
+use crate::storage::Storage;
 
 /// Opens this node's copy of a catalogue entry.
-pub(super) async fn open(
-    cache: &RawDiskCache,
-    entry: &Entry,
-) -> Result<Option<Object>, CacheError> {
+pub(super) async fn open(storage: &Storage, entry: &Entry) -> Result<Option<Object>, CacheError> {
     let name = object_key(entry.object);
-    match cache.open(&name).await? {
+    match storage.open(&name).await? {
         // Numbers of objects begin anew with a cluster, and the cache may be older than that.
         Some(object) if object.meta().digest != Some(entry.digest) => {
             tracing::warn!(object = ?entry.object, "removing a copy that is left from an earlier cluster");
-            let removed = cache.remove_if(&name, Expect::Version(object.version())).await;
+            let removed = storage.remove_if(&name, Expect::Version(object.version())).await;
             if let Err(error) = removed {
                 tracing::debug!(%error, "the copy from an earlier cluster was not removed; it may have been replaced meanwhile");
             }

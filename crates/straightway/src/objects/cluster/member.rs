@@ -1,14 +1,15 @@
 //! This node as a member of its cluster.
 use std::time::Duration;
 
-use straightway_cache::RawDiskCache;
 use straightway_cluster::Cluster;
+
+use crate::storage::Storage;
 
 /// This node as a member of its cluster.
 #[derive(Debug)]
 pub(crate) struct Member {
     pub(super) cluster: Cluster,
-    pub(super) cache: RawDiskCache,
+    pub(super) storage: Storage,
     /// The lifetime of objects that are stored without one; `None`: they do not expire.
     pub(super) default_ttl: Option<Duration>,
 }
@@ -16,9 +17,9 @@ pub(crate) struct Member {
 impl Member {
     pub(in crate::objects) fn new(
         cluster: Cluster,
-        cache: RawDiskCache,
+        storage: Storage,
         default_ttl: Option<Duration>,
     ) -> Self {
-        Self { cluster, cache, default_ttl }
+        Self { cluster, storage, default_ttl }
     }
 }

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use straightway_cache::{ObjectMeta, Observer as CacheObserver, Purge, RawDiskCache, Removal};
+use straightway_cache::{ObjectMeta, Observer as CacheObserver, Purge, Removal};
 use straightway_cluster::catalogue::{Entry, Event, Scope as Purged};
 use straightway_cluster::{BoxFuture, Cluster, ObjectId, ObjectStore, Observer, RaftId};
 use straightway_codec::event::{EventRef, Kind, Scope};
@@ -16,8 +16,9 @@ use super::store::{CacheStore, meta_of};
 use crate::feed::FeedObserver;
 use crate::objects::CacheEvents;
 use crate::objects::names::object_of_key;
+use crate::storage::Storage;
 use crate::validators::etag;
-use straightway_proxy::{Proxy, purge_responses};
+use straightway_proxy::Proxy;
 
 /// Most batches of removed objects in the queue.
 const FORGET_QUEUE: usize = 1024;
@@ -36,7 +37,7 @@ pub(crate) struct ClusterObserver {
 /// Responses of origins in this node's cache, of which the catalogue does not know.
 #[derive(Debug)]
 struct Responses {
-    cache: RawDiskCache,
+    storage: Storage,
     runtime: Handle,
     /// Purges that could not be carried out yet. Until then no response is used without validation.
     overdue: Arc<AtomicUsize>,
@@ -50,9 +51,9 @@ const PURGE_RETRY: Duration = Duration::from_secs(1);
 impl Responses {
     /// Applies a purge of the cluster to the responses.
     fn purge(&self, what: Purge) {
-        let purged = self
-            .runtime
-            .block_on(async { timeout(PURGE_PATIENCE, purge_responses(&self.cache, &what)).await });
+        let purged = self.runtime.block_on(async {
+            timeout(PURGE_PATIENCE, self.storage.responses().purge(&what)).await
+        });
         if matches!(purged, Ok(Ok(()))) {
             return;
         }
@@ -61,9 +62,9 @@ impl Responses {
             "responses of origins cannot be purged now; they are validated before each use"
         );
         self.overdue.fetch_add(1, Ordering::SeqCst);
-        let (cache, overdue) = (self.cache.clone(), self.overdue.clone());
+        let (storage, overdue) = (self.storage.clone(), self.overdue.clone());
         self.runtime.spawn(async move {
-            while let Err(error) = purge_responses(&cache, &what).await {
+            while let Err(error) = storage.responses().purge(&what).await {
                 tracing::debug!(%error, "responses of origins are still not purged");
                 sleep(PURGE_RETRY).await;
             }
@@ -85,9 +86,9 @@ impl ClusterObserver {
     }
 
     /// Called once the cache is open. From then on, objects that the cluster no longer serves are removed from it.
-    pub(crate) fn open(&self, cache: &RawDiskCache) {
+    pub(crate) fn open(&self, storage: &Storage) {
         let (sender, mut objects) = mpsc::channel(FORGET_QUEUE);
-        let store = CacheStore::new(cache.clone());
+        let store = CacheStore::new(storage.clone());
         if self.forget.set(sender).is_ok() {
             tokio::spawn(async move {
                 let mut some = Vec::new();
@@ -99,10 +100,10 @@ impl ClusterObserver {
     }
 
     /// The cache holds responses of origins: purges of the cluster hold for them too.
-    pub(crate) fn keeps_responses(&self, cache: &RawDiskCache) {
+    pub(crate) fn keeps_responses(&self, storage: &Storage) {
         // Set once, at the start; so is the next.
-        let (cache, runtime) = (cache.clone(), Handle::current());
-        let responses = Responses { cache, runtime, overdue: Arc::default() };
+        let (storage, runtime) = (storage.clone(), Handle::current());
+        let responses = Responses { storage, runtime, overdue: Arc::default() };
         let _ = self.responses.set(responses);
     }
 
@@ -198,7 +199,7 @@ impl Observer for ClusterObserver {
             }
             let Some(responses) = self.responses.get() else { return false };
             // A response that cannot be read now may be readable later.
-            responses.cache.contains_expired(key).await.unwrap_or(true)
+            responses.storage.contains_expired(key).await.unwrap_or(true)
         })
     }
 

@@ -32,18 +32,20 @@ impl Member {
         let Some(entry) = entry.filter(|entry| entry.live(now_ms())) else {
             return Ok(Found::Nothing);
         };
-        let here = open(&self.cache, &entry).await?;
+        let here = open(&self.storage, &entry).await?;
         if here.is_none() && entry.holders.contains(&self.cluster.id()) {
             // The copy was evicted or lost while the cluster could not be notified.
             self.cluster.lost(entry.object);
         }
-        let attributes = attributes::of(&self.cluster, &self.cache, &entry, here.as_ref()).await;
+        let attributes = attributes::of(&self.cluster, &self.storage, &entry, here.as_ref()).await;
         let description = Description { entry, attributes };
         Ok(match here {
             Some(object) => Found::Here(object, Some(description)),
-            None => {
-                Found::Elsewhere(Remote::new(self.cluster.clone(), self.cache.clone(), description))
-            }
+            None => Found::Elsewhere(Remote::new(
+                self.cluster.clone(),
+                self.storage.clone(),
+                description,
+            )),
         })
     }
 
@@ -59,7 +61,7 @@ impl Member {
     pub(in crate::objects) async fn touch(&self, key: &str) -> Result<bool, ObjectError> {
         let Some(entry) = self.live(key).await? else { return Ok(false) };
         // Without a copy here, one of another member is fetched when it is asked for.
-        self.cache.touch(&object_key(entry.object)).await?;
+        self.storage.touch(&object_key(entry.object)).await?;
         Ok(true)
     }
 

@@ -5,7 +5,6 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use straightway_cache::RawDiskCache;
 use straightway_cluster::catalogue::Entry;
 use straightway_cluster::{Arriving as Chunks, Cluster, Fetched};
 use tokio::time::timeout;
@@ -13,18 +12,19 @@ use tokio::time::timeout;
 use super::description::Description;
 use super::local_copy::open;
 use crate::objects::{Arriving, Finding, Next, ObjectError, Rest, Source};
+use crate::storage::Storage;
 
 /// An object that only other members hold.
 #[derive(Debug)]
 pub(crate) struct Remote {
     cluster: Cluster,
-    cache: RawDiskCache,
+    storage: Storage,
     description: Description,
 }
 
 impl Remote {
-    pub(super) fn new(cluster: Cluster, cache: RawDiskCache, description: Description) -> Self {
-        Self { cluster, cache, description }
+    pub(super) fn new(cluster: Cluster, storage: Storage, description: Description) -> Self {
+        Self { cluster, storage, description }
     }
 
     /// The description of the object.
@@ -62,9 +62,9 @@ impl Remote {
     }
 
     fn arriving(&self, first: Bytes, chunks: Chunks) -> Arriving {
-        let (cluster, cache) = (self.cluster.clone(), self.cache.clone());
+        let (cluster, storage) = (self.cluster.clone(), self.storage.clone());
         let entry = self.description.entry.clone();
-        Arriving { first, source: Box::new(Members { cluster, cache, entry, chunks }) }
+        Arriving { first, source: Box::new(Members { cluster, storage, entry, chunks }) }
     }
 }
 
@@ -75,7 +75,7 @@ const SILENCE: Duration = Duration::from_secs(2);
 /// The members that send the bytes of an object.
 struct Members {
     cluster: Cluster,
-    cache: RawDiskCache,
+    storage: Storage,
     entry: Arc<Entry>,
     chunks: Chunks,
 }
@@ -90,7 +90,7 @@ impl Source for Members {
         Box::pin(async move {
             let _ = timeout(SILENCE, self.chunks.stored()).await;
             // Another reader may have brought it.
-            if let Ok(Some(object)) = open(&self.cache, &self.entry).await {
+            if let Ok(Some(object)) = open(&self.storage, &self.entry).await {
                 return Ok(Rest::Here(object));
             }
             let chunks = self.cluster.fetch_range(&self.entry, range);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
 use straightway_buffer::Reason;
-use straightway_cache::{CacheError, Object, ObjectMeta, ObjectWriter, RawDiskCache, StoreOptions};
+use straightway_cache::{CacheError, Object, ObjectMeta, ObjectWriter, StoreOptions};
 use straightway_cluster::catalogue::Entry;
 use straightway_cluster::{
     BoxFuture, ObjectId, ObjectInfo, ObjectReader, ObjectSink, ObjectStore, StoreError, Written,
@@ -13,6 +13,7 @@ use straightway_cluster::{
 
 use crate::clock::now_ms;
 use crate::objects::names::object_key;
+use crate::storage::Storage;
 use straightway_proxy::InCache;
 
 /// An object's description as a client sees it.
@@ -31,12 +32,12 @@ pub(crate) fn meta_of(entry: &Entry) -> ObjectMeta {
 
 /// Keeps the cluster's objects in a cache.
 #[derive(Debug)]
-pub(crate) struct CacheStore(RawDiskCache);
+pub(crate) struct CacheStore(Storage);
 
 impl CacheStore {
-    /// A store over `cache`.
-    pub(crate) fn new(cache: RawDiskCache) -> Self {
-        Self(cache)
+    /// A store over `storage`.
+    pub(crate) fn new(storage: Storage) -> Self {
+        Self(storage)
     }
 }
 

@@ -3,12 +3,12 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use straightway_cache::RawDiskCache;
 use straightway_cluster::{Cluster, ObjectId, ObjectStore};
 use tokio::time::sleep;
 
 use super::store::CacheStore;
 use crate::objects::names::object_of_key;
+use crate::storage::Storage;
 
 /// Time between two sweeps. An object is removed if it is missing in the catalogue at two consecutive sweeps, and the member that
 /// started its PUT confirms that it gave up. A PUT may take as long as its client, so its bytes may be here long before it is
@@ -23,8 +23,8 @@ const PAUSE: Duration = Duration::from_millis(50);
 const MAX_REMEMBERED: usize = 65_536;
 
 /// Sweeps until the node stops.
-pub(crate) async fn run(cluster: Cluster, cache: RawDiskCache) {
-    let store = CacheStore::new(cache.clone());
+pub(crate) async fn run(cluster: Cluster, storage: Storage) {
+    let store = CacheStore::new(storage.clone());
     let mut before = HashSet::new();
     loop {
         sleep(SWEEP_INTERVAL).await;
@@ -32,7 +32,7 @@ pub(crate) async fn run(cluster: Cluster, cache: RawDiskCache) {
         if !cluster.ready(PATIENCE).await {
             continue;
         }
-        let unknown = look(&cluster, &cache).await;
+        let unknown = look(&cluster, &storage).await;
         let twice = unknown.iter().filter(|id| before.contains(*id)).copied();
         let gone = cluster.abandoned(twice).await;
         if !gone.is_empty() {
@@ -46,8 +46,8 @@ pub(crate) async fn run(cluster: Cluster, cache: RawDiskCache) {
     }
 }
 
-async fn look(cluster: &Cluster, cache: &RawDiskCache) -> HashSet<ObjectId> {
-    let mut walk = cache.iter();
+async fn look(cluster: &Cluster, storage: &Storage) -> HashSet<ObjectId> {
+    let mut walk = storage.walk();
     let mut unknown = HashSet::new();
     let mut looked = 0;
     while unknown.len() < MAX_REMEMBERED {

@@ -57,7 +57,7 @@ impl Member {
             self.cluster.new_object_with_attributes()
         };
         let name = object_key(object.id());
-        let mut writer = self.cache.writer(&name, info.len, cache_options(&info, now_ms)).await?;
+        let mut writer = self.storage.writer(&name, info.len, cache_options(&info, now_ms)).await?;
         writer.set_attributes(fields)?;
         let put = Put { member: self, object, info, condition };
         Ok((writer, put))

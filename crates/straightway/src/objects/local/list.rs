@@ -24,7 +24,7 @@ impl Local {
     ) -> Result<Page, ObjectError> {
         let place = cursor.map_or(Ok(0), str::parse);
         let place = place.map_err(|_| ObjectError::Invalid("cursor is not a number".to_owned()))?;
-        let mut walk = self.cache.iter_prefix(prefix, place).await;
+        let mut walk = self.storage.walk_prefix(prefix, place).await;
         let mut objects = Vec::new();
         let deadline = Instant::now() + MAX_TIME;
         for _ in 0..MAX_LOOKED_AT {
@@ -56,7 +56,7 @@ impl Local {
     ) -> Result<Vec<String>, ObjectError> {
         // The objects from a former cluster have the lowest keys.
         let after = after.max(Some(AFTER_OBJECTS));
-        match self.cache.sorted_keys(prefix, after, at_most).await {
+        match self.storage.sorted_keys(prefix, after, at_most).await {
             Some(keys) => Ok(keys),
             None => self.sort_keys(prefix, after, at_most).await,
         }
@@ -70,7 +70,7 @@ impl Local {
         at_most: usize,
     ) -> Result<Vec<String>, ObjectError> {
         let mut keys = BTreeSet::new();
-        let mut walk = self.cache.iter_prefix(prefix, 0).await;
+        let mut walk = self.storage.walk_prefix(prefix, 0).await;
         let deadline = Instant::now() + MAX_TIME;
         loop {
             let next = timeout_at(deadline, walk.next()).await;

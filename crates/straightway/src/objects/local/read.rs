@@ -1,28 +1,30 @@
 //! Finding objects in this node's cache.
-use straightway_cache::{CacheError, ObjectMeta, RawDiskCache};
+use straightway_cache::{CacheError, ObjectMeta};
 
 use crate::objects::ObjectError;
 use crate::objects::found::Found;
 use crate::objects::recent::RecentKeys;
+use crate::storage::Storage;
 use straightway_proxy::is_response;
 
 /// The cache of a node outside a cluster.
 #[derive(Debug)]
 pub(crate) struct Local {
-    pub(super) cache: RawDiskCache,
+    pub(super) storage: Storage,
     pub(super) recent: RecentKeys,
 }
 
 impl Local {
-    pub(in crate::objects) fn new(cache: RawDiskCache) -> Self {
-        let recent = RecentKeys::new(cache.info().recovered_objects == 0);
-        Self { cache, recent }
+    pub(in crate::objects) fn new(storage: Storage) -> Self {
+        let recent = RecentKeys::new(storage.info().recovered_objects == 0);
+        Self { storage, recent }
     }
 
     /// Looks a key up.
     pub(in crate::objects) async fn find(&self, key: &str) -> Result<Found, ObjectError> {
         // Responses of origins are only served behind routes.
-        let found = self.cache.open(key).await?.filter(|object| !is_response(object.attributes()));
+        let found =
+            self.storage.open(key).await?.filter(|object| !is_response(object.attributes()));
         Ok(found.map_or(Found::Nothing, |object| Found::Here(object, None)))
     }
 
@@ -31,14 +33,14 @@ impl Local {
         &self,
         key: &str,
     ) -> Result<Option<ObjectMeta>, ObjectError> {
-        let found = self.cache.describe(key).await?;
+        let found = self.storage.describe(key).await?;
         let own = found.filter(|(_, attributes)| !is_response(attributes));
         Ok(own.map(|(meta, _)| meta))
     }
 
     /// Whether a key has an object, which then counts as used.
     pub(in crate::objects) async fn touch(&self, key: &str) -> Result<bool, ObjectError> {
-        Ok(self.cache.touch(key).await?)
+        Ok(self.storage.touch(key).await?)
     }
 }
 

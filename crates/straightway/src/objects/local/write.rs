@@ -37,7 +37,7 @@ impl Local {
         let Judged { expect, stored_ms } = self.judge(key, condition).await?;
         let ObjectOptions { len, content_type, ttl, tags, fields } = options;
         let options = StoreOptions { content_type, ttl, tags, expect, last_modified_ms: None };
-        let writer = self.cache.writer(key, len, options).await?;
+        let writer = self.storage.writer(key, len, options).await?;
         let put = Put { local: self, key, fields, condition, stored_ms };
         Ok((writer, put))
     }
@@ -51,23 +51,23 @@ impl Local {
         let mut expect = Expect::Any;
         if !condition.is_any() {
             // The version that the condition was judged by is the one that is removed, or none is.
-            let object = self.cache.open(key).await?.ok_or(ObjectError::NotFound)?;
+            let object = self.storage.open(key).await?.ok_or(ObjectError::NotFound)?;
             condition.judge(Some(object.meta()))?;
             expect = Expect::Version(object.version());
         }
-        if self.cache.remove_if(key, expect).await? { Ok(()) } else { Err(ObjectError::NotFound) }
+        if self.storage.remove_if(key, expect).await? { Ok(()) } else { Err(ObjectError::NotFound) }
     }
 
     /// Purges objects.
     pub(in crate::objects) async fn purge(&self, what: Purge) -> Result<Purged, ObjectError> {
-        Ok(self.cache.purge(what).await?)
+        Ok(self.storage.purge(what).await?)
     }
 
     async fn judge(&self, key: &str, condition: Condition<'_>) -> Result<Judged, ObjectError> {
         if condition.is_any() {
             return Ok(Judged { expect: Expect::Any, stored_ms: None });
         }
-        let object = self.cache.open(key).await?;
+        let object = self.storage.open(key).await?;
         condition.judge(object.as_ref().map(Object::meta))?;
         Ok(Judged {
             expect: object.as_ref().map_or(Expect::Absent, |one| Expect::Version(one.version())),
@@ -100,7 +100,7 @@ impl Put<'_> {
         // The competing change may share a write with this one, and is not visible until that write ends. Changes are applied in order, so
         // an empty change that is submitted now completes after it.
         let nothing = object_key(ObjectId { node: 0, serial: 0 });
-        if let Err(error) = self.local.cache.discard(&[nothing]).await {
+        if let Err(error) = self.local.storage.discard(&[nothing]).await {
             return error.into();
         }
         match self.local.judge(self.key, self.condition).await {

@@ -1,0 +1,243 @@
+//! [`Storage`]: where a node keeps bytes. No other module of the program knows how many caches that takes.
+use std::io::{self, IoSlice};
+use std::os::fd::BorrowedFd;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use straightway_buffer::LargeBufferPool;
+use straightway_cache::{
+    CacheBuilder, CacheError, CacheInfo, CacheStats, Expect, FileRange, Object, ObjectIter,
+    ObjectMeta, ObjectWriter, Observer, Presence, Purge, Purged, RawDiskCache, ReadPath,
+    SegmentInfo, StoreOptions, ZeroCopyManager, ZeroCopyStats,
+};
+use straightway_proxy::ResponseStore;
+
+use crate::config::groups::{self, Settings};
+
+/// One cache file or block device.
+pub(crate) type Disk = RawDiskCache;
+
+/// The storage of a node. Clones share it.
+///
+/// An operation on one key goes to the disk that [`Self::disk_of`] chooses. The other operations concern all disks. A node has one.
+#[derive(Debug, Clone)]
+pub(crate) struct Storage {
+    disk: Disk,
+    responses: ResponseStore,
+}
+
+/// Opening and closing.
+impl Storage {
+    /// A builder for the cache file that the settings name, with its block size.
+    pub(crate) fn builder(files: &groups::Storage) -> CacheBuilder {
+        Disk::builder(&files.path).block_size(files.block_size)
+    }
+
+    /// Opens the cache file, or creates it.
+    pub(crate) async fn open_file(
+        settings: &Settings,
+        observer: Arc<dyn Observer>,
+    ) -> Result<Self, CacheError> {
+        let Settings { storage: files, cluster, live, .. } = settings;
+        let mut builder = Self::builder(files)
+            // In a cluster the catalogue says when an object ends, the same for all members.
+            .ttl(if cluster.is_some() { Duration::ZERO } else { files.ttl })
+            .io(files.io)
+            .format(files.format)
+            .verify_ahead(files.verify_ahead)
+            .scrub_rate(files.scrub_rate)
+            .zero_copy(live.zero_copy)
+            .observer(observer);
+        if let Some(bytes) = files.index_memory {
+            builder = builder.index_memory(bytes);
+        }
+        if let Some(bytes) = files.size {
+            builder = builder.size(bytes);
+        }
+        if let Some(bytes) = files.max_object {
+            builder = builder.max_object(bytes);
+        }
+        let disk = builder.open().await?;
+        Ok(Self { responses: ResponseStore::new(disk.clone()), disk })
+    }
+
+    /// Writes a last checkpoint and stops the background threads.
+    pub(crate) async fn close(&self) -> Result<(), CacheError> {
+        self.disk.close().await
+    }
+
+    /// The responses of origins.
+    pub(crate) fn responses(&self) -> &ResponseStore {
+        &self.responses
+    }
+
+    /// The disk that programs which embed a node are given.
+    pub(crate) fn first_disk(&self) -> &Disk {
+        &self.disk
+    }
+}
+
+/// Operations on one key.
+impl Storage {
+    /// The disk that holds the object with a key.
+    fn disk_of(&self, _key: &str) -> &Disk {
+        &self.disk
+    }
+
+    /// Opens an object for reading. Counts a hit or a miss.
+    pub(crate) fn open<'a>(
+        &'a self,
+        key: &'a str,
+    ) -> impl Future<Output = Result<Option<Object>, CacheError>> + 'a {
+        self.disk_of(key).open(key)
+    }
+
+    /// The metadata and the attributes of an object. Does not count as a use.
+    pub(crate) async fn describe(
+        &self,
+        key: &str,
+    ) -> Result<Option<(ObjectMeta, Bytes)>, CacheError> {
+        self.disk_of(key).describe(key).await
+    }
+
+    /// Whether a key has an object, which then counts as used.
+    pub(crate) async fn touch(&self, key: &str) -> Result<bool, CacheError> {
+        self.disk_of(key).touch(key).await
+    }
+
+    /// Whether a key has an object, including an expired one that is kept.
+    pub(crate) async fn contains_expired(&self, key: &str) -> Result<bool, CacheError> {
+        self.disk_of(key).contains_expired(key).await
+    }
+
+    /// Starts to store a body of known or unknown length.
+    pub(crate) async fn writer(
+        &self,
+        key: &str,
+        len: Option<u64>,
+        options: StoreOptions,
+    ) -> Result<ObjectWriter, CacheError> {
+        self.disk_of(key).writer(key, len, options).await
+    }
+
+    /// Gives an object new attributes and a new lifetime.
+    pub(crate) async fn renew(
+        &self,
+        object: &Object,
+        attributes: Bytes,
+        ttl: Option<Duration>,
+    ) -> Result<(), CacheError> {
+        self.disk_of(&object.meta().key).renew(object, attributes, ttl).await.map(drop)
+    }
+
+    /// Removes an object durably, if `expect` holds. `false`: there was none.
+    pub(crate) async fn remove_if(&self, key: &str, expect: Expect) -> Result<bool, CacheError> {
+        self.disk_of(key).remove_if(key, expect).await
+    }
+}
+
+/// Operations on many keys.
+impl Storage {
+    /// Removes objects whose keys are no longer in use. A crash may bring them back.
+    pub(crate) async fn discard(&self, keys: &[String]) -> Result<(), CacheError> {
+        self.disk.discard(keys).await
+    }
+
+    /// Purges objects durably, and counts them.
+    pub(crate) async fn purge(&self, what: Purge) -> Result<Purged, CacheError> {
+        self.disk.purge(what).await
+    }
+
+    /// Walks over all objects.
+    pub(crate) fn walk(&self) -> ObjectIter {
+        self.disk.iter()
+    }
+
+    /// Walks from `cursor` on over the objects whose keys begin with `prefix`. Others may be among them.
+    pub(crate) async fn walk_prefix(&self, prefix: &str, cursor: u64) -> ObjectIter {
+        self.disk.iter_prefix(prefix, cursor).await
+    }
+
+    /// At most `at_most` keys that begin with `prefix` and come after `after`, in order. `None`: they are being collected after a crash.
+    pub(crate) async fn sorted_keys(
+        &self,
+        prefix: &str,
+        after: Option<&str>,
+        at_most: usize,
+    ) -> Option<Vec<String>> {
+        self.disk.sorted_keys(prefix, after, at_most).await
+    }
+}
+
+/// Sending. A mapped slice belongs to a disk by its address.
+impl Storage {
+    /// The range of a slice in the cache file, if it is mapped.
+    pub(crate) fn locate(&self, slice: &[u8]) -> Option<FileRange> {
+        self.disk.locate(slice)
+    }
+
+    /// The range of the cache file that [`Self::try_send`] would send first.
+    pub(crate) fn next_part(&self, slices: &[IoSlice<'_>]) -> Option<FileRange> {
+        self.disk.next_part(slices)
+    }
+
+    /// Sends slices to a socket without waiting for it; may send less.
+    pub(crate) fn try_send(
+        &self,
+        socket: BorrowedFd<'_>,
+        slices: &[IoSlice<'_>],
+        way: ReadPath,
+    ) -> io::Result<usize> {
+        self.disk.try_send(socket, slices, way)
+    }
+
+    /// As [`Self::try_send`], on a thread that may wait for the disk.
+    pub(crate) fn send_from_disk(
+        &self,
+        object: &Object,
+        socket: BorrowedFd<'_>,
+        slices: &[IoSlice<'_>],
+        way: ReadPath,
+    ) -> impl Future<Output = io::Result<usize>> + Send + use<> {
+        self.disk.send_from_disk(object, socket, slices, way)
+    }
+
+    /// Thresholds and choices of the zero-copy paths.
+    pub(crate) fn zero_copy(&self) -> &ZeroCopyManager {
+        self.disk.zero_copy()
+    }
+}
+
+/// State and statistics.
+impl Storage {
+    /// The properties of the cache file, as found when it was opened.
+    pub(crate) fn info(&self) -> &CacheInfo {
+        self.disk.info()
+    }
+
+    /// Counters of the cache.
+    pub(crate) fn stats(&self) -> CacheStats {
+        self.disk.stats()
+    }
+
+    /// Counters of the zero-copy paths.
+    pub(crate) async fn zero_copy_stats(&self) -> ZeroCopyStats {
+        self.disk.zero_copy_stats().await
+    }
+
+    /// The pool of buffers that reads and writes go through.
+    pub(crate) fn buffers(&self) -> &LargeBufferPool {
+        self.disk.buffers()
+    }
+
+    /// The segments of the data area.
+    pub(crate) fn segments(&self) -> Vec<SegmentInfo> {
+        self.disk.segments()
+    }
+
+    /// Whether the path still leads to the cache file.
+    pub(crate) async fn presence(&self) -> Result<Presence, CacheError> {
+        self.disk.presence().await
+    }
+}
