@@ -10,9 +10,8 @@ use straightway_buffer::{LargeBufferPool, PooledBuffer};
 use tokio::sync::oneshot;
 
 use crate::clock::Clock;
-use crate::commit::queue::Committer;
-use crate::description::{Description, Descriptions};
 use crate::device::{CacheFile, Device};
+use crate::durable::commit::queue::Committer;
 use crate::error::CacheError;
 use crate::format::hash::hash_key;
 use crate::format::layout::Layout;
@@ -23,16 +22,17 @@ use crate::io::pool::BlockingPool;
 use crate::keys::KeyIndex;
 use crate::meta::Version;
 use crate::observe::{Observer, Removal};
-use crate::pack::queue::PackQueue;
-use crate::parts::joined::JoinedMaps;
-use crate::parts::orphans::{Orphan, Orphans};
-use crate::pressure::Pressure;
-use crate::purge::rules::Rules;
+use crate::read::joined::JoinedMaps;
 use crate::read::kept::Kept;
+use crate::read::pressure::Pressure;
 use crate::segment::reserve::{Held, Segments};
 use crate::segment::space::Kind;
+use crate::state::description::{Description, Descriptions};
+use crate::state::orphans::{Orphan, Orphans};
+use crate::state::rules::Rules;
 use crate::stats::Counters;
 use crate::table::Table;
+use crate::write::pack::queue::PackQueue;
 use crate::zero_copy::ZeroCopyManager;
 
 /// The state of an open cache.

@@ -2,7 +2,7 @@
 use std::fmt;
 
 use crate::meta::ObjectMeta;
-use crate::purge::scope::Purge;
+use crate::scope::Purge;
 
 /// Why an object left the cache.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

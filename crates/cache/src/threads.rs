@@ -5,19 +5,19 @@ use std::thread::JoinHandle;
 
 use parking_lot::Mutex;
 
-use crate::checkpoint;
-use crate::commit;
-use crate::commit::queue::CommitQueue;
+use crate::check::scrub::{self, Scrub};
+use crate::durable::checkpoint;
+use crate::durable::commit;
+use crate::durable::commit::queue::CommitQueue;
 use crate::engine::Engine;
 use crate::error::CacheError;
-use crate::names;
-use crate::pack;
-use crate::pack::queue::Needle;
-use crate::parts::remove;
+use crate::evict::orphans;
+use crate::evict::reclaim;
+use crate::list::names;
+use crate::purge::sweep;
 use crate::queue::Receiver;
-use crate::reclaim;
-use crate::scrub::{self, Scrub};
-use crate::sweep;
+use crate::write::pack;
+use crate::write::pack::queue::Needle;
 
 /// The running threads.
 #[derive(Debug)]
@@ -63,7 +63,7 @@ impl Threads {
                 sweeper: spawn("sw-sweep", engine, |engine| sweep::run(&engine))?,
                 keys: spawn("sw-keys", engine, |engine| names::run(&engine))?,
                 missing_keys: spawn("sw-keys-missing", engine, |engine| names::collect(&engine))?,
-                collector: spawn("sw-parts", engine, |engine| remove::run(&engine))?,
+                collector: spawn("sw-parts", engine, |engine| orphans::run(&engine))?,
             })
         };
         match start() {
@@ -95,7 +95,7 @@ impl Threads {
         join(running.collector);
         engine.committer.stop();
         join(running.committer);
-        remove::settle(engine);
+        orphans::settle(engine);
         engine.committer.journal.stop();
         join(running.checkpointer);
         checkpoint::write_last(engine)

@@ -6,9 +6,9 @@ use straightway_buffer::Reason;
 
 use super::object::Object;
 use super::slices::Slices;
-use crate::description::WINDOW_BYTES;
 use crate::error::CacheError;
 use crate::observe::Removal;
+use crate::state::description::WINDOW_BYTES;
 use crate::zero_copy::FileRange;
 
 impl Object {

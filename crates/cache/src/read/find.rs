@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use super::object::Object;
 use super::pin::Unpin;
-use crate::description::Description;
 use crate::engine::Engine;
 use crate::error::CacheError;
 use crate::format::location::Location;
 use crate::meta::{Version, check_key};
 use crate::observe::Removal;
+use crate::state::description::Description;
 
 impl Engine {
     /// Finds and pins the live object of a key, or with `expired` also an expired one that its writer keeps. Does not

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use straightway_buffer::PooledBuffer;
 
-use crate::description::Description;
 use crate::engine::Engine;
 use crate::error::CacheError;
 use crate::format::extent::{ExtentHeader, MAX_HEADER_BYTES};
 use crate::format::location::Location;
 use crate::format::units::{BLOCK_BYTES, UNIT_BYTES};
 use crate::meta::Version;
+use crate::state::description::Description;
 
 impl Engine {
     /// Parses an extent's header, and checks that it belongs to `version`.

@@ -7,9 +7,9 @@ use straightway_buffer::{Reason, copy_counted};
 
 use super::kept::KEPT_BODY_BYTES;
 use super::object::Object;
-use crate::description::{Description, WINDOW_BYTES};
 use crate::error::CacheError;
 use crate::format::units::CHUNK_BYTES;
+use crate::state::description::{Description, WINDOW_BYTES};
 use crate::zero_copy::ReadPath;
 
 impl Object {

@@ -3,8 +3,8 @@ use std::sync::Arc;
 
 use super::object::Object;
 use super::pin::Unpin;
-use crate::description::Description;
 use crate::engine::Engine;
+use crate::state::description::Description;
 
 /// An object that was open before. It holds the description of the object and no pin, so the object may be gone by now.
 #[derive(Debug, Clone)]

@@ -8,14 +8,14 @@ use bytes::Bytes;
 use straightway_buffer::{PooledBuffer, Reason};
 
 use super::pin::{MappedBody, Unpin};
-use crate::description::Description;
 use crate::engine::Engine;
 use crate::error::CacheError;
 use crate::format::location::Location;
 use crate::format::part::Divided;
 use crate::meta::{ObjectMeta, Version};
 use crate::observe::Removal;
-use crate::parts::hold::Hold;
+use crate::read::hold::Hold;
+use crate::state::description::Description;
 use crate::zero_copy::ReadPath;
 
 /// A stored object, pinned: its bytes stay where they are until the last clone of it, or of its [`Bytes`], is dropped.

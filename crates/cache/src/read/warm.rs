@@ -7,12 +7,12 @@ use std::time::Instant;
 use straightway_buffer::PooledBuffer;
 
 use super::object::Pinned;
-use crate::description::{Description, WINDOW, WINDOW_BYTES, WINDOW_CHUNKS};
 use crate::error::CacheError;
 use crate::format::crc32c;
 use crate::format::units::CHUNK_BYTES;
 use crate::io::stall;
 use crate::observe::Removal;
+use crate::state::description::{Description, WINDOW, WINDOW_BYTES, WINDOW_CHUNKS};
 use crate::zero_copy::FileRange;
 
 /// Bytes found in memory count as present for this long, except while memory is short.

@@ -1,0 +1,486 @@
+//! [`RawDiskCache`], the handle of an open cache.
+mod compat;
+mod renew;
+mod send;
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_core::Stream;
+use straightway_buffer::{LargeBufferPool, Reason};
+
+use crate::check::presence::{Place, Presence};
+use crate::config::CacheBuilder;
+#[cfg(test)]
+use crate::device::faulty::Faulty;
+use crate::durable::commit::change::{Change, Current, Why};
+use crate::engine::Engine;
+use crate::error::CacheError;
+use crate::info::{CacheInfo, SegmentInfo, SegmentKind};
+use crate::list::iter::ObjectIter;
+use crate::list::names;
+use crate::meta::{ObjectMeta, check_key};
+use crate::open::{Opened, open, plan};
+use crate::purge::Purged;
+use crate::read::{Known, Object};
+use crate::scope::Purge;
+use crate::segment::space::Kind;
+use crate::stats::{CacheStats, ZeroCopyStats};
+use crate::threads::Threads;
+use crate::write::object::{Expect, ObjectWriter, StoreOptions, Stored};
+use crate::zero_copy::{FileRange, ReadPath, ZeroCopyManager};
+
+/// Objects whose removals are under way at once in [`RawDiskCache::discard`].
+const DISCARDED_TOGETHER: usize = 64;
+
+/// A cache in one preallocated file or block device. Clones share it; the last one dropped stops its threads.
+#[derive(Debug, Clone)]
+pub struct RawDiskCache(Arc<OpenCache>);
+
+/// Shared by the clones of a cache. Dropping it stops the threads.
+#[derive(Debug)]
+struct OpenCache {
+    engine: Arc<Engine>,
+    threads: Threads,
+    info: CacheInfo,
+    place: Arc<Place>,
+}
+
+impl CacheBuilder {
+    /// Checks that a new cache can have this size and block size. Creates and changes nothing.
+    ///
+    /// # Errors
+    /// [`CacheError::Geometry`] names the value that does not fit.
+    pub fn check(&self) -> Result<(), CacheError> {
+        plan(self).map(drop)
+    }
+
+    /// Opens the cache, creating the file when it does not exist.
+    pub async fn open(self) -> Result<RawDiskCache, CacheError> {
+        RawDiskCache::open_with(self).await
+    }
+}
+
+impl RawDiskCache {
+    /// Opens the cache at `path`, creating it with `size` bytes when it does not exist. A zero `ttl` means that objects
+    /// do not expire.
+    ///
+    /// # Errors
+    /// [`CacheError::Geometry`] for sizes that do not fit together, [`CacheError::InUse`], [`CacheError::Foreign`],
+    /// [`CacheError::NewerFormat`], [`CacheError::Damaged`], [`CacheError::DiskFull`], [`CacheError::Io`].
+    pub async fn new(
+        path: impl AsRef<Path>,
+        size: u64,
+        block_size: u32,
+        ttl: Duration,
+    ) -> Result<Self, CacheError> {
+        Self::builder(path).size(size).block_size(block_size).ttl(ttl).open().await
+    }
+
+    /// A builder with all settings.
+    pub fn builder(path: impl AsRef<Path>) -> CacheBuilder {
+        CacheBuilder::new(path.as_ref())
+    }
+
+    pub(crate) async fn open_with(builder: CacheBuilder) -> Result<Self, CacheError> {
+        let path = builder.path.clone();
+        let opening = tokio::task::spawn_blocking(move || open(builder));
+        let opened = opening.await.map_err(|error| {
+            let source = io::Error::other(error);
+            CacheError::Io { what: "opening the cache", path, source }
+        })??;
+        Self::start(opened)
+    }
+
+    /// A cache whose device refuses writes where the test asks for it.
+    #[cfg(test)]
+    pub(crate) fn on_faulty_device(
+        builder: CacheBuilder,
+    ) -> Result<(Self, Arc<Faulty>), CacheError> {
+        let mut opened = open(builder)?;
+        // No thread has the engine yet.
+        let engine = Arc::get_mut(&mut opened.engine).ok_or(CacheError::Closed)?;
+        let faulty = Faulty::new(engine.device.clone());
+        engine.device = faulty.clone();
+        Ok((Self::start(opened)?, faulty))
+    }
+
+    fn start(opened: Opened) -> Result<Self, CacheError> {
+        let Opened { engine, place, queues, info } = opened;
+        let threads = Threads::start(&engine, queues)?;
+        Ok(Self(Arc::new(OpenCache { engine, threads, info, place: Arc::new(place) })))
+    }
+
+    /// Stores `data` under `key`.
+    ///
+    /// When this returns, the object survives a crash of the process. If it replaced another one, it also survives a
+    /// power failure.
+    pub async fn store(&self, key: &str, data: Bytes) -> Result<(), CacheError> {
+        self.store_with(key, data, StoreOptions::default()).await.map(|_| ())
+    }
+
+    /// Stores `data` under `key` with its own lifetime, type, tags or precondition.
+    pub async fn store_with(
+        &self,
+        key: &str,
+        data: Bytes,
+        options: StoreOptions,
+    ) -> Result<Stored, CacheError> {
+        let mut writer = self.writer(key, Some(data.len() as u64), options).await?;
+        writer.write(&data).await?;
+        writer.finish(None).await
+    }
+
+    /// Stores a body as it arrives, of known or unknown length, without holding it in memory.
+    ///
+    /// # Errors
+    /// [`CacheError::Body`] when the stream fails: nothing is stored then.
+    pub async fn store_stream<S, E>(
+        &self,
+        key: &str,
+        len: Option<u64>,
+        mut body: S,
+        options: StoreOptions,
+    ) -> Result<Stored, CacheError>
+    where
+        S: Stream<Item = Result<Bytes, E>> + Unpin,
+        E: std::error::Error + Send + Sync + 'static,
+    {
+        let mut writer = self.writer(key, len, options).await?;
+        while let Some(chunk) = next(&mut body).await {
+            let chunk = chunk.map_err(|source| CacheError::Body {
+                key: key.to_owned(),
+                received: writer.written(),
+                source: Box::new(source),
+            })?;
+            writer.write(&chunk).await?;
+        }
+        writer.finish(None).await
+    }
+
+    /// Starts to store a body of known or unknown length.
+    #[expect(clippy::unused_async, reason = "may come to wait for admission")]
+    pub async fn writer(
+        &self,
+        key: &str,
+        len: Option<u64>,
+        options: StoreOptions,
+    ) -> Result<ObjectWriter, CacheError> {
+        check_key(key)?;
+        ObjectWriter::new(self.0.engine.clone(), key, len, options)
+    }
+
+    /// The object's bytes, copied to the heap by `pread`.
+    pub async fn lookup(&self, key: &str) -> Result<Option<Bytes>, CacheError> {
+        match self.open(key).await? {
+            Some(object) => object.read(0..object.len(), Reason::SmallRead).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    /// Stores objects at once that wait for others ([`ObjectWriter::share_writes`]).
+    pub fn hurry(&self) {
+        self.0.engine.packer.hurry();
+    }
+
+    /// Opens an object for reading in parts. Counts a hit or a miss.
+    pub async fn open(&self, key: &str) -> Result<Option<Object>, CacheError> {
+        self.0.engine.open(key).await
+    }
+
+    /// Opens an object again as [`Self::open_expired`] does, but at once: without its key, and without looking for its description.
+    ///
+    /// `None`: the key does not lead to this object any more, or some of the object has to be read first. The caller then opens the
+    /// key as usual.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use straightway_cache::RawDiskCache;
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let dir = tempfile::tempdir()?;
+    /// let cache = RawDiskCache::new(dir.path().join("c"), 16 << 20, 4096, Duration::ZERO).await?;
+    /// cache.store("k", "old".into()).await?;
+    /// let known = cache.open("k").await?.ok_or("stored")?.known();
+    /// assert!(cache.open_known(&known).is_some_and(|object| object.len() == 3));
+    /// cache.store("k", "new".into()).await?;
+    /// assert!(cache.open_known(&known).is_none());
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn open_known(&self, known: &Known) -> Option<Object> {
+        self.engine().open_known(&known.0)
+    }
+
+    /// Whether the key of an object still leads to it.
+    pub fn is_current(&self, known: &Known) -> bool {
+        let description = &known.0;
+        let now = self.engine().index.find(description.hash);
+        now.is_some_and(|now| now.same_place(description.location()))
+            && !self.engine().rules.is_purged(description)
+    }
+
+    /// Removes an object. When this returns, the removal is on the medium: no crash brings the object back.
+    /// `false`: there was none.
+    pub async fn remove(&self, key: &str) -> Result<bool, CacheError> {
+        self.remove_if(key, Expect::Any).await
+    }
+
+    /// As [`Self::remove`], if `expect` holds at the moment the removal takes effect.
+    ///
+    /// # Errors
+    /// [`CacheError::PreconditionFailed`] when it does not; nothing is removed then.
+    pub async fn remove_if(&self, key: &str, expect: Expect) -> Result<bool, CacheError> {
+        check_key(key)?;
+        let engine = &self.0.engine;
+        let live = engine.peek(key).await?;
+        let hash = engine.hash(key);
+        let failed = || CacheError::PreconditionFailed { key: key.to_owned() };
+        let current = match (expect, &live) {
+            (Expect::Any, _) => Current::Any,
+            (Expect::Absent, None) => return Ok(false),
+            (Expect::Version(version), Some(description)) if description.version == version => {
+                Current::Is(Some(description.location()))
+            }
+            _ => return Err(failed()),
+        };
+        let live = live.is_some();
+        let why = Why::Removed { key: key.to_owned(), live };
+        let committed =
+            engine.committer.commit(Change::Remove { hash, current, why }, None).await?;
+        if !committed.applied {
+            return Err(failed());
+        }
+        Ok(live && committed.previous.is_some())
+    }
+
+    /// Removes objects whose keys are no longer in use. When this returns, no lookup finds them. Unlike
+    /// [`Self::remove`], it does not flush the removal, so a crash may bring the objects back, and it does not notify
+    /// observers. That saves a read and a flush for each object.
+    pub async fn discard(&self, keys: &[String]) -> Result<(), CacheError> {
+        let engine = &self.0.engine;
+        for some in keys.chunks(DISCARDED_TOGETHER) {
+            let change = |key: &String| Change::Remove {
+                hash: engine.hash(key),
+                current: Current::Any,
+                why: Why::Discarded,
+            };
+            engine.committer.commit_all(some.iter().map(change).collect()).await?;
+        }
+        Ok(())
+    }
+
+    /// Purges objects, all at the same moment and in constant time. When this returns, no lookup finds a purged object,
+    /// even after a crash. Readers that found an object before may still read it to its end. Uploads that began before
+    /// the purge are purged too.
+    ///
+    /// It waits at most 5 s until the purged objects are counted.
+    ///
+    /// # Errors
+    /// [`CacheError::InvalidKey`] for an empty or too long prefix or tag, [`CacheError::TooManyPurges`] if the sweep
+    /// has not ended for 64 or more purges.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use straightway_cache::{Purge, RawDiskCache};
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let dir = tempfile::tempdir()?;
+    /// # let cache = RawDiskCache::new(dir.path().join("c"), 4 << 20, 4096, Duration::ZERO).await?;
+    /// cache.store("img/1", bytes::Bytes::from_static(b"one")).await?;
+    /// cache.store("img/2", bytes::Bytes::from_static(b"two")).await?;
+    /// cache.store("css/1", bytes::Bytes::from_static(b"three")).await?;
+    /// let purged = cache.purge(Purge::Prefix("img/".into())).await?;
+    /// assert_eq!((purged.objects, purged.complete), (2, true));
+    /// assert!(!cache.contains("img/1").await? && cache.contains("css/1").await?);
+    /// # Ok(()) }
+    /// ```
+    pub async fn purge(&self, what: Purge) -> Result<Purged, CacheError> {
+        crate::purge::purge(&self.0.engine, what).await
+    }
+
+    /// As [`Self::purge`], but returns as soon as no reader can find the objects any longer, without counting them.
+    ///
+    /// # Errors
+    /// As for [`Self::purge`].
+    pub async fn start_purge(&self, what: Purge) -> Result<(), CacheError> {
+        crate::purge::start(&self.0.engine, what).await
+    }
+
+    /// Whether a live object has this key. Not counted as a hit.
+    pub async fn contains(&self, key: &str) -> Result<bool, CacheError> {
+        Ok(self.0.engine.peek(key).await?.is_some())
+    }
+
+    /// An object's description. Counts neither as a hit nor as a use.
+    pub async fn stat(&self, key: &str) -> Result<Option<ObjectMeta>, CacheError> {
+        Ok(self.0.engine.peek(key).await?.map(|description| description.meta.clone()))
+    }
+
+    /// As [`Self::contains`], but also finds an expired object that its writer
+    /// [keeps](ObjectWriter::keep_when_expired). Counts neither as a lookup nor as a use.
+    pub async fn contains_expired(&self, key: &str) -> Result<bool, CacheError> {
+        self.0.engine.contains_expired(key).await
+    }
+
+    /// As [`Self::contains`], and counts as a use: objects in use are kept when their space is reclaimed.
+    pub async fn touch(&self, key: &str) -> Result<bool, CacheError> {
+        self.0.engine.touch(key).await
+    }
+
+    /// As [`Self::stat`], with the object's attributes.
+    pub async fn describe(&self, key: &str) -> Result<Option<(ObjectMeta, Bytes)>, CacheError> {
+        let found = self.0.engine.peek(key).await?;
+        Ok(found
+            .map(|description| (description.meta.clone(), description.annex.attributes.clone())))
+    }
+
+    /// Walks over all objects.
+    #[expect(
+        clippy::iter_not_returning_iterator,
+        reason = "reading a description may wait for the device"
+    )]
+    pub fn iter(&self) -> ObjectIter {
+        self.iter_from(0)
+    }
+
+    /// Continues an earlier walk at its cursor.
+    pub fn iter_from(&self, cursor: u64) -> ObjectIter {
+        ObjectIter::new(self.0.engine.clone(), cursor)
+    }
+
+    /// As [`Self::iter_from`], for objects whose keys begin with `prefix`. Others may be among them. If few objects
+    /// match, only those are read.
+    pub async fn iter_prefix(&self, prefix: &str, cursor: u64) -> ObjectIter {
+        let (engine, prefix) = (self.0.engine.clone(), prefix.to_owned());
+        let listing =
+            self.0.engine.blocking.run(move || ObjectIter::with_prefix(engine, &prefix, cursor));
+        listing.await.unwrap_or_else(|| self.iter_from(cursor))
+    }
+
+    /// At most `at_most` keys that begin with `prefix` and come after `after`, in the order of their bytes. Objects that have expired
+    /// or were purged may be among them. `None`: the sorted keys are incomplete after a crash, and are being collected.
+    pub async fn sorted_keys(
+        &self,
+        prefix: &str,
+        after: Option<&str>,
+        at_most: usize,
+    ) -> Option<Vec<String>> {
+        let (engine, prefix) = (self.0.engine.clone(), prefix.to_owned());
+        let after = after.map(str::to_owned);
+        let sorted = move || names::sorted(&engine, &prefix, after.as_deref(), at_most);
+        self.0.engine.blocking.run(sorted).await.flatten()
+    }
+
+    /// Counters of the cache.
+    pub fn stats(&self) -> CacheStats {
+        let engine = &self.0.engine;
+        CacheStats {
+            objects: engine.index.client_objects(),
+            bytes: engine.segments.space.lock().map.live_bytes(),
+            capacity: self.0.info.capacity,
+            ..engine.counters.snapshot()
+        }
+    }
+
+    /// As [`Self::zero_copy_stats`], for callers that are not async.
+    pub fn zero_copy_stats_now(&self) -> ZeroCopyStats {
+        ZeroCopyStats {
+            pins_held: self.0.engine.segments.pins.pins_held(),
+            ..self.zero_copy().stats()
+        }
+    }
+
+    /// Thresholds and choices of the zero-copy paths.
+    pub fn zero_copy(&self) -> &ZeroCopyManager {
+        &self.0.engine.zero_copy
+    }
+
+    /// The pool of aligned buffers that reads and writes go through.
+    pub fn buffers(&self) -> &LargeBufferPool {
+        &self.0.engine.buffers
+    }
+
+    /// The properties of the cache, as found when it was opened.
+    pub fn info(&self) -> &CacheInfo {
+        &self.0.info
+    }
+
+    /// Whether the path still leads to the cache's file. The cache can use a deleted or replaced file until it is
+    /// closed, but all objects are lost then.
+    pub async fn presence(&self) -> Result<Presence, CacheError> {
+        let place = self.0.place.clone();
+        let looking = tokio::task::spawn_blocking(move || place.look());
+        let found = looking.await.map_err(io::Error::other).and_then(|found| found);
+        found.map_err(|source| {
+            let path = self.0.engine.path.clone();
+            CacheError::Io { what: "looking for the cache file", path, source }
+        })
+    }
+
+    /// The segments of the data area. Regions that belong to no segment are free.
+    pub fn segments(&self) -> Vec<SegmentInfo> {
+        let space = self.0.engine.segments.space.lock();
+        let info = |segment: &crate::segment::space::Segment| SegmentInfo {
+            first_region: segment.first,
+            regions: segment.regions,
+            kind: match segment.kind {
+                Kind::SmallProbation => SegmentKind::SmallNew,
+                Kind::LargeProbation => SegmentKind::LargeNew,
+                Kind::SmallMain => SegmentKind::SmallKept,
+                Kind::LargeMain => SegmentKind::LargeKept,
+            },
+            live_bytes: segment.live_bytes,
+            open: segment.open,
+        };
+        space.map.segments().map(info).collect()
+    }
+
+    /// Memory that the descriptions of objects currently take, in bytes.
+    pub fn metadata_cache_bytes(&self) -> u64 {
+        self.0.engine.descriptions.weight()
+    }
+
+    /// The range of a slice in the cache file, if it is part of the mapping. Compares addresses only. A body in parts
+    /// lies in several places, so its range is a marker beyond the end of the file, which [`Self::try_sendfile`]
+    /// resolves.
+    pub fn locate(&self, slice: &[u8]) -> Option<FileRange> {
+        self.0.engine.mapped_file()?.locate(slice).or_else(|| self.0.engine.joined.locate(slice))
+    }
+
+    /// Writes a last checkpoint and stops the background threads. Later stores fail. Bytes that were read stay valid. A
+    /// second call does nothing.
+    pub async fn close(&self) -> Result<(), CacheError> {
+        let shared = self.0.clone();
+        let closing = tokio::task::spawn_blocking(move || shared.threads.stop(&shared.engine));
+        closing.await.map_err(|_| CacheError::Closed)?
+    }
+
+    pub(crate) fn engine(&self) -> &Arc<Engine> {
+        &self.0.engine
+    }
+
+    pub(crate) fn io_error(&self, what: &'static str, source: io::Error) -> CacheError {
+        self.0.engine.io_error(what, source)
+    }
+
+    /// Counts a transfer of a slice of this cache that the caller made.
+    pub fn record(&self, path: ReadPath, bytes: u64) {
+        self.zero_copy().record(path, bytes);
+    }
+}
+
+impl Drop for OpenCache {
+    fn drop(&mut self) {
+        if let Err(error) = self.threads.stop(&self.engine) {
+            tracing::warn!(%error, "the cache was not closed cleanly; it recovers when it is next opened");
+        }
+    }
+}
+
+async fn next<S: Stream + Unpin>(stream: &mut S) -> Option<S::Item> {
+    std::future::poll_fn(|context| std::pin::Pin::new(&mut *stream).poll_next(context)).await
+}

@@ -1,0 +1,63 @@
+//! The scrubber: verifies stored bytes in the background at a limited rate, to find damage before a reader does.
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::{Condvar, Mutex};
+
+use crate::engine::Engine;
+use crate::list::iter::ObjectIter;
+
+/// Stops the scrubber's thread.
+#[derive(Debug, Default)]
+pub(crate) struct Scrub {
+    stopped: Mutex<bool>,
+    changed: Condvar,
+}
+
+/// Pause between two walks over all objects.
+const REST: Duration = Duration::from_mins(1);
+
+impl Scrub {
+    pub(crate) fn stop(&self) {
+        *self.stopped.lock() = true;
+        self.changed.notify_all();
+    }
+
+    /// Waits; `false` when it is time to stop.
+    fn pause(&self, length: Duration) -> bool {
+        let mut stopped = self.stopped.lock();
+        if !*stopped && !length.is_zero() {
+            self.changed.wait_for(&mut stopped, length);
+        }
+        !*stopped
+    }
+}
+
+/// The scrubber's thread. Returns after [`Scrub::stop`], or at once if the rate is zero.
+pub(crate) fn run(engine: &Arc<Engine>, scrub: &Scrub) {
+    if engine.scrub_rate == 0 {
+        return;
+    }
+    while scrub.pause(REST) {
+        let mut walk = ObjectIter::new(engine.clone(), 0);
+        let (started, mut done) = (Instant::now(), 0u64);
+        while let Some(object) = walk.next_pinned_blocking() {
+            let Ok(object) = object else { continue };
+            // Verified window by window, so that neither the rate limit nor a stop waits for a whole large object.
+            // `verify_blocking` counts, logs and drops damaged objects.
+            let mut keep_on = true;
+            let mut watched = |bytes: u64| {
+                done += bytes;
+                engine.counters.scrubbed_bytes.add(bytes);
+                let due = Duration::from_secs_f64(done as f64 / engine.scrub_rate as f64);
+                keep_on = scrub.pause(due.saturating_sub(started.elapsed()));
+                // Stops if a writer waits for the object's space.
+                keep_on && !object.is_revoked() && !engine.segments.demand.is_pressed()
+            };
+            drop(object.verify_blocking(&mut watched));
+            if !keep_on {
+                return;
+            }
+        }
+    }
+}

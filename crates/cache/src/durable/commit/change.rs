@@ -1,0 +1,88 @@
+//! Changes to the index: what the committer journals and then makes visible.
+use std::sync::Arc;
+
+use tokio::sync::oneshot;
+
+use crate::error::CacheError;
+use crate::format::location::Location;
+use crate::format::rule::Rule;
+use crate::state::claim::{Claim, NewPart};
+use crate::state::description::Description;
+use crate::state::rules::{Tally, Upload};
+
+/// The current extent that a key must have for a change to take effect.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Current {
+    Any,
+    Is(Option<Location>),
+}
+
+/// The outcome of a change.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Committed {
+    /// Whether it took effect.
+    pub(crate) applied: bool,
+    /// The previous location in the index.
+    pub(crate) previous: Option<Location>,
+}
+
+/// The sending end for the outcome of a change.
+pub(crate) type Reply = oneshot::Sender<Result<Committed, CacheError>>;
+
+/// The receiving end.
+pub(crate) type Answer = oneshot::Receiver<Result<Committed, CacheError>>;
+
+/// A change to the index.
+#[derive(Debug)]
+pub(crate) enum Change {
+    /// `upload` is dropped when the change is rejected, or after the object is in the index. Until then, a purge covers it.
+    Insert {
+        description: Arc<Description>,
+        current: Current,
+        upload: Upload,
+        /// The new parts of its body, if any. The last of them are committed with it.
+        claim: Option<Claim>,
+        /// Whether it takes over the body of the object that it replaces.
+        renews: bool,
+    },
+    /// Parts of a body whose record is committed later, or a blob.
+    Parts(Vec<NewPart>),
+    /// Parts whose record is gone, by their hashes.
+    DropParts(Vec<u64>),
+    Move {
+        hash: u64,
+        from: Location,
+        to: Location,
+        units: u64,
+    },
+    Remove {
+        hash: u64,
+        current: Current,
+        why: Why,
+    },
+    Free {
+        seq: u64,
+        first: u32,
+    },
+    /// The committer sets the generation of the rule.
+    Purge {
+        rule: Rule,
+        tally: Arc<Tally>,
+    },
+}
+
+/// Why an object leaves the index. The committer itself flushes, counts and reports a requested removal. If the caller
+/// did so, a later store of the key could be reported first, and a cancelled caller would lose the event.
+#[derive(Debug)]
+pub(crate) enum Why {
+    /// It is covered by a purge that is durable and was reported.
+    Swept,
+    /// The caller no longer uses the key. Neither flushed nor reported.
+    Discarded,
+    /// One of its parts is evicted. Reported, but not flushed, because the rest of the object is a miss after a crash.
+    Evicted { key: String },
+    /// A client removes the key. `live`: a readable object was found.
+    Removed { key: String, live: bool },
+    /// A client purges the key. `live`: an object that lists show was found.
+    Purged { key: String, live: bool },
+}

@@ -1,0 +1,332 @@
+//! The committer: one thread that journals every change to the index, makes it visible, and then answers the caller.
+//!
+//! Changes that arrive together share journal blocks and one flush. If losing a change could bring back older bytes, it
+//! is flushed to the medium before it becomes visible. That holds for a removal, an overwrite and the freeing of a
+//! segment. A new key is not flushed, because losing it is only a miss. Only this thread inserts into the index, and it
+//! does so in journal order, so replaying the journal rebuilds the index.
+//!
+//! If the full index displaces an entry, the next batch journals its removal without a flush. If the same key is stored
+//! again before that record is flushed, the store flushes it too, because a crash could otherwise bring back the
+//! displaced bytes.
+mod apply;
+pub(crate) mod change;
+pub(crate) mod queue;
+
+use std::collections::{HashMap, HashSet};
+use std::io;
+
+use crate::durable::commit::change::{Change, Committed, Current, Reply, Why};
+use crate::durable::commit::queue::{CommitQueue, Op};
+use crate::engine::Engine;
+use crate::error::CacheError;
+use crate::format::journal::{BLOCK_BYTES, BlockBuilder, Record};
+use crate::format::location::Location;
+use crate::segment::space::Opened;
+use crate::state::claim::{Claim, NewPart};
+
+/// Displaced hashes that may wait for a flush.
+const MAX_UNFLUSHED: usize = 4096;
+/// Maximum number of changes that share a flush.
+const MAX_BATCH: usize = 512;
+
+/// The committer's thread: returns when [`Committer::stop`](queue::Committer::stop) was called and the queue is empty.
+pub(crate) fn run(engine: &Engine, queue: &CommitQueue) {
+    let mut writer = match JournalWriter::new(engine) {
+        Ok(writer) => writer,
+        Err(error) => {
+            return tracing::error!(%error, "the committer stops, because its buffer cannot be allocated");
+        }
+    };
+    while let Some(first) = queue.0.recv() {
+        let mut batch = vec![first];
+        while batch.len() < MAX_BATCH
+            && let Some(next) = queue.0.try_recv()
+        {
+            batch.push(next);
+        }
+        commit_batch(engine, &mut writer, batch);
+    }
+    if engine.committer.journal.head() < writer.written_below {
+        // The last changes were refused. Without this, the next start would find them in the journal.
+        commit_batch(engine, &mut writer, Vec::new());
+    }
+}
+
+fn commit_batch(engine: &Engine, writer: &mut JournalWriter, batch: Vec<Op>) {
+    // Taken after the batch was received, so that it includes the opening of every segment that the batch refers to.
+    let opens = std::mem::take(&mut engine.segments.space.lock().opens);
+    let mut decided =
+        Decided { records: opens.iter().map(open_record).collect(), ..Decided::default() };
+    // A key that was stored again in the batch that displaced it stays.
+    writer.displaced.retain(|hash| engine.index.find(*hash).is_none());
+    decided.records.extend(writer.displaced.iter().map(|hash| Record::Remove { hash: *hash }));
+    writer.unflushed.extend(writer.displaced.iter().copied());
+    decided.sync = writer.unflushed.len() > MAX_UNFLUSHED;
+    for op in batch {
+        decided.add(engine, op, &writer.unflushed);
+    }
+    let head = match writer.write(engine, &decided) {
+        Ok(head) => head,
+        Err(error) => {
+            engine.segments.space.lock().opens.splice(0..0, opens);
+            return refuse(engine, decided, &error);
+        }
+    };
+    writer.displaced.clear();
+    let mut answers = decided.rejected;
+    for (op, previous) in decided.accepted {
+        writer.displaced.extend(engine.apply(op.change, previous));
+        drop(op.held);
+        answers.push((op.reply, Committed { applied: true, previous }));
+    }
+    // Published once all changes before it are applied, because the replay of a checkpoint starts here.
+    engine.committer.journal.applied_below(head);
+    for (reply, committed) in answers {
+        answer(reply, Ok(committed));
+    }
+}
+
+fn refuse(engine: &Engine, decided: Decided, error: &io::Error) {
+    tracing::error!(%error, "the journal could not be written; the changes are refused");
+    let accepted = decided.accepted.into_iter().map(|(op, _)| op.reply);
+    for reply in accepted.chain(decided.rejected.into_iter().map(|(reply, _)| reply)) {
+        let source = io::Error::new(error.kind(), error.to_string());
+        answer(reply, Err(engine.io_error("writing the journal", source)));
+    }
+}
+
+fn answer(reply: Reply, result: Result<Committed, CacheError>) {
+    // If the caller no longer waits, the change still stands.
+    drop(reply.send(result));
+}
+
+/// A batch. Each change is checked against the state that the earlier ones leave.
+#[derive(Default)]
+struct Decided {
+    accepted: Vec<(Op, Option<Location>)>,
+    /// Rejected changes. They are answered after the batch is applied, because only then does the index show the reason.
+    rejected: Vec<(Reply, Committed)>,
+    records: Vec<Record>,
+    overlay: HashMap<u64, Option<Location>>,
+    /// Encoded lengths of the purges in the batch.
+    purges: Vec<usize>,
+    sync: bool,
+}
+
+impl Decided {
+    fn add(&mut self, engine: &Engine, mut op: Op, unflushed: &HashSet<u64>) {
+        let now = |overlay: &HashMap<u64, Option<Location>>, hash: u64| {
+            overlay.get(&hash).copied().unwrap_or_else(|| engine.index.find(hash))
+        };
+        let (record, previous, applied) = match &mut op.change {
+            Change::Parts(parts) => {
+                self.enter_parts(parts);
+                return self.accepted.push((op, None));
+            }
+            Change::DropParts(hashes) => {
+                hashes.retain(|hash| now(&self.overlay, *hash).is_some());
+                for hash in hashes {
+                    self.overlay.insert(*hash, None);
+                    self.records.push(Record::Remove { hash: *hash });
+                }
+                return self.accepted.push((op, None));
+            }
+            Change::Insert { description, current, upload, claim, renews } => {
+                let (hash, location) = (description.hash, description.location());
+                let previous = now(&self.overlay, hash);
+                let applied = matches(*current, previous);
+                if applied && upload.is_purged() {
+                    // The upload began before the purge, so it counts as stored before it. It is not inserted, and
+                    // nothing can come back.
+                    return self.rejected.push((op.reply, Committed { applied, previous: None }));
+                }
+                if applied {
+                    // Journaled before the record, so that no crash can leave a record without its parts.
+                    self.enter_parts(claim.as_ref().map_or(&[][..], Claim::last));
+                    self.overlay.insert(hash, Some(location));
+                    // A renewed object needs no flush: its body stays, and a crash may bring back only its former
+                    // description.
+                    self.sync |= previous.is_some() && !*renews || unflushed.contains(&hash);
+                }
+                (
+                    Record::Insert { hash, location, extent_units: description.units() },
+                    previous,
+                    applied,
+                )
+            }
+            Change::Move { hash, from, to, units } => {
+                let previous = now(&self.overlay, *hash);
+                let applied = previous.is_some_and(|p| p.same_place(*from));
+                if applied {
+                    self.overlay.insert(*hash, Some(*to));
+                }
+                (
+                    Record::Move { hash: *hash, from: *from, to: *to, extent_units: *units },
+                    previous,
+                    applied,
+                )
+            }
+            Change::Remove { hash, current, why } => {
+                let previous = now(&self.overlay, *hash);
+                let applied = matches(*current, previous);
+                if applied {
+                    self.overlay.insert(*hash, None);
+                    self.sync |= !matches!(why, Why::Swept | Why::Discarded | Why::Evicted { .. });
+                    if matches!(why, Why::Purged { .. }) {
+                        // Removes the committed object, and keeps uploads that are under way out of the index.
+                        engine.rules.purge_uploads(*hash);
+                    }
+                }
+                // Journaled even if the index has no entry, because an evicted extent may be reachable again after a
+                // crash.
+                (Record::Remove { hash: *hash }, previous, applied)
+            }
+            Change::Free { seq, first } => {
+                self.sync = true;
+                (Record::SegmentFree { seq: *seq, first_region: *first }, None, true)
+            }
+            Change::Purge { rule, .. } => {
+                let fits = engine.rules.fits(rule, &self.purges);
+                if fits {
+                    self.purges.push(rule.encoded_len());
+                    self.sync = true;
+                    rule.generation = engine.rules.generation() + self.purges.len() as u64;
+                }
+                (Record::Purge(rule.clone()), None, fits)
+            }
+        };
+        if applied {
+            self.records.push(record);
+            self.accepted.push((op, previous));
+        } else {
+            self.rejected.push((op.reply, Committed { applied: false, previous }));
+        }
+    }
+
+    fn enter_parts(&mut self, parts: &[NewPart]) {
+        for NewPart { hash, location, units } in parts.iter().copied() {
+            self.overlay.insert(hash, Some(location));
+            self.records.push(Record::Insert { hash, location, extent_units: units });
+        }
+    }
+}
+
+fn matches(current: Current, previous: Option<Location>) -> bool {
+    match (current, previous) {
+        (Current::Any, _) | (Current::Is(None), None) => true,
+        (Current::Is(Some(expected)), Some(actual)) => expected.same_place(actual),
+        (Current::Is(_), _) => false,
+    }
+}
+
+fn open_record(opened: &Opened) -> Record {
+    Record::SegmentOpen {
+        seq: opened.seq,
+        first_region: opened.first,
+        regions: opened.regions,
+        class: opened.kind.code(),
+    }
+}
+
+/// Writes blocks at the head of both copies of the ring.
+struct JournalWriter {
+    block: straightway_buffer::PooledBuffer,
+    synced: u64,
+    /// The block after the last one that was ever written. Blocks from the head on have changes that were refused, because a later
+    /// block or the flush failed.
+    written_below: u64,
+    /// Hashes that the last batch displaced from the index. Their removal is not journaled yet.
+    displaced: Vec<u64>,
+    /// Displaced hashes whose removal is journaled and not flushed.
+    unflushed: HashSet<u64>,
+}
+
+impl JournalWriter {
+    fn new(engine: &Engine) -> io::Result<Self> {
+        let block = engine.journal_block()?;
+        let (displaced, unflushed) = (Vec::new(), HashSet::new());
+        Ok(Self { block, synced: 0, written_below: 0, displaced, unflushed })
+    }
+
+    /// Writes the records. Returns the new head, which is the block after the last written one.
+    ///
+    /// Also replaces all blocks of refused changes, with empty ones if necessary: recovery would apply those that are left after the
+    /// new records.
+    fn write(&mut self, engine: &Engine, decided: &Decided) -> io::Result<u64> {
+        let journal = &engine.committer.journal;
+        let ring = u64::from(engine.layout.journal_blocks);
+        let mut head = journal.head();
+        let mut records = decided.records.iter().peekable();
+        let mut written = 0;
+        let replaces_refused = head < self.written_below;
+        while records.peek().is_some() || head < self.written_below {
+            journal.make_room(written + 1, ring)?;
+            let mut builder = BlockBuilder::new(journal.epoch, head, self.synced);
+            while let Some(record) = records.peek() {
+                if !builder.push(record) {
+                    break;
+                }
+                records.next();
+            }
+            self.written_below = self.written_below.max(head + 1);
+            self.write_block(engine, builder, head % ring)?;
+            head += 1;
+            written += 1;
+        }
+        if decided.sync || replaces_refused {
+            engine.device.sync()?;
+            engine.counters.journal_flushes.add(1);
+            self.unflushed.clear();
+            self.synced = head.saturating_sub(1);
+        }
+        Ok(head)
+    }
+
+    fn write_block(&mut self, engine: &Engine, builder: BlockBuilder, slot: u64) -> io::Result<()> {
+        let block: &mut [u8; BLOCK_BYTES] =
+            self.block.as_mut_capacity().first_chunk_mut().ok_or(io::ErrorKind::InvalidInput)?;
+        builder.finish(block);
+        for copy in engine.layout.journal {
+            engine.device.write_at(&block[..], copy + slot * BLOCK_BYTES as u64)?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::RawDiskCache;
+
+    /// A batch fails after some of its journal blocks were written. After a restart, its changes must not follow those that were
+    /// committed later.
+    #[tokio::test]
+    async fn refused_changes_do_not_come_back_over_later_ones() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let builder = |name| RawDiskCache::builder(dir.path().join(name)).size(16 << 20);
+        let opened = RawDiskCache::on_faulty_device(builder("cache"));
+        let (cache, device) = opened.expect("opens");
+        cache.store("key", vec![1; 1000].into()).await.expect("stored");
+        let engine = cache.engine();
+        let hash = engine.hash("key");
+        let location = engine.index.find(hash).expect("indexed");
+        // The object's entry in each of twelve blocks, because the thread that writes the sorted keys may replace some of them.
+        let entry = NewPart { hash, location, units: location.size_units() };
+        let entries = vec![entry; 2000];
+        let tenth = engine.committer.journal.head() + 9;
+        let refused = engine.layout.journal[1] + tenth * BLOCK_BYTES as u64;
+        device.refuse(refused..engine.layout.checkpoint[0]);
+        let refused = engine.committer.commit(Change::Parts(entries), None).await;
+        assert!(matches!(refused, Err(CacheError::Io { .. })), "{refused:?}");
+        device.refuse(0..0);
+        assert!(cache.remove("key").await.expect("removed"));
+        std::fs::copy(dir.path().join("cache"), dir.path().join("killed")).expect("copied");
+        cache.close().await.expect("closed");
+        // Both keep the file locked.
+        drop((cache, device));
+        for name in ["killed", "cache"] {
+            let cache = builder(name).open().await.expect("opens");
+            assert_eq!(cache.lookup("key").await.expect("looked up"), None, "{name}");
+        }
+    }
+}

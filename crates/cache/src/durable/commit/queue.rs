@@ -1,0 +1,144 @@
+//! The bounded queue of changes for the committer.
+use std::sync::Arc;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+
+use crate::durable::commit::change::{Change, Committed, Reply};
+use crate::durable::journal::{Journal, Resume};
+use crate::error::CacheError;
+use crate::queue::{self, Receiver, Sender};
+use crate::segment::reserve::Held;
+
+/// A queued change.
+pub(crate) struct Op {
+    pub(super) change: Change,
+    pub(super) reply: Reply,
+    /// Keeps the new extent's segment from being reclaimed until the index points to it.
+    pub(super) held: Option<Held>,
+    /// Belongs to the change and not to its caller, who may give up while the change is queued.
+    _permit: Option<OwnedSemaphorePermit>,
+}
+
+/// The sending end of the committer's queue, and the journal's position.
+#[derive(Debug)]
+pub(crate) struct Committer {
+    sender: Sender<Op>,
+    permits: Arc<Semaphore>,
+    pub(crate) journal: Journal,
+}
+
+impl std::fmt::Debug for Op {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.change.fmt(f)
+    }
+}
+
+/// Limit on the changes that callers may have under way.
+const MAX_CHANGES: usize = 1024;
+
+impl Committer {
+    /// The handle, and the end that [`super::run`] drains.
+    pub(crate) fn new(epoch: u64, resume: &Resume) -> (Self, CommitQueue) {
+        // Twice the permits, because the background threads queue changes without a permit.
+        let (sender, receiver) = queue::bounded(2 * MAX_CHANGES);
+        let journal = Journal::new(epoch, resume);
+        let permits = Arc::new(Semaphore::new(MAX_CHANGES));
+        (Self { sender, permits, journal }, CommitQueue(receiver))
+    }
+
+    /// Commits a change and waits until it is durable (where that matters) and visible.
+    ///
+    /// A queued change happens even if the caller drops this future.
+    pub(crate) async fn commit(
+        &self,
+        change: Change,
+        held: Option<Held>,
+    ) -> Result<Committed, CacheError> {
+        let permits = self.permits.clone();
+        let permit = permits.acquire_owned().await.map_err(|_| CacheError::Closed)?;
+        let (reply, answer) = oneshot::channel();
+        self.queue(Op { change, reply, held, _permit: Some(permit) })?;
+        answer.await.map_err(|_| CacheError::Closed)?
+    }
+
+    /// As [`Self::commit`] for at most 64 changes, which share as few batches as possible. Returns the first error.
+    pub(crate) async fn commit_all(&self, changes: Vec<Change>) -> Result<(), CacheError> {
+        let together = u32::try_from(changes.len()).unwrap_or(u32::MAX);
+        // All permits at once. If callers took them one by one, several of them could wait for each other forever.
+        let permits = self.permits.clone().acquire_many_owned(together).await;
+        let mut permits = permits.map_err(|_| CacheError::Closed)?;
+        let mut answers = Vec::with_capacity(changes.len());
+        for change in changes {
+            let (reply, answer) = oneshot::channel();
+            self.queue(Op { change, reply, held: None, _permit: permits.split(1) })?;
+            answers.push(answer);
+        }
+        for answer in answers {
+            answer.await.map_err(|_| CacheError::Closed)??;
+        }
+        Ok(())
+    }
+
+    /// As [`Self::commit`], from a thread that may block.
+    pub(crate) fn commit_blocking(
+        &self,
+        change: Change,
+        held: Option<Held>,
+    ) -> Result<Committed, CacheError> {
+        let (reply, answer) = oneshot::channel();
+        self.hand_in(change, held, reply)?;
+        answer.blocking_recv().map_err(|_| CacheError::Closed)?
+    }
+
+    /// Queues several changes, which share a batch. If the committer has stopped, their replies are dropped.
+    pub(crate) fn hand_in_all(&self, changes: Vec<(Change, Held, Reply)>) {
+        let op = |(change, held, reply)| Op { change, reply, held: Some(held), _permit: None };
+        self.sender.send_all(changes.into_iter().map(op).collect());
+    }
+
+    /// Ends the committer's thread once all queued changes are done.
+    pub(crate) fn stop(&self) {
+        self.sender.close();
+    }
+
+    /// Queues a change whose outcome is sent to `reply`. Blocks while the queue is full.
+    pub(crate) fn hand_in(
+        &self,
+        change: Change,
+        held: Option<Held>,
+        reply: Reply,
+    ) -> Result<(), CacheError> {
+        self.queue(Op { change, reply, held, _permit: None })
+    }
+
+    fn queue(&self, op: Op) -> Result<(), CacheError> {
+        self.sender.send(op).map_err(|_| CacheError::Closed)
+    }
+}
+
+/// The receiving end of the committer.
+#[derive(Debug)]
+pub(crate) struct CommitQueue(pub(super) Receiver<Op>);
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    /// Otherwise, callers that give up could fill the queue, and the next one would block its thread.
+    #[test]
+    fn queued_changes_keep_their_permits_when_the_caller_gives_up() {
+        let resume = Resume { head: 1, from: 1, newest: 1, number: 1, gap: false, lost: false };
+        let (committer, queue) = Committer::new(1, &resume);
+        let change = || Change::DropParts(Vec::new());
+        assert!(committer.commit(change(), None).now_or_never().is_none());
+        let several = vec![change(), change(), change()];
+        assert!(committer.commit_all(several).now_or_never().is_none());
+        assert_eq!(committer.permits.available_permits(), MAX_CHANGES - 4);
+        for left in (0..4).rev() {
+            drop(queue.0.recv());
+            assert_eq!(committer.permits.available_permits(), MAX_CHANGES - left);
+        }
+    }
+}

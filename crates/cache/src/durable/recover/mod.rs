@@ -1,0 +1,407 @@
+//! Recovery: restores the index and the map from the newest undamaged checkpoint and the journal after it. It reads no
+//! objects.
+mod shrink;
+
+use std::io;
+
+use crate::config::DEFAULT_INDEX_MEMORY;
+use crate::device::Device;
+use crate::durable::journal::Resume;
+use crate::format::checkpoint::{
+    Head, SegmentEntry, decode_entries, decode_rules, decode_segments,
+};
+use crate::format::journal::{BlockView, Record};
+use crate::format::layout::Layout;
+use crate::format::location::{Location, Role};
+use crate::format::rule::Rule;
+use crate::format::units::{BLOCK_BYTES, UNIT_BYTES};
+use crate::segment::space::{Kind, Segment, SpaceMap};
+use crate::state::orphans::Search;
+use crate::table::Table;
+
+/// The result of recovery.
+#[derive(Debug)]
+pub(crate) struct Recovered {
+    pub(crate) index: Table,
+    /// The memory that the index may take.
+    pub(crate) index_memory: u64,
+    pub(crate) map: SpaceMap,
+    pub(crate) journal: Resume,
+    pub(crate) purges: Purges,
+    /// Large objects and their parts, if a crash may have separated some.
+    pub(crate) separated: Option<Search>,
+    /// Objects stored so far, or a greater number after a crash.
+    pub(crate) stored: u64,
+    /// Descriptions of damaged metadata.
+    pub(crate) damage: Vec<String>,
+}
+
+/// The purges in force.
+#[derive(Debug, Default)]
+pub(crate) struct Purges {
+    /// The generation that new objects belong to.
+    pub(crate) generation: u64,
+    pub(crate) rules: Vec<Rule>,
+}
+
+type Block = [u8; crate::format::BLOCK_BYTES];
+
+/// Sequence numbers skipped at each start, so that one used shortly before a crash is not used again.
+const SEQ_SKIP: u64 = 1024;
+
+/// Memory for an entry of the index, with spare room.
+const ROOMY_ENTRY_BYTES: u64 = 30;
+
+/// Reads the checkpoint and the journal into an index of at most `index_memory` bytes, or as many as it needs if
+/// `None`. If they do not suffice, the oldest objects are dropped.
+pub(crate) fn recover(
+    device: &dyn Device,
+    layout: &Layout,
+    epoch: u64,
+    index_memory: Option<u64>,
+) -> io::Result<Recovered> {
+    let mut damage = Vec::new();
+    let mut heads = Vec::new();
+    for (slot, base) in layout.checkpoint.into_iter().enumerate() {
+        match Head::decode(&read_block(device, base)?) {
+            Ok(head) if head.epoch == epoch => heads.push((head, base)),
+            Ok(_) => {}
+            Err(error) => damage.push(format!("checkpoint {slot}: {error}")),
+        }
+    }
+    heads.sort_by_key(|(head, _)| std::cmp::Reverse(head.number));
+    let oldest = heads.last().map(|(head, _)| head.journal_start);
+    for (head, base) in &heads {
+        let enough = enough_for(head.entries);
+        let index_memory = index_memory.unwrap_or(enough);
+        match load(device, layout, head, *base, Table::new(index_memory.max(enough)))? {
+            Ok((index, map, purges)) => {
+                let mut state = State { index, map, purges, layout };
+                let mut journal = replay(device, layout, epoch, head, &mut state, &mut damage)?;
+                journal.from = oldest.unwrap_or(head.journal_start);
+                // Its number must not be used again, even if the newest checkpoint is damaged.
+                journal.number = heads[0].0.number;
+                journal.gap |= heads.len() < 2 || head.number != journal.number;
+                if !journal.lost {
+                    return Ok(settle(state, index_memory, journal, head, damage));
+                }
+            }
+            Err(what) => damage.push(format!("checkpoint {}: {what}", head.number)),
+        }
+    }
+    let number = heads.first().map_or(0, |(head, _)| head.number);
+    let journal = Resume { head: 1, from: 1, newest: 1, number, gap: true, lost: true };
+    let map = SpaceMap::new(layout.regions, layout.region_size, layout.data_offset);
+    let index_memory = index_memory.unwrap_or(DEFAULT_INDEX_MEMORY);
+    let (index, purges) = (Table::new(index_memory), Purges::default());
+    Ok(Recovered { index, index_memory, map, journal, purges, separated: None, stored: 0, damage })
+}
+
+/// Memory for an index of `entries` entries and some more.
+fn enough_for(entries: u64) -> u64 {
+    DEFAULT_INDEX_MEMORY.max(entries.saturating_mul(ROOMY_ENTRY_BYTES))
+}
+
+struct State<'a> {
+    index: Table,
+    map: SpaceMap,
+    purges: Purges,
+    layout: &'a Layout,
+}
+
+fn read_block(device: &dyn Device, offset: u64) -> io::Result<Block> {
+    let mut block = [0; crate::format::BLOCK_BYTES];
+    match device.read_at(&mut block, offset) {
+        // The file is shorter than when it was formatted.
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Err(error),
+        Err(error) => {
+            // An unreadable sector counts as damage to this copy. There is a second copy.
+            tracing::warn!(offset, %error, "metadata cannot be read");
+            Ok([0; crate::format::BLOCK_BYTES])
+        }
+        Ok(()) => Ok(block),
+    }
+}
+
+/// Loads a whole checkpoint, or returns a description of its damage.
+fn load(
+    device: &dyn Device,
+    layout: &Layout,
+    head: &Head,
+    base: u64,
+    index: Table,
+) -> io::Result<Result<(Table, SpaceMap, Purges), String>> {
+    let rules_end = head.segment_pages() + u64::from(head.rule_pages);
+    let pages = rules_end + head.entry_pages();
+    if pages + 1 > u64::from(layout.checkpoint_blocks) {
+        return Ok(Err("claims more pages than fit".to_owned()));
+    }
+    index.reserve(head.entries);
+    let mut left_out = 0;
+    let mut map = SpaceMap::new(layout.regions, layout.region_size, layout.data_offset);
+    let mut purges = Purges { generation: head.generation, rules: Vec::new() };
+    for page in 0..pages {
+        let block = read_block(device, base + (page + 1) * BLOCK_BYTES)?;
+        if page < head.segment_pages() {
+            match decode_segments(&block, head.number, page) {
+                Ok(segments) => {
+                    for segment in &segments {
+                        install(&mut map, layout, segment);
+                    }
+                }
+                Err(error) => return Ok(Err(error.to_string())),
+            }
+        } else if page < rules_end {
+            match decode_rules(&block, head.number, page) {
+                Ok(rules) => purges.rules.extend(rules),
+                Err(error) => return Ok(Err(error.to_string())),
+            }
+        } else {
+            match decode_entries(&block, head.number, page) {
+                Ok(entries) => {
+                    for (hash, location) in entries {
+                        left_out += u64::from(index.insert(hash, location).is_err());
+                    }
+                }
+                Err(error) => return Ok(Err(error.to_string())),
+            }
+        }
+    }
+    if left_out > 0 {
+        tracing::warn!(
+            objects = left_out,
+            "the index has too little memory for all objects of the cache: some are dropped"
+        );
+    }
+    map.skip_seq_to(head.next_seq);
+    Ok(Ok((index, map, purges)))
+}
+
+fn install(map: &mut SpaceMap, layout: &Layout, entry: &SegmentEntry) {
+    let fits = entry.regions > 0
+        && entry.first.checked_add(entry.regions).is_some_and(|end| end <= layout.regions);
+    if let Some(kind) = Kind::from_code(entry.kind).filter(|_| fits) {
+        map.install(Segment {
+            first: entry.first,
+            regions: entry.regions,
+            seq: entry.seq,
+            age: entry.age,
+            kind,
+            cursor: entry.cursor,
+            open: entry.open,
+            draining: false,
+            freeing: false,
+            live_bytes: 0,
+        });
+    }
+}
+
+/// Applies the journal from a checkpoint's start to the first block that is damaged in both copies.
+fn replay(
+    device: &dyn Device,
+    layout: &Layout,
+    epoch: u64,
+    head: &Head,
+    state: &mut State<'_>,
+    damage: &mut Vec<String>,
+) -> io::Result<Resume> {
+    let ring = u64::from(layout.journal_blocks);
+    let mut seq = head.journal_start;
+    while seq < head.journal_start + ring {
+        let Some(block) = sound_block(device, layout, epoch, seq, damage)? else { break };
+        if let Ok(view) = BlockView::parse(&block) {
+            view.records().filter_map(Result::ok).for_each(|record| state.apply(record));
+        }
+        seq += 1;
+    }
+    let (max_seen, max_synced) = scan_ahead(device, layout, epoch, seq)?;
+    let lost = max_synced >= seq && max_synced > 0;
+    if lost {
+        damage.push(format!("journal block {seq} is lost although later ones say that it was flushed: starting empty"));
+    }
+    let next = seq.max(max_seen + 1);
+    Ok(Resume {
+        head: next,
+        from: 0,
+        newest: head.journal_start,
+        number: head.number,
+        gap: next != seq,
+        lost,
+    })
+}
+
+/// A journal block from an undamaged copy.
+fn sound_block(
+    device: &dyn Device,
+    layout: &Layout,
+    epoch: u64,
+    seq: u64,
+    damage: &mut Vec<String>,
+) -> io::Result<Option<Block>> {
+    let slot = seq % u64::from(layout.journal_blocks) * BLOCK_BYTES;
+    let mut bad = 0;
+    for copy in layout.journal {
+        let block = read_block(device, copy + slot)?;
+        match BlockView::parse(&block) {
+            Ok(view)
+                if view.epoch == epoch
+                    && view.seq == seq
+                    && view.records().all(|record| record.is_ok()) =>
+            {
+                if bad > 0 {
+                    damage.push(format!("journal block {seq}: first copy damaged, second used"));
+                }
+                return Ok(Some(block));
+            }
+            _ => bad += 1,
+        }
+    }
+    Ok(None)
+}
+
+/// The highest block of this epoch in the ring, and the highest one that a block after `seq` reports as flushed.
+fn scan_ahead(
+    device: &dyn Device,
+    layout: &Layout,
+    epoch: u64,
+    seq: u64,
+) -> io::Result<(u64, u64)> {
+    let (mut max_seen, mut max_synced) = (0, 0);
+    let mut chunk = vec![0; 16 * crate::format::BLOCK_BYTES];
+    for copy in layout.journal {
+        let end = copy + u64::from(layout.journal_blocks) * BLOCK_BYTES;
+        let mut at = copy;
+        while at < end {
+            let len = usize::try_from(end - at).unwrap_or(usize::MAX).min(chunk.len());
+            if device.read_at(&mut chunk[..len], at).is_err() {
+                // Some sectors cannot be read, so the blocks are read one by one.
+                for (n, block) in chunk[..len].chunks_mut(crate::format::BLOCK_BYTES).enumerate() {
+                    block.copy_from_slice(&read_block(device, at + n as u64 * BLOCK_BYTES)?);
+                }
+            }
+            for block in chunk[..len].as_chunks::<{ crate::format::BLOCK_BYTES }>().0 {
+                let Ok(view) = BlockView::parse(block) else { continue };
+                if view.epoch == epoch && view.seq >= seq {
+                    max_seen = max_seen.max(view.seq);
+                    max_synced = max_synced.max(view.synced);
+                }
+            }
+            at += len as u64;
+        }
+    }
+    Ok((max_seen, max_synced))
+}
+
+impl State<'_> {
+    fn apply(&mut self, record: Record) {
+        match record {
+            Record::Insert { hash, location, extent_units } => {
+                self.insert(hash, location);
+                self.reach(location, extent_units);
+            }
+            Record::Move { hash, from, to, extent_units } => {
+                if self.index.find(hash).is_some_and(|now| now.same_place(from)) {
+                    self.insert(hash, to);
+                }
+                self.reach(to, extent_units);
+            }
+            Record::Remove { hash } => drop(self.index.remove(hash)),
+            Record::SegmentOpen { seq, first_region, regions, class } => {
+                self.open(seq, first_region, regions, class);
+            }
+            Record::SegmentFree { seq, first_region } => {
+                if self.map.segment(first_region).is_some_and(|segment| segment.seq == seq) {
+                    self.map.free(first_region);
+                }
+                self.map.skip_seq_to(seq + 1);
+            }
+            Record::Purge(rule) => {
+                // A fuzzy checkpoint may have this change already.
+                let purges = &mut self.purges;
+                purges.generation = purges.generation.max(rule.generation);
+                if !purges.rules.iter().any(|known| known.generation == rule.generation) {
+                    purges.rules.push(rule);
+                }
+            }
+        }
+    }
+
+    fn insert(&self, hash: u64, location: Location) {
+        if self.index.insert(hash, location).is_err() {
+            // Treated as evicted, because an older location must not stay valid.
+            self.index.remove(hash);
+        }
+    }
+
+    fn open(&mut self, seq: u64, first: u32, regions: u32, class: u8) {
+        let known = self.map.segment(first).filter(|segment| segment.seq == seq);
+        let new = (self.map.next_age(), self.map.region_offset(first));
+        let (age, cursor) = known.map_or(new, |known| (known.age, known.cursor));
+        // A checkpoint taken after this record may have a longer version of the segment ...
+        let regions = known.map_or(regions, |known| known.regions.max(regions));
+        // ... or a younger segment in its place.
+        let younger = self.map.leaders_in(first..first.saturating_add(regions));
+        if younger
+            .iter()
+            .filter_map(|leader| self.map.segment(*leader))
+            .any(|segment| segment.seq > seq)
+        {
+            return;
+        }
+        install(
+            &mut self.map,
+            self.layout,
+            &SegmentEntry { first, regions, seq, age, cursor, kind: class, open: true },
+        );
+    }
+
+    /// Moves the cursor of a segment behind an extent, because the space after the cursor counts as free.
+    fn reach(&mut self, location: Location, units: u64) {
+        let offset = location.unit() * UNIT_BYTES;
+        let end = offset.saturating_add(units.saturating_mul(UNIT_BYTES));
+        if let Some(segment) = self.map.segment_of_mut(location) {
+            segment.cursor = segment.cursor.max(end);
+        }
+    }
+}
+
+/// Drops entries that point into freed segments, and counts the live bytes of every segment.
+fn settle(
+    state: State<'_>,
+    index_memory: u64,
+    mut journal: Resume,
+    head: &Head,
+    damage: Vec<String>,
+) -> Recovered {
+    let State { mut index, mut map, purges, .. } = state;
+    let was_closed = journal.head == journal.newest && !head.searching;
+    let found = index.len();
+    if index_memory < enough_for(head.entries) {
+        index = shrink::shrink(&index, &mut map, index_memory);
+    }
+    let some_dropped = index.len() < found;
+    // The journal has no record of their removal, so they must not come back when their keys are stored again.
+    journal.gap |= some_dropped;
+    let mut separated = (some_dropped || !was_closed).then(Search::default);
+    let mut entries = Vec::new();
+    for shard in 0..index.shards() {
+        index.copy_shard(shard, &mut entries);
+        for (hash, location) in entries.drain(..) {
+            let Some(segment) = map.segment_of_mut(location) else {
+                index.remove_if(hash, location);
+                continue;
+            };
+            segment.live_bytes += location.size_units() * UNIT_BYTES;
+            match (location.role(), &mut separated) {
+                (Role::Divided, Some(search)) => search.records.push((hash, location)),
+                (Role::Part, Some(search)) => search.parts.push((hash, location)),
+                _ => {}
+            }
+        }
+    }
+    map.resume(BLOCK_BYTES);
+    map.skip_seq_to(map.next_seq() + SEQ_SKIP);
+    // After a crash, a number that was never used: higher by more objects than can be stored between two checkpoints.
+    let stored = if was_closed { head.stored } else { ((head.stored >> 32) + 1) << 32 };
+    Recovered { index, index_memory, map, journal, purges, separated, stored, damage }
+}

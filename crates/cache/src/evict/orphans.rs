@@ -1,0 +1,209 @@
+//! Removes parts whose object is gone.
+use std::sync::Arc;
+
+use crate::durable::commit::change::{Change, Current, Why};
+use crate::engine::Engine;
+use crate::format::location::{Location, Role};
+use crate::format::part::body_of;
+use crate::meta::Version;
+use crate::read::Object;
+use crate::state::description::Description;
+use crate::state::orphans::{Orphan, Search};
+
+/// Parts that are removed together.
+const TOGETHER: usize = 128;
+
+/// The thread that removes them: returns after [`Orphans::stop`](crate::state::orphans::Orphans::stop).
+pub(crate) fn run(engine: &Arc<Engine>) {
+    while let Some(orphan) = engine.orphans.next() {
+        match orphan {
+            Orphan::Search(search) => {
+                // Queued behind other orphans, because the search may take long.
+                search
+                    .go_on(engine)
+                    .into_iter()
+                    .for_each(|rest| engine.orphans.push(Orphan::Search(rest)));
+            }
+            other => {
+                let Some((body, parts)) = engine.body_of(&other) else { continue };
+                let removed = (0..parts).step_by(TOGETHER).all(|from| {
+                    let hashes = (from..parts.min(from + TOGETHER as u64))
+                        .map(|part| engine.part_hash(body, part))
+                        .collect();
+                    engine.committer.commit_blocking(Change::DropParts(hashes), None).is_ok()
+                });
+                if !removed {
+                    // The journal could not be written. The parts stay claimed, so the next start searches for them.
+                    engine.orphans.claimed(true);
+                }
+            }
+        }
+    }
+}
+
+/// Removes the remaining orphans when the cache is closed. This needs no journal, because the last checkpoint follows.
+pub(crate) fn settle(engine: &Engine) {
+    let waiting = engine.orphans.take_all();
+    for (body, parts) in waiting.into_iter().filter_map(|orphan| engine.body_of(&orphan)) {
+        for part in 0..parts {
+            engine.gone(engine.index.remove(engine.part_hash(body, part)));
+        }
+    }
+}
+
+impl Search {
+    /// Reads some more records. After the last one, removes the parts that no record names. Bodies written since the
+    /// start are not affected. `Some`: there are more records.
+    fn go_on(mut self, engine: &Arc<Engine>) -> Option<Self> {
+        let some = self.records.len().saturating_sub(TOGETHER);
+        for (hash, location) in self.records.drain(some..) {
+            let Some(record) = Object::pin_latest(engine, hash, location) else { continue };
+            if let Some((body, parts)) = parts_of(record.description()) {
+                self.claimed.extend((0..parts).map(|part| engine.part_hash(body, part)));
+            }
+        }
+        if !self.records.is_empty() {
+            return Some(self);
+        }
+        let is_unclaimed = |hash: &u64| !self.claimed.contains(hash);
+        let unclaimed: Vec<u64> =
+            self.parts.iter().map(|(hash, _)| *hash).filter(is_unclaimed).collect();
+        if !unclaimed.is_empty() {
+            tracing::info!(
+                parts = unclaimed.len(),
+                "removing parts of objects that were not completely stored before a crash"
+            );
+        }
+        let removed = unclaimed.chunks(TOGETHER).all(|some| {
+            engine.committer.commit_blocking(Change::DropParts(some.to_vec()), None).is_ok()
+        });
+        engine.orphans.end_search(removed);
+        None
+    }
+}
+
+fn parts_of(description: &Description) -> Option<(u64, u64)> {
+    let divided = description.annex.divided?;
+    Some((divided.body, divided.parts(description.meta.len)))
+}
+
+impl Engine {
+    fn body_of(&self, orphan: &Orphan) -> Option<(u64, u64)> {
+        match *orphan {
+            Orphan::Body { body, parts } => Some((body, parts)),
+            Orphan::Record { leader, version } => {
+                let description =
+                    self.descriptions.find(version).or_else(|| self.load_blocking(version).ok());
+                self.segments.pins.unpin(leader);
+                description.as_deref().and_then(parts_of)
+            }
+            Orphan::Search(_) => None,
+        }
+    }
+
+    /// The record of a part's object, if the object still has this part.
+    pub(crate) fn owner_of(self: &Arc<Self>, part: &Description) -> Option<Object> {
+        let hash = u64::from_le_bytes(part.annex.attributes[..].try_into().ok()?);
+        let now = self.index.find(hash).filter(|now| now.role() == Role::Divided)?;
+        let record = Object::pin_latest(self, hash, now)?;
+        // If the key was stored again since, it has another body.
+        let body = record.description().annex.divided.map(|divided| divided.body);
+        (body == body_of(&part.meta.key)).then_some(record)
+    }
+
+    /// The removal of the object that the part at `location` belongs to, and the hash of its key. The object must be
+    /// removed before the part is evicted.
+    pub(crate) fn removal_of_owner(
+        self: &Arc<Self>,
+        seq: u64,
+        location: Location,
+    ) -> Option<(u64, Change)> {
+        let version = Version { unit: location.unit(), seq };
+        let part = self.load_blocking(version).ok()?;
+        let record = self.owner_of(&part)?;
+        let hash = record.description().hash;
+        let current = Current::Is(Some(record.location()));
+        let why = Why::Evicted { key: record.meta().key.clone() };
+        Some((hash, Change::Remove { hash, current, why }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use straightway_testing::wait_until;
+
+    use super::*;
+    use crate::RawDiskCache;
+    use crate::format::units::CHUNK_BYTES;
+    use crate::write::parts::PartWriter;
+    use crate::write::tail::Tail;
+
+    /// A crash after the parts were journaled, and before their record was.
+    #[tokio::test]
+    async fn parts_without_a_record_are_removed_at_the_next_start() {
+        crash_before_the_record(false).await;
+    }
+
+    #[tokio::test]
+    async fn parts_are_removed_even_if_a_checkpoint_is_the_last_thing_before_the_crash() {
+        crash_before_the_record(true).await;
+    }
+
+    async fn crash_before_the_record(after_checkpoint: bool) {
+        let dir = tempfile::tempdir().expect("a folder");
+        let open = async |name| {
+            let path = dir.path().join(name);
+            RawDiskCache::new(path, 16 << 20, 4096, Duration::ZERO).await.expect("opens")
+        };
+        let cache = open("before").await;
+        cache.store("whole", vec![3; 1 << 20].into()).await.expect("stored");
+        let engine = cache.engine();
+        let mut writer = PartWriter::new(engine, 1, 0, Arc::default()).expect("a writer");
+        for _ in 0..40 {
+            let mut chunk = engine.buffers.acquire(CHUNK_BYTES).expect("a buffer");
+            chunk.set_len(CHUNK_BYTES).expect("fits");
+            writer.put(chunk.freeze()).await.expect("written");
+        }
+        let claim = writer.finish(Tail::default()).await.expect("written");
+        let journaled = Change::Parts(claim.last().to_vec());
+        engine.committer.commit(journaled, None).await.expect("committed");
+        let with_parts = parts(engine);
+        if after_checkpoint {
+            crate::durable::checkpoint::write(engine).expect("written");
+        }
+        std::fs::copy(dir.path().join("before"), dir.path().join("after")).expect("copied");
+        drop(claim);
+        let cache = open("after").await;
+        let description = cache.engine().peek("whole").await.expect("read").expect("stored");
+        let (_, whole) = parts_of(&description).expect("in parts");
+        assert!(whole < with_parts, "{whole} of {with_parts}");
+        wait_until("removed parts", || parts(cache.engine()) == whole);
+    }
+
+    #[tokio::test]
+    async fn parts_are_still_removed_after_a_write_to_the_journal_has_failed() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let builder = RawDiskCache::builder(dir.path().join("cache")).size(16 << 20);
+        let (cache, device) = RawDiskCache::on_faulty_device(builder).expect("opens");
+        cache.store("first", vec![1; 1 << 20].into()).await.expect("stored");
+        cache.store("second", vec![2; 1 << 20].into()).await.expect("stored");
+        let engine = cache.engine();
+        let description = engine.peek("first").await.expect("read").expect("stored");
+        let (body, of_first) = parts_of(&description).expect("in parts");
+        device.refuse(engine.layout.journal[0]..engine.layout.checkpoint[0]);
+        engine.orphans.push(Orphan::Body { body, parts: of_first });
+        wait_until("a refused removal", || cache.stats().io_errors > 0);
+        device.refuse(0..0);
+        cache.remove("second").await.expect("removed");
+        wait_until("removed parts", || parts(engine) == of_first);
+        assert!(engine.orphans.may_be_left(), "the next start has to search for the others");
+    }
+
+    fn parts(engine: &Engine) -> u64 {
+        let mut entries = Vec::new();
+        (0..engine.index.shards()).for_each(|shard| engine.index.copy_shard(shard, &mut entries));
+        entries.iter().filter(|(_, location)| location.role() == Role::Part).count() as u64
+    }
+}

@@ -1,0 +1,213 @@
+//! Walking over the stored objects.
+use std::sync::Arc;
+
+use crate::engine::Engine;
+use crate::error::CacheError;
+use crate::format::location::Location;
+use crate::format::rule::RuleScope;
+use crate::format::units::{BLOCK_BYTES, UNIT_BYTES};
+use crate::list::names;
+use crate::meta::{ObjectMeta, Version};
+use crate::read::Object;
+use crate::read::pin::Unpin;
+
+/// Walks over the objects in an order of their own; objects stored or removed meanwhile may or may not be seen.
+///
+/// The order is that of the keys' hashes, so a walk continues after changes to the index and after a restart.
+#[derive(Debug)]
+pub struct ObjectIter {
+    engine: Arc<Engine>,
+    /// The first hash that was not visited yet. `None`: the end was reached.
+    from: Option<u64>,
+    /// The entries of a shard from there on, the next one last.
+    entries: Vec<(u64, Location)>,
+    /// Whether `entries` has all remaining objects, and not only those of a shard.
+    listed: bool,
+    /// The last hash whose description was read ahead.
+    read_to: Option<u64>,
+}
+
+/// A cursor is a hash without its last bits, so that programs whose numbers are floating point can pass it on. The
+/// chance that two keys of a cache share all other bits is one in billions.
+const CURSOR_SHIFT: u32 = 11;
+/// Limit on the objects that are listed before a walk begins.
+const MOST_LISTED: u64 = 50_000;
+/// Descriptions that are read together. They lie all over the file, so one read at a time would cost the latency of the device for each.
+const READ_AHEAD: usize = 128;
+/// The cursor of a walk that is over.
+const END: u64 = 1 << (64 - CURSOR_SHIFT);
+
+impl ObjectIter {
+    pub(crate) fn new(engine: Arc<Engine>, cursor: u64) -> Self {
+        let from = (cursor < END).then_some(cursor << CURSOR_SHIFT);
+        Self { engine, from, entries: Vec::new(), listed: false, read_to: None }
+    }
+
+    /// A walk over the objects whose keys begin with `prefix`, and perhaps others. Blocks.
+    pub(crate) fn with_prefix(engine: Arc<Engine>, prefix: &str, cursor: u64) -> Self {
+        let mut walk = Self::new(engine, cursor);
+        // If many objects match, a walk over all objects finds them soon enough.
+        let many = (walk.engine.index.client_objects() / 8).clamp(1000, MOST_LISTED);
+        let scope = RuleScope::Prefix(prefix.into());
+        if let Some(from) = walk.from
+            && let Some(mut hashes) = names::covered(&walk.engine, &scope, many)
+        {
+            hashes.retain(|hash| *hash >= from);
+            hashes.sort_unstable_by(|a, b| b.cmp(a));
+            let find = |hash| Some((hash, walk.engine.index.find(hash)?));
+            walk.entries = hashes.into_iter().filter_map(find).collect();
+            walk.listed = true;
+        }
+        walk
+    }
+
+    /// The next object, or `None` at the end.
+    ///
+    /// # Cancel safety
+    /// Dropping the future loses nothing: the same object is returned by the next call.
+    pub async fn next(&mut self) -> Option<Result<ObjectMeta, CacheError>> {
+        let now_ms = self.engine.clock.now_ms();
+        while let Some((hash, location)) = self.peek() {
+            if self.read_to < Some(hash) && unknown(&self.engine, location).is_some() {
+                self.read_ahead().await;
+                // The object may have been moved meanwhile.
+                continue;
+            }
+            let found = match pin(&self.engine, location) {
+                Some((version, _guard)) => match self.engine.descriptions.peek(version) {
+                    Some(description) => Ok(Some(description)),
+                    None => self.engine.load(version).await,
+                },
+                None => Ok(None),
+            };
+            self.pass(hash);
+            match found {
+                Ok(Some(description))
+                    if description.is_listed(now_ms)
+                        && !self.engine.rules.is_purged(&description) =>
+                {
+                    return Some(Ok(description.meta.clone()));
+                }
+                Ok(_) => {}
+                Err(error) => return Some(Err(error)),
+            }
+        }
+        None
+    }
+
+    /// The position of this walk, for [`crate::RawDiskCache::iter_from`].
+    pub fn cursor(&self) -> u64 {
+        match self.from {
+            // Rounded up, so that no object is returned twice.
+            Some(from) => from.div_ceil(1 << CURSOR_SHIFT),
+            None => END,
+        }
+    }
+
+    /// The next object, pinned, for the threads of the cache.
+    pub(crate) fn next_pinned_blocking(&mut self) -> Option<Result<Object, CacheError>> {
+        let (hash, location) = self.peek()?;
+        self.pass(hash);
+        Some(Object::pin_blocking(&self.engine, hash, location).map(Object::holding))
+    }
+
+    /// The next entry. Only [`Self::pass`] moves on.
+    fn peek(&mut self) -> Option<(u64, Location)> {
+        let index = &self.engine.index;
+        if self.listed {
+            return self.peek_listed();
+        }
+        while self.entries.is_empty() {
+            let from = self.from?;
+            let shard = index.shard_of(from);
+            index.copy_shard(shard, &mut self.entries);
+            self.entries.retain(|(hash, location)| *hash >= from && !location.is_internal());
+            self.entries.sort_unstable_by_key(|(hash, _)| std::cmp::Reverse(*hash));
+            if self.entries.is_empty() {
+                // Shards are equal parts of all hashes, in their order.
+                let next = ((u128::from(shard) + 1) << 64) / u128::from(index.shards());
+                self.from = u64::try_from(next).ok();
+            }
+        }
+        // It may have been moved since the shard was copied.
+        self.entries.last().map(|(hash, was)| (*hash, index.find(*hash).unwrap_or(*was)))
+    }
+
+    fn peek_listed(&mut self) -> Option<(u64, Location)> {
+        while let Some((hash, _)) = self.entries.last() {
+            // It may have been moved since it was listed.
+            if let Some(now) = self.engine.index.find(*hash) {
+                return Some((*hash, now));
+            }
+            self.entries.pop();
+        }
+        self.from = None;
+        None
+    }
+
+    fn pass(&mut self, hash: u64) {
+        self.entries.pop();
+        self.from = hash.checked_add(1);
+    }
+
+    /// Brings the descriptions of the next entries into memory. Errors are left to the read of each single one.
+    async fn read_ahead(&mut self) {
+        let next = self.entries[self.entries.len().saturating_sub(READ_AHEAD)..].to_vec();
+        self.read_to = next.first().map(|(hash, _)| *hash);
+        let engine = self.engine.clone();
+        let job = move || {
+            if let Some(file) = engine.device.file() {
+                for (version, _pin) in next.iter().filter_map(|(_, at)| unknown(&engine, *at)) {
+                    file.will_need(version.unit * UNIT_BYTES, BLOCK_BYTES);
+                }
+            }
+            for (version, _pin) in next.iter().filter_map(|(_, at)| unknown(&engine, *at)) {
+                if let Ok(description) = engine.load_blocking(version) {
+                    engine.descriptions.insert(description);
+                }
+            }
+        };
+        self.engine.blocking.run(job).await;
+    }
+}
+
+fn pin(engine: &Arc<Engine>, location: Location) -> Option<(Version, Unpin<'_>)> {
+    let (leader, seq) = engine.try_pin(location)?;
+    Some((Version { unit: location.unit(), seq }, Unpin::new(engine, leader)))
+}
+
+/// Pins an extent if its description is not in memory.
+fn unknown(engine: &Arc<Engine>, location: Location) -> Option<(Version, Unpin<'_>)> {
+    pin(engine, location).filter(|(version, _)| engine.descriptions.peek(*version).is_none())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::RawDiskCache;
+
+    #[tokio::test]
+    async fn descriptions_of_a_list_are_read_together() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let builder = RawDiskCache::builder(dir.path().join("cache")).size(16 << 20);
+        let cache = builder.open().await.expect("opens");
+        for number in 0..READ_AHEAD + 20 {
+            cache.store(&format!("a/{number}"), "body".into()).await.expect("stored");
+        }
+        let engine = cache.engine();
+        let list = || ObjectIter::with_prefix(engine.clone(), "a/", 0);
+        straightway_testing::wait_until("the sorted keys", || list().listed);
+        let mut walk = list();
+        for (_, location) in &walk.entries {
+            engine.descriptions.remove(pin(engine, *location).expect("pinned").0);
+        }
+        walk.next().await.expect("an object").expect("read");
+        let left = walk.entries.iter().filter(|(_, at)| unknown(engine, *at).is_some());
+        assert_eq!(left.count(), 20);
+        let mut count = 1;
+        while let Some(meta) = walk.next().await {
+            count += usize::from(meta.is_ok());
+        }
+        assert_eq!(count, READ_AHEAD + 20);
+    }
+}

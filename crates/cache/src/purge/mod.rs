@@ -1,0 +1,103 @@
+//! Purges of many objects: a rule takes effect in constant time, and a sweep removes the objects later.
+//!
+//! Every object belongs to the generation that was current when its writer was created. A purge starts a new
+//! generation, and its rule says which older objects are purged. The rule is journaled and flushed before it is
+//! applied, so no crash undoes it. From then on, no reader finds a purged object. A thread walks over the index and
+//! removes the objects ([`crate::purge::sweep`]). The rule is dropped once no purged object can come back: the walk has ended,
+//! no upload from before the purge is under way, and a checkpoint without the objects is on the medium.
+//!
+//! Each description records the generation in which it was last checked. So a hit compares two numbers, and checks the
+//! rules only after a purge.
+pub(crate) mod sweep;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use crate::durable::commit::change::{Change, Current, Why};
+use crate::engine::Engine;
+use crate::error::CacheError;
+use crate::format::rule::{Rule, RuleScope};
+use crate::meta::check_key;
+use crate::scope::Purge;
+use crate::state::rules::{MAX_RULES, Tally};
+
+/// The result of a purge.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Purged {
+    /// Objects found and removed so far.
+    pub objects: u64,
+    /// Whether `objects` counts all of them. The others are purged too, but not counted yet.
+    pub complete: bool,
+}
+
+/// How long a purge waits for the sweep to count the objects.
+const COUNT_WAIT: Duration = Duration::from_secs(5);
+/// How long a purge waits for the rules of earlier ones to be dropped if there are too many.
+const ROOM_WAIT: Duration = Duration::from_secs(10);
+
+/// As [`crate::RawDiskCache::purge`].
+pub(crate) async fn purge(engine: &Arc<Engine>, what: Purge) -> Result<Purged, CacheError> {
+    let scope = match what {
+        Purge::Key(key) => return purge_key(engine, key).await,
+        what => scope_of(what)?,
+    };
+    let tally = Arc::new(Tally::default());
+    let mut counted = tally.counted.subscribe();
+    commit(engine, scope, &tally).await?;
+    let complete = tokio::time::timeout(COUNT_WAIT, counted.wait_for(|done| *done)).await;
+    let complete = complete.is_ok_and(|outcome| outcome.is_ok());
+    Ok(Purged { objects: tally.objects.load(Ordering::Acquire), complete })
+}
+
+/// As [`purge`], without waiting for the number of objects.
+pub(crate) async fn start(engine: &Arc<Engine>, what: Purge) -> Result<(), CacheError> {
+    match what {
+        Purge::Key(key) => purge_key(engine, key).await.map(drop),
+        what => commit(engine, scope_of(what)?, &Arc::default()).await,
+    }
+}
+
+fn scope_of(what: Purge) -> Result<RuleScope, CacheError> {
+    Ok(match what {
+        // A purge of a key has no rule, because its object is removed.
+        Purge::Key(key) | Purge::Prefix(key) => RuleScope::Prefix(checked(&key)?),
+        Purge::Tag(tag) => RuleScope::Tag(checked(&tag)?),
+        Purge::All => RuleScope::Prefix("".into()),
+    })
+}
+
+fn checked(text: &str) -> Result<Box<str>, CacheError> {
+    check_key(text)?;
+    Ok(text.into())
+}
+
+async fn purge_key(engine: &Arc<Engine>, key: String) -> Result<Purged, CacheError> {
+    check_key(&key)?;
+    let live = engine.is_listed(&key).await?;
+    let (hash, why) = (engine.hash(&key), Why::Purged { key, live });
+    let change = Change::Remove { hash, current: Current::Any, why };
+    let committed = engine.committer.commit(change, None).await?;
+    Ok(Purged { objects: u64::from(live && committed.previous.is_some()), complete: true })
+}
+
+/// Makes a rule durable and applies it. Waits while there are too many rules.
+async fn commit(
+    engine: &Arc<Engine>,
+    scope: RuleScope,
+    tally: &Arc<Tally>,
+) -> Result<(), CacheError> {
+    let deadline = tokio::time::Instant::now() + ROOM_WAIT;
+    loop {
+        let room = engine.rules.room();
+        let rule = Rule { generation: 0, scope: scope.clone() };
+        let change = Change::Purge { rule, tally: tally.clone() };
+        if engine.committer.commit(change, None).await?.applied {
+            return Ok(());
+        }
+        engine.committer.journal.want_checkpoint();
+        if tokio::time::timeout_at(deadline, room).await.is_err() {
+            return Err(CacheError::TooManyPurges { limit: MAX_RULES });
+        }
+    }
+}

@@ -1,0 +1,29 @@
+//! Reading objects: from a key to a pinned object, and from there to its bytes.
+//!
+//! ```text
+//! find, known      a key or an earlier handle -> a pinned object, or a miss
+//! body, slices     its bytes, wherever they lie
+//! parts, hold      a body in parts; each part is read like an object of its own
+//! inline, warm     a body in one extent; what is in memory, and what is verified
+//! object, header   the handle, and the description behind it
+//! pin, kept        pins without an object; copies of small objects while memory is short
+//! ```
+mod body;
+mod find;
+pub(crate) mod follow;
+mod header;
+pub(crate) mod hold;
+mod inline;
+pub(crate) mod joined;
+pub(crate) mod kept;
+mod known;
+pub(crate) mod object;
+mod parts;
+pub(crate) mod pin;
+pub(crate) mod pressure;
+mod slices;
+mod warm;
+
+pub use known::Known;
+pub use object::Object;
+pub use slices::Slices;

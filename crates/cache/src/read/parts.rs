@@ -1,0 +1,301 @@
+//! Reads a body in parts. Each part is pinned and verified like an object of its own.
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use straightway_buffer::Reason;
+
+use crate::error::CacheError;
+use crate::format::location::Location;
+use crate::format::part::Divided;
+use crate::format::units::{BLOCK_BYTES, UNIT_BYTES};
+use crate::meta::Version;
+use crate::observe::Removal;
+use crate::read::Object;
+use crate::read::pin::Unpin;
+use crate::state::description::Description;
+use crate::sys::joined::Joined;
+use crate::zero_copy::FileRange;
+
+/// The number of a part, and a range of its bytes.
+type Piece = (u64, Range<u64>);
+
+impl Object {
+    /// The parts that a range touches, each with the touched bytes.
+    pub(crate) fn pieces(
+        &self,
+        divided: Divided,
+        range: &Range<u64>,
+    ) -> impl Iterator<Item = Piece> + use<> {
+        let (len, range) = (self.len(), range.clone());
+        let mut at = range.start;
+        std::iter::from_fn(move || {
+            if at >= range.end {
+                return None;
+            }
+            let part = divided.part_at(at, len);
+            let whole = divided.range(part, len);
+            let wanted = at - whole.start..range.end.min(whole.end) - whole.start;
+            at = whole.end;
+            Some((part, wanted))
+        })
+    }
+
+    fn place(&self, part: u64) -> Result<(Location, Version), CacheError> {
+        let place = self.hold().and_then(|hold| hold.places.parts.get(usize::try_from(part).ok()?));
+        let (location, seq) = *place.ok_or(CacheError::Closed)?;
+        Ok((location, Version { unit: location.unit(), seq }))
+    }
+
+    /// The part's description, if it is in memory.
+    fn known_part(&self, part: u64) -> Option<Arc<Description>> {
+        self.engine().descriptions.find(self.place(part).ok()?.1)
+    }
+
+    fn part_of(
+        &self,
+        description: Arc<Description>,
+        location: Location,
+    ) -> Result<Object, CacheError> {
+        let engine = self.engine();
+        let (leader, _) = engine.try_pin(location).ok_or(CacheError::Closed)?;
+        let guard = Unpin::new(engine, leader);
+        Ok(guard.into_object(description, location, None))
+    }
+
+    async fn part(&self, part: u64) -> Result<Object, CacheError> {
+        let (location, version) = self.place(part)?;
+        let known = self.engine().descriptions.find(version);
+        let description = if known.is_some() { known } else { self.engine().load(version).await? };
+        self.part_of(description.ok_or_else(|| self.spoiled(self.corrupt()))?, location)
+    }
+
+    fn part_blocking(&self, part: u64) -> Result<Object, CacheError> {
+        let (location, version) = self.place(part)?;
+        let description = match self.engine().descriptions.find(version) {
+            Some(description) => description,
+            None => self.engine().load_blocking(version).map_err(|error| self.spoiled(error))?,
+        };
+        self.part_of(description, location)
+    }
+
+    /// Whether a range is known to have been verified since the cache was opened.
+    pub(crate) fn are_parts_verified(&self, divided: Divided, range: &Range<u64>) -> bool {
+        self.pieces(divided, range).all(|(part, wanted)| {
+            self.is_part_verified(part)
+                || self.known_part(part).is_some_and(|description| {
+                    Description::windows(&wanted).all(|window| description.is_verified(window))
+                })
+        })
+    }
+
+    fn is_part_verified(&self, part: u64) -> bool {
+        let Some(noted) = self.verified(part) else { return false };
+        if !noted.load(Ordering::Acquire)
+            && self.known_part(part).is_some_and(|description| description.is_verified_whole())
+        {
+            noted.store(true, Ordering::Release);
+        }
+        noted.load(Ordering::Acquire)
+    }
+
+    fn verified(&self, part: u64) -> Option<&AtomicBool> {
+        self.hold()?.places.verified.get(usize::try_from(part).ok()?)
+    }
+
+    pub(crate) fn are_parts_in_memory(&self, divided: Divided, range: &Range<u64>) -> bool {
+        let Some(file) = self.engine().mapped_file() else { return true };
+        self.pieces(divided, range).all(|(part, wanted)| {
+            self.place_of_piece(part, &wanted)
+                .is_some_and(|place| file.is_resident(place).unwrap_or(true))
+        })
+    }
+
+    fn place_of_piece(&self, part: u64, wanted: &Range<u64>) -> Option<FileRange> {
+        let body = self.place(part).ok()?.0.unit() * UNIT_BYTES + BLOCK_BYTES;
+        Some(FileRange { offset: body + wanted.start, len: wanted.end - wanted.start })
+    }
+
+    /// Where a range lies in the file, if it lies in one part.
+    pub(crate) fn place_in_part(&self, divided: Divided, range: &Range<u64>) -> Option<FileRange> {
+        let mut pieces = self.pieces(divided, range);
+        let (part, wanted) = pieces.next()?;
+        if pieces.next().is_some() {
+            return None;
+        }
+        let location = self.place(part).ok()?.0;
+        self.engine().index.touch(self.engine().part_hash(divided.body, part), location);
+        self.place_of_piece(part, &wanted)
+    }
+
+    /// Brings a range into memory, verified, part by part.
+    pub(crate) async fn prepare_parts(
+        &self,
+        divided: Divided,
+        range: Range<u64>,
+    ) -> Result<(), CacheError> {
+        for (part, wanted) in self.pieces(divided, &range) {
+            let part = self.part(part).await?;
+            part.prepare_inline(wanted).await.map_err(|error| self.spoiled(error))?;
+        }
+        Ok(())
+    }
+
+    /// Verifies the parts that were not verified since the cache was opened.
+    pub(crate) async fn verify_parts(&self, divided: Divided) -> Result<(), CacheError> {
+        for (part, _) in self.pieces(divided, &(0..self.len())) {
+            if self.is_part_verified(part) {
+                continue;
+            }
+            let found = self.part(part).await?;
+            found.verify_inline().await.map_err(|error| self.spoiled(error))?;
+            self.verified(part).into_iter().for_each(|noted| noted.store(true, Ordering::Release));
+        }
+        Ok(())
+    }
+
+    /// Copies a range into a buffer. If it touches several parts, a thread that may block copies them.
+    pub(crate) async fn read_parts(
+        &self,
+        divided: Divided,
+        range: Range<u64>,
+        reason: Reason,
+    ) -> Result<Bytes, CacheError> {
+        self.check(&range)?;
+        let mut pieces = self.pieces(divided, &range);
+        match (pieces.next(), pieces.next()) {
+            (None, _) => Ok(Bytes::new()),
+            (Some((part, wanted)), None) => {
+                let part = self.part(part).await?;
+                self.engine().index.touch(part.description().hash, part.location());
+                part.read_inline(wanted, reason).await.map_err(|error| self.spoiled(error))
+            }
+            _ => {
+                let object = self.clone();
+                let mut buffer = self.buffer_for(&range)?;
+                let job = self.engine().blocking.run(move || {
+                    object.fill_from_parts(divided, &range, &mut buffer)?;
+                    Ok::<_, CacheError>(buffer)
+                });
+                Ok(self.copied(job.await.ok_or(CacheError::Closed)??, reason))
+            }
+        }
+    }
+
+    pub(crate) fn prepare_parts_blocking(
+        &self,
+        divided: Divided,
+        range: &Range<u64>,
+    ) -> Result<(), CacheError> {
+        for (part, wanted) in self.pieces(divided, range) {
+            let part = self.part_blocking(part)?;
+            part.prepare_inline_blocking(&wanted).map_err(|error| self.spoiled(error))?;
+        }
+        Ok(())
+    }
+
+    /// As [`Object::verify_blocking`].
+    pub(crate) fn verify_parts_blocking(
+        &self,
+        divided: Divided,
+        go_on: &mut dyn FnMut(u64) -> bool,
+    ) -> Result<(), CacheError> {
+        let mut goes_on = true;
+        for (part, _) in self.pieces(divided, &(0..self.len())) {
+            let part = self.part_blocking(part)?;
+            let mut watched = |bytes| {
+                goes_on = go_on(bytes);
+                goes_on
+            };
+            part.verify_inline_blocking(&mut watched).map_err(|error| self.spoiled(error))?;
+            if !goes_on {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// The part that contains a range of the file.
+    pub(crate) fn part_with(&self, range: FileRange) -> Option<Object> {
+        let parts = &self.hold()?.places.parts;
+        let part = (0..).zip(parts).find(|(_, (location, _))| {
+            let start = location.unit() * UNIT_BYTES;
+            (start..start + location.size_units() * UNIT_BYTES).contains(&range.offset)
+        });
+        self.part_blocking(part?.0).ok()
+    }
+
+    /// Copies a range that may touch several parts.
+    pub(crate) fn fill_from_parts(
+        &self,
+        divided: Divided,
+        range: &Range<u64>,
+        buffer: &mut [u8],
+    ) -> Result<(), CacheError> {
+        let mut filled = 0;
+        for (part, wanted) in self.pieces(divided, range) {
+            let part = self.part_blocking(part)?;
+            let len = usize::try_from(wanted.end - wanted.start).unwrap_or(usize::MAX);
+            let room = buffer.get_mut(filled..filled + len).unwrap_or_default();
+            part.fill_inline_blocking(room, &wanted).map_err(|error| self.spoiled(error))?;
+            filled += len;
+        }
+        Ok(())
+    }
+
+    /// The whole body as one slice, for a body of several parts, which are mapped side by side.
+    pub(crate) fn joined_bytes(&self, divided: Divided) -> Option<Bytes> {
+        let whole = 0..self.len();
+        let engine = self.engine();
+        let file = engine.mapped_file()?;
+        let places = &self.hold()?.places;
+        let mut known = places.joined.lock();
+        if let Some(joined) = known.upgrade() {
+            return Some(self.pinning(JoinedBytes(joined)));
+        }
+        if !engine.joined.has_room(places.parts.len()) {
+            return None;
+        }
+        let ranges =
+            self.pieces(divided, &whole).map(|(part, wanted)| self.place_of_piece(part, &wanted));
+        let joined = match file.join(&ranges.collect::<Option<Vec<_>>>()?) {
+            Ok(joined) => Arc::new(joined),
+            Err(error) => {
+                tracing::debug!(%error, "parts cannot be mapped side by side");
+                return None;
+            }
+        };
+        engine.joined.add(&joined);
+        *known = Arc::downgrade(&joined);
+        Some(self.pinning(JoinedBytes(joined)))
+    }
+
+    fn corrupt(&self) -> CacheError {
+        CacheError::Corrupt { key: self.meta().key.clone() }
+    }
+
+    /// Reports damage to a part as damage to its object, and drops the object.
+    fn spoiled(&self, error: CacheError) -> CacheError {
+        match error {
+            CacheError::Corrupt { .. } => {
+                self.give_up(Removal::Corrupt);
+                self.corrupt()
+            }
+            CacheError::Io { .. } => {
+                self.give_up(Removal::Corrupt);
+                error
+            }
+            other => other,
+        }
+    }
+}
+
+/// A joined mapping as the owner of bytes.
+struct JoinedBytes(Arc<Joined>);
+
+impl AsRef<[u8]> for JoinedBytes {
+    fn as_ref(&self) -> &[u8] {
+        (*self.0).as_ref()
+    }
+}

@@ -1,0 +1,244 @@
+//! Descriptions of stored objects, and the bounded memory that keeps those of recently used ones.
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+use quick_cache::Weighter;
+use quick_cache::sync::Cache;
+
+use crate::format::extent::{Annex, ExtentView};
+use crate::format::location::{Location, Role};
+use crate::format::units::{CHUNK_BYTES, UNIT_BYTES};
+use crate::meta::{ObjectMeta, Version};
+use crate::state::places::{PLACE_BYTES, Places};
+
+/// An extent's description in memory: where its header, body and checksums lie in the file, and which bytes were
+/// verified.
+#[derive(Debug)]
+pub(crate) struct Description {
+    pub(crate) meta: ObjectMeta,
+    pub(crate) annex: Annex,
+    pub(crate) hash: u64,
+    /// The generation of the object: purges up to this one do not cover it.
+    pub(crate) generation: u64,
+    /// The newest generation whose purges are known not to cover it.
+    judged: AtomicU64,
+    pub(crate) version: Version,
+    /// Absolute offset of the body.
+    pub(crate) body: u64,
+    /// Absolute offset of the checksums behind it.
+    pub(crate) trailer: u64,
+    pub(crate) extent_len: u64,
+    verified: Box<[AtomicU64]>,
+    /// Number of windows that are not verified yet, so that the whole body can be checked in one step.
+    unverified: AtomicU64,
+    /// The last known locations of the parts of a divided body.
+    pub(crate) places: Mutex<Option<Arc<Places>>>,
+    /// When the whole body was last found in memory, in milliseconds since the cache was opened; 0: never.
+    resident_ms: AtomicU64,
+}
+
+/// The body is verified in steps of this many bytes.
+pub(crate) const WINDOW_BYTES: u64 = WINDOW as u64;
+/// The same, as a length in memory.
+pub(crate) const WINDOW: usize = 1 << 20;
+/// Checksummed chunks in a window.
+pub(crate) const WINDOW_CHUNKS: u64 = WINDOW_BYTES / CHUNK_BYTES as u64;
+
+impl Description {
+    pub(crate) fn new(
+        meta: ObjectMeta,
+        hash: u64,
+        generation: u64,
+        version: Version,
+        parts: Parts,
+        annex: Annex,
+    ) -> Self {
+        // Each part has its own description, which records what was verified.
+        let inline = if annex.divided.is_some() { 0 } else { meta.len };
+        let windows = inline.div_ceil(WINDOW_BYTES);
+        let words = usize::try_from(windows.div_ceil(64)).unwrap_or(usize::MAX);
+        let verified = (0..words).map(|_| AtomicU64::new(0)).collect();
+        let Parts { body, trailer, extent_len } = parts;
+        let (unverified, resident_ms) = (AtomicU64::new(windows), AtomicU64::new(0));
+        Self {
+            meta,
+            annex,
+            hash,
+            generation,
+            judged: AtomicU64::new(generation),
+            version,
+            body,
+            trailer,
+            extent_len,
+            verified,
+            unverified,
+            places: Mutex::default(),
+            resident_ms,
+        }
+    }
+
+    /// The description from a header at `offset`.
+    pub(crate) fn from_view(view: &ExtentView<'_>, offset: u64, unit: u64) -> Self {
+        let meta = ObjectMeta {
+            key: view.key().to_owned(),
+            len: view.body_len(),
+            content_type: view.content_type().map(str::to_owned),
+            tags: view.tags().map(str::to_owned).collect(),
+            stored_ms: view.stored_ms(),
+            expires_ms: view.expires_ms(),
+            last_modified_ms: view.last_modified_ms(),
+            digest: view.digest(),
+        };
+        let parts = Parts {
+            body: offset + u64::from(view.body_offset()),
+            trailer: offset + view.trailer_offset(),
+            extent_len: view.extent_len(),
+        };
+        let version = Version { unit, seq: view.seq() };
+        Self::new(meta, view.key_hash(), view.generation(), version, parts, view.annex())
+    }
+
+    /// The location of this extent, as in the index.
+    pub(crate) fn location(&self) -> Location {
+        let location = Location::new(self.version.unit, self.version.seq, self.units());
+        location.with_role(self.role())
+    }
+
+    fn role(&self) -> Role {
+        if self.annex.divided.is_some() {
+            Role::Divided
+        } else if !self.meta.key.starts_with('\0') {
+            Role::Object
+        } else if crate::format::part::is_key(&self.meta.key) {
+            Role::Part
+        } else {
+            Role::Internal
+        }
+    }
+
+    /// Whether lists show the object and purges count it: it is live, or it was live and is kept when expired.
+    pub(crate) fn is_listed(&self, now_ms: u64) -> bool {
+        let meta = &self.meta;
+        !meta.is_expired(now_ms) || (self.annex.outlives && !meta.is_expired(meta.stored_ms))
+    }
+
+    /// The extent's length in units of the index.
+    pub(crate) fn units(&self) -> u64 {
+        self.extent_len / UNIT_BYTES
+    }
+
+    /// The windows that a range of the body touches.
+    pub(crate) fn windows(range: &Range<u64>) -> Range<u64> {
+        if range.is_empty() {
+            0..0
+        } else {
+            range.start / WINDOW_BYTES..(range.end - 1) / WINDOW_BYTES + 1
+        }
+    }
+
+    pub(crate) fn was_resident(&self, now_ms: u64, within_ms: u64) -> bool {
+        let then_ms = self.resident_ms.load(Ordering::Relaxed);
+        then_ms != 0 && now_ms.saturating_sub(then_ms) < within_ms
+    }
+
+    pub(crate) fn set_resident(&self, now_ms: u64) {
+        self.resident_ms.store(now_ms.max(1), Ordering::Relaxed);
+    }
+
+    /// The newest generation whose purges are known not to cover it.
+    pub(crate) fn judged(&self) -> u64 {
+        self.judged.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_judged(&self, generation: u64) {
+        self.judged.fetch_max(generation, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_verified(&self, window: u64) -> bool {
+        let (word, bit) = Self::bit(window);
+        self.verified.get(word).is_some_and(|w| w.load(Ordering::Acquire) & bit != 0)
+    }
+
+    pub(crate) fn set_verified(&self, window: u64) {
+        let (word, bit) = Self::bit(window);
+        if let Some(w) = self.verified.get(word)
+            && w.fetch_or(bit, Ordering::AcqRel) & bit == 0
+        {
+            self.unverified.fetch_sub(1, Ordering::AcqRel);
+        }
+    }
+
+    /// Whether every window is verified.
+    pub(crate) fn is_verified_whole(&self) -> bool {
+        self.unverified.load(Ordering::Acquire) == 0
+    }
+
+    fn bit(window: u64) -> (usize, u64) {
+        (usize::try_from(window / 64).unwrap_or(usize::MAX), 1 << (window % 64))
+    }
+
+    fn weight(&self) -> u64 {
+        let tags: usize = self.meta.tags.iter().map(|tag| tag.len() + size_of::<String>()).sum();
+        let text =
+            self.meta.key.len() + self.meta.content_type.as_ref().map_or(0, String::len) + tags;
+        // The description, the overhead of two allocations, and a slot of the map.
+        let attributes = self.annex.attributes.len();
+        let parts = self.annex.divided.map_or(0, |divided| divided.parts(self.meta.len));
+        let places = PLACE_BYTES * usize::try_from(parts).unwrap_or(usize::MAX / PLACE_BYTES);
+        (size_of::<Self>() + text + attributes + places + self.verified.len() * 8 + 96) as u64
+    }
+}
+
+/// The file offsets of an extent's sections.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Parts {
+    pub(crate) body: u64,
+    pub(crate) trailer: u64,
+    pub(crate) extent_len: u64,
+}
+
+/// Descriptions of recently used extents, bounded in bytes. The keys are place and segment, which are unique for each
+/// extent.
+#[derive(Debug)]
+pub(crate) struct Descriptions {
+    cache: Cache<Version, Arc<Description>, ByWeight>,
+}
+
+#[derive(Debug, Clone)]
+struct ByWeight;
+
+impl Weighter<Version, Arc<Description>> for ByWeight {
+    fn weight(&self, _key: &Version, description: &Arc<Description>) -> u64 {
+        description.weight()
+    }
+}
+
+impl Descriptions {
+    pub(crate) fn new(capacity_bytes: u64) -> Self {
+        let expected = usize::try_from(capacity_bytes / 400).unwrap_or(usize::MAX).max(16);
+        Self { cache: Cache::with_weighter(expected, capacity_bytes.max(1), ByWeight) }
+    }
+
+    pub(crate) fn find(&self, version: Version) -> Option<Arc<Description>> {
+        self.cache.get(&version)
+    }
+
+    /// As [`Self::find`], without counting as a use: a walk over all objects must not displace those in demand.
+    pub(crate) fn peek(&self, version: Version) -> Option<Arc<Description>> {
+        self.cache.peek(&version)
+    }
+
+    pub(crate) fn insert(&self, description: Arc<Description>) {
+        self.cache.insert(description.version, description);
+    }
+
+    pub(crate) fn remove(&self, version: Version) {
+        self.cache.remove(&version);
+    }
+
+    pub(crate) fn weight(&self) -> u64 {
+        self.cache.weight()
+    }
+}

@@ -1,0 +1,7 @@
+//! What the parts of an open cache share in memory.
+pub(crate) mod claim;
+pub(crate) mod description;
+pub(crate) mod orphans;
+pub(crate) mod places;
+pub(crate) mod progress;
+pub(crate) mod rules;

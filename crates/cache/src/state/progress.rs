@@ -1,0 +1,109 @@
+//! The written parts of an unfinished body, shared by its writer and its readers.
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::error::CacheError;
+use crate::format::location::Location;
+
+/// The progress of a body's writer.
+#[derive(Debug, Default)]
+pub(crate) struct Progress {
+    state: Mutex<State>,
+    changed: Notify,
+}
+
+/// A written part.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Written {
+    /// Leads to the part in the index, once it is committed.
+    pub(crate) hash: u64,
+    pub(crate) location: Location,
+    /// The full number of its segment, of which the location has only the low bits.
+    pub(crate) seq: u64,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// Parts that are on the device, and where in the body they end.
+    parts: Vec<(Written, u64)>,
+    outcome: Option<Outcome>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    /// All of it is on the device.
+    Whole,
+    /// The writer gave up.
+    Broken,
+}
+
+/// The bytes at a position of the body.
+enum Step {
+    /// The part, and the range of its bytes from there on.
+    Part((Written, u64, u64)),
+    End(Outcome),
+    Later,
+}
+
+impl State {
+    fn at(&self, at: u64) -> Step {
+        let next = self.parts.partition_point(|(_, end)| *end <= at);
+        let start = next.checked_sub(1).map_or(0, |before| self.parts[before].1);
+        match (self.parts.get(next), self.outcome) {
+            (Some((part, end)), _) => Step::Part((*part, at - start, end - start)),
+            (None, Some(outcome)) => Step::End(outcome),
+            (None, None) => Step::Later,
+        }
+    }
+}
+
+impl Progress {
+    pub(crate) fn add(&self, part: Written, bytes: u64) {
+        let mut state = self.state.lock();
+        let start = state.parts.last().map_or(0, |(_, end)| *end);
+        state.parts.push((part, start + bytes));
+        drop(state);
+        self.changed.notify_waiters();
+    }
+
+    pub(crate) fn finish(&self) {
+        self.end(Outcome::Whole);
+    }
+
+    /// The part with the byte at `at`, and the range of its bytes from there on. Waits until the part is on the device.
+    pub(crate) async fn part_at(&self, at: u64) -> Result<Option<(Written, u64, u64)>, CacheError> {
+        loop {
+            let changed = self.changed.notified();
+            let step = self.state.lock().at(at);
+            match step {
+                Step::Part(part) => return Ok(Some(part)),
+                Step::End(Outcome::Whole) => return Ok(None),
+                Step::End(Outcome::Broken) => return Err(CacheError::Closed),
+                Step::Later => {}
+            }
+            changed.await;
+        }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn change_parts(&self, change: impl Fn(&mut Written)) {
+        self.state.lock().parts.iter_mut().for_each(|(part, _)| change(part));
+    }
+
+    fn end(&self, outcome: Outcome) {
+        self.state.lock().outcome.get_or_insert(outcome);
+        self.changed.notify_waiters();
+    }
+}
+
+/// The writer's side. Notifies readers when the writer is dropped.
+#[derive(Debug, Default)]
+pub(crate) struct Reporter(pub(crate) Arc<Progress>);
+
+impl Drop for Reporter {
+    fn drop(&mut self) {
+        self.0.end(Outcome::Broken);
+    }
+}

@@ -1,0 +1,260 @@
+//! The rules in force, the generation of new objects, and the uploads that are older than a purge.
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex, RwLock};
+use tokio::sync::futures::Notified;
+use tokio::sync::watch;
+
+use crate::format::rule::Rule;
+use crate::state::description::Description;
+
+/// Rules in force at a time.
+pub(crate) const MAX_RULES: usize = 64;
+
+/// How often the sweep checks whether older uploads have ended.
+const RECHECK: Duration = Duration::from_secs(1);
+
+/// The rules in force, and the generation that new objects belong to.
+#[derive(Debug)]
+pub(crate) struct Rules {
+    generation: AtomicU64,
+    live: RwLock<Vec<Arc<Live>>>,
+    /// Bytes that the rules may take in a checkpoint.
+    max_bytes: usize,
+    uploads: Mutex<Uploads>,
+    wake: Mutex<Wake>,
+    changed: Condvar,
+    /// Notified when rules were dropped.
+    room: tokio::sync::Notify,
+}
+
+/// Uploads under way.
+#[derive(Debug, Default)]
+struct Uploads {
+    by_generation: BTreeMap<u64, usize>,
+    by_key: HashMap<u64, KeyUploads>,
+}
+
+/// Uploads of one key.
+#[derive(Debug, Default)]
+struct KeyUploads {
+    under_way: usize,
+    /// Number of purges of the key during these uploads.
+    purges: u64,
+}
+
+#[derive(Debug, Default)]
+struct Wake {
+    stop: bool,
+    pending: bool,
+}
+
+/// A rule in force.
+#[derive(Debug)]
+pub(crate) struct Live {
+    pub(crate) rule: Rule,
+    pub(crate) tally: Arc<Tally>,
+    /// Whether the index has no object that the rule covers, and can get none.
+    pub(crate) swept: AtomicBool,
+}
+
+/// The objects that the sweep removed for a rule.
+#[derive(Debug, Default)]
+pub(crate) struct Tally {
+    pub(crate) objects: AtomicU64,
+    /// Turns true after the first walk.
+    pub(crate) counted: watch::Sender<bool>,
+}
+
+impl Live {
+    fn new(rule: Rule, tally: Arc<Tally>) -> Arc<Self> {
+        Arc::new(Self { rule, tally, swept: AtomicBool::new(false) })
+    }
+}
+
+/// The position of an upload in the order of purges, kept until the upload is committed or given up.
+#[derive(Debug)]
+pub(crate) struct Upload {
+    rules: Arc<Rules>,
+    pub(crate) generation: u64,
+    hash: u64,
+    /// Number of purges of its key when it began.
+    purges: u64,
+}
+
+impl Upload {
+    /// Whether its key was purged since it began.
+    pub(crate) fn is_purged(&self) -> bool {
+        let uploads = self.rules.uploads.lock();
+        uploads.by_key.get(&self.hash).is_some_and(|key| key.purges != self.purges)
+    }
+}
+
+impl Drop for Upload {
+    fn drop(&mut self) {
+        let mut uploads = self.rules.uploads.lock();
+        if let Some(count) = uploads.by_generation.get_mut(&self.generation) {
+            *count -= 1;
+            if *count == 0 {
+                uploads.by_generation.remove(&self.generation);
+            }
+        }
+        if let Some(key) = uploads.by_key.get_mut(&self.hash) {
+            key.under_way -= 1;
+            if key.under_way == 0 {
+                uploads.by_key.remove(&self.hash);
+            }
+        }
+    }
+}
+
+impl Rules {
+    /// The rules and the generation that recovery found.
+    pub(crate) fn new(generation: u64, rules: Vec<Rule>, max_bytes: usize) -> Arc<Self> {
+        let pending = !rules.is_empty();
+        Arc::new(Self {
+            generation: AtomicU64::new(generation),
+            live: RwLock::new(
+                rules.into_iter().map(|rule| Live::new(rule, Arc::default())).collect(),
+            ),
+            max_bytes,
+            uploads: Mutex::default(),
+            wake: Mutex::new(Wake { stop: false, pending }),
+            changed: Condvar::new(),
+            room: tokio::sync::Notify::new(),
+        })
+    }
+
+    pub(crate) fn generation(&self) -> u64 {
+        self.generation.load(Ordering::Acquire)
+    }
+
+    /// Registers an upload that begins now.
+    pub(crate) fn begin(self: &Arc<Self>, hash: u64) -> Upload {
+        let mut uploads = self.uploads.lock();
+        let generation = self.generation();
+        *uploads.by_generation.entry(generation).or_default() += 1;
+        let key = uploads.by_key.entry(hash).or_default();
+        key.under_way += 1;
+        Upload { rules: self.clone(), generation, hash, purges: key.purges }
+    }
+
+    /// Makes the current uploads of a key fail at their commit.
+    pub(crate) fn purge_uploads(&self, hash: u64) {
+        if let Some(key) = self.uploads.lock().by_key.get_mut(&hash) {
+            key.purges += 1;
+        }
+    }
+
+    /// The generation of the oldest upload that is under way.
+    pub(crate) fn oldest_upload(&self) -> u64 {
+        self.uploads.lock().by_generation.keys().next().copied().unwrap_or(u64::MAX)
+    }
+
+    /// Whether an object was purged.
+    pub(crate) fn is_purged(&self, description: &Description) -> bool {
+        let now = self.generation();
+        if description.judged() >= now {
+            return false;
+        }
+        let purged = self.covering(description).is_some();
+        if !purged {
+            description.set_judged(now);
+        }
+        purged
+    }
+
+    pub(crate) fn covering(&self, description: &Description) -> Option<Arc<Live>> {
+        let covers = |live: &&Arc<Live>| {
+            live.rule.covers(
+                description.generation,
+                &description.meta.key,
+                description.meta.tags.iter(),
+            )
+        };
+        self.live.read().iter().find(covers).cloned()
+    }
+
+    /// Whether there is room for one more rule beside `pending` ones that are not applied yet.
+    pub(crate) fn fits(&self, rule: &Rule, pending: &[usize]) -> bool {
+        let live = self.live.read();
+        let used: usize =
+            live.iter().map(|live| live.rule.encoded_len()).chain(pending.iter().copied()).sum();
+        live.len() + pending.len() < MAX_RULES && used + rule.encoded_len() <= self.max_bytes
+    }
+
+    /// Applies a durable rule.
+    pub(crate) fn apply(&self, rule: Rule, tally: Arc<Tally>) {
+        let generation = rule.generation;
+        self.live.write().push(Live::new(rule, tally));
+        // Published after the rule, so that a reader that sees the generation also sees the rule.
+        self.generation.store(generation, Ordering::Release);
+        self.wake.lock().pending = true;
+        self.changed.notify_all();
+    }
+
+    /// The rules in force, for a checkpoint.
+    pub(crate) fn snapshot(&self) -> (u64, Vec<Rule>) {
+        let live = self.live.read();
+        (self.generation(), live.iter().map(|live| live.rule.clone()).collect())
+    }
+
+    /// The generations of the rules that can be dropped once a checkpoint that starts now is on the medium.
+    pub(crate) fn swept(&self) -> Vec<u64> {
+        let live = self.live.read();
+        live.iter()
+            .filter(|live| live.swept.load(Ordering::Acquire))
+            .map(|live| live.rule.generation)
+            .collect()
+    }
+
+    /// Completes when rules were dropped, so that there may be room for another one.
+    pub(crate) fn room(&self) -> Notified<'_> {
+        self.room.notified()
+    }
+
+    pub(crate) fn forget(&self, generations: &[u64]) {
+        if !generations.is_empty() {
+            self.live.write().retain(|live| !generations.contains(&live.rule.generation));
+            self.room.notify_waiters();
+        }
+    }
+
+    /// Whether so many rules wait for a checkpoint that one should be written now.
+    pub(crate) fn is_crowded(&self) -> bool {
+        let live = self.live.read();
+        let bytes: usize = live.iter().map(|live| live.rule.encoded_len()).sum();
+        live.len() > MAX_RULES / 4 || bytes > self.max_bytes / 2
+    }
+
+    pub(crate) fn unswept(&self) -> Vec<Arc<Live>> {
+        let live = self.live.read();
+        live.iter().filter(|live| !live.swept.load(Ordering::Acquire)).cloned().collect()
+    }
+
+    pub(crate) fn stop(&self) {
+        self.wake.lock().stop = true;
+        self.changed.notify_all();
+    }
+
+    pub(crate) fn is_stopped(&self) -> bool {
+        self.wake.lock().stop
+    }
+
+    /// Waits for a new rule, or for [`RECHECK`] if the sweep of older ones has not ended. `false`: it is time to stop.
+    pub(crate) fn wait(&self) -> bool {
+        let mut wake = self.wake.lock();
+        while !wake.pending && !wake.stop {
+            if self.unswept().is_empty() {
+                self.changed.wait(&mut wake);
+            } else if self.changed.wait_for(&mut wake, RECHECK).timed_out() {
+                break;
+            }
+        }
+        wake.pending = false;
+        !wake.stop
+    }
+}

@@ -1,0 +1,152 @@
+//! Blobs for the cache's own data, in extents that are never evicted and that clients cannot see.
+use std::io;
+use std::sync::Arc;
+
+use crate::durable::commit::change::Change;
+use crate::engine::Engine;
+use crate::format::crc32c;
+use crate::format::extent::{self, Annex, ExtentHeader};
+use crate::format::location::{Location, Role};
+use crate::format::units::{BLOCK, CHUNK_BYTES, UNIT_BYTES};
+use crate::meta::ObjectMeta;
+use crate::read::Object;
+use crate::segment::space::Kind;
+use crate::state::claim::NewPart;
+
+/// The key of a blob. It begins with NUL, which no client's key does, and is shorter than the key of a part.
+fn key(number: u64) -> String {
+    format!("\0{number:016x}")
+}
+
+impl Engine {
+    /// Stores a blob of at most 1 MiB, or replaces one. When this returns it is on the medium. Blocks.
+    pub(crate) fn write_blob(self: &Arc<Self>, number: u64, bytes: &[u8]) -> io::Result<()> {
+        let now_ms = self.clock.now_ms();
+        let meta = ObjectMeta {
+            key: key(number),
+            len: bytes.len() as u64,
+            content_type: None,
+            tags: Vec::new(),
+            stored_ms: now_ms,
+            expires_ms: None,
+            last_modified_ms: now_ms,
+            digest: None,
+        };
+        let hash = self.hash(&meta.key);
+        let annex = Annex::default();
+        let header = ExtentHeader::new(&meta, hash, self.rules.generation(), &annex);
+        let shape = header.large_shape();
+        let (len, align) = (shape.extent_len, self.align);
+        let held = self.reserve_blocking(self.pin_wait, Kind::LargeMain, len, align);
+        let held = held.map_err(io::Error::other)?;
+        let len = usize::try_from(shape.extent_len).map_err(io::Error::other)?;
+        let mut buffer = self.aligned(len)?;
+        buffer.set_len(len).map_err(io::Error::other)?;
+        buffer.fill(0);
+        header.encode_into(&mut buffer, held.reservation.seq, &shape).map_err(io::Error::other)?;
+        let sums: Vec<u32> = bytes.chunks(CHUNK_BYTES).map(crc32c).collect();
+        let trailer = extent::trailer(&sums);
+        buffer[BLOCK..BLOCK + bytes.len()].copy_from_slice(bytes);
+        buffer[BLOCK + bytes.len()..][..trailer.len()].copy_from_slice(&trailer);
+        self.device.write_at(&buffer, held.reservation.offset)?;
+        let units = shape.extent_len / UNIT_BYTES;
+        let location =
+            Location::new(held.reservation.offset / UNIT_BYTES, held.reservation.seq, units);
+        let location = location.with_role(Role::Internal);
+        let change = Change::Parts(vec![NewPart { hash, location, units }]);
+        self.committer.commit_blocking(change, Some(held)).map_err(io::Error::other)?;
+        self.device.sync()
+    }
+
+    /// Fills a buffer with a blob's bytes from `offset` on, verified. Blocks.
+    pub(crate) fn read_blob(
+        self: &Arc<Self>,
+        number: u64,
+        offset: usize,
+        buffer: &mut [u8],
+    ) -> io::Result<()> {
+        let hash = self.hash(&key(number));
+        let location = self.index.find(hash).ok_or(io::ErrorKind::NotFound)?;
+        let blob = Object::pin_latest(self, hash, location).ok_or(io::ErrorKind::NotFound)?;
+        let range = offset as u64..(offset + buffer.len()) as u64;
+        if range.end > blob.len() {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        blob.fill_blocking(buffer, &range).map_err(io::Error::other)
+    }
+
+    /// Removes a blob; `false`: there was none. A crash may bring it back. Blocks.
+    pub(crate) fn remove_blob(&self, number: u64) -> io::Result<bool> {
+        let hash = self.hash(&key(number));
+        let exists = self.index.find(hash).is_some();
+        let change = Change::DropParts(vec![hash]);
+        self.committer.commit_blocking(change, None).map_err(io::Error::other)?;
+        Ok(exists)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::RawDiskCache;
+
+    /// Numbers that the sorted keys do not use.
+    const ONE: u64 = u64::MAX;
+    const OTHER: u64 = u64::MAX - 1;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_blob_stays_whatever_is_evicted_and_is_no_clients_object() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let path = dir.path().join("c");
+        let open = async || RawDiskCache::new(&path, 16 << 20, 4096, Duration::ZERO).await;
+        let cache = open().await.expect("opens");
+        let bytes = |seed: u8, len: usize| vec![seed; len];
+        let engine = cache.engine().clone();
+        tokio::task::block_in_place(|| {
+            engine.write_blob(ONE, &bytes(1, 1 << 20)).expect("written");
+            engine.write_blob(OTHER, &bytes(2, 10)).expect("written");
+            engine.write_blob(OTHER, &bytes(3, 200_000)).expect("replaced");
+        });
+        for round in 0..100u32 {
+            let body = bytes::Bytes::from(vec![9; 500_000]);
+            cache.store(&format!("k{round}"), body).await.expect("stored");
+        }
+        assert!(cache.stats().evictions > 50);
+        drop(engine);
+        cache.close().await.expect("closed");
+        drop(cache);
+        let cache = open().await.expect("opens");
+        let engine = cache.engine();
+        let read = |number, offset, len| {
+            let mut buffer = vec![0; len];
+            engine.read_blob(number, offset, &mut buffer).map(|()| buffer)
+        };
+        assert!(read(ONE, 100, 1_000_000).expect("read") == bytes(1, 1_000_000));
+        assert!(read(OTHER, 0, 200_000).expect("read") == bytes(3, 200_000));
+        assert!(read(OTHER, 0, 200_001).is_err());
+        let mut walk = cache.iter();
+        while let Some(object) = walk.next().await {
+            assert!(object.expect("readable").key.starts_with('k'));
+        }
+        let remove = || engine.remove_blob(ONE).expect("removed");
+        assert_eq!(tokio::task::block_in_place(|| (remove(), remove())), (true, false));
+        assert_eq!(read(ONE, 0, 1).expect_err("gone").kind(), io::ErrorKind::NotFound);
+    }
+    /// The segment that the index names is gone.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_blob_without_its_segment_is_not_found() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let cache = RawDiskCache::new(dir.path().join("c"), 4 << 20, 4096, Duration::ZERO).await;
+        let cache = cache.expect("opens");
+        let engine = cache.engine();
+        tokio::task::block_in_place(|| engine.write_blob(ONE, &[1; 10]).expect("written"));
+        let hash = engine.hash(&key(ONE));
+        let now = engine.index.find(hash).expect("written");
+        let gone = Location::new(now.unit(), now.seq_bits() + 1, now.size_units());
+        assert!(engine.index.insert(hash, gone.with_role(Role::Internal)).is_ok());
+        let read = tokio::task::block_in_place(|| engine.read_blob(ONE, 0, &mut [0]));
+        assert_eq!(read.expect_err("gone").kind(), io::ErrorKind::NotFound);
+    }
+}

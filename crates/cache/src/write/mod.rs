@@ -1,0 +1,7 @@
+//! Writing objects: small ones in shared blocks, large ones in parts, and the cache's own blobs.
+mod blobs;
+pub(crate) mod object;
+pub(crate) mod pack;
+pub(crate) mod parts;
+pub(crate) mod pending;
+pub(crate) mod tail;

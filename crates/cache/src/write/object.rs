@@ -1,0 +1,357 @@
+//! [`ObjectWriter`] stores objects of any length.
+//!
+//! The first 64 KiB are gathered in memory. A shorter body goes to the packer with the object's description. A longer
+//! one is written in parts ([`crate::write::parts`]), and the packer writes the description, with the only part of a short body
+//! that shares writes. The commit makes the object visible, so a writer that is dropped earlier leaves nothing behind.
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use straightway_buffer::Reason;
+
+use crate::durable::commit::change::Current;
+use crate::engine::Engine;
+use crate::error::CacheError;
+use crate::format::extent::{
+    Annex, MAX_ATTRIBUTES_BYTES, MAX_CONTENT_TYPE_BYTES, MAX_TAGS, MAX_TAGS_BYTES,
+};
+use crate::format::units::{BLOCK, CHUNK_BYTES};
+use crate::meta::{ObjectMeta, Version};
+use crate::read::follow::Following;
+use crate::state::progress::Reporter;
+use crate::state::rules::Upload;
+use crate::write::pack::queue::Content;
+use crate::write::parts::PartWriter;
+use crate::write::tail::Tail;
+
+/// A precondition for a store, checked at the moment when the store takes effect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Expect {
+    /// None: the new object replaces any earlier one.
+    #[default]
+    Any,
+    /// No live object has this key.
+    Absent,
+    /// The key still has this version.
+    Version(Version),
+}
+
+/// Settings and metadata of a new object.
+#[derive(Debug, Clone, Default)]
+pub struct StoreOptions {
+    /// MIME type, at most 256 bytes.
+    pub content_type: Option<String>,
+    /// Lifetime; the cache's own when `None`. Zero: expired at once.
+    pub ttl: Option<Duration>,
+    /// At most 16 tags of together at most 1024 bytes.
+    pub tags: Vec<String>,
+    /// Precondition.
+    pub expect: Expect,
+    /// When the content last changed; the time of storing when `None`.
+    pub last_modified_ms: Option<u64>,
+}
+
+/// The result of a store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Stored {
+    /// Whether a live object of this key was replaced.
+    pub replaced: bool,
+    /// Body length in bytes.
+    pub len: u64,
+    /// The new version.
+    pub version: Version,
+}
+
+/// A body on its way into the cache. Dropping it abandons the body: nothing becomes visible.
+#[derive(Debug)]
+pub struct ObjectWriter {
+    engine: Arc<Engine>,
+    key: String,
+    hash: u64,
+    announced: Option<u64>,
+    options: StoreOptions,
+    annex: Annex,
+    upload: Upload,
+    written: u64,
+    /// The chunk being filled.
+    tail: Tail,
+    large: Option<PartWriter>,
+    /// The state that readers of the unfinished body share, if there are any.
+    reporter: Option<Reporter>,
+    shares_writes: bool,
+}
+
+impl ObjectWriter {
+    pub(crate) fn new(
+        engine: Arc<Engine>,
+        key: &str,
+        announced: Option<u64>,
+        options: StoreOptions,
+    ) -> Result<Self, CacheError> {
+        check_options(&options)?;
+        if let Some(len) = announced {
+            check_len(len, engine.max_object)?;
+        }
+        let hash = engine.hash(key);
+        let upload = engine.rules.begin(hash);
+        Ok(Self {
+            upload,
+            engine,
+            key: key.to_owned(),
+            hash,
+            announced,
+            options,
+            annex: Annex::default(),
+            written: 0,
+            tail: Tail::default(),
+            large: None,
+            reporter: None,
+            shares_writes: false,
+        })
+    }
+
+    /// Keeps up to 16 KiB of the caller's own bytes beside the object;
+    /// [`Object::attributes`](crate::Object::attributes) gives them back. They are read together with the object's
+    /// description. May be called at any time before [`Self::finish`]; the last call counts.
+    ///
+    /// # Errors
+    /// [`CacheError::MetadataTooLong`]; the earlier attributes stay then.
+    pub fn set_attributes(&mut self, attributes: Bytes) -> Result<(), CacheError> {
+        check_attributes(&attributes)?;
+        self.annex.attributes = attributes;
+        Ok(())
+    }
+
+    /// Keeps the object after its lifetime until its space is needed. [`RawDiskCache::open_expired`] still finds it,
+    /// and [`RawDiskCache::renew`] gives it a new lifetime. For copies of data that the caller can fetch again.
+    ///
+    /// Walks still return it and purges count it, unless it was stored with a lifetime of zero.
+    ///
+    /// [`RawDiskCache::open_expired`]: crate::RawDiskCache::open_expired
+    /// [`RawDiskCache::renew`]: crate::RawDiskCache::renew
+    pub fn keep_when_expired(&mut self) {
+        self.annex.outlives = true;
+    }
+
+    /// Lets [`Self::finish`] wait up to 8 ms for other objects, so that they share writes to the device. For many
+    /// objects of up to 256 KiB, this takes a fraction of the processor time. [`RawDiskCache::hurry`] ends the wait.
+    ///
+    /// [`RawDiskCache::hurry`]: crate::RawDiskCache::hurry
+    pub fn share_writes(&mut self) {
+        self.shares_writes = true;
+    }
+
+    /// Lets others read the body while it is written: see [`Following`]. Call it before the first [`Self::write`],
+    /// because bytes written earlier are not shown.
+    pub fn follow(&mut self) -> Following {
+        let reporter = self.reporter.get_or_insert_with(Reporter::default);
+        Following::new(self.engine.clone(), reporter.0.clone())
+    }
+
+    /// Appends a chunk. Waits while too many earlier chunks are still on their way to the device.
+    ///
+    /// # Errors
+    /// [`CacheError::TooLarge`] or [`CacheError::LengthMismatch`] as soon as the body runs over its limit or its
+    /// announced length; [`CacheError::NoSpace`]; [`CacheError::Io`]. After an error, drop the writer.
+    ///
+    /// # Cancel safety
+    /// Not cancel safe: after a dropped call, drop the writer.
+    pub async fn write(&mut self, chunk: &[u8]) -> Result<(), CacheError> {
+        self.admit(chunk.len())?;
+        let mut rest = chunk;
+        while !rest.is_empty() {
+            let mut buffer = match std::mem::take(&mut self.tail) {
+                Tail::Own(buffer) if buffer.remaining() > 0 => buffer,
+                tail if tail.is_empty() => {
+                    self.engine.buffers.acquire(self.chunk_len(rest.len()))?
+                }
+                // The bytes so far are shared or fill a smaller tier: go on in a whole chunk.
+                tail => {
+                    let mut larger = self.engine.buffers.acquire(CHUNK_BYTES)?;
+                    larger.fill_from(&tail, Reason::Ingest);
+                    larger
+                }
+            };
+            let taken = buffer.fill_from(rest, Reason::Ingest);
+            rest = &rest[taken..];
+            self.written += taken as u64;
+            if buffer.len() >= CHUNK_BYTES {
+                self.put_chunk(buffer.freeze()).await?;
+            } else {
+                self.tail = Tail::Own(buffer);
+            }
+        }
+        Ok(())
+    }
+
+    /// As [`Self::write`], but the chunk goes to the device by reference if its address is a multiple of 4096 and the bytes
+    /// written before it are a multiple of 64 KiB. Otherwise it is copied. Full buffers of 64 KiB from
+    /// [`RawDiskCache::buffers`](crate::RawDiskCache::buffers), followed by one shorter one, meet both conditions.
+    ///
+    /// # Errors
+    /// As for [`Self::write`].
+    ///
+    /// # Cancel safety
+    /// As for [`Self::write`].
+    pub async fn write_shared(&mut self, mut chunk: Bytes) -> Result<(), CacheError> {
+        if !self.tail.is_empty() || !chunk.as_ptr().addr().is_multiple_of(BLOCK) {
+            return self.write(&chunk).await;
+        }
+        self.admit(chunk.len())?;
+        self.written += chunk.len() as u64;
+        while chunk.len() >= CHUNK_BYTES {
+            self.put_chunk(chunk.split_to(CHUNK_BYTES)).await?;
+        }
+        self.tail = Tail::Shared(chunk);
+        Ok(())
+    }
+
+    /// Bytes written so far.
+    pub fn written(&self) -> u64 {
+        self.written
+    }
+
+    /// Makes the object visible, with the body's SHA-256 if the caller has it. When this returns, the object survives a
+    /// crash of the process. If it replaced another one, it also survives a power failure.
+    ///
+    /// # Errors
+    /// [`CacheError::LengthMismatch`] when the body is shorter than announced, [`CacheError::PreconditionFailed`] when
+    /// [`StoreOptions::expect`] does not hold; nothing is visible then.
+    pub async fn finish(mut self, digest: Option<[u8; 32]>) -> Result<Stored, CacheError> {
+        if let Some(expected) = self.announced
+            && expected != self.written
+        {
+            return Err(self.mismatch(expected, self.written));
+        }
+        let meta = self.meta(digest);
+        let (current, replaces) = self.judge().await?;
+        let (body, claim, part) = match self.large.take() {
+            None => (self.tail.into_bytes(), None, None),
+            Some(large) if self.shares_writes => {
+                let (claim, part) = large.finish_shared(self.tail).await?;
+                (Bytes::new(), Some(claim), part)
+            }
+            Some(large) => (Bytes::new(), Some(large.finish(self.tail).await?), None),
+        };
+        let divided = claim.as_ref().map(|claim| claim.divided);
+        let annex = Annex { divided, ..self.annex };
+        let generation = self.upload.generation;
+        let content =
+            Content { meta, annex, hash: self.hash, generation, body, part, renews: false };
+        let (packer, is_urgent) = (&self.engine.packer, !self.shares_writes);
+        let (committed, version) =
+            packer.store(content, current, self.upload, claim, is_urgent).await?;
+        if !committed.applied {
+            return Err(CacheError::PreconditionFailed { key: self.key });
+        }
+        Ok(Stored {
+            replaced: replaces && committed.previous.is_some(),
+            len: self.written,
+            version,
+        })
+    }
+
+    /// Writes the rest of the body for the readers that [follow](Self::follow) it, and stores nothing. They can read the bytes until a store
+    /// needs the space.
+    ///
+    /// # Errors
+    /// [`CacheError::NoSpace`]; [`CacheError::Io`].
+    pub async fn finish_unstored(mut self) -> Result<(), CacheError> {
+        if let Some(large) = self.large.take() {
+            large.finish(self.tail).await?;
+        }
+        Ok(())
+    }
+
+    /// Checks that the body may grow by `len` bytes.
+    fn admit(&self, len: usize) -> Result<(), CacheError> {
+        let total = self.written + len as u64;
+        match self.announced {
+            Some(expected) if total > expected => Err(self.mismatch(expected, total)),
+            Some(_) => Ok(()),
+            None => check_len(total, self.engine.max_object),
+        }
+    }
+
+    fn chunk_len(&self, at_least: usize) -> usize {
+        let announced = self.announced.map_or(CHUNK_BYTES as u64, |len| len - self.written);
+        let expected = usize::try_from(announced).unwrap_or(CHUNK_BYTES);
+        if self.large.is_some() {
+            CHUNK_BYTES
+        } else {
+            expected.max(at_least.min(CHUNK_BYTES)).clamp(1, CHUNK_BYTES)
+        }
+    }
+
+    async fn put_chunk(&mut self, chunk: Bytes) -> Result<(), CacheError> {
+        let large = match &mut self.large {
+            Some(large) => large,
+            none => {
+                let progress =
+                    self.reporter.as_ref().map(|reporter| reporter.0.clone()).unwrap_or_default();
+                let generation = self.upload.generation;
+                none.insert(PartWriter::new(&self.engine, self.hash, generation, progress)?)
+            }
+        };
+        large.put(chunk).await
+    }
+
+    fn mismatch(&self, expected: u64, actual: u64) -> CacheError {
+        CacheError::LengthMismatch { key: self.key.clone(), expected, actual }
+    }
+
+    fn meta(&self, digest: Option<[u8; 32]>) -> ObjectMeta {
+        let now_ms = self.engine.clock.now_ms();
+        let expires_ms = self.engine.expires_ms(now_ms, self.options.ttl);
+        ObjectMeta {
+            key: self.key.clone(),
+            len: self.written,
+            content_type: self.options.content_type.clone(),
+            tags: self.options.tags.clone(),
+            stored_ms: now_ms,
+            expires_ms,
+            last_modified_ms: self.options.last_modified_ms.unwrap_or(now_ms),
+            digest,
+        }
+    }
+
+    /// Converts the precondition for the committer, and returns whether a live object will be replaced.
+    async fn judge(&self) -> Result<(Current, bool), CacheError> {
+        let seen = self.engine.index.find(self.hash);
+        let live = self.engine.peek(&self.key).await?;
+        let failed = || Err(CacheError::PreconditionFailed { key: self.key.clone() });
+        match self.options.expect {
+            Expect::Any => Ok((Current::Any, live.is_some())),
+            Expect::Absent if live.is_some() => failed(),
+            Expect::Absent => Ok((Current::Is(seen), false)),
+            Expect::Version(version) => match live {
+                Some(description) if description.version == version => {
+                    Ok((Current::Is(Some(description.location())), true))
+                }
+                _ => failed(),
+            },
+        }
+    }
+}
+
+fn check_len(len: u64, limit: u64) -> Result<(), CacheError> {
+    if len > limit { Err(CacheError::TooLarge { len, limit }) } else { Ok(()) }
+}
+
+fn check_options(options: &StoreOptions) -> Result<(), CacheError> {
+    check_metadata(
+        "content type",
+        options.content_type.as_ref().map_or(0, String::len),
+        MAX_CONTENT_TYPE_BYTES,
+    )?;
+    check_metadata("list of tags", options.tags.len(), MAX_TAGS)?;
+    check_metadata("text of the tags", options.tags.iter().map(String::len).sum(), MAX_TAGS_BYTES)
+}
+
+pub(crate) fn check_attributes(attributes: &Bytes) -> Result<(), CacheError> {
+    check_metadata("text of the attributes", attributes.len(), MAX_ATTRIBUTES_BYTES)
+}
+
+fn check_metadata(what: &'static str, len: usize, limit: usize) -> Result<(), CacheError> {
+    if len > limit { Err(CacheError::MetadataTooLong { what, len, limit }) } else { Ok(()) }
+}

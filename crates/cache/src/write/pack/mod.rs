@@ -1,0 +1,334 @@
+//! The packer: one thread that writes small objects together, so that they share blocks.
+//!
+//! The last block of a pack is written again when the next objects share it. That is safe for readers, because each
+//! write has the same bytes for the earlier objects, and writes whole blocks with `O_DIRECT`.
+pub(crate) mod queue;
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use straightway_buffer::PooledBuffer;
+use tokio::sync::oneshot;
+
+use crate::device::Device;
+use crate::durable::commit::change::{Change, Committed, Current, Reply};
+use crate::engine::Engine;
+use crate::error::CacheError;
+use crate::format::extent::{self, ExtentHeader, MAX_HEADER_BYTES};
+use crate::format::units::{BLOCK, BLOCK_BYTES, UNIT_BYTES};
+use crate::meta::Version;
+use crate::queue::Receiver;
+use crate::segment::reserve::Held;
+use crate::segment::space::Kind;
+use crate::state::claim::Claim;
+use crate::state::description::{Description, Parts};
+use crate::state::rules::Upload;
+use crate::write::pack::queue::{Content, Needle};
+use crate::write::pending;
+
+/// How long a small object may wait for others that share its writes to the device ([`crate::ObjectWriter::share_writes`]).
+const GATHER: Duration = Duration::from_millis(8);
+
+/// Limit on the bytes of a batch, so that a slow one does not delay the next for long.
+const BATCH_BYTES: usize = 1024 * 1024;
+/// Size of the buffer for small objects, without the room for two of the largest extents.
+const PACK_BYTES: usize = 256 * 1024;
+
+/// The packer's thread: returns when [`PackQueue::stop`](queue::PackQueue::stop) was called and the queue is empty.
+pub(crate) fn run(engine: &Arc<Engine>, queue: &Receiver<Needle>) {
+    let mut pack = match Pack::new(engine) {
+        Ok(pack) => pack,
+        Err(error) => {
+            return tracing::error!(%error, "the packer stops, because its buffer cannot be allocated");
+        }
+    };
+    while let Some(first) = queue.recv() {
+        queue.gather(first.since + GATHER);
+        let mut bytes = first.content.unwritten_bytes();
+        let mut batch = vec![first];
+        while bytes < BATCH_BYTES
+            && let Some(next) = queue.try_recv()
+        {
+            bytes += next.content.unwritten_bytes();
+            batch.push(next);
+        }
+        store_batch(engine, &mut pack, batch);
+    }
+}
+
+struct Packed {
+    held: Held,
+    description: Arc<Description>,
+    current: Current,
+    upload: Upload,
+    claim: Option<Claim>,
+    renews: bool,
+    reply: oneshot::Sender<Result<(Committed, Version), CacheError>>,
+}
+
+fn store_batch(engine: &Arc<Engine>, pack: &mut Pack, batch: Vec<Needle>) {
+    let mut packed = Vec::with_capacity(batch.len());
+    let parts = batch.iter().filter_map(|needle| needle.content.part.as_ref());
+    let written = pending::write_all(&*engine.device, parts.collect());
+    for needle in batch {
+        if let (Err(error), Some(_)) = (&written, &needle.content.part) {
+            drop(needle.reply.send(Err(engine.io_error("writing an object", copy_of(error)))));
+            continue;
+        }
+        let len = header(&needle).needle_shape().extent_len;
+        let reserved = engine.segments.try_reserve(Kind::SmallProbation, len, UNIT_BYTES);
+        let held = if let Some(held) = reserved {
+            Ok(held)
+        } else {
+            // Write the packed objects before waiting for space, because the reclaimer may need the segments that they
+            // pin.
+            settle(engine, pack, std::mem::take(&mut packed));
+            let at_most = engine.pin_wait.saturating_sub(needle.since.elapsed());
+            engine.reserve_blocking(at_most, Kind::SmallProbation, len, UNIT_BYTES)
+        };
+        match held.and_then(|held| place(engine, pack, &needle, held)) {
+            Ok((held, description)) => {
+                let Needle { current, upload, claim, reply, content, .. } = needle;
+                let renews = content.renews;
+                packed.push(Packed { held, description, current, upload, claim, renews, reply });
+            }
+            Err(error) => drop(needle.reply.send(Err(error))),
+        }
+    }
+    settle(engine, pack, packed);
+    engine.free_ahead_if_low();
+}
+
+/// Writes the packed objects, commits them, and answers their callers.
+fn settle(engine: &Engine, pack: &mut Pack, packed: Vec<Packed>) {
+    if let Err(error) = pack.flush(&*engine.device) {
+        for one in packed {
+            drop(one.reply.send(Err(engine.io_error("writing small objects", copy_of(&error)))));
+        }
+        return;
+    }
+    let mut waiting = Vec::with_capacity(packed.len());
+    let mut changes = Vec::with_capacity(packed.len());
+    for Packed { held, description, current, upload, claim, renews, reply } in packed {
+        let version = description.version;
+        let (committed, answer): (Reply, _) = oneshot::channel();
+        changes.push((
+            Change::Insert { description, current, upload, claim, renews },
+            held,
+            committed,
+        ));
+        waiting.push((answer, version, reply));
+    }
+    engine.committer.hand_in_all(changes);
+    // The last object is mostly answered last. To wait for it first wakes this thread only once.
+    for (answer, version, reply) in waiting.into_iter().rev() {
+        let outcome = answer.blocking_recv().unwrap_or(Err(CacheError::Closed));
+        drop(reply.send(outcome.map(|committed| (committed, version))));
+    }
+}
+
+/// One failed write is reported to the callers of all its objects.
+fn copy_of(error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), error.to_string())
+}
+
+/// Puts a small object into the pack.
+fn place(
+    engine: &Engine,
+    pack: &mut Pack,
+    needle: &Needle,
+    held: Held,
+) -> Result<(Held, Arc<Description>), CacheError> {
+    let header = header(needle);
+    let shape = header.needle_shape();
+    let reservation = held.reservation;
+    let parts = Parts {
+        body: reservation.offset + u64::from(shape.body_offset),
+        trailer: reservation.offset + shape.trailer_offset,
+        extent_len: shape.extent_len,
+    };
+    let room = pack.room(&*engine.device, reservation.offset, shape.extent_len);
+    room.and_then(|room| {
+        header.encode_into(room, reservation.seq, &shape).map_err(io::Error::other)?;
+        extent::put_body(room, &shape, &needle.content.body);
+        Ok(())
+    })
+    .map_err(|source| engine.io_error("packing a small object", source))?;
+    let version = Version { unit: reservation.offset / UNIT_BYTES, seq: reservation.seq };
+    let Content { meta, annex, hash, generation, .. } = &needle.content;
+    let description =
+        Description::new(meta.clone(), *hash, *generation, version, parts, annex.clone());
+    Ok((held, Arc::new(description)))
+}
+
+fn header(needle: &Needle) -> ExtentHeader<'_> {
+    let Content { meta, annex, hash, generation, .. } = &needle.content;
+    ExtentHeader::new(meta, *hash, *generation, annex)
+}
+
+/// Adjacent extents in memory, written as whole blocks.
+pub(crate) struct Pack {
+    buffer: PooledBuffer,
+    /// Absolute offset of the buffer's first byte; a multiple of the block.
+    base: u64,
+    /// Bytes in use.
+    len: usize,
+    /// Bytes before this position are on the device and fill whole blocks.
+    written: usize,
+    /// Whether some bytes are not on the device yet.
+    dirty: bool,
+}
+
+impl Pack {
+    pub(crate) fn new(engine: &Engine) -> io::Result<Self> {
+        Ok(Self {
+            buffer: engine.aligned(PACK_BYTES + 2 * (64 * 1024 + MAX_HEADER_BYTES))?,
+            base: 0,
+            len: 0,
+            written: 0,
+            dirty: false,
+        })
+    }
+
+    /// Zeroed space for an extent at `offset`. Writes the buffered extents first if this one does not follow them.
+    pub(crate) fn room(
+        &mut self,
+        device: &dyn Device,
+        offset: u64,
+        len: u64,
+    ) -> io::Result<&mut [u8]> {
+        let len = usize::try_from(len).map_err(io::Error::other)?;
+        let adjacent = self.len > 0 && offset == self.base + self.len as u64;
+        if !adjacent || self.len + len > self.buffer.capacity() {
+            self.flush(device)?;
+            self.start_at(device, offset, adjacent)?;
+        }
+        let start = self.len;
+        self.len += len;
+        self.dirty = true;
+        let room = &mut self.buffer.as_mut_capacity()[start..start + len];
+        room.fill(0);
+        Ok(room)
+    }
+
+    /// Writes the blocks that are not on the device yet, the last one padded with zeros.
+    pub(crate) fn flush(&mut self, device: &dyn Device) -> io::Result<()> {
+        let end = self.len.next_multiple_of(BLOCK);
+        if !self.dirty {
+            return Ok(());
+        }
+        let buffer = self.buffer.as_mut_capacity();
+        buffer[self.len..end].fill(0);
+        device.write_at(&buffer[self.written..end], self.base + self.written as u64)?;
+        self.written = self.len / BLOCK * BLOCK;
+        self.dirty = false;
+        Ok(())
+    }
+
+    /// Moves the buffer to another place, with the bytes that share the first block.
+    fn start_at(&mut self, device: &dyn Device, offset: u64, adjacent: bool) -> io::Result<()> {
+        let base = offset / BLOCK_BYTES * BLOCK_BYTES;
+        let shared = usize::try_from(offset - base).map_err(io::Error::other)?;
+        let buffer = self.buffer.as_mut_capacity();
+        if adjacent {
+            buffer.copy_within(self.len - shared..self.len, 0);
+        } else if shared > 0 {
+            device.read_at(&mut buffer[..BLOCK], base)?;
+        }
+        self.base = base;
+        self.len = shared;
+        self.written = 0;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+    use std::time::Instant;
+
+    use bytes::Bytes;
+    use futures_util::FutureExt;
+    use straightway_testing::PATIENCE;
+    use tokio::sync::Semaphore;
+
+    use super::*;
+    use crate::RawDiskCache;
+    use crate::format::extent::Annex;
+    use crate::meta::ObjectMeta;
+    use crate::state::rules::Rules;
+    use crate::write::pack::queue::PackQueue;
+
+    fn content() -> Content {
+        let meta = ObjectMeta {
+            key: "key".to_owned(),
+            len: 5,
+            content_type: None,
+            tags: Vec::new(),
+            stored_ms: 1,
+            expires_ms: None,
+            last_modified_ms: 1,
+            digest: None,
+        };
+        let body = Bytes::from_static(b"bytes");
+        Content {
+            meta,
+            annex: Annex::default(),
+            hash: 7,
+            generation: 0,
+            body,
+            part: None,
+            renews: false,
+        }
+    }
+
+    #[test]
+    fn a_full_queue_does_not_block_the_thread_of_a_store() {
+        let (queue, receiver) = PackQueue::new();
+        let rules = Rules::new(0, Vec::new(), 0);
+        let (report, reports) = mpsc::channel();
+        std::thread::spawn(move || {
+            // Each caller gives up at once, and its object stays in the queue.
+            for _ in 0..1000 {
+                let store = queue.store(content(), Current::Any, rules.begin(7), None, true);
+                assert!(store.now_or_never().is_none());
+            }
+            report.send(()).expect("the test waits");
+        });
+        reports.recv_timeout(PATIENCE).expect("no store blocks");
+        drop(receiver);
+    }
+
+    #[tokio::test]
+    async fn waiting_in_the_queue_counts_as_waiting_for_space() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let hour = Duration::from_hours(1);
+        let builder = RawDiskCache::builder(dir.path().join("cache")).size(4 << 20).pin_wait(hour);
+        let cache = builder.open().await.expect("opens");
+        let engine = cache.engine().clone();
+        let reserve = |len| engine.segments.try_reserve(Kind::SmallProbation, len, UNIT_BYTES);
+        // Whole regions, and then the rest of the last one.
+        let mut all: Vec<Held> = std::iter::from_fn(|| reserve(60_000)).collect();
+        all.extend(std::iter::from_fn(|| reserve(UNIT_BYTES)));
+        let (reply, answer) = oneshot::channel();
+        let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().expect("one is free");
+        let late = Needle {
+            content: content(),
+            current: Current::Any,
+            upload: engine.rules.begin(7),
+            claim: None,
+            since: Instant::now().checked_sub(hour).expect("the clock goes back so far"),
+            reply,
+            _permit: permit,
+        };
+        std::thread::spawn(move || {
+            let mut pack = Pack::new(&engine).expect("a buffer");
+            store_batch(&engine, &mut pack, vec![late]);
+        });
+        let answer = tokio::time::timeout(PATIENCE, answer).await.expect("it waits no longer");
+        let refused = answer.expect("an answer");
+        assert!(matches!(refused, Err(CacheError::NoSpace { .. })), "{refused:?}");
+        drop(all);
+    }
+}

@@ -1,0 +1,98 @@
+//! The bounded queue of small objects for the packer.
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+
+use crate::durable::commit::change::{Committed, Current};
+use crate::error::CacheError;
+use crate::format::extent::Annex;
+use crate::meta::{ObjectMeta, Version};
+use crate::queue::{self, Receiver, Sender};
+use crate::state::claim::Claim;
+use crate::state::rules::Upload;
+use crate::write::pending::PendingPart;
+
+/// A small object on its way to the device.
+#[derive(Debug)]
+pub(crate) struct Needle {
+    pub(crate) content: Content,
+    pub(crate) current: Current,
+    pub(crate) upload: Upload,
+    pub(crate) claim: Option<Claim>,
+    /// When it was handed in. The time that it waited for those before it counts as waiting for space.
+    pub(super) since: Instant,
+    pub(super) reply: oneshot::Sender<Result<(Committed, Version), CacheError>>,
+    /// Belongs to the object and not to its caller, who may give up while the object is queued.
+    pub(super) _permit: OwnedSemaphorePermit,
+}
+
+/// The content of a small extent.
+#[derive(Debug)]
+pub(crate) struct Content {
+    pub(crate) meta: ObjectMeta,
+    pub(crate) annex: Annex,
+    pub(crate) hash: u64,
+    /// The generation of the object: purges up to this one do not cover it.
+    pub(crate) generation: u64,
+    pub(crate) body: Bytes,
+    /// The body's only part, if the packer must write it. `body` is then empty.
+    pub(crate) part: Option<PendingPart>,
+    /// Whether this is a new description of a stored object.
+    pub(crate) renews: bool,
+}
+
+impl Content {
+    /// Bytes of the body that the packer has to write.
+    pub(super) fn unwritten_bytes(&self) -> usize {
+        self.body.len() + self.part.as_ref().map_or(0, PendingPart::len)
+    }
+}
+
+/// The sending end of the packer's queue.
+#[derive(Debug)]
+pub(crate) struct PackQueue {
+    sender: Sender<Needle>,
+    permits: Arc<Semaphore>,
+}
+
+/// Limit on the small objects in the queue, so that no sender blocks. With 64 KiB each, they take at most 16 MiB,
+/// and four times as much if all have a pending part.
+const MAX_NEEDLES: usize = 256;
+
+impl PackQueue {
+    /// The handle, and the end that [`super::run`] drains.
+    pub(crate) fn new() -> (Self, Receiver<Needle>) {
+        let (sender, receiver) = queue::bounded(MAX_NEEDLES);
+        (Self { sender, permits: Arc::new(Semaphore::new(MAX_NEEDLES)) }, receiver)
+    }
+
+    /// Stores a small object; waits until it is committed.
+    pub(crate) async fn store(
+        &self,
+        content: Content,
+        current: Current,
+        upload: Upload,
+        claim: Option<Claim>,
+        is_urgent: bool,
+    ) -> Result<(Committed, Version), CacheError> {
+        let since = Instant::now();
+        let permits = self.permits.clone();
+        let permit = permits.acquire_owned().await.map_err(|_| CacheError::Closed)?;
+        let (reply, answer) = oneshot::channel();
+        let needle = Needle { content, current, upload, claim, since, reply, _permit: permit };
+        self.sender.send_as(needle, is_urgent).map_err(|_| CacheError::Closed)?;
+        answer.await.map_err(|_| CacheError::Closed)?
+    }
+
+    /// Stores objects at once that wait for others.
+    pub(crate) fn hurry(&self) {
+        self.sender.hurry();
+    }
+
+    /// Ends the packer's thread once all queued objects are stored.
+    pub(crate) fn stop(&self) {
+        self.sender.close();
+    }
+}

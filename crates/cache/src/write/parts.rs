@@ -1,0 +1,224 @@
+//! Writes large bodies in parts.
+//!
+//! Chunks are collected until they fill a part. One call writes the part with its header and checksums, while the
+//! chunks of the next part are collected.
+//!
+//! A part is journaled, copied forward and verified like any other extent. It has a computed key
+//! ([`crate::format::part`]), which no client can use. The object's record names the body, and is journaled after all
+//! parts. After the record is removed, its parts are removed too ([`crate::evict::orphans`]). Before a part is evicted, the record is
+//! removed. So an object is whole or a miss.
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::durable::commit::change::Change;
+use crate::engine::Engine;
+use crate::error::CacheError;
+use crate::format::crc32c;
+use crate::format::extent::{self, Annex, ExtentHeader};
+use crate::format::location::{Location, Role};
+use crate::format::part::{self, Divided};
+use crate::format::units::{BLOCK, CHUNK_BYTES, UNIT_BYTES};
+use crate::io::{Completion, Keep};
+use crate::meta::ObjectMeta;
+use crate::segment::reserve::Held;
+use crate::segment::space::Kind;
+use crate::state::claim::{Claim, NewPart};
+use crate::state::progress::{Progress, Written};
+use crate::write::pending::PendingPart;
+use crate::write::tail::Tail;
+
+/// Properties that all parts of a body share.
+#[derive(Debug)]
+struct Common {
+    /// The hash of the object's key, which leads from a part to its object.
+    owner: Annex,
+    generation: u64,
+    now_ms: u64,
+    divided: Divided,
+}
+
+/// Writes a body, part by part.
+#[derive(Debug)]
+pub(crate) struct PartWriter {
+    engine: Arc<Engine>,
+    common: Common,
+    /// Whole chunks that are not being written yet, with their checksums.
+    chunks: Vec<Bytes>,
+    sums: Vec<u32>,
+    /// The write of a part, with the number of its body bytes.
+    under_way: Option<(Completion<()>, Written, u64)>,
+    parts: Vec<NewPart>,
+    /// Pins: one for each run of parts in the same segment.
+    held: Vec<Held>,
+    progress: Arc<Progress>,
+}
+
+/// Parts that are journaled together.
+const TOGETHER: usize = 128;
+/// Longest body that may share its write with others. For a longer one, the cost of a call is negligible.
+const MAX_SHARED_BYTES: u64 = 256 * 1024;
+
+impl PartWriter {
+    pub(crate) fn new(
+        engine: &Arc<Engine>,
+        owner: u64,
+        generation: u64,
+        progress: Arc<Progress>,
+    ) -> Result<Self, CacheError> {
+        let mut body = [0; 8];
+        getrandom::fill(&mut body)
+            .map_err(|error| engine.io_error("naming a body", std::io::Error::other(error)))?;
+        let divided = Divided {
+            body: u64::from_le_bytes(body),
+            part_bytes: part::bytes(engine.layout.region_size),
+        };
+        let attributes = Bytes::copy_from_slice(&owner.to_le_bytes());
+        let owner = Annex { attributes, ..Annex::default() };
+        let common = Common { owner, generation, now_ms: engine.clock.now_ms(), divided };
+        Ok(Self {
+            engine: engine.clone(),
+            common,
+            chunks: Vec::new(),
+            sums: Vec::new(),
+            under_way: None,
+            parts: Vec::new(),
+            held: Vec::new(),
+            progress,
+        })
+    }
+
+    /// Adds a whole chunk, which must be aligned for the device. Waits while the previous part is still being written.
+    pub(crate) async fn put(&mut self, chunk: Bytes) -> Result<(), CacheError> {
+        self.sums.push(crc32c(&chunk));
+        self.chunks.push(chunk);
+        self.send_full(0).await
+    }
+
+    /// Writes a part if the collected chunks and `more` bytes exceed the size of a last part.
+    async fn send_full(&mut self, more: usize) -> Result<(), CacheError> {
+        if self.gathered(more) <= self.common.divided.last_bytes() {
+            return Ok(());
+        }
+        let whole = self.common.divided.part_bytes as usize / CHUNK_BYTES;
+        let chunks = self.chunks.drain(..whole).collect();
+        let sums: Vec<u32> = self.sums.drain(..whole).collect();
+        let (part, keep) = self.place(chunks, Tail::default(), &sums).await?;
+        self.send(part, keep).await
+    }
+
+    /// Writes the remaining bytes. The last parts are committed together with the record that takes the claim, so they
+    /// need no commit of their own. Earlier parts of a long body are committed here. All parts are removed unless the
+    /// claim is kept.
+    pub(crate) async fn finish(mut self, last: Tail) -> Result<Claim, CacheError> {
+        self.send_full(last.len()).await?;
+        let (part, keep) = self.place_last(last).await?;
+        self.send(part, keep).await?;
+        self.settle().await?;
+        self.progress.finish();
+        self.claim().await
+    }
+
+    /// As [`Self::finish`], but the only part of a short body is returned, for the packer to write together with others. The claim pins
+    /// its space.
+    pub(crate) async fn finish_shared(
+        mut self,
+        last: Tail,
+    ) -> Result<(Claim, Option<PendingPart>), CacheError> {
+        let gathered = self.gathered(last.len());
+        let most = MAX_SHARED_BYTES.min(self.common.divided.last_bytes());
+        if !self.parts.is_empty() || gathered > most {
+            return Ok((self.finish(last).await?, None));
+        }
+        let (part, _) = self.place_last(last).await?;
+        Ok((self.claim().await?, Some(part)))
+    }
+
+    /// Bytes of the collected chunks, and `more`.
+    fn gathered(&self, more: usize) -> u64 {
+        (self.chunks.len() * CHUNK_BYTES + more) as u64
+    }
+
+    async fn place_last(&mut self, last: Tail) -> Result<(PendingPart, Keep), CacheError> {
+        let chunks = std::mem::take(&mut self.chunks);
+        let mut sums = std::mem::take(&mut self.sums);
+        if !last.is_empty() {
+            sums.push(crc32c(&last));
+        }
+        self.place(chunks, last, &sums).await
+    }
+
+    async fn claim(self) -> Result<Claim, CacheError> {
+        let Self { engine, common, parts, held, .. } = self;
+        let mut early = parts;
+        let count = early.len();
+        let last = early.split_off(count.saturating_sub(1) / TOGETHER * TOGETHER);
+        let claim = Claim::new(engine.orphans.clone(), common.divided, count as u64, last, held);
+        for some in early.chunks(TOGETHER) {
+            engine.committer.commit(Change::Parts(some.to_vec()), None).await?;
+        }
+        Ok(claim)
+    }
+
+    async fn settle(&mut self) -> Result<(), CacheError> {
+        if let Some((under_way, part, body_bytes)) = self.under_way.take() {
+            under_way.await.map_err(|source| self.engine.io_error("writing an object", source))?;
+            self.progress.add(part, body_bytes);
+        }
+        Ok(())
+    }
+
+    /// Begins to write a part, once the previous one is written.
+    async fn send(&mut self, pending: PendingPart, keep: Keep) -> Result<(), CacheError> {
+        self.settle().await?;
+        let PendingPart { buffers, offset, part, body_bytes, .. } = pending;
+        self.under_way = Some((self.engine.io.write(buffers, offset, keep), part, body_bytes));
+        Ok(())
+    }
+
+    /// Reserves space for the next part, and surrounds its chunks with header and checksums. Also returns a pin on that space.
+    async fn place(
+        &mut self,
+        chunks: Vec<Bytes>,
+        tail: Tail,
+        sums: &[u32],
+    ) -> Result<(PendingPart, Keep), CacheError> {
+        let engine = self.engine.clone();
+        let key = part::key(self.common.divided.body, self.parts.len() as u64);
+        let meta = ObjectMeta {
+            key: String::from_utf8_lossy(&key).into_owned(),
+            len: (chunks.len() * CHUNK_BYTES + tail.len()) as u64,
+            content_type: None,
+            tags: Vec::new(),
+            stored_ms: self.common.now_ms,
+            expires_ms: None,
+            last_modified_ms: self.common.now_ms,
+            digest: None,
+        };
+        let hash = engine.hash(&meta.key);
+        let header = ExtentHeader::new(&meta, hash, self.common.generation, &self.common.owner);
+        let shape = header.large_shape();
+        let held = engine.reserve(Kind::LargeProbation, shape.extent_len, engine.align).await?;
+        let reservation = held.reservation;
+        let mut buffers = Vec::with_capacity(chunks.len() + 4);
+        let mut block = engine.buffers.acquire(BLOCK)?;
+        block.as_mut_capacity().fill(0);
+        header
+            .encode_into(block.as_mut_capacity(), reservation.seq, &shape)
+            .map_err(|error| engine.io_error("encoding a header", std::io::Error::other(error)))?;
+        block.set_len(BLOCK)?;
+        buffers.push(block.freeze());
+        buffers.extend(chunks);
+        tail.append_padded(&extent::trailer(sums), &engine.buffers, &mut buffers)?;
+        let units = shape.extent_len / UNIT_BYTES;
+        let location = Location::new(reservation.offset / UNIT_BYTES, reservation.seq, units);
+        let (location, keep) = (location.with_role(Role::Part), held.keep());
+        self.parts.push(NewPart { hash, location, units });
+        if self.held.last().is_none_or(|last| last.reservation.leader != reservation.leader) {
+            self.held.push(held);
+        }
+        let part = Written { hash, location, seq: reservation.seq };
+        let (offset, progress) = (reservation.offset, self.progress.clone());
+        Ok((PendingPart { buffers, offset, part, body_bytes: meta.len, progress }, keep))
+    }
+}
