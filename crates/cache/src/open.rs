@@ -11,7 +11,7 @@ use crate::config::{CacheBuilder, DEFAULT_SIZE};
 use crate::device::file::{self, Access};
 use crate::device::{CacheFile, Device};
 use crate::durable::checkpoint;
-use crate::durable::commit::queue::Committer;
+use crate::durable::queue::Committer;
 use crate::durable::recover::{Purges, Recovered, recover};
 use crate::engine::Engine;
 use crate::error::CacheError;
@@ -25,34 +25,42 @@ use crate::io::probe::{Hazard, rewrite_hazard};
 use crate::io::standard::StandardEngine;
 use crate::io::{IoEngine, IoMode};
 use crate::keys::KeyIndex;
-use crate::read::joined::JoinedMaps;
-use crate::read::kept::Kept;
-use crate::read::pressure::Pressure;
+
+use crate::durable::DurableState;
+use crate::read::ReadSide;
 use crate::segment::pin::PinTable;
 use crate::segment::reserve::Segments;
 use crate::segment::space::SpaceMap;
+use crate::state::catalog::Catalog;
 use crate::state::description::Descriptions;
+use crate::state::disk::Disk;
 use crate::state::orphans::Orphans;
 use crate::state::rules::Rules;
 use crate::stats::Counters;
 use crate::table;
+use crate::write::WriteSide;
+
 use crate::threads::Queues;
-use crate::write::pack::queue::PackQueue;
+use crate::write::queue::PackQueue;
 use crate::zero_copy::ZeroCopyManager;
 
 /// A cache whose threads are not started yet.
 pub(crate) struct Opened {
-    pub(crate) engine: Arc<Engine>,
+    pub(crate) engine: Engine,
     pub(crate) place: Place,
     pub(crate) queues: Queues,
     pub(crate) info: CacheInfo,
+    pub(crate) scrub_rate: u64,
 }
 
 /// Threads for reads and writes that block.
 const IO_THREADS: usize = 8;
 
-/// Opens a cache. Blocks.
-pub(crate) fn open(builder: CacheBuilder) -> Result<Opened, CacheError> {
+/// Opens a cache. Tests use `device` to put faults in front of the file. Blocks.
+pub(crate) fn open(
+    builder: CacheBuilder,
+    device: impl FnOnce(Arc<CacheFile>) -> Arc<dyn Device>,
+) -> Result<Opened, CacheError> {
     let started = Instant::now();
     let (size, planned) = plan(&builder)?;
     let portable = builder.io == IoMode::Portable;
@@ -101,7 +109,7 @@ pub(crate) fn open(builder: CacheBuilder) -> Result<Opened, CacheError> {
     if upgraded || recovered.journal.lost && !formatted {
         write_superblock(&file, &superblock, &buffers).map_err(failed("writing the superblock"))?;
     }
-    assemble(builder, file, buffers, superblock, hazard, recovered, started)
+    assemble(builder, (file, device), buffers, &superblock, hazard, recovered, started)
 }
 
 /// The default size of a new cache: a whole block device, or [`DEFAULT_SIZE`].
@@ -361,14 +369,14 @@ fn pin_words(map: &SpaceMap, regions: u32) -> PinTable {
 
 fn assemble(
     builder: CacheBuilder,
-    file: CacheFile,
+    (file, device): (CacheFile, impl FnOnce(Arc<CacheFile>) -> Arc<dyn Device>),
     buffers: LargeBufferPool,
-    superblock: Superblock,
+    superblock: &Superblock,
     hazard: Hazard,
     recovered: Recovered,
     started: Instant,
 ) -> Result<Opened, CacheError> {
-    let Superblock { epoch, secret, layout, .. } = superblock;
+    let Superblock { epoch, secret, layout, .. } = *superblock;
     let (mapped, direct) = (file.is_mapped(), file.is_direct());
     let place = Place::of(&builder.path, &file).map_err(|source| CacheError::Io {
         what: "measuring the cache file",
@@ -392,60 +400,74 @@ fn assemble(
     let max_entries = layout.max_entries().min(table::entries_in(index_limit));
     let Purges { generation, rules } = recovered.purges;
     let pins = pin_words(&recovered.map, layout.regions);
-    let engine = Arc::new(Engine {
-        segments: Segments::new(recovered.map, pins, layout.regions),
-        rules: Rules::new(generation, rules, layout.rule_bytes()),
-        align: layout.align(),
-        max_object: builder.max_object.unwrap_or(layout.size / 4).min(layout.capacity() / 8 * 7),
-        zero_copy: ZeroCopyManager::new(builder.zero_copy, mapped, sendfile),
-        descriptions: Descriptions::new(builder.metadata_cache),
-        kept: Kept::default(),
-        pressure: Pressure::default(),
-        index: recovered.index,
-        max_entries,
+    let counters = Arc::new(Counters::default());
+    let disk = Arc::new(Disk {
         path: builder.path,
-        device: file,
+        layout,
+        align: layout.align(),
+        device: device(file),
         io,
         blocking,
         buffers,
-        secret,
+        counters: counters.clone(),
+    });
+    let catalog = Arc::new(Catalog {
         layout,
-        committer,
-        packer,
-        counters: Counters::default(),
+        secret,
+        index: recovered.index,
+        max_entries,
+        segments: Segments::new(recovered.map, pins, layout.regions),
+        rules: Rules::new(generation, rules, layout.rule_bytes()),
+        descriptions: Descriptions::new(builder.metadata_cache),
+        orphans: Arc::new(orphans),
         clock: builder.clock,
         observer: builder.observer,
-        ttl: builder.ttl,
-        verify_ahead: builder.verify_ahead,
-        pin_wait: builder.pin_wait,
-        scrub_rate: builder.scrub_rate,
-        orphans: Arc::new(orphans),
-        joined: JoinedMaps::default(),
-        keys: KeyIndex::new(recovered.stored),
-        checkpointing: Mutex::default(),
-        opened: started,
+        counters,
     });
+    let zero_copy = ZeroCopyManager::new(builder.zero_copy, mapped, sendfile);
+    let reads =
+        ReadSide::new(disk.clone(), catalog.clone(), zero_copy, builder.verify_ahead, started);
+    let committer = Arc::new(committer);
+    let writes = WriteSide {
+        disk: disk.clone(),
+        catalog: catalog.clone(),
+        reads: Arc::new(reads),
+        committer: committer.clone(),
+        packer,
+        ttl: builder.ttl,
+        max_object: builder.max_object.unwrap_or(layout.size / 4).min(layout.capacity() / 8 * 7),
+        pin_wait: builder.pin_wait,
+    };
+    let keys = Arc::new(KeyIndex::new(recovered.stored));
+    let durable = DurableState { disk, catalog, committer, keys, checkpointing: Mutex::default() };
+    let engine = Engine::new(writes, durable);
     if recovered.journal.gap {
         // Both slots, because neither checkpoint may start before the gap.
         for _ in 0..2 {
-            checkpoint::write(&engine)
-                .map_err(|source| engine.io_error("writing a checkpoint", source))?;
+            checkpoint::write(&engine.durable)
+                .map_err(|source| engine.disk.io_error("writing a checkpoint", source))?;
         }
     }
     let info = CacheInfo {
-        engine: engine.io.name(),
+        engine: engine.disk.io.name(),
         direct,
         mapped,
         sendfile,
-        capacity: engine.layout.capacity(),
-        region_size: engine.layout.region_size,
-        regions: engine.layout.regions,
-        index_slots: engine.max_entries,
-        index_bytes: engine.index.memory_bytes(),
+        capacity: engine.disk.layout.capacity(),
+        region_size: engine.disk.layout.region_size,
+        regions: engine.disk.layout.regions,
+        index_slots: engine.catalog.max_entries,
+        index_bytes: engine.catalog.index.memory_bytes(),
         index_limit,
-        max_object: engine.max_object,
+        max_object: engine.writes.max_object,
         recovered_objects,
         recovery_us: u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX),
     };
-    Ok(Opened { engine, place, queues: Queues { commits, needles }, info })
+    Ok(Opened {
+        engine,
+        place,
+        queues: Queues { commits, needles },
+        info,
+        scrub_rate: builder.scrub_rate,
+    })
 }

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use crate::check::scrub::{self, Scrub};
 use crate::durable::checkpoint;
 use crate::durable::commit;
-use crate::durable::commit::queue::CommitQueue;
+use crate::durable::queue::CommitQueue;
 use crate::engine::Engine;
 use crate::error::CacheError;
 use crate::evict::orphans;
@@ -17,7 +17,7 @@ use crate::list::names;
 use crate::purge::sweep;
 use crate::queue::Receiver;
 use crate::write::pack;
-use crate::write::pack::queue::Needle;
+use crate::write::queue::Needle;
 
 /// The running threads.
 #[derive(Debug)]
@@ -47,23 +47,29 @@ struct Running {
 }
 
 impl Threads {
-    pub(crate) fn start(engine: &Arc<Engine>, queues: Queues) -> Result<Self, CacheError> {
+    pub(crate) fn start(
+        engine: &Engine,
+        queues: Queues,
+        scrub_rate: u64,
+    ) -> Result<Self, CacheError> {
         let Queues { commits, needles } = queues;
         let scrub = Arc::new(Scrub::default());
         let scrubbing = scrub.clone();
         let start = || -> io::Result<Running> {
             Ok(Running {
-                committer: spawn("sw-commit", engine, move |engine| {
-                    commit::run(&engine, &commits);
+                committer: spawn("sw-commit", &engine.durable, move |it| {
+                    commit::run(it, &commits);
                 })?,
-                packer: spawn("sw-pack", engine, move |engine| pack::run(&engine, &needles))?,
-                reclaimer: spawn("sw-reclaim", engine, |engine| reclaim::run(&engine))?,
-                checkpointer: spawn("sw-checkpoint", engine, |engine| checkpoint::run(&engine))?,
-                scrubber: spawn("sw-scrub", engine, move |engine| scrub::run(&engine, &scrubbing))?,
-                sweeper: spawn("sw-sweep", engine, |engine| sweep::run(&engine))?,
-                keys: spawn("sw-keys", engine, |engine| names::run(&engine))?,
-                missing_keys: spawn("sw-keys-missing", engine, |engine| names::collect(&engine))?,
-                collector: spawn("sw-parts", engine, |engine| orphans::run(&engine))?,
+                packer: spawn("sw-pack", &engine.writes, move |it| pack::run(it, &needles))?,
+                reclaimer: spawn("sw-reclaim", &engine.eviction, reclaim::run)?,
+                checkpointer: spawn("sw-checkpoint", &engine.durable, |it| checkpoint::run(it))?,
+                scrubber: spawn("sw-scrub", &engine.reads, move |it| {
+                    scrub::run(it, &scrubbing, scrub_rate);
+                })?,
+                sweeper: spawn("sw-sweep", &engine.purging, sweep::run)?,
+                keys: spawn("sw-keys", &engine.listing, names::run)?,
+                missing_keys: spawn("sw-keys-missing", &engine.listing, names::collect)?,
+                collector: spawn("sw-parts", &engine.eviction, orphans::run)?,
             })
         };
         match start() {
@@ -71,7 +77,7 @@ impl Threads {
             Err(source) => {
                 scrub.stop();
                 signal(engine);
-                Err(engine.io_error("starting a thread", source))
+                Err(engine.disk.io_error("starting a thread", source))
             }
         }
     }
@@ -79,47 +85,48 @@ impl Threads {
     /// Stops the threads that produce changes first, then the committer, and writes a last checkpoint.
     pub(crate) fn stop(&self, engine: &Engine) -> Result<(), CacheError> {
         let Some(running) = self.running.lock().take() else { return Ok(()) };
-        engine.packer.stop();
+        engine.writes.packer.stop();
         self.scrub.stop();
-        engine.rules.stop();
-        engine.orphans.stop();
+        engine.catalog.rules.stop();
+        engine.catalog.orphans.stop();
         join(running.packer);
         // Stopped before the reclaimer, because writing the remaining keys needs space.
-        engine.keys.stop();
+        engine.durable.keys.stop();
         join(running.missing_keys);
         join(running.keys);
-        engine.segments.demand.stop();
+        engine.catalog.segments.demand.stop();
         join(running.reclaimer);
         join(running.scrubber);
         join(running.sweeper);
         join(running.collector);
         engine.committer.stop();
         join(running.committer);
-        orphans::settle(engine);
+        orphans::settle(&engine.eviction);
         engine.committer.journal.stop();
         join(running.checkpointer);
-        checkpoint::write_last(engine)
-            .map_err(|source| engine.io_error("writing the last checkpoint", source))
+        checkpoint::write_last(&engine.durable)
+            .map_err(|source| engine.disk.io_error("writing the last checkpoint", source))
     }
 }
 
 fn signal(engine: &Engine) {
-    engine.packer.stop();
-    engine.segments.demand.stop();
-    engine.rules.stop();
-    engine.orphans.stop();
-    engine.keys.stop();
+    engine.writes.packer.stop();
+    engine.catalog.segments.demand.stop();
+    engine.catalog.rules.stop();
+    engine.catalog.orphans.stop();
+    engine.durable.keys.stop();
     engine.committer.stop();
     engine.committer.journal.stop();
 }
 
-fn spawn(
+/// Starts a thread that gets one part of the engine.
+fn spawn<Part: Send + Sync + 'static>(
     name: &str,
-    engine: &Arc<Engine>,
-    body: impl FnOnce(Arc<Engine>) + Send + 'static,
+    part: &Arc<Part>,
+    body: impl FnOnce(&Arc<Part>) + Send + 'static,
 ) -> io::Result<JoinHandle<()>> {
-    let engine = engine.clone();
-    std::thread::Builder::new().name(name.to_owned()).spawn(move || body(engine))
+    let part = part.clone();
+    std::thread::Builder::new().name(name.to_owned()).spawn(move || body(&part))
 }
 
 fn join(thread: JoinHandle<()>) {

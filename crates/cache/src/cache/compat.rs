@@ -165,7 +165,13 @@ impl Transfer {
                 Some((index, part)) => {
                     let by_reference = self.way == ReadPath::Sendfile;
                     let socket = self.socket.as_fd();
-                    send_part(self.cache.engine(), socket, &slices, (index, part), by_reference)
+                    send_part(
+                        &self.cache.engine().reads,
+                        socket,
+                        &slices,
+                        (index, part),
+                        by_reference,
+                    )
                 }
                 None => send_slices(self.socket.as_fd(), &slices, false),
             };

@@ -16,7 +16,7 @@ use crate::check::presence::{Place, Presence};
 use crate::config::CacheBuilder;
 #[cfg(test)]
 use crate::device::faulty::Faulty;
-use crate::durable::commit::change::{Change, Current, Why};
+use crate::durable::change::{Change, Current, Why};
 use crate::engine::Engine;
 use crate::error::CacheError;
 use crate::info::{CacheInfo, SegmentInfo, SegmentKind};
@@ -43,7 +43,7 @@ pub struct RawDiskCache(Arc<OpenCache>);
 /// Shared by the clones of a cache. Dropping it stops the threads.
 #[derive(Debug)]
 struct OpenCache {
-    engine: Arc<Engine>,
+    engine: Engine,
     threads: Threads,
     info: CacheInfo,
     place: Arc<Place>,
@@ -87,7 +87,7 @@ impl RawDiskCache {
 
     pub(crate) async fn open_with(builder: CacheBuilder) -> Result<Self, CacheError> {
         let path = builder.path.clone();
-        let opening = tokio::task::spawn_blocking(move || open(builder));
+        let opening = tokio::task::spawn_blocking(move || open(builder, |file| file));
         let opened = opening.await.map_err(|error| {
             let source = io::Error::other(error);
             CacheError::Io { what: "opening the cache", path, source }
@@ -100,17 +100,14 @@ impl RawDiskCache {
     pub(crate) fn on_faulty_device(
         builder: CacheBuilder,
     ) -> Result<(Self, Arc<Faulty>), CacheError> {
-        let mut opened = open(builder)?;
-        // No thread has the engine yet.
-        let engine = Arc::get_mut(&mut opened.engine).ok_or(CacheError::Closed)?;
-        let faulty = Faulty::new(engine.device.clone());
-        engine.device = faulty.clone();
-        Ok((Self::start(opened)?, faulty))
+        let mut faulty = None;
+        let opened = open(builder, |file| faulty.insert(Faulty::new(file)).clone())?;
+        Ok((Self::start(opened)?, faulty.ok_or(CacheError::Closed)?))
     }
 
     fn start(opened: Opened) -> Result<Self, CacheError> {
-        let Opened { engine, place, queues, info } = opened;
-        let threads = Threads::start(&engine, queues)?;
+        let Opened { engine, place, queues, info, scrub_rate } = opened;
+        let threads = Threads::start(&engine, queues, scrub_rate)?;
         Ok(Self(Arc::new(OpenCache { engine, threads, info, place: Arc::new(place) })))
     }
 
@@ -170,7 +167,7 @@ impl RawDiskCache {
         options: StoreOptions,
     ) -> Result<ObjectWriter, CacheError> {
         check_key(key)?;
-        ObjectWriter::new(self.0.engine.clone(), key, len, options)
+        ObjectWriter::new(self.0.engine.writes.clone(), key, len, options)
     }
 
     /// The object's bytes, copied to the heap by `pread`.
@@ -183,12 +180,12 @@ impl RawDiskCache {
 
     /// Stores objects at once that wait for others ([`ObjectWriter::share_writes`]).
     pub fn hurry(&self) {
-        self.0.engine.packer.hurry();
+        self.0.engine.writes.packer.hurry();
     }
 
     /// Opens an object for reading in parts. Counts a hit or a miss.
     pub async fn open(&self, key: &str) -> Result<Option<Object>, CacheError> {
-        self.0.engine.open(key).await
+        self.0.engine.reads.open(key).await
     }
 
     /// Opens an object again as [`Self::open_expired`] does, but at once: without its key, and without looking for its description.
@@ -212,15 +209,15 @@ impl RawDiskCache {
     /// # }
     /// ```
     pub fn open_known(&self, known: &Known) -> Option<Object> {
-        self.engine().open_known(&known.0)
+        self.engine().reads.open_known(&known.0)
     }
 
     /// Whether the key of an object still leads to it.
     pub fn is_current(&self, known: &Known) -> bool {
         let description = &known.0;
-        let now = self.engine().index.find(description.hash);
+        let now = self.engine().catalog.index.find(description.hash);
         now.is_some_and(|now| now.same_place(description.location()))
-            && !self.engine().rules.is_purged(description)
+            && !self.engine().catalog.rules.is_purged(description)
     }
 
     /// Removes an object. When this returns, the removal is on the medium: no crash brings the object back.
@@ -236,8 +233,8 @@ impl RawDiskCache {
     pub async fn remove_if(&self, key: &str, expect: Expect) -> Result<bool, CacheError> {
         check_key(key)?;
         let engine = &self.0.engine;
-        let live = engine.peek(key).await?;
-        let hash = engine.hash(key);
+        let live = engine.reads.peek(key).await?;
+        let hash = engine.catalog.hash(key);
         let failed = || CacheError::PreconditionFailed { key: key.to_owned() };
         let current = match (expect, &live) {
             (Expect::Any, _) => Current::Any,
@@ -264,7 +261,7 @@ impl RawDiskCache {
         let engine = &self.0.engine;
         for some in keys.chunks(DISCARDED_TOGETHER) {
             let change = |key: &String| Change::Remove {
-                hash: engine.hash(key),
+                hash: engine.catalog.hash(key),
                 current: Current::Any,
                 why: Why::Discarded,
             };
@@ -299,7 +296,7 @@ impl RawDiskCache {
     /// # Ok(()) }
     /// ```
     pub async fn purge(&self, what: Purge) -> Result<Purged, CacheError> {
-        crate::purge::purge(&self.0.engine, what).await
+        crate::purge::purge(&self.0.engine.purging, what).await
     }
 
     /// As [`Self::purge`], but returns as soon as no reader can find the objects any longer, without counting them.
@@ -307,33 +304,33 @@ impl RawDiskCache {
     /// # Errors
     /// As for [`Self::purge`].
     pub async fn start_purge(&self, what: Purge) -> Result<(), CacheError> {
-        crate::purge::start(&self.0.engine, what).await
+        crate::purge::start(&self.0.engine.purging, what).await
     }
 
     /// Whether a live object has this key. Not counted as a hit.
     pub async fn contains(&self, key: &str) -> Result<bool, CacheError> {
-        Ok(self.0.engine.peek(key).await?.is_some())
+        Ok(self.0.engine.reads.peek(key).await?.is_some())
     }
 
     /// An object's description. Counts neither as a hit nor as a use.
     pub async fn stat(&self, key: &str) -> Result<Option<ObjectMeta>, CacheError> {
-        Ok(self.0.engine.peek(key).await?.map(|description| description.meta.clone()))
+        Ok(self.0.engine.reads.peek(key).await?.map(|description| description.meta.clone()))
     }
 
     /// As [`Self::contains`], but also finds an expired object that its writer
     /// [keeps](ObjectWriter::keep_when_expired). Counts neither as a lookup nor as a use.
     pub async fn contains_expired(&self, key: &str) -> Result<bool, CacheError> {
-        self.0.engine.contains_expired(key).await
+        self.0.engine.reads.contains_expired(key).await
     }
 
     /// As [`Self::contains`], and counts as a use: objects in use are kept when their space is reclaimed.
     pub async fn touch(&self, key: &str) -> Result<bool, CacheError> {
-        self.0.engine.touch(key).await
+        self.0.engine.reads.touch(key).await
     }
 
     /// As [`Self::stat`], with the object's attributes.
     pub async fn describe(&self, key: &str) -> Result<Option<(ObjectMeta, Bytes)>, CacheError> {
-        let found = self.0.engine.peek(key).await?;
+        let found = self.0.engine.reads.peek(key).await?;
         Ok(found
             .map(|description| (description.meta.clone(), description.annex.attributes.clone())))
     }
@@ -349,16 +346,20 @@ impl RawDiskCache {
 
     /// Continues an earlier walk at its cursor.
     pub fn iter_from(&self, cursor: u64) -> ObjectIter {
-        ObjectIter::new(self.0.engine.clone(), cursor)
+        ObjectIter::new(self.0.engine.reads.clone(), cursor)
     }
 
     /// As [`Self::iter_from`], for objects whose keys begin with `prefix`. Others may be among them. If few objects
     /// match, only those are read.
     pub async fn iter_prefix(&self, prefix: &str, cursor: u64) -> ObjectIter {
-        let (engine, prefix) = (self.0.engine.clone(), prefix.to_owned());
-        let listing =
-            self.0.engine.blocking.run(move || ObjectIter::with_prefix(engine, &prefix, cursor));
-        listing.await.unwrap_or_else(|| self.iter_from(cursor))
+        let (listing, prefix) = (self.0.engine.listing.clone(), prefix.to_owned());
+        let walk = self
+            .0
+            .engine
+            .disk
+            .blocking
+            .run(move || ObjectIter::with_prefix(&listing, &prefix, cursor));
+        walk.await.unwrap_or_else(|| self.iter_from(cursor))
     }
 
     /// At most `at_most` keys that begin with `prefix` and come after `after`, in the order of their bytes. Objects that have expired
@@ -369,39 +370,39 @@ impl RawDiskCache {
         after: Option<&str>,
         at_most: usize,
     ) -> Option<Vec<String>> {
-        let (engine, prefix) = (self.0.engine.clone(), prefix.to_owned());
+        let (listing, prefix) = (self.0.engine.listing.clone(), prefix.to_owned());
         let after = after.map(str::to_owned);
-        let sorted = move || names::sorted(&engine, &prefix, after.as_deref(), at_most);
-        self.0.engine.blocking.run(sorted).await.flatten()
+        let sorted = move || names::sorted(&listing, &prefix, after.as_deref(), at_most);
+        self.0.engine.disk.blocking.run(sorted).await.flatten()
     }
 
     /// Counters of the cache.
     pub fn stats(&self) -> CacheStats {
         let engine = &self.0.engine;
         CacheStats {
-            objects: engine.index.client_objects(),
-            bytes: engine.segments.space.lock().map.live_bytes(),
+            objects: engine.catalog.index.client_objects(),
+            bytes: engine.catalog.segments.space.lock().map.live_bytes(),
             capacity: self.0.info.capacity,
-            ..engine.counters.snapshot()
+            ..engine.catalog.counters.snapshot()
         }
     }
 
     /// As [`Self::zero_copy_stats`], for callers that are not async.
     pub fn zero_copy_stats_now(&self) -> ZeroCopyStats {
         ZeroCopyStats {
-            pins_held: self.0.engine.segments.pins.pins_held(),
+            pins_held: self.0.engine.catalog.segments.pins.pins_held(),
             ..self.zero_copy().stats()
         }
     }
 
     /// Thresholds and choices of the zero-copy paths.
     pub fn zero_copy(&self) -> &ZeroCopyManager {
-        &self.0.engine.zero_copy
+        &self.0.engine.reads.zero_copy
     }
 
     /// The pool of aligned buffers that reads and writes go through.
     pub fn buffers(&self) -> &LargeBufferPool {
-        &self.0.engine.buffers
+        &self.0.engine.disk.buffers
     }
 
     /// The properties of the cache, as found when it was opened.
@@ -416,14 +417,14 @@ impl RawDiskCache {
         let looking = tokio::task::spawn_blocking(move || place.look());
         let found = looking.await.map_err(io::Error::other).and_then(|found| found);
         found.map_err(|source| {
-            let path = self.0.engine.path.clone();
+            let path = self.0.engine.disk.path.clone();
             CacheError::Io { what: "looking for the cache file", path, source }
         })
     }
 
     /// The segments of the data area. Regions that belong to no segment are free.
     pub fn segments(&self) -> Vec<SegmentInfo> {
-        let space = self.0.engine.segments.space.lock();
+        let space = self.0.engine.catalog.segments.space.lock();
         let info = |segment: &crate::segment::space::Segment| SegmentInfo {
             first_region: segment.first,
             regions: segment.regions,
@@ -441,14 +442,19 @@ impl RawDiskCache {
 
     /// Memory that the descriptions of objects currently take, in bytes.
     pub fn metadata_cache_bytes(&self) -> u64 {
-        self.0.engine.descriptions.weight()
+        self.0.engine.catalog.descriptions.weight()
     }
 
     /// The range of a slice in the cache file, if it is part of the mapping. Compares addresses only. A body in parts
     /// lies in several places, so its range is a marker beyond the end of the file, which [`Self::try_sendfile`]
     /// resolves.
     pub fn locate(&self, slice: &[u8]) -> Option<FileRange> {
-        self.0.engine.mapped_file()?.locate(slice).or_else(|| self.0.engine.joined.locate(slice))
+        self.0
+            .engine
+            .disk
+            .mapped_file()?
+            .locate(slice)
+            .or_else(|| self.0.engine.reads.joined.locate(slice))
     }
 
     /// Writes a last checkpoint and stops the background threads. Later stores fail. Bytes that were read stay valid. A
@@ -459,12 +465,12 @@ impl RawDiskCache {
         closing.await.map_err(|_| CacheError::Closed)?
     }
 
-    pub(crate) fn engine(&self) -> &Arc<Engine> {
+    pub(crate) fn engine(&self) -> &Engine {
         &self.0.engine
     }
 
     pub(crate) fn io_error(&self, what: &'static str, source: io::Error) -> CacheError {
-        self.0.engine.io_error(what, source)
+        self.0.engine.disk.io_error(what, source)
     }
 
     /// Counts a transfer of a slice of this cache that the caller made.

@@ -6,15 +6,16 @@ use bytes::Bytes;
 use straightway_buffer::Reason;
 
 use crate::cache::RawDiskCache;
-use crate::durable::commit::change::Current;
+use crate::durable::change::Current;
+use crate::engine::Engine;
 use crate::error::CacheError;
 use crate::format::extent::Annex;
 use crate::format::units::CHUNK_BYTES;
 use crate::meta::Version;
 use crate::read::Object;
 use crate::state::claim::Claim;
-use crate::write::pack::queue::Content;
 use crate::write::parts::PartWriter;
+use crate::write::queue::Content;
 use crate::write::tail::Tail;
 
 impl RawDiskCache {
@@ -33,19 +34,19 @@ impl RawDiskCache {
         attributes: Bytes,
         ttl: Option<Duration>,
     ) -> Result<Version, CacheError> {
-        let (engine, description) = (object.engine(), object.description());
+        let (engine, description) = (self.engine(), object.description());
         crate::write::object::check_attributes(&attributes)?;
-        let upload = engine.rules.begin(description.hash);
+        let upload = engine.catalog.rules.begin(description.hash);
         let (body, claim) = match description.annex.divided {
             Some(_) => (Bytes::new(), None),
             None if object.len() < CHUNK_BYTES as u64 => {
                 (object.read(0..object.len(), Reason::Relocate).await?, None)
             }
-            None => (Bytes::new(), Some(divide(object).await?)),
+            None => (Bytes::new(), Some(divide(engine, object).await?)),
         };
         let divided = claim.as_ref().map(|claim| claim.divided).or(description.annex.divided);
         let mut meta = description.meta.clone();
-        meta.expires_ms = engine.expires_ms(engine.clock.now_ms(), ttl);
+        meta.expires_ms = engine.writes.expires_ms(engine.catalog.clock.now_ms(), ttl);
         let content = Content {
             meta,
             annex: Annex { attributes, divided, ..description.annex.clone() },
@@ -58,7 +59,7 @@ impl RawDiskCache {
         };
         let current = Current::Is(Some(object.location()));
         let (committed, version) =
-            engine.packer.store(content, current, upload, claim, true).await?;
+            engine.writes.packer.store(content, current, upload, claim, true).await?;
         if committed.applied {
             Ok(version)
         } else {
@@ -69,15 +70,15 @@ impl RawDiskCache {
     /// As [`Self::open`], but also finds an object whose lifetime has ended, if its writer
     /// [keeps it](crate::ObjectWriter::keep_when_expired).
     pub async fn open_expired(&self, key: &str) -> Result<Option<Object>, CacheError> {
-        self.engine().open_expired(key).await
+        self.engine().reads.open_expired(key).await
     }
 }
 
 /// Copies a large body that lies in one extent into parts.
-async fn divide(object: &Object) -> Result<Claim, CacheError> {
-    let (engine, description) = (object.engine(), object.description());
+async fn divide(engine: &Engine, object: &Object) -> Result<Claim, CacheError> {
+    let description = object.description();
     let mut parts =
-        PartWriter::new(engine, description.hash, description.generation, Arc::default())?;
+        PartWriter::new(&engine.writes, description.hash, description.generation, Arc::default())?;
     let mut at = 0;
     loop {
         let end = object.len().min(at + CHUNK_BYTES as u64);
@@ -85,7 +86,7 @@ async fn divide(object: &Object) -> Result<Claim, CacheError> {
         if bytes.is_empty() {
             return parts.finish(Tail::default()).await;
         }
-        let mut chunk = engine.buffers.acquire(CHUNK_BYTES)?;
+        let mut chunk = engine.disk.buffers.acquire(CHUNK_BYTES)?;
         chunk.fill_from(&bytes, Reason::Relocate);
         if bytes.len() < CHUNK_BYTES {
             return parts.finish(Tail::Own(chunk)).await;

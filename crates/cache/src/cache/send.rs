@@ -5,10 +5,10 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use rustix::net::{SendAncillaryBuffer, SendFlags};
 
 use crate::cache::RawDiskCache;
-use crate::engine::Engine;
 use crate::error::CacheError;
 use crate::io::stall;
 use crate::read::Object;
+use crate::read::ReadSide;
 use crate::zero_copy::{FileRange, ReadPath, ZeroCopyManager};
 
 /// Limit on the bytes of the file that one call sends. Callers check before each call that they are in memory.
@@ -41,7 +41,7 @@ impl RawDiskCache {
             return send_slices(socket, slices, false);
         };
         let by_reference = way == ReadPath::Sendfile && self.info().sendfile;
-        let send = || send_part(self.engine(), socket, slices, (index, part), by_reference);
+        let send = || send_part(&self.engine().reads, socket, slices, (index, part), by_reference);
         let (sent, blocked) = stall::watched(send);
         if blocked {
             ZeroCopyManager::count_blocked_send();
@@ -70,7 +70,7 @@ impl RawDiskCache {
             socket: socket.try_clone_to_owned().ok(),
             by_reference: way == ReadPath::Sendfile && self.info().sendfile,
         };
-        let job = self.engine().blocking.run(move || transfer.run());
+        let job = self.engine().disk.blocking.run(move || transfer.run());
         async move { job.await.ok_or_else(|| io::Error::other(CacheError::Closed))? }
     }
 
@@ -80,7 +80,7 @@ impl RawDiskCache {
     /// [`io::ErrorKind::WouldBlock`] when the socket is full, [`io::ErrorKind::UnexpectedEof`] when the file ends before
     /// the range does, [`io::ErrorKind::Unsupported`] where there is no `sendfile`.
     pub fn try_sendfile(&self, socket: BorrowedFd<'_>, range: FileRange) -> io::Result<usize> {
-        sendfile(self.engine(), socket, range)
+        sendfile(&self.engine().reads, socket, range)
     }
 
     /// The first slice that lies in the mapping, and its part that is sent next.
@@ -93,7 +93,7 @@ impl RawDiskCache {
 
 /// Sends the slices before the one at `index`, and of that one as much as `part` says.
 pub(crate) fn send_part(
-    engine: &Engine,
+    reads: &ReadSide,
     socket: BorrowedFd<'_>,
     slices: &[IoSlice<'_>],
     (index, part): (usize, FileRange),
@@ -106,7 +106,7 @@ pub(crate) fn send_part(
         if sent < wanted {
             return Ok(sent);
         }
-        return match sendfile(engine, socket, part) {
+        return match sendfile(reads, socket, part) {
             Ok(more) => Ok(sent + more),
             // Report the bytes that were sent; the next call meets the same error.
             Err(_) if sent > 0 => Ok(sent),
@@ -124,9 +124,9 @@ pub(crate) fn send_part(
 }
 
 /// Sends part of the file by reference.
-fn sendfile(engine: &Engine, socket: BorrowedFd<'_>, part: FileRange) -> io::Result<usize> {
-    let file = engine.device.file().ok_or(io::ErrorKind::Unsupported)?;
-    let part = engine.joined.resolve(part).ok_or(io::ErrorKind::InvalidInput)?;
+fn sendfile(reads: &ReadSide, socket: BorrowedFd<'_>, part: FileRange) -> io::Result<usize> {
+    let file = reads.disk.device.file().ok_or(io::ErrorKind::Unsupported)?;
+    let part = reads.joined.resolve(part).ok_or(io::ErrorKind::InvalidInput)?;
     file.sendfile(socket, part)
 }
 
@@ -145,14 +145,14 @@ impl FromDisk {
     fn run(self) -> io::Result<usize> {
         let Some(part) = self.part else { return Ok(0) };
         self.object.page_in_blocking(part).map_err(io::Error::other)?;
-        let engine = self.object.engine();
+        let reads = self.object.reads();
         // A body in parts may go on elsewhere in the file.
-        let place = engine.joined.resolve(part).ok_or(io::ErrorKind::InvalidInput)?;
+        let place = reads.joined.resolve(part).ok_or(io::ErrorKind::InvalidInput)?;
         let len = usize::try_from(place.len).map_err(io::Error::other)?;
-        let mapped = engine.mapped_file().and_then(|file| file.slice(place.offset, len));
+        let mapped = reads.disk.mapped_file().and_then(|file| file.slice(place.offset, len));
         let (Some(mapped), Some(socket)) = (mapped, self.socket) else { return Ok(0) };
         let slices = [IoSlice::new(&self.before), IoSlice::new(mapped.as_ref())];
-        match send_part(engine, socket.as_fd(), &slices, (1, place), self.by_reference) {
+        match send_part(reads, socket.as_fd(), &slices, (1, place), self.by_reference) {
             Err(error) if is_passing(&error) => Ok(0),
             sent => sent,
         }

@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
-use crate::engine::Engine;
 use crate::list::iter::ObjectIter;
+use crate::read::ReadSide;
 
 /// Stops the scrubber's thread.
 #[derive(Debug, Default)]
@@ -34,12 +34,12 @@ impl Scrub {
 }
 
 /// The scrubber's thread. Returns after [`Scrub::stop`], or at once if the rate is zero.
-pub(crate) fn run(engine: &Arc<Engine>, scrub: &Scrub) {
-    if engine.scrub_rate == 0 {
+pub(crate) fn run(reads: &Arc<ReadSide>, scrub: &Scrub, rate: u64) {
+    if rate == 0 {
         return;
     }
     while scrub.pause(REST) {
-        let mut walk = ObjectIter::new(engine.clone(), 0);
+        let mut walk = ObjectIter::new(reads.clone(), 0);
         let (started, mut done) = (Instant::now(), 0u64);
         while let Some(object) = walk.next_pinned_blocking() {
             let Ok(object) = object else { continue };
@@ -48,11 +48,11 @@ pub(crate) fn run(engine: &Arc<Engine>, scrub: &Scrub) {
             let mut keep_on = true;
             let mut watched = |bytes: u64| {
                 done += bytes;
-                engine.counters.scrubbed_bytes.add(bytes);
-                let due = Duration::from_secs_f64(done as f64 / engine.scrub_rate as f64);
+                reads.catalog.counters.scrubbed_bytes.add(bytes);
+                let due = Duration::from_secs_f64(done as f64 / rate as f64);
                 keep_on = scrub.pause(due.saturating_sub(started.elapsed()));
                 // Stops if a writer waits for the object's space.
-                keep_on && !object.is_revoked() && !engine.segments.demand.is_pressed()
+                keep_on && !object.is_revoked() && !reads.catalog.segments.demand.is_pressed()
             };
             drop(object.verify_blocking(&mut watched));
             if !keep_on {

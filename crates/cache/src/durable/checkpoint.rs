@@ -6,7 +6,7 @@
 use std::io;
 use std::time::Duration;
 
-use crate::engine::Engine;
+use crate::durable::state::DurableState;
 use crate::format::checkpoint::{
     Head, SegmentEntry, encode_entries, encode_rules, encode_segments, rule_runs,
 };
@@ -22,45 +22,46 @@ const INTERVAL: Duration = Duration::from_mins(1);
 const AGAIN: Duration = Duration::from_secs(5);
 
 /// The checkpoint thread: returns once the journal is stopped.
-pub(crate) fn run(engine: &Engine) {
+pub(crate) fn run(durable: &DurableState) {
     let mut pause = INTERVAL;
-    while engine.committer.journal.wait_until_wanted(pause) {
+    while durable.committer.journal.wait_until_wanted(pause) {
         pause = INTERVAL;
         // A checkpoint also drops the rules of purges whose sweep has ended, so it may be needed without any new
         // change.
-        let wanted = engine.committer.journal.is_behind() || !engine.rules.swept().is_empty();
-        if wanted && let Err(error) = write(engine) {
+        let wanted =
+            durable.committer.journal.is_behind() || !durable.catalog.rules.swept().is_empty();
+        if wanted && let Err(error) = write(durable) {
             pause = AGAIN;
-            engine.counters.io_errors.add(1);
+            durable.catalog.counters.io_errors.add(1);
             tracing::error!(%error, "a checkpoint could not be written; the journal keeps all changes until another attempt succeeds");
         }
     }
 }
 
 /// Writes one checkpoint into the slot of the older one, while the cache is in use.
-pub(crate) fn write(engine: &Engine) -> io::Result<()> {
+pub(crate) fn write(durable: &DurableState) -> io::Result<()> {
     // The index may have parts whose record is not committed yet. If the process is killed, the next start searches for
     // them.
-    write_with(engine, true)
+    write_with(durable, true)
 }
 
 /// Writes the checkpoint of a cache whose other threads have stopped.
-pub(crate) fn write_last(engine: &Engine) -> io::Result<()> {
-    write_with(engine, engine.orphans.may_be_left())
+pub(crate) fn write_last(durable: &DurableState) -> io::Result<()> {
+    write_with(durable, durable.catalog.orphans.may_be_left())
 }
 
-fn write_with(engine: &Engine, searching: bool) -> io::Result<()> {
-    let _alone = engine.checkpointing.lock();
-    let journal = &engine.committer.journal;
+fn write_with(durable: &DurableState, searching: bool) -> io::Result<()> {
+    let _alone = durable.checkpointing.lock();
+    let journal = &durable.committer.journal;
     let number = journal.next_checkpoint();
     let start = journal.head();
     // Read before the index is copied: the journal has the names of later objects.
-    let stored = engine.keys.stored();
-    let swept = engine.rules.swept();
-    let (generation, rules) = engine.rules.snapshot();
-    let base = engine.layout.checkpoint[usize::from(!number.is_multiple_of(2))];
-    let mut dump = Dump { engine, base, page: 0, number };
-    let (segments, next_seq) = segments(&engine.segments);
+    let stored = durable.keys.stored();
+    let swept = durable.catalog.rules.swept();
+    let (generation, rules) = durable.catalog.rules.snapshot();
+    let base = durable.disk.layout.checkpoint[usize::from(!number.is_multiple_of(2))];
+    let mut dump = Dump { durable, base, page: 0, number };
+    let (segments, next_seq) = segments(&durable.catalog.segments);
     let count = u32::try_from(segments.len()).unwrap_or(u32::MAX);
     for page in segments.chunks(usize_of(SEGMENTS_PER_PAGE)) {
         dump.put(|number, page_no| encode_segments(number, page_no, page))?;
@@ -70,7 +71,7 @@ fn write_with(engine: &Engine, searching: bool) -> io::Result<()> {
         dump.put(|number, page_no| encode_rules(number, page_no, run))?;
     }
     let entries = dump.put_index()?;
-    engine.device.sync()?;
+    durable.disk.device.sync()?;
     let head = Head {
         epoch: journal.epoch,
         number,
@@ -83,12 +84,12 @@ fn write_with(engine: &Engine, searching: bool) -> io::Result<()> {
         stored,
         searching,
     };
-    write_block(engine, &head.encode(), base)?;
-    engine.device.sync()?;
+    write_block(durable, &head.encode(), base)?;
+    durable.disk.device.sync()?;
     journal.checkpointed(number, start);
-    engine.keys.write_soon();
-    engine.rules.forget(&swept);
-    engine.counters.checkpoints.add(1);
+    durable.keys.write_soon();
+    durable.catalog.rules.forget(&swept);
+    durable.catalog.counters.checkpoints.add(1);
     Ok(())
 }
 
@@ -113,7 +114,7 @@ fn segments(segments: &Segments) -> (Vec<SegmentEntry>, u64) {
 const FULL: usize = ENTRIES_PER_PAGE as usize;
 
 struct Dump<'a> {
-    engine: &'a Engine,
+    durable: &'a DurableState,
     base: u64,
     page: u64,
     number: u64,
@@ -126,21 +127,21 @@ impl Dump<'_> {
     ) -> io::Result<()> {
         let block = encode(self.number, self.page);
         self.page += 1;
-        if self.page >= u64::from(self.engine.layout.checkpoint_blocks) {
+        if self.page >= u64::from(self.durable.disk.layout.checkpoint_blocks) {
             return Err(io::Error::other("the checkpoint area is too small for the index"));
         }
-        write_block(self.engine, &block, self.base + self.page * BLOCK_BYTES)
+        write_block(self.durable, &block, self.base + self.page * BLOCK_BYTES)
     }
 
     fn put_index(&mut self) -> io::Result<u64> {
-        let engine = self.engine;
+        let durable = self.durable;
         let mut entries: Vec<(u64, Location)> = Vec::new();
         let mut total = 0;
-        for shard in 0..engine.index.shards() {
-            engine.index.copy_shard(shard, &mut entries);
-            entries.retain(|(_, location)| !engine.is_stale(*location));
+        for shard in 0..durable.catalog.index.shards() {
+            durable.catalog.index.copy_shard(shard, &mut entries);
+            entries.retain(|(_, location)| !durable.catalog.is_stale(*location));
             // All pages but the last one must be full, because recovery relies on that.
-            let last = shard + 1 == engine.index.shards();
+            let last = shard + 1 == durable.catalog.index.shards();
             let whole = if last { entries.len() } else { entries.len() / FULL * FULL };
             for page in entries[..whole].chunks(FULL) {
                 self.put(|number, page_no| encode_entries(number, page_no, page))?;
@@ -153,14 +154,14 @@ impl Dump<'_> {
 }
 
 fn write_block(
-    engine: &Engine,
+    durable: &DurableState,
     block: &[u8; crate::format::BLOCK_BYTES],
     offset: u64,
 ) -> io::Result<()> {
-    let mut buffer = engine.journal_block()?;
+    let mut buffer = durable.disk.journal_block()?;
     buffer.set_len(block.len()).map_err(io::Error::other)?;
     buffer.copy_from_slice(block);
-    engine.device.write_at(&buffer, offset)
+    durable.disk.device.write_at(&buffer, offset)
 }
 
 fn usize_of(count: u64) -> usize {

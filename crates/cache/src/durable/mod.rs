@@ -1,5 +1,10 @@
 //! The order of changes, and how it survives a crash.
+pub(crate) mod change;
 pub(crate) mod checkpoint;
 pub(crate) mod commit;
 pub(crate) mod journal;
+pub(crate) mod queue;
 pub(crate) mod recover;
+mod state;
+
+pub(crate) use state::DurableState;

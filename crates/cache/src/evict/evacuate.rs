@@ -2,8 +2,8 @@
 use std::io;
 use std::sync::Arc;
 
-use crate::durable::commit::change::{Answer, Change};
-use crate::engine::Engine;
+use crate::durable::change::{Answer, Change};
+use crate::evict::Eviction;
 use crate::format::extent;
 use crate::format::location::{Location, Role};
 use crate::format::units::{BLOCK, BLOCK_BYTES, UNIT_BYTES};
@@ -16,7 +16,7 @@ use crate::write::pack::Pack;
 
 /// Copies objects for the reclaimer.
 pub(crate) struct Evacuation<'a> {
-    engine: &'a Arc<Engine>,
+    eviction: &'a Arc<Eviction>,
     /// Small objects on their way to another segment.
     pack: Pack,
 }
@@ -34,14 +34,14 @@ struct Copied {
 }
 
 impl<'a> Evacuation<'a> {
-    pub(crate) fn new(engine: &'a Arc<Engine>) -> io::Result<Self> {
-        Ok(Self { engine, pack: Pack::new(engine)? })
+    pub(crate) fn new(eviction: &'a Arc<Eviction>) -> io::Result<Self> {
+        Ok(Self { eviction, pack: Pack::new(&eviction.disk)? })
     }
 
     /// Copies the objects that were read since they were written to a main segment, or `all` objects to a segment of
     /// the same kind. Objects that do not fit stay.
     pub(crate) fn run(&mut self, segment: &Segment, extents: &[(u64, Location)], all: bool) {
-        let capacity = u64::from(segment.regions) * self.engine.layout.region_size;
+        let capacity = u64::from(segment.regions) * self.eviction.disk.layout.region_size;
         // Copying may cost at most half a segment, or reclaiming would gain too little.
         let mut budget = if all { capacity } else { capacity / 2 };
         // Small objects share blocks, and only one thread may write these. The packer writes those of new objects, so
@@ -64,7 +64,7 @@ impl<'a> Evacuation<'a> {
                 Err(error) => tracing::debug!(%error, "an object was not copied forward"),
             }
         }
-        if let Err(error) = self.pack.flush(&*self.engine.device) {
+        if let Err(error) = self.pack.flush(&*self.eviction.disk.device) {
             return tracing::warn!(%error, "live objects could not be copied forward; they are evicted");
         }
         let mut copied = copied.into_iter().peekable();
@@ -82,7 +82,7 @@ impl<'a> Evacuation<'a> {
         let Copied { hash, from, to, held } = one;
         let change = Change::Move { hash, from, to, units: to.size_units() };
         let (reply, answer) = tokio::sync::oneshot::channel();
-        self.engine.committer.hand_in(change, Some(held), reply).ok().map(|()| answer)
+        self.eviction.committer.hand_in(change, Some(held), reply).ok().map(|()| answer)
     }
 
     fn copy(
@@ -92,41 +92,44 @@ impl<'a> Evacuation<'a> {
         hash: u64,
         from: Location,
     ) -> io::Result<Option<Copied>> {
-        let engine = self.engine;
+        let eviction = self.eviction;
         let offset = from.unit() * UNIT_BYTES;
-        let head = engine.read_header(offset)?;
+        let head = eviction.disk.read_header(offset)?;
         let version = Version { unit: from.unit(), seq: segment.seq };
         let internal = from.role() == Role::Internal;
-        let Some(description) = engine.parse_header(&head, version) else {
+        let Some(description) = eviction.reads.parse_header(&head, version) else {
             // The owner of an internal extent notices that it is missing, and writes it again.
-            engine.forget_unreadable(hash, from);
+            eviction.catalog.forget_unreadable(hash, from);
             return Ok(None);
         };
         if self.has_expired(&description, from) {
-            engine.drop_found(&description, from, Removal::Expired);
+            eviction.catalog.drop_found(&description, from, Removal::Expired);
             return Ok(None);
         }
-        if !internal && engine.rules.is_purged(&description) {
+        if !internal && eviction.catalog.rules.is_purged(&description) {
             return Ok(None);
         }
         let small = kind.is_small();
         let (len, align) = if small {
             (description.extent_len, UNIT_BYTES)
         } else {
-            (description.extent_len.next_multiple_of(BLOCK_BYTES), engine.align)
+            (description.extent_len.next_multiple_of(BLOCK_BYTES), eviction.disk.align)
         };
         // Uses only free space. To wait for more would be a deadlock, because this thread is the reclaimer.
-        let Some(held) = engine.segments.try_reserve_but(0, kind, len, align) else {
+        let Some(held) = eviction.catalog.segments.try_reserve_but(0, kind, len, align) else {
             return Ok(None);
         };
         let reservation = held.reservation;
         if small {
-            let room =
-                self.pack.room(&*engine.device, reservation.offset, description.extent_len)?;
-            engine.device.read_at(room, offset)?;
+            let room = self.pack.room(
+                &*eviction.disk.device,
+                reservation.offset,
+                description.extent_len,
+            )?;
+            eviction.disk.device.read_at(room, offset)?;
             extent::rewrite_seq(room, reservation.seq).map_err(io::Error::other)?;
         } else {
-            copy_large(engine, offset, &held, description.extent_len)?;
+            copy_large(eviction, offset, &held, description.extent_len)?;
         }
         let to =
             Location::new(reservation.offset / UNIT_BYTES, reservation.seq, description.units());
@@ -137,32 +140,38 @@ impl<'a> Evacuation<'a> {
     /// Whether an object has expired. A part expires with its object, which is dropped first.
     fn has_expired(&self, description: &Description, at: Location) -> bool {
         let is_over = |description: &Description| {
-            description.meta.is_expired(self.engine.clock.now_ms()) && !description.annex.outlives
+            description.meta.is_expired(self.eviction.catalog.clock.now_ms())
+                && !description.annex.outlives
         };
         if at.role() != Role::Part {
             return is_over(description);
         }
-        let owner = self.engine.owner_of(description).filter(|owner| is_over(owner.description()));
+        let owner =
+            self.eviction.owner_of(description).filter(|owner| is_over(owner.description()));
         // An object that was renewed meanwhile stays.
         owner.is_some_and(|owner| {
-            self.engine.drop_found(owner.description(), owner.location(), Removal::Expired)
+            self.eviction.catalog.drop_found(
+                owner.description(),
+                owner.location(),
+                Removal::Expired,
+            )
         })
     }
 }
 
 /// Copies a large extent in pieces, and puts the new segment's number into its header.
-fn copy_large(engine: &Engine, from: u64, held: &Held, extent_len: u64) -> io::Result<()> {
-    let mut buffer = engine.aligned(64 * 1024)?;
+fn copy_large(eviction: &Eviction, from: u64, held: &Held, extent_len: u64) -> io::Result<()> {
+    let mut buffer = eviction.disk.aligned(64 * 1024)?;
     let mut done = 0;
     while done < extent_len {
         let step = usize::try_from(extent_len - done).unwrap_or(usize::MAX).min(buffer.capacity());
         buffer.set_len(step.next_multiple_of(BLOCK)).map_err(io::Error::other)?;
-        engine.device.read_at(&mut buffer[..step], from + done)?;
+        eviction.disk.device.read_at(&mut buffer[..step], from + done)?;
         buffer[step..].fill(0);
         if done == 0 {
             extent::rewrite_seq(&mut buffer, held.reservation.seq).map_err(io::Error::other)?;
         }
-        engine.device.write_at(&buffer, held.reservation.offset + done)?;
+        eviction.disk.device.write_at(&buffer, held.reservation.offset + done)?;
         done += step as u64;
     }
     Ok(())
@@ -185,19 +194,30 @@ mod tests {
         cache.store_with("k", vec![1; 300_000].into(), options).await.expect("stored");
         let engine = cache.engine();
         let mut entries = Vec::new();
-        for shard in 0..engine.index.shards() {
-            engine.index.copy_shard(shard, &mut entries);
+        for shard in 0..engine.catalog.index.shards() {
+            engine.catalog.index.copy_shard(shard, &mut entries);
         }
         entries.retain(|(_, location)| location.role() == Role::Part);
         let (hash, part) = entries[0];
-        let segment =
-            engine.segments.space.lock().map.segment_of_mut(part).expect("its segment").clone();
-        let mut evacuation = Evacuation::new(engine).expect("a buffer");
+        let segment = engine
+            .catalog
+            .segments
+            .space
+            .lock()
+            .map
+            .segment_of_mut(part)
+            .expect("its segment")
+            .clone();
+        let mut evacuation = Evacuation::new(&engine.eviction).expect("a buffer");
         let mut copy = || evacuation.copy(&segment, segment.kind, hash, part).expect("read");
         assert!(copy().is_some(), "in time");
         clock.advance(1001);
         assert!(copy().is_none(), "expired");
-        assert_eq!(engine.index.find(engine.hash("k")), None, "the object goes before its parts");
-        assert_eq!(engine.index.find(hash), None);
+        assert_eq!(
+            engine.catalog.index.find(engine.catalog.hash("k")),
+            None,
+            "the object goes before its parts"
+        );
+        assert_eq!(engine.catalog.index.find(hash), None);
     }
 }

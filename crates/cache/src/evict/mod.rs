@@ -3,3 +3,19 @@ mod evacuate;
 pub(crate) mod orphans;
 pub mod policy;
 pub(crate) mod reclaim;
+
+use std::sync::Arc;
+
+use crate::durable::queue::Committer;
+use crate::read::ReadSide;
+use crate::state::catalog::Catalog;
+use crate::state::disk::Disk;
+
+/// What the threads that make space may touch. They store no object, so they never wait for space themselves.
+#[derive(Debug)]
+pub(crate) struct Eviction {
+    pub(crate) disk: Arc<Disk>,
+    pub(crate) catalog: Arc<Catalog>,
+    pub(crate) reads: Arc<ReadSide>,
+    pub(crate) committer: Arc<Committer>,
+}

@@ -1,8 +1,8 @@
 //! Removes parts whose object is gone.
 use std::sync::Arc;
 
-use crate::durable::commit::change::{Change, Current, Why};
-use crate::engine::Engine;
+use crate::durable::change::{Change, Current, Why};
+use crate::evict::Eviction;
 use crate::format::location::{Location, Role};
 use crate::format::part::body_of;
 use crate::meta::Version;
@@ -14,27 +14,27 @@ use crate::state::orphans::{Orphan, Search};
 const TOGETHER: usize = 128;
 
 /// The thread that removes them: returns after [`Orphans::stop`](crate::state::orphans::Orphans::stop).
-pub(crate) fn run(engine: &Arc<Engine>) {
-    while let Some(orphan) = engine.orphans.next() {
+pub(crate) fn run(eviction: &Arc<Eviction>) {
+    while let Some(orphan) = eviction.catalog.orphans.next() {
         match orphan {
             Orphan::Search(search) => {
                 // Queued behind other orphans, because the search may take long.
                 search
-                    .go_on(engine)
+                    .go_on(eviction)
                     .into_iter()
-                    .for_each(|rest| engine.orphans.push(Orphan::Search(rest)));
+                    .for_each(|rest| eviction.catalog.orphans.push(Orphan::Search(rest)));
             }
             other => {
-                let Some((body, parts)) = engine.body_of(&other) else { continue };
+                let Some((body, parts)) = eviction.body_of(&other) else { continue };
                 let removed = (0..parts).step_by(TOGETHER).all(|from| {
                     let hashes = (from..parts.min(from + TOGETHER as u64))
-                        .map(|part| engine.part_hash(body, part))
+                        .map(|part| eviction.catalog.part_hash(body, part))
                         .collect();
-                    engine.committer.commit_blocking(Change::DropParts(hashes), None).is_ok()
+                    eviction.committer.commit_blocking(Change::DropParts(hashes), None).is_ok()
                 });
                 if !removed {
                     // The journal could not be written. The parts stay claimed, so the next start searches for them.
-                    engine.orphans.claimed(true);
+                    eviction.catalog.orphans.claimed(true);
                 }
             }
         }
@@ -42,11 +42,13 @@ pub(crate) fn run(engine: &Arc<Engine>) {
 }
 
 /// Removes the remaining orphans when the cache is closed. This needs no journal, because the last checkpoint follows.
-pub(crate) fn settle(engine: &Engine) {
-    let waiting = engine.orphans.take_all();
-    for (body, parts) in waiting.into_iter().filter_map(|orphan| engine.body_of(&orphan)) {
+pub(crate) fn settle(eviction: &Eviction) {
+    let waiting = eviction.catalog.orphans.take_all();
+    for (body, parts) in waiting.into_iter().filter_map(|orphan| eviction.body_of(&orphan)) {
         for part in 0..parts {
-            engine.gone(engine.index.remove(engine.part_hash(body, part)));
+            eviction
+                .catalog
+                .gone(eviction.catalog.index.remove(eviction.catalog.part_hash(body, part)));
         }
     }
 }
@@ -54,12 +56,14 @@ pub(crate) fn settle(engine: &Engine) {
 impl Search {
     /// Reads some more records. After the last one, removes the parts that no record names. Bodies written since the
     /// start are not affected. `Some`: there are more records.
-    fn go_on(mut self, engine: &Arc<Engine>) -> Option<Self> {
+    fn go_on(mut self, eviction: &Arc<Eviction>) -> Option<Self> {
         let some = self.records.len().saturating_sub(TOGETHER);
         for (hash, location) in self.records.drain(some..) {
-            let Some(record) = Object::pin_latest(engine, hash, location) else { continue };
+            let Some(record) = Object::pin_latest(&eviction.reads, hash, location) else {
+                continue;
+            };
             if let Some((body, parts)) = parts_of(record.description()) {
-                self.claimed.extend((0..parts).map(|part| engine.part_hash(body, part)));
+                self.claimed.extend((0..parts).map(|part| eviction.catalog.part_hash(body, part)));
             }
         }
         if !self.records.is_empty() {
@@ -75,9 +79,9 @@ impl Search {
             );
         }
         let removed = unclaimed.chunks(TOGETHER).all(|some| {
-            engine.committer.commit_blocking(Change::DropParts(some.to_vec()), None).is_ok()
+            eviction.committer.commit_blocking(Change::DropParts(some.to_vec()), None).is_ok()
         });
-        engine.orphans.end_search(removed);
+        eviction.catalog.orphans.end_search(removed);
         None
     }
 }
@@ -87,14 +91,17 @@ fn parts_of(description: &Description) -> Option<(u64, u64)> {
     Some((divided.body, divided.parts(description.meta.len)))
 }
 
-impl Engine {
+impl Eviction {
     fn body_of(&self, orphan: &Orphan) -> Option<(u64, u64)> {
         match *orphan {
             Orphan::Body { body, parts } => Some((body, parts)),
             Orphan::Record { leader, version } => {
-                let description =
-                    self.descriptions.find(version).or_else(|| self.load_blocking(version).ok());
-                self.segments.pins.unpin(leader);
+                let description = self
+                    .catalog
+                    .descriptions
+                    .find(version)
+                    .or_else(|| self.reads.load_blocking(version).ok());
+                self.catalog.segments.pins.unpin(leader);
                 description.as_deref().and_then(parts_of)
             }
             Orphan::Search(_) => None,
@@ -104,8 +111,8 @@ impl Engine {
     /// The record of a part's object, if the object still has this part.
     pub(crate) fn owner_of(self: &Arc<Self>, part: &Description) -> Option<Object> {
         let hash = u64::from_le_bytes(part.annex.attributes[..].try_into().ok()?);
-        let now = self.index.find(hash).filter(|now| now.role() == Role::Divided)?;
-        let record = Object::pin_latest(self, hash, now)?;
+        let now = self.catalog.index.find(hash).filter(|now| now.role() == Role::Divided)?;
+        let record = Object::pin_latest(&self.reads, hash, now)?;
         // If the key was stored again since, it has another body.
         let body = record.description().annex.divided.map(|divided| divided.body);
         (body == body_of(&part.meta.key)).then_some(record)
@@ -119,7 +126,7 @@ impl Engine {
         location: Location,
     ) -> Option<(u64, Change)> {
         let version = Version { unit: location.unit(), seq };
-        let part = self.load_blocking(version).ok()?;
+        let part = self.reads.load_blocking(version).ok()?;
         let record = self.owner_of(&part)?;
         let hash = record.description().hash;
         let current = Current::Is(Some(record.location()));
@@ -136,6 +143,7 @@ mod tests {
 
     use super::*;
     use crate::RawDiskCache;
+    use crate::engine::Engine;
     use crate::format::units::CHUNK_BYTES;
     use crate::write::parts::PartWriter;
     use crate::write::tail::Tail;
@@ -160,9 +168,9 @@ mod tests {
         let cache = open("before").await;
         cache.store("whole", vec![3; 1 << 20].into()).await.expect("stored");
         let engine = cache.engine();
-        let mut writer = PartWriter::new(engine, 1, 0, Arc::default()).expect("a writer");
+        let mut writer = PartWriter::new(&engine.writes, 1, 0, Arc::default()).expect("a writer");
         for _ in 0..40 {
-            let mut chunk = engine.buffers.acquire(CHUNK_BYTES).expect("a buffer");
+            let mut chunk = engine.disk.buffers.acquire(CHUNK_BYTES).expect("a buffer");
             chunk.set_len(CHUNK_BYTES).expect("fits");
             writer.put(chunk.freeze()).await.expect("written");
         }
@@ -171,12 +179,12 @@ mod tests {
         engine.committer.commit(journaled, None).await.expect("committed");
         let with_parts = parts(engine);
         if after_checkpoint {
-            crate::durable::checkpoint::write(engine).expect("written");
+            crate::durable::checkpoint::write(&engine.durable).expect("written");
         }
         std::fs::copy(dir.path().join("before"), dir.path().join("after")).expect("copied");
         drop(claim);
         let cache = open("after").await;
-        let description = cache.engine().peek("whole").await.expect("read").expect("stored");
+        let description = cache.engine().reads.peek("whole").await.expect("read").expect("stored");
         let (_, whole) = parts_of(&description).expect("in parts");
         assert!(whole < with_parts, "{whole} of {with_parts}");
         wait_until("removed parts", || parts(cache.engine()) == whole);
@@ -190,20 +198,24 @@ mod tests {
         cache.store("first", vec![1; 1 << 20].into()).await.expect("stored");
         cache.store("second", vec![2; 1 << 20].into()).await.expect("stored");
         let engine = cache.engine();
-        let description = engine.peek("first").await.expect("read").expect("stored");
+        let description = engine.reads.peek("first").await.expect("read").expect("stored");
         let (body, of_first) = parts_of(&description).expect("in parts");
-        device.refuse(engine.layout.journal[0]..engine.layout.checkpoint[0]);
-        engine.orphans.push(Orphan::Body { body, parts: of_first });
+        device.refuse(engine.disk.layout.journal[0]..engine.disk.layout.checkpoint[0]);
+        engine.catalog.orphans.push(Orphan::Body { body, parts: of_first });
         wait_until("a refused removal", || cache.stats().io_errors > 0);
         device.refuse(0..0);
         cache.remove("second").await.expect("removed");
         wait_until("removed parts", || parts(engine) == of_first);
-        assert!(engine.orphans.may_be_left(), "the next start has to search for the others");
+        assert!(
+            engine.catalog.orphans.may_be_left(),
+            "the next start has to search for the others"
+        );
     }
 
     fn parts(engine: &Engine) -> u64 {
         let mut entries = Vec::new();
-        (0..engine.index.shards()).for_each(|shard| engine.index.copy_shard(shard, &mut entries));
+        (0..engine.catalog.index.shards())
+            .for_each(|shard| engine.catalog.index.copy_shard(shard, &mut entries));
         entries.iter().filter(|(_, location)| location.role() == Role::Part).count() as u64
     }
 }

@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
-use crate::durable::commit::change::Change;
-use crate::engine::Engine;
+use crate::durable::change::Change;
+use crate::evict::Eviction;
 use crate::evict::evacuate::{Evacuation, MAX_CHANGES};
 use crate::evict::policy::{self, Reason, SegmentView};
 use crate::format::location::{Location, Role};
@@ -30,21 +30,21 @@ const MOST_AT_ONCE: u32 = 8;
 const SPARE_SHARE: (u64, u64) = (1, 2);
 
 /// The reclaimer's thread: returns after [`Demand::stop`](crate::segment::reserve::Demand::stop).
-pub(crate) fn run(engine: &Arc<Engine>) {
-    let evacuation = match Evacuation::new(engine) {
+pub(crate) fn run(eviction: &Arc<Eviction>) {
+    let evacuation = match Evacuation::new(eviction) {
         Ok(evacuation) => evacuation,
         Err(error) => {
             return tracing::error!(%error, "the reclaimer could not allocate its copy buffer and has stopped, so no space will be freed; restart with more memory");
         }
     };
     let mut reclaimer = Reclaimer {
-        engine,
+        eviction,
         draining: Vec::new(),
         evacuation,
         crowded: false,
         stuck: HashMap::new(),
     };
-    while let Some(work) = engine.segments.demand.wait(!reclaimer.draining.is_empty()) {
+    while let Some(work) = eviction.catalog.segments.demand.wait(!reclaimer.draining.is_empty()) {
         reclaimer.free_drained();
         match work {
             Work::Reserve(len) => reclaimer.serve(len),
@@ -54,7 +54,7 @@ pub(crate) fn run(engine: &Arc<Engine>) {
 }
 
 struct Reclaimer<'a> {
-    engine: &'a Arc<Engine>,
+    eviction: &'a Arc<Eviction>,
     /// Emptied segments that readers still hold.
     draining: Vec<u32>,
     evacuation: Evacuation<'a>,
@@ -73,25 +73,25 @@ struct Emptied {
 impl Reclaimer<'_> {
     /// Reserves space for the writer that has waited longest. Frees segments first if there is none.
     fn serve(&mut self, len: u64) {
-        if self.engine.segments.hand_over() {
+        if self.eviction.catalog.segments.hand_over() {
             return;
         }
-        let regions = self.engine.segments.space.lock().map.regions_for(len);
+        let regions = self.eviction.catalog.segments.space.lock().map.regions_for(len);
         let made = if regions == 1 { self.free_some(1) } else { self.free_run(regions) };
         if made {
             self.free_drained();
-            self.engine.segments.hand_over();
+            self.eviction.catalog.segments.hand_over();
         } else {
-            self.engine.segments.demand.set_pressed(true);
+            self.eviction.catalog.segments.demand.set_pressed(true);
         }
     }
 
     /// Frees segments ahead of need, and while the index is too full.
     fn fill_up(&mut self) {
-        let target = low_water(self.engine.layout.regions);
+        let target = low_water(self.eviction.disk.layout.regions);
         for _ in 0..target {
             let missing = target.saturating_sub(self.free_or_emptied());
-            let crowded = self.engine.index_is_crowded();
+            let crowded = self.eviction.catalog.index_is_crowded();
             self.note_crowded(crowded);
             if missing == 0 && !crowded {
                 return;
@@ -100,16 +100,16 @@ impl Reclaimer<'_> {
                 return;
             }
             self.free_drained();
-            if self.engine.segments.demand.is_urgent() {
+            if self.eviction.catalog.segments.demand.is_urgent() {
                 return;
             }
         }
         // Serve waiting writers before freeing the rest.
-        self.engine.segments.demand.go_on_if(self.engine.index_is_crowded());
+        self.eviction.catalog.segments.demand.go_on_if(self.eviction.catalog.index_is_crowded());
     }
 
     fn free_or_emptied(&self) -> u32 {
-        let map = &self.engine.segments.space.lock().map;
+        let map = &self.eviction.catalog.segments.space.lock().map;
         let emptied = self.draining.iter().filter_map(|leader| map.segment(*leader));
         map.free_regions() + emptied.map(|segment| segment.regions).sum::<u32>()
     }
@@ -117,7 +117,7 @@ impl Reclaimer<'_> {
     fn note_crowded(&mut self, crowded: bool) {
         if crowded && !self.crowded {
             tracing::warn!(
-                entries = self.engine.index.len(),
+                entries = self.eviction.catalog.index.len(),
                 "the index is full: the oldest objects are evicted although there is space; raise --index-memory, or make a new cache file if an earlier version made this one"
             );
         }
@@ -126,10 +126,12 @@ impl Reclaimer<'_> {
 
     /// Empties about `count` segments. `false`: no segment could be emptied.
     fn free_some(&mut self, count: u32) -> bool {
-        let (total, region) = (self.engine.layout.regions, self.engine.layout.region_size);
+        let (total, region) =
+            (self.eviction.disk.layout.regions, self.eviction.disk.layout.region_size);
         // Copying objects frees no entry of the index.
-        let crowded = self.engine.index_is_crowded();
-        let free = || u64::from(self.engine.segments.space.lock().map.free_regions()) * region;
+        let crowded = self.eviction.catalog.index_is_crowded();
+        let free =
+            || u64::from(self.eviction.catalog.segments.space.lock().map.free_regions()) * region;
         let mut room = if crowded { 0 } else { free() };
         let mut failures = 0;
         // In each round, at least one segment stays and becomes the youngest.
@@ -160,7 +162,9 @@ impl Reclaimer<'_> {
     /// Empties the run of adjacent regions whose loss costs least.
     fn free_run(&mut self, regions: u32) -> bool {
         let run = self.choose(|views| {
-            policy::pick_run(views, self.engine.layout.regions, regions).into_iter().collect()
+            policy::pick_run(views, self.eviction.disk.layout.regions, regions)
+                .into_iter()
+                .collect()
         });
         let Some(run) = run.into_iter().next() else { return false };
         let emptied = self.drain(&self.leaders_in(run));
@@ -168,13 +172,13 @@ impl Reclaimer<'_> {
     }
 
     fn leaders_in(&self, run: Range<u32>) -> Vec<u32> {
-        self.engine.segments.space.lock().map.leaders_in(run)
+        self.eviction.catalog.segments.space.lock().map.leaders_in(run)
     }
 
     /// Lets the policy choose segments. If it finds none, open segments without a writer are closed and it chooses
     /// again.
     fn choose<T>(&self, policy: impl Fn(&[SegmentView]) -> Vec<T>) -> Vec<T> {
-        let mut space = self.engine.segments.space.lock();
+        let mut space = self.eviction.catalog.segments.space.lock();
         let views = self.views(&space.map);
         let chosen = policy(&views);
         if !chosen.is_empty() {
@@ -183,7 +187,7 @@ impl Reclaimer<'_> {
         let idle = views.iter().filter(|view| view.open && !view.pinned);
         for leader in idle.map(|view| view.first_region) {
             space.map.close(leader);
-            self.engine.segments.pins.seal(leader);
+            self.eviction.catalog.segments.pins.seal(leader);
         }
         policy(&self.views(&space.map))
     }
@@ -196,7 +200,7 @@ impl Reclaimer<'_> {
                 age: segment.age,
                 main: segment.kind.is_main(),
                 live_bytes: self.live_bytes(map, segment),
-                pinned: self.engine.segments.pins.is_pinned(segment.first),
+                pinned: self.eviction.catalog.segments.pins.is_pinned(segment.first),
                 open: segment.open,
                 draining: segment.draining,
             })
@@ -210,14 +214,14 @@ impl Reclaimer<'_> {
         if segment.live_bytes == 0 {
             return 0;
         }
-        let all = u64::from(segment.regions) * self.engine.layout.region_size;
+        let all = u64::from(segment.regions) * self.eviction.disk.layout.region_size;
         match self.stuck.get(&segment.first) {
             Some((seq, bytes)) if *seq == segment.seq && *bytes <= segment.live_bytes => all,
             // The copies leave the end of their segment unused too, unless this one was closed early.
             _ => {
                 let end = map.region_offset(segment.first) + all;
                 let unused = end.saturating_sub(segment.cursor);
-                segment.live_bytes + unused.min(self.engine.layout.region_size / 2)
+                segment.live_bytes + unused.min(self.eviction.disk.layout.region_size / 2)
             }
         }
     }
@@ -225,9 +229,9 @@ impl Reclaimer<'_> {
     /// Marks segments as draining, and finds their live extents by one walk over the index.
     fn drain(&self, leaders: &[u32]) -> Vec<Emptied> {
         let mut emptied = Vec::with_capacity(leaders.len());
-        let mut of_region = vec![None; self.engine.layout.regions as usize];
+        let mut of_region = vec![None; self.eviction.disk.layout.regions as usize];
         for leader in leaders {
-            let mut space = self.engine.segments.space.lock();
+            let mut space = self.eviction.catalog.segments.space.lock();
             match space.map.segment_mut(*leader) {
                 // A segment that was opened since it was chosen is in use, and the next choice will skip it.
                 Some(segment) if !segment.draining && !segment.open => {
@@ -241,10 +245,10 @@ impl Reclaimer<'_> {
         }
         let live = emptied.iter().any(|one| one.segment.live_bytes > 0);
         let mut entries = Vec::new();
-        for shard in (0..self.engine.index.shards()).take_while(|_| live) {
-            self.engine.index.copy_shard(shard, &mut entries);
+        for shard in (0..self.eviction.catalog.index.shards()).take_while(|_| live) {
+            self.eviction.catalog.index.copy_shard(shard, &mut entries);
             for (hash, location) in entries.drain(..) {
-                let region = self.engine.region_of(location);
+                let region = self.eviction.catalog.region_of(location);
                 let Some(at) = region.and_then(|region| of_region[region as usize]) else {
                     continue;
                 };
@@ -265,14 +269,14 @@ impl Reclaimer<'_> {
     fn empty(&mut self, emptied: Vec<Emptied>, all: bool) -> bool {
         let mut freed = Vec::with_capacity(emptied.len());
         for one in emptied {
-            self.engine.segments.pins.drain(one.segment.first);
-            self.engine.segments.space.lock().map.copy_live(all);
+            self.eviction.catalog.segments.pins.drain(one.segment.first);
+            self.eviction.catalog.segments.space.lock().map.copy_live(all);
             self.evacuation.run(&one.segment, &one.extents, all);
-            self.engine.segments.space.lock().map.copy_live(false);
+            self.eviction.catalog.segments.space.lock().map.copy_live(false);
             let stays = |location: &Location| all || location.role() == Role::Internal;
             if one.extents.iter().any(|(hash, at)| stays(at) && self.is_left(*hash, *at)) {
                 self.keep(&one.segment);
-                let mut space = self.engine.segments.space.lock();
+                let mut space = self.eviction.catalog.segments.space.lock();
                 space.map.renew(one.segment.first);
                 if let Some(Segment { first, seq, live_bytes, .. }) =
                     space.map.segment(one.segment.first)
@@ -283,13 +287,13 @@ impl Reclaimer<'_> {
             }
             self.evict_owners(&one);
             if let Some(segment) =
-                self.engine.segments.space.lock().map.segment_mut(one.segment.first)
+                self.eviction.catalog.segments.space.lock().map.segment_mut(one.segment.first)
             {
                 segment.freeing = true;
             }
             let free = Change::Free { seq: one.segment.seq, first: one.segment.first };
             let (reply, answer) = oneshot::channel();
-            match self.engine.committer.hand_in(free, None, reply) {
+            match self.eviction.committer.hand_in(free, None, reply) {
                 Ok(()) => freed.push((one, answer)),
                 Err(_) => self.keep(&one.segment),
             }
@@ -304,9 +308,10 @@ impl Reclaimer<'_> {
                 continue;
             }
             for (hash, location) in one.extents {
-                if self.engine.index.remove_if(hash, location) && !location.is_internal() {
+                if self.eviction.catalog.index.remove_if(hash, location) && !location.is_internal()
+                {
                     self.evicted(location, one.segment.seq);
-                    self.engine.orphan(location);
+                    self.eviction.catalog.orphan(location);
                 }
             }
             self.draining.push(one.segment.first);
@@ -320,7 +325,7 @@ impl Reclaimer<'_> {
         let mut owners = HashMap::new();
         for (hash, at) in &one.extents {
             if at.role() == Role::Part && self.is_left(*hash, *at) {
-                owners.extend(self.engine.removal_of_owner(one.segment.seq, *at));
+                owners.extend(self.eviction.removal_of_owner(one.segment.seq, *at));
             }
         }
         let mut removals = owners.into_values().peekable();
@@ -328,7 +333,7 @@ impl Reclaimer<'_> {
             // Queued together, so that they share journal blocks.
             let some = removals.by_ref().take(MAX_CHANGES).filter_map(|removal| {
                 let (reply, answer) = oneshot::channel();
-                self.engine.committer.hand_in(removal, None, reply).ok().map(|()| answer)
+                self.eviction.committer.hand_in(removal, None, reply).ok().map(|()| answer)
             });
             for answer in some.collect::<Vec<_>>() {
                 drop(answer.blocking_recv());
@@ -337,38 +342,42 @@ impl Reclaimer<'_> {
     }
 
     fn is_left(&self, hash: u64, at: Location) -> bool {
-        self.engine.index.find(hash).is_some_and(|now| now.same_place(at))
+        self.eviction.catalog.index.find(hash).is_some_and(|now| now.same_place(at))
     }
 
     fn keep(&self, segment: &Segment) {
-        let mut space = self.engine.segments.space.lock();
+        let mut space = self.eviction.catalog.segments.space.lock();
         if let Some(segment) = space.map.segment_mut(segment.first) {
             (segment.draining, segment.freeing) = (false, false);
         }
-        self.engine.segments.pins.seal(segment.first);
+        self.eviction.catalog.segments.pins.seal(segment.first);
     }
 
     fn evicted(&self, location: Location, seq: u64) {
-        self.engine.counters.evictions.add(1);
+        self.eviction.catalog.counters.evictions.add(1);
         if self.crowded {
-            self.engine.counters.index_evictions.add(u64::from(self.engine.index_is_crowded()));
+            self.eviction
+                .catalog
+                .counters
+                .index_evictions
+                .add(u64::from(self.eviction.catalog.index_is_crowded()));
         }
         let version = Version { unit: location.unit(), seq };
-        if let Some(description) = self.engine.descriptions.find(version) {
-            self.engine.descriptions.remove(version);
-            self.engine.observer.removed(&description.meta.key, Removal::Evicted);
+        if let Some(description) = self.eviction.catalog.descriptions.find(version) {
+            self.eviction.catalog.descriptions.remove(version);
+            self.eviction.catalog.observer.removed(&description.meta.key, Removal::Evicted);
         }
     }
 
     /// Frees the emptied segments that have no readers any more.
     fn free_drained(&mut self) {
-        let engine = self.engine;
+        let eviction = self.eviction;
         self.draining.retain(|leader| {
             // The pin word first. Once it is free, no reader can pin the segment, and no writer can use it until the
             // map says that it is free.
-            let freed = engine.segments.pins.try_free(*leader);
+            let freed = eviction.catalog.segments.pins.try_free(*leader);
             if freed {
-                engine.segments.space.lock().map.free(*leader);
+                eviction.catalog.segments.space.lock().map.free(*leader);
             }
             !freed
         });
@@ -381,14 +390,14 @@ impl Reclaimer<'_> {
         let is_used = |at: &Location| at.freq() > 0 || at.role() == Role::Divided;
         let used = one.extents.iter().filter(|(_, location)| is_used(location));
         let used: u64 = used.map(|(_, location)| location.size_units() * UNIT_BYTES).sum();
-        let capacity = u64::from(one.segment.regions) * self.engine.layout.region_size;
+        let capacity = u64::from(one.segment.regions) * self.eviction.disk.layout.region_size;
         if used * SPARE_SHARE.1 < capacity * SPARE_SHARE.0 {
             return false;
         }
         for (hash, location) in &one.extents {
-            self.engine.index.cool(*hash, *location);
+            self.eviction.catalog.index.cool(*hash, *location);
         }
-        self.engine.segments.space.lock().map.renew(one.segment.first);
+        self.eviction.catalog.segments.space.lock().map.renew(one.segment.first);
         self.keep(&one.segment);
         true
     }

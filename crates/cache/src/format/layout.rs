@@ -7,7 +7,7 @@ use crate::format::location::MAX_FILE_BYTES;
 use crate::format::{BLOCK_BYTES, FormatError};
 
 /// Offsets and sizes, all in bytes unless they say otherwise; every offset is a multiple of 4096.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Layout {
     pub(crate) size: u64,
     pub(crate) block_size: u32,
@@ -131,7 +131,7 @@ impl Layout {
             return refuse("must be a multiple of the block size");
         }
         let regions = size.saturating_sub(self.data_offset) / self.region_size;
-        let grown = Self { size, regions: narrow(regions), ..self.clone() };
+        let grown = Self { size, regions: narrow(regions), ..*self };
         if regions.div_ceil(SEGMENTS_PER_PAGE) > u64::from(self.checkpoint_blocks) / 4 {
             return refuse(
                 "is too far above the size that the file was made with: make a new one of that size",

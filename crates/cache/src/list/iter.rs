@@ -1,14 +1,14 @@
 //! Walking over the stored objects.
 use std::sync::Arc;
 
-use crate::engine::Engine;
 use crate::error::CacheError;
 use crate::format::location::Location;
 use crate::format::rule::RuleScope;
 use crate::format::units::{BLOCK_BYTES, UNIT_BYTES};
-use crate::list::names;
+use crate::list::{Listing, names};
 use crate::meta::{ObjectMeta, Version};
 use crate::read::Object;
+use crate::read::ReadSide;
 use crate::read::pin::Unpin;
 
 /// Walks over the objects in an order of their own; objects stored or removed meanwhile may or may not be seen.
@@ -16,7 +16,7 @@ use crate::read::pin::Unpin;
 /// The order is that of the keys' hashes, so a walk continues after changes to the index and after a restart.
 #[derive(Debug)]
 pub struct ObjectIter {
-    engine: Arc<Engine>,
+    reads: Arc<ReadSide>,
     /// The first hash that was not visited yet. `None`: the end was reached.
     from: Option<u64>,
     /// The entries of a shard from there on, the next one last.
@@ -38,23 +38,23 @@ const READ_AHEAD: usize = 128;
 const END: u64 = 1 << (64 - CURSOR_SHIFT);
 
 impl ObjectIter {
-    pub(crate) fn new(engine: Arc<Engine>, cursor: u64) -> Self {
+    pub(crate) fn new(reads: Arc<ReadSide>, cursor: u64) -> Self {
         let from = (cursor < END).then_some(cursor << CURSOR_SHIFT);
-        Self { engine, from, entries: Vec::new(), listed: false, read_to: None }
+        Self { reads, from, entries: Vec::new(), listed: false, read_to: None }
     }
 
     /// A walk over the objects whose keys begin with `prefix`, and perhaps others. Blocks.
-    pub(crate) fn with_prefix(engine: Arc<Engine>, prefix: &str, cursor: u64) -> Self {
-        let mut walk = Self::new(engine, cursor);
+    pub(crate) fn with_prefix(listing: &Arc<Listing>, prefix: &str, cursor: u64) -> Self {
+        let mut walk = Self::new(listing.reads.clone(), cursor);
         // If many objects match, a walk over all objects finds them soon enough.
-        let many = (walk.engine.index.client_objects() / 8).clamp(1000, MOST_LISTED);
+        let many = (walk.reads.catalog.index.client_objects() / 8).clamp(1000, MOST_LISTED);
         let scope = RuleScope::Prefix(prefix.into());
         if let Some(from) = walk.from
-            && let Some(mut hashes) = names::covered(&walk.engine, &scope, many)
+            && let Some(mut hashes) = names::covered(listing, &scope, many)
         {
             hashes.retain(|hash| *hash >= from);
             hashes.sort_unstable_by(|a, b| b.cmp(a));
-            let find = |hash| Some((hash, walk.engine.index.find(hash)?));
+            let find = |hash| Some((hash, walk.reads.catalog.index.find(hash)?));
             walk.entries = hashes.into_iter().filter_map(find).collect();
             walk.listed = true;
         }
@@ -66,17 +66,17 @@ impl ObjectIter {
     /// # Cancel safety
     /// Dropping the future loses nothing: the same object is returned by the next call.
     pub async fn next(&mut self) -> Option<Result<ObjectMeta, CacheError>> {
-        let now_ms = self.engine.clock.now_ms();
+        let now_ms = self.reads.catalog.clock.now_ms();
         while let Some((hash, location)) = self.peek() {
-            if self.read_to < Some(hash) && unknown(&self.engine, location).is_some() {
+            if self.read_to < Some(hash) && unknown(&self.reads, location).is_some() {
                 self.read_ahead().await;
                 // The object may have been moved meanwhile.
                 continue;
             }
-            let found = match pin(&self.engine, location) {
-                Some((version, _guard)) => match self.engine.descriptions.peek(version) {
+            let found = match pin(&self.reads, location) {
+                Some((version, _guard)) => match self.reads.catalog.descriptions.peek(version) {
                     Some(description) => Ok(Some(description)),
-                    None => self.engine.load(version).await,
+                    None => self.reads.load(version).await,
                 },
                 None => Ok(None),
             };
@@ -84,7 +84,7 @@ impl ObjectIter {
             match found {
                 Ok(Some(description))
                     if description.is_listed(now_ms)
-                        && !self.engine.rules.is_purged(&description) =>
+                        && !self.reads.catalog.rules.is_purged(&description) =>
                 {
                     return Some(Ok(description.meta.clone()));
                 }
@@ -108,12 +108,12 @@ impl ObjectIter {
     pub(crate) fn next_pinned_blocking(&mut self) -> Option<Result<Object, CacheError>> {
         let (hash, location) = self.peek()?;
         self.pass(hash);
-        Some(Object::pin_blocking(&self.engine, hash, location).map(Object::holding))
+        Some(Object::pin_blocking(&self.reads, hash, location).map(Object::holding))
     }
 
     /// The next entry. Only [`Self::pass`] moves on.
     fn peek(&mut self) -> Option<(u64, Location)> {
-        let index = &self.engine.index;
+        let index = &self.reads.catalog.index;
         if self.listed {
             return self.peek_listed();
         }
@@ -136,7 +136,7 @@ impl ObjectIter {
     fn peek_listed(&mut self) -> Option<(u64, Location)> {
         while let Some((hash, _)) = self.entries.last() {
             // It may have been moved since it was listed.
-            if let Some(now) = self.engine.index.find(*hash) {
+            if let Some(now) = self.reads.catalog.index.find(*hash) {
                 return Some((*hash, now));
             }
             self.entries.pop();
@@ -154,31 +154,31 @@ impl ObjectIter {
     async fn read_ahead(&mut self) {
         let next = self.entries[self.entries.len().saturating_sub(READ_AHEAD)..].to_vec();
         self.read_to = next.first().map(|(hash, _)| *hash);
-        let engine = self.engine.clone();
+        let reads = self.reads.clone();
         let job = move || {
-            if let Some(file) = engine.device.file() {
-                for (version, _pin) in next.iter().filter_map(|(_, at)| unknown(&engine, *at)) {
+            if let Some(file) = reads.disk.device.file() {
+                for (version, _pin) in next.iter().filter_map(|(_, at)| unknown(&reads, *at)) {
                     file.will_need(version.unit * UNIT_BYTES, BLOCK_BYTES);
                 }
             }
-            for (version, _pin) in next.iter().filter_map(|(_, at)| unknown(&engine, *at)) {
-                if let Ok(description) = engine.load_blocking(version) {
-                    engine.descriptions.insert(description);
+            for (version, _pin) in next.iter().filter_map(|(_, at)| unknown(&reads, *at)) {
+                if let Ok(description) = reads.load_blocking(version) {
+                    reads.catalog.descriptions.insert(description);
                 }
             }
         };
-        self.engine.blocking.run(job).await;
+        self.reads.disk.blocking.run(job).await;
     }
 }
 
-fn pin(engine: &Arc<Engine>, location: Location) -> Option<(Version, Unpin<'_>)> {
-    let (leader, seq) = engine.try_pin(location)?;
-    Some((Version { unit: location.unit(), seq }, Unpin::new(engine, leader)))
+fn pin(reads: &Arc<ReadSide>, location: Location) -> Option<(Version, Unpin<'_>)> {
+    let (leader, seq) = reads.catalog.try_pin(location)?;
+    Some((Version { unit: location.unit(), seq }, Unpin::new(reads, leader)))
 }
 
 /// Pins an extent if its description is not in memory.
-fn unknown(engine: &Arc<Engine>, location: Location) -> Option<(Version, Unpin<'_>)> {
-    pin(engine, location).filter(|(version, _)| engine.descriptions.peek(*version).is_none())
+fn unknown(reads: &Arc<ReadSide>, location: Location) -> Option<(Version, Unpin<'_>)> {
+    pin(reads, location).filter(|(version, _)| reads.catalog.descriptions.peek(*version).is_none())
 }
 
 #[cfg(test)]
@@ -195,14 +195,14 @@ mod tests {
             cache.store(&format!("a/{number}"), "body".into()).await.expect("stored");
         }
         let engine = cache.engine();
-        let list = || ObjectIter::with_prefix(engine.clone(), "a/", 0);
+        let list = || ObjectIter::with_prefix(&engine.listing, "a/", 0);
         straightway_testing::wait_until("the sorted keys", || list().listed);
         let mut walk = list();
         for (_, location) in &walk.entries {
-            engine.descriptions.remove(pin(engine, *location).expect("pinned").0);
+            engine.catalog.descriptions.remove(pin(&engine.reads, *location).expect("pinned").0);
         }
         walk.next().await.expect("an object").expect("read");
-        let left = walk.entries.iter().filter(|(_, at)| unknown(engine, *at).is_some());
+        let left = walk.entries.iter().filter(|(_, at)| unknown(&engine.reads, *at).is_some());
         assert_eq!(left.count(), 20);
         let mut count = 1;
         while let Some(meta) = walk.next().await {

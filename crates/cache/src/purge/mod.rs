@@ -14,13 +14,26 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::durable::commit::change::{Change, Current, Why};
-use crate::engine::Engine;
+use crate::durable::change::{Change, Current, Why};
+use crate::durable::queue::Committer;
+use crate::list::Listing;
+use crate::read::ReadSide;
+use crate::state::catalog::Catalog;
+
 use crate::error::CacheError;
 use crate::format::rule::{Rule, RuleScope};
 use crate::meta::check_key;
 use crate::scope::Purge;
 use crate::state::rules::{MAX_RULES, Tally};
+
+/// What purges and their sweep may touch.
+#[derive(Debug)]
+pub(crate) struct Purging {
+    pub(crate) catalog: Arc<Catalog>,
+    pub(crate) reads: Arc<ReadSide>,
+    pub(crate) listing: Arc<Listing>,
+    pub(crate) committer: Arc<Committer>,
+}
 
 /// The result of a purge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,24 +50,24 @@ const COUNT_WAIT: Duration = Duration::from_secs(5);
 const ROOM_WAIT: Duration = Duration::from_secs(10);
 
 /// As [`crate::RawDiskCache::purge`].
-pub(crate) async fn purge(engine: &Arc<Engine>, what: Purge) -> Result<Purged, CacheError> {
+pub(crate) async fn purge(purging: &Arc<Purging>, what: Purge) -> Result<Purged, CacheError> {
     let scope = match what {
-        Purge::Key(key) => return purge_key(engine, key).await,
+        Purge::Key(key) => return purge_key(purging, key).await,
         what => scope_of(what)?,
     };
     let tally = Arc::new(Tally::default());
     let mut counted = tally.counted.subscribe();
-    commit(engine, scope, &tally).await?;
+    commit(purging, scope, &tally).await?;
     let complete = tokio::time::timeout(COUNT_WAIT, counted.wait_for(|done| *done)).await;
     let complete = complete.is_ok_and(|outcome| outcome.is_ok());
     Ok(Purged { objects: tally.objects.load(Ordering::Acquire), complete })
 }
 
 /// As [`purge`], without waiting for the number of objects.
-pub(crate) async fn start(engine: &Arc<Engine>, what: Purge) -> Result<(), CacheError> {
+pub(crate) async fn start(purging: &Arc<Purging>, what: Purge) -> Result<(), CacheError> {
     match what {
-        Purge::Key(key) => purge_key(engine, key).await.map(drop),
-        what => commit(engine, scope_of(what)?, &Arc::default()).await,
+        Purge::Key(key) => purge_key(purging, key).await.map(drop),
+        what => commit(purging, scope_of(what)?, &Arc::default()).await,
     }
 }
 
@@ -72,30 +85,30 @@ fn checked(text: &str) -> Result<Box<str>, CacheError> {
     Ok(text.into())
 }
 
-async fn purge_key(engine: &Arc<Engine>, key: String) -> Result<Purged, CacheError> {
+async fn purge_key(purging: &Arc<Purging>, key: String) -> Result<Purged, CacheError> {
     check_key(&key)?;
-    let live = engine.is_listed(&key).await?;
-    let (hash, why) = (engine.hash(&key), Why::Purged { key, live });
+    let live = purging.reads.is_listed(&key).await?;
+    let (hash, why) = (purging.catalog.hash(&key), Why::Purged { key, live });
     let change = Change::Remove { hash, current: Current::Any, why };
-    let committed = engine.committer.commit(change, None).await?;
+    let committed = purging.committer.commit(change, None).await?;
     Ok(Purged { objects: u64::from(live && committed.previous.is_some()), complete: true })
 }
 
 /// Makes a rule durable and applies it. Waits while there are too many rules.
 async fn commit(
-    engine: &Arc<Engine>,
+    purging: &Arc<Purging>,
     scope: RuleScope,
     tally: &Arc<Tally>,
 ) -> Result<(), CacheError> {
     let deadline = tokio::time::Instant::now() + ROOM_WAIT;
     loop {
-        let room = engine.rules.room();
+        let room = purging.catalog.rules.room();
         let rule = Rule { generation: 0, scope: scope.clone() };
         let change = Change::Purge { rule, tally: tally.clone() };
-        if engine.committer.commit(change, None).await?.applied {
+        if purging.committer.commit(change, None).await?.applied {
             return Ok(());
         }
-        engine.committer.journal.want_checkpoint();
+        purging.committer.journal.want_checkpoint();
         if tokio::time::timeout_at(deadline, room).await.is_err() {
             return Err(CacheError::TooManyPurges { limit: MAX_RULES });
         }

@@ -28,7 +28,7 @@ impl Object {
             }
             return self.slice(0..self.len());
         }
-        let file = self.0.engine.mapped_file()?;
+        let file = self.0.reads.disk.mapped_file()?;
         let len = usize::try_from(self.len()).ok()?;
         if len == 0 {
             return Some(Bytes::new());
@@ -58,7 +58,7 @@ impl Object {
     /// The body in the mapping, for callers that need several slices: only this call allocates. `None`: there is no
     /// mapping.
     pub fn slices(&self) -> Option<Slices> {
-        let file = self.0.engine.mapped_file()?.whole()?;
+        let file = self.0.reads.disk.mapped_file()?.whole()?;
         Some(Slices { object: self.clone(), file: self.pinning(file) })
     }
 
@@ -96,7 +96,7 @@ impl Object {
         part: FileRange,
     ) -> impl Future<Output = Result<(), CacheError>> + Send + use<> {
         let object = self.clone();
-        let job = self.0.engine.blocking.run(move || object.page_in_blocking(part));
+        let job = self.0.reads.disk.blocking.run(move || object.page_in_blocking(part));
         async move { job.await.ok_or(CacheError::Closed)? }
     }
 
@@ -157,7 +157,7 @@ impl Object {
             return;
         }
         let object = self.clone();
-        self.0.engine.blocking.try_run(move || drop(object.prepare_blocking(&range)));
+        self.0.reads.disk.blocking.try_run(move || drop(object.prepare_blocking(&range)));
     }
 
     /// As [`Self::prepare`], for threads that may block.
@@ -170,7 +170,7 @@ impl Object {
 
     /// As [`Self::page_in`], for threads that may block.
     pub(crate) fn page_in_blocking(&self, part: FileRange) -> Result<(), CacheError> {
-        let part = self.0.engine.joined.resolve(part).ok_or(CacheError::Closed)?;
+        let part = self.0.reads.joined.resolve(part).ok_or(CacheError::Closed)?;
         let of_part = self.part_with(part);
         let pinned = of_part.as_ref().map_or(&self.0, |part| &part.0);
         let read = match pinned.range_at(part) {
@@ -186,7 +186,7 @@ impl Object {
         read?;
         // A read returns once its own bytes are there. The system may still be reading the rest of the same folio, and
         // an access to the mapping waits for all of it.
-        if let Some(file) = self.0.engine.mapped_file() {
+        if let Some(file) = self.0.reads.disk.mapped_file() {
             file.populate(part);
         }
         Ok(())

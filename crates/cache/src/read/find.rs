@@ -7,14 +7,14 @@ use std::sync::Arc;
 
 use super::object::Object;
 use super::pin::Unpin;
-use crate::engine::Engine;
 use crate::error::CacheError;
 use crate::format::location::Location;
 use crate::meta::{Version, check_key};
 use crate::observe::Removal;
+use crate::read::side::ReadSide;
 use crate::state::description::Description;
 
-impl Engine {
+impl ReadSide {
     /// Finds and pins the live object of a key, or with `expired` also an expired one that its writer keeps. Does not
     /// count, verify or mark the object as used.
     async fn find(
@@ -23,29 +23,29 @@ impl Engine {
         expired: bool,
     ) -> Result<Option<Object>, CacheError> {
         check_key(key)?;
-        let hash = self.hash(key);
+        let hash = self.catalog.hash(key);
         let (object, location) = loop {
-            let Some(location) = self.index.find(hash) else { return Ok(None) };
+            let Some(location) = self.catalog.index.find(hash) else { return Ok(None) };
             let Some(object) = self.find_at(key, hash, location).await? else { return Ok(None) };
             if object.hold().is_some() || object.divided().is_none() {
                 break (object, location);
             }
             // If the object was replaced while its description was read, its parts are gone and the new object has
             // others. Try again.
-            if self.index.find(hash).is_none_or(|now| now.same_place(location)) {
+            if self.catalog.index.find(hash).is_none_or(|now| now.same_place(location)) {
                 // A part is missing because of a crash, or an eviction that is under way.
                 object.give_up(Removal::Evicted);
                 return Ok(None);
             }
         };
-        if self.rules.is_purged(object.description()) {
+        if self.catalog.rules.is_purged(object.description()) {
             return Ok(None);
         }
-        if object.meta().is_expired(self.clock.now_ms()) {
+        if object.meta().is_expired(self.catalog.clock.now_ms()) {
             if object.description().annex.outlives {
                 return Ok(Some(object).filter(|_| expired));
             }
-            self.drop_found(object.description(), location, Removal::Expired);
+            self.catalog.drop_found(object.description(), location, Removal::Expired);
             return Ok(None);
         }
         Ok(Some(object))
@@ -59,7 +59,7 @@ impl Engine {
     /// Whether lists show an object with this key.
     pub(crate) async fn is_listed(self: &Arc<Self>, key: &str) -> Result<bool, CacheError> {
         let found = self.find(key, true).await?;
-        Ok(found.is_some_and(|object| object.description().is_listed(self.clock.now_ms())))
+        Ok(found.is_some_and(|object| object.description().is_listed(self.catalog.clock.now_ms())))
     }
 
     /// The object of a key at a location, with its parts pinned unless some are missing.
@@ -69,13 +69,13 @@ impl Engine {
         hash: u64,
         location: Location,
     ) -> Result<Option<Object>, CacheError> {
-        let Some((leader, seq)) = self.try_pin(location) else { return Ok(None) };
+        let Some((leader, seq)) = self.catalog.try_pin(location) else { return Ok(None) };
         let version = Version { unit: location.unit(), seq };
         let guard = Unpin::new(self, leader);
-        let known = self.descriptions.find(version);
+        let known = self.catalog.descriptions.find(version);
         let description = if known.is_some() { known } else { self.load(version).await? };
         let Some(description) = description else {
-            self.forget_unreadable(hash, location);
+            self.catalog.forget_unreadable(hash, location);
             return Ok(None);
         };
         if description.meta.key != key {
@@ -96,7 +96,7 @@ impl Engine {
     /// Whether a key has a live object, which then counts as used.
     pub(crate) async fn touch(self: &Arc<Self>, key: &str) -> Result<bool, CacheError> {
         let Some(object) = self.find(key, false).await? else { return Ok(false) };
-        self.index.touch(object.0.description.hash, object.0.location);
+        self.catalog.index.touch(object.0.description.hash, object.0.location);
         Ok(true)
     }
 
@@ -118,7 +118,7 @@ impl Engine {
 
     async fn serve(self: &Arc<Self>, found: Option<Object>) -> Result<Option<Object>, CacheError> {
         let Some(object) = found else {
-            self.counters.misses.add(1);
+            self.catalog.counters.misses.add(1);
             return Ok(None);
         };
         if object.len() <= self.verify_ahead {
@@ -126,14 +126,14 @@ impl Engine {
                 Ok(()) => {}
                 // The damage was counted and logged where it was found. For the reader it is a miss.
                 Err(CacheError::Corrupt { .. } | CacheError::Io { .. }) => {
-                    self.counters.misses.add(1);
+                    self.catalog.counters.misses.add(1);
                     return Ok(None);
                 }
                 Err(error) => return Err(error),
             }
         }
-        self.index.touch(object.0.description.hash, object.0.location);
-        self.counters.hits.add(1);
+        self.catalog.index.touch(object.0.description.hash, object.0.location);
+        self.catalog.counters.hits.add(1);
         Ok(Some(object))
     }
 }

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use straightway_buffer::Reason;
 
-use crate::engine::Engine;
 use crate::error::CacheError;
 use crate::format::location::Location;
 use crate::format::units::{BLOCK_BYTES, UNIT_BYTES};
 use crate::read::pin::Unpin;
+use crate::read::side::ReadSide;
 use crate::state::progress::{Progress, Written};
 
 /// A large body that is still being written. Readers get the bytes that are on the device, whether the object is ever
@@ -19,13 +19,13 @@ use crate::state::progress::{Progress, Written};
 /// [`CacheError::Closed`] when the writer is done.
 #[derive(Debug, Clone)]
 pub struct Following {
-    engine: Arc<Engine>,
+    reads: Arc<ReadSide>,
     progress: Arc<Progress>,
 }
 
 impl Following {
-    pub(crate) fn new(engine: Arc<Engine>, progress: Arc<Progress>) -> Self {
-        Self { engine, progress }
+    pub(crate) fn new(reads: Arc<ReadSide>, progress: Arc<Progress>) -> Self {
+        Self { reads, progress }
     }
 
     /// The bytes from `at` on, up to the end of their part; waits for them. `None`: the body ends there. They are a slice of
@@ -61,7 +61,8 @@ impl Following {
         let (location, pin) = self.pin(part).ok_or(CacheError::Closed)?;
         let len = usize::try_from(to - from).map_err(|_| CacheError::Closed)?;
         let offset = offset_of(location, from);
-        if let Some(slice) = self.engine.mapped_file().and_then(|file| file.slice(offset, len)) {
+        if let Some(slice) = self.reads.disk.mapped_file().and_then(|file| file.slice(offset, len))
+        {
             return Ok(pin.pinning(slice));
         }
         self.copy_part(location, from..to).await
@@ -70,24 +71,24 @@ impl Following {
     async fn copy_part(&self, location: Location, range: Range<u64>) -> Result<Bytes, CacheError> {
         let offset = offset_of(location, range.start);
         let len = usize::try_from(range.end - range.start).map_err(|_| CacheError::Closed)?;
-        let buffer = self.engine.buffers.acquire(len)?;
-        let read = self.engine.io.read(buffer, offset, len).await;
+        let buffer = self.reads.disk.buffers.acquire(len)?;
+        let read = self.reads.disk.io.read(buffer, offset, len).await;
         straightway_buffer::count_copied(len, Reason::SmallRead);
         read.map(straightway_buffer::PooledBuffer::freeze)
-            .map_err(|source| self.engine.io_error("reading an object", source))
+            .map_err(|source| self.reads.disk.io_error("reading an object", source))
     }
 
     /// Pins a part where it was written, or where it has been moved since.
     fn pin(&self, part: Written) -> Option<(Location, Unpin<'_>)> {
-        if let Some((leader, seq)) = self.engine.try_pin(part.location) {
-            let pin = Unpin::new(&self.engine, leader);
+        if let Some((leader, seq)) = self.reads.catalog.try_pin(part.location) {
+            let pin = Unpin::new(&self.reads, leader);
             // Another segment may have taken the place, with the same low bits in its number.
             if seq == part.seq {
                 return Some((part.location, pin));
             }
         }
-        let (location, (leader, _)) = self.engine.pin_now(part.hash)?;
-        Some((location, Unpin::new(&self.engine, leader)))
+        let (location, (leader, _)) = self.reads.catalog.pin_now(part.hash)?;
+        Some((location, Unpin::new(&self.reads, leader)))
     }
 }
 

@@ -4,10 +4,9 @@ use std::sync::atomic::AtomicBool;
 
 use parking_lot::Mutex;
 
-use crate::engine::Engine;
-use crate::format::hash::hash_bytes;
 use crate::format::location::Location;
-use crate::format::part::{self, Divided};
+use crate::format::part::Divided;
+use crate::read::side::ReadSide;
 use crate::state::description::Description;
 use crate::state::places::Places;
 
@@ -15,24 +14,19 @@ use crate::state::places::Places;
 /// or replaced meanwhile.
 #[derive(Debug)]
 pub(crate) struct Hold {
-    engine: Arc<Engine>,
+    reads: Arc<ReadSide>,
     pub(super) places: Arc<Places>,
 }
 
 impl Drop for Hold {
     fn drop(&mut self) {
         let segments = &self.places.segments;
-        self.engine.segments.pins.more_pins(-signed(segments.len()));
-        self.engine.unpin_all(segments);
+        self.reads.catalog.segments.pins.more_pins(-signed(segments.len()));
+        self.reads.unpin_all(segments);
     }
 }
 
-impl Engine {
-    /// The hash that leads to a part.
-    pub(crate) fn part_hash(&self, body: u64, part: u64) -> u64 {
-        hash_bytes(&self.secret, &part::key(body, part))
-    }
-
+impl ReadSide {
     /// Pins all parts of a divided object. `None`: a part is missing.
     pub(crate) fn hold(self: &Arc<Self>, description: &Description) -> Option<Hold> {
         let divided = description.annex.divided?;
@@ -45,18 +39,19 @@ impl Engine {
             *description.places.lock() = Some(found.clone());
             found
         };
-        self.segments.pins.more_pins(signed(places.segments.len()));
-        Some(Hold { engine: self.clone(), places })
+        self.catalog.segments.pins.more_pins(signed(places.segments.len()));
+        Some(Hold { reads: self.clone(), places })
     }
 
     /// Finds and pins the parts of a body.
     fn find_parts(&self, divided: Divided, len: u64) -> Option<Places> {
         let mut segments: Vec<(u32, u64)> = Vec::new();
         let parts = (0..divided.parts(len)).map(|part| {
-            let (location, pinned) = self.pin_now(self.part_hash(divided.body, part))?;
+            let (location, pinned) =
+                self.catalog.pin_now(self.catalog.part_hash(divided.body, part))?;
             // Neighbouring parts mostly share a segment.
             if segments.iter().rev().any(|known| *known == pinned) {
-                self.segments.pins.unpin(pinned.0);
+                self.catalog.segments.pins.unpin(pinned.0);
             } else {
                 segments.push(pinned);
             }
@@ -71,30 +66,19 @@ impl Engine {
         Some(Places { segments: segments.into(), parts, verified, joined: Mutex::default() })
     }
 
-    /// Pins the extent of a hash, even if it is moved meanwhile.
-    pub(super) fn pin_now(&self, hash: u64) -> Option<(Location, (u32, u64))> {
-        loop {
-            let location = self.index.find(hash)?;
-            if let Some(pinned) = self.try_pin(location) {
-                return Some((location, pinned));
-            }
-            self.index.find(hash).filter(|now| !now.same_place(location))?;
-        }
-    }
-
     fn unpin_all(&self, segments: &[(u32, u64)]) {
         for (leader, _) in segments {
-            self.segments.pins.unpin(*leader);
+            self.catalog.segments.pins.unpin(*leader);
         }
     }
 
     fn pin_all(&self, segments: &[(u32, u64)]) -> bool {
         for (count, (leader, seq)) in segments.iter().enumerate() {
-            let pinned = self.segments.pins.try_pin(*leader, Location::seq_low(*seq));
+            let pinned = self.catalog.segments.pins.try_pin(*leader, Location::seq_low(*seq));
             // The parts of a draining segment are being copied. The index has their new locations.
-            if pinned != Some((*leader, *seq)) || self.segments.pins.is_draining(*leader) {
+            if pinned != Some((*leader, *seq)) || self.catalog.segments.pins.is_draining(*leader) {
                 if let Some((leader, _)) = pinned {
-                    self.segments.pins.unpin(leader);
+                    self.catalog.segments.pins.unpin(leader);
                 }
                 self.unpin_all(&segments[..count]);
                 return false;

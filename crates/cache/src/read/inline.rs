@@ -16,10 +16,10 @@ impl Object {
     /// Whether to read the body by [`Self::read`] and not by [`Self::slices`]. True for small objects while memory is
     /// short, because the system then drops pages of the mapping that are in use.
     pub fn is_better_copied(&self) -> bool {
-        let (engine, len) = (&self.0.engine, self.len());
+        let (reads, len) = (&self.0.reads, self.len());
         self.is_memory_short()
             && len <= KEPT_BODY_BYTES
-            && len < engine.zero_copy.config().mmap_threshold as u64
+            && len < reads.zero_copy.config().mmap_threshold as u64
     }
 
     /// The way to send `len` bytes of the body. `local`: the peer is on this machine.
@@ -28,15 +28,15 @@ impl Object {
     /// short. The system may drop a page at any time while `writev` copies from the mapping, and the sender then waits for the disk.
     /// `sendfile` only takes references to the pages, which leaves much less time for that.
     pub fn way_to_send(&self, len: u64, local: bool) -> ReadPath {
-        let zero_copy = &self.0.engine.zero_copy;
+        let zero_copy = &self.0.reads.zero_copy;
         let mut config = zero_copy.config();
         config.adaptive &= !self.is_memory_short();
         zero_copy.choose_by(config, len, local)
     }
 
     fn is_memory_short(&self) -> bool {
-        let engine = &self.0.engine;
-        engine.pressure.is_on(|| engine.up_ms(self.0.since))
+        let reads = &self.0.reads;
+        reads.pressure.is_on(|| reads.up_ms(self.0.since))
     }
 
     pub(crate) async fn prepare_inline(&self, range: Range<u64>) -> Result<(), CacheError> {
@@ -44,7 +44,7 @@ impl Object {
             return Ok(());
         }
         let pinned = self.0.clone();
-        let job = self.0.engine.blocking.run(move || pinned.warm(&range));
+        let job = self.0.reads.disk.blocking.run(move || pinned.warm(&range));
         job.await.ok_or(CacheError::Closed)?
     }
 
@@ -54,7 +54,7 @@ impl Object {
         }
         let pinned = self.0.clone();
         let whole = 0..self.len();
-        let job = self.0.engine.blocking.run(move || pinned.warm(&whole));
+        let job = self.0.reads.disk.blocking.run(move || pinned.warm(&whole));
         job.await.ok_or(CacheError::Closed)?
     }
 
@@ -86,7 +86,7 @@ impl Object {
         };
         if had < len {
             let pinned = self.0.clone();
-            let job = self.0.engine.blocking.run(move || {
+            let job = self.0.reads.disk.blocking.run(move || {
                 pinned.read_rest(&mut buffer, had, &range)?;
                 Ok::<_, CacheError>(buffer)
             });
@@ -94,23 +94,23 @@ impl Object {
         } else {
             // Measured only here, because a wait for the disk is not a cost of copying.
             let spent = u64::try_from(started.elapsed().as_nanos()).unwrap_or(u64::MAX);
-            self.0.engine.zero_copy.observe_copy(self.len(), spent);
+            self.0.reads.zero_copy.observe_copy(self.len(), spent);
         }
         // This read may have been the first to find dropped pages.
         if whole && self.is_better_copied() {
             let mut body = vec![0; len];
             copy_counted(&mut body, &buffer, reason);
-            self.0.engine.kept.insert(self.version(), body.into());
+            self.0.reads.kept.insert(self.version(), body.into());
         }
         Ok(self.copied(buffer, reason))
     }
 
     /// A range of the copy that an earlier reader made.
     fn kept(&self, range: &Range<u64>) -> Option<Bytes> {
-        let body = self.0.engine.kept.find(self.version())?;
+        let body = self.0.reads.kept.find(self.version())?;
         let (start, end) = (usize::try_from(range.start).ok()?, usize::try_from(range.end).ok()?);
         let bytes = (start <= end && end <= body.len()).then(|| body.slice(start..end))?;
-        self.0.engine.zero_copy.record(ReadPath::Pread, bytes.len() as u64);
+        self.0.reads.zero_copy.record(ReadPath::Pread, bytes.len() as u64);
         Some(bytes)
     }
 
@@ -126,7 +126,7 @@ impl Object {
         range: &Range<u64>,
     ) -> Result<(), CacheError> {
         // Where the file is not mapped, only such a read notices missing pages and counts them.
-        let had = if self.0.engine.mapped_file().is_none() && self.0.is_verified(range) {
+        let had = if self.0.reads.disk.mapped_file().is_none() && self.0.is_verified(range) {
             self.0.read_now(buffer, range.start)?
         } else {
             0
@@ -140,7 +140,7 @@ impl Object {
         &self,
         go_on: &mut dyn FnMut(u64) -> bool,
     ) -> Result<(), CacheError> {
-        let mut buffer = self.0.engine.buffers.acquire(CHUNK_BYTES)?;
+        let mut buffer = self.0.reads.disk.buffers.acquire(CHUNK_BYTES)?;
         for window in Description::windows(&(0..self.len())) {
             let bytes = window * WINDOW_BYTES..((window + 1) * WINDOW_BYTES).min(self.len());
             let len = bytes.end - bytes.start;
@@ -176,7 +176,7 @@ mod tests {
             way
         };
         assert!((0..5000).map(send).any(|way| way == ReadPath::Mapped));
-        cache.engine().pressure.note_dropped(cache.engine().up_ms(Instant::now()));
+        cache.engine().reads.pressure.note_dropped(cache.engine().reads.up_ms(Instant::now()));
         assert!((0..5000).map(send).all(|way| way == ReadPath::Sendfile));
     }
 }

@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use super::object::Object;
 use super::pin::Unpin;
-use crate::engine::Engine;
+use crate::read::side::ReadSide;
 use crate::state::description::Description;
 
 /// An object that was open before. It holds the description of the object and no pin, so the object may be gone by now.
@@ -17,18 +17,18 @@ impl Object {
     }
 }
 
-impl Engine {
+impl ReadSide {
     /// As [`RawDiskCache::open_known`](crate::RawDiskCache::open_known).
     pub(crate) fn open_known(self: &Arc<Self>, description: &Arc<Description>) -> Option<Object> {
-        let location = self.index.find(description.hash)?;
-        let (leader, seq) = self.try_pin(location)?;
+        let location = self.catalog.index.find(description.hash)?;
+        let (leader, seq) = self.catalog.try_pin(location)?;
         let guard = Unpin::new(self, leader);
         // The index has only the low bits of the segment's number. The pin returns all of it.
         if location.unit() != description.version.unit || seq != description.version.seq {
             return None;
         }
-        let is_over = || description.meta.is_expired(self.clock.now_ms());
-        if self.rules.is_purged(description) || !description.annex.outlives && is_over() {
+        let is_over = || description.meta.is_expired(self.catalog.clock.now_ms());
+        if self.catalog.rules.is_purged(description) || !description.annex.outlives && is_over() {
             return None;
         }
         let hold = self.hold(description);
@@ -41,8 +41,8 @@ impl Engine {
         if object.len() <= self.verify_ahead && !is_verified {
             return None;
         }
-        self.index.touch(description.hash, location);
-        self.counters.hits.add(1);
+        self.catalog.index.touch(description.hash, location);
+        self.catalog.counters.hits.add(1);
         Some(object)
     }
 }

@@ -5,6 +5,7 @@
 //! body, slices     its bytes, wherever they lie
 //! parts, hold      a body in parts; each part is read like an object of its own
 //! inline, warm     a body in one extent; what is in memory, and what is verified
+//! side             what all readers share
 //! object, header   the handle, and the description behind it
 //! pin, kept        pins without an object; copies of small objects while memory is short
 //! ```
@@ -21,9 +22,11 @@ pub(crate) mod object;
 mod parts;
 pub(crate) mod pin;
 pub(crate) mod pressure;
+mod side;
 mod slices;
 mod warm;
 
 pub use known::Known;
 pub use object::Object;
+pub(crate) use side::ReadSide;
 pub use slices::Slices;

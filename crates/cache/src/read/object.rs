@@ -8,13 +8,13 @@ use bytes::Bytes;
 use straightway_buffer::{PooledBuffer, Reason};
 
 use super::pin::{MappedBody, Unpin};
-use crate::engine::Engine;
 use crate::error::CacheError;
 use crate::format::location::Location;
 use crate::format::part::Divided;
 use crate::meta::{ObjectMeta, Version};
 use crate::observe::Removal;
 use crate::read::hold::Hold;
+use crate::read::side::ReadSide;
 use crate::state::description::Description;
 use crate::zero_copy::ReadPath;
 
@@ -24,7 +24,7 @@ pub struct Object(pub(super) Arc<Pinned>);
 
 #[derive(Debug)]
 pub(super) struct Pinned {
-    pub(super) engine: Arc<Engine>,
+    pub(super) reads: Arc<ReadSide>,
     pub(super) description: Arc<Description>,
     pub(super) location: Location,
     pub(super) leader: u32,
@@ -40,7 +40,7 @@ const OVERDUE: Duration = Duration::from_secs(10);
 
 impl Drop for Pinned {
     fn drop(&mut self) {
-        self.engine.segments.unpin(self.leader);
+        self.reads.catalog.segments.unpin(self.leader);
     }
 }
 
@@ -74,13 +74,14 @@ impl Object {
     /// Whether a store needs the space and this pin is overdue, or the object is damaged. End the response then.
     pub fn is_revoked(&self) -> bool {
         self.0.damaged.load(Ordering::Relaxed)
-            || (self.0.engine.segments.demand.is_pressed() && self.0.since.elapsed() > OVERDUE)
+            || (self.0.reads.catalog.segments.demand.is_pressed()
+                && self.0.since.elapsed() > OVERDUE)
     }
 
     /// Drops the object from the cache: it cannot be served whole any more.
     pub(crate) fn give_up(&self, why: Removal) {
         self.0.damaged.store(true, Ordering::Relaxed);
-        self.0.engine.drop_found(&self.0.description, self.0.location, why);
+        self.0.reads.catalog.drop_found(&self.0.description, self.0.location, why);
     }
 
     /// Mapped bytes that pin this object.
@@ -92,8 +93,8 @@ impl Object {
         self.0.hold.as_ref()
     }
 
-    pub(crate) fn engine(&self) -> &Arc<Engine> {
-        &self.0.engine
+    pub(crate) fn reads(&self) -> &Arc<ReadSide> {
+        &self.0.reads
     }
 
     /// How the body is divided into parts. `None`: it lies in one extent.
@@ -103,18 +104,18 @@ impl Object {
 
     /// Pins the object at a location of the index, on a thread that may block.
     pub(crate) fn pin_blocking(
-        engine: &Arc<Engine>,
+        reads: &Arc<ReadSide>,
         hash: u64,
         location: Location,
     ) -> Result<Self, CacheError> {
-        let (leader, seq) = engine.try_pin(location).ok_or(CacheError::Closed)?;
-        let guard = Unpin::new(engine, leader);
+        let (leader, seq) = reads.catalog.try_pin(location).ok_or(CacheError::Closed)?;
+        let guard = Unpin::new(reads, leader);
         let version = Version { unit: location.unit(), seq };
-        let description = match engine.descriptions.find(version) {
+        let description = match reads.catalog.descriptions.find(version) {
             Some(description) => description,
-            None => engine
+            None => reads
                 .load_blocking(version)
-                .inspect_err(|_| engine.forget_unreadable(hash, location))?,
+                .inspect_err(|_| reads.catalog.forget_unreadable(hash, location))?,
         };
         Ok(guard.into_object(description, location, None))
     }
@@ -122,27 +123,27 @@ impl Object {
     /// Pins the object of a hash, at `location` or where it was moved since. `None`: there is no readable object. A
     /// damaged one is dropped from the index.
     pub(crate) fn pin_latest(
-        engine: &Arc<Engine>,
+        reads: &Arc<ReadSide>,
         hash: u64,
         mut location: Location,
     ) -> Option<Self> {
         loop {
-            if let Ok(object) = Self::pin_blocking(engine, hash, location) {
+            if let Ok(object) = Self::pin_blocking(reads, hash, location) {
                 return Some(object);
             }
-            location = engine.index.find(hash).filter(|now| !now.same_place(location))?;
+            location = reads.catalog.index.find(hash).filter(|now| !now.same_place(location))?;
         }
     }
 
     /// The same object with its parts pinned, so that they can be read.
     pub(crate) fn holding(self) -> Self {
-        let (engine, description) = (self.engine(), self.description().clone());
-        let hold = engine.hold(&description);
+        let (reads, description) = (self.reads(), self.description().clone());
+        let hold = reads.hold(&description);
         // Pinned once more, because the first pin is released with `self`.
-        if hold.is_none() || !engine.segments.pins.pin_leader(self.0.leader) {
+        if hold.is_none() || !reads.catalog.segments.pins.pin_leader(self.0.leader) {
             return self;
         }
-        Unpin::new(engine, self.0.leader).into_object(description, self.0.location, hold)
+        Unpin::new(reads, self.0.leader).into_object(description, self.0.location, hold)
     }
 
     pub(crate) fn location(&self) -> Location {
@@ -168,7 +169,7 @@ impl Object {
     pub(crate) fn buffer_for(&self, range: &Range<u64>) -> Result<PooledBuffer, CacheError> {
         self.check(range)?;
         let len = usize::try_from(range.end - range.start).map_err(|_| self.range_error(range))?;
-        let mut buffer = self.0.engine.buffers.acquire(len)?;
+        let mut buffer = self.0.reads.disk.buffers.acquire(len)?;
         buffer.set_len(len)?;
         Ok(buffer)
     }
@@ -176,8 +177,8 @@ impl Object {
     pub(crate) fn copied(&self, buffer: PooledBuffer, reason: Reason) -> Bytes {
         let len = buffer.len();
         straightway_buffer::count_copied(len, reason);
-        self.0.engine.zero_copy.count_copied(len as u64);
-        self.0.engine.zero_copy.record(ReadPath::Pread, len as u64);
+        self.0.reads.zero_copy.count_copied(len as u64);
+        self.0.reads.zero_copy.record(ReadPath::Pread, len as u64);
         buffer.freeze()
     }
 }
@@ -190,8 +191,8 @@ impl Unpin<'_> {
         location: Location,
         hold: Option<Hold>,
     ) -> Object {
-        let (engine, leader) = self.keep();
+        let (reads, leader) = self.keep();
         let (damaged, since) = (AtomicBool::new(false), Instant::now());
-        Object(Arc::new(Pinned { engine, description, location, leader, damaged, since, hold }))
+        Object(Arc::new(Pinned { reads, description, location, leader, damaged, since, hold }))
     }
 }

@@ -50,7 +50,7 @@ impl Object {
 
     /// The part's description, if it is in memory.
     fn known_part(&self, part: u64) -> Option<Arc<Description>> {
-        self.engine().descriptions.find(self.place(part).ok()?.1)
+        self.reads().catalog.descriptions.find(self.place(part).ok()?.1)
     }
 
     fn part_of(
@@ -58,24 +58,24 @@ impl Object {
         description: Arc<Description>,
         location: Location,
     ) -> Result<Object, CacheError> {
-        let engine = self.engine();
-        let (leader, _) = engine.try_pin(location).ok_or(CacheError::Closed)?;
-        let guard = Unpin::new(engine, leader);
+        let reads = self.reads();
+        let (leader, _) = reads.catalog.try_pin(location).ok_or(CacheError::Closed)?;
+        let guard = Unpin::new(reads, leader);
         Ok(guard.into_object(description, location, None))
     }
 
     async fn part(&self, part: u64) -> Result<Object, CacheError> {
         let (location, version) = self.place(part)?;
-        let known = self.engine().descriptions.find(version);
-        let description = if known.is_some() { known } else { self.engine().load(version).await? };
+        let known = self.reads().catalog.descriptions.find(version);
+        let description = if known.is_some() { known } else { self.reads().load(version).await? };
         self.part_of(description.ok_or_else(|| self.spoiled(self.corrupt()))?, location)
     }
 
     fn part_blocking(&self, part: u64) -> Result<Object, CacheError> {
         let (location, version) = self.place(part)?;
-        let description = match self.engine().descriptions.find(version) {
+        let description = match self.reads().catalog.descriptions.find(version) {
             Some(description) => description,
-            None => self.engine().load_blocking(version).map_err(|error| self.spoiled(error))?,
+            None => self.reads().load_blocking(version).map_err(|error| self.spoiled(error))?,
         };
         self.part_of(description, location)
     }
@@ -105,7 +105,7 @@ impl Object {
     }
 
     pub(crate) fn are_parts_in_memory(&self, divided: Divided, range: &Range<u64>) -> bool {
-        let Some(file) = self.engine().mapped_file() else { return true };
+        let Some(file) = self.reads().disk.mapped_file() else { return true };
         self.pieces(divided, range).all(|(part, wanted)| {
             self.place_of_piece(part, &wanted)
                 .is_some_and(|place| file.is_resident(place).unwrap_or(true))
@@ -125,7 +125,10 @@ impl Object {
             return None;
         }
         let location = self.place(part).ok()?.0;
-        self.engine().index.touch(self.engine().part_hash(divided.body, part), location);
+        self.reads()
+            .catalog
+            .index
+            .touch(self.reads().catalog.part_hash(divided.body, part), location);
         self.place_of_piece(part, &wanted)
     }
 
@@ -168,13 +171,13 @@ impl Object {
             (None, _) => Ok(Bytes::new()),
             (Some((part, wanted)), None) => {
                 let part = self.part(part).await?;
-                self.engine().index.touch(part.description().hash, part.location());
+                self.reads().catalog.index.touch(part.description().hash, part.location());
                 part.read_inline(wanted, reason).await.map_err(|error| self.spoiled(error))
             }
             _ => {
                 let object = self.clone();
                 let mut buffer = self.buffer_for(&range)?;
-                let job = self.engine().blocking.run(move || {
+                let job = self.reads().disk.blocking.run(move || {
                     object.fill_from_parts(divided, &range, &mut buffer)?;
                     Ok::<_, CacheError>(buffer)
                 });
@@ -247,14 +250,14 @@ impl Object {
     /// The whole body as one slice, for a body of several parts, which are mapped side by side.
     pub(crate) fn joined_bytes(&self, divided: Divided) -> Option<Bytes> {
         let whole = 0..self.len();
-        let engine = self.engine();
-        let file = engine.mapped_file()?;
+        let reads = self.reads();
+        let file = reads.disk.mapped_file()?;
         let places = &self.hold()?.places;
         let mut known = places.joined.lock();
         if let Some(joined) = known.upgrade() {
             return Some(self.pinning(JoinedBytes(joined)));
         }
-        if !engine.joined.has_room(places.parts.len()) {
+        if !reads.joined.has_room(places.parts.len()) {
             return None;
         }
         let ranges =
@@ -266,7 +269,7 @@ impl Object {
                 return None;
             }
         };
-        engine.joined.add(&joined);
+        reads.joined.add(&joined);
         *known = Arc::downgrade(&joined);
         Some(self.pinning(JoinedBytes(joined)))
     }

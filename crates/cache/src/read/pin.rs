@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::engine::Engine;
+use crate::read::side::ReadSide;
 
 /// Mapped bytes with the pin that keeps them in place, as the owner of a [`Bytes`].
 pub(super) struct MappedBody<S, P> {
@@ -19,44 +19,44 @@ impl<S: AsRef<[u8]>, P> AsRef<[u8]> for MappedBody<S, P> {
 
 /// A pin without an object.
 struct Pin {
-    engine: Arc<Engine>,
+    reads: Arc<ReadSide>,
     leader: u32,
 }
 
 impl Drop for Pin {
     fn drop(&mut self) {
-        self.engine.segments.unpin(self.leader);
+        self.reads.catalog.segments.unpin(self.leader);
     }
 }
 
 /// Releases a pin when it is dropped, unless [`Self::keep`] passed the pin on.
 pub(crate) struct Unpin<'a> {
-    engine: &'a Arc<Engine>,
+    reads: &'a Arc<ReadSide>,
     leader: u32,
 }
 
 impl<'a> Unpin<'a> {
-    pub(crate) fn new(engine: &'a Arc<Engine>, leader: u32) -> Self {
-        Self { engine, leader }
+    pub(crate) fn new(reads: &'a Arc<ReadSide>, leader: u32) -> Self {
+        Self { reads, leader }
     }
 
     /// Leaves the pin to the caller.
-    pub(super) fn keep(self) -> (Arc<Engine>, u32) {
-        let pin = (self.engine.clone(), self.leader);
+    pub(super) fn keep(self) -> (Arc<ReadSide>, u32) {
+        let pin = (self.reads.clone(), self.leader);
         std::mem::forget(self);
         pin
     }
 
     /// Mapped bytes that take over the pin.
     pub(crate) fn pinning(self, slice: impl AsRef<[u8]> + Send + 'static) -> Bytes {
-        let (engine, leader) = self.keep();
-        let pin = Pin { engine, leader };
+        let (reads, leader) = self.keep();
+        let pin = Pin { reads, leader };
         Bytes::from_owner(MappedBody { slice, _pinned: pin })
     }
 }
 
 impl Drop for Unpin<'_> {
     fn drop(&mut self) {
-        self.engine.segments.pins.unpin(self.leader);
+        self.reads.catalog.segments.pins.unpin(self.leader);
     }
 }

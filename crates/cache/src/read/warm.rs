@@ -60,8 +60,8 @@ impl Pinned {
         if self.description.meta.len > WINDOW_BYTES || self.range_at(part).is_none() {
             return self.is_resident_now(part);
         }
-        let now_ms = self.engine.up_ms(now);
-        if self.engine.pressure.is_on(|| now_ms) {
+        let now_ms = self.reads.up_ms(now);
+        if self.reads.pressure.is_on(|| now_ms) {
             return self.is_resident_now(part);
         }
         if self.description.was_resident(now_ms, RESIDENT_FOR_MS) {
@@ -78,19 +78,19 @@ impl Pinned {
     /// As [`Self::is_resident`], without reusing an earlier answer.
     fn is_resident_now(&self, part: FileRange) -> bool {
         // Without a mapping the bytes are copied, and the read itself reports missing pages.
-        let Some(file) = self.engine.mapped_file() else { return true };
-        let part = self.engine.joined.resolve(part);
+        let Some(file) = self.reads.disk.mapped_file() else { return true };
+        let part = self.reads.joined.resolve(part);
         part.and_then(|part| file.is_resident(part)).unwrap_or(true)
     }
 
     /// Reads the bytes from `start` on that are in memory, and returns their number.
     pub(super) fn read_now(&self, buffer: &mut [u8], start: u64) -> Result<usize, CacheError> {
-        let read = self.engine.device.read_now(buffer, self.description.body + start);
+        let read = self.reads.disk.device.read_now(buffer, self.description.body + start);
         let had = read.map_err(|source| self.unreadable(source))?;
         if had.is_some_and(|had| had < buffer.len()) {
             // Where the file is mapped, `warm` finds the missing pages and counts them.
-            if self.engine.mapped_file().is_none() {
-                self.engine.zero_copy.count_cold();
+            if self.reads.disk.mapped_file().is_none() {
+                self.reads.zero_copy.count_cold();
             }
             // The call has started a read of the missing pages, but has not waited for it.
             stall::forget();
@@ -108,19 +108,19 @@ impl Pinned {
         let start = range.start + had as u64;
         self.warm(&(start..range.end))?;
         let rest = buffer.get_mut(had..).unwrap_or_default();
-        let read = self.engine.device.read_at(rest, self.description.body + start);
+        let read = self.reads.disk.device.read_at(rest, self.description.body + start);
         read.map_err(|source| self.unreadable(source))
     }
 
     /// Reads a part of the file that belongs to another object into the page cache.
     pub(super) fn read_through(&self, part: FileRange) -> Result<(), CacheError> {
-        let mut buffer = self.engine.buffers.acquire(CHUNK_BYTES)?;
+        let mut buffer = self.reads.disk.buffers.acquire(CHUNK_BYTES)?;
         let (mut at, end) = (part.offset, part.offset.saturating_add(part.len));
         while at < end {
             let len = usize::try_from(end - at).unwrap_or(CHUNK_BYTES).min(CHUNK_BYTES);
             buffer.set_len(len)?;
-            let read = self.engine.device.read_at(&mut buffer, at);
-            read.map_err(|source| self.engine.io_error("reading an object", source))?;
+            let read = self.reads.disk.device.read_at(&mut buffer, at);
+            read.map_err(|source| self.reads.disk.io_error("reading an object", source))?;
             at += len as u64;
         }
         Ok(())
@@ -139,13 +139,13 @@ impl Pinned {
                     continue;
                 }
                 // It was in memory when it was verified.
-                self.engine.pressure.note_dropped(self.engine.up_ms(Instant::now()));
+                self.reads.pressure.note_dropped(self.reads.up_ms(Instant::now()));
             }
             let buffer = match &mut buffer {
                 Some(buffer) => buffer,
-                none => none.insert(self.engine.buffers.acquire(CHUNK_BYTES)?),
+                none => none.insert(self.reads.disk.buffers.acquire(CHUNK_BYTES)?),
             };
-            self.engine.zero_copy.count_cold();
+            self.reads.zero_copy.count_cold();
             self.read_ahead(bytes.start, range.end);
             self.verify_window(window, bytes, buffer)?;
         }
@@ -154,7 +154,7 @@ impl Pinned {
 
     /// Starts to read this window and the next one while the first is verified.
     fn read_ahead(&self, from: u64, end: u64) {
-        let Some(file) = self.engine.device.file() else { return };
+        let Some(file) = self.reads.disk.device.file() else { return };
         let end = end.min(from + 2 * WINDOW_BYTES);
         for at in (from..end).step_by(READ_AHEAD_BYTES) {
             let len = (end - at).min(READ_AHEAD_BYTES as u64);
@@ -173,7 +173,8 @@ impl Pinned {
             usize::try_from((bytes.end - bytes.start).div_ceil(CHUNK_BYTES as u64)).unwrap_or(0);
         let mut sums = [0u8; 4 * (WINDOW / CHUNK_BYTES)];
         let sums = &mut sums[..4 * chunks];
-        self.engine
+        self.reads
+            .disk
             .device
             .read_at(sums, self.description.trailer + 4 * first_chunk)
             .map_err(|source| self.unreadable(source))?;
@@ -182,13 +183,14 @@ impl Pinned {
             let len =
                 usize::try_from((bytes.end - at).min(CHUNK_BYTES as u64)).unwrap_or(CHUNK_BYTES);
             buffer.set_len(len)?;
-            self.engine
+            self.reads
+                .disk
                 .device
                 .read_at(buffer, self.description.body + at)
                 .map_err(|source| self.unreadable(source))?;
             if crc32c(buffer).to_le_bytes() != expected {
                 self.damaged.store(true, Ordering::Relaxed);
-                self.engine.drop_found(&self.description, self.location, Removal::Corrupt);
+                self.reads.catalog.drop_found(&self.description, self.location, Removal::Corrupt);
                 return Err(CacheError::Corrupt { key: self.description.meta.key.clone() });
             }
             at += len as u64;
@@ -200,7 +202,7 @@ impl Pinned {
     /// Drops an object that cannot be read, so that the next reader gets a miss.
     fn unreadable(&self, source: io::Error) -> CacheError {
         self.damaged.store(true, Ordering::Relaxed);
-        self.engine.drop_found(&self.description, self.location, Removal::Corrupt);
-        self.engine.io_error("reading an object", source)
+        self.reads.catalog.drop_found(&self.description, self.location, Removal::Corrupt);
+        self.reads.disk.io_error("reading an object", source)
     }
 }

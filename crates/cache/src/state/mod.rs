@@ -1,6 +1,8 @@
 //! What the parts of an open cache share in memory.
+pub(crate) mod catalog;
 pub(crate) mod claim;
 pub(crate) mod description;
+pub(crate) mod disk;
 pub(crate) mod orphans;
 pub(crate) mod places;
 pub(crate) mod progress;

@@ -2,8 +2,7 @@
 use std::io;
 use std::sync::Arc;
 
-use crate::durable::commit::change::Change;
-use crate::engine::Engine;
+use crate::durable::change::Change;
 use crate::format::crc32c;
 use crate::format::extent::{self, Annex, ExtentHeader};
 use crate::format::location::{Location, Role};
@@ -12,16 +11,17 @@ use crate::meta::ObjectMeta;
 use crate::read::Object;
 use crate::segment::space::Kind;
 use crate::state::claim::NewPart;
+use crate::write::side::WriteSide;
 
 /// The key of a blob. It begins with NUL, which no client's key does, and is shorter than the key of a part.
 fn key(number: u64) -> String {
     format!("\0{number:016x}")
 }
 
-impl Engine {
+impl WriteSide {
     /// Stores a blob of at most 1 MiB, or replaces one. When this returns it is on the medium. Blocks.
     pub(crate) fn write_blob(self: &Arc<Self>, number: u64, bytes: &[u8]) -> io::Result<()> {
-        let now_ms = self.clock.now_ms();
+        let now_ms = self.catalog.clock.now_ms();
         let meta = ObjectMeta {
             key: key(number),
             len: bytes.len() as u64,
@@ -32,15 +32,15 @@ impl Engine {
             last_modified_ms: now_ms,
             digest: None,
         };
-        let hash = self.hash(&meta.key);
+        let hash = self.catalog.hash(&meta.key);
         let annex = Annex::default();
-        let header = ExtentHeader::new(&meta, hash, self.rules.generation(), &annex);
+        let header = ExtentHeader::new(&meta, hash, self.catalog.rules.generation(), &annex);
         let shape = header.large_shape();
-        let (len, align) = (shape.extent_len, self.align);
+        let (len, align) = (shape.extent_len, self.disk.align);
         let held = self.reserve_blocking(self.pin_wait, Kind::LargeMain, len, align);
         let held = held.map_err(io::Error::other)?;
         let len = usize::try_from(shape.extent_len).map_err(io::Error::other)?;
-        let mut buffer = self.aligned(len)?;
+        let mut buffer = self.disk.aligned(len)?;
         buffer.set_len(len).map_err(io::Error::other)?;
         buffer.fill(0);
         header.encode_into(&mut buffer, held.reservation.seq, &shape).map_err(io::Error::other)?;
@@ -48,14 +48,14 @@ impl Engine {
         let trailer = extent::trailer(&sums);
         buffer[BLOCK..BLOCK + bytes.len()].copy_from_slice(bytes);
         buffer[BLOCK + bytes.len()..][..trailer.len()].copy_from_slice(&trailer);
-        self.device.write_at(&buffer, held.reservation.offset)?;
+        self.disk.device.write_at(&buffer, held.reservation.offset)?;
         let units = shape.extent_len / UNIT_BYTES;
         let location =
             Location::new(held.reservation.offset / UNIT_BYTES, held.reservation.seq, units);
         let location = location.with_role(Role::Internal);
         let change = Change::Parts(vec![NewPart { hash, location, units }]);
         self.committer.commit_blocking(change, Some(held)).map_err(io::Error::other)?;
-        self.device.sync()
+        self.disk.device.sync()
     }
 
     /// Fills a buffer with a blob's bytes from `offset` on, verified. Blocks.
@@ -65,9 +65,10 @@ impl Engine {
         offset: usize,
         buffer: &mut [u8],
     ) -> io::Result<()> {
-        let hash = self.hash(&key(number));
-        let location = self.index.find(hash).ok_or(io::ErrorKind::NotFound)?;
-        let blob = Object::pin_latest(self, hash, location).ok_or(io::ErrorKind::NotFound)?;
+        let hash = self.catalog.hash(&key(number));
+        let location = self.catalog.index.find(hash).ok_or(io::ErrorKind::NotFound)?;
+        let blob =
+            Object::pin_latest(&self.reads, hash, location).ok_or(io::ErrorKind::NotFound)?;
         let range = offset as u64..(offset + buffer.len()) as u64;
         if range.end > blob.len() {
             return Err(io::ErrorKind::UnexpectedEof.into());
@@ -77,8 +78,8 @@ impl Engine {
 
     /// Removes a blob; `false`: there was none. A crash may bring it back. Blocks.
     pub(crate) fn remove_blob(&self, number: u64) -> io::Result<bool> {
-        let hash = self.hash(&key(number));
-        let exists = self.index.find(hash).is_some();
+        let hash = self.catalog.hash(&key(number));
+        let exists = self.catalog.index.find(hash).is_some();
         let change = Change::DropParts(vec![hash]);
         self.committer.commit_blocking(change, None).map_err(io::Error::other)?;
         Ok(exists)
@@ -103,25 +104,25 @@ mod tests {
         let open = async || RawDiskCache::new(&path, 16 << 20, 4096, Duration::ZERO).await;
         let cache = open().await.expect("opens");
         let bytes = |seed: u8, len: usize| vec![seed; len];
-        let engine = cache.engine().clone();
+        let writes = cache.engine().writes.clone();
         tokio::task::block_in_place(|| {
-            engine.write_blob(ONE, &bytes(1, 1 << 20)).expect("written");
-            engine.write_blob(OTHER, &bytes(2, 10)).expect("written");
-            engine.write_blob(OTHER, &bytes(3, 200_000)).expect("replaced");
+            writes.write_blob(ONE, &bytes(1, 1 << 20)).expect("written");
+            writes.write_blob(OTHER, &bytes(2, 10)).expect("written");
+            writes.write_blob(OTHER, &bytes(3, 200_000)).expect("replaced");
         });
         for round in 0..100u32 {
             let body = bytes::Bytes::from(vec![9; 500_000]);
             cache.store(&format!("k{round}"), body).await.expect("stored");
         }
         assert!(cache.stats().evictions > 50);
-        drop(engine);
+        drop(writes);
         cache.close().await.expect("closed");
         drop(cache);
         let cache = open().await.expect("opens");
         let engine = cache.engine();
         let read = |number, offset, len| {
             let mut buffer = vec![0; len];
-            engine.read_blob(number, offset, &mut buffer).map(|()| buffer)
+            engine.writes.read_blob(number, offset, &mut buffer).map(|()| buffer)
         };
         assert!(read(ONE, 100, 1_000_000).expect("read") == bytes(1, 1_000_000));
         assert!(read(OTHER, 0, 200_000).expect("read") == bytes(3, 200_000));
@@ -130,7 +131,7 @@ mod tests {
         while let Some(object) = walk.next().await {
             assert!(object.expect("readable").key.starts_with('k'));
         }
-        let remove = || engine.remove_blob(ONE).expect("removed");
+        let remove = || engine.writes.remove_blob(ONE).expect("removed");
         assert_eq!(tokio::task::block_in_place(|| (remove(), remove())), (true, false));
         assert_eq!(read(ONE, 0, 1).expect_err("gone").kind(), io::ErrorKind::NotFound);
     }
@@ -141,12 +142,12 @@ mod tests {
         let cache = RawDiskCache::new(dir.path().join("c"), 4 << 20, 4096, Duration::ZERO).await;
         let cache = cache.expect("opens");
         let engine = cache.engine();
-        tokio::task::block_in_place(|| engine.write_blob(ONE, &[1; 10]).expect("written"));
-        let hash = engine.hash(&key(ONE));
-        let now = engine.index.find(hash).expect("written");
+        tokio::task::block_in_place(|| engine.writes.write_blob(ONE, &[1; 10]).expect("written"));
+        let hash = engine.catalog.hash(&key(ONE));
+        let now = engine.catalog.index.find(hash).expect("written");
         let gone = Location::new(now.unit(), now.seq_bits() + 1, now.size_units());
-        assert!(engine.index.insert(hash, gone.with_role(Role::Internal)).is_ok());
-        let read = tokio::task::block_in_place(|| engine.read_blob(ONE, 0, &mut [0]));
+        assert!(engine.catalog.index.insert(hash, gone.with_role(Role::Internal)).is_ok());
+        let read = tokio::task::block_in_place(|| engine.writes.read_blob(ONE, 0, &mut [0]));
         assert_eq!(read.expect_err("gone").kind(), io::ErrorKind::NotFound);
     }
 }

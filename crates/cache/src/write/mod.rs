@@ -4,4 +4,8 @@ pub(crate) mod object;
 pub(crate) mod pack;
 pub(crate) mod parts;
 pub(crate) mod pending;
+pub(crate) mod queue;
+mod side;
 pub(crate) mod tail;
+
+pub(crate) use side::WriteSide;

@@ -9,8 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use straightway_buffer::Reason;
 
-use crate::durable::commit::change::Current;
-use crate::engine::Engine;
+use crate::durable::change::Current;
 use crate::error::CacheError;
 use crate::format::extent::{
     Annex, MAX_ATTRIBUTES_BYTES, MAX_CONTENT_TYPE_BYTES, MAX_TAGS, MAX_TAGS_BYTES,
@@ -20,8 +19,9 @@ use crate::meta::{ObjectMeta, Version};
 use crate::read::follow::Following;
 use crate::state::progress::Reporter;
 use crate::state::rules::Upload;
-use crate::write::pack::queue::Content;
 use crate::write::parts::PartWriter;
+use crate::write::queue::Content;
+use crate::write::side::WriteSide;
 use crate::write::tail::Tail;
 
 /// A precondition for a store, checked at the moment when the store takes effect.
@@ -65,7 +65,7 @@ pub struct Stored {
 /// A body on its way into the cache. Dropping it abandons the body: nothing becomes visible.
 #[derive(Debug)]
 pub struct ObjectWriter {
-    engine: Arc<Engine>,
+    writes: Arc<WriteSide>,
     key: String,
     hash: u64,
     announced: Option<u64>,
@@ -83,20 +83,20 @@ pub struct ObjectWriter {
 
 impl ObjectWriter {
     pub(crate) fn new(
-        engine: Arc<Engine>,
+        writes: Arc<WriteSide>,
         key: &str,
         announced: Option<u64>,
         options: StoreOptions,
     ) -> Result<Self, CacheError> {
         check_options(&options)?;
         if let Some(len) = announced {
-            check_len(len, engine.max_object)?;
+            check_len(len, writes.max_object)?;
         }
-        let hash = engine.hash(key);
-        let upload = engine.rules.begin(hash);
+        let hash = writes.catalog.hash(key);
+        let upload = writes.catalog.rules.begin(hash);
         Ok(Self {
             upload,
-            engine,
+            writes,
             key: key.to_owned(),
             hash,
             announced,
@@ -145,7 +145,7 @@ impl ObjectWriter {
     /// because bytes written earlier are not shown.
     pub fn follow(&mut self) -> Following {
         let reporter = self.reporter.get_or_insert_with(Reporter::default);
-        Following::new(self.engine.clone(), reporter.0.clone())
+        Following::new(self.writes.reads.clone(), reporter.0.clone())
     }
 
     /// Appends a chunk. Waits while too many earlier chunks are still on their way to the device.
@@ -163,11 +163,11 @@ impl ObjectWriter {
             let mut buffer = match std::mem::take(&mut self.tail) {
                 Tail::Own(buffer) if buffer.remaining() > 0 => buffer,
                 tail if tail.is_empty() => {
-                    self.engine.buffers.acquire(self.chunk_len(rest.len()))?
+                    self.writes.disk.buffers.acquire(self.chunk_len(rest.len()))?
                 }
                 // The bytes so far are shared or fill a smaller tier: go on in a whole chunk.
                 tail => {
-                    let mut larger = self.engine.buffers.acquire(CHUNK_BYTES)?;
+                    let mut larger = self.writes.disk.buffers.acquire(CHUNK_BYTES)?;
                     larger.fill_from(&tail, Reason::Ingest);
                     larger
                 }
@@ -238,7 +238,7 @@ impl ObjectWriter {
         let generation = self.upload.generation;
         let content =
             Content { meta, annex, hash: self.hash, generation, body, part, renews: false };
-        let (packer, is_urgent) = (&self.engine.packer, !self.shares_writes);
+        let (packer, is_urgent) = (&self.writes.packer, !self.shares_writes);
         let (committed, version) =
             packer.store(content, current, self.upload, claim, is_urgent).await?;
         if !committed.applied {
@@ -269,7 +269,7 @@ impl ObjectWriter {
         match self.announced {
             Some(expected) if total > expected => Err(self.mismatch(expected, total)),
             Some(_) => Ok(()),
-            None => check_len(total, self.engine.max_object),
+            None => check_len(total, self.writes.max_object),
         }
     }
 
@@ -290,7 +290,7 @@ impl ObjectWriter {
                 let progress =
                     self.reporter.as_ref().map(|reporter| reporter.0.clone()).unwrap_or_default();
                 let generation = self.upload.generation;
-                none.insert(PartWriter::new(&self.engine, self.hash, generation, progress)?)
+                none.insert(PartWriter::new(&self.writes, self.hash, generation, progress)?)
             }
         };
         large.put(chunk).await
@@ -301,8 +301,8 @@ impl ObjectWriter {
     }
 
     fn meta(&self, digest: Option<[u8; 32]>) -> ObjectMeta {
-        let now_ms = self.engine.clock.now_ms();
-        let expires_ms = self.engine.expires_ms(now_ms, self.options.ttl);
+        let now_ms = self.writes.catalog.clock.now_ms();
+        let expires_ms = self.writes.expires_ms(now_ms, self.options.ttl);
         ObjectMeta {
             key: self.key.clone(),
             len: self.written,
@@ -317,8 +317,8 @@ impl ObjectWriter {
 
     /// Converts the precondition for the committer, and returns whether a live object will be replaced.
     async fn judge(&self) -> Result<(Current, bool), CacheError> {
-        let seen = self.engine.index.find(self.hash);
-        let live = self.engine.peek(&self.key).await?;
+        let seen = self.writes.catalog.index.find(self.hash);
+        let live = self.writes.reads.peek(&self.key).await?;
         let failed = || Err(CacheError::PreconditionFailed { key: self.key.clone() });
         match self.options.expect {
             Expect::Any => Ok((Current::Any, live.is_some())),

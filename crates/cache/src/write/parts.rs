@@ -11,8 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::durable::commit::change::Change;
-use crate::engine::Engine;
+use crate::durable::change::Change;
 use crate::error::CacheError;
 use crate::format::crc32c;
 use crate::format::extent::{self, Annex, ExtentHeader};
@@ -26,6 +25,7 @@ use crate::segment::space::Kind;
 use crate::state::claim::{Claim, NewPart};
 use crate::state::progress::{Progress, Written};
 use crate::write::pending::PendingPart;
+use crate::write::side::WriteSide;
 use crate::write::tail::Tail;
 
 /// Properties that all parts of a body share.
@@ -41,7 +41,7 @@ struct Common {
 /// Writes a body, part by part.
 #[derive(Debug)]
 pub(crate) struct PartWriter {
-    engine: Arc<Engine>,
+    writes: Arc<WriteSide>,
     common: Common,
     /// Whole chunks that are not being written yet, with their checksums.
     chunks: Vec<Bytes>,
@@ -61,23 +61,23 @@ const MAX_SHARED_BYTES: u64 = 256 * 1024;
 
 impl PartWriter {
     pub(crate) fn new(
-        engine: &Arc<Engine>,
+        writes: &Arc<WriteSide>,
         owner: u64,
         generation: u64,
         progress: Arc<Progress>,
     ) -> Result<Self, CacheError> {
         let mut body = [0; 8];
         getrandom::fill(&mut body)
-            .map_err(|error| engine.io_error("naming a body", std::io::Error::other(error)))?;
+            .map_err(|error| writes.disk.io_error("naming a body", std::io::Error::other(error)))?;
         let divided = Divided {
             body: u64::from_le_bytes(body),
-            part_bytes: part::bytes(engine.layout.region_size),
+            part_bytes: part::bytes(writes.disk.layout.region_size),
         };
         let attributes = Bytes::copy_from_slice(&owner.to_le_bytes());
         let owner = Annex { attributes, ..Annex::default() };
-        let common = Common { owner, generation, now_ms: engine.clock.now_ms(), divided };
+        let common = Common { owner, generation, now_ms: writes.catalog.clock.now_ms(), divided };
         Ok(Self {
-            engine: engine.clone(),
+            writes: writes.clone(),
             common,
             chunks: Vec::new(),
             sums: Vec::new(),
@@ -149,20 +149,23 @@ impl PartWriter {
     }
 
     async fn claim(self) -> Result<Claim, CacheError> {
-        let Self { engine, common, parts, held, .. } = self;
+        let Self { writes, common, parts, held, .. } = self;
         let mut early = parts;
         let count = early.len();
         let last = early.split_off(count.saturating_sub(1) / TOGETHER * TOGETHER);
-        let claim = Claim::new(engine.orphans.clone(), common.divided, count as u64, last, held);
+        let claim =
+            Claim::new(writes.catalog.orphans.clone(), common.divided, count as u64, last, held);
         for some in early.chunks(TOGETHER) {
-            engine.committer.commit(Change::Parts(some.to_vec()), None).await?;
+            writes.committer.commit(Change::Parts(some.to_vec()), None).await?;
         }
         Ok(claim)
     }
 
     async fn settle(&mut self) -> Result<(), CacheError> {
         if let Some((under_way, part, body_bytes)) = self.under_way.take() {
-            under_way.await.map_err(|source| self.engine.io_error("writing an object", source))?;
+            under_way
+                .await
+                .map_err(|source| self.writes.disk.io_error("writing an object", source))?;
             self.progress.add(part, body_bytes);
         }
         Ok(())
@@ -172,7 +175,7 @@ impl PartWriter {
     async fn send(&mut self, pending: PendingPart, keep: Keep) -> Result<(), CacheError> {
         self.settle().await?;
         let PendingPart { buffers, offset, part, body_bytes, .. } = pending;
-        self.under_way = Some((self.engine.io.write(buffers, offset, keep), part, body_bytes));
+        self.under_way = Some((self.writes.disk.io.write(buffers, offset, keep), part, body_bytes));
         Ok(())
     }
 
@@ -183,7 +186,7 @@ impl PartWriter {
         tail: Tail,
         sums: &[u32],
     ) -> Result<(PendingPart, Keep), CacheError> {
-        let engine = self.engine.clone();
+        let writes = self.writes.clone();
         let key = part::key(self.common.divided.body, self.parts.len() as u64);
         let meta = ObjectMeta {
             key: String::from_utf8_lossy(&key).into_owned(),
@@ -195,21 +198,22 @@ impl PartWriter {
             last_modified_ms: self.common.now_ms,
             digest: None,
         };
-        let hash = engine.hash(&meta.key);
+        let hash = writes.catalog.hash(&meta.key);
         let header = ExtentHeader::new(&meta, hash, self.common.generation, &self.common.owner);
         let shape = header.large_shape();
-        let held = engine.reserve(Kind::LargeProbation, shape.extent_len, engine.align).await?;
+        let held =
+            writes.reserve(Kind::LargeProbation, shape.extent_len, writes.disk.align).await?;
         let reservation = held.reservation;
         let mut buffers = Vec::with_capacity(chunks.len() + 4);
-        let mut block = engine.buffers.acquire(BLOCK)?;
+        let mut block = writes.disk.buffers.acquire(BLOCK)?;
         block.as_mut_capacity().fill(0);
-        header
-            .encode_into(block.as_mut_capacity(), reservation.seq, &shape)
-            .map_err(|error| engine.io_error("encoding a header", std::io::Error::other(error)))?;
+        header.encode_into(block.as_mut_capacity(), reservation.seq, &shape).map_err(|error| {
+            writes.disk.io_error("encoding a header", std::io::Error::other(error))
+        })?;
         block.set_len(BLOCK)?;
         buffers.push(block.freeze());
         buffers.extend(chunks);
-        tail.append_padded(&extent::trailer(sums), &engine.buffers, &mut buffers)?;
+        tail.append_padded(&extent::trailer(sums), &writes.disk.buffers, &mut buffers)?;
         let units = shape.extent_len / UNIT_BYTES;
         let location = Location::new(reservation.offset / UNIT_BYTES, reservation.seq, units);
         let (location, keep) = (location.with_role(Role::Part), held.keep());

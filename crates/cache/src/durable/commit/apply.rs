@@ -1,6 +1,6 @@
 //! Makes committed changes visible.
-use crate::durable::commit::change::{Change, Why};
-use crate::engine::Engine;
+use crate::durable::change::{Change, Why};
+use crate::durable::state::DurableState;
 use crate::format::location::Location;
 use crate::format::units::UNIT_BYTES;
 use crate::observe::Removal;
@@ -8,7 +8,7 @@ use crate::scope::Purge;
 use crate::state::claim::{Claim, NewPart};
 use crate::table::Full;
 
-impl Engine {
+impl DurableState {
     /// Makes a committed change visible. Returns the hashes for which the index had no room. Only the committer calls
     /// it, in journal order. `previous`: the key's location when the change was accepted. A reader may have dropped
     /// that entry since, so the live bytes of segments follow the current index.
@@ -21,18 +21,20 @@ impl Engine {
                 match self.place(description.hash, description.location()) {
                     // The object was evicted since the change was accepted, and its body is being removed.
                     Ok(None) if renews => {
-                        self.gone(self.index.remove(description.hash));
+                        self.catalog.gone(self.catalog.index.remove(description.hash));
                         is_displaced = true;
                     }
                     Ok(was) => {
                         claim.into_iter().for_each(Claim::keep);
                         // A renewed object keeps its body.
-                        was.filter(|_| !renews).into_iter().for_each(|was| self.orphan(was));
+                        was.filter(|_| !renews)
+                            .into_iter()
+                            .for_each(|was| self.catalog.orphan(was));
                     }
                     Err(Full) => is_displaced = true,
                 }
                 displaced.extend(is_displaced.then_some(description.hash));
-                self.counters.stores.add(u64::from(!renews));
+                self.catalog.counters.stores.add(u64::from(!renews));
                 if !renews {
                     self.keys.add(
                         &description.meta.key,
@@ -42,38 +44,38 @@ impl Engine {
                 }
                 // Observers were notified of the purge, which covers this upload, so they are not notified of its
                 // store.
-                if !renews && !self.rules.is_purged(&description) {
-                    self.observer.stored(&description.meta.key, &description.meta);
+                if !renews && !self.catalog.rules.is_purged(&description) {
+                    self.catalog.observer.stored(&description.meta.key, &description.meta);
                     if is_displaced {
-                        self.observer.removed(&description.meta.key, Removal::Evicted);
+                        self.catalog.observer.removed(&description.meta.key, Removal::Evicted);
                     }
                 }
-                self.descriptions.insert(description);
+                self.catalog.descriptions.insert(description);
                 // From here on a sweep finds the object.
                 drop(upload);
                 displaced
             }
             Change::Parts(parts) => self.place_parts(&parts),
             Change::Move { hash, to, .. } => {
-                self.counters.reinsertions.add(u64::from(!to.is_internal()));
+                self.catalog.counters.reinsertions.add(u64::from(!to.is_internal()));
                 self.place(hash, to).err().map(|Full| hash).into_iter().collect()
             }
             Change::Remove { hash, why, .. } => {
-                self.replaced(self.index.remove(hash));
+                self.catalog.replaced(self.catalog.index.remove(hash));
                 self.tell(why, previous.is_some());
                 Vec::new()
             }
             Change::DropParts(hashes) => {
                 for hash in hashes {
-                    self.gone(self.index.remove(hash));
+                    self.catalog.gone(self.catalog.index.remove(hash));
                 }
                 Vec::new()
             }
             Change::Free { .. } => Vec::new(),
             Change::Purge { rule, tally } => {
                 let what = Purge::of(&rule.scope);
-                self.rules.apply(rule, tally);
-                self.observer.purged(&what);
+                self.catalog.rules.apply(rule, tally);
+                self.catalog.observer.purged(&what);
                 Vec::new()
             }
         }
@@ -90,20 +92,20 @@ impl Engine {
     fn tell(&self, why: Why, found: bool) {
         match why {
             Why::Swept => {}
-            Why::Discarded => self.counters.removes.add(u64::from(found)),
+            Why::Discarded => self.catalog.counters.removes.add(u64::from(found)),
             Why::Removed { key, live } => {
                 if live && found {
-                    self.counters.removes.add(1);
-                    self.observer.removed(&key, Removal::Removed);
+                    self.catalog.counters.removes.add(1);
+                    self.catalog.observer.removed(&key, Removal::Removed);
                 }
             }
             Why::Evicted { key } => {
-                self.counters.evictions.add(1);
-                self.observer.removed(&key, Removal::Evicted);
+                self.catalog.counters.evictions.add(1);
+                self.catalog.observer.removed(&key, Removal::Evicted);
             }
             Why::Purged { key, live } => {
-                self.counters.purged.add(u64::from(live && found));
-                self.observer.purged(&Purge::Key(key));
+                self.catalog.counters.purged.add(u64::from(live && found));
+                self.catalog.observer.purged(&Purge::Key(key));
             }
         }
     }
@@ -111,19 +113,20 @@ impl Engine {
     /// Inserts or replaces an entry of the index, and updates the live bytes of the segments. Returns the previous
     /// location. If the index is full, which the reclaimer prevents, it has no entry for the hash afterwards.
     fn place(&self, hash: u64, location: Location) -> Result<Option<Location>, Full> {
-        let has_room = self.index.len() < self.max_entries || self.index.find(hash).is_some();
-        let entered = if has_room { self.index.insert(hash, location) } else { Err(Full) };
+        let has_room = self.catalog.index.len() < self.catalog.max_entries
+            || self.catalog.index.find(hash).is_some();
+        let entered = if has_room { self.catalog.index.insert(hash, location) } else { Err(Full) };
         let previous = entered.inspect_err(|Full| {
-            self.gone(self.index.remove(hash));
-            self.counters.evictions.add(1);
-            self.counters.index_evictions.add(1);
+            self.catalog.gone(self.catalog.index.remove(hash));
+            self.catalog.counters.evictions.add(1);
+            self.catalog.counters.index_evictions.add(1);
         })?;
-        let mut space = self.segments.space.lock();
+        let mut space = self.catalog.segments.space.lock();
         if let Some(segment) = space.map.segment_at_mut(location.unit() * UNIT_BYTES) {
             segment.live_bytes += location.size_units() * UNIT_BYTES;
         }
         drop(space);
-        self.gone(previous);
+        self.catalog.gone(previous);
         Ok(previous)
     }
 }

@@ -9,15 +9,13 @@
 //! again before that record is flushed, the store flushes it too, because a crash could otherwise bring back the
 //! displaced bytes.
 mod apply;
-pub(crate) mod change;
-pub(crate) mod queue;
 
 use std::collections::{HashMap, HashSet};
 use std::io;
 
-use crate::durable::commit::change::{Change, Committed, Current, Reply, Why};
-use crate::durable::commit::queue::{CommitQueue, Op};
-use crate::engine::Engine;
+use crate::durable::change::{Change, Committed, Current, Reply, Why};
+use crate::durable::queue::{CommitQueue, Op};
+use crate::durable::state::DurableState;
 use crate::error::CacheError;
 use crate::format::journal::{BLOCK_BYTES, BlockBuilder, Record};
 use crate::format::location::Location;
@@ -29,9 +27,9 @@ const MAX_UNFLUSHED: usize = 4096;
 /// Maximum number of changes that share a flush.
 const MAX_BATCH: usize = 512;
 
-/// The committer's thread: returns when [`Committer::stop`](queue::Committer::stop) was called and the queue is empty.
-pub(crate) fn run(engine: &Engine, queue: &CommitQueue) {
-    let mut writer = match JournalWriter::new(engine) {
+/// The committer's thread: returns when [`Committer::stop`](super::queue::Committer::stop) was called and the queue is empty.
+pub(crate) fn run(durable: &DurableState, queue: &CommitQueue) {
+    let mut writer = match JournalWriter::new(durable) {
         Ok(writer) => writer,
         Err(error) => {
             return tracing::error!(%error, "the committer stops, because its buffer cannot be allocated");
@@ -44,54 +42,54 @@ pub(crate) fn run(engine: &Engine, queue: &CommitQueue) {
         {
             batch.push(next);
         }
-        commit_batch(engine, &mut writer, batch);
+        commit_batch(durable, &mut writer, batch);
     }
-    if engine.committer.journal.head() < writer.written_below {
+    if durable.committer.journal.head() < writer.written_below {
         // The last changes were refused. Without this, the next start would find them in the journal.
-        commit_batch(engine, &mut writer, Vec::new());
+        commit_batch(durable, &mut writer, Vec::new());
     }
 }
 
-fn commit_batch(engine: &Engine, writer: &mut JournalWriter, batch: Vec<Op>) {
+fn commit_batch(durable: &DurableState, writer: &mut JournalWriter, batch: Vec<Op>) {
     // Taken after the batch was received, so that it includes the opening of every segment that the batch refers to.
-    let opens = std::mem::take(&mut engine.segments.space.lock().opens);
+    let opens = std::mem::take(&mut durable.catalog.segments.space.lock().opens);
     let mut decided =
         Decided { records: opens.iter().map(open_record).collect(), ..Decided::default() };
     // A key that was stored again in the batch that displaced it stays.
-    writer.displaced.retain(|hash| engine.index.find(*hash).is_none());
+    writer.displaced.retain(|hash| durable.catalog.index.find(*hash).is_none());
     decided.records.extend(writer.displaced.iter().map(|hash| Record::Remove { hash: *hash }));
     writer.unflushed.extend(writer.displaced.iter().copied());
     decided.sync = writer.unflushed.len() > MAX_UNFLUSHED;
     for op in batch {
-        decided.add(engine, op, &writer.unflushed);
+        decided.add(durable, op, &writer.unflushed);
     }
-    let head = match writer.write(engine, &decided) {
+    let head = match writer.write(durable, &decided) {
         Ok(head) => head,
         Err(error) => {
-            engine.segments.space.lock().opens.splice(0..0, opens);
-            return refuse(engine, decided, &error);
+            durable.catalog.segments.space.lock().opens.splice(0..0, opens);
+            return refuse(durable, decided, &error);
         }
     };
     writer.displaced.clear();
     let mut answers = decided.rejected;
     for (op, previous) in decided.accepted {
-        writer.displaced.extend(engine.apply(op.change, previous));
+        writer.displaced.extend(durable.apply(op.change, previous));
         drop(op.held);
         answers.push((op.reply, Committed { applied: true, previous }));
     }
     // Published once all changes before it are applied, because the replay of a checkpoint starts here.
-    engine.committer.journal.applied_below(head);
+    durable.committer.journal.applied_below(head);
     for (reply, committed) in answers {
         answer(reply, Ok(committed));
     }
 }
 
-fn refuse(engine: &Engine, decided: Decided, error: &io::Error) {
+fn refuse(durable: &DurableState, decided: Decided, error: &io::Error) {
     tracing::error!(%error, "the journal could not be written; the changes are refused");
     let accepted = decided.accepted.into_iter().map(|(op, _)| op.reply);
     for reply in accepted.chain(decided.rejected.into_iter().map(|(reply, _)| reply)) {
         let source = io::Error::new(error.kind(), error.to_string());
-        answer(reply, Err(engine.io_error("writing the journal", source)));
+        answer(reply, Err(durable.disk.io_error("writing the journal", source)));
     }
 }
 
@@ -114,9 +112,9 @@ struct Decided {
 }
 
 impl Decided {
-    fn add(&mut self, engine: &Engine, mut op: Op, unflushed: &HashSet<u64>) {
+    fn add(&mut self, durable: &DurableState, mut op: Op, unflushed: &HashSet<u64>) {
         let now = |overlay: &HashMap<u64, Option<Location>>, hash: u64| {
-            overlay.get(&hash).copied().unwrap_or_else(|| engine.index.find(hash))
+            overlay.get(&hash).copied().unwrap_or_else(|| durable.catalog.index.find(hash))
         };
         let (record, previous, applied) = match &mut op.change {
             Change::Parts(parts) => {
@@ -174,7 +172,7 @@ impl Decided {
                     self.sync |= !matches!(why, Why::Swept | Why::Discarded | Why::Evicted { .. });
                     if matches!(why, Why::Purged { .. }) {
                         // Removes the committed object, and keeps uploads that are under way out of the index.
-                        engine.rules.purge_uploads(*hash);
+                        durable.catalog.rules.purge_uploads(*hash);
                     }
                 }
                 // Journaled even if the index has no entry, because an evicted extent may be reachable again after a
@@ -186,11 +184,11 @@ impl Decided {
                 (Record::SegmentFree { seq: *seq, first_region: *first }, None, true)
             }
             Change::Purge { rule, .. } => {
-                let fits = engine.rules.fits(rule, &self.purges);
+                let fits = durable.catalog.rules.fits(rule, &self.purges);
                 if fits {
                     self.purges.push(rule.encoded_len());
                     self.sync = true;
-                    rule.generation = engine.rules.generation() + self.purges.len() as u64;
+                    rule.generation = durable.catalog.rules.generation() + self.purges.len() as u64;
                 }
                 (Record::Purge(rule.clone()), None, fits)
             }
@@ -242,8 +240,8 @@ struct JournalWriter {
 }
 
 impl JournalWriter {
-    fn new(engine: &Engine) -> io::Result<Self> {
-        let block = engine.journal_block()?;
+    fn new(durable: &DurableState) -> io::Result<Self> {
+        let block = durable.disk.journal_block()?;
         let (displaced, unflushed) = (Vec::new(), HashSet::new());
         Ok(Self { block, synced: 0, written_below: 0, displaced, unflushed })
     }
@@ -252,9 +250,9 @@ impl JournalWriter {
     ///
     /// Also replaces all blocks of refused changes, with empty ones if necessary: recovery would apply those that are left after the
     /// new records.
-    fn write(&mut self, engine: &Engine, decided: &Decided) -> io::Result<u64> {
-        let journal = &engine.committer.journal;
-        let ring = u64::from(engine.layout.journal_blocks);
+    fn write(&mut self, durable: &DurableState, decided: &Decided) -> io::Result<u64> {
+        let journal = &durable.committer.journal;
+        let ring = u64::from(durable.disk.layout.journal_blocks);
         let mut head = journal.head();
         let mut records = decided.records.iter().peekable();
         let mut written = 0;
@@ -269,25 +267,30 @@ impl JournalWriter {
                 records.next();
             }
             self.written_below = self.written_below.max(head + 1);
-            self.write_block(engine, builder, head % ring)?;
+            self.write_block(durable, builder, head % ring)?;
             head += 1;
             written += 1;
         }
         if decided.sync || replaces_refused {
-            engine.device.sync()?;
-            engine.counters.journal_flushes.add(1);
+            durable.disk.device.sync()?;
+            durable.catalog.counters.journal_flushes.add(1);
             self.unflushed.clear();
             self.synced = head.saturating_sub(1);
         }
         Ok(head)
     }
 
-    fn write_block(&mut self, engine: &Engine, builder: BlockBuilder, slot: u64) -> io::Result<()> {
+    fn write_block(
+        &mut self,
+        durable: &DurableState,
+        builder: BlockBuilder,
+        slot: u64,
+    ) -> io::Result<()> {
         let block: &mut [u8; BLOCK_BYTES] =
             self.block.as_mut_capacity().first_chunk_mut().ok_or(io::ErrorKind::InvalidInput)?;
         builder.finish(block);
-        for copy in engine.layout.journal {
-            engine.device.write_at(&block[..], copy + slot * BLOCK_BYTES as u64)?;
+        for copy in durable.disk.layout.journal {
+            durable.disk.device.write_at(&block[..], copy + slot * BLOCK_BYTES as u64)?;
         }
         Ok(())
     }
@@ -308,14 +311,14 @@ mod tests {
         let (cache, device) = opened.expect("opens");
         cache.store("key", vec![1; 1000].into()).await.expect("stored");
         let engine = cache.engine();
-        let hash = engine.hash("key");
-        let location = engine.index.find(hash).expect("indexed");
+        let hash = engine.catalog.hash("key");
+        let location = engine.catalog.index.find(hash).expect("indexed");
         // The object's entry in each of twelve blocks, because the thread that writes the sorted keys may replace some of them.
         let entry = NewPart { hash, location, units: location.size_units() };
         let entries = vec![entry; 2000];
         let tenth = engine.committer.journal.head() + 9;
-        let refused = engine.layout.journal[1] + tenth * BLOCK_BYTES as u64;
-        device.refuse(refused..engine.layout.checkpoint[0]);
+        let refused = engine.disk.layout.journal[1] + tenth * BLOCK_BYTES as u64;
+        device.refuse(refused..engine.disk.layout.checkpoint[0]);
         let refused = engine.committer.commit(Change::Parts(entries), None).await;
         assert!(matches!(refused, Err(CacheError::Io { .. })), "{refused:?}");
         device.refuse(0..0);

@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::RawDiskCache;
-use crate::durable::commit::change::Current;
+use crate::durable::change::Current;
 
 /// If an extent were subtracted twice, its segment would count as dead although it has live objects.
 #[tokio::test]
@@ -14,22 +14,22 @@ async fn an_extent_that_a_reader_dropped_first_is_subtracted_from_its_segment_on
     let engine = cache.engine();
     cache.store("stays", vec![1; 9000].into()).await.expect("stored");
     cache.store("goes", vec![2; 7000].into()).await.expect("stored");
-    let description = engine.peek("goes").await.expect("read").expect("stored");
-    let location = engine.index.find(description.hash).expect("indexed");
+    let description = engine.reads.peek("goes").await.expect("read").expect("stored");
+    let location = engine.catalog.index.find(description.hash).expect("indexed");
     let living = || {
-        let mut space = engine.segments.space.lock();
+        let mut space = engine.catalog.segments.space.lock();
         space.map.segment_of_mut(location).map_or(0, |segment| segment.live_bytes)
     };
     let both = living();
     let own = location.size_units() * UNIT_BYTES;
     for stored_again in [true, false] {
         // The committer has decided on the change by now, and writes its record.
-        engine.drop_found(&description, location, Removal::Expired);
+        engine.catalog.drop_found(&description, location, Removal::Expired);
         assert_eq!(living(), both - own);
         let (hash, current) = (description.hash, Current::Any);
-        engine.apply(
+        engine.durable.apply(
             if stored_again {
-                let upload = engine.rules.begin(hash);
+                let upload = engine.catalog.rules.begin(hash);
                 Change::Insert {
                     description: description.clone(),
                     current,

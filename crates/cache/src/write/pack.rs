@@ -2,7 +2,6 @@
 //!
 //! The last block of a pack is written again when the next objects share it. That is safe for readers, because each
 //! write has the same bytes for the earlier objects, and writes whole blocks with `O_DIRECT`.
-pub(crate) mod queue;
 
 use std::io;
 use std::sync::Arc;
@@ -12,8 +11,7 @@ use straightway_buffer::PooledBuffer;
 use tokio::sync::oneshot;
 
 use crate::device::Device;
-use crate::durable::commit::change::{Change, Committed, Current, Reply};
-use crate::engine::Engine;
+use crate::durable::change::{Change, Committed, Current, Reply};
 use crate::error::CacheError;
 use crate::format::extent::{self, ExtentHeader, MAX_HEADER_BYTES};
 use crate::format::units::{BLOCK, BLOCK_BYTES, UNIT_BYTES};
@@ -23,9 +21,11 @@ use crate::segment::reserve::Held;
 use crate::segment::space::Kind;
 use crate::state::claim::Claim;
 use crate::state::description::{Description, Parts};
+use crate::state::disk::Disk;
 use crate::state::rules::Upload;
-use crate::write::pack::queue::{Content, Needle};
 use crate::write::pending;
+use crate::write::queue::{Content, Needle};
+use crate::write::side::WriteSide;
 
 /// How long a small object may wait for others that share its writes to the device ([`crate::ObjectWriter::share_writes`]).
 const GATHER: Duration = Duration::from_millis(8);
@@ -35,9 +35,9 @@ const BATCH_BYTES: usize = 1024 * 1024;
 /// Size of the buffer for small objects, without the room for two of the largest extents.
 const PACK_BYTES: usize = 256 * 1024;
 
-/// The packer's thread: returns when [`PackQueue::stop`](queue::PackQueue::stop) was called and the queue is empty.
-pub(crate) fn run(engine: &Arc<Engine>, queue: &Receiver<Needle>) {
-    let mut pack = match Pack::new(engine) {
+/// The packer's thread: returns when [`PackQueue::stop`](super::queue::PackQueue::stop) was called and the queue is empty.
+pub(crate) fn run(writes: &Arc<WriteSide>, queue: &Receiver<Needle>) {
+    let mut pack = match Pack::new(&writes.disk) {
         Ok(pack) => pack,
         Err(error) => {
             return tracing::error!(%error, "the packer stops, because its buffer cannot be allocated");
@@ -53,7 +53,7 @@ pub(crate) fn run(engine: &Arc<Engine>, queue: &Receiver<Needle>) {
             bytes += next.content.unwritten_bytes();
             batch.push(next);
         }
-        store_batch(engine, &mut pack, batch);
+        store_batch(writes, &mut pack, batch);
     }
 }
 
@@ -67,27 +67,27 @@ struct Packed {
     reply: oneshot::Sender<Result<(Committed, Version), CacheError>>,
 }
 
-fn store_batch(engine: &Arc<Engine>, pack: &mut Pack, batch: Vec<Needle>) {
+fn store_batch(writes: &Arc<WriteSide>, pack: &mut Pack, batch: Vec<Needle>) {
     let mut packed = Vec::with_capacity(batch.len());
     let parts = batch.iter().filter_map(|needle| needle.content.part.as_ref());
-    let written = pending::write_all(&*engine.device, parts.collect());
+    let written = pending::write_all(&*writes.disk.device, parts.collect());
     for needle in batch {
         if let (Err(error), Some(_)) = (&written, &needle.content.part) {
-            drop(needle.reply.send(Err(engine.io_error("writing an object", copy_of(error)))));
+            drop(needle.reply.send(Err(writes.disk.io_error("writing an object", copy_of(error)))));
             continue;
         }
         let len = header(&needle).needle_shape().extent_len;
-        let reserved = engine.segments.try_reserve(Kind::SmallProbation, len, UNIT_BYTES);
+        let reserved = writes.catalog.segments.try_reserve(Kind::SmallProbation, len, UNIT_BYTES);
         let held = if let Some(held) = reserved {
             Ok(held)
         } else {
             // Write the packed objects before waiting for space, because the reclaimer may need the segments that they
             // pin.
-            settle(engine, pack, std::mem::take(&mut packed));
-            let at_most = engine.pin_wait.saturating_sub(needle.since.elapsed());
-            engine.reserve_blocking(at_most, Kind::SmallProbation, len, UNIT_BYTES)
+            settle(writes, pack, std::mem::take(&mut packed));
+            let at_most = writes.pin_wait.saturating_sub(needle.since.elapsed());
+            writes.reserve_blocking(at_most, Kind::SmallProbation, len, UNIT_BYTES)
         };
-        match held.and_then(|held| place(engine, pack, &needle, held)) {
+        match held.and_then(|held| place(writes, pack, &needle, held)) {
             Ok((held, description)) => {
                 let Needle { current, upload, claim, reply, content, .. } = needle;
                 let renews = content.renews;
@@ -96,15 +96,17 @@ fn store_batch(engine: &Arc<Engine>, pack: &mut Pack, batch: Vec<Needle>) {
             Err(error) => drop(needle.reply.send(Err(error))),
         }
     }
-    settle(engine, pack, packed);
-    engine.free_ahead_if_low();
+    settle(writes, pack, packed);
+    writes.catalog.free_ahead_if_low();
 }
 
 /// Writes the packed objects, commits them, and answers their callers.
-fn settle(engine: &Engine, pack: &mut Pack, packed: Vec<Packed>) {
-    if let Err(error) = pack.flush(&*engine.device) {
+fn settle(writes: &WriteSide, pack: &mut Pack, packed: Vec<Packed>) {
+    if let Err(error) = pack.flush(&*writes.disk.device) {
         for one in packed {
-            drop(one.reply.send(Err(engine.io_error("writing small objects", copy_of(&error)))));
+            drop(
+                one.reply.send(Err(writes.disk.io_error("writing small objects", copy_of(&error)))),
+            );
         }
         return;
     }
@@ -120,7 +122,7 @@ fn settle(engine: &Engine, pack: &mut Pack, packed: Vec<Packed>) {
         ));
         waiting.push((answer, version, reply));
     }
-    engine.committer.hand_in_all(changes);
+    writes.committer.hand_in_all(changes);
     // The last object is mostly answered last. To wait for it first wakes this thread only once.
     for (answer, version, reply) in waiting.into_iter().rev() {
         let outcome = answer.blocking_recv().unwrap_or(Err(CacheError::Closed));
@@ -135,7 +137,7 @@ fn copy_of(error: &io::Error) -> io::Error {
 
 /// Puts a small object into the pack.
 fn place(
-    engine: &Engine,
+    writes: &WriteSide,
     pack: &mut Pack,
     needle: &Needle,
     held: Held,
@@ -148,13 +150,13 @@ fn place(
         trailer: reservation.offset + shape.trailer_offset,
         extent_len: shape.extent_len,
     };
-    let room = pack.room(&*engine.device, reservation.offset, shape.extent_len);
+    let room = pack.room(&*writes.disk.device, reservation.offset, shape.extent_len);
     room.and_then(|room| {
         header.encode_into(room, reservation.seq, &shape).map_err(io::Error::other)?;
         extent::put_body(room, &shape, &needle.content.body);
         Ok(())
     })
-    .map_err(|source| engine.io_error("packing a small object", source))?;
+    .map_err(|source| writes.disk.io_error("packing a small object", source))?;
     let version = Version { unit: reservation.offset / UNIT_BYTES, seq: reservation.seq };
     let Content { meta, annex, hash, generation, .. } = &needle.content;
     let description =
@@ -181,9 +183,9 @@ pub(crate) struct Pack {
 }
 
 impl Pack {
-    pub(crate) fn new(engine: &Engine) -> io::Result<Self> {
+    pub(crate) fn new(disk: &Disk) -> io::Result<Self> {
         Ok(Self {
-            buffer: engine.aligned(PACK_BYTES + 2 * (64 * 1024 + MAX_HEADER_BYTES))?,
+            buffer: disk.aligned(PACK_BYTES + 2 * (64 * 1024 + MAX_HEADER_BYTES))?,
             base: 0,
             len: 0,
             written: 0,
@@ -258,7 +260,7 @@ mod tests {
     use crate::format::extent::Annex;
     use crate::meta::ObjectMeta;
     use crate::state::rules::Rules;
-    use crate::write::pack::queue::PackQueue;
+    use crate::write::queue::PackQueue;
 
     fn content() -> Content {
         let meta = ObjectMeta {
@@ -306,8 +308,9 @@ mod tests {
         let hour = Duration::from_hours(1);
         let builder = RawDiskCache::builder(dir.path().join("cache")).size(4 << 20).pin_wait(hour);
         let cache = builder.open().await.expect("opens");
-        let engine = cache.engine().clone();
-        let reserve = |len| engine.segments.try_reserve(Kind::SmallProbation, len, UNIT_BYTES);
+        let writes = cache.engine().writes.clone();
+        let reserve =
+            |len| writes.catalog.segments.try_reserve(Kind::SmallProbation, len, UNIT_BYTES);
         // Whole regions, and then the rest of the last one.
         let mut all: Vec<Held> = std::iter::from_fn(|| reserve(60_000)).collect();
         all.extend(std::iter::from_fn(|| reserve(UNIT_BYTES)));
@@ -316,15 +319,15 @@ mod tests {
         let late = Needle {
             content: content(),
             current: Current::Any,
-            upload: engine.rules.begin(7),
+            upload: writes.catalog.rules.begin(7),
             claim: None,
             since: Instant::now().checked_sub(hour).expect("the clock goes back so far"),
             reply,
             _permit: permit,
         };
         std::thread::spawn(move || {
-            let mut pack = Pack::new(&engine).expect("a buffer");
-            store_batch(&engine, &mut pack, vec![late]);
+            let mut pack = Pack::new(&writes.disk).expect("a buffer");
+            store_batch(&writes, &mut pack, vec![late]);
         });
         let answer = tokio::time::timeout(PATIENCE, answer).await.expect("it waits no longer");
         let refused = answer.expect("an answer");

@@ -5,7 +5,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-use crate::durable::commit::change::{Committed, Current};
+use crate::durable::change::{Committed, Current};
 use crate::error::CacheError;
 use crate::format::extent::Annex;
 use crate::meta::{ObjectMeta, Version};
@@ -62,7 +62,7 @@ pub(crate) struct PackQueue {
 const MAX_NEEDLES: usize = 256;
 
 impl PackQueue {
-    /// The handle, and the end that [`super::run`] drains.
+    /// The handle, and the end that [`super::pack::run`] drains.
     pub(crate) fn new() -> (Self, Receiver<Needle>) {
         let (sender, receiver) = queue::bounded(MAX_NEEDLES);
         (Self { sender, permits: Arc::new(Semaphore::new(MAX_NEEDLES)) }, receiver)

@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-use crate::durable::commit::change::{Change, Committed, Reply};
+use crate::durable::change::{Change, Committed, Reply};
 use crate::durable::journal::{Journal, Resume};
 use crate::error::CacheError;
 use crate::queue::{self, Receiver, Sender};
@@ -37,7 +37,7 @@ impl std::fmt::Debug for Op {
 const MAX_CHANGES: usize = 1024;
 
 impl Committer {
-    /// The handle, and the end that [`super::run`] drains.
+    /// The handle, and the end that [`super::commit::run`] drains.
     pub(crate) fn new(epoch: u64, resume: &Resume) -> (Self, CommitQueue) {
         // Twice the permits, because the background threads queue changes without a permit.
         let (sender, receiver) = queue::bounded(2 * MAX_CHANGES);

@@ -1,0 +1,166 @@
+//! [`Catalog`], which objects exist and where they lie.
+use std::fmt;
+use std::sync::Arc;
+
+use crate::clock::Clock;
+use crate::format::hash::{hash_bytes, hash_key};
+use crate::format::layout::Layout;
+use crate::format::location::{Location, Role};
+use crate::format::part;
+use crate::format::units::UNIT_BYTES;
+use crate::meta::Version;
+use crate::observe::{Observer, Removal};
+use crate::segment::reserve::Segments;
+use crate::state::description::{Description, Descriptions};
+use crate::state::orphans::{Orphan, Orphans};
+use crate::state::rules::Rules;
+use crate::stats::Counters;
+use crate::table::Table;
+
+/// The index, the segments that it points into, and what hides an indexed object: purges and the time. All of it
+/// is in memory, so nothing here waits for the disk.
+pub(crate) struct Catalog {
+    pub(crate) layout: Layout,
+    pub(crate) secret: [u8; 16],
+    pub(crate) index: Table,
+    /// Limit on the entries of the index, set by its memory and by the space for a checkpoint.
+    pub(crate) max_entries: u64,
+    pub(crate) segments: Arc<Segments>,
+    pub(crate) rules: Arc<Rules>,
+    pub(crate) descriptions: Descriptions,
+    pub(crate) orphans: Arc<Orphans>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) observer: Arc<dyn Observer>,
+    pub(crate) counters: Arc<Counters>,
+}
+
+impl fmt::Debug for Catalog {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Catalog").field("entries", &self.index.len()).finish_non_exhaustive()
+    }
+}
+
+impl Catalog {
+    /// The keyed hash that stands for a key.
+    pub(crate) fn hash(&self, key: &str) -> u64 {
+        hash_key(&self.secret, key)
+    }
+
+    /// The hash that leads to a part.
+    pub(crate) fn part_hash(&self, body: u64, part: u64) -> u64 {
+        hash_bytes(&self.secret, &part::key(body, part))
+    }
+
+    /// Wakes the reclaimer when free regions or room in the index run low.
+    pub(crate) fn free_ahead_if_low(&self) {
+        if self.segments.is_low() || self.index_is_crowded() {
+            self.segments.demand.free_ahead();
+        }
+    }
+
+    /// Whether the index is so full that the oldest objects must be evicted.
+    pub(crate) fn index_is_crowded(&self) -> bool {
+        self.index.len() > self.max_entries / 16 * 15
+    }
+
+    /// Accounts for an extent that has left the index, and has its parts removed.
+    pub(crate) fn replaced(&self, previous: Option<Location>) {
+        self.gone(previous);
+        if let Some(location) = previous {
+            self.orphan(location);
+        }
+    }
+
+    /// Subtracts an extent from the live bytes of its segment.
+    pub(crate) fn gone(&self, location: Option<Location>) {
+        let Some(location) = location else { return };
+        let mut space = self.segments.space.lock();
+        if let Some(segment) = space.map.segment_of_mut(location) {
+            segment.live_bytes =
+                segment.live_bytes.saturating_sub(location.size_units() * UNIT_BYTES);
+        }
+    }
+
+    /// Whether a location's segment has been freed since.
+    pub(crate) fn is_stale(&self, location: Location) -> bool {
+        self.region_of(location)
+            .is_none_or(|region| !self.segments.pins.is_current(region, location.seq_bits()))
+    }
+
+    pub(crate) fn region_of(&self, location: Location) -> Option<u32> {
+        let offset = (location.unit() * UNIT_BYTES).checked_sub(self.layout.data_offset)?;
+        u32::try_from(offset / self.layout.region_size)
+            .ok()
+            .filter(|region| *region < self.layout.regions)
+    }
+
+    /// Pins the segment of a location, as [`PinTable::try_pin`](crate::segment::pin::PinTable::try_pin).
+    pub(crate) fn try_pin(&self, location: Location) -> Option<(u32, u64)> {
+        self.segments.pins.try_pin(self.region_of(location)?, location.seq_bits())
+    }
+
+    /// Pins the extent of a hash, even if it is moved meanwhile.
+    pub(crate) fn pin_now(&self, hash: u64) -> Option<(Location, (u32, u64))> {
+        loop {
+            let location = self.index.find(hash)?;
+            if let Some(pinned) = self.try_pin(location) {
+                return Some((location, pinned));
+            }
+            self.index.find(hash).filter(|now| !now.same_place(location))?;
+        }
+    }
+
+    /// Drops an object that was found expired or damaged. This is not journaled, because a reader finds it again after
+    /// a restart. `false`: the index no longer has the object.
+    pub(crate) fn drop_found(
+        &self,
+        description: &Description,
+        location: Location,
+        why: Removal,
+    ) -> bool {
+        if !self.index.remove_if(description.hash, location) {
+            return false;
+        }
+        self.replaced(Some(location));
+        self.descriptions.remove(description.version);
+        if location.is_internal() {
+            // The removal of the object that it belongs to is reported instead.
+            return true;
+        }
+        match why {
+            Removal::Expired => self.counters.expired.add(1),
+            Removal::Corrupt => {
+                self.counters.checksum_failures.add(1);
+                tracing::warn!(key = %description.meta.key, offset = description.body, "stored bytes fail their checksum; the object is dropped");
+            }
+            Removal::Evicted => self.counters.evictions.add(1),
+            Removal::Removed => {}
+        }
+        self.observer.removed(&description.meta.key, why);
+        true
+    }
+
+    /// Drops an entry whose header is damaged. The damage is counted and logged only once, because the entry leaves the
+    /// index here.
+    pub(crate) fn forget_unreadable(&self, hash: u64, location: Location) {
+        if self.index.remove_if(hash, location) {
+            self.gone(Some(location));
+            self.counters.checksum_failures.add(1);
+            tracing::warn!(
+                offset = location.unit() * UNIT_BYTES,
+                "an extent's header is damaged; the object is dropped"
+            );
+        }
+    }
+
+    /// Has the parts removed of a record that has just left the index.
+    pub(crate) fn orphan(&self, location: Location) {
+        if location.role() != Role::Divided {
+            return;
+        }
+        // If its segment is freed already, the reclaimer finds the parts without an owner.
+        let Some((leader, seq)) = self.try_pin(location) else { return };
+        self.orphans
+            .push(Orphan::Record { leader, version: Version { unit: location.unit(), seq } });
+    }
+}

@@ -1,0 +1,86 @@
+//! [`Disk`], the cache file and the means to read and write it.
+use std::fmt;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use straightway_buffer::{LargeBufferPool, PooledBuffer};
+
+use crate::device::{CacheFile, Device};
+use crate::error::CacheError;
+use crate::format::extent::{ExtentHeader, MAX_HEADER_BYTES};
+use crate::format::layout::Layout;
+use crate::format::units::{BLOCK, BLOCK_BYTES};
+use crate::io::IoEngine;
+use crate::io::pool::BlockingPool;
+use crate::stats::Counters;
+
+/// The cache file. It knows nothing of objects.
+pub(crate) struct Disk {
+    pub(crate) path: PathBuf,
+    pub(crate) layout: Layout,
+    /// Large extents begin at multiples of this many bytes.
+    pub(crate) align: u64,
+    /// For threads that may block.
+    pub(crate) device: Arc<dyn Device>,
+    /// For all others.
+    pub(crate) io: Arc<dyn IoEngine>,
+    pub(crate) blocking: Arc<BlockingPool>,
+    pub(crate) buffers: LargeBufferPool,
+    pub(crate) counters: Arc<Counters>,
+}
+
+impl fmt::Debug for Disk {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Disk").field("path", &self.path).finish_non_exhaustive()
+    }
+}
+
+impl Disk {
+    /// The cache file if it is mapped.
+    pub(crate) fn mapped_file(&self) -> Option<&CacheFile> {
+        self.device.file().filter(|file| file.is_mapped())
+    }
+
+    /// A buffer of one journal block.
+    pub(crate) fn journal_block(&self) -> io::Result<PooledBuffer> {
+        self.aligned(BLOCK)
+    }
+
+    /// An aligned buffer from the pool.
+    pub(crate) fn aligned(&self, len: usize) -> io::Result<PooledBuffer> {
+        self.buffers.acquire(len).map_err(|error| io::Error::new(io::ErrorKind::OutOfMemory, error))
+    }
+
+    pub(crate) fn io_error(&self, what: &'static str, source: io::Error) -> CacheError {
+        self.counters.io_errors.add(1);
+        CacheError::Io { what, path: self.path.clone(), source }
+    }
+
+    /// Number of bytes to read for the header of an extent at `offset`. [`Self::longer_header`] says whether they
+    /// suffice.
+    pub(crate) fn header_read_len(&self, offset: u64) -> usize {
+        usize::try_from((self.layout.size - offset).min(BLOCK_BYTES)).unwrap_or(0)
+    }
+
+    /// Number of bytes to read for the header at `offset` if it is longer than `found`.
+    pub(crate) fn longer_header(&self, found: &[u8], offset: u64) -> Option<usize> {
+        let len = ExtentHeader::len_of(found)?.min(MAX_HEADER_BYTES);
+        let inside = len as u64 <= self.layout.size - offset;
+        (len > found.len() && inside).then_some(len)
+    }
+
+    /// Reads the header of an extent on a thread that may block.
+    pub(crate) fn read_header(&self, offset: u64) -> io::Result<PooledBuffer> {
+        let mut len = self.header_read_len(offset);
+        loop {
+            let mut buffer = self.aligned(len)?;
+            buffer.set_len(len).map_err(io::Error::other)?;
+            self.device.read_at(&mut buffer, offset)?;
+            match self.longer_header(&buffer, offset) {
+                Some(longer) => len = longer,
+                None => return Ok(buffer),
+            }
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! [`WriteSide`], what writers share, and how they get space.
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+
+use super::queue::PackQueue;
+use crate::durable::queue::Committer;
+use crate::error::CacheError;
+use crate::read::ReadSide;
+use crate::segment::reserve::Held;
+use crate::segment::space::Kind;
+use crate::state::catalog::Catalog;
+use crate::state::disk::Disk;
+
+/// Stores objects. Only the committer makes them visible.
+#[derive(Debug)]
+pub(crate) struct WriteSide {
+    pub(crate) disk: Arc<Disk>,
+    pub(crate) catalog: Arc<Catalog>,
+    pub(crate) reads: Arc<ReadSide>,
+    pub(crate) committer: Arc<Committer>,
+    pub(crate) packer: PackQueue,
+    /// The lifetime of objects without one of their own; zero: no limit.
+    pub(crate) ttl: Duration,
+    pub(crate) max_object: u64,
+    /// How long a writer waits for space.
+    pub(crate) pin_wait: Duration,
+}
+
+impl WriteSide {
+    /// Reserves space, waiting for the reclaimer (at most `pin_wait`) when none is free.
+    pub(crate) async fn reserve(
+        &self,
+        kind: Kind,
+        len: u64,
+        align: u64,
+    ) -> Result<Held, CacheError> {
+        match self.reserve_now_or_ask(self.pin_wait, kind, len, align)? {
+            Ok(held) => Ok(held),
+            Err(asked) => match tokio::time::timeout(self.pin_wait, asked).await {
+                Ok(Ok(held)) => Ok(held),
+                _ => Err(self.no_space(len)),
+            },
+        }
+    }
+
+    /// As [`Self::reserve`], for threads that may block. Waits no longer than `at_most`.
+    pub(crate) fn reserve_blocking(
+        &self,
+        at_most: Duration,
+        kind: Kind,
+        len: u64,
+        align: u64,
+    ) -> Result<Held, CacheError> {
+        match self.reserve_now_or_ask(at_most, kind, len, align)? {
+            Ok(held) => Ok(held),
+            Err(asked) => asked.blocking_recv().map_err(|_| self.no_space(len)),
+        }
+    }
+
+    /// Reserves free space at once. If there is none, or other writers wait already, it returns a place in their queue.
+    fn reserve_now_or_ask(
+        &self,
+        at_most: Duration,
+        kind: Kind,
+        len: u64,
+        align: u64,
+    ) -> Result<Result<Held, oneshot::Receiver<Held>>, CacheError> {
+        let segments = &self.catalog.segments;
+        let now =
+            segments.demand.is_empty().then(|| segments.try_reserve(kind, len, align)).flatten();
+        if let Some(held) = now {
+            self.catalog.free_ahead_if_low();
+            return Ok(Ok(held));
+        }
+        let asked = segments.demand.ask(at_most, kind, len, align);
+        asked.map(Err).ok_or_else(|| self.no_space(len))
+    }
+
+    fn no_space(&self, len: u64) -> CacheError {
+        self.catalog.counters.no_space.add(1);
+        CacheError::NoSpace { len }
+    }
+
+    /// The time at which an object with this lifetime expires. `ttl`: the cache's own lifetime if `None`.
+    pub(crate) fn expires_ms(&self, now_ms: u64, ttl: Option<Duration>) -> Option<u64> {
+        let lifetime = ttl.or((!self.ttl.is_zero()).then_some(self.ttl))?;
+        let millis = u64::try_from(lifetime.as_millis()).unwrap_or(u64::MAX);
+        Some(now_ms.saturating_add(millis).max(1))
+    }
+}
