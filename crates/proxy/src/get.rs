@@ -70,7 +70,7 @@ impl Proxy {
         let mut found = self.look_up(request, true).await;
         let mut decision = self.decide(request, &found);
         if let Decision::Serve(grant, result) = &decision {
-            if request.client.is_plain && result.served == Served::Hit {
+            if result.served == Served::Hit {
                 hot::note(request, found.variants.as_ref(), grant);
             }
             if let Ok(response) = respond(self, request, grant, *result).await {

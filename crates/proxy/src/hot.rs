@@ -1,24 +1,30 @@
 //! The responses that a network thread served last, found by what clients send.
 //!
-//! Most hits are plain `GET`s for few responses. For these, a thread remembers which stored response a host and a target led to, and the
-//! fields to send with it. So such a hit makes no key, reads no attributes and formats nothing. Each hit still checks two things: whether
-//! the key still leads to the response, and whether that is fresh.
+//! Most hits are for few responses. For these, a thread remembers which stored response a host and a target led to, and the fields to
+//! send with it. So such a hit makes no key and reads no attributes. Each hit still checks two things: whether the key still leads to the
+//! response, and whether that is fresh.
 use std::cell::RefCell;
 use std::ops::Range;
 use std::sync::Arc;
 
-use http::header::{CONTENT_LENGTH, FORWARDED, HeaderMap, LOCATION, SET_COOKIE, VARY};
+use http::header::{
+    CONTENT_LENGTH, CONTENT_RANGE, FORWARDED, HOST, HeaderMap, LOCATION, SET_COOKIE, VARY,
+};
+use http::request::Parts;
 use http::uri::PathAndQuery;
-use http::{HeaderName, HeaderValue, StatusCode};
+use http::{HeaderName, HeaderValue, Method, StatusCode, Uri};
 use straightway_cache::{Known, Object};
 use straightway_caching::structured::members;
-use straightway_caching::{CACHE_STATUS, CacheStatus, Stored, Timestamp};
+use straightway_caching::{Answer, CACHE_STATUS, CacheStatus, RequestHead, Stored, Timestamp};
 
+use crate::peers::Peers;
 use crate::proxy::Proxy;
+use crate::ranges::content_range;
 use crate::request::ProxyRequest;
 use crate::response::CACHE_NAME;
 use crate::sharing::{CachedBody, Grant};
 use crate::store::responses::now;
+use crate::store::stored_response::StoredResponse;
 use crate::store::variants::Variants;
 
 /// Responses that a thread remembers; a power of two.
@@ -29,6 +35,27 @@ const MAX_BYTES: usize = 4096;
 
 thread_local! {
     static HOT: RefCell<Box<[Option<Box<Hot>>]>> = RefCell::new((0..SLOTS).map(|_| None).collect());
+}
+
+/// The answer to a request from a response that the thread remembers.
+#[derive(Debug)]
+pub struct HotHit {
+    /// 200, 206 or 304.
+    pub status: StatusCode,
+    /// The fields to send.
+    pub fields: HeaderMap,
+    /// The whole body.
+    pub object: Object,
+    /// The bytes to send. Empty for `HEAD` and 304.
+    pub range: Range<u64>,
+}
+
+/// A request that the table can answer.
+#[derive(Clone, Copy, PartialEq)]
+enum Kind {
+    Plain,
+    /// It has a condition or a range.
+    Conditional,
 }
 
 /// A response, and what leads to it.
@@ -51,48 +78,48 @@ struct Hot {
 }
 
 impl Proxy {
-    /// The fresh response to a `GET` without conditions, range, cache directives and credentials, if this thread remembers it.
-    pub fn find_hot(
-        &self,
-        host: &HeaderValue,
-        target: &PathAndQuery,
-        request: &HeaderMap,
-        is_https: bool,
-    ) -> Option<(Object, HeaderMap)> {
-        // Checked first, because a response that is found while this holds cannot be covered by an earlier acknowledged purge.
-        if self.members.as_ref().is_some_and(|members| !members.is_surely_current()) {
-            return None;
-        }
-        let (now, routes) = (now(), self.routes.load().number);
+    /// Answers a `GET` or `HEAD` without a body, if this thread remembers a fresh response to it. `None`: the request needs
+    /// [`Self::get`], which finds the same response and remembers it.
+    pub fn find_hot(&self, request: &Parts, is_https: bool) -> Option<HotHit> {
+        let Parts { method, uri, headers, .. } = request;
+        let (host, target) = (headers.get(HOST)?, uri.path_and_query()?);
         let slot = slot_of(host, target);
         HOT.with_borrow_mut(|slots| {
             let fits = |slot: &usize| {
                 slots[*slot].as_ref().is_some_and(|hot| {
-                    hot.routes == routes
-                        && hot.target == *target
-                        && hot.host == *host
-                        && hot.is_for(request, is_https)
+                    hot.target == *target && hot.host == *host && hot.is_for(headers, is_https)
                 })
             };
+            // Before all other checks, because every request for an object of the node comes this far.
             let slot = [slot, slot ^ 1].into_iter().find(fits)?;
-            let hot = slots[slot].as_mut()?;
-            if !hot.turn_to(now) {
+            let (hot, kind) = (slots[slot].as_mut()?, Kind::of(method, uri, headers)?);
+            // A response that is found while the member is current cannot be covered by an earlier acknowledged purge.
+            let is_current = self.members.as_ref().is_none_or(Peers::is_surely_current);
+            let now = now();
+            if !is_current || hot.routes != self.routes.load().number || !hot.turn_to(now) {
                 return None;
             }
             let object = self.store.find_again(&hot.known, hot.list.as_ref())?;
-            Some((object, hot.fields.clone()))
+            hot.answer(request, kind, object, now)
         })
     }
 }
 
-/// Remembers a fresh response that was granted to a plain request, for [`Proxy::find_hot`].
+/// Remembers a fresh response that was granted to a request, for [`Proxy::find_hot`].
 pub(crate) fn note(
     request: &ProxyRequest,
     variants: Option<&(Arc<Variants>, Known)>,
     grant: &Grant,
 ) {
-    let CachedBody::Stored(entry) = grant.body() else { return };
-    let (head, object) = (grant.head(), &entry.object);
+    let CachedBody::Stored(StoredResponse { object, slices: None, .. }) = grant.body() else {
+        return;
+    };
+    if request.client.is_member
+        || Kind::of(&request.method, &request.uri, &request.headers).is_none()
+    {
+        return;
+    }
+    let head = grant.head();
     let (host, target) = (&request.original.host, &request.original.path_and_query);
     let names = head.headers().get_all(VARY).iter().flat_map(|line| members(line.as_bytes()));
     // Copies, because the originals are slices of the connection's read buffer.
@@ -110,7 +137,6 @@ pub(crate) fn note(
     let bytes = object.attributes().len() + target.as_str().len() + values;
     if !is_the_only_fit
         || is_personal
-        || entry.slices.is_some()
         || object.is_empty()
         || head.status() != StatusCode::OK
         || head.freshness().must_validate()
@@ -144,7 +170,78 @@ pub(crate) fn note(
     });
 }
 
+impl Kind {
+    /// `None`: the choice of a response may depend on more than the target and the fields that `Vary` names.
+    fn of(method: &Method, uri: &Uri, headers: &HeaderMap) -> Option<Self> {
+        // A host in the target goes before the field, and only the first line of a field is compared.
+        if !matches!(*method, Method::GET | Method::HEAD)
+            || uri.authority().is_some()
+            || headers.len() != headers.keys_len()
+        {
+            return None;
+        }
+        let mut kind = Self::Plain;
+        for (name, value) in headers {
+            let is = |option: &str| value.as_bytes().eq_ignore_ascii_case(option.as_bytes());
+            match name.as_str() {
+                "cache-control" | "straightway-member" | "transfer-encoding" | "upgrade" => {
+                    return None;
+                }
+                // It can name any other field, which then does not count.
+                "connection" if !is("keep-alive") && !is("close") => return None,
+                "if-match"
+                | "if-modified-since"
+                | "if-none-match"
+                | "if-unmodified-since"
+                | "range" => kind = Self::Conditional,
+                _ => {}
+            }
+        }
+        Some(kind)
+    }
+}
+
 impl Hot {
+    /// Applies the conditions and the range of a request. `None`: the answer is a rare one, which only `respond` makes.
+    fn answer(
+        &self,
+        request: &Parts,
+        kind: Kind,
+        object: Object,
+        now: Timestamp,
+    ) -> Option<HotHit> {
+        let len = object.len();
+        let answer = match kind {
+            Kind::Plain => Answer::Whole,
+            Kind::Conditional => self.head.answer(&RequestHead::from(request), len, now),
+        };
+        let (status, fields, range) = match answer {
+            Answer::Whole if request.method == Method::GET => {
+                (StatusCode::OK, self.fields.clone(), 0..len)
+            }
+            Answer::Whole => (StatusCode::OK, self.with(CONTENT_LENGTH, len.into()), 0..0),
+            Answer::Part(range) => {
+                let fields = self.with(CONTENT_RANGE, content_range(&range, len));
+                (StatusCode::PARTIAL_CONTENT, fields, range)
+            }
+            Answer::NotModified => {
+                let mut fields = self.head.not_modified_headers_at(now);
+                let own = self.fields.get_all(CACHE_STATUS).iter().next_back()?;
+                fields.append(CACHE_STATUS, own.clone());
+                (StatusCode::NOT_MODIFIED, fields, 0..0)
+            }
+            Answer::Parts(_) | Answer::Unsatisfiable | Answer::Forward => return None,
+        };
+        Some(HotHit { status, fields, object, range })
+    }
+
+    /// The fields to send, and one more.
+    fn with(&self, name: HeaderName, value: HeaderValue) -> HeaderMap {
+        let mut fields = self.fields.clone();
+        fields.insert(name, value);
+        fields
+    }
+
     /// Whether the rules of sharing would see the same request as the one to which they granted the response.
     fn is_for(&self, request: &HeaderMap, is_https: bool) -> bool {
         self.is_https == is_https

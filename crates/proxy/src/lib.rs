@@ -33,6 +33,7 @@ mod upstream;
 pub use bump::bump;
 pub use delivery::stream::Delivery;
 pub use error::ProxyError;
+pub use hot::HotHit;
 pub use peers::FROM_MEMBER;
 pub use proxy::Proxy;
 pub use request::{ClientInfo, ProxyRequest};

@@ -63,8 +63,6 @@ pub struct ClientInfo {
     pub worker: usize,
     /// Whether the client's socket can send slices of the cache's mapping.
     pub takes_mapped: bool,
-    /// Whether the response depends on nothing but the target and the fields that `Vary` names.
-    pub is_plain: bool,
 }
 
 #[derive(Debug)]

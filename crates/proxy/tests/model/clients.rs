@@ -3,9 +3,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use futures_util::StreamExt as _;
-use http::{Extensions, HeaderMap, HeaderValue, Method, Uri};
+use http::{Extensions, HeaderMap, HeaderValue, Method, Request, Response, Uri};
 use straightway_cache::{CacheError, Purge, RawDiskCache};
-use straightway_proxy::{ClientInfo, Proxy, ProxyError, ProxyRequest, ProxyResponse, Route};
+use straightway_caching::CacheStatus;
+use straightway_proxy::{
+    CacheResult, ClientInfo, HotHit, Proxy, ProxyBody, ProxyError, ProxyRequest, ProxyResponse,
+    Route, Served, StoredBody,
+};
 use tokio::sync::watch;
 
 use crate::content::Content;
@@ -59,6 +63,7 @@ impl Node {
         });
     }
 
+    /// Asks as the program does: the hot table first.
     pub(crate) async fn get(
         &self,
         uri: Uri,
@@ -70,9 +75,21 @@ impl Node {
         // The proxy may keep the schemes apart, so they differ only where the scenario is about them.
         let is_https = client.is_abroad && self.resource.vary == Vary::Scheme;
         let info = ClientInfo { address, is_https, ..ClientInfo::default() };
-        let headers = headers(&self.resource, number, &client);
-        let request = ProxyRequest::new(self.route.clone(), HOST, method, uri, headers, info);
-        self.proxy.get(&Arc::new(request), Extensions::new).await
+        let (mut parts, ()) = Request::new(()).into_parts();
+        (parts.method, parts.uri) = (method, uri);
+        parts.headers = headers(&self.resource, number, &client);
+        let hit = self.proxy.find_hot(&parts, is_https);
+        let (route, proxy) = (self.route.clone(), self.proxy.clone());
+        let request =
+            Arc::new(ProxyRequest::new(route, HOST, parts.method, parts.uri, parts.headers, info));
+        let Some(HotHit { status, fields, object, range }) = hit else {
+            return proxy.get(&request, Extensions::new).await;
+        };
+        let mut head = Response::new(());
+        (*head.status_mut(), *head.headers_mut()) = (status, fields);
+        let body = ProxyBody::Stored(StoredBody { object, range, proxy, request });
+        let result = CacheResult { status: CacheStatus::hit(0), served: Served::Hit };
+        Ok(ProxyResponse { head, body, result })
     }
 
     /// Purges as the program does.
@@ -158,6 +175,7 @@ fn headers(resource: &Resource, number: usize, client: &Client) -> HeaderMap {
     let lists = if client.is_abroad { ["gzip", "gzip, br"] } else { ["identity", "br"] };
     let codings = lists[number % 2];
     let fields = [
+        Some(("host", HOST.to_owned())),
         Some(("x-client", number.to_string())),
         Some(("accept-language", if client.is_abroad { "fr" } else { "en" }.to_owned())),
         client.user.field().map(|(name, value)| (name, value.to_owned())),

@@ -66,6 +66,47 @@ fn each_request_gets_its_variant() {
 }
 
 #[test]
+fn a_remembered_response_gives_the_same_answers_as_a_lookup() {
+    let origin = Origin::start();
+    let fields = [FRESH, "etag: \"1\"", "content-type: text/plain", "cache-status: upstream; hit"];
+    origin.answers("/a", [fields.into_iter().fold(Reply::ok("0123456789"), Reply::with)]);
+    let node = Front::start(&origin);
+    node.keep(&origin, "/a");
+    let ask = |method, fields: &[&str]| {
+        let mut answer = node.request(method, "/a", fields);
+        for (name, value) in &mut answer.headers {
+            if name == "age" || name == "cache-status" {
+                value.retain(|letter| !letter.is_ascii_digit());
+            }
+        }
+        answer.headers.sort();
+        (answer.status, answer.headers, answer.body)
+    };
+    for method in ["GET", "HEAD"] {
+        for fields in [
+            &["authorization: ann"][..],
+            &["range: bytes=-3"],
+            &["range: bytes=20-"],
+            &["range: bytes=2-4", "if-range: \"1\""],
+            &["range: bytes=2-4", "if-range: \"2\""],
+            &["range: bytes=2-4", "if-match: \"1\""],
+            &["range: bytes=2-4", "if-none-match: W/\"1\""],
+            &["if-none-match: \"2\""],
+            &["if-modified-since: Fri, 01 Jan 2100 00:00:00 GMT"],
+        ] {
+            // No request with directives is answered from the hot table.
+            let looked_up = ask(method, &[fields, &["cache-control: no-transform"]].concat());
+            for _ in 0..3 {
+                assert_eq!(ask(method, fields), looked_up, "{method} {fields:?}");
+            }
+        }
+    }
+    assert_eq!(origin.asked("/a").len(), 1);
+    node.get("/a", &["if-match: \"2\""]);
+    assert_eq!(origin.asked("/a").len(), 2, "only the origin may refuse a condition");
+}
+
+#[test]
 fn wishes_of_a_client_are_looked_at_even_if_the_response_is_remembered() {
     let origin = Origin::start();
     origin.answers("/a", [Reply::ok("0123456789").with(FRESH).with("etag: \"1\"")]);

@@ -1,7 +1,7 @@
 //! Finds the route of a request, and prepares the request for the proxy.
 use std::sync::Arc;
 
-use http::header::{AUTHORIZATION, CONNECTION, HOST};
+use http::header::{AUTHORIZATION, HOST};
 use http::request::Parts;
 use http::uri::Authority;
 use http::{HeaderMap, Method, StatusCode, Uri};
@@ -45,7 +45,7 @@ pub(in crate::http) fn route(
 
 /// The request without the parts that concern only this node.
 pub(super) fn request(exchange: &Exchange, route: Arc<Route>, parts: Parts) -> Arc<ProxyRequest> {
-    let (is_plain, is_websocket) = (is_plain(&parts), tunnel::is_asked_for(&parts));
+    let is_websocket = tunnel::is_asked_for(&parts);
     let Parts { method, uri, mut headers, .. } = parts;
     remove_hop_by_hop(&mut headers);
     if is_websocket {
@@ -67,7 +67,6 @@ pub(super) fn request(exchange: &Exchange, route: Arc<Route>, parts: Parts) -> A
         token: token.filter(|_| is_only_line && tokens.guard_reads()),
         worker: exchange.worker(),
         takes_mapped: !exchange.copies(),
-        is_plain,
     };
 
     Arc::new(ProxyRequest::new(route, &host, method, uri, headers, client))
@@ -83,37 +82,4 @@ fn is_host(text: &str) -> bool {
 pub(super) fn host_of<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> &'a str {
     let named = headers.get(HOST).and_then(|host| host.to_str().ok());
     uri.authority().map(Authority::as_str).or(named).unwrap_or_default()
-}
-
-/// Whether a request is a `GET` whose answer depends on nothing but its target and the fields that `Vary` names. May say no for others.
-pub(super) fn is_plain(parts: &Parts) -> bool {
-    let headers = &parts.headers;
-    let is_special = |name: &str| {
-        matches!(
-            name,
-            "authorization"
-                | "cache-control"
-                | "if-match"
-                | "if-modified-since"
-                | "if-none-match"
-                | "if-range"
-                | "if-unmodified-since"
-                | "range"
-                | "straightway-member"
-                | "transfer-encoding"
-                | "upgrade"
-        )
-    };
-    // A host in the target goes before the field.
-    parts.method == Method::GET
-        && parts.uri.authority().is_none()
-        // No field has several lines.
-        && headers.len() == headers.keys_len()
-        && !headers.keys().any(|name| is_special(name.as_str()))
-        // `Connection` can name any other field, which then does not count.
-        && headers.get(CONNECTION).is_none_or(|options| {
-            ["keep-alive", "close"].iter().any(|plain| {
-                options.as_bytes().eq_ignore_ascii_case(plain.as_bytes())
-            })
-        })
 }
