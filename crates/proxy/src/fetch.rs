@@ -4,8 +4,8 @@
 //! is passed on. If a change to the request has made it useless for the client, the request is repeated as the client sent it.
 use std::sync::Arc;
 
-use http::header::{HeaderMap, SET_COOKIE};
-use http::{Extensions, HeaderValue, Method, StatusCode};
+use http::header::HeaderMap;
+use http::{Extensions, Method, StatusCode};
 use http_body::Body as _;
 use straightway_caching::{
     CacheStatus, ContentRange, Failure, Forward, NotStored, Outcome, Storable, Stored,
@@ -42,8 +42,6 @@ pub(crate) struct Fetch {
     is_for_client: bool,
     /// The change that was taken back after an error. It is remembered if the request succeeds without it.
     blamed: Option<Hint>,
-    /// The cookies of a response that the client does not get.
-    cookies: Vec<HeaderValue>,
     pub(crate) extensions: Extensions,
     /// Whether the client has waited for another one in vain.
     pub(crate) has_waited: bool,
@@ -98,7 +96,6 @@ impl Fetch {
             purges,
             is_for_client: true,
             blamed: None,
-            cookies: Vec::new(),
             extensions: Extensions::new(),
             has_waited: false,
         }
@@ -158,7 +155,7 @@ impl Fetch {
     async fn finish(&mut self, obtained: Obtained) -> Result<ProxyResponse, ProxyError> {
         // The followers know the result, and later clients must not wait for this one.
         self.guard = None;
-        let mut answer = match obtained {
+        match obtained {
             Obtained::Cached(grant, result, _first_bytes) => {
                 match respond(&self.proxy, &self.request, &grant, result).await {
                     Ok(response) => Ok(response),
@@ -174,23 +171,12 @@ impl Fetch {
                 let result = CacheResult { status: self.status(response.head.status), served };
                 Ok(ProxyResponse::passed(&self.proxy, &self.request, *response, result))
             }
-        };
-        if let Ok(ProxyResponse { head, .. }) = &mut answer
-            && !head.headers().contains_key(SET_COOKIE)
-        {
-            for cookie in self.cookies.drain(..) {
-                head.headers_mut().append(SET_COOKIE, cookie);
-            }
         }
-        answer
     }
 
     /// Decides what a response means for the stale one.
     async fn examine(&mut self, response: OriginResponse) -> Step {
         let (request, status) = (self.request.clone(), response.head.status);
-        if response.head.headers.contains_key(SET_COOKIE) {
-            self.cookies = response.head.headers.get_all(SET_COOKIE).iter().cloned().collect();
-        }
         if let Some(step) = self.serve_stale(Failure::Status(status), None) {
             return step;
         }

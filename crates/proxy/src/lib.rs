@@ -6,6 +6,7 @@ pub mod boxed;
 mod bump;
 pub mod clock;
 mod collapse;
+mod cookies;
 mod delivery;
 mod error;
 mod fetch;

@@ -135,6 +135,7 @@ impl Proxy {
         };
         let (mut head, body) = response.into_parts();
         remove_hop_by_hop(&mut head.headers);
+        request.cookies.note(&head.headers);
         Ok(OriginResponse { head, body, times: Times::new(requested, now()), owner })
     }
 

@@ -11,6 +11,7 @@ use http::{HeaderName, HeaderValue, Method, Request, Uri};
 use http_body_util::{BodyExt as _, Empty};
 use straightway_caching::{Policy, RequestDirectives, RequestHead, ResponseHead, Stored};
 
+use crate::cookies::Cookies;
 use crate::route::{OriginAddress, Route, Target};
 use crate::upstream::{ForwardedFor, RequestBody, fields};
 
@@ -34,6 +35,8 @@ pub struct ProxyRequest {
     pub(crate) client: ClientInfo,
     /// Whether a signature may cover the range and the conditions, so that they must not be changed.
     pub(crate) is_signed: bool,
+    /// Those of all responses that this request has caused.
+    pub(crate) cookies: Cookies,
     /// Made on first use, because most hits do not need them.
     upstream: OnceLock<UpstreamFields>,
 }
@@ -105,6 +108,7 @@ impl ProxyRequest {
             headers,
             client,
             is_signed,
+            cookies: Cookies::default(),
             upstream: OnceLock::new(),
         }
     }
@@ -129,6 +133,7 @@ impl ProxyRequest {
             headers: kept.map(|(name, value)| (name.clone(), value.clone())).collect(),
             client: self.client.clone(),
             is_signed: false,
+            cookies: Cookies::default(),
             upstream: OnceLock::new(),
         }
     }

@@ -2,7 +2,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use http::header::{CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, HeaderMap, SET_COOKIE};
+use http::header::{CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, HeaderMap};
 use http::{HeaderValue, Method, Response, StatusCode};
 use straightway_caching::{Answer, CacheStatus, Forward};
 
@@ -171,12 +171,7 @@ impl Responder<'_> {
         let fetched = match source {
             SliceSource::Cache => return Ok(reader),
             SliceSource::Joined => CacheResult::joined(status),
-            SliceSource::Origin(cookies) => {
-                for cookie in cookies {
-                    self.fields.append(SET_COOKIE, cookie);
-                }
-                CacheResult { status, served: Served::Miss }
-            }
+            SliceSource::Origin => CacheResult { status, served: Served::Miss },
         };
         if self.result.served.is_from_cache() {
             self.result = fetched;

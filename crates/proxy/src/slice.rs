@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use http::header::{ACCEPT_RANGES, SET_COOKIE};
-use http::{HeaderValue, StatusCode};
+use http::StatusCode;
+use http::header::ACCEPT_RANGES;
 use straightway_cache::Object;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
@@ -40,8 +40,8 @@ pub(crate) enum SliceSource {
     Cache,
     /// From the request of another client.
     Joined,
-    /// From a request of its own, whose response set these cookies.
-    Origin(Vec<HeaderValue>),
+    /// From a request of its own.
+    Origin,
 }
 
 /// One slice of a response, for one client.
@@ -106,13 +106,13 @@ pub(crate) async fn confirm(
     if let Ok(Some((_, source))) = timeout(CONFIRM_TIMEOUT, wanted.open()).await {
         return Some(source);
     }
-    // The response could not be stored, so the client needs one of its own, with its cookies.
+    // The response could not be stored, so the client needs one of its own.
     if wanted.was_sent.load(Ordering::Relaxed) {
         return None;
     }
     // Another version removes the stored one. While the origin is only unavailable, the stored slices are still of use.
     let found = proxy.store.find(request).await.ok()?.entry?;
-    (found.slices == entry.slices).then(|| SliceSource::Origin(Vec::new()))
+    (found.slices == entry.slices).then_some(SliceSource::Origin)
 }
 
 /// Stores the response that brought the head of `entry` as a slice, if it begins with one. Otherwise gives the response back.
@@ -223,11 +223,7 @@ impl Wanted {
             guard.publish(FetchState::Unshared);
             return None;
         };
-        let cookies = response.head.headers.get_all(SET_COOKIE).iter().cloned().collect();
-        Some((
-            Slice::Arriving(self.fill(guard, memory, response).await?),
-            SliceSource::Origin(cookies),
-        ))
+        Some((Slice::Arriving(self.fill(guard, memory, response).await?), SliceSource::Origin))
     }
 
     fn may_ask(&self) -> bool {

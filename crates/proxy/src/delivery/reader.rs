@@ -198,9 +198,9 @@ impl Reader {
             _ => None,
         };
         Some(match (self.open().await?, later) {
-            (SliceSource::Cache | SliceSource::Joined, Some(own @ SliceSource::Origin(_))) => own,
+            (_, Some(SliceSource::Origin)) => SliceSource::Origin,
             (SliceSource::Cache, Some(SliceSource::Joined)) => SliceSource::Joined,
-            (SliceSource::Cache, _) if missing.is_some() => SliceSource::Origin(Vec::new()),
+            (SliceSource::Cache, _) if missing.is_some() => SliceSource::Origin,
             (source, _) => source,
         })
     }

@@ -1,5 +1,6 @@
 //! Which clients get a response, or a field of it, that was fetched for another client.
 use std::io::{Read as _, Write as _};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::origins::{Asked, Front, Origin, PATIENCE, Reply};
 use crate::process::{Answer, Client};
@@ -192,6 +193,29 @@ fn the_cookie_of_a_slice_is_for_the_client_that_caused_it() {
         assert_eq!(cookies(&node.hit("/a", &[&range])), [""; 0]);
     }
     assert_eq!(cookies(&node.hit("/a", &[])), [""; 0]);
+}
+
+#[test]
+fn the_cookie_of_a_slice_that_is_discarded_reaches_its_client() {
+    let origin = Origin::start();
+    let node = large_node(&origin);
+    let file = File::new(1, SLICE + 1000, &[FRESH, TAG]);
+    let changed = file.with_fields(&[FRESH, "etag: \"2\""]);
+    let private = file.with_fields(&["cache-control: private", TAG]);
+    for (target, next) in [("/changed", changed), ("/private", private)] {
+        file.serve(&origin, target);
+        file.check(&node, target, "0-9", &[]);
+        node.hit(target, &["range: bytes=0-9"]);
+        let is_first = AtomicBool::new(true);
+        origin.decides(target, move |asked| {
+            let reply = next.reply(asked).with("set-cookie: each=1");
+            let is_first = is_first.swap(false, Ordering::Relaxed);
+            if is_first { reply.with("set-cookie: once=1") } else { reply }
+        });
+        let answer = file.check(&node, target, &format!("{SLICE}-"), &[]);
+        assert_eq!(cookies(&answer), ["each=1", "once=1"], "{target}");
+        assert!(!cookies(&file.check(&node, target, "0-9", &[])).contains(&"once=1"), "{target}");
+    }
 }
 
 #[test]
