@@ -228,6 +228,22 @@ fn ranges_across_slices_and_suffixes_come_to_be_hits() {
 }
 
 #[test]
+fn the_next_slice_is_fetched_and_stored_although_its_client_does_not_read_it() {
+    let origin = Origin::start();
+    let file = File::new(1, SLICE + 1000, &[FRESH, TAG]);
+    let (first, hold) = file.part(&(0..SLICE)).held_at(100);
+    origin.answers("/a", [first, file.part(&(SLICE..SLICE + 1000))]);
+    let node = large_node(&origin);
+    let client = node.open("GET", "/a", &[&format!("range: bytes=10-{SLICE}")]);
+    origin.wait_for("/a", |asked| asked.len() == 2);
+    drop(client);
+    let last = format!("{SLICE}-");
+    wait_until("a hit", || is_hit(&file.check(&node, "/a", &last, &[])));
+    assert_eq!(origin.asked("/a").len(), 2);
+    hold.release();
+}
+
+#[test]
 fn a_range_does_not_store_a_file_beyond_the_limit() {
     let origin = Origin::start();
     let file = File::new(6, 2 * MIB, &[FRESH, TAG]);

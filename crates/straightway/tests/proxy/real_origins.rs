@@ -8,6 +8,7 @@ use http::Request;
 use http_body_util::Empty;
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use straightway_proxy::route::HostHeader;
 use straightway_testing::wait_until;
 use tokio::runtime::Runtime;
 
@@ -78,6 +79,49 @@ fn a_client_gets_the_coding_that_the_origin_would_choose() {
         }
         assert_eq!(text(&node.get(target, &[])), "identity");
         cases.reverse();
+    }
+}
+
+#[test]
+fn a_client_without_gzip_does_not_join_a_fetch_that_brings_gzip() {
+    let origin = Origin::start();
+    let reply = |body| Reply::ok(body).with(FRESH).with("vary: accept-encoding");
+    let (coded, hold) = reply("gzip").with("content-encoding: gzip").held();
+    origin.answers("/a", [coded, reply("identity")]);
+    let node = Front::start(&origin);
+    let first = Pending::send(&node, "/a", &["accept-encoding: gzip"]);
+    origin.wait_for("/a", |asked| !asked.is_empty());
+    let [same, other] =
+        [&["accept-encoding: gzip, br"][..], &[]].map(|fields| Pending::send(&node, "/a", fields));
+    hold.release();
+    for (client, expected) in [(first, "gzip"), (same, "gzip"), (other, "identity")] {
+        assert_eq!(text(&client.answer()), expected);
+    }
+}
+
+#[test]
+fn a_change_invalidates_the_responses_of_its_own_host() {
+    let origin = Origin::start();
+    origin.otherwise(|asked| match asked.method.as_str() {
+        "GET" => Reply::ok("body").with(FRESH),
+        _ => Reply::status(201)
+            .with("location: /relative")
+            .with("content-location: http://one.example/absolute"),
+    });
+    let node = Front::start_with(&origin, |_, route| route.host_header = HostHeader::Client);
+    let ask = |method, host, target| {
+        node.raw(format!("{method} {target} HTTP/1.1\r\nhost: {host}\r\ncontent-length: 0\r\n\r\n"))
+    };
+    let targets = ["/a", "/relative", "/absolute"];
+    for target in targets {
+        for host in ["one.example", "two.example"] {
+            wait_until("a hit", || is_hit(&ask("GET", host, target)));
+        }
+    }
+    assert_eq!(ask("POST", "One.example", "/a").status, 201);
+    for target in targets {
+        assert!(!is_hit(&ask("GET", "one.example", target)), "{target}");
+        assert!(is_hit(&ask("GET", "two.example", target)), "{target}");
     }
 }
 
