@@ -77,7 +77,7 @@ fn verify_named(
     {
         Err(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {}
         Err(rustls::Error::InvalidCertificate(CertificateError::Other(other)))
-            if format!("{other:?}").contains("CaUsedAsEndEntity") => {}
+            if other.0.downcast_ref() == Some(&webpki::Error::CaUsedAsEndEntity) => {}
         result => result?,
     }
     verify_server_name(&parsed, name)
