@@ -21,7 +21,12 @@ pub(crate) fn scenarios() -> Vec<(&'static str, Scenario)> {
     let steps =
         [start(Wants::From(9000)), Step::Change, first_slice, Step::Wait, Step::Release, whole];
     let two_heads = scenario(sliced, &[Fault::HoldHead, Fault::HoldHead], &steps);
+    let weak = Resource { caching: Caching::Unstated, validator: Validator::Weak, ..chunked };
     vec![
+        (
+            "a HEAD without a length confirms other bytes under the same weak tag",
+            scenario(weak, &[], &[whole, Step::Change, Step::Change, start(Wants::Head)]),
+        ),
         ("the heads of two sliced versions are stored together", two_heads),
         ("the first two variants arrive together", together),
         (

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | `MODEL_SEED` | 0 | the seed of the first scenario; each further one has the next |
 //! | `MODEL_SCENARIOS` | 500 | the number of scenarios |
+//! | `MODEL_REPEATS` | 1 | the runs of each scenario, to find a race again |
 //! | `MODEL_FAILURES` | 1 | the number of failures after which the test stops |
 #![expect(clippy::expect_used, reason = "a test fails by a panic")]
 
@@ -32,7 +33,8 @@ fn every_client_gets_what_the_origin_would_give_it() {
     let (first, count) = (variable("MODEL_SEED", 0), variable("MODEL_SCENARIOS", 500));
     let mut bench = Bench::new();
     let mut failed = Vec::new();
-    for seed in first..first + count {
+    let repeats = variable("MODEL_REPEATS", 1);
+    for seed in (0..count * repeats).map(|run| first + run / repeats) {
         let scenario = Scenario::generate(seed);
         let history = bench.run(&scenario);
         if let Err(violation) = judge(&scenario, &history) {

@@ -72,13 +72,25 @@ impl Case<'_> {
                     matches!(self.resource.validator, Validator::None | Validator::Weak);
                 let is_anew =
                     || self.own().any(|own| own.is_answer() && self.body(own.content).is_ok());
-                self.body(content).or_else(|rule| require(is_unnamed && is_anew(), rule))
+                self.body(content).or_else(|rule| {
+                    require(is_unnamed && is_anew() || self.is_relabelled(content), rule)
+                })
             }
             status => require(
                 self.own().any(|own| own.fault == Fault::Refuse(status)),
                 "an error that the origin did not give to this client",
             ),
         }
+    }
+
+    /// Whether a `HEAD` has given its fields to an earlier body that its weak tag calls the same (RFC 9111 §4.3.5).
+    fn is_relabelled(&self, content: Content) -> bool {
+        let answers = || self.history.exchanges.iter().filter(|exchange| exchange.is_answer());
+        answers().any(|head| head.request.starts_with("HEAD") && head.content == content)
+            && answers().any(|earlier| {
+                earlier.content.is_equivalent(content, self.resource)
+                    && self.body(earlier.content).is_ok()
+            })
     }
 
     /// The exchanges that the client caused.
@@ -197,20 +209,11 @@ impl Case<'_> {
                 "the cookie of another client",
             )?;
         }
-        // If a slice shows that the stored response is outdated, the proxy drops it whole, and the client may share the new response.
-        let is_shared = |other: &Exchange| !self.is_own(other) && other.ended > self.visit.began;
-        let mut traces =
-            self.visit.headers.iter().filter(|(name, _)| name.as_str().starts_with("x-for-"));
-        let has_joined =
-            traces.any(|(_, value)| self.exchange(value.as_bytes()).is_some_and(is_shared));
         // A client does not wait for a validation in the background.
         let is_due = self.resource.sets_cookie
             && self.resource.caching != Caching::Revalidating
             && self.own().any(|own| {
-                own.is_answer()
-                    && !(has_joined && own.range.is_some())
-                    && own.fault == Fault::None
-                    && own.ended < self.visit.answered
+                own.is_answer() && own.fault == Fault::None && own.ended < self.visit.answered
             });
         require(!is_due || cookies.iter().next().is_some(), "the client's cookie is lost")
     }
