@@ -89,7 +89,7 @@ pub enum CacheError {
         /// The object's length.
         len: u64,
     },
-    /// Another process holds the cache file.
+    /// Another process holds the cache file, and has not released it within three seconds.
     #[error("{} is in use by another process; stop it, or name another file", path.display())]
     InUse {
         /// The cache file.

@@ -240,3 +240,22 @@ async fn a_restart_brings_back_objects_and_their_descriptions() {
         cache.close().await.expect("closed");
     }
 }
+
+/// The lock of a killed process outlives it for a moment.
+#[tokio::test]
+async fn a_start_waits_for_a_lock_that_is_about_to_end() {
+    let scratch = Scratch::new();
+    let holder = std::fs::File::create(scratch.path()).expect("created");
+    holder.lock().expect("locked");
+    let opening = tokio::spawn(scratch.builder(4 * MIB).open());
+    // Opening locks the file right after it has opened it.
+    let is_the_file = |entry: std::io::Result<std::fs::DirEntry>| {
+        entry.and_then(|entry| entry.path().read_link()).is_ok_and(|to| to == scratch.path())
+    };
+    let opened = || std::fs::read_dir("/proc/self/fd").into_iter().flatten().map(is_the_file);
+    while opened().filter(|it_is| *it_is).count() < 2 && !opening.is_finished() {
+        tokio::task::yield_now().await;
+    }
+    drop(holder);
+    opening.await.expect("ended").expect("opened");
+}

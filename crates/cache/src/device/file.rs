@@ -6,6 +6,7 @@ use std::os::unix::fs::{FileExt, FileTypeExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 #[cfg(target_os = "linux")]
 use rustix::fs::OFlags;
@@ -52,6 +53,9 @@ pub(crate) trait Device: Send + Sync + 'static {
         None
     }
 }
+
+/// How long opening waits for a file that another process has locked.
+const LOCK_WAIT: Duration = Duration::from_secs(3);
 
 /// How to open the file.
 #[derive(Debug, Clone, Copy)]
@@ -325,15 +329,25 @@ impl Device for CacheFile {
     }
 }
 
+/// Waits a moment for the lock: reads of io_uring outlive a killed process, and keep its lock until they end. Udev
+/// also locks a block device briefly after each change.
 fn lock(file: &File, path: &Path) -> Result<(), CacheError> {
-    match rustix::fs::flock(file, FlockOperation::NonBlockingLockExclusive) {
-        Ok(()) => Ok(()),
-        Err(rustix::io::Errno::WOULDBLOCK) => Err(CacheError::InUse { path: path.to_path_buf() }),
-        Err(error) => Err(CacheError::Io {
-            what: "locking the cache file",
-            path: path.to_path_buf(),
-            source: error.into(),
-        }),
+    let deadline = Instant::now() + LOCK_WAIT;
+    loop {
+        match rustix::fs::flock(file, FlockOperation::NonBlockingLockExclusive) {
+            Ok(()) => return Ok(()),
+            // `flock` has no time limit of its own.
+            Err(rustix::io::Errno::WOULDBLOCK) if Instant::now() < deadline => {
+                std::thread::sleep(LOCK_WAIT / 300);
+            }
+            Err(rustix::io::Errno::WOULDBLOCK) => {
+                return Err(CacheError::InUse { path: path.to_path_buf() });
+            }
+            Err(error) => {
+                let (path, source) = (path.to_path_buf(), error.into());
+                return Err(CacheError::Io { what: "locking the cache file", path, source });
+            }
+        }
     }
 }
 
