@@ -1,4 +1,5 @@
 //! [`KeyIndex`], and its operations for stores and checkpoints.
+use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::time::Duration;
 
@@ -12,6 +13,9 @@ use super::{name, plan};
 /// Memory that the names of one set take at most.
 const MAX_FRESH_BYTES: usize = 6 << 20;
 
+/// Counts begin above this number. Lower ones are from versions whose runs may lack names without saying so.
+const FIRST_COUNT: u64 = 1 << 62;
+
 /// The names of all objects, in order.
 #[derive(Debug)]
 pub(crate) struct KeyIndex {
@@ -23,9 +27,13 @@ pub(crate) struct KeyIndex {
 }
 
 impl KeyIndex {
-    /// `stored`: the value of [`Self::stored`] when the cache was closed. After a crash, use a number that it cannot
-    /// have reached, because a number that is used twice would hide missing names.
-    pub(crate) fn new(stored: u64) -> Self {
+    /// `stored`: the value of [`Self::stored`] when the cache was closed, or `None` after a crash.
+    ///
+    /// The stored runs are complete only if their list has the same count. So after a crash the count goes on from a
+    /// random number, which no earlier list has, however many crashes there were.
+    pub(crate) fn new(stored: Option<u64>) -> Self {
+        let random = || FIRST_COUNT + RandomState::new().hash_one(()) % FIRST_COUNT;
+        let stored = stored.filter(|stored| *stored >= FIRST_COUNT).unwrap_or_else(random);
         Self::with_full_sets_of(plan::MAX_FRESH_NAMES, stored)
     }
 

@@ -69,10 +69,11 @@ impl State {
         }
     }
 
-    /// Takes over the runs of the last start. Only what was `stored` when the cache was opened can be missing.
+    /// Takes over the runs of the last start. They are complete if they end with the count that the cache was opened with.
     pub(super) fn load(&mut self, loaded: Loaded, stored: u64) {
         if loaded.since != Since::Stored(stored) {
-            self.lose(loaded.since);
+            // Counts from before a crash cannot be compared with those after it.
+            self.lose(Since::Ever);
         }
         (self.runs, self.retired, self.next_run) = (loaded.runs, loaded.retired, loaded.next_run);
         (self.is_loaded, self.is_unlisted) = (true, true);

@@ -30,8 +30,8 @@ pub(crate) struct Recovered {
     pub(crate) purges: Purges,
     /// Large objects and their parts, if a crash may have separated some.
     pub(crate) separated: Option<Search>,
-    /// Objects stored so far, or a greater number after a crash.
-    pub(crate) stored: u64,
+    /// Objects stored so far, as the sorted keys count them. `None`: unknown because of a crash.
+    pub(crate) stored: Option<u64>,
     /// Descriptions of damaged metadata.
     pub(crate) damage: Vec<String>,
 }
@@ -94,7 +94,16 @@ pub(crate) fn recover(
     let map = SpaceMap::new(layout.regions, layout.region_size, layout.data_offset);
     let index_memory = index_memory.unwrap_or(DEFAULT_INDEX_MEMORY);
     let (index, purges) = (Table::new(index_memory), Purges::default());
-    Ok(Recovered { index, index_memory, map, journal, purges, separated: None, stored: 0, damage })
+    Ok(Recovered {
+        index,
+        index_memory,
+        map,
+        journal,
+        purges,
+        separated: None,
+        stored: None,
+        damage,
+    })
 }
 
 /// Memory for an index of `entries` entries and some more.
@@ -401,7 +410,6 @@ fn settle(
     }
     map.resume(BLOCK_BYTES);
     map.skip_seq_to(map.next_seq() + SEQ_SKIP);
-    // After a crash, a number that was never used: higher by more objects than can be stored between two checkpoints.
-    let stored = if was_closed { head.stored } else { ((head.stored >> 32) + 1) << 32 };
+    let stored = Some(head.stored).filter(|_| was_closed);
     Recovered { index, index_memory, map, journal, purges, separated, stored, damage }
 }

@@ -234,7 +234,7 @@ fn long_keys(count: u64) -> impl Iterator<Item = String> {
 
 /// The next start removes all blobs but those of the runs and both lists.
 fn nothing_is_left(disk: &Disk) {
-    let keys = KeyIndex::new(CRASH);
+    let keys = KeyIndex::new(None);
     let mut worker = Worker::start(&keys, &disk.blobs, &disk.objects);
     work(&mut worker);
     let parts: usize = keys.state.lock().runs.iter().map(|run| run.parts.len()).sum();
@@ -246,7 +246,7 @@ fn nothing_is_left(disk: &Disk) {
 fn failed_attempts_take_no_room() {
     let disk = Disk::default();
     let mut model = Model::new(&disk);
-    let keys = KeyIndex::new(0);
+    let keys = KeyIndex::new(None);
     let mut worker = Worker::start(&keys, &disk.blobs, &disk.objects);
     model.collect(&keys, &mut worker);
     work(&mut worker);
@@ -375,7 +375,7 @@ fn threads_lose_nothing() {
 #[test]
 fn a_scan_can_begin_anywhere_in_a_long_run() {
     let disk = Disk::default();
-    let keys = KeyIndex::new(0);
+    let keys = KeyIndex::new(None);
     let mut worker = Worker::start(&keys, &disk.blobs, &disk.objects);
     keys.wait_until_missing().expect("a new cache").finish();
     let mut model = Model::new(&disk);
@@ -398,4 +398,32 @@ fn a_scan_can_begin_anywhere_in_a_long_run() {
         assert!(*disk.blobs.read_bytes.lock() <= few, "{} bytes", disk.blobs.read_bytes.lock());
     }
     model.check(&keys, &"z".repeat(2000), None);
+}
+
+/// Each start finds the same checkpoint, because none is written between the crashes.
+#[test]
+fn names_are_missing_after_each_of_several_crashes() {
+    let disk = Disk::default();
+    let mut model = Model::new(&disk);
+    for round in 0..3 {
+        let keys = KeyIndex::new(None);
+        let mut worker = Worker::start(&keys, &disk.blobs, &disk.objects);
+        model.collect(&keys, &mut worker);
+        work(&mut worker);
+        model.check(&keys, "", None);
+        model.store(&keys, &format!("only in memory {round}"), "red");
+    }
+}
+
+#[test]
+fn runs_of_a_version_that_could_lose_names_are_not_trusted() {
+    let disk = Disk::default();
+    let model = Model::new(&disk);
+    let earlier = KeyIndex::with_full_sets_of(FULL_SET, 1 << 32);
+    let mut worker = Worker::start(&earlier, &disk.blobs, &disk.objects);
+    model.collect(&earlier, &mut worker);
+    worker.finish().expect("written");
+    let keys = KeyIndex::new(Some(earlier.stored()));
+    let _worker = Worker::start(&keys, &disk.blobs, &disk.objects);
+    assert!(keys.with_prefix(&disk.blobs, "", None).is_none());
 }
