@@ -38,7 +38,6 @@ impl Engine {
         let WriteSide { disk, catalog, reads, committer, .. } = &*writes;
         let listing = Arc::new(Listing {
             keys: durable.keys.clone(),
-            disk: disk.clone(),
             catalog: catalog.clone(),
             reads: reads.clone(),
             writes: writes.clone(),

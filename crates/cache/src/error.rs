@@ -159,7 +159,9 @@ pub enum CacheError {
     )]
     Buffer(#[from] straightway_buffer::BufferError),
     /// Too many purges in a short time: the sweep removes the objects of earlier ones first.
-    #[error("more than {limit} purges are still being swept; retry, or purge a shorter prefix")]
+    #[error(
+        "too many purges are still being swept (at most {limit}, fewer if they are long); retry, or purge a shorter prefix"
+    )]
     TooManyPurges {
         /// Purges that may be in force at a time.
         limit: usize,

@@ -153,22 +153,18 @@ async fn an_upload_that_began_before_its_key_was_purged_is_discarded() {
 async fn an_idle_cache_makes_room_for_more_purges() {
     let scratch = Scratch::new();
     let cache = scratch.cache(4 * MIB).await;
-    // While this upload is under way, no rule can be dropped, so checkpoints have all of them.
+    // While this upload is under way, no rule can be dropped.
     let upload = cache.writer("u", None, StoreOptions::default()).await.expect("begun");
-    for n in 0..64 {
-        cache.purge(Purge::Tag(format!("t{n}"))).await.expect("purged");
-    }
-    let deadline = Instant::now() + PATIENCE;
-    while cache.stats().checkpoints < 3 {
-        assert!(Instant::now() < deadline, "{:?}", cache.stats());
-        tokio::task::yield_now().await;
+    // Their text fills the space that this file has for rules.
+    for n in 0..3 {
+        cache.purge(Purge::Tag(format!("{n:1300}"))).await.expect("purged");
     }
     drop(upload);
     // There is room after a sweep and a checkpoint. A single purge cannot be required to succeed, because on a busy disk they may take
     // longer than its ten seconds. Counting checkpoints does not help, because one that began before the sweep ended keeps the rules.
     let deadline = Instant::now() + PATIENCE;
     let purged = loop {
-        match cache.purge(Purge::Tag("one more".into())).await {
+        match cache.purge(Purge::Tag("one more".repeat(100))).await {
             Err(CacheError::TooManyPurges { .. }) if Instant::now() < deadline => {}
             outcome => break outcome,
         }

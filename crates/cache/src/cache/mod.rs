@@ -278,7 +278,7 @@ impl RawDiskCache {
     ///
     /// # Errors
     /// [`CacheError::InvalidKey`] for an empty or too long prefix or tag, [`CacheError::TooManyPurges`] if the sweep
-    /// has not ended for 64 or more purges.
+    /// has not ended for 1,024 purges, or for fewer whose text fills the file's space for them.
     ///
     /// ```
     /// # use std::time::Duration;

@@ -86,6 +86,19 @@ impl KeyIndex {
         });
     }
 
+    /// Loses all names without noting it.
+    #[cfg(test)]
+    pub(crate) fn forget_all(&self) {
+        loop {
+            let mut state = self.state.lock();
+            if state.full.is_empty() && state.merging.is_none() {
+                state.runs.clear();
+                state.newest = super::fresh::Fresh::new(Since::Ever);
+                return;
+            }
+        }
+    }
+
     /// Ends [`Self::run`] and all collections.
     pub(crate) fn stop(&self) {
         self.change(|state| state.is_stopped = true);

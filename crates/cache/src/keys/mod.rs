@@ -9,7 +9,7 @@
 //! scan: all of these, merged on the way                          cursor, merge, scan
 //! ```
 //! *Either complete or unavailable.* If names are missing, because of a crash, damage, or too many stores at once, a scan is
-//! refused and the caller walks over the index instead, until a [`Collection`] has added what is missing.
+//! refused and the caller walks over the index instead, until a [`collect::Collection`] has added what is missing.
 mod blobs;
 mod block;
 mod collect;
@@ -26,7 +26,6 @@ mod state;
 mod worker;
 
 pub(crate) use blobs::{Blobs, Objects};
-pub(crate) use collect::Collection;
 pub(crate) use index::KeyIndex;
 
 #[cfg(test)]

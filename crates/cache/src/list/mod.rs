@@ -1,6 +1,7 @@
 //! Lists of objects: all of them, or those with a prefix or a tag.
 pub(crate) mod iter;
 pub(crate) mod names;
+pub(crate) mod walk;
 
 use std::sync::Arc;
 
@@ -8,14 +9,14 @@ use crate::durable::DurableState;
 use crate::keys::KeyIndex;
 use crate::read::ReadSide;
 use crate::state::catalog::Catalog;
-use crate::state::disk::Disk;
+
 use crate::write::WriteSide;
 
 /// The sorted keys, with what stores their runs and finds missing names.
 #[derive(Debug)]
 pub(crate) struct Listing {
     pub(crate) keys: Arc<KeyIndex>,
-    pub(crate) disk: Arc<Disk>,
+
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) reads: Arc<ReadSide>,
     pub(crate) writes: Arc<WriteSide>,

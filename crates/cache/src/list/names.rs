@@ -4,14 +4,12 @@ use std::io;
 use std::sync::Arc;
 
 use crate::durable::checkpoint;
-use crate::format::extent::ExtentHeader;
-use crate::format::location::Location;
+
 use crate::format::rule::RuleScope;
-use crate::format::units::{BLOCK, UNIT_BYTES};
-use crate::keys::{Blobs, Collection, Objects};
+
+use crate::keys::{Blobs, Objects};
 use crate::list::Listing;
-use crate::read::Object;
-use crate::table::Table;
+use crate::list::walk::{Header, walk};
 
 /// The engine, as the sorted keys use it.
 pub(crate) struct Keeper<'a>(pub(crate) &'a Arc<Listing>);
@@ -57,69 +55,13 @@ pub(crate) fn run(listing: &Arc<Listing>) {
 /// The thread that finds missing names. Returns after the keys are stopped.
 pub(crate) fn collect(listing: &Arc<Listing>) {
     while let Some(collection) = listing.keys.wait_until_missing() {
-        if add_all(listing, &collection) {
+        let add = |header: &Header<'_>| {
+            collection.add(header.key, header.tags.iter().copied(), header.hash)
+        };
+        if walk(&listing.reads, add) {
             collection.finish();
         }
     }
-}
-
-/// If records lie closer together than this on average, several are read at a time.
-const DENSE_BYTES: u64 = 16 * 1024;
-/// Bytes that are read at a time then.
-const TOGETHER: usize = 256 * 1024;
-
-/// Adds the names of all objects, in the order of the file; `false`: it is time to stop.
-fn add_all(listing: &Arc<Listing>, collection: &Collection<'_>) -> bool {
-    let mut entries = client_entries(&listing.catalog.index);
-    entries.sort_unstable_by_key(|(_, location)| location.unit());
-    let Ok(mut buffer) = listing.disk.aligned(TOGETHER) else { return false };
-    // The range of the file that the buffer has.
-    let mut held = 0..0;
-    for (at, (hash, location)) in entries.iter().enumerate() {
-        let offset = location.unit() * UNIT_BYTES;
-        if !held.contains(&offset) || held.end - offset < BLOCK as u64 {
-            let later =
-                entries.get(at + 64).map_or(u64::MAX, |(_, later)| later.unit() * UNIT_BYTES);
-            let dense = later - offset < 64 * DENSE_BYTES;
-            let len = if dense { TOGETHER as u64 } else { BLOCK as u64 };
-            let len = len.min(listing.disk.layout.size - offset);
-            let filled = usize::try_from(len).unwrap_or(BLOCK);
-            let read = buffer.set_len(filled).is_ok()
-                && listing.disk.device.read_at(&mut buffer, offset).is_ok();
-            held = if read { offset..offset + len } else { offset..offset };
-        }
-        let start = usize::try_from(offset - held.start).unwrap_or(0);
-        let longer = listing
-            .disk
-            .longer_header(&buffer[start..], offset)
-            .and_then(|_| listing.disk.read_header(offset).ok());
-        let header = ExtentHeader::parse(longer.as_deref().unwrap_or(&buffer[start..]));
-        let genuine = header.ok().filter(|header| {
-            header.key_hash() == *hash && Location::seq_low(header.seq()) == location.seq_bits()
-        });
-        let goes_on = match genuine {
-            Some(header) => collection.add(header.key(), header.tags(), *hash),
-            // It was moved since it was listed, or is gone.
-            None => Object::pin_latest(&listing.reads, *hash, *location).is_none_or(|object| {
-                let meta = object.meta();
-                collection.add(&meta.key, meta.tags.iter().map(String::as_str), *hash)
-            }),
-        };
-        if !goes_on {
-            return false;
-        }
-    }
-    true
-}
-
-/// All entries of the index for objects that clients can see.
-pub(crate) fn client_entries(index: &Table) -> Vec<(u64, Location)> {
-    let mut entries = Vec::new();
-    for shard in 0..index.shards() {
-        index.copy_shard(shard, &mut entries);
-    }
-    entries.retain(|(_, location)| !location.is_internal());
-    entries
 }
 
 /// At most `at_most` keys of objects that begin with `prefix` and come after `after`, in order. `None`: names are missing. Blocks.

@@ -2,12 +2,13 @@
 //!
 //! Every object belongs to the generation that was current when its writer was created. A purge starts a new
 //! generation, and its rule says which older objects are purged. The rule is journaled and flushed before it is
-//! applied, so no crash undoes it. From then on, no reader finds a purged object. A thread walks over the index and
-//! removes the objects ([`crate::purge::sweep`]). The rule is dropped once no purged object can come back: the walk has ended,
-//! no upload from before the purge is under way, and a checkpoint without the objects is on the medium.
+//! applied, so no crash undoes it. From then on, no reader finds a purged object. A thread removes the objects
+//! ([`sweep`]). The rule is dropped once no purged object can come back: no upload from before the purge is under way, a
+//! walk over all objects has proved that none is left, and a checkpoint without them is on the medium.
 //!
 //! Each description records the generation in which it was last checked. So a hit compares two numbers, and checks the
 //! rules only after a purge.
+mod scopes;
 pub(crate) mod sweep;
 
 use std::sync::Arc;

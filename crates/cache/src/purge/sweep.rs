@@ -1,75 +1,171 @@
-//! The sweep: walks over the index and removes the objects that purge rules cover.
+//! The sweep: removes the objects that purge rules cover, and ends the rules.
+//!
+//! The sorted keys find the objects of a new rule quickly, for its count and their space. They may lack names, so they
+//! never end a rule. Only a walk over the headers of all objects does, and one walk serves all rules.
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 use crate::durable::change::{Change, Current, Why};
 use crate::format::location::Location;
 use crate::list::names;
+use crate::list::walk::walk;
 use crate::purge::Purging;
+use crate::purge::scopes::Scopes;
 use crate::read::Object;
-use crate::state::rules::Live;
+use crate::state::rules::{Live, Rules};
 
 /// Removals that are handed to the committer together.
 const SWEEP_BATCH: usize = 256;
+/// While there is room for more rules, the sweep rests this many times as long as its last walk took.
+const REST_FACTOR: u32 = 100;
 
-/// The sweep's thread: returns after [`crate::state::rules::Rules::stop`].
+/// The sweep's thread: returns after [`Rules::stop`].
 pub(crate) fn run(purging: &Arc<Purging>) {
-    while purging.catalog.rules.wait() {
-        let rules = purging.catalog.rules.unswept();
-        // Uploads from before a rule may still be committed. A later walk finds them.
-        let oldest = purging.catalog.rules.oldest_upload();
-        let waiting =
-            rules.iter().all(|live| *live.tally.counted.borrow() && oldest < live.rule.generation);
-        if rules.is_empty() || waiting {
-            continue;
+    let rules = &purging.catalog.rules;
+    let mut rested = Instant::now();
+    while rules.wait() {
+        let is_counted = count_by_names(purging);
+        let is_due = rules.is_crowded() || Instant::now() >= rested;
+        if !is_counted || is_due && !rules.provable().is_empty() {
+            let began = Instant::now();
+            remove_by_walk(purging);
+            rested = Instant::now() + began.elapsed() * REST_FACTOR;
         }
-        let Some(all_removed) = sweep(purging, &rules) else { return };
-        for live in &rules {
-            if all_removed && oldest >= live.rule.generation {
-                live.swept.store(true, Ordering::Release);
-            }
-            live.tally.counted.send_replace(true);
-        }
-        if purging.catalog.rules.is_crowded() {
+        if rules.is_crowded() && !rules.swept().is_empty() {
             purging.committer.journal.want_checkpoint();
         }
     }
 }
 
-/// The objects that the rules may cover, from the sorted keys or, if these are incomplete, from the whole index.
-fn suspects(purging: &Arc<Purging>, rules: &[Arc<Live>]) -> Vec<(u64, Location)> {
-    let few = purging.catalog.index.client_objects() / 4;
-    let named = rules.iter().map(|live| names::covered(&purging.listing, &live.rule.scope, few));
-    let mut entries = match named.collect::<Option<Vec<_>>>() {
-        Some(hashes) => hashes
-            .into_iter()
-            .flatten()
-            .filter_map(|hash| Some((hash, purging.catalog.index.find(hash)?)))
-            .collect(),
-        None => names::client_entries(&purging.catalog.index),
-    };
-    // Sorted by position in the file, so that neighbouring descriptions are read together.
-    entries.sort_unstable_by_key(|(_, location)| location.unit());
-    entries.dedup();
-    entries
-}
-
-/// Removes the objects that the rules cover. Returns whether all of them were removed. `None`: it is time to stop.
-fn sweep(purging: &Arc<Purging>, rules: &[Arc<Live>]) -> Option<bool> {
-    let mut all_removed = true;
-    let mut found = Vec::with_capacity(SWEEP_BATCH);
-    for (hash, location) in suspects(purging, rules) {
-        if purging.catalog.rules.is_stopped() {
-            return None;
-        }
-        let Some(object) = Object::pin_latest(&purging.reads, hash, location) else { continue };
-        found.extend(Covered::judge(purging, &object));
-        if found.len() == SWEEP_BATCH {
-            all_removed &= remove(purging, &mut found);
+/// Removes and counts the objects of new rules. `false`: some rules need a walk for that, because the sorted keys
+/// are incomplete or name too many objects.
+fn count_by_names(purging: &Arc<Purging>) -> bool {
+    let index = &purging.catalog.index;
+    let mut is_counted = true;
+    for live in purging.catalog.rules.unswept().iter().filter(|live| !*live.tally.counted.borrow())
+    {
+        let few = index.client_objects() / 4;
+        let Some(hashes) = names::covered(&purging.listing, &live.rule.scope, few) else {
+            is_counted = false;
+            continue;
+        };
+        let mut entries: Vec<_> =
+            hashes.into_iter().filter_map(|hash| Some((hash, index.find(hash)?))).collect();
+        // In the order of the file, so that neighbouring headers are read together.
+        entries.sort_unstable_by_key(|(_, location)| location.unit());
+        entries.dedup();
+        let mut removal = Removal::new(purging);
+        if entries.into_iter().all(|(hash, location)| removal.add(hash, location)) {
+            removal.finish();
+            live.tally.counted.send_replace(true);
         }
     }
-    all_removed &= remove(purging, &mut found);
-    Some(all_removed)
+    is_counted
+}
+
+/// Removes all objects that the present rules cover, and ends those rules of which that is then proved.
+fn remove_by_walk(purging: &Arc<Purging>) {
+    let rules = &purging.catalog.rules;
+    let provable = rules.provable();
+    let mut generation = rules.generation();
+    let present = rules.unswept();
+    let scopes = Scopes::of(present.iter().map(|live| &live.rule));
+    let mut removal = Removal::new(purging);
+    let is_whole = walk(&purging.reads, |header| {
+        // A purge that arrives during a long walk waits for its count.
+        if generation != rules.generation() {
+            generation = rules.generation();
+            count_by_names(purging);
+        }
+        if scopes.cover(header.generation, header.key, &header.tags) {
+            removal.add(header.hash, header.location)
+        } else {
+            !rules.is_stopped()
+        }
+    });
+    if removal.finish() && is_whole {
+        Rules::proved(&provable);
+    }
+    for live in present.iter().filter(|_| !rules.is_stopped()) {
+        live.tally.counted.send_replace(true);
+    }
+}
+
+/// Removes purged objects in batches.
+struct Removal<'a> {
+    purging: &'a Arc<Purging>,
+    found: Vec<Covered>,
+    /// Whether an object may have been left in the index.
+    failed: bool,
+}
+
+impl<'a> Removal<'a> {
+    fn new(purging: &'a Arc<Purging>) -> Self {
+        Self { purging, found: Vec::new(), failed: false }
+    }
+
+    /// Has an object removed if a rule covers it. `false`: it is time to stop.
+    fn add(&mut self, hash: u64, location: Location) -> bool {
+        self.judge(hash, location);
+        if self.found.len() >= SWEEP_BATCH {
+            self.commit();
+        }
+        !self.purging.catalog.rules.is_stopped()
+    }
+
+    fn judge(&mut self, hash: u64, location: Location) {
+        let catalog = &self.purging.catalog;
+        let Some(object) = Object::pin_latest(&self.purging.reads, hash, location) else {
+            self.failed |= !catalog.is_gone(hash, location);
+            return;
+        };
+        if let Some(live) = catalog.rules.covering(object.description()) {
+            let listed = object.description().is_listed(catalog.clock.now_ms());
+            self.found.push(Covered { live, hash, location: object.location(), listed });
+        }
+    }
+
+    /// Whether all objects that were added and are purged have left the index.
+    fn finish(mut self) -> bool {
+        self.commit();
+        !self.failed
+    }
+
+    /// Removes the found objects in order with all other changes. One that was moved meanwhile is found again.
+    fn commit(&mut self) {
+        let Purging { catalog, committer, .. } = &**self.purging;
+        // Each removed large object leaves parts to be removed.
+        catalog.orphans.wait_while_crowded();
+        while !self.found.is_empty() {
+            let hand_in = |covered: Covered| {
+                let current = Current::Is(Some(covered.location));
+                let change = Change::Remove { hash: covered.hash, current, why: Why::Swept };
+                let (reply, answer) = tokio::sync::oneshot::channel();
+                // If the committer has stopped, the answer is an error too.
+                drop(committer.hand_in(change, None, reply));
+                (covered, answer)
+            };
+            for (covered, answer) in self.found.drain(..).map(hand_in).collect::<Vec<_>>() {
+                match answer.blocking_recv() {
+                    Ok(Ok(committed)) if committed.applied => {
+                        covered
+                            .live
+                            .tally
+                            .objects
+                            .fetch_add(covered.listed.into(), Ordering::AcqRel);
+                        catalog.counters.purged.add(covered.listed.into());
+                    }
+                    Ok(Ok(_)) => {
+                        if let Some(moved) = catalog.index.find(covered.hash) {
+                            self.judge(covered.hash, moved);
+                        }
+                    }
+                    _ => self.failed = true,
+                }
+            }
+        }
+    }
 }
 
 struct Covered {
@@ -79,58 +175,38 @@ struct Covered {
     listed: bool,
 }
 
-impl Covered {
-    fn judge(purging: &Purging, object: &Object) -> Option<Self> {
-        let description = object.description();
-        let live = purging.catalog.rules.covering(description)?;
-        let listed = description.is_listed(purging.catalog.clock.now_ms());
-        Some(Self { live, hash: description.hash, location: object.location(), listed })
-    }
-}
-
-/// Removes the found objects through the committer, in order with all other changes. If an object was moved meanwhile,
-/// it is found again. `false`: the journal failed, and the next walk has to find the rest.
-fn remove(purging: &Arc<Purging>, found: &mut Vec<Covered>) -> bool {
-    let mut journaled = true;
-    // Each removed large object leaves parts to be removed.
-    purging.catalog.orphans.wait_while_crowded();
-    while !found.is_empty() {
-        let mut under_way = Vec::with_capacity(found.len());
-        for covered in found.drain(..) {
-            let current = Current::Is(Some(covered.location));
-            let (reply, answer) = tokio::sync::oneshot::channel();
-            let change = Change::Remove { hash: covered.hash, current, why: Why::Swept };
-            match purging.committer.hand_in(change, None, reply) {
-                Ok(()) => under_way.push((covered, answer)),
-                Err(_) => journaled = false,
-            }
-        }
-        for (covered, answer) in under_way {
-            match answer.blocking_recv() {
-                Ok(Ok(committed)) if committed.applied && !covered.listed => {}
-                Ok(Ok(committed)) if committed.applied => {
-                    covered.live.tally.objects.fetch_add(1, Ordering::AcqRel);
-                    purging.catalog.counters.purged.add(1);
-                }
-                Ok(Ok(_)) => {
-                    let moved = purging.catalog.index.find(covered.hash);
-                    let object =
-                        moved.and_then(|to| Object::pin_latest(&purging.reads, covered.hash, to));
-                    found.extend(object.and_then(|object| Covered::judge(purging, &object)));
-                }
-                _ => journaled = false,
-            }
-        }
-    }
-    journaled
-}
-
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::RawDiskCache;
+    use crate::{Purge, RawDiskCache};
+
+    /// The sorted keys claim to be complete, and lack a name.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_rule_does_not_end_on_the_word_of_the_sorted_keys() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let open = || RawDiskCache::new(dir.path().join("c"), 4 << 20, 4096, Duration::ZERO);
+        let cache = open().await.expect("opens");
+        for key in (0..40).map(|n| format!("other/{n}")).chain(["p/unnamed".into()]) {
+            cache.store(&key, "x".into()).await.expect("stored");
+        }
+        let engine = cache.engine();
+        let named = || names::sorted(&engine.listing, "p/", None, 9);
+        straightway_testing::wait_until("sorted keys", || named().is_some());
+        engine.listing.keys.forget_all();
+        assert_eq!(named(), Some(Vec::new()));
+
+        cache.purge(Purge::Prefix("p/".into())).await.expect("purged");
+        straightway_testing::wait_until("the end of the rule", || {
+            engine.catalog.rules.unswept().is_empty()
+        });
+        cache.close().await.expect("closed");
+        drop(cache);
+        let cache = open().await.expect("opens again");
+        assert!(!cache.contains("p/unnamed").await.expect("looked up"));
+        assert_eq!(cache.stats().objects, 40);
+    }
 
     /// An object that was moved between the lookup and the pin is found at its new place. If the sweep missed it, the
     /// rule would be dropped, and the object would come back.

@@ -87,6 +87,11 @@ impl Catalog {
             .is_none_or(|region| !self.segments.pins.is_current(region, location.seq_bits()))
     }
 
+    /// Whether the index no longer leads from this hash to a live segment at this place.
+    pub(crate) fn is_gone(&self, hash: u64, location: Location) -> bool {
+        self.is_stale(location) || self.index.find(hash).is_none_or(|now| !now.same_place(location))
+    }
+
     pub(crate) fn region_of(&self, location: Location) -> Option<u32> {
         let offset = (location.unit() * UNIT_BYTES).checked_sub(self.layout.data_offset)?;
         u32::try_from(offset / self.layout.region_size)

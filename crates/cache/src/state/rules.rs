@@ -12,7 +12,7 @@ use crate::format::rule::Rule;
 use crate::state::description::Description;
 
 /// Rules in force at a time.
-pub(crate) const MAX_RULES: usize = 64;
+pub(crate) const MAX_RULES: usize = 1024;
 
 /// How often the sweep checks whether older uploads have ended.
 const RECHECK: Duration = Duration::from_secs(1);
@@ -57,15 +57,15 @@ struct Wake {
 pub(crate) struct Live {
     pub(crate) rule: Rule,
     pub(crate) tally: Arc<Tally>,
-    /// Whether the index has no object that the rule covers, and can get none.
-    pub(crate) swept: AtomicBool,
+    /// Whether the index has no object that the rule covers, and can get none. Set only by [`Rules::proved`].
+    swept: AtomicBool,
 }
 
 /// The objects that the sweep removed for a rule.
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
     pub(crate) objects: AtomicU64,
-    /// Turns true after the first walk.
+    /// Turns true when all are counted that were stored before the purge.
     pub(crate) counted: watch::Sender<bool>,
 }
 
@@ -113,7 +113,8 @@ impl Drop for Upload {
 
 impl Rules {
     /// The rules and the generation that recovery found.
-    pub(crate) fn new(generation: u64, rules: Vec<Rule>, max_bytes: usize) -> Arc<Self> {
+    pub(crate) fn new(generation: u64, mut rules: Vec<Rule>, max_bytes: usize) -> Arc<Self> {
+        rules.sort_by_key(|rule| rule.generation);
         let pending = !rules.is_empty();
         Arc::new(Self {
             generation: AtomicU64::new(generation),
@@ -150,7 +151,7 @@ impl Rules {
     }
 
     /// The generation of the oldest upload that is under way.
-    pub(crate) fn oldest_upload(&self) -> u64 {
+    fn oldest_upload(&self) -> u64 {
         self.uploads.lock().by_generation.keys().next().copied().unwrap_or(u64::MAX)
     }
 
@@ -175,7 +176,10 @@ impl Rules {
                 description.meta.tags.iter(),
             )
         };
-        self.live.read().iter().find(covers).cloned()
+        let live = self.live.read();
+        // The rules are in the order of their generations.
+        let judged = live.partition_point(|live| live.rule.generation <= description.judged());
+        live[judged..].iter().find(covers).cloned()
     }
 
     /// Whether there is room for one more rule beside `pending` ones that are not applied yet.
@@ -218,16 +222,34 @@ impl Rules {
 
     pub(crate) fn forget(&self, generations: &[u64]) {
         if !generations.is_empty() {
-            self.live.write().retain(|live| !generations.contains(&live.rule.generation));
+            self.live
+                .write()
+                .retain(|live| generations.binary_search(&live.rule.generation).is_err());
             self.room.notify_waiters();
         }
     }
 
-    /// Whether so many rules wait for a checkpoint that one should be written now.
+    /// Whether there are so many rules that a walk and a checkpoint should end them now.
     pub(crate) fn is_crowded(&self) -> bool {
         let live = self.live.read();
         let bytes: usize = live.iter().map(|live| live.rule.encoded_len()).sum();
-        live.len() > MAX_RULES / 4 || bytes > self.max_bytes / 2
+        live.len() > MAX_RULES / 4 || bytes > self.max_bytes / 4
+    }
+
+    /// The rules that a walk can end if it begins now: no upload from before them is under way.
+    pub(crate) fn provable(&self) -> Vec<Arc<Live>> {
+        // Rules first. An upload that begins after a rule was read is not older than that rule.
+        let mut rules = self.unswept();
+        let oldest = self.oldest_upload();
+        rules.retain(|live| live.rule.generation <= oldest);
+        rules
+    }
+
+    /// Ends rules that were [provable](Self::provable) before a walk over all objects, which left none that they cover.
+    pub(crate) fn proved(rules: &[Arc<Live>]) {
+        for live in rules {
+            live.swept.store(true, Ordering::Release);
+        }
     }
 
     pub(crate) fn unswept(&self) -> Vec<Arc<Live>> {

@@ -1,0 +1,117 @@
+//! A walk over the headers of all objects. It relies on nothing but the index, so it finds what the sorted keys lack.
+use std::ops::Range;
+use std::sync::Arc;
+
+use straightway_buffer::PooledBuffer;
+
+use crate::format::extent::ExtentHeader;
+use crate::format::location::Location;
+use crate::format::units::{BLOCK_BYTES, UNIT_BYTES};
+use crate::read::{Object, ReadSide};
+use crate::state::disk::Disk;
+
+/// Entries that are sorted together, by their place in the file. They take 32 MiB.
+const SORTED_TOGETHER: usize = 2 << 20;
+/// Entries that are looked at ahead, to read their headers together.
+const AHEAD: usize = 64;
+/// If headers lie closer together than this on average, the bytes between them are read too.
+const DENSE_BYTES: u64 = 16 * 1024;
+/// Bytes that are read at a time then.
+const DENSE_READ_BYTES: usize = 256 * 1024;
+
+/// What a walk tells of an object.
+pub(crate) struct Header<'a> {
+    pub(crate) hash: u64,
+    pub(crate) location: Location,
+    pub(crate) generation: u64,
+    pub(crate) key: &'a str,
+    pub(crate) tags: Vec<&'a str>,
+}
+
+/// Visits every object that is in the index from the walk's beginning to its end, even if it is moved meanwhile.
+/// `false`: some were not visited, because `visit` returned `false` or they could not be read. Blocks.
+pub(crate) fn walk(reads: &Arc<ReadSide>, mut visit: impl FnMut(&Header<'_>) -> bool) -> bool {
+    let index = &reads.catalog.index;
+    let Ok(buffer) = reads.disk.aligned(DENSE_READ_BYTES) else { return false };
+    let mut window = Window { disk: &reads.disk, buffer, held: 0..0 };
+    let (mut entries, mut shard_entries) = (Vec::new(), Vec::new());
+    for shard in 0..index.shards() {
+        index.copy_shard(shard, &mut shard_entries);
+        entries.extend(shard_entries.drain(..).filter(|(_, at)| !at.is_internal()));
+        if entries.len() < SORTED_TOGETHER && shard + 1 < index.shards() {
+            continue;
+        }
+        entries.sort_unstable_by_key(|(_, location)| location.unit());
+        for some in entries.chunks(AHEAD) {
+            let is_dense = window.look_ahead(some);
+            for (hash, location) in some {
+                let goes_on = window.visit(*hash, *location, is_dense, &mut visit);
+                if !goes_on.unwrap_or_else(|| visit_pinned(reads, *hash, *location, &mut visit)) {
+                    return false;
+                }
+            }
+        }
+        entries.clear();
+    }
+    true
+}
+
+/// Visits an object that was moved since it was listed, or has a long header.
+fn visit_pinned(
+    reads: &Arc<ReadSide>,
+    hash: u64,
+    location: Location,
+    visit: &mut impl FnMut(&Header<'_>) -> bool,
+) -> bool {
+    let Some(object) = Object::pin_latest(reads, hash, location) else {
+        return reads.catalog.is_gone(hash, location);
+    };
+    let (meta, generation) = (object.meta(), object.description().generation);
+    let tags = meta.tags.iter().map(String::as_str).collect();
+    visit(&Header { hash, location: object.location(), generation, key: &meta.key, tags })
+}
+
+/// The bytes of the file that were read last.
+struct Window<'a> {
+    disk: &'a Disk,
+    buffer: PooledBuffer,
+    held: Range<u64>,
+}
+
+impl Window<'_> {
+    /// Whether these headers lie close together. If not, the disk begins to read all of them at once.
+    fn look_ahead(&self, entries: &[(u64, Location)]) -> bool {
+        let offsets = || entries.iter().map(|(_, location)| location.unit() * UNIT_BYTES);
+        let span = offsets().next_back().unwrap_or(0) - offsets().next().unwrap_or(0);
+        let is_dense = span < entries.len() as u64 * DENSE_BYTES && entries.len() > 1;
+        if let Some(file) = self.disk.device.file().filter(|_| !is_dense) {
+            offsets().for_each(|offset| file.will_need(offset, BLOCK_BYTES));
+        }
+        is_dense
+    }
+
+    /// The result of `visit`. `None`: the first block at this place is not the whole header of this entry.
+    fn visit(
+        &mut self,
+        hash: u64,
+        location: Location,
+        is_dense: bool,
+        visit: &mut impl FnMut(&Header<'_>) -> bool,
+    ) -> Option<bool> {
+        let offset = location.unit() * UNIT_BYTES;
+        if offset < self.held.start || self.held.end < offset + BLOCK_BYTES {
+            let len = if is_dense { DENSE_READ_BYTES as u64 } else { BLOCK_BYTES };
+            let len = len.min(self.disk.layout.size.checked_sub(offset)?);
+            self.held = 0..0;
+            self.buffer.set_len(usize::try_from(len).ok()?).ok()?;
+            self.disk.device.read_at(&mut self.buffer, offset).ok()?;
+            self.held = offset..offset + len;
+        }
+        let start = usize::try_from(offset - self.held.start).ok()?;
+        let header = ExtentHeader::parse(&self.buffer[start..]).ok()?;
+        let is_genuine =
+            header.key_hash() == hash && Location::seq_low(header.seq()) == location.seq_bits();
+        let (generation, key, tags) = (header.generation(), header.key(), header.tags().collect());
+        is_genuine.then(|| visit(&Header { hash, location, generation, key, tags }))
+    }
+}

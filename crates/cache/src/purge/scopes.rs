@@ -1,0 +1,62 @@
+//! Many rules, arranged so that the time to judge an object does not grow with their number.
+use std::collections::{BTreeSet, HashMap};
+
+use crate::format::rule::{Rule, RuleScope};
+
+/// The newest generation that purges each prefix and each tag.
+#[derive(Debug, Default)]
+pub(super) struct Scopes<'a> {
+    prefixes: HashMap<&'a str, u64>,
+    prefix_lens: BTreeSet<usize>,
+    tags: HashMap<&'a str, u64>,
+}
+
+impl<'a> Scopes<'a> {
+    pub(super) fn of(rules: impl Iterator<Item = &'a Rule>) -> Self {
+        let mut scopes = Self::default();
+        for rule in rules {
+            let newest = match &rule.scope {
+                RuleScope::Prefix(prefix) => {
+                    scopes.prefix_lens.insert(prefix.len());
+                    scopes.prefixes.entry(prefix).or_default()
+                }
+                RuleScope::Tag(tag) => scopes.tags.entry(tag).or_default(),
+            };
+            *newest = rule.generation.max(*newest);
+        }
+        scopes
+    }
+
+    /// Whether any of the rules [covers](Rule::covers) an object.
+    pub(super) fn cover(&self, generation: u64, key: &str, tags: &[&str]) -> bool {
+        let prefixes = self.prefix_lens.range(..=key.len()).filter_map(|len| key.get(..*len));
+        let by_prefix = prefixes.filter_map(|prefix| self.prefixes.get(prefix));
+        let by_tag = tags.iter().filter_map(|tag| self.tags.get(tag));
+        by_prefix.chain(by_tag).any(|purged| generation < *purged)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn scopes_cover_what_one_of_their_rules_covers(
+            rules in vec((0..6_u64, any::<bool>(), "[aé]{0,3}"), 0..6),
+            (generation, key, tags) in (0..6_u64, "[aé]{1,4}", vec("[aé]{1,3}", 0..3)),
+        ) {
+            let rule = |(generation, is_tag, text): (u64, bool, String)| {
+                let scope = if is_tag { RuleScope::Tag } else { RuleScope::Prefix };
+                Rule { generation, scope: scope(text.into()) }
+            };
+            let rules: Vec<Rule> = rules.into_iter().map(rule).collect();
+            let tags: Vec<&str> = tags.iter().map(String::as_str).collect();
+            let expected = rules.iter().any(|rule| rule.covers(generation, &key, tags.iter()));
+            prop_assert_eq!(Scopes::of(rules.iter()).cover(generation, &key, &tags), expected);
+        }
+    }
+}
