@@ -9,12 +9,17 @@
     reason = "a test that cannot go on says so"
 )]
 mod allocations;
+mod bodies;
+pub mod http;
 mod ports;
+mod processes;
 mod random;
 mod waiting;
 
 pub use allocations::{CountingAllocator, Watch, allocations, allocations_and_bytes};
+pub use bodies::DescribedBody;
 pub use ports::quiet_port;
+pub use processes::process_status;
 pub use random::{Random, random_bytes};
 #[cfg(feature = "tokio")]
 pub use waiting::until;

@@ -1,14 +1,15 @@
-//! A node as a real process, and the smallest HTTP client that can talk to it.
+//! A node as a real process.
 #![allow(unreachable_pub, reason = "a module of each test binary")]
 #![allow(dead_code, reason = "each test binary uses its own part of this module")]
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::io::{self, BufRead, BufReader};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
-use straightway_testing::random_bytes;
+#[allow(unused_imports, reason = "each test binary uses its own part of this module")]
+pub use straightway_testing::http::{Answer, Client};
+use straightway_testing::{process_status, random_bytes};
 
 /// A running node; killed when dropped.
 pub struct Node {
@@ -81,10 +82,7 @@ impl Node {
 
     /// The value of a field in the process's `/proc/PID/status`.
     pub fn status(&self, name: &str) -> String {
-        let status =
-            std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).expect("/proc");
-        let value = status.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-        value.expect("the system knows the name").trim().to_owned()
+        process_status(self.child.id(), name).expect("the system knows the name")
     }
 
     /// Anonymous resident memory in bytes (excludes the mapped page cache).
@@ -110,118 +108,6 @@ impl Drop for Node {
     fn drop(&mut self) {
         drop(self.child.kill());
         drop(self.child.wait());
-    }
-}
-
-/// One keep-alive connection.
-pub struct Client {
-    pub stream: BufReader<TcpStream>,
-}
-
-/// An answer, read whole.
-#[derive(Debug)]
-pub struct Answer {
-    pub status: u16,
-    pub headers: Vec<(String, String)>,
-    pub body: Vec<u8>,
-}
-
-impl Answer {
-    pub fn header(&self, name: &str) -> Option<&str> {
-        self.headers.iter().find(|(n, _)| n.eq_ignore_ascii_case(name)).map(|(_, v)| v.as_str())
-    }
-}
-
-impl Client {
-    pub fn connect(to: SocketAddr) -> io::Result<Self> {
-        let stream = TcpStream::connect(to)?;
-        stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(Duration::from_mins(1)))?;
-        Ok(Self { stream: BufReader::new(stream) })
-    }
-
-    /// One that waits for answers no longer than this.
-    pub fn connect_within(to: SocketAddr, patience: Duration) -> io::Result<Self> {
-        let stream = TcpStream::connect_timeout(&to, patience)?;
-        stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(patience))?;
-        Ok(Self { stream: BufReader::new(stream) })
-    }
-
-    pub fn put(&mut self, path: &str, body: &[u8]) -> io::Result<u16> {
-        self.request("PUT", path, &[], Some(body)).map(|a| a.status)
-    }
-
-    pub fn get(&mut self, path: &str) -> io::Result<Answer> {
-        self.request("GET", path, &[], None)
-    }
-
-    pub fn delete(&mut self, path: &str) -> io::Result<u16> {
-        self.request("DELETE", path, &[], None).map(|a| a.status)
-    }
-
-    pub fn request(
-        &mut self,
-        method: &str,
-        path: &str,
-        headers: &[(&str, &str)],
-        body: Option<&[u8]>,
-    ) -> io::Result<Answer> {
-        let mut head = format!("{method} {path} HTTP/1.1\r\nhost: node\r\n");
-        for (name, value) in headers {
-            head.extend([name, ": ", value, "\r\n"]);
-        }
-        if let Some(body) = body {
-            head.extend(["content-length: ", &body.len().to_string(), "\r\n"]);
-        }
-        head += "\r\n";
-        let socket = self.stream.get_mut();
-        socket.write_all(head.as_bytes())?;
-        if let Some(body) = body {
-            socket.write_all(body)?;
-        }
-        self.answer(method)
-    }
-
-    /// Reads a status line and headers.
-    pub fn head(&mut self) -> io::Result<Answer> {
-        let mut line = String::new();
-        if self.stream.read_line(&mut line)? == 0 {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-        let status = line
-            .split(' ')
-            .nth(1)
-            .and_then(|s| s.parse().ok())
-            .ok_or(io::ErrorKind::InvalidData)?;
-        let mut headers = Vec::new();
-        loop {
-            let mut line = String::new();
-            if self.stream.read_line(&mut line)? == 0 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-            let line = line.trim_end();
-            if line.is_empty() {
-                return Ok(Answer { status, headers, body: Vec::new() });
-            }
-            let (name, value) = line.split_once(':').ok_or(io::ErrorKind::InvalidData)?;
-            headers.push((name.to_owned(), value.trim().to_owned()));
-        }
-    }
-
-    /// Reads a whole answer to a request of `method`.
-    pub fn answer(&mut self, method: &str) -> io::Result<Answer> {
-        let mut answer = self.head()?;
-        if method == "HEAD" || answer.status == 204 || answer.status == 304 {
-            return Ok(answer);
-        }
-        let len: usize = answer
-            .header("content-length")
-            .and_then(|l| l.parse().ok())
-            .ok_or(io::ErrorKind::InvalidData)?;
-        answer.body.resize(len, 0);
-        self.stream.read_exact(&mut answer.body)?;
-        Ok(answer)
     }
 }
 
