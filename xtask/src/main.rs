@@ -1,5 +1,6 @@
-//! Commands for developers: `cargo xtask test|tidy|stress|bench`.
+//! Commands for developers: `cargo xtask test|tidy|stress|soak|bench`.
 #![forbid(unsafe_code)]
+mod soak;
 mod stress;
 mod test;
 mod tidy;
@@ -61,6 +62,8 @@ enum Task {
         #[arg(default_value = "all()")]
         filter: String,
     },
+    /// Run one node and a cluster of three under load, kills, stops and reloads, and check every response
+    Soak(soak::Options),
     /// Run the benchmarks, each beside other programs or libraries
     Bench {
         /// The benchmark to run
@@ -121,6 +124,7 @@ fn main() -> ExitCode {
         Task::Stress { times, one_in, most_ms, filter } => {
             stress::run(times, one_in, most_ms, &filter)
         }
+        Task::Soak(options) => soak::run(&options).is_good,
         Task::Bench { what } => bench(what),
     };
     if good { ExitCode::SUCCESS } else { ExitCode::FAILURE }

@@ -25,6 +25,7 @@ const MAY_SKIP: &[(&str, &str)] = &[
     ),
     ("SKIP cluster clocks: ", "time namespaces need root and a kernel that has them"),
     ("SKIP cluster upgrade: ", "needs the program of an earlier version (CONTRIBUTING.md)"),
+    ("SKIP soak memory limit: ", "needs the right to make a cgroup"),
     ("SKIP the system counts no reads", "some systems do not tell what a thread read"),
     ("SKIP this system does not say which pages", "some systems do not tell it"),
 ];
@@ -41,6 +42,7 @@ const STEPS: &[Step] = &[
         tally.cargo("clippy", &args, &[]);
     }),
     ("tests", tests),
+    ("soak", |tally, _| soak(tally)),
     ("cases", |tally, _| proxy::cases(tally)),
     ("clients", |tally, _| proxy::clients(tally)),
     ("package", |tally, _| package::package(tally)),
@@ -306,6 +308,16 @@ fn tests(tally: &mut Tally, slow: bool) {
 /// Builds the node and the examples as the step `tests` does, so that nothing is built twice.
 fn build_tests() -> bool {
     proxy::succeeds(crate::cargo().args(["test", "--no-run", "--quiet"]).args(WHICH))
+}
+
+/// One minute of `cargo xtask soak`, with the program that the tests have built.
+fn soak(tally: &mut Tally) {
+    if !build_tests() {
+        return tally.note("soak", false);
+    }
+    let outcome = crate::soak::run(&crate::soak::Options::one_minute(proxy::NODE));
+    tally.skips.extend(outcome.skip);
+    tally.note("soak", outcome.is_good);
 }
 
 /// The buffers' allocation counts again, without debug assertions, because the pool tracks its buffers with them. No other crate

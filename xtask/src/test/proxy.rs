@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use super::Tally;
 
 /// Where the tests' own build puts the node.
-const NODE: &str = "target/debug/straightway";
+pub(super) const NODE: &str = "target/debug/straightway";
 /// The public cases of the kind "optimal" that the node passes. The others ask for what it leaves out on purpose.
 const OPTIMAL: u64 = 58;
 

@@ -1,0 +1,87 @@
+//! Checks of the nodes after the load: they still store, release pins and space, end cleanly, and leave sound files.
+use std::io;
+use std::sync::atomic::Ordering::SeqCst;
+
+use serde_json::{Value, json};
+use straightway_testing::DescribedBody;
+use straightway_testing::http::Client;
+
+use super::deployment::Deployment;
+use super::node::{Node, holds_in_time};
+use super::origin::ANY;
+use super::report::Report;
+
+/// What an empty cache may keep for itself, such as its sorted keys.
+const OWN_BYTES: u64 = 1 << 20;
+
+pub(super) fn check(deployment: &Deployment, report: &Report) {
+    deployment.site.is_calm.store(true, SeqCst);
+    let each = |kind, check: &dyn Fn(&Node) -> io::Result<()>| {
+        for node in &deployment.nodes {
+            check(node).unwrap_or_else(|error| {
+                report.violation(kind, format_args!("{}: {error}", node.name));
+            });
+        }
+    };
+    each("nothing is stored afterwards", &|node| {
+        [1000, 300_000, 5 << 20].into_iter().try_for_each(|len| stores(node, len))
+    });
+    each("pins stay", &|node| falls_to(0, node, "/zero_copy/pins_held"));
+    each("damage", &|node| {
+        let cache = &node.api("GET", "/api/stats", None)?["cache"];
+        report.add(
+            "evictions since the last restart",
+            cache["evictions"].as_u64().unwrap_or_default(),
+        );
+        require(cache["checksum_failures"] == 0 && cache["io_errors"] == 0, &cache.to_string())
+    });
+    each("space stays in use after a purge of all", &|node| {
+        let purge = || node.api("POST", "/api/purge", Some(&json!({ "all": true })));
+        require(holds_in_time(|| purge().is_ok()), "the purge fails")?;
+        falls_to(OWN_BYTES, node, "/cache/bytes")
+    });
+    // Gives fsck something to read.
+    each("nothing is stored afterwards", &|node| stores(node, 2 << 20));
+    each("exit", &Node::terminate);
+    each("panic", &|node| {
+        let log = node.log();
+        let panic: Vec<_> =
+            log.lines().skip_while(|line| !line.contains("panicked")).take(2).collect();
+        require(panic.is_empty(), &panic.join(" "))
+    });
+    each("fsck", &|node| {
+        let output = node.fsck()?;
+        require(
+            output.status.success(),
+            &String::from_utf8_lossy(&[output.stdout, output.stderr].concat()),
+        )
+    });
+}
+
+/// Checks that the node stores a response and an own object of this length, and serves them from its cache.
+fn stores(node: &Node, len: usize) -> io::Result<()> {
+    let (proxied, own) = (format!("{ANY}{}/{len}", node.name), format!("/own/{}/{len}", node.name));
+    let body = DescribedBody::new(&proxied, 1).part(0, len);
+    let is_stored = || -> io::Result<bool> {
+        let mut client = Client::connect(node.data)?;
+        client.get(&proxied)?;
+        let cached =
+            client.request("GET", &proxied, &[("cache-control", "only-if-cached")], None)?;
+        Ok(cached.body == body && client.put(&own, &body)? < 300 && client.get(&own)?.body == body)
+    };
+    require(holds_in_time(|| is_stored().unwrap_or(false)), &format!("{len} bytes"))
+}
+
+fn falls_to(limit: u64, node: &Node, statistic: &str) -> io::Result<()> {
+    let mut value = Value::Null;
+    let has_fallen = holds_in_time(|| {
+        let stats = node.api("GET", "/api/stats", None).unwrap_or_default();
+        value = stats.pointer(statistic).cloned().unwrap_or_default();
+        value.as_u64().is_some_and(|value| value <= limit)
+    });
+    require(has_fallen, &format!("{statistic} is {value}"))
+}
+
+fn require(holds: bool, otherwise: &str) -> io::Result<()> {
+    if holds { Ok(()) } else { Err(io::Error::other(otherwise)) }
+}

@@ -1,0 +1,138 @@
+//! A single node or a cluster, in front of an origin of its own.
+use std::fmt::Display;
+use std::io;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use straightway_testing::Random;
+use straightway_testing::http::Answer;
+
+use super::node::{Node, holds_in_time};
+use super::origin;
+use super::report::Report;
+use super::site::Site;
+
+/// How long the other members may take to notice that a member is back.
+const SETTLING: Duration = Duration::from_secs(3);
+
+#[derive(Debug)]
+pub(super) struct Deployment {
+    pub(super) nodes: Vec<Node>,
+    pub(super) site: Arc<Site>,
+    pub(super) origin_url: String,
+}
+
+impl Deployment {
+    /// Starts a node for each name. The last one gets the memory limit.
+    pub(super) fn start(
+        names: &[&'static str],
+        program: &Path,
+        limit_bytes: Option<u64>,
+        random: &mut Random,
+    ) -> io::Result<Self> {
+        let site = Arc::new(Site::new(random));
+        let origin_url = origin::start(site.clone(), Random::new(random.next_u64()))?;
+        let mut deployment = Self { nodes: Vec::new(), site, origin_url };
+        for name in names {
+            let ticket = deployment.nodes.first().map(|first| {
+                first.api("POST", "/api/cluster/ticket", Some(&serde_json::json!({})))
+            });
+            let ticket = ticket.transpose()?;
+            let flags = match &ticket {
+                Some(answer) => vec!["--join", answer["ticket"].as_str().unwrap_or_default()],
+                None if names.len() > 1 => vec!["--cluster"],
+                None => Vec::new(),
+            };
+            let limit_bytes = limit_bytes.filter(|_| names.last() == Some(name));
+            let node = Node::new(name, program, &flags, limit_bytes)?;
+            node.write_settings(&deployment.settings(0))?;
+            node.start()?;
+            deployment.nodes.push(node);
+        }
+        if deployment.is_cluster()
+            && !holds_in_time(|| deployment.nodes.iter().all(sees_only_voters))
+        {
+            return Err(io::Error::other("the members did not become voters"));
+        }
+        Ok(deployment)
+    }
+
+    /// The settings file. Each `edition` has other routes and limits, which do not change any response.
+    pub(super) fn settings(&self, edition: u64) -> String {
+        let route =
+            |path: &str| format!("[[route]]\npath = {path:?}\norigin = {:?}\n", self.origin_url);
+        let unused: String =
+            (0..edition % 5).map(|n| route(&format!("/unused-{edition}-{n}/"))).collect();
+        let (idle, ttl, stall) =
+            (120 + edition % 7, 1 + edition % 9, origin::STALL_TIMEOUT.as_secs());
+        let site = route("/site/");
+        format!(
+            "idle_timeout = \"{idle}s\"\n{unused}{site}stall_timeout = \"{stall}s\"\nttl = \"{ttl}m\"\n"
+        )
+    }
+
+    pub(super) fn is_cluster(&self) -> bool {
+        self.nodes.len() > 1
+    }
+
+    /// The part of the run in which the first node is not restarted, so that a leak shows.
+    pub(super) fn long_life(&self) -> Range<f64> {
+        if self.is_cluster() { 0.0..1.0 } else { 0.25..0.9 }
+    }
+
+    pub(super) fn pick(&self, random: &mut Random) -> &Node {
+        let nodes: Vec<&Node> = self.nodes.iter().collect();
+        random.one_of(&nodes)
+    }
+
+    /// Whether any node was down or stopped.
+    pub(super) fn was_troubled_since(&self, since: Instant) -> bool {
+        let settling = if self.is_cluster() { SETTLING } else { Duration::ZERO };
+        let since = since.checked_sub(settling).unwrap_or(since);
+        self.nodes.iter().any(|node| node.was_troubled_since(since))
+    }
+
+    /// Judges the result of a purge or of a request for an own object. Returns the answer if it has one of the `expected` codes.
+    pub(super) fn accept(
+        &self,
+        result: io::Result<Answer>,
+        expected: &[u16],
+        since: Instant,
+        what: impl Display,
+        report: &Report,
+    ) -> Option<Answer> {
+        match result {
+            Ok(answer) if expected.contains(&answer.status) => return Some(answer),
+            Err(error) if is_timeout(&error) => report.violation("hang", what),
+            _ if self.was_troubled_since(since) => report.count("errors with a cause"),
+            // On a busy machine, a majority may miss its deadline at any time. `aftermath` checks that the cluster recovers.
+            Ok(answer) if answer.status == 503 && self.is_cluster() => {
+                report.count("refusals of the cluster");
+            }
+            Ok(answer) => {
+                let detail = String::from_utf8_lossy(&answer.body);
+                report.violation(
+                    "error without a cause",
+                    format_args!("{what}: {} {detail}", answer.status),
+                );
+            }
+            Err(error) => {
+                report.violation("error without a cause", format_args!("{what}: {error}"));
+            }
+        }
+        None
+    }
+}
+
+/// Whether a client has waited in vain for as long as its patience lasts.
+pub(super) fn is_timeout(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut)
+}
+
+fn sees_only_voters(node: &Node) -> bool {
+    let status = node.api("GET", "/api/cluster", None).unwrap_or_default();
+    let members = status["members"].as_array();
+    members.is_some_and(|members| members.iter().all(|member| member["role"] != "learner"))
+}

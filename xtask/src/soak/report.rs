@@ -1,0 +1,80 @@
+//! The clock of a run, its counters and its violations.
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use straightway_testing::Random;
+
+/// Violations of one kind that are printed. Further ones are only counted.
+const SHOWN: u64 = 10;
+
+/// Shared by all threads of a run.
+#[derive(Debug)]
+pub(super) struct Report {
+    began: Instant,
+    pub(super) duration: Duration,
+    counters: Mutex<BTreeMap<&'static str, u64>>,
+    violations: Mutex<BTreeMap<&'static str, u64>>,
+}
+
+impl Report {
+    pub(super) fn new(duration: Duration) -> Self {
+        let (counters, violations) = Default::default();
+        Self { began: Instant::now(), duration, counters, violations }
+    }
+
+    /// The share of the run that has passed, from 0 to 1 and beyond.
+    pub(super) fn progress(&self) -> f64 {
+        self.began.elapsed().div_duration_f64(self.duration)
+    }
+
+    /// Sleeps, at most to the end of the run. Returns whether the run goes on.
+    pub(super) fn pause(&self, pause: Duration) -> bool {
+        std::thread::sleep(pause.min(self.duration.saturating_sub(self.began.elapsed())));
+        self.progress() < 1.0
+    }
+
+    /// As [`Self::pause`], for a random time with this mean.
+    pub(super) fn pause_about(&self, mean_ms: u64, random: &mut Random) -> bool {
+        self.pause(Duration::from_millis(random.below(2 * mean_ms)))
+    }
+
+    pub(super) fn say(&self, what: impl Display) {
+        println!("{:6.1} s  {what}", self.began.elapsed().as_secs_f64());
+    }
+
+    pub(super) fn add(&self, counter: &'static str, amount: u64) {
+        *lock(&self.counters).entry(counter).or_default() += amount;
+    }
+
+    pub(super) fn count(&self, counter: &'static str) {
+        self.add(counter, 1);
+    }
+
+    pub(super) fn violation(&self, kind: &'static str, detail: impl Display) {
+        let mut violations = lock(&self.violations);
+        let count = violations.entry(kind).or_default();
+        *count += 1;
+        if *count <= SHOWN {
+            self.say(format_args!("VIOLATION {kind}: {detail}"));
+        }
+    }
+
+    /// Prints the totals. Returns whether the run had no violation.
+    pub(super) fn close(self) -> bool {
+        for (counter, count) in lock(&self.counters).iter() {
+            println!("{count:>14} {counter}");
+        }
+        let violations = lock(&self.violations);
+        for (kind, count) in violations.iter() {
+            println!("{count:>14} VIOLATION {kind}");
+        }
+        violations.is_empty()
+    }
+}
+
+/// Locks even after a panic of another thread, which fails the run when that thread is joined.
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
