@@ -22,7 +22,11 @@ pub(crate) fn scenarios() -> Vec<(&'static str, Scenario)> {
         [start(Wants::From(9000)), Step::Change, first_slice, Step::Wait, Step::Release, whole];
     let two_heads = scenario(sliced, &[Fault::HoldHead, Fault::HoldHead], &steps);
     let weak = Resource { caching: Caching::Unstated, validator: Validator::Weak, ..chunked };
+    let expired = Resource { caching: Caching::Expired, framing: Framing::UntilClose, ..sliced };
+    let mut late = scenario(expired, &[], &[whole, whole, whole, Step::Leave, whole]);
+    (late.steps[2].1, late.steps[3].1) = (Then::Turns(1), Then::Turns(4));
     vec![
+        ("a client joins a validation whose leader has left", late),
         (
             "a HEAD without a length confirms other bytes under the same weak tag",
             scenario(weak, &[], &[whole, Step::Change, Step::Change, start(Wants::Head)]),

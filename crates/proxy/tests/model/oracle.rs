@@ -149,8 +149,7 @@ impl Case<'_> {
             return false;
         }
         let is_equal = source.user == client.user;
-        let cause = source.client.map_or(0, |number| self.history.visits[number].ended);
-        let has_waited = self.visit.began < source.ended.max(cause);
+        let has_waited = self.visit.began < self.in_flight_until(source);
         let is_outage = self
             .history
             .exchanges
@@ -166,6 +165,22 @@ impl Case<'_> {
             Caching::Expired => has_waited || is_outage,
             Caching::Private | Caching::NoStore => false,
         }
+    }
+
+    /// Until when a client can join an exchange. It stays in flight for the clients that wait for it, even if its own one has left.
+    fn in_flight_until(&self, source: &Exchange) -> Tick {
+        let cause = source.client.map_or(0, |number| self.history.visits[number].ended);
+        self.history.visits[..self.number].iter().fold(source.ended.max(cause), |until, other| {
+            let has_got = self.sources(other).flatten().any(|got| got.began == source.began);
+            let has_waited = other.began < until && (has_got || other.status == 0);
+            if has_waited { until.max(other.answered.min(other.ended)) } else { until }
+        })
+    }
+
+    /// The exchanges whose fields a client got.
+    fn sources(&self, visit: &Visit) -> impl Iterator<Item = Option<&Exchange>> {
+        let traces = visit.headers.iter().filter(|(name, _)| name.as_str().starts_with("x-for-"));
+        traces.map(|(_, value)| self.exchange(value.as_bytes()))
     }
 
     /// Whether the fields of a response may reach this client, at least after a validation.
@@ -184,9 +199,7 @@ impl Case<'_> {
     }
 
     fn fields(&self) -> Verdict {
-        let traces =
-            self.visit.headers.iter().filter(|(name, _)| name.as_str().starts_with("x-for-"));
-        let mut sources = traces.map(|(_, value)| self.exchange(value.as_bytes()));
+        let mut sources = self.sources(self.visit);
         require(
             sources.all(|source| source.is_some_and(|source| self.may_see(source))),
             "a field that was meant for another client",
