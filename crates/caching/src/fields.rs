@@ -47,6 +47,10 @@ static OF_BODY: [HeaderName; 5] =
 /// assert_eq!(headers.len(), 1);
 /// ```
 pub fn remove_hop_by_hop(headers: &mut HeaderMap) {
+    // Most requests have none, and one pass over their names is cheaper than a search for each.
+    if !headers.keys().any(|name| HOP_BY_HOP.contains(name)) {
+        return;
+    }
     let options = headers.get_all(CONNECTION).iter().flat_map(|line| members(line.as_bytes()));
     let named = options.filter_map(|option| HeaderName::from_bytes(option).ok());
     let named: Vec<_> = named.filter(|name| !END_TO_END.contains(name)).collect();

@@ -73,6 +73,7 @@ pub(crate) fn is_equal(
 
 /// Whether the origin is told that the client uses HTTPS. `None`: it is told no scheme.
 pub(crate) fn is_https(request: &HeaderMap) -> Option<bool> {
-    const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
-    request.get(X_FORWARDED_PROTO).map(|scheme: &HeaderValue| scheme == "https")
+    // Comparing a few names is cheaper than hashing this one.
+    let (_, scheme) = request.iter().find(|(name, _)| name.as_str() == "x-forwarded-proto")?;
+    Some(scheme == "https")
 }

@@ -112,6 +112,12 @@ impl Stored {
         fields.filter_map(|(name, value)| Some((name.clone(), value.clone()?))).collect()
     }
 
+    /// Whether `Vary` names any field, or `*`.
+    #[doc(hidden)]
+    pub fn varies(&self) -> bool {
+        self.selecting.as_ref().is_none_or(|fields| !fields.is_empty())
+    }
+
     /// When the response was requested, received and confirmed.
     pub fn times(&self) -> Times {
         self.times

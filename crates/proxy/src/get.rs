@@ -108,9 +108,9 @@ impl Proxy {
                 Lookup::Forward(why) => return Decision::Fetch(None, why),
                 Lookup::Unavailable => return Decision::Unavailable,
             };
-        let only_if_cached = request.directives().only_if_cached;
+        let only_if_cached = || request.directives().only_if_cached;
         match Grant::shared(response, request, Occasion::Later, now) {
-            Some(_) if response.is_arriving() && only_if_cached => Decision::Unavailable,
+            Some(_) if response.is_arriving() && only_if_cached() => Decision::Unavailable,
             Some(grant) if response.is_arriving() => Decision::Serve(
                 grant,
                 CacheResult::joined(CacheStatus::forwarded(Forward::UriMiss)),
@@ -121,7 +121,7 @@ impl Proxy {
                 }
                 Decision::Serve(grant, CacheResult::hit(&response.head, served, now))
             }
-            None if only_if_cached => Decision::Unavailable,
+            None if only_if_cached() => Decision::Unavailable,
             None => Decision::Fetch(Some(response.clone()), Forward::Stale),
         }
     }

@@ -4,7 +4,7 @@ use std::sync::{Arc, LazyLock, OnceLock};
 
 use http::header::{
     AUTHORIZATION, CACHE_CONTROL, HOST, HeaderMap, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH,
-    IF_UNMODIFIED_SINCE, RANGE, VARY,
+    IF_UNMODIFIED_SINCE, RANGE,
 };
 use http::uri::{PathAndQuery, Scheme};
 use http::{HeaderName, HeaderValue, Method, Request, Uri};
@@ -172,7 +172,7 @@ impl ProxyRequest {
                 )])
             })
         });
-        if self.changes_fields() || head.is_never_fresh() || head.headers().contains_key(VARY) {
+        if self.changes_fields() || head.is_never_fresh() || head.varies() {
             return self.sent();
         }
         &SCHEMES[usize::from(self.client.is_https)]

@@ -76,12 +76,16 @@ pub(crate) async fn respond(
         {
             return Err(Unusable);
         }
-        _ => {
+        _ if request.method == Method::HEAD || len == Some(0) => {
             if let Some(len) = len.filter(|_| head.status() != StatusCode::NO_CONTENT) {
                 to.fields.insert(CONTENT_LENGTH, len.into());
             }
-            let is_empty = request.method == Method::HEAD || len == Some(0);
-            (head.status(), if is_empty { ProxyBody::Empty } else { to.body(0, len).await? })
+            (head.status(), ProxyBody::Empty)
+        }
+        _ => {
+            // The server writes the length of the body.
+            to.fields.remove(CONTENT_LENGTH);
+            (head.status(), to.body(0, len).await?)
         }
     };
     let mut response = Response::new(());

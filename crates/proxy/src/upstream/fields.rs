@@ -1,7 +1,7 @@
 //! The fields of a request on its way to an origin.
 use std::net::IpAddr;
 
-use http::header::{CACHE_CONTROL, EXPECT, EXPIRES, FORWARDED, PROXY_AUTHORIZATION, VIA};
+use http::header::{CACHE_CONTROL, EXPIRES, FORWARDED, VIA};
 use http::uri::Scheme;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 
@@ -51,10 +51,8 @@ pub(crate) fn remove_unreliable(headers: &mut HeaderMap, is_signed: bool) {
     let is_unreliable = |name: &&HeaderName| {
         let name = name.as_str();
         name.starts_with("x-forwarded")
-            || name == FORWARDED
-            || name == EXPECT
-            || name == PROXY_AUTHORIZATION
-            || name.contains('_')
+            || matches!(name, "forwarded" | "expect" | "proxy-authorization")
+            || name.bytes().any(|byte| byte == b'_')
                 && !(is_signed && OF_OBJECT_STORES.iter().any(|start| name.starts_with(start)))
             || OVERRIDES.contains(&name)
     };

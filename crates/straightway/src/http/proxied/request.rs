@@ -54,7 +54,8 @@ pub(super) fn request(exchange: &Exchange, route: Arc<Route>, parts: Parts) -> A
     headers.remove(FROM_MEMBER);
     // A token of this node is for the node and the other members; all other credentials are the origin's.
     let tokens = &exchange.node().tokens;
-    let is_only_line = headers.get_all(AUTHORIZATION).iter().nth(1).is_none();
+    let is_for_members =
+        tokens.guard_reads() && headers.get_all(AUTHORIZATION).iter().nth(1).is_none();
     let token = tokens.are_shown(&headers).then(|| headers.remove(AUTHORIZATION)).flatten();
     let host = host_of(&uri, &headers).to_owned();
     let Listeners { data, plain, .. } = &exchange.node().listeners;
@@ -64,7 +65,7 @@ pub(super) fn request(exchange: &Exchange, route: Arc<Route>, parts: Parts) -> A
         address: exchange.peer(),
         is_https: exchange.is_https(),
         is_member: exchange.client.is_member(),
-        token: token.filter(|_| is_only_line && tokens.guard_reads()),
+        token: token.filter(|_| is_for_members),
         worker: exchange.worker(),
         takes_mapped: !exchange.copies(),
     };
