@@ -16,6 +16,7 @@ use crate::collapse::hints::Hint;
 use crate::collapse::in_flight::{Collapse, FetchState, LeaderGuard};
 use crate::delivery::fallback::Fallback;
 use crate::error::ProxyError;
+use crate::heat::SMALL_BYTES;
 use crate::plan::Plan;
 use crate::proxy::{OriginResponse, Proxy, Via};
 use crate::request::{ProxyRequest, no_body};
@@ -45,6 +46,18 @@ pub(crate) struct Fetch {
     pub(crate) extensions: Extensions,
     /// Whether the client has waited for another one in vain.
     pub(crate) has_waited: bool,
+    pub(crate) owner: Owner,
+}
+
+/// The part of the member that owns the response, if that is another one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Owner {
+    /// It is asked first if the response may be shared, and this member keeps a copy.
+    Supplies,
+    /// It has sent the response, which is only copied if it is small.
+    Relays,
+    /// It has just failed this request, so the origin is asked.
+    Failed,
 }
 
 /// What follows from a response of the origin.
@@ -98,6 +111,7 @@ impl Fetch {
             blamed: None,
             extensions: Extensions::new(),
             has_waited: false,
+            owner: Owner::Supplies,
         }
     }
 
@@ -127,7 +141,8 @@ impl Fetch {
                 self.request.to_origin(self.request.method.clone(), fields, no_body());
             *outgoing.extensions_mut() = self.extensions.clone();
             let is_shared = self.guard.is_some() || self.request.method == Method::HEAD;
-            let via = if is_shared { Via::Owner } else { Via::Origin };
+            let via =
+                if is_shared && self.owner != Owner::Failed { Via::Owner } else { Via::Origin };
             let step = match self.proxy.send(&self.request, outgoing, via).await {
                 Ok(response) => self.examine(response).await,
                 Err(error) => self.failed(error)?,
@@ -166,8 +181,8 @@ impl Fetch {
                 }
             }
             Obtained::Own(response) => {
-                let served =
-                    if self.request.method == Method::HEAD { Served::Miss } else { Served::Bypass };
+                let is_miss = self.request.method == Method::HEAD || self.owner == Owner::Relays;
+                let served = if is_miss { Served::Miss } else { Served::Bypass };
                 let result = CacheResult { status: self.status(response.head.status), served };
                 Ok(ProxyResponse::passed(&self.proxy, &self.request, *response, result))
             }
@@ -272,7 +287,11 @@ impl Fetch {
         if storable.is_ok() && !is_too_long {
             self.proxy.hints.forget(request.key(), self.hit_for_pass());
         }
+        let is_left_to_owner = self.owner == Owner::Relays
+            && status.is_success()
+            && len.is_none_or(|len| len > SMALL_BYTES);
         let response = match storable {
+            Ok(_) if is_left_to_owner && !is_too_long => response,
             // Without a length, the client's range cannot be cut from it.
             Ok(Storable::Whole(_))
                 if len.is_none() && status.is_success() && self.plan.changes_range(&request) =>

@@ -1,4 +1,4 @@
-//! `GET` and `HEAD` behind a route, from top to bottom: look up, collapse, then fetch or follow.
+//! `GET` and `HEAD` behind a route, from top to bottom: look up, relay or collapse, then fetch or follow.
 //!
 //! Futures of rare cases are boxed, because every request allocates and copies as much state as its largest case needs.
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::background::Detachable;
 use crate::collapse::in_flight::{Collapse, FetchState, InFlight, LeaderGuard};
 use crate::error::ProxyError;
-use crate::fetch::{Fetch, failure};
+use crate::fetch::{Fetch, Owner, failure};
 use crate::lookup::Candidate;
 use crate::plan::Plan;
 use crate::proxy::Proxy;
@@ -51,6 +51,7 @@ struct Miss {
     deadline: Instant,
     /// Whether it waits for no other client any more.
     is_alone: bool,
+    owner: Owner,
 }
 
 impl Proxy {
@@ -84,8 +85,15 @@ impl Proxy {
             decision = self.decide(request, &found);
         }
         let (proxy, request, deadline) = (self.clone(), request.clone(), Instant::now() + MAX_WAIT);
-        let miss =
-            Miss { proxy, request, extensions: extensions(), waits: 0, deadline, is_alone: false };
+        let miss = Miss {
+            proxy,
+            request,
+            extensions: extensions(),
+            waits: 0,
+            deadline,
+            is_alone: false,
+            owner: Owner::Supplies,
+        };
         boxed::in_place(|| miss.run(found, decision)).await
     }
 
@@ -162,7 +170,12 @@ impl Miss {
         loop {
             let answer = match decision {
                 Decision::Serve(grant, result) => Some(Box::pin(self.serve(&grant, result)).await),
-                Decision::Unavailable => Some(Err(ProxyError::NotStored)),
+                // The owner may have stored what this member only relays.
+                Decision::Unavailable => Some(
+                    self.relay(&found, Forward::UriMiss)
+                        .await
+                        .unwrap_or(Err(ProxyError::NotStored)),
+                ),
                 Decision::Fetch(stale, why) => self.collapse(&found, stale, why).await,
             };
             if let Some(answer) = answer {
@@ -174,7 +187,11 @@ impl Miss {
         }
     }
 
-    /// Leads a fetch, follows one, or asks alone. `None`: the request begins anew with a lookup.
+    async fn relay(&self, found: &Candidate, why: Forward) -> Option<Answer> {
+        Box::pin(self.proxy.relay(&self.request, why, found.purges, &self.extensions)).await
+    }
+
+    /// Relays the request, leads a fetch, follows one, or asks alone. `None`: the request begins anew with a lookup.
     async fn collapse(
         &mut self,
         found: &Candidate,
@@ -184,6 +201,13 @@ impl Miss {
         let (proxy, request) = (self.proxy.clone(), self.request.clone());
         // After a wait in vain there may be further followers, to whom a 304 for this client's condition would be of no use.
         let plan = Plan::new(&proxy, &request, stale.as_ref(), self.waits > 0 && !self.is_alone);
+        let is_first_try = self.waits == 0 && self.owner == Owner::Supplies;
+        if is_first_try && stale.is_none() && plan.is_shareable() && proxy.should_relay(&request) {
+            if let Some(answer) = self.relay(found, why).await {
+                return Some(answer);
+            }
+            self.owner = Owner::Failed;
+        }
         let guard = if self.is_alone || request.method == Method::HEAD || !plan.is_shareable() {
             None
         } else {
@@ -202,6 +226,7 @@ impl Miss {
         };
         let mut fetch = Fetch::new(&proxy, &request, plan, stale, why, found.purges);
         fetch.extensions = std::mem::take(&mut self.extensions);
+        fetch.owner = self.owner;
         let Some(guard) = guard else {
             fetch.has_waited = self.waits > 0;
             return Some(boxed::in_place(|| fetch.run()).await);

@@ -84,11 +84,19 @@ impl Peers {
         Some((owner.id, Route::new(settings)))
     }
 
+    pub(crate) fn has_other_owner(&self, key: &str) -> bool {
+        self.cluster.keeper(key).is_some()
+    }
+
     /// Returns once another member is responsible for the key. A frozen member, or one without power, closes no connection, so a request
     /// to it would otherwise wait as long as one to a slow origin.
     pub(crate) async fn owner_replaced(&self, key: &str, owner: u64) {
-        while self.cluster.keeper(key).is_some_and(|now| now.id == owner) {
+        loop {
+            // Before the check, so that a former owner can finish a transfer as long as it keeps sending.
             sleep(OWNER_CHECK).await;
+            if self.cluster.keeper(key).is_none_or(|now| now.id != owner) {
+                return;
+            }
         }
     }
 

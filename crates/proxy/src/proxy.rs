@@ -5,13 +5,14 @@ use std::sync::atomic::AtomicUsize;
 use arc_swap::ArcSwap;
 use http::{HeaderName, HeaderValue, Request, response};
 use straightway_cache::{CacheError, Purge};
-use straightway_caching::{Stored, Times, remove_hop_by_hop};
+use straightway_caching::{Stored, Times, Timestamp, remove_hop_by_hop};
 use straightway_cluster::Cluster;
 
 use crate::background::Background;
 use crate::collapse::budget::MemoryBudget;
 use crate::collapse::hints::Hints;
 use crate::collapse::in_flight::InFlightTable;
+use crate::heat::Heat;
 use crate::peers::Peers;
 use crate::request::ProxyRequest;
 use crate::route::{RouteSettings, Routes};
@@ -33,6 +34,7 @@ pub struct Proxy {
     pub(crate) background: Background,
     /// The cluster that this node is a member of.
     pub(crate) members: Option<Peers>,
+    pub(crate) heat: Heat,
 }
 
 /// Where a request goes first.
@@ -58,6 +60,19 @@ pub(crate) struct OriginResponse {
 }
 
 impl OriginResponse {
+    /// Every response of an origin or a member enters here.
+    fn new(
+        request: &ProxyRequest,
+        response: http::Response<OriginBody>,
+        requested: Timestamp,
+        owner: Option<u64>,
+    ) -> Self {
+        let (mut head, body) = response.into_parts();
+        remove_hop_by_hop(&mut head.headers);
+        request.cookies.note(&head.headers);
+        Self { head, body, times: Times::new(requested, now()), owner }
+    }
+
     /// Whether it came over a connection that the origin has signed in, so that it is for one client whatever it says.
     pub(crate) fn is_signed_in(&self) -> bool {
         self.head.extensions.get::<SignedIn>().is_some()
@@ -91,6 +106,7 @@ impl Proxy {
         Self {
             routes: ArcSwap::from_pointee(routes),
             clients: clients.into(),
+            heat: Heat::new(store.capacity()),
             store,
             in_flight: Arc::default(),
             hints: Hints::default(),
@@ -113,33 +129,50 @@ impl Proxy {
         self.members.as_ref().map(Peers::applied)
     }
 
-    /// Sends `outgoing` on behalf of `request`. Every response of an origin enters here.
+    /// Sends `outgoing` on behalf of `request`.
     pub(crate) async fn send(
         &self,
         request: &ProxyRequest,
         outgoing: Request<RequestBody>,
         via: Via,
     ) -> Result<OriginResponse, OriginError> {
-        let client = &self.clients[request.client.worker % self.clients.len()];
-        let requested = now();
-        let mut from_owner = None;
-        if let Some(members) = self.members.as_ref().filter(|_| {
-            via == Via::Owner && !request.client.is_member && !signs_in(&request.headers)
-        }) {
-            from_owner =
-                Box::pin(ask_owner(members, client, request, request.to_member(&outgoing))).await;
+        if via == Via::Owner
+            && self.members.is_some()
+            && let Some(response) = Box::pin(self.send_to_owner(request, &outgoing)).await
+        {
+            return Ok(response);
         }
-        let (response, owner) = match from_owner {
-            Some((response, owner)) => (response, Some(owner)),
-            None => (client.send(&request.route, outgoing).await?, None),
-        };
-        let (mut head, body) = response.into_parts();
-        remove_hop_by_hop(&mut head.headers);
-        request.cookies.note(&head.headers);
-        Ok(OriginResponse { head, body, times: Times::new(requested, now()), owner })
+        let requested = now();
+        let response = self.client_for(request).send(&request.route, outgoing).await?;
+        Ok(OriginResponse::new(request, response, requested, None))
     }
 
-    /// Awaits the next bytes of a body. Fails if they come from the member `owner`, and another one has taken its place.
+    /// Sends a copy of `outgoing` to the member that owns the response. `None`: this node has to ask the origin.
+    pub(crate) fn send_to_owner<'a>(
+        &'a self,
+        request: &'a ProxyRequest,
+        outgoing: &Request<RequestBody>,
+    ) -> impl Future<Output = Option<OriginResponse>> + use<'a> {
+        // Copied here, because a future that holds a reference to a body could not be sent to another thread.
+        let asked = self.members_for(request).map(|members| (members, request.to_member(outgoing)));
+        async move {
+            let ((members, outgoing), requested) = (asked?, now());
+            let (response, owner) =
+                ask_owner(members, self.client_for(request), request, outgoing).await?;
+            Some(OriginResponse::new(request, response, requested, Some(owner)))
+        }
+    }
+
+    /// The cluster, if this request may go to another member of it.
+    pub(crate) fn members_for(&self, request: &ProxyRequest) -> Option<&Peers> {
+        self.members.as_ref().filter(|_| !request.client.is_member && !signs_in(&request.headers))
+    }
+
+    fn client_for(&self, request: &ProxyRequest) -> &OriginClient {
+        &self.clients[request.client.worker % self.clients.len()]
+    }
+
+    /// Awaits the next bytes of a body. Fails if the member `owner` sends none, and another one has taken its place.
     pub(crate) async fn while_owner<T>(
         &self,
         request: &ProxyRequest,

@@ -135,7 +135,9 @@ impl Reader {
         let is_file = request.method == Method::GET
             && (head.status == StatusCode::OK || part.is_some())
             && head.extensions.get::<crate::proxy::HadBody>().is_none()
-            && (head.headers.contains_key(ETAG) || head.headers.contains_key(LAST_MODIFIED));
+            && (owner.is_some()
+                || head.headers.contains_key(ETAG)
+                || head.headers.contains_key(LAST_MODIFIED));
         if is_file {
             let version = Stored::restore(
                 request.policy(),
@@ -145,9 +147,10 @@ impl Reader {
                 times,
             );
             let len = part.map_or(own_len, |part| Some(part.complete_len()));
-            reader.fallback = version
-                .has_safe_validator()
+            // The failure of a member must not cut what the origin would have delivered, so a relayed body is worth a checksum.
+            reader.fallback = (version.has_safe_validator() || owner.is_some())
                 .then(|| Fallback::new(proxy, request, Arc::new(version), len));
+            reader.keep_checksum();
         }
         reader.source = Source::Origin { body, unread: Bytes::new(), owner };
         reader

@@ -174,6 +174,11 @@ impl ResponseStore {
         self.max_object
     }
 
+    /// The bytes that the cache has for objects.
+    pub(crate) fn capacity(&self) -> u64 {
+        self.cache.info().capacity
+    }
+
     /// Stores the head of a response whose body will come in slices, unless `is_outdated` says that it was purged. That is checked late,
     /// because the cache only applies purges that happen after the writer is created.
     pub(crate) async fn store_head(

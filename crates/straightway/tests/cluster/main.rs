@@ -21,6 +21,7 @@ mod partition;
 #[path = "../process/mod.rs"]
 mod process;
 mod protocols;
+mod relay;
 mod repair;
 mod upgrade;
 mod watch;

@@ -116,7 +116,7 @@ fn one_member_asks_for_all_and_a_purge_holds_on_each() {
         assert_eq!(changed.status, 200);
         everywhere("/c", &format!("response {}", origin.requests() + 1));
     }
-    // Responses are not in the log, but each member keeps a copy. Nor is anything written for the change of something that no member
+    // Responses are not in the log, but each member keeps a copy of a small one. Nor is anything written for the change of something that no member
     // has stored.
     let purges = |at: usize| nodes.stat(at, "applied_index");
     let before = purges(0);

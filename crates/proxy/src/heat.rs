@@ -1,0 +1,129 @@
+//! Which responses of other members are hot on this one, and so worth a copy of its own.
+//!
+//! The heat of a response is the number of times that it was relayed lately. A range counts as its share of the whole, so a download in
+//! many ranges counts once. *Lately* is measured in relayed bytes instead of seconds, because traffic is what pushes a copy out of a cache.
+use std::collections::HashMap;
+use std::hash::{BuildHasher as _, RandomState};
+
+use parking_lot::Mutex;
+
+/// Longest body that is kept at once. Up to this length, the request to the owner costs more than the bytes do.
+pub(crate) const SMALL_BYTES: u64 = 16 * 1024;
+/// The heat from which the next request makes a copy. Many responses are asked for twice and never again.
+const HOT: f64 = 2.0;
+/// A period ends when the relayed bytes reach the cache's capacity divided by this.
+const PERIODS_PER_CAPACITY: u64 = 8;
+/// A period also ends with this many keys. The tables of both periods then take 1.1 MiB together.
+const MAX_KEYS: usize = 28 * 1024;
+
+/// The heat of keys, by a keyed hash. A collision makes a copy too early, and changes no response.
+#[derive(Debug)]
+pub(crate) struct Heat {
+    hasher: RandomState,
+    period_bytes: u64,
+    periods: Mutex<Periods>,
+}
+
+/// A key is forgotten after a whole period without a request.
+#[derive(Debug, Default)]
+struct Periods {
+    current: HashMap<u64, f64>,
+    previous: HashMap<u64, f64>,
+    /// Bytes relayed in the current period.
+    relayed_bytes: u64,
+}
+
+impl Heat {
+    /// For a cache with this capacity.
+    pub(crate) fn new(capacity_bytes: u64) -> Self {
+        let period_bytes = capacity_bytes / PERIODS_PER_CAPACITY;
+        Self { hasher: RandomState::new(), period_bytes, periods: Mutex::default() }
+    }
+
+    /// Notes a request, and returns whether the response is hot. A request for the whole body counts before its response arrives, so
+    /// that a herd shares one transfer.
+    pub(crate) fn note_request(&self, key: &str, is_whole: bool) -> bool {
+        self.warm(key, if is_whole { 1.0 } else { 0.0 }, 0) >= HOT
+    }
+
+    /// Notes a relayed body of `len` bytes. `complete_len` is the length of the whole if the body is a range.
+    pub(crate) fn note_response(&self, key: &str, len: u64, complete_len: Option<u64>) {
+        let share = |whole: u64| (len.max(SMALL_BYTES) as f64 / whole as f64).min(1.0);
+        self.warm(key, complete_len.map_or(0.0, share), len);
+    }
+
+    /// Adds to the heat of a key and to the relayed bytes. Returns the former heat.
+    fn warm(&self, key: &str, more: f64, bytes: u64) -> f64 {
+        let hash = self.hasher.hash_one(key);
+        let Periods { current, previous, relayed_bytes } = &mut *self.periods.lock();
+        let heat = current.get(&hash).or(previous.get(&hash)).copied().unwrap_or_default();
+        if *relayed_bytes >= self.period_bytes || current.len() >= MAX_KEYS {
+            std::mem::swap(current, previous);
+            current.clear();
+            *relayed_bytes = 0;
+        }
+        current.insert(hash, heat + more);
+        *relayed_bytes = relayed_bytes.saturating_add(bytes);
+        heat
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    /// Asks for a whole response, which is relayed unless it is hot.
+    fn is_hot(heat: &Heat, key: &str, len: u64) -> bool {
+        let is_hot = heat.note_request(key, true);
+        if !is_hot {
+            heat.note_response(key, len, None);
+        }
+        is_hot
+    }
+
+    #[test]
+    fn the_third_request_is_hot_whatever_the_length() {
+        for len in [MIB, 200 * MIB] {
+            let heat = Heat::new(800 * MIB);
+            assert_eq!([(); 4].map(|()| is_hot(&heat, "a", len)), [false, false, true, true]);
+        }
+    }
+
+    #[test]
+    fn a_herd_is_hot_before_any_response() {
+        let heat = Heat::new(800 * MIB);
+        assert_eq!([(); 3].map(|()| heat.note_request("a", true)), [false, false, true]);
+    }
+
+    #[test]
+    fn ranges_count_as_their_share() {
+        let heat = Heat::new(800 * MIB);
+        for _ in 0..2 * 64 {
+            assert!(!heat.note_request("a", false));
+            heat.note_response("a", MIB, Some(64 * MIB));
+        }
+        assert!(heat.note_request("a", false));
+    }
+
+    #[test]
+    fn other_traffic_cools_a_response() {
+        for (others, stays_warm) in [(50, true), (250, false)] {
+            let heat = Heat::new(800 * MIB);
+            assert!(!is_hot(&heat, "a", MIB) && !is_hot(&heat, "a", MIB));
+            assert!((0..others).all(|other| !is_hot(&heat, &other.to_string(), MIB)));
+            assert_eq!(is_hot(&heat, "a", MIB), stays_warm);
+        }
+    }
+
+    #[test]
+    fn memory_is_bounded() {
+        let heat = Heat::new(u64::MAX);
+        for key in 0..3 * MAX_KEYS {
+            heat.note_request(&key.to_string(), true);
+        }
+        let periods = heat.periods.lock();
+        assert!(periods.current.capacity().max(periods.previous.capacity()) <= MAX_KEYS);
+    }
+}

@@ -1,0 +1,184 @@
+//! Members relay the large responses of other members, and copy only small and hot ones.
+use std::io::{self, BufReader, Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use straightway_testing::DescribedBody;
+use straightway_testing::http::{field, read_head};
+
+use crate::nodes::Nodes;
+use crate::process::Answer;
+
+const LARGE: usize = 400_000;
+
+/// Three members in front of an origin that answers `/NAME/LENGTH`.
+///
+/// Names that begin with `stalls` have no validator, and the first `GET` of the origin stalls after half of the body.
+struct Fixture {
+    nodes: Nodes,
+    gets: Arc<AtomicUsize>,
+}
+
+impl Fixture {
+    fn start() -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let gets = Arc::new(AtomicUsize::new(0));
+        let counter = gets.clone();
+        std::thread::spawn(move || {
+            for stream in listener.incoming().flatten() {
+                let counter = counter.clone();
+                std::thread::spawn(move || serve(&stream, &counter));
+            }
+        });
+        Self { nodes: Nodes::start_with(3, &["--origin", &url]), gets }
+    }
+
+    fn gets(&self) -> usize {
+        self.gets.load(Ordering::SeqCst)
+    }
+
+    /// The owner of a path, and another member. A `HEAD` stores nothing and makes nothing hot.
+    fn owner_and_other(&self, path: &str) -> (usize, usize) {
+        let mut owners = Vec::new();
+        self.nodes.wait_for("the members agree on the owner", |nodes| {
+            let head = |at: usize| nodes.client(at).request("HEAD", path, &[], None).unwrap();
+            owners = (0..3).filter(|at| statuses(&head(*at)).len() == 1).collect();
+            owners.len() == 1
+        });
+        (owners[0], (owners[0] + 1) % 3)
+    }
+
+    fn get(&self, at: usize, path: &str, headers: &[(&str, &str)]) -> Answer {
+        self.nodes.client(at).request("GET", path, headers, None).unwrap()
+    }
+
+    fn wait_for_store(&self, at: usize, path: &str) {
+        self.nodes.wait_for("a hit", |_| is_own_hit(&self.get(at, path, &[ONLY_IF_CACHED])));
+    }
+}
+
+const ONLY_IF_CACHED: (&str, &str) = ("cache-control", "only-if-cached");
+
+fn serve(mut stream: &TcpStream, gets: &AtomicUsize) -> io::Result<()> {
+    let mut requests = BufReader::new(stream);
+    loop {
+        let (line, fields) = read_head(&mut requests)?;
+        let (is_get, path) = (line.starts_with("GET"), line.split(' ').nth(1).unwrap());
+        let is_first = is_get && gets.fetch_add(1, Ordering::SeqCst) == 0;
+        let (whole, stalls) = (body(path), path.starts_with("/stalls"));
+        let range = field(&fields, "range").and_then(|range| range[6..].split_once('-'));
+        let (mut head, bytes) = match range {
+            Some((first, last)) => {
+                let (first, len) = (first.parse().unwrap(), whole.len());
+                let last = last.parse().unwrap_or(len).min(len - 1);
+                (
+                    format!("206 Part\r\ncontent-range: bytes {first}-{last}/{len}"),
+                    &whole[first..=last],
+                )
+            }
+            None => ("200 OK".to_owned(), &whole[..]),
+        };
+        head += if stalls { "" } else { "\r\netag: \"1\"" };
+        let len = bytes.len();
+        write!(
+            stream,
+            "HTTP/1.1 {head}\r\ncache-control: max-age=600\r\ncontent-length: {len}\r\n\r\n"
+        )?;
+        if is_get {
+            stream.write_all(if stalls && is_first { &bytes[..len / 2] } else { bytes })?;
+        }
+    }
+}
+
+fn body(path: &str) -> Vec<u8> {
+    DescribedBody::new(path, 1).part(0, path.rsplit('/').next().unwrap().parse().unwrap())
+}
+
+/// The entries of `Cache-Status`: that of the owner first, if it is another member.
+fn statuses(answer: &Answer) -> Vec<&str> {
+    let lines = answer.headers.iter().filter(|(name, _)| name.eq_ignore_ascii_case("cache-status"));
+    lines.map(|(_, status)| status.as_str()).collect()
+}
+
+fn is_own_hit(answer: &Answer) -> bool {
+    statuses(answer).last().is_some_and(|status| status.contains("; hit"))
+}
+
+fn is_relayed(answer: &Answer) -> bool {
+    matches!(statuses(answer)[..], [_, own] if !own.contains("; hit") && !own.contains("stored"))
+}
+
+#[test]
+fn other_members_copy_only_small_and_hot_responses() {
+    let cluster = Fixture::start();
+    let large = format!("/large/{LARGE}");
+    let (owner, other) = cluster.owner_and_other(&large);
+    let first = cluster.get(other, &large, &[]);
+    cluster.wait_for_store(owner, &large);
+    let cached = cluster.get(other, &large, &[ONLY_IF_CACHED]);
+    for answer in [first, cached, cluster.get(other, &large, &[])] {
+        assert!(is_relayed(&answer), "{:?}", statuses(&answer));
+        assert!(answer.body == body(&large));
+    }
+    assert_eq!(cluster.nodes.stats(other)["cache"]["objects"], 0);
+    assert!(cluster.get(other, &large, &[]).body == body(&large));
+    cluster.wait_for_store(other, &large);
+
+    let small = "/small/16384";
+    let (_, other) = cluster.owner_and_other(small);
+    assert_eq!(cluster.get(other, small, &[ONLY_IF_CACHED]).status, 504);
+    let answer = cluster.get(other, small, &[]);
+    assert!(!is_relayed(&answer) && answer.body == body(small), "{:?}", statuses(&answer));
+    cluster.wait_for_store(other, small);
+    assert_eq!(cluster.gets(), 2);
+}
+
+#[test]
+fn a_download_in_ranges_leaves_slices_only_with_the_owner() {
+    let cluster = Fixture::start();
+    let path = format!("/ranges/{LARGE}");
+    let (_, other) = cluster.owner_and_other(&path);
+    for (number, part) in body(&path).chunks(LARGE / 10).enumerate() {
+        let first = number * part.len();
+        let range = format!("bytes={first}-{}", first + part.len() - 1);
+        let answer = cluster.get(other, &path, &[("range", &range)]);
+        assert!(answer.status == 206 && is_relayed(&answer), "{range}: {:?}", statuses(&answer));
+        assert!(answer.body == part, "{range}");
+    }
+    assert_eq!(cluster.nodes.stats(other)["cache"]["objects"], 0);
+    assert_eq!(cluster.gets(), 1);
+}
+
+#[test]
+fn a_relayed_body_without_a_validator_outlives_its_owner() {
+    for signal in ["KILL", "STOP"] {
+        let cluster = Fixture::start();
+        let path = format!("/stalls/{LARGE}");
+        let (owner, other) = cluster.owner_and_other(&path);
+        let mut client = cluster.nodes.client(other);
+        client.send("GET", &path, &[], None).unwrap();
+        let head = client.head().unwrap();
+        assert!(is_relayed(&head), "{:?}", statuses(&head));
+        let (mut reader, mut received) = (client.body("GET", &head).unwrap(), vec![0; 1000]);
+        reader.read_exact(&mut received).unwrap();
+        cluster.nodes.signal(owner, signal);
+        reader.read_to_end(&mut received).unwrap();
+        assert!(received == body(&path), "{signal}");
+        assert_eq!(cluster.gets(), 2, "{signal}");
+    }
+}
+
+#[test]
+fn a_member_stands_in_for_an_owner_that_has_just_died() {
+    let mut cluster = Fixture::start();
+    let path = format!("/orphan/{LARGE}");
+    let (owner, other) = cluster.owner_and_other(&path);
+    cluster.nodes.kill(owner);
+    let range = cluster.get(other, &path, &[("range", "bytes=10-19")]);
+    assert_eq!(range.body, body(&path)[10..20]);
+    // The range was widened and stored, by this member or by the next owner.
+    assert!(cluster.get(other, &path, &[("range", "bytes=20-")]).body == body(&path)[20..]);
+    assert_eq!(cluster.gets(), 1);
+}
