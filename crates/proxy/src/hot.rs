@@ -5,7 +5,7 @@
 //! response, and whether that is fresh.
 use std::cell::RefCell;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use http::header::{
     CONTENT_LENGTH, CONTENT_RANGE, FORWARDED, HOST, HeaderMap, LOCATION, SET_COOKIE, VARY,
@@ -15,13 +15,16 @@ use http::uri::PathAndQuery;
 use http::{HeaderName, HeaderValue, Method, StatusCode, Uri};
 use straightway_cache::{Known, Object};
 use straightway_caching::structured::members;
-use straightway_caching::{Answer, CACHE_STATUS, CacheStatus, RequestHead, Stored, Timestamp};
+use straightway_caching::{
+    Answer, CACHE_STATUS, CacheStatus, Lookup, RequestHead, Stored, Timestamp,
+};
 
 use crate::peers::Peers;
 use crate::proxy::Proxy;
 use crate::ranges::content_range;
 use crate::request::ProxyRequest;
 use crate::response::CACHE_NAME;
+use crate::route::Route;
 use crate::sharing::{CachedBody, Grant};
 use crate::store::responses::now;
 use crate::store::stored_response::StoredResponse;
@@ -56,12 +59,16 @@ enum Kind {
     Plain,
     /// It has a condition or a range.
     Conditional,
+    /// It has `Cache-Control`, and may have conditions too.
+    WithDirectives,
 }
 
 /// A response, and what leads to it.
 struct Hot {
     /// The number of the routes that lead there (`Routes::number`).
     routes: u64,
+    /// Weak, so that a reload frees it.
+    route: Weak<Route>,
     host: HeaderValue,
     target: PathAndQuery,
     known: Known,
@@ -148,6 +155,7 @@ pub(crate) fn note(
     let Ok(copy) = PathAndQuery::try_from(target.as_str()) else { return };
     let hot = Hot {
         routes: request.route.routes,
+        route: Arc::downgrade(&request.route),
         host: host.clone(),
         target: copy,
         known: object.known(),
@@ -181,19 +189,23 @@ impl Kind {
             return None;
         }
         let mut kind = Self::Plain;
-        for (name, value) in headers {
-            let is = |option: &str| value.as_bytes().eq_ignore_ascii_case(option.as_bytes());
+        for name in headers.keys() {
+            let is =
+                |option: &str| headers[name].as_bytes().eq_ignore_ascii_case(option.as_bytes());
             match name.as_str() {
-                "cache-control" | "straightway-member" | "transfer-encoding" | "upgrade" => {
-                    return None;
-                }
+                "straightway-member" | "transfer-encoding" | "upgrade" => return None,
                 // It can name any other field, which then does not count.
                 "connection" if !is("keep-alive") && !is("close") => return None,
+                "cache-control" => kind = Self::WithDirectives,
                 "if-match"
                 | "if-modified-since"
                 | "if-none-match"
                 | "if-unmodified-since"
-                | "range" => kind = Self::Conditional,
+                | "range"
+                    if kind == Self::Plain =>
+                {
+                    kind = Self::Conditional;
+                }
                 _ => {}
             }
         }
@@ -202,7 +214,7 @@ impl Kind {
 }
 
 impl Hot {
-    /// Applies the conditions and the range of a request. `None`: the answer is a rare one, which only `respond` makes.
+    /// Applies the conditions and the range of a request. `None`: the origin must be asked, or the answer is a rare one.
     fn answer(
         &self,
         request: &Parts,
@@ -213,7 +225,8 @@ impl Hot {
         let len = object.len();
         let answer = match kind {
             Kind::Plain => Answer::Whole,
-            Kind::Conditional => self.head.answer(&RequestHead::from(request), len, now),
+            Kind::WithDirectives if !self.satisfies(request, now) => return None,
+            _ => self.head.answer(&RequestHead::from(request), len, now),
         };
         let (status, fields, range) = match answer {
             Answer::Whole if request.method == Method::GET => {
@@ -233,6 +246,14 @@ impl Hot {
             Answer::Parts(_) | Answer::Unsatisfiable | Answer::Forward => return None,
         };
         Some(HotHit { status, fields, object, range })
+    }
+
+    /// Whether the client's directives let it have the response without a validation.
+    fn satisfies(&self, request: &Parts, now: Timestamp) -> bool {
+        self.route.upgrade().is_some_and(|route| {
+            let stored = std::slice::from_ref(&self.head);
+            matches!(route.settings.policy.look_up(&request.into(), stored, now), Lookup::Serve(_))
+        })
     }
 
     /// The fields to send, and one more.

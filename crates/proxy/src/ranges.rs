@@ -1,4 +1,5 @@
 //! The fields and the framing of responses to ranges (RFC 9110 §14), for responses of origins and the node's own objects.
+use std::iter::successors;
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -6,7 +7,17 @@ use http::HeaderValue;
 
 /// The `Content-Range` for these bytes of a body of `len` bytes. The range must not be empty.
 pub fn content_range(range: &Range<u64>, len: u64) -> HeaderValue {
-    value(format!("bytes {}-{}/{len}", range.start, range.end - 1))
+    // By hand, because `format!` would take a twentieth of a hit.
+    let mut text = Vec::with_capacity(32);
+    text.extend_from_slice(b"bytes");
+    for (separator, number) in [(b' ', range.start), (b'-', range.end - 1), (b'/', len)] {
+        text.push(separator);
+        let start = text.len();
+        let rests = successors(Some(number), |rest| (*rest > 9).then_some(rest / 10));
+        text.extend(rests.map(|rest| b'0' + (rest % 10) as u8));
+        text[start..].reverse();
+    }
+    value(text)
 }
 
 /// The `Range` that asks for these bytes, of which there is at least one. An end of [`u64::MAX`] is left open.
@@ -53,6 +64,21 @@ impl<'a> Multipart<'a> {
 }
 
 /// A value that is made of digits and plain text.
-fn value(text: String) -> HeaderValue {
-    HeaderValue::from_maybe_shared(Bytes::from(text)).unwrap_or(HeaderValue::from_static(""))
+fn value(text: impl Into<Bytes>) -> HeaderValue {
+    HeaderValue::from_maybe_shared(text.into()).unwrap_or(HeaderValue::from_static(""))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_content_range_has_all_digits() {
+        assert_eq!(content_range(&(0..10), 10), "bytes 0-9/10");
+        let last = u64::MAX - 1;
+        assert_eq!(
+            content_range(&(109..u64::MAX), u64::MAX),
+            format!("bytes 109-{last}/{}", u64::MAX)
+        );
+    }
 }

@@ -1,5 +1,7 @@
 //! Repeated hits, which a node answers from what its threads remember, are right whatever changes in between.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test stops at the first surprise")]
+use std::time::Duration;
+
 use crate::origins::{Front, Origin, Reply, is_hit, ttl};
 
 const FRESH: &str = "cache-control: max-age=3600";
@@ -70,7 +72,9 @@ fn a_remembered_response_gives_the_same_answers_as_a_lookup() {
     let origin = Origin::start();
     let fields = [FRESH, "etag: \"1\"", "content-type: text/plain", "cache-status: upstream; hit"];
     origin.answers("/a", [fields.into_iter().fold(Reply::ok("0123456789"), Reply::with)]);
-    let node = Front::start(&origin);
+    let node = Front::start_with(&origin, |_, route| {
+        route.policy.client_validation_interval = Duration::ZERO;
+    });
     node.keep(&origin, "/a");
     let ask = |method, fields: &[&str]| {
         let mut answer = node.request(method, "/a", fields);
@@ -86,6 +90,8 @@ fn a_remembered_response_gives_the_same_answers_as_a_lookup() {
         for fields in [
             &["authorization: ann"][..],
             &["range: bytes=-3"],
+            &["cache-control: no-store", "range: bytes=2-4"],
+            &["if-none-match: \"1\"", "cache-control: max-age=600"],
             &["range: bytes=20-"],
             &["range: bytes=2-4", "if-range: \"1\""],
             &["range: bytes=2-4", "if-range: \"2\""],
@@ -94,16 +100,21 @@ fn a_remembered_response_gives_the_same_answers_as_a_lookup() {
             &["if-none-match: \"2\""],
             &["if-modified-since: Fri, 01 Jan 2100 00:00:00 GMT"],
         ] {
-            // No request with directives is answered from the hot table.
-            let looked_up = ask(method, &[fields, &["cache-control: no-transform"]].concat());
+            // No request that names a field in `Connection` is answered from the hot table.
+            let looked_up = ask(method, &[fields, &["connection: keep-alive, x-none"]].concat());
             for _ in 0..3 {
                 assert_eq!(ask(method, fields), looked_up, "{method} {fields:?}");
             }
         }
     }
     assert_eq!(origin.asked("/a").len(), 1);
+    node.get("/a", &["cache-control: no-cache", "if-none-match: \"1\""]);
+    assert_eq!(origin.asked("/a").len(), 2, "the client wants a validation");
+    for _ in 0..3 {
+        node.get("/a", &[]);
+    }
     node.get("/a", &["if-match: \"2\""]);
-    assert_eq!(origin.asked("/a").len(), 2, "only the origin may refuse a condition");
+    assert_eq!(origin.asked("/a").len(), 3, "only the origin may refuse a condition");
 }
 
 #[test]
