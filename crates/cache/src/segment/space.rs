@@ -7,6 +7,7 @@ use std::ops::Range;
 
 use crate::format::location::Location;
 use crate::format::units::UNIT_BYTES;
+use crate::segment::free::FreeRuns;
 
 /// The kind of objects in a segment. Objects that are likely to be removed together share segments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -90,6 +91,7 @@ pub(crate) struct Segment {
     pub(crate) draining: bool,
     /// Whether its freeing may be journaled already.
     pub(crate) freeing: bool,
+    /// Changed only by [`SpaceMap::add_live`] and [`SpaceMap::remove_live`], which keep the sum.
     pub(crate) live_bytes: u64,
 }
 
@@ -99,7 +101,10 @@ pub(crate) struct SpaceMap {
     region_size: u64,
     data_offset: u64,
     owner: Vec<Option<u32>>,
+    free: FreeRuns,
     segments: BTreeMap<u32, Segment>,
+    /// The sum over all segments.
+    live_bytes: u64,
     open: [Option<u32>; 4],
     next_seq: u64,
     next_age: u64,
@@ -112,11 +117,15 @@ const MAX_EXTENDED_REGIONS: u32 = 4;
 
 impl SpaceMap {
     pub(crate) fn new(regions: u32, region_size: u64, data_offset: u64) -> Self {
+        let mut free = FreeRuns::default();
+        free.give(0..regions);
         Self {
             region_size,
             data_offset,
             owner: vec![None; regions as usize],
+            free,
             segments: BTreeMap::new(),
+            live_bytes: 0,
             open: [None; 4],
             next_seq: 1,
             next_age: 1,
@@ -149,7 +158,7 @@ impl SpaceMap {
             return self.reserve_in_open(kind, len, align).map(|r| (r, Some(opened)));
         }
         let wanted = self.regions_for(len);
-        let first = self.free_run(wanted).filter(|_| wanted <= most)?;
+        let first = self.free.shortest(wanted).filter(|_| wanted <= most)?;
         let opened = self.open_segment(first, wanted, kind);
         self.reserve_in_open(kind, len, align).map(|r| (r, Some(opened)))
     }
@@ -206,6 +215,8 @@ impl SpaceMap {
             }
         }
         self.free(segment.first);
+        self.free.take(run.clone());
+        self.live_bytes += segment.live_bytes;
         for region in run {
             if let Some(owner) = self.owner.get_mut(region as usize) {
                 *owner = Some(segment.first);
@@ -222,11 +233,10 @@ impl SpaceMap {
     /// Returns a segment's regions to the free ones.
     pub(crate) fn free(&mut self, leader: u32) {
         let Some(segment) = self.segments.remove(&leader) else { return };
-        for region in segment.first..segment.first + segment.regions {
-            if self.owner[region as usize] == Some(leader) {
-                self.owner[region as usize] = None;
-            }
-        }
+        let run = segment.first..segment.first + segment.regions;
+        self.owner[run.start as usize..run.end as usize].fill(None);
+        self.free.give(run);
+        self.live_bytes -= segment.live_bytes;
         for open in &mut self.open {
             if *open == Some(leader) {
                 *open = None;
@@ -313,15 +323,28 @@ impl SpaceMap {
     }
 
     pub(crate) fn free_regions(&self) -> u32 {
-        u32::try_from(self.owner.iter().filter(|owner| owner.is_none()).count()).unwrap_or(u32::MAX)
-    }
-
-    pub(crate) fn total_regions(&self) -> u32 {
-        u32::try_from(self.owner.len()).unwrap_or(u32::MAX)
+        self.free.regions()
     }
 
     pub(crate) fn live_bytes(&self) -> u64 {
-        self.segments.values().map(|segment| segment.live_bytes).sum()
+        self.live_bytes
+    }
+
+    /// Counts an extent that has entered the index. `false`: its segment was freed.
+    pub(crate) fn add_live(&mut self, location: Location) -> bool {
+        let Some(segment) = self.segment_of_mut(location) else { return false };
+        let bytes = location.size_units() * UNIT_BYTES;
+        segment.live_bytes += bytes;
+        self.live_bytes += bytes;
+        true
+    }
+
+    /// Subtracts an extent that has left the index.
+    pub(crate) fn remove_live(&mut self, location: Location) {
+        let Some(segment) = self.segment_of_mut(location) else { return };
+        let bytes = segment.live_bytes.min(location.size_units() * UNIT_BYTES);
+        segment.live_bytes -= bytes;
+        self.live_bytes -= bytes;
     }
 
     /// How many regions a reservation of `len` bytes needs when it starts a segment.
@@ -385,6 +408,7 @@ impl SpaceMap {
         if !room || gain > most || segment.regions + gain > cap {
             return None;
         }
+        self.free.take(from..from + gain);
         for region in from..from + gain {
             self.owner[region as usize] = Some(leader);
         }
@@ -398,28 +422,6 @@ impl SpaceMap {
             gained_from: from,
             sealed: None,
         })
-    }
-
-    /// The shortest run of free regions that is long enough, which leaves longer runs for large objects.
-    fn free_run(&self, regions: u32) -> Option<u32> {
-        let mut best: Option<(u32, u32)> = None;
-        let mut start = None;
-        let total = self.total_regions();
-        for region in 0..=total {
-            let free = self.owner.get(region as usize).is_some_and(Option::is_none);
-            match (free, start) {
-                (true, None) => start = Some(region),
-                (false, Some(first)) => {
-                    let len = region - first;
-                    if len >= regions && best.is_none_or(|(shortest, _)| len < shortest) {
-                        best = Some((len, first));
-                    }
-                    start = None;
-                }
-                _ => {}
-            }
-        }
-        best.map(|(_, first)| first)
     }
 }
 

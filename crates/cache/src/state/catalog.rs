@@ -73,11 +73,8 @@ impl Catalog {
 
     /// Subtracts an extent from the live bytes of its segment.
     pub(crate) fn gone(&self, location: Option<Location>) {
-        let Some(location) = location else { return };
-        let mut space = self.segments.space.lock();
-        if let Some(segment) = space.map.segment_of_mut(location) {
-            segment.live_bytes =
-                segment.live_bytes.saturating_sub(location.size_units() * UNIT_BYTES);
+        if let Some(location) = location {
+            self.segments.space.lock().map.remove_live(location);
         }
     }
 

@@ -2,7 +2,6 @@
 use crate::durable::change::{Change, Why};
 use crate::durable::state::DurableState;
 use crate::format::location::Location;
-use crate::format::units::UNIT_BYTES;
 use crate::observe::Removal;
 use crate::scope::Purge;
 use crate::state::claim::{Claim, NewPart};
@@ -121,11 +120,7 @@ impl DurableState {
             self.catalog.counters.evictions.add(1);
             self.catalog.counters.index_evictions.add(1);
         })?;
-        let mut space = self.catalog.segments.space.lock();
-        if let Some(segment) = space.map.segment_at_mut(location.unit() * UNIT_BYTES) {
-            segment.live_bytes += location.size_units() * UNIT_BYTES;
-        }
-        drop(space);
+        self.catalog.segments.space.lock().map.add_live(location);
         self.catalog.gone(previous);
         Ok(previous)
     }

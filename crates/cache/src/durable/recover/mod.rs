@@ -396,11 +396,10 @@ fn settle(
     for shard in 0..index.shards() {
         index.copy_shard(shard, &mut entries);
         for (hash, location) in entries.drain(..) {
-            let Some(segment) = map.segment_of_mut(location) else {
+            if !map.add_live(location) {
                 index.remove_if(hash, location);
                 continue;
-            };
-            segment.live_bytes += location.size_units() * UNIT_BYTES;
+            }
             match (location.role(), &mut separated) {
                 (Role::Divided, Some(search)) => search.records.push((hash, location)),
                 (Role::Part, Some(search)) => search.parts.push((hash, location)),

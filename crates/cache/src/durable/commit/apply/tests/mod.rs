@@ -4,6 +4,7 @@ use std::time::Duration;
 use super::*;
 use crate::RawDiskCache;
 use crate::durable::change::Current;
+use crate::format::units::UNIT_BYTES;
 
 /// If an extent were subtracted twice, its segment would count as dead although it has live objects.
 #[tokio::test]

@@ -1,0 +1,91 @@
+//! The free regions, as runs. No operation looks at all regions, because a large file has 250,000 of them.
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+/// Runs of free regions. No two of them touch.
+#[derive(Debug, Default)]
+pub(super) struct FreeRuns {
+    /// The end of each run, by its start.
+    ends: BTreeMap<u32, u32>,
+    /// The length and start of each run.
+    by_len: BTreeSet<(u32, u32)>,
+    regions: u32,
+}
+
+impl FreeRuns {
+    /// Number of free regions.
+    pub(super) fn regions(&self) -> u32 {
+        self.regions
+    }
+
+    /// The start of the shortest run that is long enough, which leaves longer runs for large objects.
+    pub(super) fn shortest(&self, regions: u32) -> Option<u32> {
+        self.by_len.range((regions, 0)..).next().map(|(_, start)| *start)
+    }
+
+    /// Adds regions that were in use.
+    pub(super) fn give(&mut self, mut run: Range<u32>) {
+        if let Some(before) = run.start.checked_sub(1).and_then(|last| self.remove_at(last)) {
+            run.start = before.start;
+        }
+        if let Some(after) = self.remove_at(run.end) {
+            run.end = after.end;
+        }
+        self.insert(run);
+    }
+
+    /// Removes regions that are all free.
+    pub(super) fn take(&mut self, run: Range<u32>) {
+        if let Some(whole) = self.remove_at(run.start) {
+            self.insert(whole.start..run.start);
+            self.insert(run.end..whole.end);
+        }
+    }
+
+    fn insert(&mut self, run: Range<u32>) {
+        if !run.is_empty() {
+            self.ends.insert(run.start, run.end);
+            self.by_len.insert((run.end - run.start, run.start));
+            self.regions += run.end - run.start;
+        }
+    }
+
+    /// Removes the run that contains a region.
+    fn remove_at(&mut self, region: u32) -> Option<Range<u32>> {
+        let (&start, &end) =
+            self.ends.range(..=region).next_back().filter(|(_, end)| **end > region)?;
+        self.ends.remove(&start);
+        self.by_len.remove(&(end - start, start));
+        self.regions -= end - start;
+        Some(start..end)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn it_finds_what_a_look_at_every_region_finds(ops in proptest::collection::vec((0..24u32, 1..5u32), 1..80)) {
+            let mut runs = FreeRuns::default();
+            runs.give(0..28);
+            let mut free: BTreeSet<u32> = (0..28).collect();
+            for (start, len) in ops {
+                let run = start..start + len;
+                if run.clone().all(|region| free.contains(&region)) {
+                    free.retain(|region| !run.contains(region));
+                    runs.take(run);
+                } else if !run.clone().any(|region| free.contains(&region)) {
+                    free.extend(run.clone());
+                    runs.give(run);
+                }
+                let all: Vec<u32> = free.iter().copied().collect();
+                let long_enough = all.chunk_by(|one, next| one + 1 == *next).filter(|run| run.len() >= len as usize);
+                prop_assert_eq!(runs.shortest(len), long_enough.min_by_key(|run| run.len()).map(|run| run[0]));
+                prop_assert_eq!(runs.regions() as usize, all.len());
+            }
+        }
+    }
+}
