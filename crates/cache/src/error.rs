@@ -34,9 +34,9 @@ pub enum CacheError {
         /// The limit in force.
         limit: u64,
     },
-    /// No run of regions could be freed: everything is being written or read.
+    /// No space could be freed or promised, because it is being written or read.
     #[error(
-        "no space for {len} bytes: every candidate region is in use by readers or writers; retry, or enlarge the cache"
+        "no space for {len} bytes: the cache is taken up by objects that are being read or written; retry, or enlarge the cache"
     )]
     NoSpace {
         /// Bytes that were asked for.

@@ -32,6 +32,7 @@ use crate::segment::pin::PinTable;
 use crate::segment::reserve::Segments;
 use crate::segment::space::SpaceMap;
 use crate::state::catalog::Catalog;
+use crate::state::claim::Claims;
 use crate::state::description::Descriptions;
 use crate::state::disk::Disk;
 use crate::state::orphans::Orphans;
@@ -39,6 +40,7 @@ use crate::state::rules::Rules;
 use crate::stats::Counters;
 use crate::table;
 use crate::write::WriteSide;
+use crate::write::budget::Budget;
 
 use crate::threads::Queues;
 use crate::write::queue::PackQueue;
@@ -391,7 +393,7 @@ fn assemble(
     let (committer, commits) = Committer::new(epoch, &recovered.journal);
     let (packer, needles) = PackQueue::new();
     let sendfile = mapped && hazard.sendfile_safe;
-    let orphans = Orphans::default();
+    let orphans = Arc::new(Orphans::default());
     if let Some(search) = recovered.separated {
         orphans.search(search);
     }
@@ -419,7 +421,8 @@ fn assemble(
         segments: Segments::new(recovered.map, pins, layout.regions),
         rules: Rules::new(generation, rules, layout.rule_bytes()),
         descriptions: Descriptions::new(builder.metadata_cache),
-        orphans: Arc::new(orphans),
+        claims: Claims::new(orphans.clone()),
+        orphans,
         clock: builder.clock,
         observer: builder.observer,
         counters,
@@ -434,6 +437,8 @@ fn assemble(
         reads: Arc::new(reads),
         committer: committer.clone(),
         packer,
+        budget: Budget::new(&layout),
+        parts_placed: 0.into(),
         ttl: builder.ttl,
         max_object: builder.max_object.unwrap_or(layout.size / 4).min(layout.capacity() / 8 * 7),
         pin_wait: builder.pin_wait,

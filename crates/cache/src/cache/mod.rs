@@ -159,6 +159,9 @@ impl RawDiskCache {
     }
 
     /// Starts to store a body of known or unknown length.
+    ///
+    /// # Errors
+    /// [`CacheError::NoSpace`] if other unfinished bodies leave no room for one of this length.
     #[expect(clippy::unused_async, reason = "may come to wait for admission")]
     pub async fn writer(
         &self,

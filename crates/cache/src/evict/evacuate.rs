@@ -50,12 +50,11 @@ impl<'a> Evacuation<'a> {
         let kind = if same { segment.kind } else { segment.kind.promoted() };
         let mut copied = Vec::new();
         // The record of a large object is always copied, because it has a few bytes and its body may be in use.
-        let worth = |location: &Location| {
-            all || location.freq() > 0 || matches!(location.role(), Role::Divided | Role::Internal)
-        };
-        for (hash, location) in extents.iter().filter(|(_, location)| worth(location)) {
+        let worth = |at: &Location| all || at.freq() > 0 || at.role() == Role::Divided;
+        for (hash, location) in extents {
+            let must_stay = self.eviction.catalog.must_stay(*hash, *location);
             let bytes = location.size_units() * UNIT_BYTES;
-            if bytes > budget && location.role() != Role::Internal {
+            if !must_stay && (bytes > budget || !worth(location)) {
                 continue;
             }
             budget = budget.saturating_sub(bytes);
@@ -96,7 +95,7 @@ impl<'a> Evacuation<'a> {
         let offset = from.unit() * UNIT_BYTES;
         let head = eviction.disk.read_header(offset)?;
         let version = Version { unit: from.unit(), seq: segment.seq };
-        let internal = from.role() == Role::Internal;
+        let must_stay = eviction.catalog.must_stay(hash, from);
         let Some(description) = eviction.reads.parse_header(&head, version) else {
             // The owner of an internal extent notices that it is missing, and writes it again.
             eviction.catalog.forget_unreadable(hash, from);
@@ -106,7 +105,7 @@ impl<'a> Evacuation<'a> {
             eviction.catalog.drop_found(&description, from, Removal::Expired);
             return Ok(None);
         }
-        if !internal && eviction.catalog.rules.is_purged(&description) {
+        if !must_stay && eviction.catalog.rules.is_purged(&description) {
             return Ok(None);
         }
         let small = kind.is_small();

@@ -3,6 +3,7 @@ mod evacuate;
 pub(crate) mod orphans;
 pub mod policy;
 pub(crate) mod reclaim;
+mod unpin;
 
 use std::sync::Arc;
 

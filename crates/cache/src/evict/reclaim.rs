@@ -82,6 +82,7 @@ impl Reclaimer<'_> {
             self.free_drained();
             self.eviction.catalog.segments.hand_over();
         } else {
+            self.eviction.unpin_unfinished(true);
             self.eviction.catalog.segments.demand.set_pressed(true);
         }
     }
@@ -126,6 +127,7 @@ impl Reclaimer<'_> {
 
     /// Empties about `count` segments. `false`: no segment could be emptied.
     fn free_some(&mut self, count: u32) -> bool {
+        self.eviction.unpin_unfinished(false);
         let (total, region) =
             (self.eviction.disk.layout.regions, self.eviction.disk.layout.region_size);
         // Copying objects frees no entry of the index.
@@ -273,8 +275,8 @@ impl Reclaimer<'_> {
             self.eviction.catalog.segments.space.lock().map.copy_live(all);
             self.evacuation.run(&one.segment, &one.extents, all);
             self.eviction.catalog.segments.space.lock().map.copy_live(false);
-            let stays = |location: &Location| all || location.role() == Role::Internal;
-            if one.extents.iter().any(|(hash, at)| stays(at) && self.is_left(*hash, *at)) {
+            let stays = |hash, at| all || self.eviction.catalog.must_stay(hash, at);
+            if one.extents.iter().any(|(hash, at)| stays(*hash, *at) && self.is_left(*hash, *at)) {
                 self.keep(&one.segment);
                 let mut space = self.eviction.catalog.segments.space.lock();
                 space.map.renew(one.segment.first);

@@ -5,6 +5,7 @@
 //! the others, so that no body ends with a very small part.
 use std::ops::Range;
 
+use crate::format::extent::large_extent_len;
 use crate::format::units::CHUNK_BYTES;
 
 /// Checksummed chunks in a part. Eighteen such parts fill a region of 16 MiB, their headers included, but for 0.7 %.
@@ -76,14 +77,23 @@ pub(crate) fn body_of(key: &str) -> Option<u64> {
 
 /// Bytes of a part where regions have `region_size` bytes: several parts fit into a region.
 pub(crate) fn bytes(region_size: u64) -> u32 {
-    let chunks = (region_size / CHUNK / 4).saturating_sub(1).clamp(1, CHUNKS);
+    let chunks = match (region_size / CHUNK / 4).saturating_sub(1) {
+        // Four parts of either length fit, and the shorter ones would leave an eighth of the region empty.
+        longer if longer == CHUNKS + 1 => longer,
+        chunks => chunks.clamp(1, CHUNKS),
+    };
     u32::try_from(chunks * CHUNK).unwrap_or(u32::MAX)
+}
+
+/// Bytes of bodies in a region that is full of parts. Very small regions are joined, and then hold three quarters.
+pub(crate) fn bytes_in_region(region_size: u64) -> u64 {
+    let part = u64::from(bytes(region_size));
+    (region_size / large_extent_len(part) * part).max(region_size / 4 * 3)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::format::extent::large_extent_len;
     use proptest::prelude::*;
 
     proptest! {
@@ -109,9 +119,10 @@ mod tests {
         assert_eq!(text(0xabc, 17), "\x000000000000000abc00000011");
         assert_eq!(body_of(&text(0xabc, 17)), Some(0xabc));
         assert!(is_key(&text(u64::MAX, 5)) && !is_key("0000000000000000000000000"));
-        for region in [1 << 20, 2 << 20, 16 << 20, 64 << 20] {
+        for region in [1 << 20, 2 << 20, 4 << 20, 16 << 20, 64 << 20] {
             let divided = Divided { body: 1, part_bytes: bytes(region) };
             assert!(large_extent_len(divided.last_bytes()) <= region);
+            assert!(region == 2 << 20 || bytes_in_region(region) >= region / 16 * 15, "{region}");
         }
         let usual = Divided { body: 1, part_bytes: bytes(16 << 20) };
         assert_eq!(usual.parts(1 << 20), 1, "a mebibyte is not divided");

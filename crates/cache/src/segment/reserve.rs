@@ -45,6 +45,22 @@ struct PinnedForWriting {
     leader: u32,
 }
 
+/// The space that a writer asks for.
+#[derive(Debug, Clone)]
+pub(crate) struct Need {
+    pub(crate) kind: Kind,
+    pub(crate) len: u64,
+    pub(crate) align: u64,
+    pub(crate) lane: Option<Arc<Lane>>,
+}
+
+/// A body's wish for segments of its own ([`crate::segment::space`]). The lane ends when this is dropped.
+#[derive(Debug)]
+pub(crate) struct Lane {
+    segments: Arc<Segments>,
+    body: u64,
+}
+
 /// Writers that wait for space, and the other reasons to wake the reclaimer. It has its own cache lines, because every release of a pin
 /// reads it, and the neighbouring pins change with every hit.
 #[derive(Debug, Default)]
@@ -67,9 +83,7 @@ struct State {
 
 #[derive(Debug)]
 struct Request {
-    kind: Kind,
-    len: u64,
-    align: u64,
+    need: Need,
     /// `None`: the deadline is too far away to represent.
     deadline: Option<Instant>,
     reply: oneshot::Sender<Held>,
@@ -108,7 +122,17 @@ impl Segments {
 
     /// Reserves and pins space if some is free.
     pub(crate) fn try_reserve(self: &Arc<Self>, kind: Kind, len: u64, align: u64) -> Option<Held> {
-        self.try_reserve_but(spare_regions(self.regions), kind, len, align)
+        self.try_meet(&Need::shared(kind, len, align))
+    }
+
+    /// As [`Self::try_reserve`], in the lane of `need` if it has one.
+    pub(crate) fn try_meet(self: &Arc<Self>, need: &Need) -> Option<Held> {
+        self.try_meet_but(spare_regions(self.regions), need)
+    }
+
+    /// A lane for the body of this number.
+    pub(crate) fn lane(self: &Arc<Self>, body: u64) -> Arc<Lane> {
+        Arc::new(Lane { segments: self.clone(), body })
     }
 
     /// As [`Self::try_reserve`], but leaves at least `spare` regions free.
@@ -119,8 +143,22 @@ impl Segments {
         len: u64,
         align: u64,
     ) -> Option<Held> {
+        self.try_meet_but(spare, &Need::shared(kind, len, align))
+    }
+
+    fn try_meet_but(self: &Arc<Self>, spare: u32, need: &Need) -> Option<Held> {
+        let Need { kind, len, align, .. } = *need;
+        let body = need.lane.as_ref().map(|lane| lane.body);
         let mut space = self.space.lock();
-        let (reservation, opened) = space.map.reserve(kind, len, align, spare)?;
+        if !body.is_some_and(|body| space.map.has_lane(body))
+            && let Some(closed) = space.map.continue_ended_lane(kind, len, align)
+        {
+            self.pins.seal(closed);
+        }
+        let (reservation, opened) = match body {
+            Some(body) => space.map.reserve_in_lane(body, kind, len, align, spare)?,
+            None => space.map.reserve(kind, len, align, spare)?,
+        };
         if let Some(opened) = opened {
             self.install_pins(&opened);
             space.opens.push(opened);
@@ -160,7 +198,7 @@ impl Segments {
     pub(crate) fn hand_over(self: &Arc<Self>) -> bool {
         let mut state = self.demand.state.lock();
         let Some(request) = state.requests.front() else { return true };
-        let Some(held) = self.try_reserve(request.kind, request.len, request.align) else {
+        let Some(held) = self.try_meet(&request.need) else {
             return false;
         };
         let unclaimed =
@@ -176,6 +214,19 @@ impl Segments {
     }
 }
 
+impl Need {
+    /// Space in the segment that all writers share.
+    pub(crate) fn shared(kind: Kind, len: u64, align: u64) -> Self {
+        Self { kind, len, align, lane: None }
+    }
+}
+
+impl Drop for Lane {
+    fn drop(&mut self) {
+        self.segments.space.lock().map.end_lane(self.body);
+    }
+}
+
 impl Drop for PinnedForWriting {
     fn drop(&mut self) {
         self.segments.unpin(self.leader);
@@ -187,6 +238,11 @@ impl Held {
     /// in a segment that belongs to another object by then.
     pub(crate) fn keep(&self) -> Keep {
         self.pinned.clone()
+    }
+
+    /// Whether a write still has what [`Self::keep`] returned.
+    pub(crate) fn is_kept(&self) -> bool {
+        Arc::strong_count(&self.pinned) > 1
     }
 
     /// Gives back the unused end of the space; 0 gives back all of it, for an abandoned extent.
@@ -216,20 +272,14 @@ impl Demand {
     }
 
     /// Queues a request for space, which is given up after `at_most`; `None` when too many wait already.
-    pub(crate) fn ask(
-        &self,
-        at_most: Duration,
-        kind: Kind,
-        len: u64,
-        align: u64,
-    ) -> Option<oneshot::Receiver<Held>> {
+    pub(crate) fn ask(&self, at_most: Duration, need: Need) -> Option<oneshot::Receiver<Held>> {
         let (reply, answer) = oneshot::channel();
         let mut state = self.state.lock();
         if state.stop || state.requests.len() >= MAX_WAITING {
             return None;
         }
         let deadline = Instant::now().checked_add(at_most);
-        state.requests.push_back(Request { kind, len, align, deadline, reply });
+        state.requests.push_back(Request { need, deadline, reply });
         self.note_requests(&state);
         self.changed.notify_all();
         Some(answer)
@@ -293,7 +343,12 @@ impl Demand {
             // The last writer may have given up without space. Overdue readers can go on.
             self.set_pressed(false);
         }
-        Some(state.requests.front().map_or(Work::FreeAhead, |request| Work::Reserve(request.len)))
+        Some(
+            state
+                .requests
+                .front()
+                .map_or(Work::FreeAhead, |request| Work::Reserve(request.need.len)),
+        )
     }
 
     /// Ends the reclaimer's thread; waiting writers are rejected.
@@ -313,8 +368,9 @@ mod tests {
     #[test]
     fn readers_are_not_pressed_any_more_once_the_last_writer_gave_up() {
         let demand = Demand::default();
-        let asked =
-            demand.ask(Duration::ZERO, Kind::SmallMain, 1, 1).expect("a place in the queue");
+        let asked = demand
+            .ask(Duration::ZERO, Need::shared(Kind::SmallMain, 1, 1))
+            .expect("a place in the queue");
         demand.set_pressed(true);
         assert_eq!(demand.wait(false), Some(Work::FreeAhead), "its time is over");
         assert!(!demand.is_pressed());

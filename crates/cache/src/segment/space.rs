@@ -2,6 +2,10 @@
 //!
 //! A segment is a run of adjacent regions that is filled from its start and freed as a whole. This module does no I/O,
 //! so its lock is never held during I/O.
+//!
+//! Writers share one open segment of each kind. A long body gets a *lane* instead: open segments that only it fills,
+//! one after the other. So its writer and its readers pin little else, and its removal frees whole segments. A lane
+//! begins in the shared segment, and other writers fill the rest of its last one, so it wastes no space.
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -106,6 +110,10 @@ pub(crate) struct SpaceMap {
     /// The sum over all segments.
     live_bytes: u64,
     open: [Option<u32>; 4],
+    /// The open segment of each lane, by the number of its body.
+    lanes: BTreeMap<u64, u32>,
+    /// Open segments whose lanes have ended.
+    ended_lanes: Vec<u32>,
     next_seq: u64,
     next_age: u64,
     /// While the reclaimer copies live objects: the number of the first segment that it may have opened for them.
@@ -127,6 +135,8 @@ impl SpaceMap {
             segments: BTreeMap::new(),
             live_bytes: 0,
             open: [None; 4],
+            lanes: BTreeMap::new(),
+            ended_lanes: Vec::new(),
             next_seq: 1,
             next_age: 1,
             copies_from: None,
@@ -161,6 +171,57 @@ impl SpaceMap {
         let first = self.free.shortest(wanted).filter(|_| wanted <= most)?;
         let opened = self.open_segment(first, wanted, kind);
         self.reserve_in_open(kind, len, align).map(|r| (r, Some(opened)))
+    }
+
+    /// As [`Self::reserve`], in the lane of `body`. If there are too many lanes, it uses the shared segment.
+    pub(crate) fn reserve_in_lane(
+        &mut self,
+        body: u64,
+        kind: Kind,
+        len: u64,
+        align: u64,
+        spare: u32,
+    ) -> Option<(Reservation, Option<Opened>)> {
+        let (reserved, shared) = if let Some(own) = self.lanes.get(&body) {
+            let shared = self.open[kind as usize].replace(*own);
+            (self.reserve(kind, len, align, spare), shared)
+        } else {
+            let reserved = self.reserve(kind, len, align, spare)?;
+            // Each lane keeps half a region empty on average.
+            let most = (self.owner.len() / 16).clamp(4, 64).min(self.owner.len() / 4);
+            // The reclaimer may need the shared segment for its copies.
+            if self.lanes.len() >= most || self.copies_from.is_some() {
+                return Some(reserved);
+            }
+            (Some(reserved), None)
+        };
+        let own = std::mem::replace(&mut self.open[kind as usize], shared);
+        self.lanes.extend(own.map(|leader| (body, leader)));
+        reserved
+    }
+
+    pub(crate) fn has_lane(&self, body: u64) -> bool {
+        self.lanes.contains_key(&body)
+    }
+
+    /// Leaves the rest of a lane's segment to other writers.
+    pub(crate) fn end_lane(&mut self, body: u64) {
+        self.ended_lanes.extend(self.lanes.remove(&body));
+    }
+
+    /// If the shared segment has no room for `len` bytes, replaces it by that of an ended lane. Returns the segment
+    /// that this closed.
+    pub(crate) fn continue_ended_lane(&mut self, kind: Kind, len: u64, align: u64) -> Option<u32> {
+        let is_of_kind = |leader: &u32| self.segment(*leader).is_some_and(|it| it.kind == kind);
+        let at = self.ended_lanes.iter().position(is_of_kind)?;
+        if self.place_in_open(kind, len, align).is_some() {
+            return None;
+        }
+        let next = self.ended_lanes.remove(at);
+        self.renew(next);
+        let full = self.open[kind as usize].replace(next)?;
+        self.close(full);
+        Some(full)
     }
 
     /// Notes whether the reclaimer copies live objects.
@@ -232,16 +293,12 @@ impl SpaceMap {
 
     /// Returns a segment's regions to the free ones.
     pub(crate) fn free(&mut self, leader: u32) {
+        self.close(leader);
         let Some(segment) = self.segments.remove(&leader) else { return };
         let run = segment.first..segment.first + segment.regions;
         self.owner[run.start as usize..run.end as usize].fill(None);
         self.free.give(run);
         self.live_bytes -= segment.live_bytes;
-        for open in &mut self.open {
-            if *open == Some(leader) {
-                *open = None;
-            }
-        }
     }
 
     /// Stops filling a segment.
@@ -254,6 +311,8 @@ impl SpaceMap {
                 *open = None;
             }
         }
+        self.lanes.retain(|_, open| *open != leader);
+        self.ended_lanes.retain(|open| *open != leader);
     }
 
     /// Gives a segment the youngest age.
@@ -378,17 +437,18 @@ impl SpaceMap {
         self.region_offset(segment.first + segment.regions)
     }
 
-    fn reserve_in_open(&mut self, kind: Kind, len: u64, align: u64) -> Option<Reservation> {
+    fn place_in_open(&self, kind: Kind, len: u64, align: u64) -> Option<Reservation> {
         let leader = self.open[kind as usize]?;
-        let end = self.segment_end(self.segments.get(&leader)?);
-        let segment = self.segments.get_mut(&leader)?;
+        let segment = self.segments.get(&leader)?;
         let offset = segment.cursor.next_multiple_of(align);
-        let new_cursor = offset.checked_add(len)?;
-        if new_cursor > end {
-            return None;
-        }
-        segment.cursor = new_cursor;
-        Some(Reservation { leader, seq: segment.seq, offset, len })
+        let fits = offset.checked_add(len)? <= self.segment_end(segment);
+        fits.then_some(Reservation { leader, seq: segment.seq, offset, len })
+    }
+
+    fn reserve_in_open(&mut self, kind: Kind, len: u64, align: u64) -> Option<Reservation> {
+        let reservation = self.place_in_open(kind, len, align)?;
+        self.segments.get_mut(&reservation.leader)?.cursor = reservation.offset + len;
+        Some(reservation)
     }
 
     /// Extends the open segment over at most `most` free regions behind it, so that its end is not wasted.
@@ -426,82 +486,4 @@ impl SpaceMap {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use proptest::prelude::*;
-
-    const REGION: u64 = 1 << 20;
-
-    fn map(regions: u32) -> SpaceMap {
-        SpaceMap::new(regions, REGION, 4096)
-    }
-
-    #[test]
-    fn a_large_object_gets_one_contiguous_run_and_its_tail_is_used() {
-        let mut map = map(8);
-        let (big, opened) =
-            map.reserve(Kind::LargeProbation, 2 * REGION + 10, 4096, 0).expect("room");
-        assert_eq!(opened.map(|o| o.regions), Some(3));
-        let (next, opened) = map.reserve(Kind::LargeProbation, 4096, 4096, 0).expect("room");
-        assert!(opened.is_none());
-        assert_eq!(next.leader, big.leader);
-        assert_eq!(next.offset, (big.offset + big.len).next_multiple_of(4096));
-    }
-
-    #[test]
-    fn an_open_segment_grows_over_free_neighbours_instead_of_wasting_its_end() {
-        let mut map = map(8);
-        let half = REGION / 2 + 4096;
-        let (first, _) = map.reserve(Kind::LargeProbation, half, 4096, 0).expect("room");
-        let (second, opened) = map.reserve(Kind::LargeProbation, half, 4096, 0).expect("room");
-        assert_eq!(second.leader, first.leader);
-        assert_eq!(second.offset, first.offset + half);
-        assert_eq!(opened.map(|o| (o.regions, o.gained_from)), Some((2, 1)));
-    }
-
-    #[test]
-    fn nothing_is_given_where_no_run_is_long_enough() {
-        let mut map = map(4);
-        assert!(map.reserve(Kind::LargeProbation, 5 * REGION, 4096, 0).is_none());
-        assert!(map.reserve(Kind::SmallProbation, 100, 64, 0).is_some());
-        assert!(map.reserve(Kind::LargeProbation, 4 * REGION, 4096, 0).is_none());
-        assert_eq!(map.free_regions(), 3);
-    }
-
-    #[test]
-    fn the_unused_end_of_a_reservation_goes_back() {
-        let mut map = map(4);
-        let (r, _) = map.reserve(Kind::LargeProbation, REGION, 4096, 0).expect("room");
-        map.shrink(&r, 8192);
-        let (next, _) = map.reserve(Kind::LargeProbation, 4096, 4096, 0).expect("room");
-        assert_eq!(next.offset, r.offset + 8192);
-        map.shrink(&r, 4096);
-        let (third, _) = map.reserve(Kind::LargeProbation, 4096, 4096, 0).expect("room");
-        assert_eq!(third.offset, next.offset + 4096, "a later reservation keeps its place");
-    }
-
-    proptest! {
-        #[test]
-        fn reservations_never_overlap_and_stay_inside(ops in proptest::collection::vec((0..4usize, 1..3 * REGION, any::<bool>()), 1..60)) {
-            let mut map = map(16);
-            let mut live: Vec<Reservation> = Vec::new();
-            for (kind, len, free_oldest) in ops {
-                if free_oldest && let Some(oldest) = map.segments().filter(|s| !s.open).min_by_key(|s| s.age).map(|s| s.first) {
-                    map.free(oldest);
-                    live.retain(|r| r.leader != oldest);
-                }
-                if let Some((r, _)) = map.reserve(Kind::ALL[kind], len, 64, 0) {
-                    prop_assert!(r.offset >= 4096 && r.offset + r.len <= 4096 + 16 * REGION);
-                    for other in &live {
-                        prop_assert!(r.offset + r.len <= other.offset || other.offset + other.len <= r.offset);
-                    }
-                    prop_assert_eq!(map.segment_at_mut(r.offset).map(|s| s.seq), Some(r.seq));
-                    prop_assert_eq!(map.segment_at_mut(r.offset + r.len - 1).map(|s| s.seq), Some(r.seq));
-                    live.push(r);
-                }
-            }
-            let owned: u32 = map.segments().map(|s| s.regions).sum();
-            prop_assert_eq!(owned + map.free_regions(), 16);
-        }
-    }
-}
+mod tests;

@@ -11,6 +11,7 @@ use crate::format::units::UNIT_BYTES;
 use crate::meta::Version;
 use crate::observe::{Observer, Removal};
 use crate::segment::reserve::Segments;
+use crate::state::claim::Claims;
 use crate::state::description::{Description, Descriptions};
 use crate::state::orphans::{Orphan, Orphans};
 use crate::state::rules::Rules;
@@ -29,6 +30,7 @@ pub(crate) struct Catalog {
     pub(crate) rules: Arc<Rules>,
     pub(crate) descriptions: Descriptions,
     pub(crate) orphans: Arc<Orphans>,
+    pub(crate) claims: Arc<Claims>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) observer: Arc<dyn Observer>,
     pub(crate) counters: Arc<Counters>,
@@ -49,6 +51,11 @@ impl Catalog {
     /// The hash that leads to a part.
     pub(crate) fn part_hash(&self, body: u64, part: u64) -> u64 {
         hash_bytes(&self.secret, &part::key(body, part))
+    }
+
+    /// Whether an extent may be moved, but not evicted: the cache's own data, or a part of an unfinished body.
+    pub(crate) fn must_stay(&self, hash: u64, location: Location) -> bool {
+        location.role() == Role::Internal || location.role() == Role::Part && self.claims.has(hash)
     }
 
     /// Wakes the reclaimer when free regions or room in the index run low.

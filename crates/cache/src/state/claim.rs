@@ -1,10 +1,21 @@
 //! Parts that no record names yet.
-use std::sync::Arc;
+//!
+//! A new part is not in the index, and its body pins its segment. If such pins hold too much other space, the reclaimer
+//! enters the parts into the index and releases the pins ([`crate::evict::unpin`]). From then on it may move the parts,
+//! but not evict them.
+use std::collections::{HashMap, HashSet};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
 
 use crate::format::location::Location;
 use crate::format::part::Divided;
+use crate::io::Keep;
 use crate::segment::reserve::Held;
 use crate::state::orphans::{Orphan, Orphans};
+
+/// Parts that are journaled together.
+pub(crate) const TOGETHER: usize = 128;
 
 /// A part that is not in the index yet.
 #[derive(Debug, Clone, Copy)]
@@ -14,30 +25,118 @@ pub(crate) struct NewPart {
     pub(crate) units: u64,
 }
 
-/// Pins the parts of a body until its record is in the index. If the record is never committed, the parts are removed.
+/// Consecutive parts of a body in one segment, with the pin on it.
+#[derive(Debug)]
+pub(crate) struct Run {
+    pub(crate) held: Held,
+    pub(crate) parts: Vec<NewPart>,
+}
+
+/// Keeps the parts of a body until its record is in the index. If the record is never committed, the parts are removed.
 #[derive(Debug)]
 pub(crate) struct Claim {
-    orphans: Arc<Orphans>,
+    claims: Arc<Claims>,
     pub(crate) divided: Divided,
     parts: u64,
+    pinned: Vec<Run>,
+    /// Hashes of the parts that are in the index instead.
+    unpinned: Vec<u64>,
     /// The last parts, which are journaled together with the record.
     last: Vec<NewPart>,
-    /// Keeps the parts' segments from being reclaimed.
-    _held: Vec<Held>,
+    /// Whether some parts may be in the index.
+    is_exposed: bool,
     kept: bool,
 }
 
+/// A claim that its writer shares with the reclaimer, until the writer takes it out to commit the record. The
+/// reclaimer holds the lock while it commits parts, so the record cannot overtake them.
+pub(crate) type SharedClaim = tokio::sync::Mutex<Option<Claim>>;
+
+/// The claims of all unfinished bodies.
+#[derive(Debug)]
+pub(crate) struct Claims {
+    orphans: Arc<Orphans>,
+    /// By the number of the body.
+    shared: Mutex<HashMap<u64, Weak<SharedClaim>>>,
+    unpinned: Mutex<HashSet<u64>>,
+}
+
+impl Claims {
+    pub(crate) fn new(orphans: Arc<Orphans>) -> Arc<Self> {
+        Arc::new(Self { orphans, shared: Mutex::default(), unpinned: Mutex::default() })
+    }
+
+    /// A claim for a body that has no parts yet.
+    pub(crate) fn begin(self: &Arc<Self>, divided: Divided) -> Arc<SharedClaim> {
+        let claim = Arc::new(SharedClaim::new(Some(Claim {
+            claims: self.clone(),
+            divided,
+            parts: 0,
+            pinned: Vec::new(),
+            unpinned: Vec::new(),
+            last: Vec::new(),
+            is_exposed: false,
+            kept: false,
+        })));
+        self.shared.lock().insert(divided.body, Arc::downgrade(&claim));
+        claim
+    }
+
+    pub(crate) fn all(&self) -> Vec<Arc<SharedClaim>> {
+        self.shared.lock().values().filter_map(Weak::upgrade).collect()
+    }
+
+    /// Whether an entry of the index is a part of an unfinished body.
+    pub(crate) fn has(&self, hash: u64) -> bool {
+        self.unpinned.lock().contains(&hash)
+    }
+}
+
 impl Claim {
-    /// A claim on `parts` parts. Those that are not among the `last` ones are committed already.
-    pub(crate) fn new(
-        orphans: Arc<Orphans>,
-        divided: Divided,
-        parts: u64,
-        last: Vec<NewPart>,
-        held: Vec<Held>,
-    ) -> Self {
-        orphans.claimed(true);
-        Self { orphans, divided, parts, last, _held: held, kept: false }
+    /// Adds a part. Returns the pin for its write.
+    pub(crate) fn add(&mut self, part: NewPart, held: Held) -> Keep {
+        self.parts += 1;
+        let leader = held.reservation.leader;
+        if let Some(run) = self.pinned.last_mut().filter(|run| run.leader() == leader) {
+            run.parts.push(part);
+            return run.held.keep();
+        }
+        let keep = held.keep();
+        self.pinned.push(Run { held, parts: vec![part] });
+        keep
+    }
+
+    pub(crate) fn pinned(&self) -> &[Run] {
+        &self.pinned
+    }
+
+    pub(crate) fn unpinned(&self) -> &[u64] {
+        &self.unpinned
+    }
+
+    /// Must be called before a part is committed, so that the part is removed if the body is abandoned.
+    pub(crate) fn expose(&mut self) {
+        if !std::mem::replace(&mut self.is_exposed, true) {
+            self.claims.orphans.claimed(true);
+        }
+    }
+
+    /// Releases the pins on segments in which all parts of the body are in the index now.
+    pub(crate) fn unpin(&mut self, leaders: &HashSet<u32>) {
+        let before = self.unpinned.len();
+        for run in self.pinned.extract_if(.., |run| leaders.contains(&run.leader())) {
+            self.unpinned.extend(run.parts.iter().map(|part| part.hash));
+        }
+        self.claims.unpinned.lock().extend(&self.unpinned[before..]);
+    }
+
+    /// Ends the body. Returns the parts that the caller must commit, which are all pinned ones but the last.
+    pub(crate) fn close(&mut self) -> Vec<NewPart> {
+        self.expose();
+        let mut early: Vec<NewPart> =
+            self.pinned.iter().flat_map(|run| &run.parts).copied().collect();
+        self.last = early.split_off(early.len().saturating_sub(1) / TOGETHER * TOGETHER);
+        early
     }
 
     /// The parts to commit before the record.
@@ -51,12 +150,24 @@ impl Claim {
     }
 }
 
+impl Run {
+    pub(crate) fn leader(&self) -> u32 {
+        self.held.reservation.leader
+    }
+}
+
 impl Drop for Claim {
     fn drop(&mut self) {
-        if !self.kept {
-            let (body, parts) = (self.divided.body, self.parts);
-            self.orphans.push(Orphan::Body { body, parts });
+        let (claims, body) = (&self.claims, self.divided.body);
+        claims.shared.lock().remove(&body);
+        for hash in &self.unpinned {
+            claims.unpinned.lock().remove(hash);
         }
-        self.orphans.claimed(false);
+        if self.is_exposed {
+            if !self.kept {
+                claims.orphans.push(Orphan::Body { body, parts: self.parts });
+            }
+            claims.orphans.claimed(false);
+        }
     }
 }

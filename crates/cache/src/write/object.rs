@@ -91,6 +91,7 @@ impl ObjectWriter {
         check_options(&options)?;
         if let Some(len) = announced {
             check_len(len, writes.max_object)?;
+            writes.check_budget(len)?;
         }
         let hash = writes.catalog.hash(key);
         let upload = writes.catalog.rules.begin(hash);
@@ -290,7 +291,8 @@ impl ObjectWriter {
                 let progress =
                     self.reporter.as_ref().map(|reporter| reporter.0.clone()).unwrap_or_default();
                 let generation = self.upload.generation;
-                none.insert(PartWriter::new(&self.writes, self.hash, generation, progress)?)
+                let large = PartWriter::new(&self.writes, self.hash, generation, progress)?;
+                none.insert(large.with_len(self.announced))
             }
         };
         large.put(chunk).await

@@ -8,6 +8,7 @@
 //! parts. After the record is removed, its parts are removed too ([`crate::evict::orphans`]). Before a part is evicted, the record is
 //! removed. So an object is whole or a miss.
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
@@ -20,10 +21,11 @@ use crate::format::part::{self, Divided};
 use crate::format::units::{BLOCK, CHUNK_BYTES, UNIT_BYTES};
 use crate::io::{Completion, Keep};
 use crate::meta::ObjectMeta;
-use crate::segment::reserve::Held;
+use crate::segment::reserve::{Lane, Need};
 use crate::segment::space::Kind;
-use crate::state::claim::{Claim, NewPart};
+use crate::state::claim::{Claim, NewPart, SharedClaim, TOGETHER};
 use crate::state::progress::{Progress, Written};
+use crate::write::budget::Share;
 use crate::write::pending::PendingPart;
 use crate::write::side::WriteSide;
 use crate::write::tail::Tail;
@@ -48,14 +50,20 @@ pub(crate) struct PartWriter {
     sums: Vec<u32>,
     /// The write of a part, with the number of its body bytes.
     under_way: Option<(Completion<()>, Written, u64)>,
-    parts: Vec<NewPart>,
-    /// Pins: one for each run of parts in the same segment.
-    held: Vec<Held>,
+    announced: Option<u64>,
+    /// Number of parts that have their space.
+    parts: u64,
+    /// The value of [`WriteSide::parts_placed`] after the last of them.
+    placed: u64,
+    claim: Arc<SharedClaim>,
+    /// `None` for a body of one part, which pins its space only while it is written.
+    share: Option<Share>,
+    lane: Option<Arc<Lane>>,
     progress: Arc<Progress>,
 }
 
-/// Parts that are journaled together.
-const TOGETHER: usize = 128;
+/// A body of this many parts asks for segments of its own.
+const LANE_PARTS: u64 = 8;
 /// Longest body that may share its write with others. For a longer one, the cost of a call is negligible.
 const MAX_SHARED_BYTES: u64 = 256 * 1024;
 
@@ -82,14 +90,26 @@ impl PartWriter {
             chunks: Vec::new(),
             sums: Vec::new(),
             under_way: None,
-            parts: Vec::new(),
-            held: Vec::new(),
+            announced: None,
+            parts: 0,
+            placed: 0,
+            claim: writes.catalog.claims.begin(divided),
+            share: None,
+            lane: None,
             progress,
         })
     }
 
+    /// Sets the length that the body will have, if it is known.
+    pub(crate) fn with_len(self, announced: Option<u64>) -> Self {
+        Self { announced, ..self }
+    }
+
     /// Adds a whole chunk, which must be aligned for the device. Waits while the previous part is still being written.
     pub(crate) async fn put(&mut self, chunk: Bytes) -> Result<(), CacheError> {
+        if let Some(share) = &self.share {
+            share.note_active(self.writes.catalog.clock.now_ms());
+        }
         self.sums.push(crc32c(&chunk));
         self.chunks.push(chunk);
         self.send_full(0).await
@@ -100,11 +120,29 @@ impl PartWriter {
         if self.gathered(more) <= self.common.divided.last_bytes() {
             return Ok(());
         }
+        self.admit_part()?;
         let whole = self.common.divided.part_bytes as usize / CHUNK_BYTES;
         let chunks = self.chunks.drain(..whole).collect();
         let sums: Vec<u32> = self.sums.drain(..whole).collect();
         let (part, keep) = self.place(chunks, Tail::default(), &sums).await?;
         self.send(part, keep).await
+    }
+
+    /// Takes room in the budget for a part that is not the last one, and a lane if the body is long.
+    fn admit_part(&mut self) -> Result<(), CacheError> {
+        let (writes, divided) = (&self.writes, self.common.divided);
+        let (bytes, now_ms) = (u64::from(divided.part_bytes), writes.catalog.clock.now_ms());
+        let share = self.share.get_or_insert_with(|| writes.budget.enter(self.announced, now_ms));
+        let len = self.announced.unwrap_or((self.parts + 1) * bytes);
+        if !share.grow(bytes, now_ms) {
+            return Err(writes.no_space(len));
+        }
+        // A body that has the shared segment to itself needs no second one.
+        let is_mixed = self.parts > 0 && writes.parts_placed.load(Ordering::Relaxed) != self.placed;
+        if self.lane.is_none() && is_mixed && divided.parts(len) >= LANE_PARTS {
+            self.lane = Some(writes.catalog.segments.lane(divided.body));
+        }
+        Ok(())
     }
 
     /// Writes the remaining bytes. The last parts are committed together with the record that takes the claim, so they
@@ -127,10 +165,11 @@ impl PartWriter {
     ) -> Result<(Claim, Option<PendingPart>), CacheError> {
         let gathered = self.gathered(last.len());
         let most = MAX_SHARED_BYTES.min(self.common.divided.last_bytes());
-        if !self.parts.is_empty() || gathered > most {
+        if self.parts > 0 || gathered > most {
             return Ok((self.finish(last).await?, None));
         }
-        let (part, _) = self.place_last(last).await?;
+        // The pin keeps the reclaimer from taking the part for a written one.
+        let (part, _keep) = self.place_last(last).await?;
         Ok((self.claim().await?, Some(part)))
     }
 
@@ -149,16 +188,28 @@ impl PartWriter {
     }
 
     async fn claim(self) -> Result<Claim, CacheError> {
-        let Self { writes, common, parts, held, .. } = self;
-        let mut early = parts;
-        let count = early.len();
-        let last = early.split_off(count.saturating_sub(1) / TOGETHER * TOGETHER);
-        let claim =
-            Claim::new(writes.catalog.orphans.clone(), common.divided, count as u64, last, held);
+        let mut claim = self.claim.lock().await.take().ok_or(CacheError::Closed)?;
+        let writes = &self.writes;
+        // A full index or a damaged header may have dropped a part since the reclaimer entered it.
+        if claim.unpinned().iter().any(|hash| writes.catalog.index.find(*hash).is_none()) {
+            return Err(writes.no_space(u64::from(claim.divided.part_bytes)));
+        }
+        self.renew_own_segments(&claim);
+        let early = claim.close();
         for some in early.chunks(TOGETHER) {
             writes.committer.commit(Change::Parts(some.to_vec()), None).await?;
         }
         Ok(claim)
+    }
+
+    /// Makes the segments that the body fills the youngest. Otherwise a slow body would be the next one to be evicted.
+    fn renew_own_segments(&self, claim: &Claim) {
+        for run in claim.pinned().iter().filter(|_| self.lane.is_some()) {
+            let bytes: u64 = run.parts.iter().map(|part| part.units * UNIT_BYTES).sum();
+            if bytes > self.writes.disk.layout.region_size / 2 {
+                self.writes.catalog.segments.space.lock().map.renew(run.leader());
+            }
+        }
     }
 
     async fn settle(&mut self) -> Result<(), CacheError> {
@@ -187,7 +238,7 @@ impl PartWriter {
         sums: &[u32],
     ) -> Result<(PendingPart, Keep), CacheError> {
         let writes = self.writes.clone();
-        let key = part::key(self.common.divided.body, self.parts.len() as u64);
+        let key = part::key(self.common.divided.body, self.parts);
         let meta = ObjectMeta {
             key: String::from_utf8_lossy(&key).into_owned(),
             len: (chunks.len() * CHUNK_BYTES + tail.len()) as u64,
@@ -201,8 +252,8 @@ impl PartWriter {
         let hash = writes.catalog.hash(&meta.key);
         let header = ExtentHeader::new(&meta, hash, self.common.generation, &self.common.owner);
         let shape = header.large_shape();
-        let held =
-            writes.reserve(Kind::LargeProbation, shape.extent_len, writes.disk.align).await?;
+        let (len, align, lane) = (shape.extent_len, writes.disk.align, self.lane.clone());
+        let held = writes.reserve(Need { kind: Kind::LargeProbation, len, align, lane }).await?;
         let reservation = held.reservation;
         let mut buffers = Vec::with_capacity(chunks.len() + 4);
         let mut block = writes.disk.buffers.acquire(BLOCK)?;
@@ -216,11 +267,12 @@ impl PartWriter {
         tail.append_padded(&extent::trailer(sums), &writes.disk.buffers, &mut buffers)?;
         let units = shape.extent_len / UNIT_BYTES;
         let location = Location::new(reservation.offset / UNIT_BYTES, reservation.seq, units);
-        let (location, keep) = (location.with_role(Role::Part), held.keep());
-        self.parts.push(NewPart { hash, location, units });
-        if self.held.last().is_none_or(|last| last.reservation.leader != reservation.leader) {
-            self.held.push(held);
-        }
+        let location = location.with_role(Role::Part);
+        let mut claim = self.claim.lock().await;
+        let keep =
+            claim.as_mut().ok_or(CacheError::Closed)?.add(NewPart { hash, location, units }, held);
+        self.parts += 1;
+        self.placed = writes.parts_placed.fetch_add(1, Ordering::Relaxed) + 1;
         let part = Written { hash, location, seq: reservation.seq };
         let (offset, progress) = (reservation.offset, self.progress.clone());
         Ok((PendingPart { buffers, offset, part, body_bytes: meta.len, progress }, keep))

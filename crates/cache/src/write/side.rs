@@ -1,14 +1,17 @@
 //! [`WriteSide`], what writers share, and how they get space.
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
 
+use super::budget::Budget;
 use super::queue::PackQueue;
 use crate::durable::queue::Committer;
 use crate::error::CacheError;
+use crate::format::part::{self, Divided};
 use crate::read::ReadSide;
-use crate::segment::reserve::Held;
+use crate::segment::reserve::{Held, Need};
 use crate::segment::space::Kind;
 use crate::state::catalog::Catalog;
 use crate::state::disk::Disk;
@@ -21,6 +24,9 @@ pub(crate) struct WriteSide {
     pub(crate) reads: Arc<ReadSide>,
     pub(crate) committer: Arc<Committer>,
     pub(crate) packer: PackQueue,
+    pub(crate) budget: Arc<Budget>,
+    /// Counts the parts of all bodies, so that a body notices others between its own.
+    pub(crate) parts_placed: AtomicU64,
     /// The lifetime of objects without one of their own; zero: no limit.
     pub(crate) ttl: Duration,
     pub(crate) max_object: u64,
@@ -30,13 +36,9 @@ pub(crate) struct WriteSide {
 
 impl WriteSide {
     /// Reserves space, waiting for the reclaimer (at most `pin_wait`) when none is free.
-    pub(crate) async fn reserve(
-        &self,
-        kind: Kind,
-        len: u64,
-        align: u64,
-    ) -> Result<Held, CacheError> {
-        match self.reserve_now_or_ask(self.pin_wait, kind, len, align)? {
+    pub(crate) async fn reserve(&self, need: Need) -> Result<Held, CacheError> {
+        let len = need.len;
+        match self.reserve_now_or_ask(self.pin_wait, need)? {
             Ok(held) => Ok(held),
             Err(asked) => match tokio::time::timeout(self.pin_wait, asked).await {
                 Ok(Ok(held)) => Ok(held),
@@ -53,7 +55,7 @@ impl WriteSide {
         len: u64,
         align: u64,
     ) -> Result<Held, CacheError> {
-        match self.reserve_now_or_ask(at_most, kind, len, align)? {
+        match self.reserve_now_or_ask(at_most, Need::shared(kind, len, align))? {
             Ok(held) => Ok(held),
             Err(asked) => asked.blocking_recv().map_err(|_| self.no_space(len)),
         }
@@ -63,22 +65,29 @@ impl WriteSide {
     fn reserve_now_or_ask(
         &self,
         at_most: Duration,
-        kind: Kind,
-        len: u64,
-        align: u64,
+        need: Need,
     ) -> Result<Result<Held, oneshot::Receiver<Held>>, CacheError> {
         let segments = &self.catalog.segments;
-        let now =
-            segments.demand.is_empty().then(|| segments.try_reserve(kind, len, align)).flatten();
+        let now = segments.demand.is_empty().then(|| segments.try_meet(&need)).flatten();
         if let Some(held) = now {
             self.catalog.free_ahead_if_low();
             return Ok(Ok(held));
         }
-        let asked = segments.demand.ask(at_most, kind, len, align);
+        let len = need.len;
+        let asked = segments.demand.ask(at_most, need);
         asked.map(Err).ok_or_else(|| self.no_space(len))
     }
 
-    fn no_space(&self, len: u64) -> CacheError {
+    /// Refuses a body of several parts at once if unfinished bodies leave no room for it.
+    pub(super) fn check_budget(&self, len: u64) -> Result<(), CacheError> {
+        let divided = Divided { body: 0, part_bytes: part::bytes(self.disk.layout.region_size) };
+        if divided.parts(len) == 1 || self.budget.has_room(len, self.catalog.clock.now_ms()) {
+            return Ok(());
+        }
+        Err(self.no_space(len))
+    }
+
+    pub(super) fn no_space(&self, len: u64) -> CacheError {
         self.catalog.counters.no_space.add(1);
         CacheError::NoSpace { len }
     }

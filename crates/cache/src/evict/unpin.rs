@@ -1,0 +1,72 @@
+//! Releases the pins of unfinished bodies on segments that hold little of them.
+//!
+//! Slow bodies share segments with other objects, so a few parts could pin the whole cache. Once the parts are in the
+//! index, the reclaimer copies them out of a segment like any extent that must stay.
+use std::collections::{HashMap, HashSet};
+
+use crate::durable::change::Change;
+use crate::evict::Eviction;
+use crate::format::units::UNIT_BYTES;
+use crate::state::claim::{Claim, NewPart, Run, TOGETHER};
+
+impl Eviction {
+    /// Releases pins until they hold at most an eighth of the space that the pinned parts leave. `is_pressed`: no
+    /// segment could be freed, so all pins are released that are worth it.
+    pub(crate) fn unpin_unfinished(&self, is_pressed: bool) {
+        let shared = self.catalog.claims.all();
+        // A claim that its writer has locked is left for the next time.
+        let mut locked: Vec<_> = shared.iter().filter_map(|claim| claim.try_lock().ok()).collect();
+        let mut claims: Vec<&mut Claim> =
+            locked.iter_mut().filter_map(|claim| claim.as_mut()).collect();
+        let runs: Vec<&Run> = claims.iter().flat_map(|claim| claim.pinned()).collect();
+        let leaders = self.wasteful(&runs, is_pressed);
+        let mut parts: Vec<NewPart> = Vec::new();
+        for claim in &mut claims {
+            let before = parts.len();
+            let runs = claim.pinned().iter().filter(|run| leaders.contains(&run.leader()));
+            parts.extend(runs.flat_map(|run| &run.parts));
+            if parts.len() > before {
+                claim.expose();
+            }
+        }
+        let commit = |some: &[NewPart]| {
+            self.committer.commit_blocking(Change::Parts(some.to_vec()), None).is_ok()
+        };
+        if parts.chunks(TOGETHER).all(commit) {
+            for claim in claims {
+                claim.unpin(&leaders);
+            }
+        }
+    }
+
+    /// The segments to release, of those with the smallest share of pinned parts.
+    fn wasteful(&self, runs: &[&Run], is_pressed: bool) -> HashSet<u32> {
+        // The bytes of the parts in each segment, and whether one of them is still being written.
+        let mut pinned: HashMap<u32, (u64, bool)> = HashMap::new();
+        for run in runs {
+            let (bytes, is_busy) = pinned.entry(run.leader()).or_default();
+            *bytes += run.parts.iter().map(|part| part.units * UNIT_BYTES).sum::<u64>();
+            *is_busy |= run.held.is_kept();
+        }
+        let layout = &self.disk.layout;
+        let written: u64 = pinned.values().map(|(bytes, _)| bytes).sum();
+        let allowed = if is_pressed { 0 } else { layout.capacity().saturating_sub(written) / 8 };
+        let space = self.catalog.segments.space.lock();
+        let sparse = pinned.into_iter().filter_map(|(leader, (bytes, is_busy))| {
+            let segment = space.map.segment(leader)?;
+            let size = u64::from(segment.regions) * layout.region_size;
+            // Copying more than three quarters of a segment gains too little.
+            let is_worth = !is_busy && (is_pressed || !segment.open) && bytes * 4 <= size * 3;
+            is_worth.then(|| (bytes * 1000 / size, size - bytes, leader))
+        });
+        let mut sparse: Vec<_> = sparse.collect();
+        drop(space);
+        sparse.sort_unstable_by(|one, other| other.cmp(one));
+        let mut held = 0;
+        let beyond = sparse.into_iter().filter(|(_, others, _)| {
+            held += others;
+            held > allowed
+        });
+        beyond.map(|(_, _, leader)| leader).collect()
+    }
+}

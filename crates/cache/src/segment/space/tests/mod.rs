@@ -1,0 +1,104 @@
+//! Tests of the map of the data area.
+use super::*;
+use proptest::prelude::*;
+
+const REGION: u64 = 1 << 20;
+
+fn map(regions: u32) -> SpaceMap {
+    SpaceMap::new(regions, REGION, 4096)
+}
+
+#[test]
+fn a_large_object_gets_one_contiguous_run_and_its_tail_is_used() {
+    let mut map = map(8);
+    let (big, opened) = map.reserve(Kind::LargeProbation, 2 * REGION + 10, 4096, 0).expect("room");
+    assert_eq!(opened.map(|o| o.regions), Some(3));
+    let (next, opened) = map.reserve(Kind::LargeProbation, 4096, 4096, 0).expect("room");
+    assert!(opened.is_none());
+    assert_eq!(next.leader, big.leader);
+    assert_eq!(next.offset, (big.offset + big.len).next_multiple_of(4096));
+}
+
+#[test]
+fn an_open_segment_grows_over_free_neighbours_instead_of_wasting_its_end() {
+    let mut map = map(8);
+    let half = REGION / 2 + 4096;
+    let (first, _) = map.reserve(Kind::LargeProbation, half, 4096, 0).expect("room");
+    let (second, opened) = map.reserve(Kind::LargeProbation, half, 4096, 0).expect("room");
+    assert_eq!(second.leader, first.leader);
+    assert_eq!(second.offset, first.offset + half);
+    assert_eq!(opened.map(|o| (o.regions, o.gained_from)), Some((2, 1)));
+}
+
+#[test]
+fn nothing_is_given_where_no_run_is_long_enough() {
+    let mut map = map(4);
+    assert!(map.reserve(Kind::LargeProbation, 5 * REGION, 4096, 0).is_none());
+    assert!(map.reserve(Kind::SmallProbation, 100, 64, 0).is_some());
+    assert!(map.reserve(Kind::LargeProbation, 4 * REGION, 4096, 0).is_none());
+    assert_eq!(map.free_regions(), 3);
+}
+
+#[test]
+fn the_unused_end_of_a_reservation_goes_back() {
+    let mut map = map(4);
+    let (r, _) = map.reserve(Kind::LargeProbation, REGION, 4096, 0).expect("room");
+    map.shrink(&r, 8192);
+    let (next, _) = map.reserve(Kind::LargeProbation, 4096, 4096, 0).expect("room");
+    assert_eq!(next.offset, r.offset + 8192);
+    map.shrink(&r, 4096);
+    let (third, _) = map.reserve(Kind::LargeProbation, 4096, 4096, 0).expect("room");
+    assert_eq!(third.offset, next.offset + 4096, "a later reservation keeps its place");
+}
+
+proptest! {
+    #[test]
+    fn reservations_never_overlap_and_stay_inside(ops in proptest::collection::vec((0..4usize, 1..3 * REGION, any::<bool>()), 1..60)) {
+        let mut map = map(16);
+        let mut live: Vec<Reservation> = Vec::new();
+        for (kind, len, free_oldest) in ops {
+            if free_oldest && let Some(oldest) = map.segments().filter(|s| !s.open).min_by_key(|s| s.age).map(|s| s.first) {
+                map.free(oldest);
+                live.retain(|r| r.leader != oldest);
+            }
+            if let Some((r, _)) = map.reserve(Kind::ALL[kind], len, 64, 0) {
+                prop_assert!(r.offset >= 4096 && r.offset + r.len <= 4096 + 16 * REGION);
+                for other in &live {
+                    prop_assert!(r.offset + r.len <= other.offset || other.offset + other.len <= r.offset);
+                }
+                prop_assert_eq!(map.segment_at_mut(r.offset).map(|s| s.seq), Some(r.seq));
+                prop_assert_eq!(map.segment_at_mut(r.offset + r.len - 1).map(|s| s.seq), Some(r.seq));
+                live.push(r);
+            }
+        }
+        let owned: u32 = map.segments().map(|s| s.regions).sum();
+        prop_assert_eq!(owned + map.free_regions(), 16);
+    }
+}
+
+#[test]
+fn a_lane_has_segments_of_its_own_and_leaves_their_rest_to_others() {
+    let mut map = map(16);
+    let kind = Kind::LargeProbation;
+    let mut own = Vec::new();
+    let mut others = Vec::new();
+    for _ in 0..6 {
+        own.push(map.reserve_in_lane(7, kind, REGION / 4, 4096, 0).expect("room").0);
+        others.push(map.reserve(kind, REGION, 4096, 0).expect("room").0.leader);
+    }
+    assert!(own.iter().all(|part| !others.contains(&part.leader)));
+    assert_eq!(map.free_regions(), 16 - 2 - 6);
+    map.end_lane(7);
+    assert_eq!(map.continue_ended_lane(kind, 4096, 4096), others.last().copied());
+    let (next, _) = map.reserve(kind, 4096, 4096, 0).expect("room");
+    assert_eq!(next.offset, own[5].offset + own[5].len);
+}
+
+#[test]
+fn bodies_beyond_the_limit_of_lanes_share_segments() {
+    let mut map = map(16);
+    for body in 0..100 {
+        map.reserve_in_lane(body, Kind::LargeProbation, 4096, 4096, 0).expect("room");
+    }
+    assert_eq!(map.free_regions(), 16 - 4 - 1);
+}

@@ -1,0 +1,180 @@
+//! Limits the space that unfinished bodies take together, so that they cannot fill the cache before any of them ends.
+//!
+//! Their parts cannot be evicted. So a body may write a part only if all of it fits beside the bodies that began
+//! before it. Each of those counts with the bytes that it has written, and with those that it would write at the same
+//! speed until this body ends. So announced lengths refuse a surplus of similar bodies before these evict anything,
+//! but a few long bodies do not keep short ones out. A stalled body, and one of unknown length, count only with the
+//! bytes that they have written.
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+
+use crate::format::layout::Layout;
+use crate::format::part;
+use crate::segment::reserve::low_water;
+
+/// A body counts as stalled after this time without a new chunk.
+const STALLED_MS: u64 = 2000;
+
+/// The unfinished bodies of several parts.
+#[derive(Debug)]
+pub(crate) struct Budget {
+    /// Bytes of bodies that fit into the cache.
+    capacity: u64,
+    /// In the order of their first parts.
+    bodies: Mutex<BTreeMap<u64, Arc<Body>>>,
+}
+
+/// A body's place in the budget, until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Share {
+    budget: Arc<Budget>,
+    number: u64,
+    body: Arc<Body>,
+}
+
+#[derive(Debug, Default)]
+struct Body {
+    /// 0 if the length is unknown.
+    announced: u64,
+    /// Changed under the lock of the budget.
+    written: AtomicU64,
+    active_ms: AtomicU64,
+}
+
+impl Budget {
+    pub(crate) fn new(layout: &Layout) -> Arc<Self> {
+        let regions = layout.regions - low_water(layout.regions);
+        Self::with_capacity(u64::from(regions) * part::bytes_in_region(layout.region_size))
+    }
+
+    fn with_capacity(capacity: u64) -> Arc<Self> {
+        Arc::new(Self { capacity, bodies: Mutex::default() })
+    }
+
+    /// Whether a body of `len` bytes could begin now.
+    pub(crate) fn has_room(&self, len: u64, now_ms: u64) -> bool {
+        let bodies = self.bodies.lock();
+        self.fits(len, bodies.values().map(|body| body.expected(len, now_ms)), 0)
+    }
+
+    /// Adds a body that is about to write its first part.
+    pub(crate) fn enter(self: &Arc<Self>, announced: Option<u64>, now_ms: u64) -> Share {
+        let announced = announced.unwrap_or(0);
+        let body = Arc::new(Body { announced, active_ms: now_ms.into(), ..Body::default() });
+        let mut bodies = self.bodies.lock();
+        let number = bodies.last_key_value().map_or(0, |(last, _)| last + 1);
+        bodies.insert(number, body.clone());
+        Share { budget: self.clone(), number, body }
+    }
+
+    /// Whether bodies of these lengths fit into three quarters of the cache and `slack` bytes. The rest is for short
+    /// objects, and for dead space that is not worth reclaiming. A single body may be longer, and still leaves some room for others.
+    fn fits(&self, own: u64, others: impl Iterator<Item = u64>, slack: u64) -> bool {
+        let (sum, longest) =
+            others.fold((own, own), |(sum, longest), len| (sum + len, longest.max(len)));
+        sum <= (self.capacity / 4 * 3 + slack).max(longest + self.capacity / 32)
+    }
+}
+
+impl Share {
+    /// Notes that a chunk has arrived.
+    pub(crate) fn note_active(&self, now_ms: u64) {
+        self.body.active_ms.store(now_ms, Ordering::Relaxed);
+    }
+
+    /// Takes room for a part of `bytes` bytes. `false`: the body must give up, so that others can end.
+    pub(crate) fn grow(&self, bytes: u64, now_ms: u64) -> bool {
+        let budget = &self.budget;
+        let mut bodies = budget.bodies.lock();
+        let written = self.body.written() + bytes;
+        let len = self.body.announced.max(written);
+        let earlier = bodies.range(..self.number);
+        let earlier = earlier.map(|(_, body)| body.expected(len - written + bytes, now_ms));
+        let others = bodies.iter().filter(|(number, _)| **number != self.number);
+        // With slack, so that a later body gives up first, unless it has stalled.
+        let fits = budget.fits(len, earlier, 0)
+            && budget.fits(written, others.map(|(_, body)| body.written()), budget.capacity / 16);
+        if fits {
+            self.body.written.store(written, Ordering::Relaxed);
+        } else if let Some(body) = bodies.get_mut(&self.number) {
+            // At once, or others would give up too before this one is dropped.
+            *body = Arc::default();
+        }
+        fits
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        self.budget.bodies.lock().remove(&self.number);
+    }
+}
+
+impl Body {
+    fn written(&self) -> u64 {
+        self.written.load(Ordering::Relaxed)
+    }
+
+    /// The bytes that it will have written when another body has written `more`.
+    fn expected(&self, more: u64, now_ms: u64) -> u64 {
+        let written = self.written();
+        if now_ms.abs_diff(self.active_ms.load(Ordering::Relaxed)) >= STALLED_MS {
+            return written;
+        }
+        written + self.announced.saturating_sub(written).min(more)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Lets bodies of `len` bytes write in turn. Returns how many ended, and the bytes that the others wrote.
+    fn race(bodies: usize, len: u64, announced: Option<u64>) -> (usize, u64) {
+        let budget = Budget::with_capacity(1000);
+        let mut shares: Vec<Share> = (0..bodies).map(|_| budget.enter(announced, 0)).collect();
+        let mut wasted = 0;
+        for written in 0..len {
+            let before = shares.len();
+            shares.retain(|share| share.grow(1, 0));
+            wasted += (before - shares.len()) as u64 * written;
+        }
+        (shares.len(), wasted)
+    }
+
+    #[test]
+    fn as_many_bodies_end_as_fit_and_the_others_write_nothing_if_they_are_announced() {
+        assert_eq!(race(300, 50, Some(50)), (15, 0));
+        assert_eq!(race(300, 50, None).0, 15);
+        assert_eq!(race(3, 875, Some(875)), (1, 0));
+        assert_eq!(race(3, 875, None).0, 1);
+    }
+
+    #[test]
+    fn long_bodies_leave_room_for_short_ones_and_stalled_ones_for_all() {
+        let budget = Budget::with_capacity(1000);
+        let long = [(); 3].map(|()| budget.enter(Some(250), 0));
+        assert!(long.iter().all(|share| share.grow(2, 0)));
+        assert!(budget.has_room(180, 0) && !budget.has_room(250, 0));
+        assert!(budget.has_room(700, STALLED_MS));
+        let late = budget.enter(Some(250), STALLED_MS);
+        assert!(late.grow(1, STALLED_MS));
+        for share in &long {
+            share.note_active(STALLED_MS);
+        }
+        assert!(!late.grow(1, STALLED_MS), "the earlier ones go on");
+        assert!(long.iter().all(|share| share.grow(248, STALLED_MS)));
+    }
+
+    #[test]
+    fn the_bytes_of_later_bodies_count_too() {
+        let budget = Budget::with_capacity(1000);
+        let early = budget.enter(Some(250), 0);
+        let late = [(); 3].map(|()| budget.enter(Some(250), STALLED_MS));
+        assert!(late.iter().all(|share| share.grow(240, STALLED_MS)));
+        assert!(early.grow(90, STALLED_MS) && !early.grow(10, STALLED_MS));
+    }
+}
