@@ -6,6 +6,8 @@
 use std::io;
 use std::time::Duration;
 
+use straightway_buffer::PooledBuffer;
+
 use crate::durable::state::DurableState;
 use crate::format::checkpoint::{
     Head, SegmentEntry, encode_entries, encode_rules, encode_segments, rule_runs,
@@ -20,6 +22,9 @@ const INTERVAL: Duration = Duration::from_mins(1);
 
 /// Delay before a failed checkpoint is tried again.
 const AGAIN: Duration = Duration::from_secs(5);
+
+/// Bytes of pages that one call writes.
+const WRITE_BYTES: usize = 1 << 20;
 
 /// The checkpoint thread: returns once the journal is stopped.
 pub(crate) fn run(durable: &DurableState) {
@@ -60,7 +65,8 @@ fn write_with(durable: &DurableState, searching: bool) -> io::Result<()> {
     let swept = durable.catalog.rules.swept();
     let (generation, rules) = durable.catalog.rules.snapshot();
     let base = durable.disk.layout.checkpoint[usize::from(!number.is_multiple_of(2))];
-    let mut dump = Dump { durable, base, page: 0, number };
+    let buffer = durable.disk.aligned(WRITE_BYTES)?;
+    let mut dump = Dump { durable, base, page: 0, number, buffer };
     let (segments, next_seq) = segments(&durable.catalog.segments);
     let count = u32::try_from(segments.len()).unwrap_or(u32::MAX);
     for page in segments.chunks(usize_of(SEGMENTS_PER_PAGE)) {
@@ -71,6 +77,7 @@ fn write_with(durable: &DurableState, searching: bool) -> io::Result<()> {
         dump.put(|number, page_no| encode_rules(number, page_no, run))?;
     }
     let entries = dump.put_index()?;
+    dump.flush()?;
     durable.disk.device.sync()?;
     let head = Head {
         epoch: journal.epoch,
@@ -118,6 +125,8 @@ struct Dump<'a> {
     base: u64,
     page: u64,
     number: u64,
+    /// The last pages, which are not written yet.
+    buffer: PooledBuffer,
 }
 
 impl Dump<'_> {
@@ -130,7 +139,19 @@ impl Dump<'_> {
         if self.page >= u64::from(self.durable.disk.layout.checkpoint_blocks) {
             return Err(io::Error::other("the checkpoint area is too small for the index"));
         }
-        write_block(self.durable, &block, self.base + self.page * BLOCK_BYTES)
+        let at = self.buffer.len();
+        self.buffer.set_len(at + block.len()).map_err(io::Error::other)?;
+        self.buffer[at..].copy_from_slice(&block);
+        if self.buffer.len() == WRITE_BYTES { self.flush() } else { Ok(()) }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        if !self.buffer.is_empty() {
+            // The head takes the block before the first page.
+            let end = self.base + (self.page + 1) * BLOCK_BYTES;
+            self.durable.disk.device.write_at(&self.buffer, end - self.buffer.len() as u64)?;
+        }
+        self.buffer.set_len(0).map_err(io::Error::other)
     }
 
     fn put_index(&mut self) -> io::Result<u64> {
@@ -166,4 +187,30 @@ fn write_block(
 
 fn usize_of(count: u64) -> usize {
     usize::try_from(count).unwrap_or(usize::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::RawDiskCache;
+
+    #[tokio::test]
+    async fn a_checkpoint_of_several_writes_is_read_back_whole() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let open = async || RawDiskCache::builder(dir.path().join("c")).size(64 << 20).open().await;
+        let cache = open().await.expect("opens");
+        cache.store("key", vec![1; 10].into()).await.expect("stored");
+        let catalog = &cache.engine().catalog;
+        let location = catalog.index.find(catalog.hash("key")).expect("indexed");
+        let hashes = (1..70_000u64).map(|n| n.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+        assert!(hashes.clone().count() / FULL * usize_of(BLOCK_BYTES) > WRITE_BYTES);
+        for hash in hashes.clone() {
+            catalog.index.insert(hash, location).expect("room");
+        }
+        cache.close().await.expect("closed");
+        drop(cache);
+        let cache = open().await.expect("opens");
+        let index = &cache.engine().catalog.index;
+        assert!(hashes.into_iter().all(|hash| index.find(hash).is_some()));
+    }
 }
