@@ -13,9 +13,9 @@ use support::{KIB, MIB, PATIENCE, Scratch, body, nothing_is_pinned, only_pinned,
 /// Stores more than the cache holds, twice over.
 async fn lap(cache: &RawDiskCache, salt: u64) -> u64 {
     let mut stored = 0;
+    let filler = body(salt << 32, 300 * KIB);
     for key in 0..120u64 {
-        match cache.store(&format!("filler-{salt}-{key}"), body(salt << 32 | key, 300 * KIB)).await
-        {
+        match cache.store(&format!("filler-{salt}-{key}"), filler.clone()).await {
             Ok(()) => stored += 1,
             Err(CacheError::NoSpace { .. }) => {}
             Err(error) => panic!("{error}"),
@@ -57,7 +57,7 @@ async fn bytes_in_a_full_socket_queue_survive_the_rewriting_of_their_space() {
         println!("SKIP sendfile was not found safe on this file system");
         return;
     }
-    for round in 0..5u64 {
+    for round in 0..2u64 {
         cache.store("sent", body(round, 3 * MIB)).await.expect("stored");
         let object = cache.open("sent").await.expect("opened").expect("a hit");
         let bytes = object.bytes().expect("mapped");

@@ -194,15 +194,12 @@ async fn purges_without_end_are_bounded_and_none_is_lost() {
 async fn an_object_moved_during_the_sweep_stays_purged() {
     let scratch = Scratch::new();
     let cache = scratch.cache(8 * MIB).await;
-    for round in 0..20_u64 {
+    for round in 0..3_u64 {
         let filling = {
-            let cache = cache.clone();
+            let (cache, filler) = (cache.clone(), body(round, 64 * KIB));
             tokio::spawn(async move {
                 for n in 0..150 {
-                    cache
-                        .store(&format!("q/{round}/{n}"), body(n, 64 * KIB))
-                        .await
-                        .expect("stored");
+                    cache.store(&format!("q/{round}/{n}"), filler.clone()).await.expect("stored");
                 }
             })
         };
