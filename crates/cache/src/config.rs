@@ -20,7 +20,7 @@ pub struct CacheBuilder {
     pub(crate) format: bool,
     pub(crate) max_object: Option<u64>,
     pub(crate) average_object: Option<u64>,
-    /// `None`: [`DEFAULT_INDEX_MEMORY`], or as much as the objects of an existing cache need.
+    /// `None`: [`default_index_memory`], or as much as the objects of an existing cache need.
     pub(crate) index_memory: Option<u64>,
     pub(crate) verify_ahead: u64,
     pub(crate) scrub_rate: u64,
@@ -31,10 +31,37 @@ pub struct CacheBuilder {
     pub(crate) observer: Arc<dyn Observer>,
 }
 
-/// Memory that the index may take where no limit is given.
-pub(crate) const DEFAULT_INDEX_MEMORY: u64 = 64 << 20;
+/// The least memory that the index may take where no limit is given.
+pub(crate) const LEAST_INDEX_MEMORY: u64 = 64 << 20;
 /// Size of a new cache for which none is given.
 pub(crate) const DEFAULT_SIZE: u64 = 1 << 30;
+
+/// Memory that the index of a file of `size` bytes may take where no limit is given.
+pub(crate) fn default_index_memory(size: u64) -> u64 {
+    index_memory_for(size, system_memory())
+}
+
+/// Enough for a file that is full of objects of 80 KB, which take two entries each. A small machine with a large disk
+/// should evict objects rather than run out of memory.
+fn index_memory_for(size: u64, system_memory: Option<u64>) -> u64 {
+    (size / 2048).min(system_memory.unwrap_or(u64::MAX) / 4).max(LEAST_INDEX_MEMORY)
+}
+
+/// Bytes of memory of the machine, or the lowest limit of this process's control groups. `None`: the system does not say.
+fn system_memory() -> Option<u64> {
+    let field = |file: &str, name: &str| {
+        let text = std::fs::read_to_string(file).ok()?;
+        text.lines().find_map(|line| Some(line.strip_prefix(name)?.trim().to_owned()))
+    };
+    let total = field("/proc/meminfo", "MemTotal:")
+        .and_then(|kib| kib.strip_suffix(" kB")?.parse::<u64>().ok()?.checked_mul(1024));
+    let group = field("/proc/self/cgroup", "0::/").unwrap_or_default();
+    let limits = Path::new(&group).ancestors().filter_map(|group| {
+        let file = Path::new("/sys/fs/cgroup").join(group).join("memory.max");
+        std::fs::read_to_string(file).ok()?.trim().parse().ok()
+    });
+    limits.chain(total).min()
+}
 
 impl CacheBuilder {
     pub(crate) fn new(path: &Path) -> Self {
@@ -60,7 +87,7 @@ impl CacheBuilder {
 
     /// Size of the file in bytes, metadata included (default: that of an existing cache, and 1 GiB for a new one). A size
     /// above that of an existing cache makes it larger and keeps its objects; a smaller one is refused. For a block
-    /// device: at most the device's size.
+    /// device: at most the device's size. The limit is 16 TiB.
     #[must_use]
     pub fn size(mut self, bytes: u64) -> Self {
         self.size = Some(bytes);
@@ -110,9 +137,11 @@ impl CacheBuilder {
         self
     }
 
-    /// Memory that the index may take, in bytes (default 64 MiB, enough for 2.8 million objects, or as much as the
-    /// objects of an existing cache need). It takes 17 to 24 bytes for each object, and no more than it needs. When it
-    /// is full, the oldest objects are evicted.
+    /// Memory that the index may take, in bytes. It takes 17 to 24 bytes for each object, and no more than it needs. When
+    /// it is full, the oldest objects are evicted.
+    ///
+    /// The default is 512 MiB for each TiB of the file, up to a quarter of the system's memory. It is at least 64 MiB,
+    /// enough for 2.8 million objects, and at least what the objects of an existing cache need.
     #[must_use]
     pub fn index_memory(mut self, bytes: u64) -> Self {
         self.index_memory = Some(bytes);
@@ -167,5 +196,22 @@ impl CacheBuilder {
     pub fn observer(mut self, observer: Arc<dyn Observer>) -> Self {
         self.observer = observer;
         self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::table::entries_in;
+
+    #[test]
+    fn the_default_index_follows_the_file_as_far_as_memory_allows() {
+        assert_eq!(index_memory_for(DEFAULT_SIZE, None), 64 << 20);
+        let size = 4_000_000_000_000;
+        let entries = entries_in(index_memory_for(size, Some(16 << 30))) / 16 * 15;
+        assert!(entries > size / 100_000 * 2, "{entries}");
+        assert_eq!(index_memory_for(size, Some(2 << 30)), 512 << 20);
+        assert_eq!(index_memory_for(size, Some(128 << 20)), 64 << 20);
+        assert_eq!(system_memory().is_some(), cfg!(target_os = "linux"));
     }
 }

@@ -1,7 +1,7 @@
 //! Memory that reads as zeros and becomes resident only when it is written.
 use std::ops::Deref;
 
-use memmap2::{Advice, MmapMut};
+use memmap2::{Advice, MmapMut, MmapOptions};
 
 use crate::sync::AtomicU64;
 
@@ -14,7 +14,10 @@ pub(crate) struct ZeroedWords {
 impl ZeroedWords {
     /// Reserves `words` words. Like every allocation it ends the process when the system has no memory left.
     pub(crate) fn new(words: usize) -> Self {
-        let Ok(memory) = MmapMut::map_anon(words * size_of::<AtomicU64>()) else {
+        // Without a reservation of swap, because the system would refuse a limit above its memory, however little is used.
+        let mapped =
+            MmapOptions::new().len(words * size_of::<AtomicU64>()).no_reserve_swap().map_anon();
+        let Ok(memory) = mapped else {
             let layout = std::alloc::Layout::array::<AtomicU64>(words);
             std::alloc::handle_alloc_error(layout.unwrap_or(std::alloc::Layout::new::<u64>()));
         };

@@ -4,7 +4,7 @@ mod shrink;
 
 use std::io;
 
-use crate::config::DEFAULT_INDEX_MEMORY;
+use crate::config::{LEAST_INDEX_MEMORY, default_index_memory};
 use crate::device::Device;
 use crate::durable::journal::Resume;
 use crate::format::checkpoint::{
@@ -73,7 +73,8 @@ pub(crate) fn recover(
     let oldest = heads.last().map(|(head, _)| head.journal_start);
     for (head, base) in &heads {
         let enough = enough_for(head.entries);
-        let index_memory = index_memory.unwrap_or(enough);
+        let index_memory =
+            index_memory.unwrap_or_else(|| default_index_memory(layout.size).max(enough));
         match load(device, layout, head, *base, Table::new(index_memory.max(enough)))? {
             Ok((index, map, purges)) => {
                 let mut state = State { index, map, purges, layout };
@@ -92,7 +93,7 @@ pub(crate) fn recover(
     let number = heads.first().map_or(0, |(head, _)| head.number);
     let journal = Resume { head: 1, from: 1, newest: 1, number, gap: true, lost: true };
     let map = SpaceMap::new(layout.regions, layout.region_size, layout.data_offset);
-    let index_memory = index_memory.unwrap_or(DEFAULT_INDEX_MEMORY);
+    let index_memory = index_memory.unwrap_or_else(|| default_index_memory(layout.size));
     let (index, purges) = (Table::new(index_memory), Purges::default());
     Ok(Recovered {
         index,
@@ -108,7 +109,7 @@ pub(crate) fn recover(
 
 /// Memory for an index of `entries` entries and some more.
 fn enough_for(entries: u64) -> u64 {
-    DEFAULT_INDEX_MEMORY.max(entries.saturating_mul(ROOMY_ENTRY_BYTES))
+    LEAST_INDEX_MEMORY.max(entries.saturating_mul(ROOMY_ENTRY_BYTES))
 }
 
 struct State<'a> {

@@ -33,7 +33,7 @@ options! {
         /// Further header of a PUT that is stored and returned to readers; repeatable
         #[arg(env = "STRAIGHTWAY_KEEP_HEADER", value_name = "NAME", value_delimiter = ',')]
         keep_header: Vec<String>, Restart => more.keep_headers.add(clean(text))?,
-        /// Memory limit of the object index; near it, the oldest objects are evicted [default: 64MiB, or what an existing cache needs]
+        /// Memory limit of the object index; near it, the oldest objects are evicted [default: 512MiB for each TiB of the cache, up to a quarter of the memory; at least 64MiB and what an existing cache needs]
         #[arg(env = "STRAIGHTWAY_INDEX_MEMORY", value_name = "SIZE")]
         index_memory: Option<String>, Restart => more.index_memory = Some(size(text)?),
         /// Serve stored objects as a web server does: index pages, lists of folders, types by file extension, and KEY for KEY?query

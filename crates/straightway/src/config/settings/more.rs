@@ -24,8 +24,7 @@ pub struct MoreSettings {
     /// Whether an existing cache keeps its size: [`NodeSettings::size`](super::NodeSettings::size) is then that of a new
     /// one.
     pub keep_size: bool,
-    /// Most memory that the cache's index may take, in bytes; `None`: 64 MiB, or what the objects of an existing cache take
-    /// if that is more.
+    /// Most memory that the cache's index may take, in bytes; `None`: the default of the cache, which follows its size.
     pub index_memory: Option<u64>,
     /// Requests that go to origins, or to the node's own objects with answers of their own; the first route that fits counts.
     pub routes: Vec<RouteSettings>,
