@@ -19,12 +19,13 @@ use crate::device::faulty::Faulty;
 use crate::durable::change::{Change, Current, Why};
 use crate::engine::Engine;
 use crate::error::CacheError;
+use crate::format::location::Location;
 use crate::info::{CacheInfo, SegmentInfo, SegmentKind};
 use crate::list::iter::ObjectIter;
 use crate::list::names;
 use crate::meta::{ObjectMeta, check_key};
 use crate::open::{Opened, open, plan};
-use crate::purge::Purged;
+use crate::purge::{Purged, overdue};
 use crate::read::{Known, Object};
 use crate::scope::Purge;
 use crate::segment::space::Kind;
@@ -162,7 +163,7 @@ impl RawDiskCache {
     ///
     /// # Errors
     /// [`CacheError::NoSpace`] if other unfinished bodies leave no room for one of this length.
-    #[expect(clippy::unused_async, reason = "may come to wait for admission")]
+    /// Those of [`Self::purge`], while a purge that covers the object has failed and still cannot be made durable.
     pub async fn writer(
         &self,
         key: &str,
@@ -170,6 +171,9 @@ impl RawDiskCache {
         options: StoreOptions,
     ) -> Result<ObjectWriter, CacheError> {
         check_key(key)?;
+        if self.engine().catalog.rules.has_overdue() {
+            Box::pin(overdue::settle_for(&self.engine().purging, key, &options.tags)).await?;
+        }
         ObjectWriter::new(self.0.engine.writes.clone(), key, len, options)
     }
 
@@ -217,14 +221,17 @@ impl RawDiskCache {
 
     /// Whether the key of an object still leads to it.
     pub fn is_current(&self, known: &Known) -> bool {
-        let description = &known.0;
-        let now = self.engine().catalog.index.find(description.hash);
-        now.is_some_and(|now| now.same_place(description.location()))
-            && !self.engine().catalog.rules.is_purged(description)
+        let (catalog, description) = (&self.engine().catalog, &known.0);
+        let is_there = |now: Location| now.same_place(description.location());
+        !catalog.rules.is_purged(description)
+            && catalog.index.find(description.hash).is_some_and(is_there)
     }
 
     /// Removes an object. When this returns, the removal is on the medium: no crash brings the object back.
     /// `false`: there was none.
+    ///
+    /// If the disk fails or the future is dropped, no lookup finds the object either, and the removal is repeated with the next change.
+    /// A crash before that brings the object back.
     pub async fn remove(&self, key: &str) -> Result<bool, CacheError> {
         self.remove_if(key, Expect::Any).await
     }
@@ -234,27 +241,7 @@ impl RawDiskCache {
     /// # Errors
     /// [`CacheError::PreconditionFailed`] when it does not; nothing is removed then.
     pub async fn remove_if(&self, key: &str, expect: Expect) -> Result<bool, CacheError> {
-        check_key(key)?;
-        let engine = &self.0.engine;
-        let live = engine.reads.peek(key).await?;
-        let hash = engine.catalog.hash(key);
-        let failed = || CacheError::PreconditionFailed { key: key.to_owned() };
-        let current = match (expect, &live) {
-            (Expect::Any, _) => Current::Any,
-            (Expect::Absent, None) => return Ok(false),
-            (Expect::Version(version), Some(description)) if description.version == version => {
-                Current::Is(Some(description.location()))
-            }
-            _ => return Err(failed()),
-        };
-        let live = live.is_some();
-        let why = Why::Removed { key: key.to_owned(), live };
-        let committed =
-            engine.committer.commit(Change::Remove { hash, current, why }, None).await?;
-        if !committed.applied {
-            return Err(failed());
-        }
-        Ok(live && committed.previous.is_some())
+        crate::purge::remove::remove_if(&self.0.engine.purging, key, expect).await
     }
 
     /// Removes objects whose keys are no longer in use. When this returns, no lookup finds them. Unlike
@@ -277,7 +264,8 @@ impl RawDiskCache {
     /// even after a crash. Readers that found an object before may still read it to its end. Uploads that began before
     /// the purge are purged too.
     ///
-    /// It waits at most 5 s until the purged objects are counted.
+    /// It waits at most 5 s until the purged objects are counted. A purge that fails or is dropped hides its objects and is repeated,
+    /// as for [`Self::remove`].
     ///
     /// # Errors
     /// [`CacheError::InvalidKey`] for an empty or too long prefix or tag, [`CacheError::TooManyPurges`] if the sweep
@@ -308,6 +296,19 @@ impl RawDiskCache {
     /// As for [`Self::purge`].
     pub async fn start_purge(&self, what: Purge) -> Result<(), CacheError> {
         crate::purge::start(&self.0.engine.purging, what).await
+    }
+
+    /// Makes the removals and purges durable that have failed.
+    #[doc(hidden)]
+    pub async fn settle_purges(&self) -> Result<(), CacheError> {
+        overdue::settle(&self.engine().purging).await
+    }
+
+    /// Whether a key may have an object, or an upload that gives it one. Never waits for the disk.
+    #[doc(hidden)]
+    pub fn may_hold(&self, key: &str) -> bool {
+        let catalog = &self.engine().catalog;
+        catalog.may_hold(catalog.hash(key))
     }
 
     /// Whether a live object has this key. Not counted as a hit.

@@ -81,6 +81,8 @@ pub(crate) enum Why {
     Discarded,
     /// One of its parts is evicted. Reported, but not flushed, because the rest of the object is a miss after a crash.
     Evicted { key: String },
+    /// A removal or purge by a client has failed, and is repeated. Flushed, but not reported, because the client got an error.
+    Overdue,
     /// A client removes the key. `live`: a readable object was found.
     Removed { key: String, live: bool },
     /// A client purges the key. `live`: an object that lists show was found.

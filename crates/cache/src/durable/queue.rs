@@ -27,6 +27,13 @@ pub(crate) struct Committer {
     pub(crate) journal: Journal,
 }
 
+impl Op {
+    /// A change of the committer's own, for which no caller waits.
+    pub(super) fn unanswered(change: Change) -> Self {
+        Self { change, reply: oneshot::channel().0, held: None, _permit: None }
+    }
+}
+
 impl std::fmt::Debug for Op {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.change.fmt(f)

@@ -13,6 +13,20 @@ pub(crate) enum RuleScope {
     Tag(Box<str>),
 }
 
+impl RuleScope {
+    /// Whether an object with this key and these tags is in the scope.
+    pub(crate) fn covers(
+        &self,
+        key: &str,
+        mut tags: impl Iterator<Item = impl AsRef<str>>,
+    ) -> bool {
+        match self {
+            Self::Prefix(prefix) => key.starts_with(&**prefix),
+            Self::Tag(tag) => tags.any(|of_object| of_object.as_ref() == &**tag),
+        }
+    }
+}
+
 /// Purges the objects of this scope that belong to an older generation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Rule {
@@ -57,13 +71,9 @@ impl Rule {
         &self,
         generation: u64,
         key: &str,
-        mut tags: impl Iterator<Item = impl AsRef<str>>,
+        tags: impl Iterator<Item = impl AsRef<str>>,
     ) -> bool {
-        generation < self.generation
-            && match &self.scope {
-                RuleScope::Prefix(prefix) => key.starts_with(&**prefix),
-                RuleScope::Tag(tag) => tags.any(|of_object| of_object.as_ref() == &**tag),
-            }
+        generation < self.generation && self.scope.covers(key, tags)
     }
 
     fn text(&self) -> &str {

@@ -8,6 +8,8 @@
 //!
 //! Each description records the generation in which it was last checked. So a hit compares two numbers, and checks the
 //! rules only after a purge.
+pub(crate) mod overdue;
+pub(crate) mod remove;
 mod scopes;
 pub(crate) mod sweep;
 
@@ -15,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::durable::change::{Change, Current, Why};
+use crate::durable::change::Change;
 use crate::durable::queue::Committer;
 use crate::list::Listing;
 use crate::read::ReadSide;
@@ -25,6 +27,7 @@ use crate::error::CacheError;
 use crate::format::rule::{Rule, RuleScope};
 use crate::meta::check_key;
 use crate::scope::Purge;
+use crate::state::overdue::Target;
 use crate::state::rules::{MAX_RULES, Tally};
 
 /// What purges and their sweep may touch.
@@ -53,7 +56,10 @@ const ROOM_WAIT: Duration = Duration::from_secs(10);
 /// As [`crate::RawDiskCache::purge`].
 pub(crate) async fn purge(purging: &Arc<Purging>, what: Purge) -> Result<Purged, CacheError> {
     let scope = match what {
-        Purge::Key(key) => return purge_key(purging, key).await,
+        Purge::Key(key) => {
+            let objects = remove::purge_key(purging, key).await?.into();
+            return Ok(Purged { objects, complete: true });
+        }
         what => scope_of(what)?,
     };
     let tally = Arc::new(Tally::default());
@@ -67,7 +73,7 @@ pub(crate) async fn purge(purging: &Arc<Purging>, what: Purge) -> Result<Purged,
 /// As [`purge`], without waiting for the number of objects.
 pub(crate) async fn start(purging: &Arc<Purging>, what: Purge) -> Result<(), CacheError> {
     match what {
-        Purge::Key(key) => purge_key(purging, key).await.map(drop),
+        Purge::Key(key) => remove::purge_key(purging, key).await.map(drop),
         what => commit(purging, scope_of(what)?, &Arc::default()).await,
     }
 }
@@ -86,15 +92,6 @@ fn checked(text: &str) -> Result<Box<str>, CacheError> {
     Ok(text.into())
 }
 
-async fn purge_key(purging: &Arc<Purging>, key: String) -> Result<Purged, CacheError> {
-    check_key(&key)?;
-    let live = purging.reads.is_listed(&key).await?;
-    let (hash, why) = (purging.catalog.hash(&key), Why::Purged { key, live });
-    let change = Change::Remove { hash, current: Current::Any, why };
-    let committed = purging.committer.commit(change, None).await?;
-    Ok(Purged { objects: u64::from(live && committed.previous.is_some()), complete: true })
-}
-
 /// Makes a rule durable and applies it. Waits while there are too many rules.
 async fn commit(
     purging: &Arc<Purging>,
@@ -102,11 +99,13 @@ async fn commit(
     tally: &Arc<Tally>,
 ) -> Result<(), CacheError> {
     let deadline = tokio::time::Instant::now() + ROOM_WAIT;
+    let attempt = overdue::Attempt::purge(purging, Target::Scope(scope.clone()));
     loop {
         let room = purging.catalog.rules.room();
         let rule = Rule { generation: 0, scope: scope.clone() };
         let change = Change::Purge { rule, tally: tally.clone() };
         if purging.committer.commit(change, None).await?.applied {
+            attempt.decided();
             return Ok(());
         }
         purging.committer.journal.want_checkpoint();

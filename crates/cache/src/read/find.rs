@@ -24,6 +24,9 @@ impl ReadSide {
     ) -> Result<Option<Object>, CacheError> {
         check_key(key)?;
         let hash = self.catalog.hash(key);
+        if self.catalog.rules.is_removal_overdue(hash) {
+            return Ok(None);
+        }
         let (object, location) = loop {
             let Some(location) = self.catalog.index.find(hash) else { return Ok(None) };
             let Some(object) = self.find_at(key, hash, location).await? else { return Ok(None) };

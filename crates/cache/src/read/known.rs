@@ -20,6 +20,9 @@ impl Object {
 impl ReadSide {
     /// As [`RawDiskCache::open_known`](crate::RawDiskCache::open_known).
     pub(crate) fn open_known(self: &Arc<Self>, description: &Arc<Description>) -> Option<Object> {
+        if self.catalog.rules.is_purged(description) {
+            return None;
+        }
         let location = self.catalog.index.find(description.hash)?;
         let (leader, seq) = self.catalog.try_pin(location)?;
         let guard = Unpin::new(self, leader);
@@ -28,7 +31,7 @@ impl ReadSide {
             return None;
         }
         let is_over = || description.meta.is_expired(self.catalog.clock.now_ms());
-        if self.catalog.rules.is_purged(description) || !description.annex.outlives && is_over() {
+        if !description.annex.outlives && is_over() {
             return None;
         }
         let hold = self.hold(description);

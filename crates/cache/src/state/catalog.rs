@@ -58,6 +58,12 @@ impl Catalog {
         location.role() == Role::Internal || location.role() == Role::Part && self.claims.has(hash)
     }
 
+    /// Whether a key has an object, or an upload that may give it one.
+    pub(crate) fn may_hold(&self, hash: u64) -> bool {
+        // In this order, because an upload ends after its object is in the index.
+        self.rules.has_upload(hash) || self.index.find(hash).is_some()
+    }
+
     /// Wakes the reclaimer when free regions or room in the index run low.
     pub(crate) fn free_ahead_if_low(&self) {
         if self.segments.is_low() || self.index_is_crowded() {

@@ -4,6 +4,7 @@ pub(crate) mod claim;
 pub(crate) mod description;
 pub(crate) mod disk;
 pub(crate) mod orphans;
+pub(crate) mod overdue;
 pub(crate) mod places;
 pub(crate) mod progress;
 pub(crate) mod rules;

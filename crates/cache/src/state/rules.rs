@@ -10,6 +10,7 @@ use tokio::sync::watch;
 
 use crate::format::rule::Rule;
 use crate::state::description::Description;
+use crate::state::overdue::{Overdue, Target};
 
 /// Rules in force at a time.
 pub(crate) const MAX_RULES: usize = 1024;
@@ -21,6 +22,10 @@ const RECHECK: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct Rules {
     generation: AtomicU64,
+    /// An object that was judged in this generation needs no other check. [`u64::MAX`] while purges are overdue. Only changed while
+    /// `overdue` is locked.
+    to_judge: AtomicU64,
+    overdue: RwLock<Overdue>,
     live: RwLock<Vec<Arc<Live>>>,
     /// Bytes that the rules may take in a checkpoint.
     max_bytes: usize,
@@ -67,6 +72,8 @@ pub(crate) struct Tally {
     pub(crate) objects: AtomicU64,
     /// Turns true when all are counted that were stored before the purge.
     pub(crate) counted: watch::Sender<bool>,
+    /// Whether the rule repeats a purge that has failed. Observers are not notified of it, because its caller got an error.
+    pub(crate) is_repeat: bool,
 }
 
 impl Live {
@@ -118,6 +125,8 @@ impl Rules {
         let pending = !rules.is_empty();
         Arc::new(Self {
             generation: AtomicU64::new(generation),
+            to_judge: AtomicU64::new(generation),
+            overdue: RwLock::default(),
             live: RwLock::new(
                 rules.into_iter().map(|rule| Live::new(rule, Arc::default())).collect(),
             ),
@@ -155,17 +164,79 @@ impl Rules {
         self.uploads.lock().by_generation.keys().next().copied().unwrap_or(u64::MAX)
     }
 
-    /// Whether an object was purged.
+    /// Whether an upload of a key is under way.
+    pub(crate) fn has_upload(&self, hash: u64) -> bool {
+        self.uploads.lock().by_key.contains_key(&hash)
+    }
+
+    /// Whether an object was purged, durably or not. Every reader asks this. It must do so before it looks into the index, or ask
+    /// [`Self::is_removal_overdue`] then, because an overdue removal is forgotten once the index has lost the object.
+    #[inline]
     pub(crate) fn is_purged(&self, description: &Description) -> bool {
-        let now = self.generation();
-        if description.judged() >= now {
-            return false;
+        description.judged() < self.to_judge.load(Ordering::Acquire) && self.judge(description)
+    }
+
+    fn judge(&self, description: &Description) -> bool {
+        if self.has_overdue() {
+            let (overdue, meta) = (self.overdue.read(), &description.meta);
+            if overdue.covers_key(description.hash, Some(description.location()))
+                || overdue.covers_name(&meta.key, &meta.tags)
+            {
+                return true;
+            }
         }
+        let now = self.generation();
         let purged = self.covering(description).is_some();
         if !purged {
             description.set_judged(now);
         }
         purged
+    }
+
+    pub(crate) fn has_overdue(&self) -> bool {
+        self.to_judge.load(Ordering::Acquire) == u64::MAX
+    }
+
+    /// Whether a removal is overdue that covers the object of a key wherever it lies.
+    #[inline]
+    pub(crate) fn is_removal_overdue(&self, hash: u64) -> bool {
+        self.has_overdue() && self.overdue.read().covers_anywhere(hash)
+    }
+
+    /// Whether an overdue purge would cover a new object.
+    pub(crate) fn is_overdue_for(&self, hash: u64, key: &str, tags: &[String]) -> bool {
+        self.has_overdue() && {
+            let overdue = self.overdue.read();
+            overdue.covers_key(hash, None) || overdue.covers_name(key, tags)
+        }
+    }
+
+    pub(crate) fn count_overdue(&self) -> usize {
+        self.overdue.read().len()
+    }
+
+    /// Hides the objects of a purge that did not become durable. `is_present`: its key has an object or an upload.
+    pub(crate) fn add_overdue(&self, target: Target, is_present: bool) {
+        self.change_overdue(|overdue| overdue.add(target, is_present));
+    }
+
+    /// The overdue purges with which the committer begins a batch.
+    pub(crate) fn next_overdue(&self) -> Vec<Target> {
+        if self.has_overdue() { self.overdue.read().next_batch() } else { Vec::new() }
+    }
+
+    /// Forgets overdue purges that are durable and applied.
+    pub(crate) fn remove_overdue(&self, targets: &[Target]) {
+        if !targets.is_empty() {
+            self.change_overdue(|overdue| targets.iter().for_each(|one| overdue.remove(one)));
+        }
+    }
+
+    fn change_overdue(&self, change: impl FnOnce(&mut Overdue)) {
+        let mut overdue = self.overdue.write();
+        change(&mut overdue);
+        let to_judge = if overdue.len() > 0 { u64::MAX } else { self.generation() };
+        self.to_judge.store(to_judge, Ordering::Release);
     }
 
     pub(crate) fn covering(&self, description: &Description) -> Option<Arc<Live>> {
@@ -195,7 +266,7 @@ impl Rules {
         let generation = rule.generation;
         self.live.write().push(Live::new(rule, tally));
         // Published after the rule, so that a reader that sees the generation also sees the rule.
-        self.generation.store(generation, Ordering::Release);
+        self.change_overdue(|_| self.generation.store(generation, Ordering::Release));
         self.wake.lock().pending = true;
         self.changed.notify_all();
     }

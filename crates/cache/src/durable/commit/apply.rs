@@ -72,9 +72,11 @@ impl DurableState {
             }
             Change::Free { .. } => Vec::new(),
             Change::Purge { rule, tally } => {
-                let what = Purge::of(&rule.scope);
+                let what = (!tally.is_repeat).then(|| Purge::of(&rule.scope));
                 self.catalog.rules.apply(rule, tally);
-                self.catalog.observer.purged(&what);
+                if let Some(what) = what {
+                    self.catalog.observer.purged(&what);
+                }
                 Vec::new()
             }
         }
@@ -91,7 +93,7 @@ impl DurableState {
     fn tell(&self, why: Why, found: bool) {
         match why {
             Why::Swept => {}
-            Why::Discarded => self.catalog.counters.removes.add(u64::from(found)),
+            Why::Discarded | Why::Overdue => self.catalog.counters.removes.add(u64::from(found)),
             Why::Removed { key, live } => {
                 if live && found {
                     self.catalog.counters.removes.add(1);

@@ -12,6 +12,7 @@ mod apply;
 
 use std::collections::{HashMap, HashSet};
 use std::io;
+use std::sync::Arc;
 
 use crate::durable::change::{Change, Committed, Current, Reply, Why};
 use crate::durable::queue::{CommitQueue, Op};
@@ -19,8 +20,11 @@ use crate::durable::state::DurableState;
 use crate::error::CacheError;
 use crate::format::journal::{BLOCK_BYTES, BlockBuilder, Record};
 use crate::format::location::Location;
+use crate::format::rule::Rule;
 use crate::segment::space::Opened;
 use crate::state::claim::{Claim, NewPart};
+use crate::state::overdue::Target;
+use crate::state::rules::Tally;
 
 /// Displaced hashes that may wait for a flush.
 const MAX_UNFLUSHED: usize = 4096;
@@ -44,9 +48,14 @@ pub(crate) fn run(durable: &DurableState, queue: &CommitQueue) {
         }
         commit_batch(durable, &mut writer, batch);
     }
-    if durable.committer.journal.head() < writer.written_below {
-        // The last changes were refused. Without this, the next start would find them in the journal.
+    // After refused changes, the next start would otherwise find them in the journal, or would miss the overdue purges.
+    let rules = &durable.catalog.rules;
+    while durable.committer.journal.head() < writer.written_below || rules.has_overdue() {
+        let overdue = rules.count_overdue();
         commit_batch(durable, &mut writer, Vec::new());
+        if rules.count_overdue() >= overdue {
+            break;
+        }
     }
 }
 
@@ -60,6 +69,8 @@ fn commit_batch(durable: &DurableState, writer: &mut JournalWriter, batch: Vec<O
     decided.records.extend(writer.displaced.iter().map(|hash| Record::Remove { hash: *hash }));
     writer.unflushed.extend(writer.displaced.iter().copied());
     decided.sync = writer.unflushed.len() > MAX_UNFLUSHED;
+    let mut overdue = durable.catalog.rules.next_overdue();
+    overdue.retain(|target| decided.add_overdue(durable, target, &writer.unflushed));
     for op in batch {
         decided.add(durable, op, &writer.unflushed);
     }
@@ -77,6 +88,7 @@ fn commit_batch(durable: &DurableState, writer: &mut JournalWriter, batch: Vec<O
         drop(op.held);
         answers.push((op.reply, Committed { applied: true, previous }));
     }
+    durable.catalog.rules.remove_overdue(&overdue);
     // Published once all changes before it are applied, because the replay of a checkpoint starts here.
     durable.committer.journal.applied_below(head);
     for (reply, committed) in answers {
@@ -199,6 +211,32 @@ impl Decided {
         } else {
             self.rejected.push((op.reply, Committed { applied: false, previous }));
         }
+    }
+
+    /// Adds an overdue purge. `false`: there are too many rules, so it stays overdue.
+    fn add_overdue(
+        &mut self,
+        durable: &DurableState,
+        target: &Target,
+        unflushed: &HashSet<u64>,
+    ) -> bool {
+        let change = match target.clone() {
+            Target::Key { hash, only_at } => {
+                let current = only_at.map_or(Current::Any, |at| Current::Is(Some(at)));
+                Change::Remove { hash, current, why: Why::Overdue }
+            }
+            Target::Scope(scope) => {
+                let tally = Arc::new(Tally { is_repeat: true, ..Tally::default() });
+                Change::Purge { rule: Rule { generation: 0, scope }, tally }
+            }
+        };
+        let purges = self.purges.len();
+        self.add(durable, Op::unanswered(change), unflushed);
+        let is_added = matches!(target, Target::Key { .. }) || self.purges.len() > purges;
+        if !is_added {
+            durable.committer.journal.want_checkpoint();
+        }
+        is_added
     }
 
     fn enter_parts(&mut self, parts: &[NewPart]) {

@@ -1,0 +1,151 @@
+//! Turns a removal or a purge that fails into an overdue one ([`crate::state::overdue`]), and waits for the overdue ones.
+use super::Purging;
+use crate::durable::change::Change;
+use crate::error::CacheError;
+use crate::state::overdue::Target;
+use crate::state::rules::MAX_RULES;
+
+/// A removal or a purge under way. It is overdue if this is dropped before [`Self::decided`], after an error or with its future.
+pub(super) struct Attempt<'a> {
+    purging: &'a Purging,
+    target: Option<Target>,
+    covers_uploads: bool,
+}
+
+impl<'a> Attempt<'a> {
+    pub(super) fn removal(purging: &'a Purging, target: Target) -> Self {
+        Self { purging, target: Some(target), covers_uploads: false }
+    }
+
+    pub(super) fn purge(purging: &'a Purging, target: Target) -> Self {
+        Self { purging, target: Some(target), covers_uploads: true }
+    }
+
+    /// The committer has applied it, or has found that its precondition does not hold.
+    pub(super) fn decided(mut self) {
+        self.target = None;
+    }
+}
+
+impl Drop for Attempt<'_> {
+    fn drop(&mut self) {
+        let Some(target) = self.target.take() else { return };
+        let catalog = &self.purging.catalog;
+        let mut is_present = false;
+        if let Target::Key { hash, .. } = target {
+            if self.covers_uploads {
+                catalog.rules.purge_uploads(hash);
+            }
+            is_present = catalog.may_hold(hash);
+        }
+        catalog.rules.add_overdue(target, is_present);
+    }
+}
+
+/// Has the committer work until no purge is overdue, or until a batch has not lowered their number.
+pub(crate) async fn settle(purging: &Purging) -> Result<(), CacheError> {
+    let rules = &purging.catalog.rules;
+    let mut left = rules.count_overdue();
+    while left > 0 {
+        // A change without an effect: any batch begins with the overdue purges.
+        purging.committer.commit(Change::DropParts(Vec::new()), None).await?;
+        let before = std::mem::replace(&mut left, rules.count_overdue());
+        if left >= before {
+            return Err(CacheError::TooManyPurges { limit: MAX_RULES });
+        }
+    }
+    Ok(())
+}
+
+/// Returns once no overdue purge covers an object that is about to be written.
+pub(crate) async fn settle_for(
+    purging: &Purging,
+    key: &str,
+    tags: &[String],
+) -> Result<(), CacheError> {
+    let catalog = &purging.catalog;
+    let is_covered = || catalog.rules.is_overdue_for(catalog.hash(key), key, tags);
+    if !is_covered() {
+        return Ok(());
+    }
+    let settled = settle(purging).await;
+    if is_covered() { settled } else { Ok(()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+    use std::sync::Arc;
+
+    use crate::device::faulty::Faulty;
+    use crate::{CacheBuilder, Expect, Purge, RawDiskCache, StoreOptions};
+
+    const EVERYWHERE: std::ops::Range<u64> = 0..u64::MAX;
+    const KEYS: [&str; 5] = ["removed", "conditional", "purged", "prefix/1", "tagged"];
+
+    fn builder(folder: &Path) -> CacheBuilder {
+        RawDiskCache::builder(folder.join("cache")).size(16 << 20)
+    }
+
+    async fn store(cache: &RawDiskCache, key: &str, body: &'static str) {
+        let options = StoreOptions { tags: vec![key.to_owned()], ..StoreOptions::default() };
+        cache.store_with(key, body.into(), options).await.expect("stored");
+    }
+
+    /// A cache in which each of [`KEYS`] was removed in another way while its device refused all writes.
+    async fn with_refused_purges(folder: &Path) -> (RawDiskCache, Arc<Faulty>) {
+        let (cache, device) = RawDiskCache::on_faulty_device(builder(folder)).expect("opens");
+        let mut objects = Vec::new();
+        for key in KEYS.into_iter().chain(["other"]) {
+            store(&cache, key, "old").await;
+            objects.push(cache.open(key).await.expect("read").expect("stored"));
+        }
+        device.refuse(EVERYWHERE);
+        assert!(cache.remove("removed").await.is_err());
+        let version = Expect::Version(objects[1].version());
+        assert!(cache.remove_if("conditional", version).await.is_err());
+        for purge in [
+            Purge::Key("purged".into()),
+            Purge::Prefix("prefix/".into()),
+            Purge::Tag("tagged".into()),
+        ] {
+            assert!(cache.purge(purge).await.is_err());
+        }
+        for object in &objects {
+            let (key, known) = (&object.meta().key, object.known());
+            let found = [
+                cache.contains(key).await.expect("read"),
+                cache.open_known(&known).is_some(),
+                cache.is_current(&known),
+            ];
+            assert_eq!(found, [key == "other"; 3], "{key}");
+        }
+        (cache, device)
+    }
+
+    #[tokio::test]
+    async fn refused_purges_hide_their_objects_and_become_durable_with_the_disk() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let (cache, device) = with_refused_purges(dir.path()).await;
+        assert!(cache.settle_purges().await.is_err());
+        device.refuse(0..0);
+        cache.close().await.expect("closed");
+        drop((cache, device));
+        let cache = builder(dir.path()).open().await.expect("opens");
+        for key in KEYS.into_iter().chain(["other"]) {
+            assert_eq!(cache.contains(key).await.expect("read"), key == "other", "{key}");
+        }
+    }
+
+    #[tokio::test]
+    async fn an_object_that_is_stored_after_a_refused_purge_stays() {
+        for key in KEYS {
+            let dir = tempfile::tempdir().expect("a folder");
+            let (cache, device) = with_refused_purges(dir.path()).await;
+            device.refuse(0..0);
+            store(&cache, key, "new").await;
+            cache.settle_purges().await.expect("durable");
+            assert_eq!(cache.lookup(key).await.expect("read"), Some("new".into()), "{key}");
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! Overdue purges: removals and purges that were requested and are not durable, because the disk failed or the caller gave up.
+//!
+//! They hide their objects from readers, whatever the objects' age. The committer begins each batch with them until they are durable.
+//! A writer of a key that they cover waits for that, so they never remove an object that was stored after they failed.
+use std::collections::HashMap;
+
+use crate::format::location::Location;
+use crate::format::rule::RuleScope;
+
+/// Limit on the overdue purges of prefixes and tags. Further ones only fail.
+const MAX_SCOPES: usize = 1024;
+/// Limit on the overdue removals of keys without an object. The index limits the others.
+const MAX_ABSENT_KEYS: usize = 4096;
+/// Removals and purges that the committer takes into one batch.
+const KEYS_PER_BATCH: usize = 512;
+const SCOPES_PER_BATCH: usize = 16;
+
+/// What a removal or a purge covers.
+#[derive(Debug, Clone)]
+pub(crate) enum Target {
+    /// The object of a key. A conditional removal covers it only at this location.
+    Key {
+        hash: u64,
+        only_at: Option<Location>,
+    },
+    Scope(RuleScope),
+}
+
+/// The overdue purges of a cache.
+#[derive(Debug, Default)]
+pub(crate) struct Overdue {
+    keys: HashMap<u64, Option<Location>>,
+    scopes: Vec<RuleScope>,
+}
+
+impl Overdue {
+    pub(crate) fn len(&self) -> usize {
+        self.keys.len() + self.scopes.len()
+    }
+
+    /// `is_present`: the key has an object or an upload.
+    pub(super) fn add(&mut self, target: Target, is_present: bool) {
+        match target {
+            Target::Key { hash, only_at } if is_present || self.keys.len() < MAX_ABSENT_KEYS => {
+                let known = self.keys.entry(hash).or_insert(only_at);
+                *known = known.and(only_at);
+            }
+            Target::Key { .. } => {}
+            Target::Scope(scope) if self.scopes.contains(&scope) => {}
+            Target::Scope(scope) if self.scopes.len() < MAX_SCOPES => self.scopes.push(scope),
+            Target::Scope(scope) => {
+                tracing::error!(
+                    ?scope,
+                    "{MAX_SCOPES} purges wait for the disk; repeat this one later"
+                );
+            }
+        }
+    }
+
+    /// Forgets a target that is durable, unless a wider removal of its key was added meanwhile.
+    pub(super) fn remove(&mut self, target: &Target) {
+        match target {
+            Target::Key { hash, only_at } => {
+                let is_covered = |known: &Option<Location>| match (known, only_at) {
+                    (_, None) => true,
+                    (known, Some(done)) => known.is_some_and(|known| known.same_place(*done)),
+                };
+                if self.keys.get(hash).is_some_and(is_covered) {
+                    self.keys.remove(hash);
+                }
+            }
+            Target::Scope(scope) => self.scopes.retain(|known| known != scope),
+        }
+    }
+
+    /// Whether the object of a key is covered. Without a location: whether any object of the key is.
+    pub(super) fn covers_key(&self, hash: u64, at: Option<Location>) -> bool {
+        let is_there = |only_at: &Option<Location>| {
+            only_at.zip(at).is_none_or(|(only_at, at)| only_at.same_place(at))
+        };
+        self.keys.get(&hash).is_some_and(is_there)
+    }
+
+    /// Whether the object of a key is covered wherever it lies.
+    pub(super) fn covers_anywhere(&self, hash: u64) -> bool {
+        self.keys.get(&hash).is_some_and(Option::is_none)
+    }
+
+    /// Whether the purge of a prefix or a tag covers an object.
+    pub(super) fn covers_name(&self, key: &str, tags: &[String]) -> bool {
+        self.scopes.iter().any(|scope| scope.covers(key, tags.iter()))
+    }
+
+    /// The targets for the next batch.
+    pub(super) fn next_batch(&self) -> Vec<Target> {
+        let keys = self.keys.iter().take(KEYS_PER_BATCH);
+        let keys = keys.map(|(hash, only_at)| Target::Key { hash: *hash, only_at: *only_at });
+        keys.chain(self.scopes.iter().take(SCOPES_PER_BATCH).cloned().map(Target::Scope)).collect()
+    }
+}
