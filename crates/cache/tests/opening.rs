@@ -148,7 +148,7 @@ async fn keys_and_descriptions_over_their_limits_are_refused() {
     let store = async |options| cache.store_with("k", body(1, 10), options).await;
     let long_type = StoreOptions { content_type: Some("x".repeat(257)), ..StoreOptions::default() };
     assert!(matches!(store(long_type).await, Err(CacheError::MetadataTooLong { .. })));
-    let many_tags = StoreOptions { tags: vec!["t".into(); 17], ..StoreOptions::default() };
+    let many_tags = StoreOptions { tags: vec!["t".into(); 65], ..StoreOptions::default() };
     assert!(matches!(store(many_tags).await, Err(CacheError::MetadataTooLong { .. })));
 }
 

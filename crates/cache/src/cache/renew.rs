@@ -35,7 +35,7 @@ impl RawDiskCache {
         ttl: Option<Duration>,
     ) -> Result<Version, CacheError> {
         let (engine, description) = (self.engine(), object.description());
-        crate::write::object::check_attributes(&attributes)?;
+        crate::write::object::check_tags_and_attributes(&description.meta.tags, &attributes)?;
         let upload = engine.catalog.rules.begin(description.hash);
         let (body, claim) = match description.annex.divided {
             Some(_) => (Bytes::new(), None),

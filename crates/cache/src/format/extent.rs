@@ -20,11 +20,14 @@ use crate::meta::ObjectMeta;
 /// Longest content type in bytes.
 pub(crate) const MAX_CONTENT_TYPE_BYTES: usize = 256;
 /// Limit on the number of tags.
-pub(crate) const MAX_TAGS: usize = 16;
-/// Longest tags together in bytes.
-pub(crate) const MAX_TAGS_BYTES: usize = 1024;
+pub(crate) const MAX_TAGS: usize = 64;
+/// Longest tag in bytes.
+pub(crate) const MAX_TAG_BYTES: usize = 1024;
 /// Longest attributes in bytes.
 pub(crate) const MAX_ATTRIBUTES_BYTES: usize = 16 * 1024;
+/// Longest tags and attributes together in bytes. With more, a header could exceed [`MAX_HEADER_BYTES`], and earlier versions would
+/// take it for damaged.
+pub(crate) const MAX_TAGS_AND_ATTRIBUTES_BYTES: usize = MAX_ATTRIBUTES_BYTES + 1024;
 
 const MAGIC: [u8; 4] = *b"SwEx";
 const WHAT: &str = "an extent header";
@@ -442,7 +445,7 @@ mod tests {
             "\\PC{1,200}",
             0..1u64 << 40,
             proptest::option::of("[a-z/]{1,40}"),
-            proptest::collection::vec("\\PC{0,20}", 0..MAX_TAGS),
+            proptest::collection::vec("\\PC{0,20}", 0..16),
             any::<(u64, u64)>(),
             proptest::option::of(1..u64::MAX),
             any::<Option<[u8; 32]>>(),
@@ -550,7 +553,8 @@ mod tests {
 
     #[test]
     fn the_longest_header_fits_its_block() {
-        let tags = vec!["t".repeat(MAX_TAGS_BYTES / MAX_TAGS); MAX_TAGS];
+        let tag_bytes = MAX_TAGS_AND_ATTRIBUTES_BYTES - MAX_ATTRIBUTES_BYTES;
+        let tags = vec!["t".repeat(tag_bytes / MAX_TAGS); MAX_TAGS];
         let meta = ObjectMeta {
             key: "k".repeat(2048),
             len: 1 << 40,

@@ -5,8 +5,8 @@
 //! NUL tag NUL hash of key    for a purge by tag
 //! ```
 //! No key begins with a NUL byte, except for the internal objects of the cache, which have no names. A tag carries the
-//! hash and not the key, so that 16 tags cost an object 16 short names however long its key is.
-use crate::format::extent::MAX_TAGS_BYTES;
+//! hash and not the key, so that 64 tags cost an object 64 short names however long its key is.
+use crate::format::extent::MAX_TAG_BYTES;
 use crate::meta::MAX_KEY_BYTES;
 
 const NUL: u8 = 0;
@@ -15,7 +15,7 @@ const HASH_BYTES: usize = 8;
 pub(super) const FIRST_KEY: &[u8] = &[NUL + 1];
 /// Longest name in bytes.
 pub(super) const MAX_NAME_BYTES: usize = {
-    let longest_tag = 1 + MAX_TAGS_BYTES + 1 + HASH_BYTES;
+    let longest_tag = 1 + MAX_TAG_BYTES + 1 + HASH_BYTES;
     if longest_tag > MAX_KEY_BYTES { longest_tag } else { MAX_KEY_BYTES }
 };
 

@@ -12,7 +12,8 @@ use straightway_buffer::Reason;
 use crate::durable::change::Current;
 use crate::error::CacheError;
 use crate::format::extent::{
-    Annex, MAX_ATTRIBUTES_BYTES, MAX_CONTENT_TYPE_BYTES, MAX_TAGS, MAX_TAGS_BYTES,
+    Annex, MAX_ATTRIBUTES_BYTES, MAX_CONTENT_TYPE_BYTES, MAX_TAG_BYTES, MAX_TAGS,
+    MAX_TAGS_AND_ATTRIBUTES_BYTES,
 };
 use crate::format::units::{BLOCK, CHUNK_BYTES};
 use crate::meta::{ObjectMeta, Version};
@@ -43,7 +44,7 @@ pub struct StoreOptions {
     pub content_type: Option<String>,
     /// Lifetime; the cache's own when `None`. Zero: expired at once.
     pub ttl: Option<Duration>,
-    /// At most 16 tags of together at most 1024 bytes.
+    /// At most 64 tags of at most 1024 bytes each. Tags and [attributes](ObjectWriter::set_attributes) have at most 17 KiB together.
     pub tags: Vec<String>,
     /// Precondition.
     pub expect: Expect,
@@ -118,7 +119,7 @@ impl ObjectWriter {
     /// # Errors
     /// [`CacheError::MetadataTooLong`]; the earlier attributes stay then.
     pub fn set_attributes(&mut self, attributes: Bytes) -> Result<(), CacheError> {
-        check_attributes(&attributes)?;
+        check_tags_and_attributes(&self.options.tags, &attributes)?;
         self.annex.attributes = attributes;
         Ok(())
     }
@@ -346,12 +347,19 @@ fn check_options(options: &StoreOptions) -> Result<(), CacheError> {
         options.content_type.as_ref().map_or(0, String::len),
         MAX_CONTENT_TYPE_BYTES,
     )?;
-    check_metadata("list of tags", options.tags.len(), MAX_TAGS)?;
-    check_metadata("text of the tags", options.tags.iter().map(String::len).sum(), MAX_TAGS_BYTES)
+    check_tags_and_attributes(&options.tags, &[])
 }
 
-pub(crate) fn check_attributes(attributes: &Bytes) -> Result<(), CacheError> {
-    check_metadata("text of the attributes", attributes.len(), MAX_ATTRIBUTES_BYTES)
+pub(crate) fn check_tags_and_attributes(
+    tags: &[String],
+    attributes: &[u8],
+) -> Result<(), CacheError> {
+    let lens = || tags.iter().map(String::len);
+    check_metadata("list of tags", tags.len(), MAX_TAGS)?;
+    check_metadata("text of a tag", lens().max().unwrap_or(0), MAX_TAG_BYTES)?;
+    check_metadata("text of the attributes", attributes.len(), MAX_ATTRIBUTES_BYTES)?;
+    let together = lens().sum::<usize>() + attributes.len();
+    check_metadata("text of the tags and attributes", together, MAX_TAGS_AND_ATTRIBUTES_BYTES)
 }
 
 fn check_metadata(what: &'static str, len: usize, limit: usize) -> Result<(), CacheError> {
