@@ -11,7 +11,7 @@ use crate::engine::Engine;
 use crate::error::CacheError;
 use crate::format::extent::Annex;
 use crate::format::units::CHUNK_BYTES;
-use crate::meta::Version;
+use crate::meta::{ObjectMeta, Version};
 use crate::read::Object;
 use crate::state::claim::Claim;
 use crate::write::parts::PartWriter;
@@ -34,9 +34,29 @@ impl RawDiskCache {
         attributes: Bytes,
         ttl: Option<Duration>,
     ) -> Result<Version, CacheError> {
+        self.renew_with_tags(object, attributes, ttl, object.meta().tags.clone()).await
+    }
+
+    /// As [`Self::renew`], and the object has these tags from now on. If they differ from its own, any purge of a prefix or a tag during
+    /// the call makes it fail with [`CacheError::PreconditionFailed`].
+    #[doc(hidden)]
+    pub async fn renew_with_tags(
+        &self,
+        object: &Object,
+        attributes: Bytes,
+        ttl: Option<Duration>,
+        tags: Vec<String>,
+    ) -> Result<Version, CacheError> {
         let (engine, description) = (self.engine(), object.description());
-        crate::write::object::check_tags_and_attributes(&description.meta.tags, &attributes)?;
-        let upload = engine.catalog.rules.begin(description.hash);
+        crate::write::object::check_tags_and_attributes(&tags, &attributes)?;
+        let changed = || CacheError::PreconditionFailed { key: description.meta.key.clone() };
+        let mut upload = engine.catalog.rules.begin(description.hash);
+        upload.retags = tags != description.meta.tags;
+        // Purges that cover the stored object must cover the renewed one. With other tags they would not, so there must be none.
+        if upload.retags && engine.catalog.rules.is_purged(description) {
+            return Err(changed());
+        }
+        let generation = if upload.retags { upload.generation } else { description.generation };
         let (body, claim) = match description.annex.divided {
             Some(_) => (Bytes::new(), None),
             None if object.len() < CHUNK_BYTES as u64 => {
@@ -45,14 +65,13 @@ impl RawDiskCache {
             None => (Bytes::new(), Some(divide(engine, object).await?)),
         };
         let divided = claim.as_ref().map(|claim| claim.divided).or(description.annex.divided);
-        let mut meta = description.meta.clone();
+        let mut meta = ObjectMeta { tags, ..description.meta.clone() };
         meta.expires_ms = engine.writes.expires_ms(engine.catalog.clock.now_ms(), ttl);
         let content = Content {
             meta,
             annex: Annex { attributes, divided, ..description.annex.clone() },
             hash: description.hash,
-            // Purges that cover the stored object still cover the renewed one.
-            generation: description.generation,
+            generation,
             body,
             part: None,
             renews: true,
@@ -60,11 +79,7 @@ impl RawDiskCache {
         let current = Current::Is(Some(object.location()));
         let (committed, version) =
             engine.writes.packer.store(content, current, upload, claim, true).await?;
-        if committed.applied {
-            Ok(version)
-        } else {
-            Err(CacheError::PreconditionFailed { key: description.meta.key.clone() })
-        }
+        if committed.applied { Ok(version) } else { Err(changed()) }
     }
 
     /// As [`Self::open`], but also finds an object whose lifetime has ended, if its writer
@@ -93,5 +108,37 @@ async fn divide(engine: &Engine, object: &Object) -> Result<Claim, CacheError> {
         }
         parts.put(chunk.freeze()).await?;
         at = end;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{Purge, RawDiskCache, StoreOptions};
+
+    #[tokio::test]
+    async fn purges_follow_the_tags_of_a_renewal_and_no_renewal_escapes_one() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let builder = RawDiskCache::builder(dir.path().join("cache")).size(16 << 20);
+        let cache = builder.open().await.expect("opens");
+        // With enough other objects, a purge finds its own through the sorted names.
+        for number in 0..20 {
+            cache.store(&number.to_string(), "other".into()).await.expect("stored");
+        }
+        let stored = async |key| {
+            let options = StoreOptions { tags: vec!["old".into()], ..StoreOptions::default() };
+            cache.store_with(key, "body".into(), options).await.expect("stored");
+            cache.open(key).await.expect("read").expect("found")
+        };
+        let retag = async |object| {
+            cache.renew_with_tags(&object, "head".into(), None, vec!["new".into()]).await
+        };
+        let purge = async |tag: &str| cache.purge(Purge::Tag(tag.into())).await.expect("purged");
+        let (early, late) = (stored("early").await, stored("late").await);
+        retag(early).await.expect("renewed");
+        assert_eq!(purge("old").await.objects, 1);
+        assert!(retag(late).await.is_err());
+        assert!(cache.contains("early").await.expect("read"));
+        assert_eq!(purge("new").await.objects, 1);
+        assert!(!cache.contains("early").await.expect("read"));
     }
 }

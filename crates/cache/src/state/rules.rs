@@ -87,12 +87,19 @@ impl Live {
 pub(crate) struct Upload {
     rules: Arc<Rules>,
     pub(crate) generation: u64,
+    /// Whether it gives a stored object other tags. It is rejected after any new rule, which might cover only the former tags.
+    pub(crate) retags: bool,
     hash: u64,
     /// Number of purges of its key when it began.
     purges: u64,
 }
 
 impl Upload {
+    /// Whether a rule was applied since it began, or may be soon.
+    pub(crate) fn has_met_a_rule(&self) -> bool {
+        self.rules.generation() != self.generation || self.rules.has_overdue()
+    }
+
     /// Whether its key was purged since it began.
     pub(crate) fn is_purged(&self) -> bool {
         let uploads = self.rules.uploads.lock();
@@ -149,7 +156,7 @@ impl Rules {
         *uploads.by_generation.entry(generation).or_default() += 1;
         let key = uploads.by_key.entry(hash).or_default();
         key.under_way += 1;
-        Upload { rules: self.clone(), generation, hash, purges: key.purges }
+        Upload { rules: self.clone(), generation, retags: false, hash, purges: key.purges }
     }
 
     /// Makes the current uploads of a key fail at their commit.

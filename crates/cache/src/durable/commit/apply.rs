@@ -34,7 +34,7 @@ impl DurableState {
                 }
                 displaced.extend(is_displaced.then_some(description.hash));
                 self.catalog.counters.stores.add(u64::from(!renews));
-                if !renews {
+                if !renews || upload.retags {
                     self.keys.add(
                         &description.meta.key,
                         description.meta.tags.iter().map(String::as_str),

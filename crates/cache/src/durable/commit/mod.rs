@@ -144,7 +144,9 @@ impl Decided {
             Change::Insert { description, current, upload, claim, renews } => {
                 let (hash, location) = (description.hash, description.location());
                 let previous = now(&self.overlay, hash);
-                let applied = matches(*current, previous);
+                let may_escape =
+                    upload.retags && (upload.has_met_a_rule() || !self.purges.is_empty());
+                let applied = matches(*current, previous) && !may_escape;
                 if applied && upload.is_purged() {
                     // The upload began before the purge, so it counts as stored before it. It is not inserted, and
                     // nothing can come back.
