@@ -166,6 +166,11 @@ pub enum CacheError {
         /// Purges that may be in force at a time.
         limit: usize,
     },
+    /// The disk has not finished a read or a write in time.
+    #[error(
+        "the disk does not answer; a change may still take effect once it does, so repeat the request then"
+    )]
+    Stalled,
     /// The cache was closed.
     #[error("the cache is closed; open it again")]
     Closed,

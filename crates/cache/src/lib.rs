@@ -57,6 +57,7 @@ pub use check::fsck::{FsckDamage, FsckProgress, FsckReport, fsck};
 pub use check::presence::Presence;
 pub use clock::{Clock, ManualClock, SystemClock};
 pub use config::CacheBuilder;
+pub use device::watch::{DiskWait, DiskWatch};
 pub use error::CacheError;
 pub use evict::policy;
 pub use info::{CacheInfo, SegmentInfo, SegmentKind};

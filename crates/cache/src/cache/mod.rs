@@ -14,8 +14,10 @@ use straightway_buffer::{LargeBufferPool, Reason};
 
 use crate::check::presence::{Place, Presence};
 use crate::config::CacheBuilder;
+use crate::device::CacheFile;
 #[cfg(test)]
 use crate::device::faulty::Faulty;
+use crate::device::watch::DiskWatch;
 use crate::durable::change::{Change, Current, Why};
 use crate::engine::Engine;
 use crate::error::CacheError;
@@ -424,6 +426,23 @@ impl RawDiskCache {
             let path = self.0.engine.disk.path.clone();
             CacheError::Io { what: "looking for the cache file", path, source }
         })
+    }
+
+    /// The unfinished operations of the disk.
+    #[doc(hidden)]
+    pub fn disk_watch(&self) -> DiskWatch {
+        self.engine().disk.device.file().map(|file| file.watch.clone()).unwrap_or_default()
+    }
+
+    /// Gives an idle disk an operation that changes nothing, so that [`Self::disk_watch`] notices a frozen file system. Does not wait.
+    #[doc(hidden)]
+    pub fn probe_disk(&self) {
+        let disk = &self.engine().disk;
+        if self.disk_watch().oldest().is_none() {
+            let device = disk.device.clone();
+            disk.blocking
+                .try_run(move || device.file().into_iter().for_each(CacheFile::write_nothing));
+        }
     }
 
     /// The segments of the data area. Regions that belong to no segment are free.

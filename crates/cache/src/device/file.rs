@@ -14,6 +14,7 @@ use rustix::fs::{Advice, FallocateFlags, FlockOperation};
 
 use crate::device::now::ReadNow;
 use crate::device::send;
+use crate::device::watch::DiskWatch;
 use crate::error::CacheError;
 use crate::sys::joined::Joined;
 use crate::sys::mapping::{MappedSlice, Mapping};
@@ -74,6 +75,7 @@ pub(crate) struct CacheFile {
     /// Whether bytes in a socket's queue keep their value when their space is rewritten: the result of `io/probe.rs`.
     sends_by_reference: AtomicBool,
     read_now: ReadNow,
+    pub(crate) watch: DiskWatch,
 }
 
 /// The result of opening a file.
@@ -131,6 +133,7 @@ impl CacheFile {
             size: len,
             sends_by_reference: AtomicBool::new(false),
             read_now: ReadNow::default(),
+            watch: DiskWatch::default(),
         };
         Ok(OpenedFile { file, fresh })
     }
@@ -174,6 +177,13 @@ impl CacheFile {
     /// The metadata of the open file, whatever its path leads to now.
     pub(crate) fn metadata(&self) -> io::Result<Metadata> {
         self.buffered.metadata()
+    }
+
+    /// Writes no bytes. That changes nothing, but blocks like any write while the file system is frozen.
+    pub(crate) fn write_nothing(&self) {
+        let _watched = self.watch.begin();
+        // Errors show in real writes.
+        drop(self.buffered.write_at(&[], 0));
     }
 
     /// Maps the whole file.
@@ -238,6 +248,7 @@ impl CacheFile {
         if let (Some(mapping), Ok(start), Ok(len)) =
             (&self.mapping, usize::try_from(range.offset), usize::try_from(range.len))
         {
+            let _watched = self.watch.begin();
             mapping.populate(start, len);
             mapping.forget_use(start, len);
         }
@@ -292,6 +303,7 @@ impl Device for CacheFile {
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        let _watched = self.watch.begin();
         self.buffered.read_exact_at(buffer, offset)
     }
 
@@ -300,10 +312,12 @@ impl Device for CacheFile {
     }
 
     fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<()> {
+        let _watched = self.watch.begin();
         self.direct.as_ref().unwrap_or(&self.buffered).write_all_at(buffer, offset)
     }
 
     fn write_vectored_at(&self, buffers: &[IoSlice<'_>], offset: u64) -> io::Result<()> {
+        let _watched = self.watch.begin();
         let file = self.direct.as_ref().unwrap_or(&self.buffered);
         let total: usize = buffers.iter().map(|buffer| buffer.len()).sum();
         let written = rustix::io::pwritev(file, buffers, offset)?;
@@ -321,6 +335,7 @@ impl Device for CacheFile {
     }
 
     fn sync(&self) -> io::Result<()> {
+        let _watched = self.watch.begin();
         self.direct.as_ref().unwrap_or(&self.buffered).sync_data()
     }
 

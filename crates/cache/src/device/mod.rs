@@ -4,5 +4,6 @@ pub(crate) mod faulty;
 pub(crate) mod file;
 mod now;
 mod send;
+pub(crate) mod watch;
 
 pub(crate) use file::{CacheFile, Device};

@@ -13,6 +13,7 @@ use crossbeam_channel::{Receiver, Sender};
 use straightway_buffer::PooledBuffer;
 
 use crate::device::CacheFile;
+use crate::device::watch::Watched;
 use crate::io::{Completion, Done, IoEngine, Keep};
 use crate::sys::ring::{Operation, Ring};
 
@@ -26,6 +27,8 @@ pub(crate) struct UringEngine {
 struct Request {
     operation: Operation,
     done: Finish,
+    /// Set once the kernel has the operation.
+    watched: Option<Watched>,
 }
 
 enum Finish {
@@ -57,10 +60,9 @@ impl UringEngine {
 
     fn submit(&self, operation: Operation, done: Finish) {
         // A full queue drops the request, which notifies its caller.
-        let queued = self
-            .requests
-            .as_ref()
-            .is_some_and(|requests| requests.try_send(Request { operation, done }).is_ok());
+        let queued = self.requests.as_ref().is_some_and(|requests| {
+            requests.try_send(Request { operation, done, watched: None }).is_ok()
+        });
         if queued {
             wake(&self.wake);
         }
@@ -158,6 +160,7 @@ fn start(
     id: u64,
     under_way: &mut HashMap<u64, Request>,
 ) {
+    request.watched.get_or_insert_with(|| file.watch.begin());
     match ring.push(file.descriptors(), &mut request.operation, id) {
         Ok(()) => drop(under_way.insert(id, request)),
         Err(error) => finish(request, Err(error)),
@@ -181,7 +184,8 @@ fn go_on(
 }
 
 fn finish(request: Request, result: io::Result<()>) {
-    let Request { operation, done } = request;
+    let Request { operation, done, watched } = request;
+    drop(watched);
     match done {
         Finish::Write(done, keep) => {
             drop(keep);
