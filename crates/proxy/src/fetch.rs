@@ -26,6 +26,7 @@ use crate::served::Served;
 use crate::sharing::{CachedResponse, Grant};
 use crate::slice;
 use crate::store::responses::now;
+use crate::store::stored_response::StoredResponse;
 use crate::upstream::OriginError;
 
 /// A request to the origin.
@@ -237,22 +238,37 @@ impl Fetch {
         let status = self.status(response.head.status);
         let may_extend = response.may_extend(&self.request, &stale.head);
         let head = response.update(&self.request, &stale.head);
+        let former = stale.head.clone();
         let confirmed = stale.with_head(head);
         if may_extend {
             self.proxy.hints.forget(self.request.key(), self.hit_for_pass());
-            if let Some(entry) = confirmed.entry() {
-                self.proxy.store.renew(entry, &confirmed.head).await;
-            }
             if let Some(guard) = &self.guard {
-                guard.learn_tags(&confirmed.head);
-                guard.publish(FetchState::Stored(confirmed.clone(), status));
+                guard.learn_renewed_tags(&former, &confirmed.head);
             }
+            if let Some(entry) = confirmed.entry() {
+                self.renew(entry, &confirmed.head).await;
+            }
+            self.publish(FetchState::Stored(confirmed.clone(), status));
         } else {
             self.note_unshared(StatusCode::OK);
             self.publish(FetchState::Unshared);
         }
         let result = CacheResult { status, served: Served::Revalidated };
         Step::cached(Grant::caused(confirmed, response.head.headers), result, None)
+    }
+
+    /// Gives a stored response the head that the origin has confirmed.
+    async fn renew(&mut self, entry: &StoredResponse, head: &Stored) {
+        if entry.has_tags_of(head) {
+            return self.proxy.store.renew(entry, head).await;
+        }
+        // The cache cannot know of a purge of the new tags since the origin answered, but the in-flight table does.
+        if self.claim(head).is_some() {
+            self.proxy.store.renew(entry, head).await;
+        }
+        if self.guard.as_ref().is_none_or(LeaderGuard::is_outdated) {
+            self.proxy.store.remove(&entry.object.meta().key).await;
+        }
     }
 
     /// Stores a new response, if that is allowed and possible.
@@ -348,6 +364,9 @@ impl Fetch {
 
     async fn begin_body(&mut self, head: Stored, len: Option<u64>) -> Option<BodyWriter> {
         self.claim(&head)?;
+        if self.proxy.store.is_stalled() {
+            return None;
+        }
         let memory = self.proxy.memory.take_first(len).await?;
         let begun = self.proxy.store.begin(&self.request, &head, len).await;
         let failed = |error: &_| tracing::debug!(key = self.request.key(), %error, "a response cannot be stored");

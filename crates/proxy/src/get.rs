@@ -214,6 +214,7 @@ impl Miss {
             let is_personal = stale.as_ref().is_some_and(|stale| stale.head.is_never_fresh());
             let fits = |flight: &InFlight| {
                 is_same_variant(found, flight, &request)
+                    && found.may_join(flight)
                     && (!is_personal || flight.cause.head().has_same_credentials(&request.head()))
             };
             match proxy.in_flight.enter(request.key(), &request, Some(found.purges), fits) {

@@ -44,8 +44,8 @@ pub use response::{CacheResult, ProxyBody, ProxyResponse, StoredBody};
 pub use route::{Route, Routes, reading};
 pub use served::Served;
 pub use store::attributes::is_response;
-pub use store::in_cache::InCache;
 pub use store::responses::ResponseStore;
+pub use store::timed::{DISK_TIMEOUT, TimedWriter};
 pub use upstream::counters::{
     ORIGIN_BOUNDS_US, OriginCounter, OriginCounters, OriginFault, OriginStats,
 };

@@ -1,9 +1,11 @@
 //! The first step of a `GET`: finds the response that fits the request, in the cache or in flight.
 use std::sync::Arc;
+use std::time::Instant;
 
 use straightway_cache::Known;
 use straightway_caching::Timestamp;
 
+use crate::collapse::in_flight::InFlight;
 use crate::proxy::Proxy;
 use crate::request::ProxyRequest;
 use crate::sharing::CachedResponse;
@@ -22,17 +24,28 @@ pub(crate) struct Candidate {
     pub(crate) purges: u64,
     /// The time after the lookup.
     pub(crate) now: Timestamp,
+    /// Set if this member may have missed a purge that was answered before this moment.
+    unsure_until: Option<Instant>,
+}
+
+impl Candidate {
+    /// Whether the request may get the response of a fetch. A purge that this member has missed cannot have marked it as outdated.
+    pub(crate) fn may_join(&self, flight: &InFlight) -> bool {
+        self.unsure_until.is_none_or(|until| flight.began >= until)
+    }
 }
 
 impl Proxy {
     /// Looks for the response to a request. `may_wait`: a member without a serve lease waits for the other members.
     pub(crate) async fn look_up(&self, request: &ProxyRequest, may_wait: bool) -> Candidate {
         // Checked first, because a response that is found while this holds cannot be covered by an earlier acknowledged purge.
-        let is_current = match &self.members {
-            Some(members) => {
-                members.is_surely_current() || may_wait && Box::pin(members.is_current()).await
+        let unsure_until = match &self.members {
+            Some(members) if !members.is_surely_current() => {
+                let began = Instant::now();
+                let is_current = may_wait && Box::pin(members.is_current()).await;
+                (!is_current).then_some(began)
             }
-            None => true,
+            _ => None,
         };
         let purges = self.in_flight.purges();
         let mut found = self.find_stored(request).await;
@@ -52,13 +65,13 @@ impl Proxy {
                 response = Some(body.into());
             }
         }
-        if !is_current {
+        if unsure_until.is_some() {
             response = response.map(|response| {
                 let head = response.head.invalidated();
                 response.with_head(head)
             });
         }
-        Candidate { response, variants: found.variants, purges, now: now() }
+        Candidate { response, variants: found.variants, purges, now: now(), unsure_until }
     }
 
     /// A cache that fails has nothing, and the origin answers.

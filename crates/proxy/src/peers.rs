@@ -3,8 +3,8 @@
 //! Nothing of this is in the log, except purges. A member applies a purge to its responses before it reports the purge as applied. A
 //! response from a member that has not applied it yet is not used, since it may be purged already.
 use std::net::{IpAddr, SocketAddr};
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use http::uri::{Authority, Scheme};
@@ -42,8 +42,6 @@ pub(crate) struct Peers {
     cluster: Cluster,
     /// The last purge that was applied here.
     purged: AtomicU64,
-    /// Purges that are applied, but not yet carried out in this node's cache.
-    overdue: OnceLock<Arc<AtomicUsize>>,
     removals: Arc<Semaphore>,
 }
 
@@ -51,26 +49,17 @@ impl Peers {
     pub(crate) fn new(cluster: Cluster) -> Self {
         let purged = AtomicU64::new(cluster.catalogue().applied().index);
         let removals = Arc::new(Semaphore::new(MAX_REMOVALS));
-        Self { cluster, purged, overdue: OnceLock::new(), removals }
+        Self { cluster, purged, removals }
     }
 
     /// Whether this member has applied all purges that were answered. If not, a stored response must be validated.
     pub(crate) async fn is_current(&self) -> bool {
-        self.is_surely_current() || !self.is_overdue() && self.cluster.ready(MAJORITY_TIMEOUT).await
+        self.is_surely_current() || self.cluster.ready(MAJORITY_TIMEOUT).await
     }
 
     /// As [`Self::is_current`], without waiting for the other members.
     pub(crate) fn is_surely_current(&self) -> bool {
-        !self.is_overdue() && self.cluster.may_serve()
-    }
-
-    fn is_overdue(&self) -> bool {
-        self.overdue.get().is_some_and(|purges| purges.load(Ordering::SeqCst) > 0)
-    }
-
-    pub(crate) fn validate_while(&self, overdue: &Arc<AtomicUsize>) {
-        // Set once, at the start.
-        let _ = self.overdue.set(overdue.clone());
+        self.cluster.may_serve()
     }
 
     /// The member that owns the responses with this key, and the way to it; `None`: this one does.

@@ -51,7 +51,9 @@ impl Plan {
         let has = |hint| proxy.hints.has(request.key(), hint);
         let is_storable = !request.directives().no_store
             && !has(Hint::HitForPass { with_credentials: request.head().has_credentials() });
-        let may_slice = || is_storable && !request.is_signed && !has(Hint::KeepRange);
+        let may_slice = || {
+            is_storable && !request.is_signed && !has(Hint::KeepRange) && !proxy.store.is_stalled()
+        };
         let slice = request
             .range()
             .filter(|_| may_slice())

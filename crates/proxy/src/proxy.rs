@@ -1,10 +1,9 @@
 //! [`Proxy`]: the state that all requests behind routes share, and the one way by which they reach an origin.
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 
 use arc_swap::ArcSwap;
 use http::{HeaderName, HeaderValue, Request, response};
-use straightway_cache::{CacheError, Purge};
+use straightway_cache::Purge;
 use straightway_caching::{Stored, Times, Timestamp, remove_hop_by_hop};
 use straightway_cluster::Cluster;
 
@@ -207,28 +206,21 @@ impl Proxy {
     }
 
     /// To be called before a purge: responses under way that it covers are not stored. Whether the key has variants.
-    pub async fn before_purge(&self, what: &Purge) -> Result<bool, CacheError> {
+    pub async fn before_purge(&self, what: &Purge) -> bool {
         self.in_flight.outdate(what);
         match what {
             Purge::Key(key) => self.store.varies(key).await,
-            _ => Ok(false),
+            _ => false,
         }
     }
 
     /// To be called after a purge, because a request to the origin may have started from a response that was found in between. If the key
     /// had variants, no request finds them any more; they are removed, and counted.
-    pub async fn after_purge(&self, what: &Purge, varied: bool) -> Result<u64, CacheError> {
+    pub async fn after_purge(&self, what: &Purge, varied: bool) -> u64 {
         self.in_flight.outdate(what);
         match what {
             Purge::Key(key) if varied => self.store.remove_variants(key).await,
-            _ => Ok(0),
-        }
-    }
-
-    /// Validates stored responses before each use while there are such purges.
-    pub fn validate_while(&self, overdue: &Arc<AtomicUsize>) {
-        if let Some(members) = &self.members {
-            members.validate_while(overdue);
+            _ => 0,
         }
     }
 
@@ -250,20 +242,14 @@ impl Proxy {
     pub(crate) async fn invalidate(&self, key: &str) -> u64 {
         let what = Purge::Key(key.to_owned());
         self.in_flight.outdate(&what);
-        self.remove(key, self.in_flight.contains(key)).await;
+        self.store.invalidate(key).await;
         self.in_flight.outdate(&what);
         2
     }
 
-    /// Removes the stored responses for a request, which the origin no longer sends. Those in flight are newer, and stay.
+    /// Removes the stored responses for a request, which the origin no longer sends.
     pub(crate) async fn invalidate_stale(&self, request: &ProxyRequest) {
-        Box::pin(self.remove(request.key(), false)).await;
-    }
-
-    async fn remove(&self, key: &str, is_in_flight: bool) {
-        if let Err(error) = self.store.invalidate(key, is_in_flight).await {
-            tracing::warn!(key, %error, "an outdated response was not removed");
-        }
+        Box::pin(self.store.remove(request.key())).await;
     }
 }
 

@@ -211,6 +211,9 @@ impl Wanted {
     }
 
     async fn memory(&self) -> Option<OwnedSemaphorePermit> {
+        if self.proxy.store.is_stalled() {
+            return None;
+        }
         self.proxy.memory.take(Some(self.bytes.end - self.bytes.start)).await
     }
 

@@ -7,13 +7,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use straightway_buffer::LargeBufferPool;
 use straightway_cache::{
-    CacheBuilder, CacheError, CacheInfo, CacheStats, Expect, FileRange, Object, ObjectIter,
-    ObjectMeta, ObjectWriter, Observer, Presence, Purge, Purged, RawDiskCache, ReadPath,
-    SegmentInfo, StoreOptions, ZeroCopyManager, ZeroCopyStats,
+    CacheBuilder, CacheError, CacheInfo, CacheStats, DiskWatch, Expect, FileRange, Object,
+    ObjectIter, ObjectMeta, Observer, Presence, Purge, Purged, RawDiskCache, ReadPath, SegmentInfo,
+    StoreOptions, ZeroCopyManager, ZeroCopyStats,
 };
-use straightway_proxy::ResponseStore;
+use straightway_proxy::{ResponseStore, TimedWriter};
 
 use crate::config::groups::{self, Settings};
+
+/// After the disk has not finished an operation for this long, the node is not ready, and changes of its own objects fail. Longer than
+/// the proxy's timeout, because these requests have no other way.
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// The name of the file in the data folder that records overdue purges of responses.
+const PURGE_MARKER: &str = "overdue-purges";
 
 /// One cache file or block device.
 pub(crate) type Disk = RawDiskCache;
@@ -21,9 +27,11 @@ pub(crate) type Disk = RawDiskCache;
 /// The storage of a node. Clones share it.
 ///
 /// An operation on one key goes to the disk that [`Self::disk_of`] chooses. The other operations concern all disks. A node has one.
+/// Changes fail with [`CacheError::Stalled`] after [`STALL_TIMEOUT`].
 #[derive(Debug, Clone)]
 pub(crate) struct Storage {
     disk: Disk,
+    watch: DiskWatch,
     responses: ResponseStore,
 }
 
@@ -59,7 +67,9 @@ impl Storage {
             builder = builder.max_object(bytes);
         }
         let disk = builder.open().await?;
-        Ok(Self { responses: ResponseStore::new(disk.clone()), disk })
+        let marker = files.data_dir.join(PURGE_MARKER);
+        let responses = ResponseStore::new(disk.clone()).with_marker(marker).await;
+        Ok(Self { watch: disk.disk_watch(), disk, responses })
     }
 
     /// Writes a last checkpoint and stops the background threads.
@@ -93,22 +103,22 @@ impl Storage {
         self.disk_of(key).open(key)
     }
 
+    /// As [`Self::open`], for the precondition of a change.
+    pub(crate) async fn open_to_change(&self, key: &str) -> Result<Option<Object>, CacheError> {
+        self.watch.limit(STALL_TIMEOUT, || self.open(key)).await
+    }
+
     /// The metadata and the attributes of an object. Does not count as a use.
     pub(crate) async fn describe(
         &self,
         key: &str,
     ) -> Result<Option<(ObjectMeta, Bytes)>, CacheError> {
-        self.disk_of(key).describe(key).await
+        self.watch.limit(STALL_TIMEOUT, || self.disk_of(key).describe(key)).await
     }
 
     /// Whether a key has an object, which then counts as used.
     pub(crate) async fn touch(&self, key: &str) -> Result<bool, CacheError> {
-        self.disk_of(key).touch(key).await
-    }
-
-    /// Whether a key has an object, including an expired one that is kept.
-    pub(crate) async fn contains_expired(&self, key: &str) -> Result<bool, CacheError> {
-        self.disk_of(key).contains_expired(key).await
+        self.watch.limit(STALL_TIMEOUT, || self.disk_of(key).touch(key)).await
     }
 
     /// Starts to store a body of known or unknown length.
@@ -117,8 +127,9 @@ impl Storage {
         key: &str,
         len: Option<u64>,
         options: StoreOptions,
-    ) -> Result<ObjectWriter, CacheError> {
-        self.disk_of(key).writer(key, len, options).await
+    ) -> Result<TimedWriter, CacheError> {
+        let begin = || self.disk_of(key).writer(key, len, options);
+        TimedWriter::begin(&self.watch, STALL_TIMEOUT, begin).await
     }
 
     /// Gives an object new attributes and a new lifetime.
@@ -128,12 +139,13 @@ impl Storage {
         attributes: Bytes,
         ttl: Option<Duration>,
     ) -> Result<(), CacheError> {
-        self.disk_of(&object.meta().key).renew(object, attributes, ttl).await.map(drop)
+        let renew = || self.disk_of(&object.meta().key).renew(object, attributes, ttl);
+        self.watch.limit(STALL_TIMEOUT, renew).await.map(drop)
     }
 
     /// Removes an object durably, if `expect` holds. `false`: there was none.
     pub(crate) async fn remove_if(&self, key: &str, expect: Expect) -> Result<bool, CacheError> {
-        self.disk_of(key).remove_if(key, expect).await
+        self.watch.limit(STALL_TIMEOUT, || self.disk_of(key).remove_if(key, expect)).await
     }
 }
 
@@ -141,12 +153,12 @@ impl Storage {
 impl Storage {
     /// Removes objects whose keys are no longer in use. A crash may bring them back.
     pub(crate) async fn discard(&self, keys: &[String]) -> Result<(), CacheError> {
-        self.disk.discard(keys).await
+        self.watch.limit(STALL_TIMEOUT, || self.disk.discard(keys)).await
     }
 
     /// Purges objects durably, and counts them.
     pub(crate) async fn purge(&self, what: Purge) -> Result<Purged, CacheError> {
-        self.disk.purge(what).await
+        self.watch.limit(STALL_TIMEOUT, || self.disk.purge(what)).await
     }
 
     /// Walks over all objects.
@@ -234,6 +246,21 @@ impl Storage {
     /// The segments of the data area.
     pub(crate) fn segments(&self) -> Vec<SegmentInfo> {
         self.disk.segments()
+    }
+
+    /// Whether the disk has not finished an operation for [`STALL_TIMEOUT`].
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.watch.is_stalled(STALL_TIMEOUT)
+    }
+
+    /// Lets [`Self::is_stalled`] notice a frozen file system while no request writes to it.
+    pub(crate) fn probe(&self) {
+        self.disk.probe_disk();
+    }
+
+    /// The watch of the disk, for reads that have a deadline of their own.
+    pub(crate) fn watch(&self) -> &DiskWatch {
+        &self.watch
     }
 
     /// Whether the path still leads to the cache file.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::{Buf as _, Bytes};
 use straightway_arrival::{Arrival, Publisher, Sink, Unfilled, Upstream, fill};
 use straightway_buffer::{AppendBuffer, BufferError, BufferTier};
-use straightway_cache::{CacheError, ObjectWriter};
+use straightway_cache::CacheError;
 
 use thiserror::Error;
 use tokio::sync::OwnedSemaphorePermit;
@@ -20,7 +20,7 @@ use super::shared_body::SharedBody;
 use crate::boxed;
 use crate::delivery::fallback::{Continuation, Fallback};
 use crate::proxy::{OriginResponse, Proxy};
-use crate::store::in_cache::InCache;
+use crate::store::timed::TimedWriter;
 use crate::upstream::{BodyReader, OriginError};
 
 /// How often a body of unknown length checks that it still has a reader. It may be a stream that never ends.
@@ -38,7 +38,7 @@ pub(crate) struct BodyWriter {
     shared: Arc<SharedBody>,
     publisher: Publisher,
     /// Boxed, because each enclosing future would otherwise reserve space for it.
-    writer: Box<ObjectWriter>,
+    writer: Box<TimedWriter>,
     guard: LeaderGuard,
     fallback: Fallback,
     /// Held until the body is stored.
@@ -51,13 +51,13 @@ impl BodyWriter {
         guard: LeaderGuard,
         fallback: Fallback,
         len: Option<u64>,
-        (mut writer, own_key): (ObjectWriter, String),
+        (mut writer, own_key): (TimedWriter, String),
         memory: OwnedSemaphorePermit,
     ) -> Self {
         // No client waits for the end of the store.
         writer.share_writes();
         let publisher = Publisher::default();
-        publisher.read_along(Some(Arc::new(InCache(writer.follow()))));
+        publisher.read_along(Some(Arc::new(writer.follow())));
         let (arrival, store) = (publisher.arrival().clone(), fallback.proxy.store.clone());
         let shared = Arc::new(SharedBody::new(
             fallback.head.clone(),
@@ -248,7 +248,7 @@ impl Upstream<Received> for Transfer {
 
 /// The cache, as long as it takes the body.
 struct Storing<'a> {
-    writer: Option<Box<ObjectWriter>>,
+    writer: Option<Box<TimedWriter>>,
     /// Bytes that it may still take.
     left: u64,
     guard: &'a LeaderGuard,

@@ -3,6 +3,7 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
 
 use parking_lot::Mutex;
 use straightway_cache::Purge;
@@ -37,6 +38,8 @@ pub(crate) enum FetchState {
 pub(crate) struct InFlight {
     /// The request of the leader.
     pub(crate) cause: Arc<ProxyRequest>,
+    /// A moment before the request is sent.
+    pub(crate) began: Instant,
     state: watch::Sender<FetchState>,
     mark: Arc<PurgeMark>,
 }
@@ -116,7 +119,8 @@ impl InFlightTable {
             return Collapse::Follower(flight.clone());
         }
         let state = watch::Sender::new(FetchState::Waiting);
-        let flight = Arc::new(InFlight { cause: request.clone(), state, mark: Arc::default() });
+        let (cause, began) = (request.clone(), Instant::now());
+        let flight = Arc::new(InFlight { cause, began, state, mark: Arc::default() });
         flights.push(flight.clone());
         Collapse::Leader(LeaderGuard { table: self.clone(), key: key.to_owned(), flight })
     }
@@ -174,7 +178,12 @@ impl LeaderGuard {
 
     /// To be called with the head of the response before it is published.
     pub(crate) fn learn_tags(&self, head: &Stored) {
-        self.flight.mark.learn_tags(head);
+        self.flight.mark.learn_tags(&[head]);
+    }
+
+    /// As [`Self::learn_tags`], for a response that the origin has confirmed. Purges of its former tags cover it too.
+    pub(crate) fn learn_renewed_tags(&self, former: &Stored, head: &Stored) {
+        self.flight.mark.learn_tags(&[former, head]);
     }
 
     pub(crate) fn is_outdated(&self) -> bool {

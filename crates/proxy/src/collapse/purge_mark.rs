@@ -2,7 +2,7 @@
 use parking_lot::Mutex;
 use straightway_caching::Stored;
 
-use crate::store::responses::tags;
+use crate::store::tags::tags;
 
 /// Purged tags that are kept until the head of a response is here. With more, it counts as purged.
 const MAX_PURGED_TAGS: usize = 256;
@@ -44,15 +44,16 @@ impl PurgeMark {
         }
     }
 
-    /// Applies the purges of tags so far to the head that has come.
-    pub(crate) fn learn_tags(&self, head: &Stored) {
+    /// Applies the purges of tags so far to the head that has come, and to the one that it renews.
+    pub(crate) fn learn_tags(&self, heads: &[&Stored]) {
+        let tags = || heads.iter().flat_map(|head| tags(head));
         let mut state = self.0.lock();
         if let State::Unknown(purged) = &*state {
-            let is_purged = tags(head).any(|own| purged.iter().any(|tag| tag == own));
+            let is_purged = tags().any(|own| purged.iter().any(|tag| tag == own));
             *state = if is_purged {
                 State::Purged
             } else {
-                State::Tagged(tags(head).map(str::to_owned).collect())
+                State::Tagged(tags().map(str::to_owned).collect())
             };
         }
     }

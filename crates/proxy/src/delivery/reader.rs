@@ -24,6 +24,7 @@ use crate::request::ProxyRequest;
 use crate::sharing::CachedBody;
 use crate::slice::{self, Slice, SliceSource};
 use crate::store::stored_response::StoredResponse;
+use crate::store::timed::DISK_TIMEOUT;
 use crate::upstream::{OriginBody, OriginError};
 
 /// Bytes that are copied at a time where they have to be.
@@ -307,8 +308,8 @@ impl Reader {
                 if wanted.is_empty() {
                     return Step::End;
                 }
-                let read =
-                    Box::pin(read_object(object, wanted, self.request.client.takes_mapped)).await;
+                let read = || read_object(object, wanted, self.request.client.takes_mapped);
+                let read = Box::pin(self.proxy.store.disk_watch().limit(DISK_TIMEOUT, read)).await;
                 read.map_or(Step::Lost(None), Step::Bytes)
             }
             Source::Shared { body, reader, base, patience, stays } => {

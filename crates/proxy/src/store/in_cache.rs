@@ -1,16 +1,22 @@
 //! Lets the readers of an arriving body read what the cache has of it.
+use std::time::Duration;
+
 use straightway_arrival::{Copying, Written};
-use straightway_cache::Following;
+use straightway_cache::{DiskWatch, Following};
 
 /// Reads an object from the cache while it is being stored.
-#[derive(Debug)]
-pub struct InCache(pub Following);
+#[derive(Debug, Clone)]
+pub struct InCache {
+    pub(super) following: Following,
+    pub(super) watch: DiskWatch,
+    pub(super) timeout: Duration,
+}
 
 impl Written for InCache {
     fn copy(&self, at: u64, most: usize) -> Copying {
-        let following = self.0.clone();
+        let Self { following, watch, timeout } = self.clone();
         Box::pin(async move {
-            following.copy(at, most).await.unwrap_or_else(|error| {
+            watch.limit(timeout, || following.copy(at, most)).await.unwrap_or_else(|error| {
                 tracing::debug!(%error, at, "an object cannot be read while it is being stored");
                 None
             })

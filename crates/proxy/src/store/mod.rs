@@ -2,7 +2,10 @@
 pub(crate) mod attributes;
 pub(crate) mod find;
 pub(crate) mod in_cache;
+mod marker;
 mod purge;
 pub(crate) mod responses;
 pub(crate) mod stored_response;
+pub(crate) mod tags;
+pub(crate) mod timed;
 pub(crate) mod variants;

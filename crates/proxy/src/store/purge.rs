@@ -1,45 +1,131 @@
-//! Purges of a cluster, as far as they cover responses of origins.
-use straightway_cache::{CacheError, Purge};
+//! Purges of responses that are answered even if the cache refuses them: those of a cluster, and invalidations by unsafe requests.
+//!
+//! The cache hides the responses of a purge that fails, and repeats it. The [`PurgeMarker`] carries that over a restart.
+use std::path::PathBuf;
+use std::time::Duration;
 
-use crate::store::responses::ResponseStore;
+use futures_util::future::join_all;
+use straightway_cache::{CacheError, Purge};
+use tokio::time::timeout;
+
+use super::marker::PurgeMarker;
+use super::responses::ResponseStore;
+use super::timed::DISK_TIMEOUT;
 
 /// How the keys of all responses begin.
 const SCHEMES: [&str; 3] = ["http://", "https://", "file://"];
+/// After this many failures, the purge of a prefix or a tag purges all responses, because the cache keeps a limited number of them.
+const MAX_FAILURES: usize = 512;
+/// How long a purge of the cluster waits for the marker. The member applies nothing meanwhile, and loses its serve lease.
+const MARKER_TIMEOUT: Duration = Duration::from_mins(1);
 
 impl ResponseStore {
-    /// Purges the responses that a purge of the cluster covers. The cluster's own objects have other names in the cache.
-    pub async fn purge(&self, what: &Purge) -> Result<(), CacheError> {
-        match what {
-            Purge::Key(key) if SCHEMES.iter().any(|scheme| key.starts_with(scheme)) => {
-                let varied = self.varies(key).await?;
-                self.cache.start_purge(what.clone()).await?;
-                if varied {
-                    self.remove_variants(key).await?;
-                }
-                Ok(())
+    /// Records overdue purges in a file at `path` from now on. If the last process has left that file, all responses are purged.
+    #[must_use]
+    pub async fn with_marker(mut self, path: PathBuf) -> Self {
+        let marker = PurgeMarker::new(path);
+        if marker.is_left() {
+            tracing::warn!(
+                "the node stopped while a purge was overdue; purging all responses of origins"
+            );
+            if self.purge_all().await.is_ok() {
+                marker.remove().await;
+            } else {
+                marker.note_failure(&self.cache);
             }
-            Purge::Prefix(prefix) => {
-                for scheme in SCHEMES {
-                    if prefix.starts_with(scheme) {
-                        return self.cache.start_purge(what.clone()).await;
-                    }
-                    if scheme.starts_with(prefix.as_str()) {
-                        self.cache.start_purge(Purge::Prefix(scheme.to_owned())).await?;
-                    }
-                }
-                Ok(())
+        }
+        self.marker = Some(marker);
+        self
+    }
+
+    /// Purges the responses that a purge of the cluster covers. When this returns they are not served any more, not even after a restart.
+    pub async fn purge(&self, what: &Purge) {
+        let varied = match what {
+            Purge::Key(key) if self.varies(key).await => Some(key),
+            _ => None,
+        };
+        // With too many rules, the cache would keep the cluster waiting although its disk answers.
+        let purged = timeout(DISK_TIMEOUT, self.start_purges(of_responses(what))).await;
+        if let Err(error) = purged.unwrap_or(Err(CacheError::Stalled)) {
+            tracing::warn!(?what, %error, "responses of origins cannot be purged now; they are hidden until they can");
+            let Some(marker) = &self.marker else { return };
+            if marker.note_failure(&self.cache) > MAX_FAILURES && !matches!(what, Purge::Key(_)) {
+                drop(timeout(DISK_TIMEOUT, self.purge_all()).await);
+                marker.note_failure(&self.cache);
             }
-            Purge::Tag(_) => self.cache.start_purge(what.clone()).await,
-            Purge::All => self.purge_all().await,
-            _ => Ok(()),
+            if timeout(MARKER_TIMEOUT, marker.secured()).await.is_err() {
+                tracing::error!(
+                    ?what,
+                    "a restart would undo a purge; repeat it once the disk works"
+                );
+            }
+        } else if let Some(key) = varied {
+            self.remove_variants(key).await;
         }
     }
 
     /// Purges all responses of origins, and nothing else.
     pub async fn purge_all(&self) -> Result<(), CacheError> {
-        for scheme in SCHEMES {
-            self.cache.start_purge(Purge::Prefix(scheme.to_owned())).await?;
+        self.start_purges(of_responses(&Purge::All)).await
+    }
+
+    /// Removes all responses with a key, because a request has changed what the origin has. No restart brings them back.
+    pub(crate) async fn invalidate(&self, key: &str) {
+        if !self.remove(key).await
+            && let Some(marker) = &self.marker
+        {
+            marker.note_failure(&self.cache);
+            // The marker may lie on the disk that does not answer, and the client has to get the origin's response.
+            let attempted = || async {
+                marker.attempted().await;
+                Ok(())
+            };
+            drop(self.cache.watch.limit(DISK_TIMEOUT, attempted).await);
         }
-        Ok(())
+    }
+
+    /// Removes what a key leads to, and keeps its uploads from being stored. `false`: that is not durable yet.
+    pub(crate) async fn remove(&self, key: &str) -> bool {
+        // A removal is flushed, so only if there is something to remove.
+        if !self.cache.may_hold(key) {
+            return true;
+        }
+        let removed = self.cache.start_purge(Purge::Key(key.to_owned())).await;
+        let hidden = |error: &_| tracing::debug!(key, %error, "an outdated response is hidden until it can be removed");
+        removed.inspect_err(hidden).is_ok()
+    }
+
+    /// Removes the variants and slices of a key that no request finds any more, and counts them. Those that stay are evicted in time.
+    pub(crate) async fn remove_variants(&self, key: &str) -> u64 {
+        self.cache.discard_prefix(&format!("{key}#")).await.unwrap_or_else(|error| {
+            tracing::debug!(key, %error, "the variants of a purged response were not removed");
+            0
+        })
+    }
+
+    /// Attempts all of them, because only then does each hide its responses.
+    async fn start_purges(&self, purges: Vec<Purge>) -> Result<(), CacheError> {
+        let results = join_all(purges.into_iter().map(|one| self.cache.start_purge(one))).await;
+        // No response has such a key or tag.
+        results
+            .into_iter()
+            .filter(|result| !matches!(result, Err(CacheError::InvalidKey { .. })))
+            .collect()
+    }
+}
+
+/// The purges of the cache that cover the responses among `what`. The cluster's own objects have other names there.
+fn of_responses(what: &Purge) -> Vec<Purge> {
+    let is_url = |text: &str| SCHEMES.iter().any(|scheme| text.starts_with(scheme));
+    let schemes_with = |prefix: &str| {
+        let schemes = SCHEMES.into_iter().filter(|scheme| scheme.starts_with(prefix));
+        schemes.map(|scheme| Purge::Prefix(scheme.to_owned())).collect()
+    };
+    match what {
+        Purge::Key(text) | Purge::Prefix(text) if is_url(text) => vec![what.clone()],
+        Purge::Tag(_) => vec![what.clone()],
+        Purge::Prefix(prefix) => schemes_with(prefix),
+        Purge::All => schemes_with(""),
+        _ => Vec::new(),
     }
 }

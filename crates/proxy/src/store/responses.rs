@@ -8,36 +8,35 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::HeaderName;
 use http::header::{ACCEPT_LANGUAGE, CONTENT_LANGUAGE, CONTENT_TYPE, HeaderMap, VARY};
 use straightway_buffer::LargeBufferPool;
-use straightway_cache::{
-    CacheError, Known, Object, ObjectWriter, Purge, RawDiskCache, StoreOptions,
-};
+use straightway_cache::{CacheError, DiskWatch, Known, Object, RawDiskCache, StoreOptions};
 use straightway_caching::{Stored, Timestamp};
 use tokio::sync::Mutex;
 
 use crate::request::ProxyRequest;
 use crate::store::attributes::{self, ALIAS, Described, Slices, describe};
+use crate::store::marker::PurgeMarker;
 use crate::store::stored_response::{StoredResponse, slice_len};
+use crate::store::tags::{Oversized, tags};
+use crate::store::timed::{DISK_TIMEOUT, TimedCache, TimedWriter};
 use crate::store::variants::{Variants, joined, name_by_coding};
 use crate::upstream::fields::X_FORWARDED_PROTO;
 
-/// Tags of a response, comma-separated.
-const CACHE_TAG: HeaderName = HeaderName::from_static("cache-tag");
 /// Different `Vary` fields that a list keeps; the oldest one is dropped.
 const MAX_SETS: usize = 8;
 /// Lists of variants that can be changed at a time.
 const LIST_LOCKS: usize = 256;
 /// Longest media type that the cache keeps; it is only for lists, as the head has it too.
 const MAX_CONTENT_TYPE_BYTES: usize = 256;
-/// Variants that are removed at a time.
-const REMOVED_TOGETHER: usize = 64;
 
 /// The responses of origins in a cache.
 #[derive(Debug, Clone)]
 pub struct ResponseStore {
-    pub(super) cache: RawDiskCache,
+    pub(super) cache: TimedCache,
+    /// `None`: a restart may undo a purge that the cache has refused.
+    pub(super) marker: Option<Arc<PurgeMarker>>,
+    oversized: Arc<Oversized>,
     max_object: u64,
     /// One of them, chosen by the key, is held while a list of variants is read and changed.
     list_locks: Arc<[Mutex<()>]>,
@@ -47,7 +46,8 @@ impl ResponseStore {
     /// The responses in `cache`. All users of one cache share one store, by cloning it.
     pub fn new(cache: RawDiskCache) -> Self {
         let list_locks = (0..LIST_LOCKS).map(|_| Mutex::new(())).collect();
-        Self { max_object: cache.info().max_object, cache, list_locks }
+        let (max_object, cache) = (cache.info().max_object, TimedCache::new(cache));
+        Self { cache, marker: None, oversized: Arc::default(), max_object, list_locks }
     }
 
     /// Finds a response again, and the list of variants that led to it, if nothing has changed and nothing has to be read.
@@ -94,7 +94,7 @@ impl ResponseStore {
         request: &ProxyRequest,
         head: &Stored,
         len: Option<u64>,
-    ) -> Result<(ObjectWriter, String), CacheError> {
+    ) -> Result<(TimedWriter, String), CacheError> {
         let key = request.key();
         let known = self.cache.open_expired(key).await?.as_ref().and_then(describe);
         // Beside variants, a response without `Vary` is one of them: it fits requests that no other one fits.
@@ -109,8 +109,9 @@ impl ResponseStore {
             // Boxed, because most responses do not vary, and each would carry this state.
             Box::pin(self.add_variant(request, head, known)).await?
         };
-        let mut writer = self.cache.writer(&own_key, len, options(head)).await?;
-        writer.set_attributes(attributes::of_response(head, None))?;
+        let warn = |error: &_| self.oversized.note(key, error);
+        let mut writer = self.cache.writer(&own_key, len, options(head)).await.inspect_err(warn)?;
+        writer.set_attributes(attributes::of_response(head, None)).inspect_err(warn)?;
         writer.keep_when_expired();
         Ok((writer, own_key))
     }
@@ -176,7 +177,7 @@ impl ResponseStore {
 
     /// The bytes that the cache has for objects.
     pub(crate) fn capacity(&self) -> u64 {
-        self.cache.info().capacity
+        self.cache.capacity()
     }
 
     /// Stores the head of a response whose body will come in slices, unless `is_outdated` says that it was purged. That is checked late,
@@ -204,7 +205,7 @@ impl ResponseStore {
         key: &str,
         head: &Stored,
         len: u64,
-    ) -> Result<ObjectWriter, CacheError> {
+    ) -> Result<TimedWriter, CacheError> {
         let tags = options(head).tags;
         let mut writer =
             self.cache.writer(key, Some(len), StoreOptions { tags, ..hidden() }).await?;
@@ -249,7 +250,7 @@ impl ResponseStore {
             sets.sort_by_key(HeaderMap::is_empty);
             let variants = Variants { number: known.number, sets };
             // This fails if a purge has removed the list. A writer cannot check that, because a hidden object counts as absent.
-            self.cache.renew(object, variants.to_bytes(), hidden().ttl).await?;
+            self.cache.renew(object, variants.to_bytes(), hidden().ttl, Vec::new()).await?;
             return Ok(Arc::new(variants));
         }
         let variants = Variants { number: random()?, sets: vec![vary.clone()] };
@@ -260,11 +261,22 @@ impl ResponseStore {
         Ok(Arc::new(variants))
     }
 
-    /// Gives a stored response a newer head. Its body stays as it is. If that fails, the response is revalidated again next time.
+    /// Gives a stored response a newer head and its tags. Its body stays as it is. If that fails, the response is revalidated again next
+    /// time.
     pub(crate) async fn renew(&self, entry: &StoredResponse, head: &Stored) {
-        let attributes = attributes::of_response(head, entry.slices);
-        if let Err(error) = self.cache.renew(&entry.object, attributes, Some(ttl(head))).await {
-            tracing::debug!(key = entry.object.meta().key, %error, "a newer head was not stored");
+        let (object, attributes) = (&entry.object, attributes::of_response(head, entry.slices));
+        let tags = tags(head).map(str::to_owned).collect();
+        let Err(error) = self.cache.renew(object, attributes, Some(ttl(head)), tags).await else {
+            return;
+        };
+        let key = &object.meta().key;
+        tracing::debug!(key, %error, "a newer head was not stored");
+        self.oversized.note(key.split('#').next().unwrap_or(key), &error);
+        // A purge of the new tags would miss it, unless another request has renewed it.
+        if !entry.has_tags_of(head)
+            && !matches!(self.reopen(key).await, Ok(Some(now)) if now.has_tags_of(head))
+        {
+            self.remove(key).await;
         }
     }
 
@@ -273,39 +285,26 @@ impl ResponseStore {
         Ok(self.cache.open_expired(own_key).await?.and_then(StoredResponse::of))
     }
 
-    /// Whether the key leads to variants or slices.
-    pub(crate) async fn varies(&self, key: &str) -> Result<bool, CacheError> {
-        let object = self.cache.open_expired(key).await?;
+    /// Whether the key is known to lead to variants or slices.
+    pub(crate) async fn varies(&self, key: &str) -> bool {
+        let object = self.cache.open_expired(key).await.unwrap_or_default();
         let known = object.as_ref().and_then(describe);
-        Ok(matches!(known, Some(Described::Variants(_) | Described::Response(_, Some(_)))))
+        matches!(known, Some(Described::Variants(_) | Described::Response(_, Some(_))))
     }
 
-    /// Removes all responses with this key. `is_asked_for`: one may be about to be stored, which a removal prevents.
-    pub(crate) async fn invalidate(&self, key: &str, is_asked_for: bool) -> Result<(), CacheError> {
-        // A removal is flushed, so only if there is something to remove.
-        if is_asked_for || self.cache.open_expired(key).await?.is_some() {
-            self.cache.start_purge(Purge::Key(key.to_owned())).await?;
-        }
-        Ok(())
+    /// Whether a response with this key may be stored, or may be soon. Does not wait for the disk.
+    pub fn may_hold(&self, key: &str) -> bool {
+        self.cache.may_hold(key)
     }
 
-    /// Removes the variants of a key that no request finds any more, and counts them.
-    pub(crate) async fn remove_variants(&self, key: &str) -> Result<u64, CacheError> {
-        let prefix = format!("{key}#");
-        let mut walk = self.cache.iter_prefix(&prefix, 0).await;
-        let (mut keys, mut removed) = (Vec::new(), 0);
-        while let Some(found) = walk.next().await {
-            let meta = found?;
-            if meta.key.starts_with(&prefix) {
-                removed += 1;
-                keys.push(meta.key);
-            }
-            if keys.len() == REMOVED_TOGETHER {
-                self.cache.discard(&std::mem::take(&mut keys)).await?;
-            }
-        }
-        self.cache.discard(&keys).await?;
-        Ok(removed)
+    /// Whether the disk has stopped answering, so that nothing can be stored now.
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.cache.watch.is_stalled(DISK_TIMEOUT)
+    }
+
+    /// The watch of the disk, for reads of stored bodies.
+    pub(crate) fn disk_watch(&self) -> &DiskWatch {
+        &self.cache.watch
     }
 }
 
@@ -321,12 +320,6 @@ fn ttl(head: &Stored) -> Duration {
 
 fn random() -> Result<u64, CacheError> {
     getrandom::u64().map_err(|_| CacheError::Closed)
-}
-
-/// The tags of a response.
-pub(crate) fn tags(head: &Stored) -> impl Iterator<Item = &str> {
-    let lines = head.headers().get_all(CACHE_TAG).iter().filter_map(|line| line.to_str().ok());
-    lines.flat_map(|line| line.split(',').map(str::trim)).filter(|tag| !tag.is_empty())
 }
 
 fn options(head: &Stored) -> StoreOptions {

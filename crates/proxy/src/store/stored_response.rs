@@ -7,6 +7,7 @@ use straightway_cache::Object;
 use straightway_caching::Stored;
 
 use crate::store::attributes::{Described, Slices, describe};
+use crate::store::tags::tags;
 
 /// Longest slice in bytes. Caches of which it would take too much have shorter ones.
 const MAX_SLICE_BYTES: u64 = 8 << 20;
@@ -32,6 +33,11 @@ impl StoredResponse {
     pub(crate) fn of(object: Object) -> Option<Self> {
         let Described::Response(head, slices) = describe(&object)? else { return None };
         Some(Self { head, object, slices })
+    }
+
+    /// Whether purges find it by exactly the tags of a head.
+    pub(crate) fn has_tags_of(&self, head: &Stored) -> bool {
+        tags(head).eq(self.object.meta().tags.iter().map(String::as_str))
     }
 
     /// The key and the bytes of the slice that holds this offset. `None`: the body is not sliced, or ends before.

@@ -110,6 +110,9 @@ fn ready(node: &NodeState) -> Result<Response<Answer>, Problem> {
     if node.is_draining() {
         return Err(Problem::busy("the node is draining"));
     }
+    if node.storage.is_stalled() {
+        return Err(Problem::busy(cache_watch::STALLED));
+    }
     if node.cluster().is_some_and(|cluster| !cluster.may_serve()) {
         let reason = "the node holds no serve lease: it must ask a majority for each request";
         return Err(Problem::busy(reason));

@@ -1,17 +1,37 @@
 //! Detects that the cache file was deleted, replaced or truncated. The running node continues to use the open file, but loses all
-//! objects when it stops.
+//! objects when it stops. Also logs when the disk stops answering.
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use straightway_cache::Presence;
 use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use crate::state::NodeState;
 
 /// Time between two checks.
 const PERIOD: Duration = Duration::from_secs(2);
+
+/// Time between two checks of the disk.
+const DISK_PERIOD: Duration = Duration::from_secs(1);
+
+/// What happens while the disk is stalled, and what to do.
+pub(super) const STALLED: &str = "the disk of the cache file does not answer: requests behind routes pass by the cache, and changes of \
+     objects are refused; thaw its file system, or check the device";
+
+/// Checks that the disk answers until `stop` changes, and logs changes. A task of its own, because [`watch()`] waits for that disk.
+pub(super) async fn watch_disk(node: Arc<NodeState>, mut stop: watch::Receiver<bool>) {
+    let mut was_stalled = false;
+    while timeout(DISK_PERIOD, stop.changed()).await.is_err() {
+        let (path, is_stalled) = (node.cache_path().display(), node.storage.is_stalled());
+        match (std::mem::replace(&mut was_stalled, is_stalled), is_stalled) {
+            (false, true) => tracing::error!(%path, "{STALLED}"),
+            (true, false) => tracing::info!(%path, "the disk of the cache file answers again"),
+            _ => node.storage.probe(),
+        }
+    }
+}
 
 /// Checks the file until `stop` changes, and logs changes.
 pub(super) async fn watch(node: Arc<NodeState>, mut stop: watch::Receiver<bool>) {

@@ -56,6 +56,7 @@ impl AdminServer {
         let (stop, stopped) = watch::channel(false);
         tokio::spawn(ticker::run(node.clone(), stopped.clone()));
         tokio::spawn(cache_watch::watch(node.clone(), stopped.clone()));
+        tokio::spawn(cache_watch::watch_disk(node.clone(), stopped.clone()));
         let history = Arc::new(History::default());
         tokio::spawn(history::run(node.clone(), history.clone(), stopped.clone()));
         let task = tokio::spawn(accept(node.clone(), history, listener, stopped));

@@ -8,6 +8,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
+use straightway_cache::{CacheError, DiskWait};
+use straightway_proxy::DISK_TIMEOUT;
 
 use super::exchange::{Exchange, Phase};
 use super::object_body::{BodyError, ObjectBody};
@@ -23,6 +25,8 @@ pub struct ArrivingBody {
     /// The offset at which it last switched to another source.
     resumed: Option<u64>,
     fallback: Option<Fallback>,
+    /// The current wait for a stored body that has a fallback.
+    wait: DiskWait,
 }
 
 /// Makes the source for the rest of a stored body that the cache fails to send, given the number of bytes sent.
@@ -46,7 +50,15 @@ impl ArrivingBody {
     /// A body of this range of an object, whose `first` bytes have come.
     pub(crate) fn new(exchange: Arc<Exchange>, range: Range<u64>, begun: Arriving) -> Self {
         let (first, way) = (Some(begun.first), Way::Arriving(begun.source));
-        Self { exchange, first, way, rest: range, resumed: None, fallback: None }
+        Self {
+            exchange,
+            first,
+            way,
+            rest: range,
+            resumed: None,
+            fallback: None,
+            wait: DiskWait::default(),
+        }
     }
 
     /// A body of this range, from a source that has sent nothing yet. `end` is left out if it is not known.
@@ -64,6 +76,7 @@ impl ArrivingBody {
             rest,
             resumed: None,
             fallback: None,
+            wait: DiskWait::default(),
         }
     }
 
@@ -74,7 +87,15 @@ impl ArrivingBody {
         fallback: Fallback,
     ) -> Self {
         let (rest, way) = (0..body.remaining, Way::Here(body));
-        Self { exchange, first: None, way, rest, resumed: None, fallback: Some(fallback) }
+        Self {
+            exchange,
+            first: None,
+            way,
+            rest,
+            resumed: None,
+            fallback: Some(fallback),
+            wait: DiskWait::default(),
+        }
     }
 
     /// Bytes that are still to be sent, if that is known.
@@ -119,7 +140,16 @@ impl ArrivingBody {
                     Err(error) => return self.lost(Some(error)),
                 },
                 Way::Here(body) => {
-                    let piece = ready!(body.poll_piece(cx));
+                    let piece = match body.poll_piece(cx) {
+                        Poll::Ready(piece) => piece,
+                        Poll::Pending if self.fallback.is_none() => return Poll::Pending,
+                        Poll::Pending => {
+                            let watch = self.exchange.node().storage.watch();
+                            ready!(watch.poll_stalled(&mut self.wait, DISK_TIMEOUT, cx));
+                            Some(Err(BodyError::Cache(CacheError::Stalled)))
+                        }
+                    };
+                    self.wait = DiskWait::default();
                     if let Some(Ok(bytes)) = &piece {
                         self.rest.start += bytes.len() as u64;
                     }

@@ -98,7 +98,10 @@ impl Problem {
             CacheError::NoSpace { .. } | CacheError::DiskFull { .. } => {
                 StatusCode::INSUFFICIENT_STORAGE
             }
-            CacheError::TooManyPurges { .. } | CacheError::Closed | CacheError::Buffer(_) => {
+            CacheError::TooManyPurges { .. }
+            | CacheError::Stalled
+            | CacheError::Closed
+            | CacheError::Buffer(_) => {
                 return Self::busy(error.to_string());
             }
             // The other errors name files and devices, which clients must not see. They are in the log.

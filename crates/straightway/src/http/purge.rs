@@ -44,9 +44,8 @@ pub(super) async fn answer_key(
 /// Purges on this node, or on all members of its cluster, and returns the answer for the client. If the key has no object, the
 /// resolved key is purged ([`key::resolved`]).
 pub(crate) async fn purge(node: &NodeState, what: Purge) -> Result<serde_json::Value, Problem> {
-    let failed = |error| Problem::from_cache(&error);
     let varied = match node.proxied() {
-        Some(origins) => origins.before_purge(&what).await.map_err(failed)?,
+        Some(origins) => origins.before_purge(&what).await,
         None => false,
     };
     let meant = match &what {
@@ -54,12 +53,18 @@ pub(crate) async fn purge(node: &NodeState, what: Purge) -> Result<serde_json::V
         Purge::Prefix(prefix) => key::resolved_prefix(prefix).map(Purge::Prefix),
         _ => None,
     };
-    let mut purged = node.objects.purge(what.clone()).await?;
-    if let Some(meant) = meant.filter(|_| purged.objects == 0 && purged.complete) {
-        purged = node.objects.purge(meant).await?;
+    let mut purged = node.objects.purge(what.clone()).await;
+    let found_nothing = matches!(purged, Ok(Purged { objects: 0, complete: true }));
+    if let Some(meant) = meant.filter(|_| found_nothing) {
+        purged = node.objects.purge(meant).await;
     }
-    if let Some(origins) = node.proxied() {
-        let variants = origins.after_purge(&what, varied).await.map_err(failed)?;
+    // Also after an error, because the cache hides the objects then.
+    let variants = match node.proxied() {
+        Some(origins) => origins.after_purge(&what, varied && purged.is_ok()).await,
+        None => 0,
+    };
+    let mut purged = purged?;
+    if node.proxied().is_some() {
         // A key leads either to one response or to variants.
         purged.objects = purged.objects.max(variants);
         // Each member has responses of its own, which are not counted.

@@ -1,12 +1,12 @@
 //! An upload: the body is written into this node's cache, and then the object is published in the cache or in the cluster.
-use straightway_cache::ObjectWriter;
+use straightway_proxy::TimedWriter;
 
 use super::ObjectError;
 use super::{cluster, local};
 
 /// An object whose body is coming in. Nothing is stored unless [`Self::finish`] succeeds.
 pub(crate) struct Storing<'a> {
-    pub(super) writer: ObjectWriter,
+    pub(super) writer: TimedWriter,
     pub(super) put: Put<'a>,
 }
 

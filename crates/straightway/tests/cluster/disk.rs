@@ -3,10 +3,11 @@
 #![allow(dead_code, reason = "each test binary uses its own part of this module")]
 use std::fs::File;
 use std::io::{ErrorKind, Write};
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use crate::nodes::sh;
+use crate::process::sh;
 
 /// A small disk, gone when dropped: after the nodes that live on it.
 pub struct Disk {
@@ -61,6 +62,25 @@ impl Disk {
         std::fs::remove_file(self.filler()).expect("removed");
     }
 
+    /// Has the writes to a file on it fail, also through open descriptors, or succeed again.
+    pub fn refuse_writes(&self, file: &Path, refuses: bool) {
+        assert!(file.starts_with(self.path()), "the file lies on this disk");
+        let sign = if refuses { '+' } else { '-' };
+        sh(&format!("chattr {sign}i {}", file.display())).expect("the attribute is changed");
+    }
+
+    /// Blocks all writes until the result is dropped, or the test's process ends.
+    pub fn freeze(&self) -> Frozen {
+        let mount = self.path();
+        let mount = mount.display();
+        let mut thaw = Command::new("sh");
+        thaw.args(["-c", &format!("read _; fsfreeze -u {mount}")]).stdin(Stdio::piped());
+        // In a group of its own, so that it outlives a test that is killed.
+        let frozen = Frozen(thaw.process_group(0).spawn().expect("a shell"));
+        sh(&format!("fsfreeze -f {mount}")).expect("frozen");
+        frozen
+    }
+
     /// Blocks all writes and flushes for `seconds`, `times` times, with a pause of `moment` seconds after each. A process of its own does
     /// this, so a failed test leaves no blocked disk.
     pub fn stall(&self, seconds: f64, times: u32, moment: f64) -> Child {
@@ -70,6 +90,16 @@ impl Disk {
             format!("fsfreeze -f {mount}; sleep {seconds}; fsfreeze -u {mount}; sleep {moment}");
         let script = format!("for n in $(seq {times}); do {turn}; done");
         Command::new("sh").args(["-c", &script]).stdin(Stdio::null()).spawn().expect("a shell")
+    }
+}
+
+/// A process that thaws a disk when its input ends.
+pub struct Frozen(Child);
+
+impl Drop for Frozen {
+    fn drop(&mut self) {
+        // Closes its input first.
+        drop(self.0.wait());
     }
 }
 

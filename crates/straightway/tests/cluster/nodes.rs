@@ -10,6 +10,7 @@ use serde_json::Value;
 pub use straightway_testing::PATIENCE;
 use straightway_testing::{quiet_port, wait_until};
 
+pub use crate::process::sh;
 use crate::process::{Answer, Client, Node};
 
 /// A cluster's nodes, by their place in it; `None`: not running.
@@ -316,16 +317,6 @@ pub fn insist(what: &str, mut act: impl FnMut() -> std::io::Result<u16>) {
         // Pause: another process is asked again.
         std::thread::sleep(Duration::from_millis(20));
     }
-}
-
-/// Runs a shell command, and returns its error output if it fails.
-pub fn sh(command: &str) -> Result<(), String> {
-    let output = Command::new("sh").args(["-c", command]).stdin(Stdio::null()).output();
-    let output = output.map_err(|error| error.to_string())?;
-    if output.status.success() {
-        return Ok(());
-    }
-    Err(String::from_utf8_lossy(&output.stderr).trim().to_owned())
 }
 
 /// Removes what a node keeps, as a new disk would.

@@ -6,7 +6,8 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::nodes::{Nodes, Setup};
+use crate::disk::Disk;
+use crate::nodes::{Nodes, PATIENCE, Setup};
 
 /// An origin whose every response says how many there have been.
 struct Counting {
@@ -137,6 +138,63 @@ fn one_member_asks_for_all_and_a_purge_holds_on_each() {
     nodes.wait_for("its lease is over", |nodes| nodes.ready(0) == Some(503));
     let answer = nodes.client(0).get("/e").expect("an answer");
     assert_eq!(answer.body, format!("response {}", requests + 1).into_bytes());
+}
+
+#[test]
+fn a_purge_that_the_cache_of_a_member_refused_holds_after_its_restart() {
+    let Some(disk) = Disk::new("a refused purge", 256) else { return };
+    let origin = Counting::start();
+    let on_disk = Setup { size: "16MiB", folder: Some(disk.path()), ..Setup::default() };
+    let setups = vec![Setup::default(), Setup::default(), on_disk];
+    let mut nodes = Nodes::start_as(3, &["--origin", &origin.url], setups);
+    wait_for_copy(&nodes, 2, "/a");
+    let body = |nodes: &Nodes| nodes.client(2).get("/a").expect("an answer").body;
+    let old = body(&nodes);
+    disk.refuse_writes(&nodes.cache(2), true);
+    assert_eq!(nodes.purge(0, r#"{"tag": "t"}"#).expect("an answer").0, 200);
+    assert_ne!(body(&nodes), old);
+    assert!(nodes.log(2).contains("cannot be purged now"));
+    // A stop makes the catalogue durable, so the restart does not apply the purge again.
+    nodes.signal(2, "TERM");
+    nodes.nodes[2].take().expect("it runs").child.wait().expect("it stops");
+    disk.refuse_writes(&nodes.cache(2), false);
+    nodes.restart(2);
+    nodes.wait_for("it is ready", |nodes| nodes.ready(2) == Some(200));
+    assert_ne!(body(&nodes), old);
+}
+
+#[test]
+fn a_member_that_is_cut_off_lets_no_client_join_an_earlier_fetch() {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let url = format!("http://{}", listener.local_addr().expect("an address"));
+    let mut nodes = Nodes::start_with(3, &["--origin", &url]);
+    nodes.kill(1);
+    nodes.kill(2);
+    nodes.wait_for("its lease is over", |nodes| nodes.ready(0) == Some(503));
+    let (requests, arrived) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        listener.incoming().flatten().try_for_each(|one| requests.send(one))
+    });
+    let get = || {
+        let mut client = nodes.client(0);
+        std::thread::spawn(move || client.get("/a").expect("an answer"))
+    };
+    let answer = |mut stream: TcpStream, body: &str| {
+        let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+        lines.take_while(|line| !line.is_empty()).for_each(drop);
+        let head = "HTTP/1.1 200 OK\r\nCache-Control: max-age=600\r\nContent-Length: 3\r\n";
+        write!(stream, "{head}\r\n{body}").expect("sent");
+    };
+    let first = get();
+    let earlier = arrived.recv_timeout(PATIENCE).expect("the first request");
+    // The other members may purge the response here, without this one's knowledge.
+    let second = get();
+    answer(arrived.recv_timeout(PATIENCE).expect("a request of its own"), "new");
+    answer(earlier, "old");
+    let [first, second] = [first, second].map(|client| client.join().expect("no panic"));
+    assert_eq!([&first.body, &second.body], [b"old", b"new"]);
+    // A client that had joined would ask by itself too, after a wait in vain.
+    assert!(second.header("cache-status").is_some_and(|status| !status.contains("collapsed")));
 }
 
 #[test]

@@ -119,3 +119,13 @@ pub fn body_of(key: &str, version: u64, len: usize) -> Vec<u8> {
     }
     random_bytes(seed, len)
 }
+
+/// Runs a shell command, and returns its error output if it fails.
+pub fn sh(command: &str) -> Result<(), String> {
+    let output = Command::new("sh").args(["-c", command]).stdin(Stdio::null()).output();
+    let output = output.map_err(|error| error.to_string())?;
+    if output.status.success() {
+        return Ok(());
+    }
+    Err(String::from_utf8_lossy(&output.stderr).trim().to_owned())
+}

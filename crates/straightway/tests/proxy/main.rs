@@ -6,6 +6,9 @@ mod application;
 mod client_addresses;
 mod clients;
 mod delivery;
+#[path = "../cluster/disk.rs"]
+mod disk;
+mod disks;
 mod failures;
 mod herd;
 mod hits;
@@ -25,5 +28,6 @@ mod rules;
 mod sharing;
 #[path = "../support/mod.rs"]
 mod support;
+mod tags;
 mod tokens;
 mod versions;

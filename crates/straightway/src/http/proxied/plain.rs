@@ -7,11 +7,10 @@ use http::{Request, Response};
 use straightway_cache::Object;
 use straightway_proxy::{HotHit, Proxy, StoredBody};
 
-use super::reply::with_fallback;
+use super::reply::{stored_body, with_fallback};
 use super::request::{request, route};
 use crate::http::body::Body;
 use crate::http::exchange::Exchange;
-use crate::http::object::single;
 use crate::served::Served;
 
 /// Answers a request without a body if the thread remembers a fresh response to it. `None`: it takes the long way, which finds the same
@@ -25,7 +24,7 @@ pub(in crate::http) async fn answer(
     let mut body = if range.is_empty() {
         Body::Empty
     } else {
-        single(exchange, &object, range.clone()).await.ok()?
+        stored_body(exchange, &object, range.clone()).await.ok()?
     };
     if matches!(body, Body::Object(_)) {
         body = with_lazy_fallback(exchange, origins, parts, object, range, body);

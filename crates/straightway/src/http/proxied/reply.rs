@@ -6,8 +6,10 @@ use std::task::{Context, Poll, ready};
 use futures_util::StreamExt as _;
 use http::header::CONTENT_RANGE;
 use http::{Response, StatusCode};
-use straightway_cache::ReadPath;
-use straightway_proxy::{Delivery, OriginError, ProxyBody, ProxyError, ProxyResponse, StoredBody};
+use straightway_cache::{CacheError, Object, ReadPath};
+use straightway_proxy::{
+    DISK_TIMEOUT, Delivery, OriginError, ProxyBody, ProxyError, ProxyResponse, StoredBody,
+};
 
 use crate::http::arriving::ArrivingBody;
 use crate::http::body::Body;
@@ -39,7 +41,7 @@ pub(super) async fn respond(
             response
         }
         ProxyBody::Stored(stored) => {
-            match single(exchange, &stored.object, stored.range.clone()).await {
+            match stored_body(exchange, &stored.object, stored.range.clone()).await {
                 Ok(body) => head.map(|()| with_fallback(exchange, body, || Some(stored))),
                 Err(error) => {
                     tracing::debug!(%error, "a stored response cannot be read");
@@ -56,6 +58,15 @@ pub(super) async fn respond(
     };
     exchange.served(result.served);
     Ok(Some(response))
+}
+
+/// The body for a range of a stored response. Fails if the disk does not answer, so that the origin can.
+pub(super) fn stored_body<'a>(
+    exchange: &'a Arc<Exchange>,
+    object: &'a Object,
+    range: Range<u64>,
+) -> impl Future<Output = Result<Body, CacheError>> + 'a {
+    exchange.node().storage.watch().limit(DISK_TIMEOUT, || single(exchange, object, range))
 }
 
 /// Lets a body that is sent from the cache in several steps go on by the proxy's fallback if the cache fails.

@@ -1,8 +1,6 @@
 //! Publishes committed changes of the cluster in this node's feed, in commit order. Reports objects that left this node's cache
 //! to the cluster.
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use straightway_cache::{ObjectMeta, Observer as CacheObserver, Purge, Removal};
 use straightway_cluster::catalogue::{Entry, Event, Scope as Purged};
@@ -10,7 +8,6 @@ use straightway_cluster::{BoxFuture, Cluster, ObjectId, ObjectStore, Observer, R
 use straightway_codec::event::{EventRef, Kind, Scope};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
-use tokio::time::{sleep, timeout};
 
 use super::store::{CacheStore, meta_of};
 use crate::feed::FeedObserver;
@@ -18,7 +15,7 @@ use crate::objects::CacheEvents;
 use crate::objects::names::object_of_key;
 use crate::storage::Storage;
 use crate::validators::etag;
-use straightway_proxy::Proxy;
+use straightway_proxy::{Proxy, ResponseStore};
 
 /// Most batches of removed objects in the queue.
 const FORGET_QUEUE: usize = 1024;
@@ -30,47 +27,9 @@ pub(crate) struct ClusterObserver {
     cache_events: CacheEvents,
     cluster: OnceLock<Cluster>,
     forget: OnceLock<mpsc::Sender<Vec<ObjectId>>>,
-    responses: OnceLock<Responses>,
+    /// The responses of origins, of which the catalogue does not know, and the runtime that purges them.
+    responses: OnceLock<(ResponseStore, Handle)>,
     origins: OnceLock<Arc<Proxy>>,
-}
-
-/// Responses of origins in this node's cache, of which the catalogue does not know.
-#[derive(Debug)]
-struct Responses {
-    storage: Storage,
-    runtime: Handle,
-    /// Purges that could not be carried out yet. Until then no response is used without validation.
-    overdue: Arc<AtomicUsize>,
-}
-
-/// How long the cluster's purge waits for the purge of responses.
-const PURGE_PATIENCE: Duration = Duration::from_secs(2);
-/// Delay before a failed purge is retried.
-const PURGE_RETRY: Duration = Duration::from_secs(1);
-
-impl Responses {
-    /// Applies a purge of the cluster to the responses.
-    fn purge(&self, what: Purge) {
-        let purged = self.runtime.block_on(async {
-            timeout(PURGE_PATIENCE, self.storage.responses().purge(&what)).await
-        });
-        if matches!(purged, Ok(Ok(()))) {
-            return;
-        }
-        tracing::warn!(
-            ?what,
-            "responses of origins cannot be purged now; they are validated before each use"
-        );
-        self.overdue.fetch_add(1, Ordering::SeqCst);
-        let (storage, overdue) = (self.storage.clone(), self.overdue.clone());
-        self.runtime.spawn(async move {
-            while let Err(error) = storage.responses().purge(&what).await {
-                tracing::debug!(%error, "responses of origins are still not purged");
-                sleep(PURGE_RETRY).await;
-            }
-            overdue.fetch_sub(1, Ordering::SeqCst);
-        });
-    }
 }
 
 impl ClusterObserver {
@@ -102,16 +61,11 @@ impl ClusterObserver {
     /// The cache holds responses of origins: purges of the cluster hold for them too.
     pub(crate) fn keeps_responses(&self, storage: &Storage) {
         // Set once, at the start; so is the next.
-        let (storage, runtime) = (storage.clone(), Handle::current());
-        let responses = Responses { storage, runtime, overdue: Arc::default() };
-        let _ = self.responses.set(responses);
+        let _ = self.responses.set((storage.responses().clone(), Handle::current()));
     }
 
     /// Called if the node has origins.
     pub(crate) fn asks_origins(&self, origins: &Arc<Proxy>) {
-        if let Some(responses) = self.responses.get() {
-            origins.validate_while(&responses.overdue);
-        }
         let _ = self.origins.set(origins.clone());
     }
 
@@ -123,8 +77,8 @@ impl ClusterObserver {
             }
         };
         outdate();
-        if let Some(responses) = self.responses.get() {
-            responses.purge(what.clone());
+        if let Some((responses, runtime)) = self.responses.get() {
+            runtime.block_on(responses.purge(what));
         }
         outdate();
     }
@@ -197,9 +151,7 @@ impl Observer for ClusterObserver {
             if self.origins.get().is_some_and(|origins| origins.is_asking_for(key)) {
                 return true;
             }
-            let Some(responses) = self.responses.get() else { return false };
-            // A response that cannot be read now may be readable later.
-            responses.storage.contains_expired(key).await.unwrap_or(true)
+            self.responses.get().is_some_and(|(responses, _)| responses.may_hold(key))
         })
     }
 

@@ -5,16 +5,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
 use straightway_buffer::Reason;
-use straightway_cache::{CacheError, Object, ObjectMeta, ObjectWriter, StoreOptions};
+use straightway_cache::{CacheError, Object, ObjectMeta, StoreOptions};
 use straightway_cluster::catalogue::Entry;
 use straightway_cluster::{
     BoxFuture, ObjectId, ObjectInfo, ObjectReader, ObjectSink, ObjectStore, StoreError, Written,
 };
+use straightway_proxy::TimedWriter;
 
 use crate::clock::now_ms;
 use crate::objects::names::object_key;
 use crate::storage::Storage;
-use straightway_proxy::InCache;
 
 /// An object's description as a client sees it.
 pub(crate) fn meta_of(entry: &Entry) -> ObjectMeta {
@@ -168,7 +168,7 @@ impl ObjectReader for Reader {
 /// An object on its way in.
 #[derive(Debug)]
 struct Sink {
-    writer: ObjectWriter,
+    writer: TimedWriter,
     hasher: Sha256,
 }
 
@@ -181,7 +181,7 @@ impl ObjectSink for Sink {
     }
 
     fn follow(&mut self) -> Option<Arc<dyn Written>> {
-        Some(Arc::new(InCache(self.writer.follow())))
+        Some(Arc::new(self.writer.follow()))
     }
 
     fn set_attributes(&mut self, attributes: Bytes) -> Result<(), StoreError> {

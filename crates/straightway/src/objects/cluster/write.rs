@@ -1,11 +1,12 @@
 //! Changes in a cluster. A majority of members commits them before they are answered.
 use std::sync::Arc;
 
-use straightway_cache::{ObjectWriter, Purge, Purged};
+use straightway_cache::{Purge, Purged};
 use straightway_cluster::catalogue::{Condition as Agreed, Entry, Scope};
 use straightway_cluster::{
     ClusterError, Consistency, NewObject, ObjectInfo, PutOutcome, StoreError,
 };
+use straightway_proxy::TimedWriter;
 
 use super::member::Member;
 use super::store::{meta_of, options as cache_options};
@@ -31,7 +32,7 @@ impl Member {
         key: &str,
         options: ObjectOptions,
         condition: Condition<'_>,
-    ) -> Result<(ObjectWriter, Put<'_>), ObjectError> {
+    ) -> Result<(TimedWriter, Put<'_>), ObjectError> {
         let condition = self.agreed(key, condition).await?;
         let now_ms = now_ms();
         let ttl = options.ttl.or(self.default_ttl);
@@ -116,7 +117,7 @@ impl Put<'_> {
     /// Announces the object; `true`: it replaced another one.
     pub(in crate::objects) async fn finish(
         self,
-        writer: ObjectWriter,
+        writer: TimedWriter,
         digest: [u8; 32],
     ) -> Result<bool, ObjectError> {
         let Self { member, object, mut info, condition } = self;

@@ -1,6 +1,7 @@
 //! Storing, removing and purging in this node's cache.
-use straightway_cache::{CacheError, Expect, Object, ObjectWriter, Purge, Purged, StoreOptions};
+use straightway_cache::{CacheError, Expect, Object, Purge, Purged, StoreOptions};
 use straightway_cluster::ObjectId;
+use straightway_proxy::TimedWriter;
 
 use super::read::Local;
 use crate::objects::fields::Fields;
@@ -33,7 +34,7 @@ impl Local {
         key: &'a str,
         options: ObjectOptions,
         condition: Condition<'a>,
-    ) -> Result<(ObjectWriter, Put<'a>), ObjectError> {
+    ) -> Result<(TimedWriter, Put<'a>), ObjectError> {
         let Judged { expect, stored_ms } = self.judge(key, condition).await?;
         let ObjectOptions { len, content_type, ttl, tags, fields } = options;
         let options = StoreOptions { content_type, ttl, tags, expect, last_modified_ms: None };
@@ -51,7 +52,7 @@ impl Local {
         let mut expect = Expect::Any;
         if !condition.is_any() {
             // The version that the condition was judged by is the one that is removed, or none is.
-            let object = self.storage.open(key).await?.ok_or(ObjectError::NotFound)?;
+            let object = self.storage.open_to_change(key).await?.ok_or(ObjectError::NotFound)?;
             condition.judge(Some(object.meta()))?;
             expect = Expect::Version(object.version());
         }
@@ -67,7 +68,7 @@ impl Local {
         if condition.is_any() {
             return Ok(Judged { expect: Expect::Any, stored_ms: None });
         }
-        let object = self.storage.open(key).await?;
+        let object = self.storage.open_to_change(key).await?;
         condition.judge(object.as_ref().map(Object::meta))?;
         Ok(Judged {
             expect: object.as_ref().map_or(Expect::Absent, |one| Expect::Version(one.version())),
@@ -80,7 +81,7 @@ impl Put<'_> {
     /// Makes the object visible; `true`: it replaced another one.
     pub(in crate::objects) async fn finish(
         mut self,
-        mut writer: ObjectWriter,
+        mut writer: TimedWriter,
         digest: [u8; 32],
     ) -> Result<bool, ObjectError> {
         // As late as can be: the object is given its time when it is finished.

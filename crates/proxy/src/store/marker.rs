@@ -1,0 +1,137 @@
+//! A file that exists while a purge has been answered and the cache has not made it durable.
+//!
+//! The cache hides the responses of such a purge, but forgets it when the process ends. A node that finds the file at its start purges
+//! all responses. The file is empty, so it can be made where no data can be written.
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use straightway_cache::CacheError;
+use tokio::sync::watch;
+
+use super::timed::TimedCache;
+
+/// Pause between two attempts to make the purges durable.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// The file, and the task that keeps it while purges are overdue.
+#[derive(Debug)]
+pub(super) struct PurgeMarker {
+    path: PathBuf,
+    state: watch::Sender<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// Purges that have failed since all were durable. The task runs while there are any.
+    failures: usize,
+    exists: bool,
+    /// Whether an attempt to make the file has failed.
+    is_refused: bool,
+}
+
+impl PurgeMarker {
+    pub(super) fn new(path: PathBuf) -> Arc<Self> {
+        Arc::new(Self { path, state: watch::Sender::default() })
+    }
+
+    /// Whether an earlier process has left the file, as far as that can be found out.
+    pub(super) fn is_left(&self) -> bool {
+        self.path.exists()
+    }
+
+    /// Has the file made, and kept until `cache` has no overdue purges. Returns the number of failures so far.
+    pub(super) fn note_failure(self: &Arc<Self>, cache: &TimedCache) -> usize {
+        let mut failures = 0;
+        self.state.send_modify(|state| {
+            state.failures += 1;
+            failures = state.failures;
+        });
+        if failures == 1 {
+            tokio::spawn(self.clone().keep(cache.clone()));
+        }
+        failures
+    }
+
+    /// Returns once no restart can undo the purges that have failed so far.
+    pub(super) async fn secured(&self) {
+        drop(self.state.subscribe().wait_for(|state| state.exists || state.failures == 0).await);
+    }
+
+    /// As [`Self::secured`], but gives up once the file has been refused.
+    pub(super) async fn attempted(&self) {
+        let is_over = |state: &State| state.exists || state.is_refused || state.failures == 0;
+        drop(self.state.subscribe().wait_for(is_over).await);
+    }
+
+    async fn keep(self: Arc<Self>, cache: TimedCache) {
+        loop {
+            if !self.state.borrow().exists {
+                self.create().await;
+            }
+            tokio::time::sleep(RETRY).await;
+            let seen = self.state.borrow().failures;
+            match cache.settle_purges().await {
+                Ok(()) => {}
+                Err(CacheError::Closed) => return,
+                Err(_) => continue,
+            }
+            // A purge that fails from here on waits for a new file.
+            if self.change_unless_failed(seen, |state| state.exists = false) {
+                self.remove().await;
+                if self.change_unless_failed(seen, |state| *state = State::default()) {
+                    return tracing::info!("the overdue purges of responses are durable now");
+                }
+            }
+        }
+    }
+
+    /// Changes the state if the number of failures is still `seen`.
+    fn change_unless_failed(&self, seen: usize, change: fn(&mut State)) -> bool {
+        self.state
+            .send_if_modified(|state| (state.failures == seen).then(|| change(state)).is_some())
+    }
+
+    async fn create(&self) {
+        let created = self.with_path(create_durably).await;
+        if let Err(error) = &created
+            && !self.state.borrow().is_refused
+        {
+            tracing::error!(
+                path = %self.path.display(),
+                %error,
+                "an overdue purge cannot be recorded; if the node stops before its cache file can be written, purge again"
+            );
+        }
+        self.state.send_modify(|state| {
+            state.exists = created.is_ok();
+            state.is_refused = created.is_err();
+        });
+    }
+
+    pub(super) async fn remove(&self) {
+        match self.with_path(|path| std::fs::remove_file(path)).await {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => tracing::warn!(
+                path = %self.path.display(),
+                %error,
+                "the record of overdue purges was not removed, so the next start purges all responses"
+            ),
+            _ => {}
+        }
+    }
+
+    async fn with_path(&self, act: fn(&Path) -> io::Result<()>) -> io::Result<()> {
+        let path = self.path.clone();
+        tokio::task::spawn_blocking(move || act(&path)).await?
+    }
+}
+
+fn create_durably(path: &Path) -> io::Result<()> {
+    let path = std::path::absolute(path)?;
+    path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
+    File::create(&path)?.sync_all()?;
+    // The folder may be new too.
+    path.ancestors().skip(1).take(2).try_for_each(|folder| File::open(folder)?.sync_all())
+}

@@ -1,0 +1,63 @@
+//! The tags of responses, and the warning for a response whose tags or head the cache cannot hold.
+use std::time::{Duration, Instant};
+
+use http::HeaderName;
+use parking_lot::Mutex;
+use straightway_cache::CacheError;
+use straightway_caching::Stored;
+
+/// Tags of a response, comma-separated.
+const CACHE_TAG: HeaderName = HeaderName::from_static("cache-tag");
+/// At most this many URLs are named in a period, each of them once.
+const MAX_WARNINGS: usize = 10;
+const PERIOD: Duration = Duration::from_mins(1);
+
+/// The tags of a response.
+pub(crate) fn tags(head: &Stored) -> impl Iterator<Item = &str> {
+    let lines = head.headers().get_all(CACHE_TAG).iter();
+    let tags = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b','));
+    // No purge can name a tag that is not UTF-8.
+    tags.filter_map(|tag| str::from_utf8(tag.trim_ascii()).ok()).filter(|tag| !tag.is_empty())
+}
+
+/// The keys that were warned of in the current period, and when.
+#[derive(Debug, Default)]
+pub(super) struct Oversized(Mutex<Vec<(String, Instant)>>);
+
+impl Oversized {
+    /// Warns if `error` says that a response will never be stored.
+    pub(super) fn note(&self, key: &str, error: &CacheError) {
+        if let CacheError::MetadataTooLong { what, len, limit } = error
+            && self.admits(key, Instant::now())
+        {
+            tracing::warn!(
+                url = key,
+                "a response is not stored, because its {what} is {len} long and the limit is {limit}; have the origin send fewer tags or shorter headers"
+            );
+        }
+    }
+
+    fn admits(&self, key: &str, now: Instant) -> bool {
+        let mut warned = self.0.lock();
+        warned.retain(|(_, when)| now.duration_since(*when) < PERIOD);
+        let is_new = warned.len() < MAX_WARNINGS && warned.iter().all(|(known, _)| known != key);
+        if is_new {
+            warned.push((key.to_owned(), now));
+        }
+        is_new
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_period_names_a_limited_number_of_urls_once_each() {
+        let (oversized, now) = (Oversized::default(), Instant::now());
+        for now in [now, now + PERIOD] {
+            let admitted = (0..100).filter(|turn| oversized.admits(&(turn / 2).to_string(), now));
+            assert!(admitted.eq((0..2 * MAX_WARNINGS).step_by(2)));
+        }
+    }
+}

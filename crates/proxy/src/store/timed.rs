@@ -1,0 +1,190 @@
+//! The cache with a deadline on every wait for the disk. The proxy has no other way to it.
+use std::time::Duration;
+
+use bytes::Bytes;
+use straightway_buffer::LargeBufferPool;
+use straightway_cache::{
+    CacheError, DiskWatch, Known, Object, ObjectWriter, Purge, RawDiskCache, StoreOptions,
+};
+
+use crate::store::in_cache::InCache;
+
+/// After the disk has not finished an operation for this long, requests pass by the cache.
+pub const DISK_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A cache whose methods fail with [`CacheError::Stalled`] after [`DISK_TIMEOUT`].
+#[derive(Debug, Clone)]
+pub(super) struct TimedCache {
+    cache: RawDiskCache,
+    pub(super) watch: DiskWatch,
+}
+
+/// The methods are those of [`RawDiskCache`].
+impl TimedCache {
+    pub(super) fn new(cache: RawDiskCache) -> Self {
+        Self { watch: cache.disk_watch(), cache }
+    }
+
+    pub(super) fn open_expired<'a>(
+        &'a self,
+        key: &'a str,
+    ) -> impl Future<Output = Result<Option<Object>, CacheError>> + 'a {
+        self.watch.limit(DISK_TIMEOUT, || self.cache.open_expired(key))
+    }
+
+    pub(super) async fn writer(
+        &self,
+        key: &str,
+        len: Option<u64>,
+        options: StoreOptions,
+    ) -> Result<TimedWriter, CacheError> {
+        TimedWriter::begin(&self.watch, DISK_TIMEOUT, || self.cache.writer(key, len, options)).await
+    }
+
+    pub(super) async fn renew(
+        &self,
+        object: &Object,
+        attributes: Bytes,
+        ttl: Option<Duration>,
+        tags: Vec<String>,
+    ) -> Result<(), CacheError> {
+        if self.watch.is_stalled(DISK_TIMEOUT) {
+            return Err(CacheError::Stalled);
+        }
+        let renew = || self.cache.renew_with_tags(object, attributes, ttl, tags);
+        self.watch.limit(DISK_TIMEOUT, renew).await.map(drop)
+    }
+
+    pub(super) async fn discard(&self, keys: &[String]) -> Result<(), CacheError> {
+        self.watch.limit(DISK_TIMEOUT, || self.cache.discard(keys)).await
+    }
+
+    /// Tried even on a stalled disk, because a purge that fails still hides its objects.
+    pub(super) async fn start_purge(&self, what: Purge) -> Result<(), CacheError> {
+        self.watch.limit(DISK_TIMEOUT, || self.cache.start_purge(what)).await
+    }
+
+    /// Has no deadline, because no request waits for it.
+    pub(super) async fn settle_purges(&self) -> Result<(), CacheError> {
+        self.cache.settle_purges().await
+    }
+
+    /// Discards the objects whose keys begin with `prefix`, and counts them.
+    pub(super) async fn discard_prefix(&self, prefix: &str) -> Result<u64, CacheError> {
+        /// Objects that are removed at a time.
+        const TOGETHER: usize = 64;
+        let begin = || async { Ok(self.cache.iter_prefix(prefix, 0).await) };
+        let mut walk = self.watch.limit(DISK_TIMEOUT, begin).await?;
+        let (mut keys, mut removed) = (Vec::new(), 0);
+        while let Some(meta) =
+            self.watch.limit(DISK_TIMEOUT, || async { walk.next().await.transpose() }).await?
+        {
+            if meta.key.starts_with(prefix) {
+                removed += 1;
+                keys.push(meta.key);
+            }
+            if keys.len() == TOGETHER {
+                self.discard(&std::mem::take(&mut keys)).await?;
+            }
+        }
+        self.discard(&keys).await?;
+        Ok(removed)
+    }
+
+    pub(super) fn open_known(&self, known: &Known) -> Option<Object> {
+        self.cache.open_known(known)
+    }
+
+    pub(super) fn is_current(&self, known: &Known) -> bool {
+        self.cache.is_current(known)
+    }
+
+    pub(super) fn may_hold(&self, key: &str) -> bool {
+        self.cache.may_hold(key)
+    }
+
+    pub(super) fn buffers(&self) -> &LargeBufferPool {
+        self.cache.buffers()
+    }
+
+    pub(super) fn capacity(&self) -> u64 {
+        self.cache.info().capacity
+    }
+
+    pub(super) fn hurry(&self) {
+        self.cache.hurry();
+    }
+}
+
+/// An [`ObjectWriter`] whose methods fail with [`CacheError::Stalled`] if the disk does not answer.
+#[derive(Debug)]
+pub struct TimedWriter {
+    writer: ObjectWriter,
+    watch: DiskWatch,
+    timeout: Duration,
+}
+
+impl TimedWriter {
+    /// The writer that `begin` makes. Fails at once if the disk is stalled.
+    pub async fn begin<F: Future<Output = Result<ObjectWriter, CacheError>>>(
+        watch: &DiskWatch,
+        timeout: Duration,
+        begin: impl FnOnce() -> F,
+    ) -> Result<Self, CacheError> {
+        if watch.is_stalled(timeout) {
+            return Err(CacheError::Stalled);
+        }
+        let writer = watch.limit(timeout, begin).await?;
+        Ok(Self { writer, watch: watch.clone(), timeout })
+    }
+
+    /// See [`ObjectWriter::set_attributes`].
+    pub fn set_attributes(&mut self, attributes: Bytes) -> Result<(), CacheError> {
+        self.writer.set_attributes(attributes)
+    }
+
+    /// See [`ObjectWriter::written`].
+    pub fn written(&self) -> u64 {
+        self.writer.written()
+    }
+
+    /// See [`ObjectWriter::follow`].
+    pub fn follow(&mut self) -> InCache {
+        InCache {
+            following: self.writer.follow(),
+            watch: self.watch.clone(),
+            timeout: self.timeout,
+        }
+    }
+
+    /// See [`ObjectWriter::write`].
+    pub async fn write(&mut self, chunk: &[u8]) -> Result<(), CacheError> {
+        let writer = &mut self.writer;
+        self.watch.limit(self.timeout, || writer.write(chunk)).await
+    }
+
+    /// See [`ObjectWriter::finish`]. After [`CacheError::Stalled`], the object may still be stored once the disk answers.
+    pub async fn finish(
+        self,
+        digest: Option<[u8; 32]>,
+    ) -> Result<straightway_cache::Stored, CacheError> {
+        self.watch.limit(self.timeout, || self.writer.finish(digest)).await
+    }
+
+    pub(crate) fn keep_when_expired(&mut self) {
+        self.writer.keep_when_expired();
+    }
+
+    pub(crate) fn share_writes(&mut self) {
+        self.writer.share_writes();
+    }
+
+    pub(crate) async fn write_shared(&mut self, chunk: Bytes) -> Result<(), CacheError> {
+        let writer = &mut self.writer;
+        self.watch.limit(self.timeout, || writer.write_shared(chunk)).await
+    }
+
+    pub(crate) async fn finish_unstored(self) -> Result<(), CacheError> {
+        self.watch.limit(self.timeout, || self.writer.finish_unstored()).await
+    }
+}
