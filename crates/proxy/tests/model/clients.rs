@@ -94,9 +94,10 @@ impl Node {
 
     /// Purges as the program does.
     pub(crate) async fn purge(&self, what: Purge) -> Result<(), CacheError> {
-        let varied = self.proxy.before_purge(&what).await?;
-        self.cache.purge(what.clone()).await?;
-        self.proxy.after_purge(&what, varied).await.map(drop)
+        let varied = self.proxy.before_purge(&what).await;
+        let purged = self.cache.purge(what.clone()).await;
+        self.proxy.after_purge(&what, varied && purged.is_ok()).await;
+        purged.map(drop)
     }
 
     async fn download(&self, number: usize, client: Client) -> Result<State, ProxyError> {
