@@ -41,6 +41,27 @@ const SMALLEST_MEAN_BYTES: u64 = 640;
 const EASY_ENTRIES: u64 = 4 << 20;
 const USUAL_MEAN_BYTES: u64 = 8 * 1024;
 
+/// The sizes that a plan aims at, before their limits apply.
+#[derive(Debug, Clone, Copy)]
+struct Sizes {
+    region: u64,
+    /// Of each copy.
+    journal: u64,
+    /// A checkpoint has room for the segments of a file that is this many times as large.
+    growth: u64,
+}
+
+impl Sizes {
+    fn of(size: u64) -> Self {
+        // Some regions are always free or half filled, so a file has at least 256. A small file has as few as 64,
+        // because smaller regions mean smaller parts, each with a header.
+        let region = (size / 256).max((size / 64).min(2 << 20));
+        // A checkpoint follows after a third of the journal, so a larger file needs a larger one.
+        let journal = (size / 256).max((size / 64).min(4 << 20));
+        Self { region: 1 << region.max(1).ilog2(), journal, growth: 16 }
+    }
+}
+
 impl Layout {
     /// Plans a file of `size` bytes for objects of `average_object` bytes, or of any size.
     pub(crate) fn plan(
@@ -54,7 +75,7 @@ impl Layout {
                 .min(EASY_ENTRIES)
                 .max(slots(size, USUAL_MEAN_BYTES).unwrap_or(u64::from(u32::MAX))),
         };
-        Self::with_entries(size, block_size, entries)
+        Self::with_sizes(size, block_size, entries, Sizes::of(size))
     }
 
     /// The plan of format version 2, whose files did not say where things are.
@@ -63,10 +84,18 @@ impl Layout {
         block_size: u32,
         average_object: u64,
     ) -> Result<Self, FormatError> {
-        Self::with_entries(size, block_size, slots(size, average_object)?.next_multiple_of(4))
+        let entries = slots(size, average_object)?.next_multiple_of(4);
+        let sizes =
+            Sizes { region: (size / 64).next_power_of_two(), journal: size / 64, growth: 1 };
+        Self::with_sizes(size, block_size, entries, sizes)
     }
 
-    fn with_entries(size: u64, block_size: u32, entries: u64) -> Result<Self, FormatError> {
+    fn with_sizes(
+        size: u64,
+        block_size: u32,
+        entries: u64,
+        sizes: Sizes,
+    ) -> Result<Self, FormatError> {
         let refuse = |what, value, reason| Err(FormatError::Field { what, value, reason });
         if !block_size.is_power_of_two() || !(512..=1 << 20).contains(&block_size) {
             return refuse(
@@ -85,13 +114,11 @@ impl Layout {
             return refuse("cache size", size, "must be a multiple of the block size");
         }
         let align = BLOCK.max(u64::from(block_size));
-        let region_size = (size / 64).next_power_of_two().clamp(64 * 1024, 64 << 20).max(align);
-        // Each copy of the journal takes a hundredth of the file. A checkpoint follows after a third of the journal, so
-        // checkpoints stay rare.
-        let journal_blocks = (size / 64).clamp(64 * 1024, 128 << 20) / BLOCK;
+        let region_size = sizes.region.clamp(64 * 1024, 64 << 20).max(align);
+        let journal_blocks = sizes.journal.clamp(64 * 1024, 128 << 20) / BLOCK;
         let rule_blocks = (size >> 22).clamp(2, 16);
         let pages = entries.div_ceil(ENTRIES_PER_PAGE)
-            + (size / region_size).div_ceil(SEGMENTS_PER_PAGE)
+            + (size / region_size * sizes.growth).div_ceil(SEGMENTS_PER_PAGE)
             + rule_blocks
             + 2;
         let probe = 2 * BLOCK;
@@ -132,7 +159,9 @@ impl Layout {
         }
         let regions = size.saturating_sub(self.data_offset) / self.region_size;
         let grown = Self { size, regions: narrow(regions), ..*self };
-        if regions.div_ceil(SEGMENTS_PER_PAGE) > u64::from(self.checkpoint_blocks) / 4 {
+        if regions.div_ceil(SEGMENTS_PER_PAGE) > u64::from(self.checkpoint_blocks) / 4
+            || grown.max_entries() == 0
+        {
             return refuse(
                 "is too far above the size that the file was made with: make a new one of that size",
             );
@@ -248,13 +277,22 @@ mod tests {
     #[test]
     fn the_default_cache_gives_nearly_all_of_itself_to_data() {
         let layout = Layout::plan(1 << 30, 4096, None).expect("plans");
-        assert_eq!(layout.region_size, 16 << 20);
-        assert!(layout.capacity() >= (1 << 30) * 9 / 10, "{layout:?}");
+        assert_eq!(layout.region_size, 4 << 20);
+        assert!(layout.capacity() >= (1 << 30) * 93 / 100, "{layout:?}");
         assert!(layout.max_entries() >= 1_600_000, "{layout:?}");
         Layout::plan(1 << 20, 4096, None).expect("the smallest");
         Layout::plan(1 << 44, 4096, None).expect("the largest");
         let large = Layout::plan(1 << 40, 4096, None).expect("plans");
         assert!(large.capacity() >= (1 << 40) / 100 * 99, "{large:?}");
+    }
+
+    #[test]
+    fn a_larger_file_holds_more_and_can_grow() {
+        let plan = |mib: u64| Layout::plan(mib << 20, 4096, None).expect("plans");
+        assert_eq!(plan(1100).region_size, plan(1024).region_size);
+        assert!(plan(1100).capacity() >= plan(1024).capacity() + (68 << 20));
+        assert!(plan(8192).capacity() >= (8 << 30) / 100 * 97);
+        assert!(plan(1024).grown(1 << 38).expect("grows").is_sound());
     }
 
     /// This plan must never change, because files of version 2 derive everything from their size.
