@@ -17,6 +17,9 @@ use crate::format::location::Location;
 use crate::format::units::BLOCK_BYTES;
 use crate::segment::reserve::Segments;
 
+/// If only marks of use have changed, a checkpoint waits one more [`INTERVAL`] for this many entries of the index.
+const ENTRIES_PER_ROUND: u64 = 1 << 20;
+
 /// The longest time between two checkpoints while anything changes.
 const INTERVAL: Duration = Duration::from_mins(1);
 
@@ -29,18 +32,29 @@ const WRITE_BYTES: usize = 1 << 20;
 /// The checkpoint thread: returns once the journal is stopped.
 pub(crate) fn run(durable: &DurableState) {
     let mut pause = INTERVAL;
+    let mut rounds = 0;
     while durable.committer.journal.wait_until_wanted(pause) {
         pause = INTERVAL;
-        // A checkpoint also drops the rules of purges whose sweep has ended, so it may be needed without any new
-        // change.
-        let wanted =
-            durable.committer.journal.is_behind() || !durable.catalog.rules.swept().is_empty();
-        if wanted && let Err(error) = write(durable) {
+        if is_wanted(durable, &mut rounds)
+            && let Err(error) = write(durable)
+        {
             pause = AGAIN;
             durable.catalog.counters.io_errors.add(1);
             tracing::error!(%error, "a checkpoint could not be written; the journal keeps all changes until another attempt succeeds");
         }
     }
+}
+
+/// Whether a checkpoint would save anything. `rounds` counts the calls since the last one.
+fn is_wanted(durable: &DurableState, rounds: &mut u64) -> bool {
+    let catalog = &durable.catalog;
+    // A checkpoint also drops the rules of purges whose sweep has ended, so it may be needed without any new change.
+    let is_needed = durable.committer.journal.is_behind() || !catalog.rules.swept().is_empty();
+    // Marks of use are not journaled. Without them, a scan after a crash would evict the hot objects.
+    let may_save_marks = is_needed || *rounds >= catalog.index.len() / ENTRIES_PER_ROUND;
+    let is_wanted = may_save_marks && catalog.index.take_marks_changed() || is_needed;
+    *rounds = if is_wanted { 0 } else { *rounds + 1 };
+    is_wanted
 }
 
 /// Writes one checkpoint into the slot of the older one, while the cache is in use.
@@ -191,6 +205,8 @@ fn usize_of(count: u64) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use straightway_testing::wait_until;
+
     use super::*;
     use crate::RawDiskCache;
 
@@ -212,5 +228,22 @@ mod tests {
         let cache = open().await.expect("opens");
         let index = &cache.engine().catalog.index;
         assert!(hashes.into_iter().all(|hash| index.find(hash).is_some()));
+    }
+
+    #[tokio::test]
+    async fn hits_alone_cause_a_checkpoint_that_keeps_their_marks() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let open = |name| RawDiskCache::builder(dir.path().join(name)).size(16 << 20).open();
+        let cache = open("before").await.expect("opens");
+        cache.store("hot", vec![1; 100].into()).await.expect("stored");
+        let durable = &cache.engine().durable;
+        let save = || is_wanted(durable, &mut 0).then(|| write(durable).expect("written"));
+        wait_until("nothing to save", || save().is_none());
+        assert!(cache.touch("hot").await.expect("looked up"));
+        assert!(save().is_some());
+        std::fs::copy(dir.path().join("before"), dir.path().join("after")).expect("copied");
+        let cache = open("after").await.expect("opens");
+        let catalog = &cache.engine().catalog;
+        assert_eq!(catalog.index.find(catalog.hash("hot")).map(Location::freq), Some(1));
     }
 }

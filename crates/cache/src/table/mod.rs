@@ -27,6 +27,8 @@ mod models;
 #[cfg(all(test, not(loom)))]
 mod tests;
 
+use std::sync::atomic::AtomicBool;
+
 use search::Search;
 use shape::{SHARDS, Shape};
 
@@ -65,6 +67,8 @@ pub(crate) struct Table {
     writing: Mutex<Search>,
     len: AtomicU64,
     client_objects: AtomicU64,
+    /// Whether marks of use have changed. It orders nothing, so loom need not model it.
+    marks_changed: AtomicBool,
 }
 
 /// The table has reached its memory limit. It is unchanged.
@@ -96,6 +100,7 @@ impl Table {
             writing: Mutex::new(Search::default()),
             len: AtomicU64::new(0),
             client_objects: AtomicU64::new(0),
+            marks_changed: AtomicBool::new(false),
         }
     }
 
@@ -159,6 +164,16 @@ impl Table {
         self.change_freq(hash, location, |freq| freq.checked_sub(1));
     }
 
+    /// Sets the marks of use of an entry.
+    pub(crate) fn set_marks(&self, hash: u64, location: Location, marks: u64) {
+        self.change_freq(hash, location, |freq| (freq != marks).then_some(marks));
+    }
+
+    /// Whether marks of use have changed since the last call.
+    pub(crate) fn take_marks_changed(&self) -> bool {
+        self.marks_changed.swap(false, Ordering::Relaxed)
+    }
+
     /// Entries.
     pub(crate) fn len(&self) -> u64 {
         self.len.load(Ordering::Relaxed)
@@ -211,6 +226,10 @@ impl Table {
                 Ordering::AcqRel,
                 Ordering::Relaxed,
             );
+            // Loaded first, because every lookup reads this cache line.
+            if !self.marks_changed.load(Ordering::Relaxed) {
+                self.marks_changed.store(true, Ordering::Relaxed);
+            }
         }
     }
 
