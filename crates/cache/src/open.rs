@@ -35,6 +35,7 @@ use crate::state::catalog::Catalog;
 use crate::state::claim::Claims;
 use crate::state::description::Descriptions;
 use crate::state::disk::Disk;
+use crate::state::ghosts::Ghosts;
 use crate::state::orphans::Orphans;
 use crate::state::rules::Rules;
 use crate::stats::Counters;
@@ -423,6 +424,7 @@ fn assemble(
         descriptions: Descriptions::new(builder.metadata_cache),
         claims: Claims::new(orphans.clone()),
         orphans,
+        ghosts: Ghosts::new(layout.capacity(), max_entries),
         clock: builder.clock,
         observer: builder.observer,
         counters,

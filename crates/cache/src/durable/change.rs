@@ -29,9 +29,6 @@ pub(crate) struct Committed {
 /// The sending end for the outcome of a change.
 pub(crate) type Reply = oneshot::Sender<Result<Committed, CacheError>>;
 
-/// The receiving end.
-pub(crate) type Answer = oneshot::Receiver<Result<Committed, CacheError>>;
-
 /// A change to the index.
 #[derive(Debug)]
 pub(crate) enum Change {

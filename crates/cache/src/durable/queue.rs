@@ -42,6 +42,9 @@ impl std::fmt::Debug for Op {
 
 /// Limit on the changes that callers may have under way.
 const MAX_CHANGES: usize = 1024;
+/// Limit on the changes that [`Committer::commit_together`] has in the queue. It is below the size of the queue, so that
+/// network threads need not wait for a place.
+const MAX_TOGETHER: usize = 256;
 
 impl Committer {
     /// The handle, and the end that [`super::commit::run`] drains.
@@ -101,6 +104,24 @@ impl Committer {
     pub(crate) fn hand_in_all(&self, changes: Vec<(Change, Held, Reply)>) {
         let op = |(change, held, reply)| Op { change, reply, held: Some(held), _permit: None };
         self.sender.send_all(changes.into_iter().map(op).collect());
+    }
+
+    /// Commits changes in their order and in as few batches as possible, from a thread that may block. Returns whether
+    /// each one took effect.
+    pub(crate) fn commit_together(&self, changes: Vec<(Change, Option<Held>)>) -> Vec<bool> {
+        let mut applied = Vec::with_capacity(changes.len());
+        let mut changes = changes.into_iter().peekable();
+        while changes.peek().is_some() {
+            let some = changes.by_ref().take(MAX_TOGETHER).map(|(change, held)| {
+                let (reply, answer) = oneshot::channel();
+                (Op { change, reply, held, _permit: None }, answer)
+            });
+            let (ops, answers): (Vec<_>, Vec<_>) = some.unzip();
+            self.sender.send_all(ops);
+            let outcomes = answers.into_iter().map(|answer| answer.blocking_recv().ok()?.ok());
+            applied.extend(outcomes.map(|outcome| outcome.is_some_and(|it| it.applied)));
+        }
+        applied
     }
 
     /// Ends the committer's thread once all queued changes are done.

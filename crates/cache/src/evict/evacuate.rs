@@ -1,9 +1,11 @@
 //! Copies live objects out of a segment that is about to be freed, and moves them in the index.
+use std::collections::HashSet;
 use std::io;
 use std::sync::Arc;
 
-use crate::durable::change::{Answer, Change};
+use crate::durable::change::Change;
 use crate::evict::Eviction;
+use crate::evict::owners::{Extent, owner_hash};
 use crate::format::extent;
 use crate::format::location::{Location, Role};
 use crate::format::units::{BLOCK, BLOCK_BYTES, UNIT_BYTES};
@@ -21,16 +23,14 @@ pub(crate) struct Evacuation<'a> {
     pack: Pack,
 }
 
-/// Limit on the reclaimer's changes in the committer's queue. It is below the size of the queue, so that network
-/// threads need not wait for a place.
-pub(crate) const MAX_CHANGES: usize = 256;
-
 /// An object that was copied and not yet moved in the index.
 struct Copied {
     hash: u64,
     from: Location,
     to: Location,
     held: Held,
+    /// The hash of the object that the extent belongs to. `None`: it is the cache's own.
+    object: Option<u64>,
 }
 
 impl<'a> Evacuation<'a> {
@@ -38,26 +38,15 @@ impl<'a> Evacuation<'a> {
         Ok(Self { eviction, pack: Pack::new(&eviction.disk)? })
     }
 
-    /// Copies the objects that were read since they were written to a main segment, or `all` objects to a segment of
-    /// the same kind. Objects that do not fit stay.
-    pub(crate) fn run(&mut self, segment: &Segment, extents: &[(u64, Location)], all: bool) {
-        let capacity = u64::from(segment.regions) * self.eviction.disk.layout.region_size;
-        // Copying may cost at most half a segment, or reclaiming would gain too little.
-        let mut budget = if all { capacity } else { capacity / 2 };
+    /// Copies extents to a segment of the same kind if this is a `compaction`, and otherwise to main. The copies get
+    /// the marks of use that `extents` have. Extents that do not fit stay.
+    pub(crate) fn run(&mut self, segment: &Segment, extents: &[Extent], compaction: bool) {
         // Small objects share blocks, and only one thread may write these. The packer writes those of new objects, so
         // the copies go to another kind.
-        let same = all && !segment.kind.is_small();
+        let same = compaction && !segment.kind.is_small();
         let kind = if same { segment.kind } else { segment.kind.promoted() };
         let mut copied = Vec::new();
-        // The record of a large object is always copied, because it has a few bytes and its body may be in use.
-        let worth = |at: &Location| all || at.freq() > 0 || at.role() == Role::Divided;
         for (hash, location) in extents {
-            let must_stay = self.eviction.catalog.must_stay(*hash, *location);
-            let bytes = location.size_units() * UNIT_BYTES;
-            if !must_stay && (bytes > budget || !worth(location)) {
-                continue;
-            }
-            budget = budget.saturating_sub(bytes);
             match self.copy(segment, kind, *hash, *location) {
                 Ok(one) => copied.extend(one),
                 Err(error) => tracing::debug!(%error, "an object was not copied forward"),
@@ -66,22 +55,14 @@ impl<'a> Evacuation<'a> {
         if let Err(error) = self.pack.flush(&*self.eviction.disk.device) {
             return tracing::warn!(%error, "live objects could not be copied forward; they are evicted");
         }
-        let mut copied = copied.into_iter().peekable();
-        while copied.peek().is_some() {
-            let moves = copied.by_ref().take(MAX_CHANGES).filter_map(|one| self.move_to_copy(one));
-            for answer in moves.collect::<Vec<_>>() {
-                if !matches!(answer.blocking_recv(), Ok(Ok(_))) {
-                    tracing::debug!("a copied object was not moved");
-                }
-            }
-        }
-    }
-
-    fn move_to_copy(&self, one: Copied) -> Option<Answer> {
-        let Copied { hash, from, to, held } = one;
-        let change = Change::Move { hash, from, to, units: to.size_units() };
-        let (reply, answer) = tokio::sync::oneshot::channel();
-        self.eviction.committer.hand_in(change, Some(held), reply).ok().map(|()| answer)
+        let moves = copied.into_iter().map(|Copied { hash, from, to, held, object }| {
+            (object, (Change::Move { hash, from, to, units: to.size_units() }, Some(held)))
+        });
+        let (objects, moves): (Vec<_>, Vec<_>) = moves.unzip();
+        let applied = objects.into_iter().zip(self.eviction.committer.commit_together(moves));
+        let moved: HashSet<u64> =
+            applied.filter_map(|(object, is)| object.filter(|_| is)).collect();
+        self.eviction.catalog.counters.reinsertions.add(moved.len() as u64);
     }
 
     fn copy(
@@ -132,8 +113,13 @@ impl<'a> Evacuation<'a> {
         }
         let to =
             Location::new(reservation.offset / UNIT_BYTES, reservation.seq, description.units());
-        let to = to.with_role(from.role()).with_freq(from.freq().saturating_sub(1));
-        Ok(Some(Copied { hash, from, to, held }))
+        let to = to.with_role(from.role()).with_freq(from.freq());
+        let object = match from.role() {
+            Role::Object | Role::Divided => Some(hash),
+            Role::Part => owner_hash(&description),
+            Role::Internal => None,
+        };
+        Ok(Some(Copied { hash, from, to, held, object }))
     }
 
     /// Whether an object has expired. A part expires with its object, which is dropped first.

@@ -1,8 +1,13 @@
 //! Makes space: evicts objects, copies those that stay, and removes parts without an object.
+mod allowance;
 mod evacuate;
+mod order;
 pub(crate) mod orphans;
+mod owners;
 pub mod policy;
 pub(crate) mod reclaim;
+mod survey;
+mod turn;
 mod unpin;
 
 use std::sync::Arc;

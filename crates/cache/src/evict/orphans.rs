@@ -1,11 +1,8 @@
 //! Removes parts whose object is gone.
 use std::sync::Arc;
 
-use crate::durable::change::{Change, Current, Why};
+use crate::durable::change::Change;
 use crate::evict::Eviction;
-use crate::format::location::{Location, Role};
-use crate::format::part::body_of;
-use crate::meta::Version;
 use crate::read::Object;
 use crate::state::description::Description;
 use crate::state::orphans::{Orphan, Search};
@@ -107,32 +104,6 @@ impl Eviction {
             Orphan::Search(_) => None,
         }
     }
-
-    /// The record of a part's object, if the object still has this part.
-    pub(crate) fn owner_of(self: &Arc<Self>, part: &Description) -> Option<Object> {
-        let hash = u64::from_le_bytes(part.annex.attributes[..].try_into().ok()?);
-        let now = self.catalog.index.find(hash).filter(|now| now.role() == Role::Divided)?;
-        let record = Object::pin_latest(&self.reads, hash, now)?;
-        // If the key was stored again since, it has another body.
-        let body = record.description().annex.divided.map(|divided| divided.body);
-        (body == body_of(&part.meta.key)).then_some(record)
-    }
-
-    /// The removal of the object that the part at `location` belongs to, and the hash of its key. The object must be
-    /// removed before the part is evicted.
-    pub(crate) fn removal_of_owner(
-        self: &Arc<Self>,
-        seq: u64,
-        location: Location,
-    ) -> Option<(u64, Change)> {
-        let version = Version { unit: location.unit(), seq };
-        let part = self.reads.load_blocking(version).ok()?;
-        let record = self.owner_of(&part)?;
-        let hash = record.description().hash;
-        let current = Current::Is(Some(record.location()));
-        let why = Why::Evicted { key: record.meta().key.clone() };
-        Some((hash, Change::Remove { hash, current, why }))
-    }
 }
 
 #[cfg(test)]
@@ -144,6 +115,7 @@ mod tests {
     use super::*;
     use crate::RawDiskCache;
     use crate::engine::Engine;
+    use crate::format::location::Role;
     use crate::format::units::CHUNK_BYTES;
     use crate::write::parts::PartWriter;
     use crate::write::tail::Tail;

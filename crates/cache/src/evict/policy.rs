@@ -1,4 +1,7 @@
-//! Eviction policy: chooses the segments to free. Pure functions, which the simulator uses too.
+//! Pure functions that choose among all segments of a cache.
+//!
+//! The cache uses [`pick_run`] for an extent that is longer than a region. It makes its other choices from ordered sets,
+//! by the rules in `docs/eviction.md`.
 use std::ops::Range;
 
 /// A segment, as the policy sees it.
@@ -26,6 +29,7 @@ pub struct SegmentView {
 /// A segment to free.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(hidden)]
 pub struct Victim {
     /// Its first region.
     pub leader: u32,
@@ -36,6 +40,7 @@ pub struct Victim {
 /// Why a segment was chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(hidden)]
 pub enum Reason {
     /// It has no live objects.
     Dead,
@@ -50,6 +55,7 @@ const SPARSE_SHARE: (u64, u64) = (1, 4);
 
 /// The segments to free next: at most `count`, all for the same reason. Dead segments come first, then a sparse one,
 /// then the oldest. `room`: free bytes for copies of the live objects of a sparse segment.
+#[doc(hidden)]
 pub fn victims(
     segments: &[SegmentView],
     total: u32,

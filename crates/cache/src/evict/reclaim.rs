@@ -1,33 +1,36 @@
 //! The reclaimer: one thread that frees segments, beginning with those without live objects.
 //!
 //! A segment is freed in four steps. It is marked as draining, while readers may still pin it. Objects worth keeping
-//! are copied to another segment and moved in the index ([`crate::evict::evacuate`]). The freeing is journaled and flushed,
-//! because a crash could otherwise bring back an evicted object after a newer version of it was stored. The segment
-//! becomes free when its last pin is released. A segment with mostly used objects is not copied, but stays for another
-//! round.
-use std::collections::HashMap;
-use std::ops::Range;
+//! ([`crate::evict::turn`]) are copied to another segment and moved in the index ([`crate::evict::evacuate`]). The freeing
+//! is journaled and flushed, because a crash could otherwise bring back an evicted object after a newer version of it
+//! was stored. The segment becomes free when its last pin is released. A segment with mostly used objects is not
+//! copied, but joins main.
 use std::sync::Arc;
-
-use tokio::sync::oneshot;
 
 use crate::durable::change::Change;
 use crate::evict::Eviction;
-use crate::evict::evacuate::{Evacuation, MAX_CHANGES};
-use crate::evict::policy::{self, Reason, SegmentView};
-use crate::format::location::{Location, Role};
+use crate::evict::allowance::Allowance;
+use crate::evict::evacuate::Evacuation;
+use crate::evict::order::{Choice, Wish};
+use crate::evict::owners::Loser;
+use crate::evict::survey::Survey;
+use crate::evict::turn::Turn;
+use crate::format::location::Location;
 use crate::format::units::UNIT_BYTES;
 use crate::meta::Version;
 use crate::observe::Removal;
 use crate::segment::reserve::{Work, low_water};
-use crate::segment::space::{Segment, SpaceMap};
+use crate::segment::space::Segment;
 
 /// Failed attempts to empty segments after which a request has to wait.
 const MAX_FAILURES: u32 = 4;
-/// Segments that are emptied together: they share a walk over the index and a flush.
+/// Dead segments that are freed together, and share a flush.
 const MOST_AT_ONCE: u32 = 8;
-/// A segment stays if at least this share of it was used.
-const SPARE_SHARE: (u64, u64) = (1, 2);
+/// Segments that may be spared in a row. The next one is evicted, so that a writer never waits for a round through a
+/// large cache.
+const MOST_SPARED: u32 = 256;
+/// While the segments of main are spared, it may grow until probation has this percentage of the used space.
+const LEAST_PROBATION_PERCENT: u64 = 5;
 
 /// The reclaimer's thread: returns after [`Demand::stop`](crate::segment::reserve::Demand::stop).
 pub(crate) fn run(eviction: &Arc<Eviction>) {
@@ -41,8 +44,9 @@ pub(crate) fn run(eviction: &Arc<Eviction>) {
         eviction,
         draining: Vec::new(),
         evacuation,
-        crowded: false,
-        stuck: HashMap::new(),
+        survey: Survey::new(&eviction.catalog),
+        allowance: Allowance::new(eviction.disk.layout.capacity()),
+        was_crowded: false,
     };
     while let Some(work) = eviction.catalog.segments.demand.wait(!reclaimer.draining.is_empty()) {
         reclaimer.free_drained();
@@ -58,19 +62,13 @@ struct Reclaimer<'a> {
     /// Emptied segments that readers still hold.
     draining: Vec<u32>,
     evacuation: Evacuation<'a>,
+    survey: Survey<'a>,
+    allowance: Allowance,
     /// Whether it was logged that the index is full.
-    crowded: bool,
-    /// Segments that could not be emptied, by leader, with their numbers and live bytes.
-    stuck: HashMap<u32, (u64, u64)>,
+    was_crowded: bool,
 }
 
-/// A draining segment, with the extents in it that the index points to.
-struct Emptied {
-    segment: Segment,
-    extents: Vec<(u64, Location)>,
-}
-
-impl Reclaimer<'_> {
+impl<'a> Reclaimer<'a> {
     /// Reserves space for the writer that has waited longest. Frees segments first if there is none.
     fn serve(&mut self, len: u64) {
         if self.eviction.catalog.segments.hand_over() {
@@ -80,7 +78,9 @@ impl Reclaimer<'_> {
         let made = if regions == 1 { self.free_some(1) } else { self.free_run(regions) };
         if made {
             self.free_drained();
-            self.eviction.catalog.segments.hand_over();
+            // Copies may have taken the space. If readers hold it instead, their release wakes the reclaimer.
+            let is_served = self.eviction.catalog.segments.hand_over();
+            self.eviction.catalog.segments.demand.go_on_if(!is_served && self.draining.is_empty());
         } else {
             self.eviction.unpin_unfinished(true);
             self.eviction.catalog.segments.demand.set_pressed(true);
@@ -116,235 +116,133 @@ impl Reclaimer<'_> {
     }
 
     fn note_crowded(&mut self, crowded: bool) {
-        if crowded && !self.crowded {
+        if crowded && !self.was_crowded {
             tracing::warn!(
                 entries = self.eviction.catalog.index.len(),
                 "the index is full: the oldest objects are evicted although there is space; raise --index-memory, or make a new cache file if an earlier version made this one"
             );
         }
-        self.crowded |= crowded;
+        self.was_crowded |= crowded;
     }
 
-    /// Empties about `count` segments. `false`: no segment could be emptied.
+    /// Empties one segment, or up to `count` dead ones. `false`: no segment could be emptied.
     fn free_some(&mut self, count: u32) -> bool {
         self.eviction.unpin_unfinished(false);
-        let (total, region) =
-            (self.eviction.disk.layout.regions, self.eviction.disk.layout.region_size);
+        let catalog = &self.eviction.catalog;
         // Copying objects frees no entry of the index.
-        let crowded = self.eviction.catalog.index_is_crowded();
-        let free =
-            || u64::from(self.eviction.catalog.segments.space.lock().map.free_regions()) * region;
-        let mut room = if crowded { 0 } else { free() };
-        let mut failures = 0;
-        // In each round, at least one segment stays and becomes the youngest.
-        for round in 0..=total {
-            let victims = self.choose(|views| policy::victims(views, total, region, count, room));
-            let Some(reason) = victims.first().map(|victim| victim.reason) else { return false };
-            let leaders: Vec<u32> = victims.iter().map(|victim| victim.leader).collect();
-            let mut emptied = self.drain(&leaders);
-            if reason == Reason::Oldest && round < total {
-                emptied.retain(|one| !self.spare(one));
-            }
-            if emptied.is_empty() {
-                continue;
-            }
-            if self.empty(emptied, reason == Reason::Sparse) {
+        let crowded = catalog.index_is_crowded();
+        let free = u64::from(catalog.segments.space.lock().map.free_regions());
+        let mut wish = Wish {
+            at_most: count as usize,
+            room: if crowded { 0 } else { free * catalog.layout.region_size },
+            probation_percent: catalog.ghosts.probation_percent(),
+        };
+        let (mut spared, mut failures) = (0, 0);
+        while failures < MAX_FAILURES {
+            let turns = match self.survey.choose(wish) {
+                None => return false,
+                Some(Choice::Dead(leaders)) => self.evict(&leaders),
+                Some(Choice::Sparse(leader)) => {
+                    Turn::begin(self.eviction, leader).map(Turn::compact).into_iter().collect()
+                }
+                Some(Choice::Oldest(leader)) => {
+                    let mut turn = Turn::begin(self.eviction, leader).map(Turn::gather_marks);
+                    if let Some(turn) =
+                        turn.take_if(|it| spared < MOST_SPARED && it.is_mostly_used())
+                    {
+                        if turn.segment.kind.is_main() {
+                            wish.probation_percent = LEAST_PROBATION_PERCENT;
+                        }
+                        turn.spare();
+                        self.keep(&turn.segment);
+                        spared += 1;
+                        continue;
+                    }
+                    turn.map(|turn| turn.select(&mut self.allowance)).into_iter().collect()
+                }
+            };
+            if self.empty(turns, crowded) {
                 return true;
             }
             // Not all objects could be copied, so evict the oldest from now on.
-            room = 0;
+            wish.room = 0;
             failures += 1;
-            if failures == MAX_FAILURES {
-                return false;
-            }
         }
         false
     }
 
     /// Empties the run of adjacent regions whose loss costs least.
     fn free_run(&mut self, regions: u32) -> bool {
-        let run = self.choose(|views| {
-            policy::pick_run(views, self.eviction.disk.layout.regions, regions)
-                .into_iter()
-                .collect()
+        let leaders = self.survey.choose_run(regions);
+        let turns = self.evict(&leaders);
+        self.empty(turns, false)
+    }
+
+    /// Begins to evict segments that cannot be spared.
+    fn evict(&mut self, leaders: &[u32]) -> Vec<Turn<'a>> {
+        let turns = leaders.iter().filter_map(|leader| Turn::begin(self.eviction, *leader));
+        turns.map(|turn| turn.gather_marks().select(&mut self.allowance)).collect()
+    }
+
+    /// Copies the objects worth keeping out of draining segments, evicts the others, and frees the segments with one
+    /// flush. `for_index`: the index is full. Returns `false` if all segments stay.
+    fn empty(&mut self, mut turns: Vec<Turn<'_>>, for_index: bool) -> bool {
+        let eviction = self.eviction;
+        turns.retain(|turn| self.evacuate(turn));
+        let losers = turns.iter().flat_map(|turn| {
+            turn.losers().into_iter().map(|loser| (loser, turn.segment.kind.is_main()))
         });
-        let Some(run) = run.into_iter().next() else { return false };
-        let emptied = self.drain(&self.leaders_in(run));
-        self.empty(emptied, false)
-    }
-
-    fn leaders_in(&self, run: Range<u32>) -> Vec<u32> {
-        self.eviction.catalog.segments.space.lock().map.leaders_in(run)
-    }
-
-    /// Lets the policy choose segments. If it finds none, open segments without a writer are closed and it chooses
-    /// again.
-    fn choose<T>(&self, policy: impl Fn(&[SegmentView]) -> Vec<T>) -> Vec<T> {
-        let mut space = self.eviction.catalog.segments.space.lock();
-        let views = self.views(&space.map);
-        let chosen = policy(&views);
-        if !chosen.is_empty() {
-            return chosen;
-        }
-        let idle = views.iter().filter(|view| view.open && !view.pinned);
-        for leader in idle.map(|view| view.first_region) {
-            space.map.close(leader);
-            self.eviction.catalog.segments.pins.seal(leader);
-        }
-        policy(&self.views(&space.map))
-    }
-
-    fn views(&self, map: &SpaceMap) -> Vec<SegmentView> {
-        map.segments()
-            .map(|segment| SegmentView {
-                first_region: segment.first,
-                regions: segment.regions,
-                age: segment.age,
-                main: segment.kind.is_main(),
-                live_bytes: self.live_bytes(map, segment),
-                pinned: self.eviction.catalog.segments.pins.is_pinned(segment.first),
-                open: segment.open,
-                draining: segment.draining,
-            })
-            .collect()
-    }
-
-    /// Bytes of a segment that copying its live objects does not gain. A segment that could not be emptied counts as
-    /// full until it has fewer live bytes. Otherwise it would be chosen again and again, and the oldest objects evicted
-    /// each time.
-    fn live_bytes(&self, map: &SpaceMap, segment: &Segment) -> u64 {
-        if segment.live_bytes == 0 {
-            return 0;
-        }
-        let all = u64::from(segment.regions) * self.eviction.disk.layout.region_size;
-        match self.stuck.get(&segment.first) {
-            Some((seq, bytes)) if *seq == segment.seq && *bytes <= segment.live_bytes => all,
-            // The copies leave the end of their segment unused too, unless this one was closed early.
-            _ => {
-                let end = map.region_offset(segment.first) + all;
-                let unused = end.saturating_sub(segment.cursor);
-                segment.live_bytes + unused.min(self.eviction.disk.layout.region_size / 2)
-            }
-        }
-    }
-
-    /// Marks segments as draining, and finds their live extents by one walk over the index.
-    fn drain(&self, leaders: &[u32]) -> Vec<Emptied> {
-        let mut emptied = Vec::with_capacity(leaders.len());
-        let mut of_region = vec![None; self.eviction.disk.layout.regions as usize];
-        for leader in leaders {
-            let mut space = self.eviction.catalog.segments.space.lock();
-            match space.map.segment_mut(*leader) {
-                // A segment that was opened since it was chosen is in use, and the next choice will skip it.
-                Some(segment) if !segment.draining && !segment.open => {
-                    segment.draining = true;
-                    let run = segment.first as usize..(segment.first + segment.regions) as usize;
-                    of_region[run].fill(Some(emptied.len()));
-                    emptied.push(Emptied { segment: segment.clone(), extents: Vec::new() });
-                }
-                _ => {}
-            }
-        }
-        let live = emptied.iter().any(|one| one.segment.live_bytes > 0);
-        let mut entries = Vec::new();
-        for shard in (0..self.eviction.catalog.index.shards()).take_while(|_| live) {
-            self.eviction.catalog.index.copy_shard(shard, &mut entries);
-            for (hash, location) in entries.drain(..) {
-                let region = self.eviction.catalog.region_of(location);
-                let Some(at) = region.and_then(|region| of_region[region as usize]) else {
-                    continue;
-                };
-                let one: &mut Emptied = &mut emptied[at];
-                if location.seq_bits() == Location::seq_low(one.segment.seq) {
-                    one.extents.push((hash, location));
-                }
-            }
-        }
-        for one in &mut emptied {
-            one.extents.sort_unstable_by_key(|(_, location)| location.unit());
-        }
-        emptied
-    }
-
-    /// Copies the objects worth keeping out of draining segments, and frees the segments with one flush. `all`: all
-    /// live objects are worth keeping, and a segment of which one is left stays. Returns `false` if all segments stay.
-    fn empty(&mut self, emptied: Vec<Emptied>, all: bool) -> bool {
-        let mut freed = Vec::with_capacity(emptied.len());
-        for one in emptied {
-            self.eviction.catalog.segments.pins.drain(one.segment.first);
-            self.eviction.catalog.segments.space.lock().map.copy_live(all);
-            self.evacuation.run(&one.segment, &one.extents, all);
-            self.eviction.catalog.segments.space.lock().map.copy_live(false);
-            let stays = |hash, at| all || self.eviction.catalog.must_stay(hash, at);
-            if one.extents.iter().any(|(hash, at)| stays(*hash, *at) && self.is_left(*hash, *at)) {
-                self.keep(&one.segment);
-                let mut space = self.eviction.catalog.segments.space.lock();
-                space.map.renew(one.segment.first);
-                if let Some(Segment { first, seq, live_bytes, .. }) =
-                    space.map.segment(one.segment.first)
-                {
-                    self.stuck.insert(*first, (*seq, *live_bytes));
-                }
-                continue;
-            }
-            self.evict_owners(&one);
-            if let Some(segment) =
-                self.eviction.catalog.segments.space.lock().map.segment_mut(one.segment.first)
-            {
+        let losers: Vec<(Loser, bool)> = losers.collect();
+        let mut changes: Vec<Change> = losers.iter().map(|(loser, _)| loser.removal()).collect();
+        changes.extend(losers.iter().flat_map(|(loser, _)| loser.removals_of_parts()));
+        let first_free = changes.len();
+        for Segment { seq, first, .. } in turns.iter().map(|turn| &turn.segment) {
+            if let Some(segment) = eviction.catalog.segments.space.lock().map.segment_mut(*first) {
                 segment.freeing = true;
             }
-            let free = Change::Free { seq: one.segment.seq, first: one.segment.first };
-            let (reply, answer) = oneshot::channel();
-            match self.eviction.committer.hand_in(free, None, reply) {
-                Ok(()) => freed.push((one, answer)),
-                Err(_) => self.keep(&one.segment),
-            }
+            changes.push(Change::Free { seq: *seq, first: *first });
+        }
+        let changes = changes.into_iter().map(|change| (change, None)).collect();
+        let applied = eviction.committer.commit_together(changes);
+        for ((loser, from_main), _) in losers.iter().zip(&applied).filter(|(_, is)| **is) {
+            eviction.catalog.ghosts.add(loser.record.hash, loser.record.meta.len, *from_main);
+            eviction.catalog.counters.index_evictions.add(u64::from(for_index));
+            self.survey.note_evicted(&loser.extents);
         }
         let mut any = false;
-        for (one, answer) in freed {
-            if !matches!(answer.blocking_recv(), Ok(Ok(_))) {
+        for (turn, is_freed) in turns.into_iter().zip(&applied[first_free..]) {
+            if !is_freed {
                 tracing::error!(
                     "the freeing of a segment could not be journaled; its space is not reused yet"
                 );
-                self.keep(&one.segment);
+                self.keep(&turn.segment);
                 continue;
             }
-            for (hash, location) in one.extents {
-                if self.eviction.catalog.index.remove_if(hash, location) && !location.is_internal()
-                {
-                    self.evicted(location, one.segment.seq);
-                    self.eviction.catalog.orphan(location);
+            for (hash, location) in turn.extents {
+                if eviction.catalog.index.remove_if(hash, location) && !location.is_internal() {
+                    self.evicted(hash, location, &turn.segment, for_index);
+                    eviction.catalog.orphan(location);
                 }
             }
-            self.draining.push(one.segment.first);
+            self.draining.push(turn.segment.first);
             any = true;
         }
         any
     }
 
-    /// Evicts objects as a whole if one of their parts is left behind.
-    fn evict_owners(&self, one: &Emptied) {
-        let mut owners = HashMap::new();
-        for (hash, at) in &one.extents {
-            if at.role() == Role::Part && self.is_left(*hash, *at) {
-                owners.extend(self.eviction.removal_of_owner(one.segment.seq, *at));
-            }
+    /// Copies the chosen objects out of a segment. `false`: the segment has to stay.
+    fn evacuate(&mut self, turn: &Turn<'_>) -> bool {
+        let segments = &self.eviction.catalog.segments;
+        segments.pins.drain(turn.segment.first);
+        segments.space.lock().map.copy_live(turn.is_compaction);
+        self.evacuation.run(&turn.segment, &turn.copies, turn.is_compaction);
+        segments.space.lock().map.copy_live(false);
+        let is_stuck = turn.is_stuck();
+        if is_stuck {
+            self.keep(&turn.segment);
+            self.survey.note_stuck(turn.segment.first);
         }
-        let mut removals = owners.into_values().peekable();
-        while removals.peek().is_some() {
-            // Queued together, so that they share journal blocks.
-            let some = removals.by_ref().take(MAX_CHANGES).filter_map(|removal| {
-                let (reply, answer) = oneshot::channel();
-                self.eviction.committer.hand_in(removal, None, reply).ok().map(|()| answer)
-            });
-            for answer in some.collect::<Vec<_>>() {
-                drop(answer.blocking_recv());
-            }
-        }
-    }
-
-    fn is_left(&self, hash: u64, at: Location) -> bool {
-        self.eviction.catalog.index.find(hash).is_some_and(|now| now.same_place(at))
+        !is_stuck
     }
 
     fn keep(&self, segment: &Segment) {
@@ -355,19 +253,15 @@ impl Reclaimer<'_> {
         self.eviction.catalog.segments.pins.seal(segment.first);
     }
 
-    fn evicted(&self, location: Location, seq: u64) {
-        self.eviction.catalog.counters.evictions.add(1);
-        if self.crowded {
-            self.eviction
-                .catalog
-                .counters
-                .index_evictions
-                .add(u64::from(self.eviction.catalog.index_is_crowded()));
-        }
-        let version = Version { unit: location.unit(), seq };
-        if let Some(description) = self.eviction.catalog.descriptions.find(version) {
-            self.eviction.catalog.descriptions.remove(version);
-            self.eviction.catalog.observer.removed(&description.meta.key, Removal::Evicted);
+    fn evicted(&self, hash: u64, location: Location, segment: &Segment, for_index: bool) {
+        let catalog = &self.eviction.catalog;
+        catalog.counters.evictions.add(1);
+        catalog.counters.index_evictions.add(u64::from(for_index));
+        catalog.ghosts.add(hash, location.size_units() * UNIT_BYTES, segment.kind.is_main());
+        let version = Version { unit: location.unit(), seq: segment.seq };
+        if let Some(description) = catalog.descriptions.find(version) {
+            catalog.descriptions.remove(version);
+            catalog.observer.removed(&description.meta.key, Removal::Evicted);
         }
     }
 
@@ -383,24 +277,5 @@ impl Reclaimer<'_> {
             }
             !freed
         });
-    }
-
-    /// Keeps a segment if most of its bytes were read since it was last considered. It becomes the youngest one. To
-    /// stay again, its objects must be read again.
-    fn spare(&self, one: &Emptied) -> bool {
-        // The record of a large object counts as used as long as its body exists.
-        let is_used = |at: &Location| at.freq() > 0 || at.role() == Role::Divided;
-        let used = one.extents.iter().filter(|(_, location)| is_used(location));
-        let used: u64 = used.map(|(_, location)| location.size_units() * UNIT_BYTES).sum();
-        let capacity = u64::from(one.segment.regions) * self.eviction.disk.layout.region_size;
-        if used * SPARE_SHARE.1 < capacity * SPARE_SHARE.0 {
-            return false;
-        }
-        for (hash, location) in &one.extents {
-            self.eviction.catalog.index.cool(*hash, *location);
-        }
-        self.eviction.catalog.segments.space.lock().map.renew(one.segment.first);
-        self.keep(&one.segment);
-        true
     }
 }

@@ -124,11 +124,6 @@ impl Object {
         if pieces.next().is_some() {
             return None;
         }
-        let location = self.place(part).ok()?.0;
-        self.reads()
-            .catalog
-            .index
-            .touch(self.reads().catalog.part_hash(divided.body, part), location);
         self.place_of_piece(part, &wanted)
     }
 
@@ -171,7 +166,6 @@ impl Object {
             (None, _) => Ok(Bytes::new()),
             (Some((part, wanted)), None) => {
                 let part = self.part(part).await?;
-                self.reads().catalog.index.touch(part.description().hash, part.location());
                 part.read_inline(wanted, reason).await.map_err(|error| self.spoiled(error))
             }
             _ => {

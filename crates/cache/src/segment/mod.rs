@@ -1,4 +1,5 @@
 //! Segments: runs of regions that are filled, pinned and freed as one.
+mod contents;
 mod free;
 pub(crate) mod pin;
 pub(crate) mod reserve;

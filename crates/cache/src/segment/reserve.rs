@@ -110,7 +110,8 @@ fn spare_regions(regions: u32) -> u32 {
 
 /// Regions that are kept free ahead of need.
 pub(crate) fn low_water(regions: u32) -> u32 {
-    (regions / 32).clamp(2, 16).max(spare_regions(regions) + 1).min(regions / 4)
+    let wanted = (regions / 32).clamp(2, 8).max((regions / 128).min(16));
+    wanted.max(spare_regions(regions) + 1).min(regions / 4)
 }
 
 impl Segments {

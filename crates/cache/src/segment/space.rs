@@ -11,6 +11,7 @@ use std::ops::Range;
 
 use crate::format::location::Location;
 use crate::format::units::UNIT_BYTES;
+use crate::segment::contents::Contents;
 use crate::segment::free::FreeRuns;
 
 /// The kind of objects in a segment. Objects that are likely to be removed together share segments.
@@ -107,6 +108,7 @@ pub(crate) struct SpaceMap {
     owner: Vec<Option<u32>>,
     free: FreeRuns,
     segments: BTreeMap<u32, Segment>,
+    pub(crate) contents: Contents,
     /// The sum over all segments.
     live_bytes: u64,
     open: [Option<u32>; 4],
@@ -133,6 +135,7 @@ impl SpaceMap {
             owner: vec![None; regions as usize],
             free,
             segments: BTreeMap::new(),
+            contents: Contents::default(),
             live_bytes: 0,
             open: [None; 4],
             lanes: BTreeMap::new(),
@@ -221,6 +224,7 @@ impl SpaceMap {
         self.renew(next);
         let full = self.open[kind as usize].replace(next)?;
         self.close(full);
+        self.renew(full);
         Some(full)
     }
 
@@ -244,6 +248,10 @@ impl SpaceMap {
         let sealed = self.open[kind as usize].take();
         if let Some(segment) = sealed.and_then(|leader| self.segments.get_mut(&leader)) {
             segment.open = false;
+        }
+        // Its age is that of its last extent. Otherwise a segment that filled slowly would be evicted at once.
+        if let Some(leader) = sealed {
+            self.renew(leader);
         }
         let seq = self.next_seq;
         self.next_seq += 1;
@@ -294,6 +302,7 @@ impl SpaceMap {
     /// Returns a segment's regions to the free ones.
     pub(crate) fn free(&mut self, leader: u32) {
         self.close(leader);
+        self.contents.clear(leader);
         let Some(segment) = self.segments.remove(&leader) else { return };
         let run = segment.first..segment.first + segment.regions;
         self.owner[run.start as usize..run.end as usize].fill(None);
@@ -321,6 +330,7 @@ impl SpaceMap {
         self.next_age += 1;
         if let Some(segment) = self.segments.get_mut(&leader) {
             segment.age = age;
+            self.contents.note_changed(leader);
         }
     }
 
@@ -390,20 +400,29 @@ impl SpaceMap {
     }
 
     /// Counts an extent that has entered the index. `false`: its segment was freed.
-    pub(crate) fn add_live(&mut self, location: Location) -> bool {
+    pub(crate) fn add_live(&mut self, hash: u64, location: Location) -> bool {
         let Some(segment) = self.segment_of_mut(location) else { return false };
         let bytes = location.size_units() * UNIT_BYTES;
         segment.live_bytes += bytes;
+        let leader = segment.first;
+        self.contents.add(leader, hash);
         self.live_bytes += bytes;
         true
     }
 
-    /// Subtracts an extent that has left the index.
-    pub(crate) fn remove_live(&mut self, location: Location) {
+    /// Subtracts an extent that has left the index. `find` looks a hash up in the index.
+    pub(crate) fn remove_live(
+        &mut self,
+        location: Location,
+        find: impl Fn(u64) -> Option<Location>,
+    ) {
         let Some(segment) = self.segment_of_mut(location) else { return };
         let bytes = segment.live_bytes.min(location.size_units() * UNIT_BYTES);
         segment.live_bytes -= bytes;
+        let leader = segment.first;
         self.live_bytes -= bytes;
+        let is_here = |now: Location| now.seq_bits() == location.seq_bits();
+        self.contents.remove(leader, |hash| find(hash).is_some_and(is_here));
     }
 
     /// How many regions a reservation of `len` bytes needs when it starts a segment.

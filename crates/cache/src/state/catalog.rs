@@ -13,6 +13,7 @@ use crate::observe::{Observer, Removal};
 use crate::segment::reserve::Segments;
 use crate::state::claim::Claims;
 use crate::state::description::{Description, Descriptions};
+use crate::state::ghosts::Ghosts;
 use crate::state::orphans::{Orphan, Orphans};
 use crate::state::rules::Rules;
 use crate::stats::Counters;
@@ -31,6 +32,7 @@ pub(crate) struct Catalog {
     pub(crate) descriptions: Descriptions,
     pub(crate) orphans: Arc<Orphans>,
     pub(crate) claims: Arc<Claims>,
+    pub(crate) ghosts: Ghosts,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) observer: Arc<dyn Observer>,
     pub(crate) counters: Arc<Counters>,
@@ -87,7 +89,7 @@ impl Catalog {
     /// Subtracts an extent from the live bytes of its segment.
     pub(crate) fn gone(&self, location: Option<Location>) {
         if let Some(location) = location {
-            self.segments.space.lock().map.remove_live(location);
+            self.segments.space.lock().map.remove_live(location, |hash| self.index.find(hash));
         }
     }
 

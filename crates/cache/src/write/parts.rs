@@ -38,6 +38,7 @@ struct Common {
     generation: u64,
     now_ms: u64,
     divided: Divided,
+    kind: Kind,
 }
 
 /// Writes a body, part by part.
@@ -81,9 +82,12 @@ impl PartWriter {
             body: u64::from_le_bytes(body),
             part_bytes: part::bytes(writes.disk.layout.region_size),
         };
+        let returns = writes.catalog.ghosts.take(owner);
+        let kind = if returns { Kind::LargeMain } else { Kind::LargeProbation };
         let attributes = Bytes::copy_from_slice(&owner.to_le_bytes());
         let owner = Annex { attributes, ..Annex::default() };
-        let common = Common { owner, generation, now_ms: writes.catalog.clock.now_ms(), divided };
+        let common =
+            Common { owner, generation, now_ms: writes.catalog.clock.now_ms(), divided, kind };
         Ok(Self {
             writes: writes.clone(),
             common,
@@ -253,7 +257,7 @@ impl PartWriter {
         let header = ExtentHeader::new(&meta, hash, self.common.generation, &self.common.owner);
         let shape = header.large_shape();
         let (len, align, lane) = (shape.extent_len, writes.disk.align, self.lane.clone());
-        let held = writes.reserve(Need { kind: Kind::LargeProbation, len, align, lane }).await?;
+        let held = writes.reserve(Need { kind: self.common.kind, len, align, lane }).await?;
         let reservation = held.reservation;
         let mut buffers = Vec::with_capacity(chunks.len() + 4);
         let mut block = writes.disk.buffers.acquire(BLOCK)?;

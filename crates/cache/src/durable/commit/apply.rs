@@ -17,7 +17,13 @@ impl DurableState {
                 // Parts first, so that a reader that finds the record also finds them.
                 let mut displaced = self.place_parts(claim.iter().flat_map(Claim::last));
                 let mut is_displaced = false;
-                match self.place(description.hash, description.location()) {
+                let location = description.location();
+                // A key keeps its marks of use, and a ghost counts as one. A body in parts has taken its ghost already.
+                let marks = previous.map_or_else(
+                    || u64::from(self.catalog.ghosts.take(description.hash)),
+                    Location::freq,
+                );
+                match self.place(description.hash, location.with_freq(marks)) {
                     // The object was evicted since the change was accepted, and its body is being removed.
                     Ok(None) if renews => {
                         self.catalog.gone(self.catalog.index.remove(description.hash));
@@ -56,7 +62,6 @@ impl DurableState {
             }
             Change::Parts(parts) => self.place_parts(&parts),
             Change::Move { hash, to, .. } => {
-                self.catalog.counters.reinsertions.add(u64::from(!to.is_internal()));
                 self.place(hash, to).err().map(|Full| hash).into_iter().collect()
             }
             Change::Remove { hash, why, .. } => {
@@ -122,7 +127,7 @@ impl DurableState {
             self.catalog.counters.evictions.add(1);
             self.catalog.counters.index_evictions.add(1);
         })?;
-        self.catalog.segments.space.lock().map.add_live(location);
+        self.catalog.segments.space.lock().map.add_live(hash, location);
         self.catalog.gone(previous);
         Ok(previous)
     }

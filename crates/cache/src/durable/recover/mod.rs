@@ -397,7 +397,7 @@ fn settle(
     for shard in 0..index.shards() {
         index.copy_shard(shard, &mut entries);
         for (hash, location) in entries.drain(..) {
-            if !map.add_live(location) {
+            if !map.add_live(hash, location) {
                 index.remove_if(hash, location);
                 continue;
             }

@@ -1,0 +1,153 @@
+//! The order in which segments are freed. It is kept up to date segment by segment, so a choice never looks at all.
+use std::collections::{BTreeSet, HashMap};
+
+/// A closed segment, as the order sees it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Standing {
+    /// Smaller is older.
+    pub(super) age: u64,
+    pub(super) is_main: bool,
+    pub(super) bytes: u64,
+    pub(super) live_bytes: u64,
+    /// Bytes that copying its live objects should win back.
+    pub(super) gain_bytes: u64,
+}
+
+/// The next step towards free space.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Choice {
+    /// Segments without live objects.
+    Dead(Vec<u32>),
+    /// A segment whose live objects are copied, so that nothing is evicted.
+    Sparse(u32),
+    /// The oldest segment of a queue.
+    Oldest(u32),
+}
+
+/// What a choice depends on besides the segments.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Wish {
+    /// Limit on the dead segments of a choice.
+    pub(super) at_most: usize,
+    /// Free bytes for the copies from a sparse segment.
+    pub(super) room: u64,
+    /// The share of the used space below which main gives way to probation.
+    pub(super) probation_percent: u64,
+}
+
+/// All closed segments, by their leaders.
+#[derive(Debug, Default)]
+pub(super) struct Order {
+    standings: HashMap<u32, Standing>,
+    /// Probation and main, by age.
+    queues: [BTreeSet<(u64, u32)>; 2],
+    queue_bytes: [u64; 2],
+    dead: BTreeSet<u32>,
+    /// By their gain in thousandths.
+    sparse: BTreeSet<(u64, u32)>,
+}
+
+/// A segment is sparse from this gain on, in thousandths. Each byte gained then costs at most three that are copied.
+const SPARSE_PERMILLE: u64 = 250;
+/// Limit on the sparse segments that a choice passes over because their objects have no room.
+const SPARSE_TRIED: usize = 64;
+
+impl Order {
+    /// Enters, changes or removes a segment.
+    pub(super) fn set(&mut self, leader: u32, standing: Option<Standing>) {
+        if let Some(old) = self.standings.remove(&leader) {
+            self.queues[usize::from(old.is_main)].remove(&(old.age, leader));
+            self.queue_bytes[usize::from(old.is_main)] -= old.bytes;
+            self.dead.remove(&leader);
+            self.sparse.remove(&(old.gain_permille(), leader));
+        }
+        let Some(new) = standing else { return };
+        self.standings.insert(leader, new);
+        self.queues[usize::from(new.is_main)].insert((new.age, leader));
+        self.queue_bytes[usize::from(new.is_main)] += new.bytes;
+        if new.live_bytes == 0 {
+            self.dead.insert(leader);
+        } else if new.gain_permille() >= SPARSE_PERMILLE {
+            self.sparse.insert((new.gain_permille(), leader));
+        }
+    }
+
+    /// Chooses among the segments for which `is_idle` holds: dead ones, else the sparsest, else the oldest.
+    pub(super) fn choose(&self, wish: Wish, is_idle: impl Fn(u32) -> bool) -> Option<Choice> {
+        let dead = self.dead.iter().copied().filter(|leader| is_idle(*leader));
+        let dead: Vec<u32> = dead.take(wish.at_most).collect();
+        if !dead.is_empty() {
+            return Some(Choice::Dead(dead));
+        }
+        let idle = |&(_, leader): &(u64, u32)| is_idle(leader).then_some(leader);
+        let fits = |leader: &u32| self.standings[leader].live_bytes <= wish.room;
+        if let Some(leader) =
+            self.sparse.iter().rev().filter_map(idle).take(SPARSE_TRIED).find(fits)
+        {
+            return Some(Choice::Sparse(leader));
+        }
+        let ([probation, main], [on_probation, in_main]) = (&self.queues, self.queue_bytes);
+        let main_first = on_probation * 100 < (on_probation + in_main) * wish.probation_percent;
+        let (first, second) = if main_first { (main, probation) } else { (probation, main) };
+        first.iter().chain(second).find_map(idle).map(Choice::Oldest)
+    }
+}
+
+impl Standing {
+    fn gain_permille(&self) -> u64 {
+        self.gain_bytes * 1000 / self.bytes.max(1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    const WISH: Wish = Wish { at_most: 2, room: 100, probation_percent: 10 };
+
+    fn standing(age: u32, is_main: bool, live_bytes: u64) -> Standing {
+        Standing { age: age.into(), is_main, bytes: 100, live_bytes, gain_bytes: 100 - live_bytes }
+    }
+
+    /// Full segments, of which the `main` oldest ones are in main.
+    fn full(segments: u32, main: u32) -> Order {
+        let mut order = Order::default();
+        (0..segments).for_each(|at| order.set(at, Some(standing(at, at < main, 100))));
+        order
+    }
+
+    #[test]
+    fn dead_segments_come_first_then_the_sparsest_that_fits_then_the_oldest() {
+        let mut order = full(9, 0);
+        order.set(3, Some(standing(3, false, 76)));
+        assert_eq!(order.choose(WISH, |_| true), Some(Choice::Oldest(0)));
+        assert_eq!(order.choose(WISH, |leader| leader != 0), Some(Choice::Oldest(1)));
+        order.set(4, Some(standing(4, false, 75)));
+        order.set(5, Some(standing(5, false, 60)));
+        assert_eq!(order.choose(WISH, |_| true), Some(Choice::Sparse(5)));
+        assert_eq!(order.choose(Wish { room: 59, ..WISH }, |_| true), Some(Choice::Oldest(0)));
+        (6..9).for_each(|at| order.set(at, Some(standing(at, false, 0))));
+        assert_eq!(order.choose(WISH, |_| true), Some(Choice::Dead(vec![6, 7])));
+        assert_eq!(order.choose(WISH, |_| false), None);
+        (5..9).for_each(|at| order.set(at, None));
+        assert_eq!(order.choose(WISH, |_| true), Some(Choice::Sparse(4)));
+    }
+
+    #[test]
+    fn main_gives_way_while_probation_is_below_its_share() {
+        let order = full(20, 14);
+        let wish = |probation_percent| Wish { probation_percent, ..WISH };
+        assert_eq!(order.choose(wish(30), |_| true), Some(Choice::Oldest(14)));
+        assert_eq!(order.choose(wish(31), |_| true), Some(Choice::Oldest(0)));
+        assert_eq!(order.choose(wish(31), |leader| leader > 15), Some(Choice::Oldest(16)));
+    }
+
+    #[test]
+    fn a_choice_among_many_segments_looks_at_one() {
+        let looks = Cell::new(0);
+        let choice = full(50_000, 20_000).choose(WISH, |_| looks.replace(looks.get() + 1) == 0);
+        assert_eq!((choice, looks.get()), (Some(Choice::Oldest(20_000)), 1));
+    }
+}

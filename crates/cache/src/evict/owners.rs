@@ -1,0 +1,128 @@
+//! The objects that parts belong to. An object is used, kept and evicted as a whole, although its parts lie in many
+//! segments.
+//!
+//! A read marks only the object's record. When the reclaimer meets a part without marks, it hands the record's marks
+//! to all parts. Each part then pays for its own turns, so an object loses one mark in a round, however many segments
+//! it has.
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use crate::durable::change::{Change, Current, Why};
+use crate::evict::Eviction;
+use crate::format::location::{Location, Role};
+use crate::format::part::body_of;
+use crate::meta::Version;
+use crate::read::Object;
+use crate::state::claim::TOGETHER;
+use crate::state::description::Description;
+
+/// An entry of the index.
+pub(super) type Extent = (u64, Location);
+
+/// An object with parts in a segment.
+#[derive(Debug)]
+pub(super) struct Owner {
+    pub(super) record: Arc<Description>,
+    /// Its parts in that segment.
+    pub(super) parts: Vec<Extent>,
+}
+
+/// An object in parts that is about to be evicted.
+#[derive(Debug)]
+pub(super) struct Loser {
+    pub(super) record: Arc<Description>,
+    /// Its parts in all segments, and its record.
+    pub(super) extents: Vec<Extent>,
+}
+
+impl Loser {
+    /// The removal of the record, which must precede those of the parts.
+    pub(super) fn removal(&self) -> Change {
+        let current = Current::Is(Some(self.record.location()));
+        let why = Why::Evicted { key: self.record.meta.key.clone() };
+        Change::Remove { hash: self.record.hash, current, why }
+    }
+
+    /// The removals of the parts. They are not left to the thread for orphans, because the reclaimer's next choice must
+    /// see their space as dead.
+    pub(super) fn removals_of_parts(&self) -> Vec<Change> {
+        let parts = self.extents.iter().filter(|(_, at)| at.role() == Role::Part);
+        let hashes: Vec<u64> = parts.map(|(hash, _)| *hash).collect();
+        hashes.chunks(TOGETHER).map(|some| Change::DropParts(some.to_vec())).collect()
+    }
+}
+
+impl Eviction {
+    /// The record of a part's object, if the object still has this part.
+    pub(super) fn owner_of(&self, part: &Description) -> Option<Object> {
+        let hash = owner_hash(part)?;
+        let now = self.catalog.index.find(hash).filter(|now| now.role() == Role::Divided)?;
+        let record = Object::pin_latest(&self.reads, hash, now)?;
+        // If the key was stored again since, it has another body.
+        let body = record.description().annex.divided.map(|divided| divided.body);
+        (body == body_of(&part.meta.key)).then_some(record)
+    }
+
+    /// Groups parts of the segment `seq` by their objects. Parts without an object are left out.
+    pub(super) fn owners(&self, seq: u64, parts: impl Iterator<Item = Extent>) -> Vec<Owner> {
+        let mut owners: Vec<Owner> = Vec::new();
+        let mut by_body = HashMap::new();
+        for (hash, location) in parts {
+            let version = Version { unit: location.unit(), seq };
+            let known = self.catalog.descriptions.find(version);
+            let Some(part) = known.or_else(|| self.reads.load_blocking(version).ok()) else {
+                continue;
+            };
+            let at = by_body.entry(body_of(&part.meta.key)).or_insert_with(|| {
+                let record = self.owner_of(&part)?.description().clone();
+                owners.push(Owner { record, parts: Vec::new() });
+                Some(owners.len() - 1)
+            });
+            if let Some(at) = *at {
+                owners[at].parts.push((hash, location));
+            }
+        }
+        owners
+    }
+
+    /// Moves the marks of use from an object's record to all its parts.
+    pub(super) fn hand_down_marks(&self, record: &Description) {
+        let index = &self.catalog.index;
+        let Some(now) = index.find(record.hash).filter(|now| now.freq() > 0) else { return };
+        index.set_marks(record.hash, now, 0);
+        for (hash, part) in self.parts_of(record) {
+            index.set_marks(hash, part, part.freq().max(now.freq()));
+        }
+    }
+
+    /// Prepares the eviction of an object with all its parts. `None`: it is gone already.
+    pub(super) fn loser(&self, owner: &Owner) -> Option<Loser> {
+        let record = self.current(&owner.record)?;
+        let mut extents: Vec<Extent> = self.parts_of(&record).collect();
+        extents.push((record.hash, record.location()));
+        Some(Loser { record, extents })
+    }
+
+    /// The record that has the body of `record` now. It is another one after a renewal.
+    fn current(&self, record: &Arc<Description>) -> Option<Arc<Description>> {
+        let now = self.catalog.index.find(record.hash)?;
+        if now.same_place(record.location()) {
+            return Some(record.clone());
+        }
+        let renewed = Object::pin_latest(&self.reads, record.hash, now)?.description().clone();
+        (renewed.annex.divided == record.annex.divided).then_some(renewed)
+    }
+
+    fn parts_of(&self, record: &Description) -> impl Iterator<Item = Extent> {
+        let len = record.meta.len;
+        let hashes = record.annex.divided.into_iter().flat_map(move |divided| {
+            (0..divided.parts(len)).map(move |part| self.catalog.part_hash(divided.body, part))
+        });
+        hashes.filter_map(|hash| Some((hash, self.catalog.index.find(hash)?)))
+    }
+}
+
+/// The hash of the key of a part's object.
+pub(super) fn owner_hash(part: &Description) -> Option<u64> {
+    Some(u64::from_le_bytes(part.annex.attributes[..].try_into().ok()?))
+}

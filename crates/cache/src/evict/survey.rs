@@ -1,0 +1,152 @@
+//! The reclaimer's view of the segments. It follows the changes of the map, and keeps the [`Order`] up to date.
+use std::collections::{BTreeSet, HashMap};
+
+use crate::evict::order::{Choice, Order, Standing, Wish};
+use crate::evict::owners::Extent;
+use crate::evict::policy::{self, SegmentView};
+use crate::format::units::UNIT_BYTES;
+use crate::segment::space::{Segment, SpaceMap};
+use crate::state::catalog::Catalog;
+
+/// Chooses the segments to free.
+pub(super) struct Survey<'a> {
+    catalog: &'a Catalog,
+    order: Order,
+    /// Segments that were open at the last look. They enter the order once they are closed.
+    open: BTreeSet<u32>,
+    /// By leader.
+    histories: HashMap<u32, History>,
+}
+
+/// What the reclaimer has done to a segment.
+#[derive(Debug, Default)]
+struct History {
+    seq: u64,
+    /// Bytes that are dead because their objects were evicted. Their neighbours are about as old and as unused, so
+    /// these bytes are no reason to copy them.
+    evicted_bytes: u64,
+    /// Its live bytes when it could not be emptied. It counts as full until it has fewer. Otherwise it would be chosen
+    /// again and again, and the oldest objects evicted each time.
+    stuck_at: Option<u64>,
+}
+
+impl<'a> Survey<'a> {
+    pub(super) fn new(catalog: &'a Catalog) -> Self {
+        Self { catalog, order: Order::default(), open: BTreeSet::new(), histories: HashMap::new() }
+    }
+
+    /// The next step. If there is none, open segments without a writer are closed and it chooses again.
+    pub(super) fn choose(&mut self, wish: Wish) -> Option<Choice> {
+        self.choose_closed(wish).or_else(|| {
+            self.close_idle();
+            self.choose_closed(wish)
+        })
+    }
+
+    /// The segments in the run of `regions` regions whose loss costs least. This looks at all segments, but only files
+    /// with regions of at most 1 MiB have extents that need a run.
+    pub(super) fn choose_run(&mut self, regions: u32) -> Vec<u32> {
+        let catalog = self.catalog;
+        let pick = || {
+            let map = &catalog.segments.space.lock().map;
+            let view = |segment: &Segment| SegmentView {
+                first_region: segment.first,
+                regions: segment.regions,
+                age: segment.age,
+                main: segment.kind.is_main(),
+                live_bytes: segment.live_bytes,
+                pinned: catalog.segments.pins.is_pinned(segment.first),
+                open: segment.open,
+                draining: segment.draining,
+            };
+            let views: Vec<SegmentView> = map.segments().map(view).collect();
+            policy::pick_run(&views, catalog.layout.regions, regions).map(|run| map.leaders_in(run))
+        };
+        let picked = pick().or_else(|| {
+            self.catch_up();
+            self.close_idle();
+            pick()
+        });
+        picked.unwrap_or_default()
+    }
+
+    /// Notes the extents of an evicted object.
+    pub(super) fn note_evicted(&mut self, extents: &[Extent]) {
+        for (_, location) in extents {
+            let map = &mut self.catalog.segments.space.lock().map;
+            if let Some(segment) = map.segment_of_mut(*location) {
+                self.history(segment).evicted_bytes += location.size_units() * UNIT_BYTES;
+            }
+        }
+    }
+
+    /// Notes that a segment could not be emptied, and makes it the youngest.
+    pub(super) fn note_stuck(&mut self, leader: u32) {
+        let map = &mut self.catalog.segments.space.lock().map;
+        map.renew(leader);
+        if let Some(segment) = map.segment(leader) {
+            self.history(segment).stuck_at = Some(segment.live_bytes);
+        }
+    }
+
+    fn choose_closed(&mut self, wish: Wish) -> Option<Choice> {
+        self.catch_up();
+        let segments = &self.catalog.segments;
+        self.order.choose(wish, |leader| {
+            !segments.pins.is_pinned(leader) && !segments.pins.is_draining(leader)
+        })
+    }
+
+    fn close_idle(&self) {
+        let segments = &self.catalog.segments;
+        let map = &mut segments.space.lock().map;
+        for leader in self.open.iter().filter(|leader| !segments.pins.is_pinned(**leader)) {
+            map.close(*leader);
+            segments.pins.seal(*leader);
+        }
+    }
+
+    /// Looks at the segments that have changed. It takes the lock for each one, because the first call finds all.
+    fn catch_up(&mut self) {
+        let space = &self.catalog.segments.space;
+        for leader in std::mem::take(&mut self.open) {
+            space.lock().map.contents.note_changed(leader);
+        }
+        // Bounded, because writers go on changing segments.
+        for _ in 0..self.catalog.layout.regions {
+            let map = &mut space.lock().map;
+            let Some(leader) = map.contents.next_changed() else { return };
+            let segment = map.segment(leader);
+            if self.histories.get(&leader).map(|it| it.seq) != segment.map(|it| it.seq) {
+                self.histories.remove(&leader);
+            }
+            if segment.is_some_and(|segment| segment.open) {
+                self.open.insert(leader);
+            }
+            let closed = segment.filter(|segment| !segment.open);
+            self.order.set(leader, closed.map(|segment| self.standing(map, segment)));
+        }
+    }
+
+    fn standing(&self, map: &SpaceMap, segment: &Segment) -> Standing {
+        let region_bytes = self.catalog.layout.region_size;
+        let (bytes, live_bytes) = (u64::from(segment.regions) * region_bytes, segment.live_bytes);
+        let history = self.histories.get(&segment.first);
+        let is_stuck = history.and_then(|it| it.stuck_at).is_some_and(|then| then <= live_bytes);
+        // The copies leave the end of their segment unused too, unless this one was closed early.
+        let unused = (map.region_offset(segment.first) + bytes).saturating_sub(segment.cursor);
+        let no_gain =
+            live_bytes + unused.min(region_bytes / 2) + history.map_or(0, |it| it.evicted_bytes);
+        let gain_bytes = if is_stuck { 0 } else { bytes.saturating_sub(no_gain) };
+        let (age, is_main) = (segment.age, segment.kind.is_main());
+        Standing { age, is_main, bytes, live_bytes, gain_bytes }
+    }
+
+    fn history(&mut self, segment: &Segment) -> &mut History {
+        let history = self.histories.entry(segment.first).or_default();
+        if history.seq != segment.seq {
+            *history = History { seq: segment.seq, ..History::default() };
+        }
+        history
+    }
+}

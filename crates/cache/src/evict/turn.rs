@@ -1,0 +1,188 @@
+//! The turn of a chosen segment: whether it is spared, and otherwise which of its objects are copied.
+use std::cmp::Reverse;
+use std::collections::HashMap;
+
+use crate::evict::Eviction;
+use crate::evict::allowance::Allowance;
+use crate::evict::owners::{Extent, Loser, Owner};
+use crate::format::location::{Location, Role};
+use crate::format::units::UNIT_BYTES;
+use crate::segment::space::Segment;
+
+/// A segment is spared if this percentage of it is used.
+const SPARE_PERCENT: u64 = 50;
+/// The same for small objects, of which each byte serves more requests.
+const SPARE_SMALL_PERCENT: u64 = 40;
+
+/// A draining segment.
+pub(super) struct Turn<'a> {
+    eviction: &'a Eviction,
+    pub(super) segment: Segment,
+    /// The extents in it that the index points to, in the order of the file.
+    pub(super) extents: Vec<Extent>,
+    /// Those that must be copied before the segment is freed.
+    required: Vec<Extent>,
+    /// Those to copy, with the marks of use that the copies get.
+    pub(super) copies: Vec<Extent>,
+    /// Whether all are copied, to win back the dead space between them.
+    pub(super) is_compaction: bool,
+    /// The known objects of its parts, by the hashes of their keys.
+    owners: HashMap<u64, Owner>,
+    /// Parts whose objects are not known yet.
+    unread: Vec<Extent>,
+}
+
+/// An object that competes for a copy.
+struct Candidate<'a> {
+    extents: &'a [Extent],
+    bytes: u64,
+    object_bytes: u64,
+    uses: u64,
+}
+
+impl<'a> Turn<'a> {
+    /// Marks a segment as draining. `None`: it has come into use since it was chosen.
+    pub(super) fn begin(eviction: &'a Eviction, leader: u32) -> Option<Self> {
+        let catalog = &eviction.catalog;
+        let mut space = catalog.segments.space.lock();
+        let segment = space.map.segment_mut(leader).filter(|it| !it.draining && !it.open)?;
+        segment.draining = true;
+        let segment = segment.clone();
+        let hashes = space.map.contents.hashes(leader).to_vec();
+        drop(space);
+        let is_here = |at: &Location| {
+            let regions = segment.first..segment.first + segment.regions;
+            at.seq_bits() == Location::seq_low(segment.seq)
+                && catalog.region_of(*at).is_some_and(|region| regions.contains(&region))
+        };
+        let find = |hash: u64| Some((hash, catalog.index.find(hash).filter(is_here)?));
+        let mut extents: Vec<Extent> = hashes.into_iter().filter_map(find).collect();
+        extents.sort_unstable_by_key(|(hash, at)| (at.unit(), *hash));
+        extents.dedup_by_key(|(hash, _)| *hash);
+        let (required, mut unread): (Vec<Extent>, Vec<Extent>) =
+            extents.iter().partition(|(hash, at)| catalog.must_stay(*hash, *at));
+        unread.retain(|(_, at)| at.role() == Role::Part);
+        let (copies, owners) = (Vec::new(), HashMap::new());
+        Some(Self {
+            eviction,
+            segment,
+            extents,
+            required,
+            copies,
+            is_compaction: false,
+            owners,
+            unread,
+        })
+    }
+
+    /// Has all live objects copied as they are.
+    pub(super) fn compact(self) -> Self {
+        let (required, copies) = (self.extents.clone(), self.extents.clone());
+        Self { required, copies, is_compaction: true, ..self }
+    }
+
+    /// Gives the parts without marks of use those of their objects.
+    pub(super) fn gather_marks(mut self) -> Self {
+        self.find_owners(|at| at.freq() == 0);
+        for owner in self.owners.values() {
+            self.eviction.hand_down_marks(&owner.record);
+        }
+        let parts = self.owners.values_mut().flat_map(|owner| &mut owner.parts);
+        for (hash, at) in self.extents.iter_mut().chain(&mut self.unread).chain(parts) {
+            let now = self.eviction.catalog.index.find(*hash).filter(|now| now.same_place(*at));
+            *at = now.unwrap_or(*at);
+        }
+        self
+    }
+
+    /// Whether so much of the segment would be copied that it had better stay.
+    pub(super) fn is_mostly_used(&self) -> bool {
+        let is_kept = |(_, at): &&Extent| at.freq() > 0 || at.role() == Role::Divided;
+        let required = self.required.iter().filter(|extent| !is_kept(extent));
+        bytes_of(self.extents.iter().filter(is_kept).chain(required)) >= self.copy_limit()
+    }
+
+    /// Makes the segment the youngest of main. Each object pays one mark of use.
+    pub(super) fn spare(&self) {
+        let catalog = &self.eviction.catalog;
+        for (hash, at) in self.extents.iter().filter(|(_, at)| at.role() != Role::Divided) {
+            catalog.index.cool(*hash, *at);
+        }
+        let map = &mut catalog.segments.space.lock().map;
+        if let Some(segment) = map.segment_mut(self.segment.first) {
+            segment.kind = segment.kind.promoted();
+        }
+        map.renew(self.segment.first);
+    }
+
+    /// Has the used objects copied, as far as the allowance goes. Each pays one mark of use.
+    pub(super) fn select(mut self, allowance: &mut Allowance) -> Self {
+        self.find_owners(|_| true);
+        if !self.extents.is_empty() {
+            allowance.earn(self.bytes());
+        }
+        let whole = self.extents.chunks(1).filter(|one| one[0].1.role() == Role::Object);
+        let whole = whole.map(|one| Candidate::new(one, bytes_of(one)));
+        let divided = self.owners.values().map(|it| Candidate::new(&it.parts, it.record.meta.len));
+        let mut candidates: Vec<Candidate<'_>> = whole.chain(divided).collect();
+        candidates.sort_by_key(|it| (Reverse(it.uses), it.bytes));
+        // A record has a few bytes, and its parts decide whether the object stays.
+        let records = self.extents.iter().filter(|(_, at)| at.role() == Role::Divided);
+        let mut copies: Vec<Extent> = records.chain(&self.required).copied().collect();
+        let mut room = self.copy_limit();
+        for Candidate { extents, bytes, object_bytes, uses } in candidates {
+            if bytes <= room && allowance.spend(bytes, object_bytes, uses) {
+                room -= bytes;
+                let paid = |(hash, at): &Extent| (*hash, at.with_freq(at.freq().saturating_sub(1)));
+                copies.extend(extents.iter().map(paid));
+            }
+        }
+        copies.sort_unstable_by_key(|(_, at)| at.unit());
+        Self { copies, ..self }
+    }
+
+    /// Whether an extent that may not be evicted was not copied.
+    pub(super) fn is_stuck(&self) -> bool {
+        self.required.iter().any(|extent| self.is_left(extent))
+    }
+
+    /// The objects of which a part was not copied.
+    pub(super) fn losers(&self) -> Vec<Loser> {
+        let is_left = |owner: &&Owner| owner.parts.iter().any(|part| self.is_left(part));
+        self.owners.values().filter(is_left).filter_map(|it| self.eviction.loser(it)).collect()
+    }
+
+    fn find_owners(&mut self, is_wanted: impl Fn(Location) -> bool) {
+        let wanted = self.unread.extract_if(.., |(_, at)| is_wanted(*at));
+        for Owner { record, parts } in self.eviction.owners(self.segment.seq, wanted) {
+            let known = self.owners.entry(record.hash);
+            known.or_insert(Owner { record, parts: Vec::new() }).parts.extend(parts);
+        }
+    }
+
+    fn is_left(&self, (hash, at): &Extent) -> bool {
+        self.eviction.catalog.index.find(*hash).is_some_and(|now| now.same_place(*at))
+    }
+
+    fn bytes(&self) -> u64 {
+        u64::from(self.segment.regions) * self.eviction.disk.layout.region_size
+    }
+
+    /// Bytes of copies at which freeing the segment gains too little.
+    fn copy_limit(&self) -> u64 {
+        let percent =
+            if self.segment.kind.is_small() { SPARE_SMALL_PERCENT } else { SPARE_PERCENT };
+        self.bytes() * percent / 100
+    }
+}
+
+impl<'a> Candidate<'a> {
+    fn new(extents: &'a [Extent], object_bytes: u64) -> Self {
+        let uses = extents.iter().map(|(_, at)| at.freq()).min().unwrap_or(0);
+        Self { extents, bytes: bytes_of(extents), object_bytes, uses }
+    }
+}
+
+fn bytes_of<'a>(extents: impl IntoIterator<Item = &'a Extent>) -> u64 {
+    extents.into_iter().map(|(_, at)| at.size_units() * UNIT_BYTES).sum()
+}

@@ -1,0 +1,89 @@
+//! The hashes of each segment's extents, so that freeing a segment needs no walk over the index.
+use std::collections::{BTreeSet, HashMap};
+
+/// The hashes that lead into each segment, and the segments that the eviction policy must look at again.
+#[derive(Debug, Default)]
+pub(crate) struct Contents {
+    by_leader: HashMap<u32, Listed>,
+    changed: BTreeSet<u32>,
+}
+
+#[derive(Debug, Default)]
+struct Listed {
+    /// Has every hash that leads into the segment, and some that no longer do.
+    hashes: Vec<u64>,
+    /// Number of hashes that no longer do.
+    outdated: usize,
+}
+
+/// Outdated hashes that any list may have, so that a short list is not pruned at each removal.
+const SLACK: usize = 16;
+
+impl Contents {
+    /// Notes an extent that has entered the index.
+    pub(crate) fn add(&mut self, leader: u32, hash: u64) {
+        let hashes = &mut self.by_leader.entry(leader).or_default().hashes;
+        if hashes.len() == hashes.capacity() {
+            // Doubling would waste a third of the memory.
+            hashes.reserve_exact(hashes.len() / 8 + 4);
+        }
+        hashes.push(hash);
+        self.note_changed(leader);
+    }
+
+    /// Notes that an extent has left the index. Once half of the list is outdated, only the hashes stay for which
+    /// `is_here` holds. So the lists grow with the index, and not with the number of overwrites.
+    pub(crate) fn remove(&mut self, leader: u32, is_here: impl Fn(u64) -> bool) {
+        self.note_changed(leader);
+        let Some(listed) = self.by_leader.get_mut(&leader) else { return };
+        listed.outdated += 1;
+        if listed.outdated > listed.hashes.len() / 2 + SLACK {
+            listed.hashes.retain(|hash| is_here(*hash));
+            listed.hashes.sort_unstable();
+            listed.hashes.dedup();
+            listed.hashes.shrink_to_fit();
+            listed.outdated = 0;
+        }
+    }
+
+    /// Forgets a segment that was freed.
+    pub(crate) fn clear(&mut self, leader: u32) {
+        self.by_leader.remove(&leader);
+        self.note_changed(leader);
+    }
+
+    /// All hashes that lead into a segment. Some may be outdated or repeated.
+    pub(crate) fn hashes(&self, leader: u32) -> &[u64] {
+        self.by_leader.get(&leader).map_or(&[], |listed| &listed.hashes)
+    }
+
+    pub(crate) fn note_changed(&mut self, leader: u32) {
+        self.changed.insert(leader);
+    }
+
+    /// The leader of a segment that was opened, freed or changed since this last returned it.
+    pub(crate) fn next_changed(&mut self) -> Option<u32> {
+        self.changed.pop_first()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn overwrites_do_not_lengthen_a_list() {
+        let mut contents = Contents::default();
+        (0..100).for_each(|hash| contents.add(7, hash));
+        for round in 0..10_000 {
+            contents.add(7, 1000 + round % 2);
+            contents.remove(7, |hash| hash != 1001);
+            assert!(contents.hashes(7).len() < 250);
+        }
+        assert!((0..100).chain([1000]).all(|hash| contents.hashes(7).contains(&hash)));
+        assert_eq!((contents.next_changed(), contents.next_changed()), (Some(7), None));
+        contents.clear(7);
+        assert!(contents.hashes(7).is_empty());
+        assert_eq!(contents.next_changed(), Some(7));
+    }
+}
