@@ -53,9 +53,9 @@ struct Sizes {
 
 impl Sizes {
     fn of(size: u64) -> Self {
-        // Some regions are always free or half filled, so a file has at least 256. A small file has as few as 64,
-        // because smaller regions mean smaller parts, each with a header.
-        let region = (size / 256).max((size / 64).min(2 << 20));
+        // Some regions are always free or half filled, so a file has at least 512. Smaller files have 256 or 64,
+        // because small regions mean small parts, each with a header, and more unused ends.
+        let region = (size / 512).max((size / 256).min(8 << 20)).max((size / 64).min(2 << 20));
         // A checkpoint follows after a third of the journal, so a larger file needs a larger one.
         let journal = (size / 256).max((size / 64).min(4 << 20));
         Self { region: 1 << region.max(1).ilog2(), journal, growth: 16 }
