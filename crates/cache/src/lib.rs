@@ -53,6 +53,8 @@ mod write;
 mod zero_copy;
 
 pub use cache::RawDiskCache;
+#[doc(hidden)]
+pub use cache::send::Sending;
 pub use check::fsck::{FsckDamage, FsckProgress, FsckReport, fsck};
 pub use check::presence::Presence;
 pub use clock::{Clock, ManualClock, SystemClock};

@@ -429,7 +429,8 @@ fn assemble(
         observer: builder.observer,
         counters,
     });
-    let zero_copy = ZeroCopyManager::new(builder.zero_copy, mapped, sendfile);
+    let tracks_pages = disk.mapped_file().is_some_and(CacheFile::tracks_pages);
+    let zero_copy = ZeroCopyManager::new(builder.zero_copy, tracks_pages, sendfile);
     let reads =
         ReadSide::new(disk.clone(), catalog.clone(), zero_copy, builder.verify_ahead, started);
     let committer = Arc::new(committer);

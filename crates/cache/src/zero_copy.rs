@@ -56,6 +56,7 @@ pub struct ZeroCopyManager {
     mmap_threshold: AtomicUsize,
     enable_sendfile: AtomicBool,
     adaptive: AtomicBool,
+    /// Whether there is a mapping whose pages are known to be verified.
     mapped: bool,
     sendfile_safe: bool,
     classes: Vec<SizeClass>,

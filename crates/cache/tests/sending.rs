@@ -10,6 +10,7 @@ use std::time::Instant;
 
 use straightway_buffer::Reason;
 use straightway_cache::{IoMode, RawDiskCache, ReadPath, ZeroCopyConfig, ZeroCopyManager};
+use straightway_testing::{drop_pages, flip_on_disk};
 use support::{KIB, MIB, PATIENCE, Scratch, body, nothing_is_pinned, socket_pair};
 
 fn to_the_end(mut socket: TcpStream) -> Vec<u8> {
@@ -54,6 +55,24 @@ async fn a_late_reader_gets_its_own_bytes_in_every_mode() {
 }
 
 #[tokio::test]
+async fn a_blocking_socket_is_sent_to_by_reference_and_keeps_its_timeout() {
+    let scratch = Scratch::new();
+    let cache = scratch.cache(64 * MIB).await;
+    cache.store("large", body(1, 10 * MIB)).await.expect("stored");
+    let (reader, writer) = socket_pair();
+    writer.set_write_timeout(Some(PATIENCE)).expect("the limit is set");
+    let received = std::thread::spawn(move || to_the_end(reader));
+    let sent = cache.sendfile_to_socket("large", &writer).await.expect("sent");
+    assert_eq!(sent, Some(10 * MIB as u64));
+    assert_eq!(writer.write_timeout().expect("the limit"), Some(PATIENCE));
+    drop(writer);
+    assert!(received.join().expect("ended") == body(1, 10 * MIB));
+    let (stats, transfers) = (cache.zero_copy_stats().await, u64::from(cache.info().sendfile));
+    assert_eq!(stats.sendfile_transfers, transfers);
+    assert_eq!(stats.sendfile_bytes, transfers * 10 * MIB as u64);
+}
+
+#[tokio::test]
 async fn a_caller_that_gives_up_leaves_no_pin_and_no_descriptor() {
     let scratch = Scratch::new();
     let cache = scratch.cache(128 * MIB).await;
@@ -93,13 +112,6 @@ fn a_runtime_ends_while_a_peer_does_not_read() {
     end.recv_timeout(PATIENCE).expect("the runtime ends");
 }
 
-/// Drops the file's pages from memory, as the system does when it is short of it.
-fn drop_pages(scratch: &Scratch) {
-    let file = std::fs::File::open(scratch.path()).expect("opened");
-    file.sync_data().expect("written: dirty pages stay");
-    rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed).expect("dropped");
-}
-
 /// Objects that were verified earlier, and whose pages the system has dropped since.
 #[tokio::test]
 async fn dropped_pages_are_noticed_and_verified_again_when_read() {
@@ -112,10 +124,8 @@ async fn dropped_pages_are_noticed_and_verified_again_when_read() {
             let mapped = object.slice(object.window_at(0)).expect("mapped");
             let part = cache.next_part(&[IoSlice::new(&mapped)]).expect("a part");
             assert_eq!(part.len, mapped.len().min(256 * KIB) as u64);
-            if damaged {
-                flip(&scratch, part.offset + 1000);
-            }
-            drop_pages(&scratch);
+            let _writer = damaged.then(|| flip_on_disk(&scratch.path(), part.offset + 1000));
+            drop_pages(&scratch.path());
             assert!(!object.is_in_memory(part) && !object.is_ready(0..1), "its pages are gone");
             let read = object.page_in(part).await;
             assert_eq!(read.is_err(), damaged, "{len} {read:?}");
@@ -124,16 +134,6 @@ async fn dropped_pages_are_noticed_and_verified_again_when_read() {
             assert!(damaged || (object.is_in_memory(part) && object.is_ready(0..1)));
         }
     }
-}
-
-fn flip(scratch: &Scratch, offset: u64) {
-    use std::os::unix::fs::FileExt;
-    let file = std::fs::OpenOptions::new().read(true).write(true).open(scratch.path());
-    let file = file.expect("opened");
-    let mut byte = [0];
-    file.read_exact_at(&mut byte, offset).expect("read");
-    file.write_all_at(&[byte[0] ^ 1], offset).expect("written");
-    file.sync_data().expect("on the medium");
 }
 
 #[tokio::test]
@@ -153,7 +153,7 @@ async fn dropped_pages_are_read_by_other_threads_where_bytes_are_copied() {
         };
         let warm = read().await;
         assert_eq!(read().await, warm, "in memory, it is read at once");
-        drop_pages(&scratch);
+        drop_pages(&scratch.path());
         assert!(read().await > warm, "{len} {whole}");
     }
 }
@@ -182,7 +182,7 @@ async fn sends_that_wait_for_the_disk_are_counted() {
     // Only a wait that lasts past a timer tick is noticed.
     while ZeroCopyManager::blocked_sends() == before {
         assert!(Instant::now() < deadline, "no send was counted");
-        drop_pages(&scratch);
+        drop_pages(&scratch.path());
         let (reader, writer) = socket_pair();
         writer.set_nonblocking(true).expect("the flag is set");
         let read = read_from_devices();
@@ -193,7 +193,6 @@ async fn sends_that_wait_for_the_disk_are_counted() {
             return;
         }
         drop(writer);
-        // The mapping is not touched: mapped pages are not dropped.
         assert!(to_the_end(reader) == bytes[..sent]);
     }
 }

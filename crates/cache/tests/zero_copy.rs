@@ -150,8 +150,7 @@ async fn whole_objects_go_to_both_kinds_of_socket_without_a_copy_in_user_space()
         }
     }
     let stats = cache.zero_copy_stats().await;
-    // `sendfile` to a blocking socket could not be cancelled.
-    assert_eq!((stats.sendfile_transfers, stats.writev_transfers), (3, 3));
+    assert_eq!((stats.sendfile_transfers, stats.writev_transfers), (6, 0));
     assert_eq!(stats.bytes_copied, 0);
     assert_eq!(
         cache.sendfile_to_socket("absent", socket_pair().0.as_fd()).await.expect("looked up"),

@@ -11,6 +11,9 @@
 mod allocations;
 mod bodies;
 pub mod http;
+#[cfg(target_os = "linux")]
+#[allow(unsafe_code, reason = "two system calls, which std does not wrap")]
+mod pages;
 mod ports;
 mod processes;
 mod random;
@@ -18,6 +21,8 @@ mod waiting;
 
 pub use allocations::{CountingAllocator, Watch, allocations, allocations_and_bytes};
 pub use bodies::DescribedBody;
+#[cfg(target_os = "linux")]
+pub use pages::{drop_pages, flip_on_disk, offset_of};
 pub use ports::quiet_port;
 pub use processes::process_status;
 pub use random::{Random, random_bytes};

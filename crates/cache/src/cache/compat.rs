@@ -4,15 +4,17 @@
 //! [`Object`], which does all of this and more.
 use std::io::{self, IoSlice, PipeReader, PipeWriter};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::fs::OFlags;
+use rustix::net::sockopt::{self, Timeout};
 use straightway_buffer::Reason;
 use tokio::task::JoinHandle;
 
 use crate::cache::RawDiskCache;
-use crate::cache::send::{is_passing, send_part, send_slices};
+use crate::cache::send::{PART_BYTES, is_passing, send_part, send_slices};
 use crate::error::CacheError;
 use crate::read::Object;
 use crate::stats::ZeroCopyStats;
@@ -20,6 +22,8 @@ use crate::zero_copy::ReadPath;
 
 /// Bytes that are copied at a time where there is no mapping: the largest pooled buffer.
 const COPY_BYTES: u64 = 64 * 1024;
+/// Longest wait of one `sendfile` on a blocking socket that has less room than it seemed to have.
+const SEND_TIMEOUT: Duration = Duration::from_millis(20);
 /// The failed operation in errors.
 const SENDING: &str = "sending an object";
 
@@ -27,6 +31,9 @@ impl RawDiskCache {
     /// The object's bytes as a slice of the mapping, pinned until the last clone of it is dropped. An object below
     /// [`mmap_threshold`](crate::ZeroCopyConfig::mmap_threshold), or any object where there is no mapping, is read into
     /// a buffer instead.
+    ///
+    /// The bytes are verified and in memory when they are returned. If the system drops their pages later, reading the slice gets what
+    /// the disk has then.
     pub async fn lookup_zero_copy(&self, key: &str) -> Result<Option<Bytes>, CacheError> {
         let Some(object) = self.open(key).await? else { return Ok(None) };
         let manager = self.zero_copy();
@@ -34,16 +41,18 @@ impl RawDiskCache {
         let bytes = if mapped { object.bytes() } else { None };
         let Some(bytes) = bytes else {
             manager.count_skipped();
-            return object.read(0..object.len(), Reason::SmallRead).await.map(Some);
+            return object.or_miss(object.read(0..object.len(), Reason::SmallRead).await);
         };
         // Verified whole before it is handed out, because no later step checks it.
-        object.verify().await?;
-        manager.count_mapped(object.len());
-        Ok(Some(bytes))
+        let prepared = object.prepare(0..object.len()).await;
+        object.or_miss(prepared.map(|()| {
+            manager.count_mapped(object.len());
+            bytes
+        }))
     }
 
-    /// Sends the object's bytes to a socket; `None` when there is no such object. Waits while a non-blocking socket is
-    /// full; a blocking one is written to on a thread that may block.
+    /// Sends the object's bytes to a socket; `None` when there is no such object. The socket may be blocking or not: it is
+    /// written to on a thread that may block. Dropping the future ends the transfer.
     pub async fn sendfile_to_socket(
         &self,
         key: &str,
@@ -76,29 +85,28 @@ async fn send_object(
 ) -> Result<u64, CacheError> {
     let failed = |source| cache.io_error(SENDING, source);
     let (cancelled, caller) = io::pipe().map_err(failed)?;
-    let way = way_to(cache, socket).map_err(failed)?;
+    let flags = rustix::fs::fcntl_getfl(socket).map_err(|error| failed(error.into()))?;
     let transfer = Transfer {
         cache: cache.clone(),
         object: object.clone(),
         // A duplicate: the caller may close its descriptor whenever it likes.
         socket: socket.try_clone_to_owned().map_err(failed)?,
         cancelled,
-        way,
+        way: way_of(cache),
+        is_blocking: !flags.contains(OFlags::NONBLOCK),
     };
     let job = tokio::task::spawn_blocking(move || transfer.run());
     let mut running = Running { job, _caller: caller };
     (&mut running.job).await.map_err(|error| failed(io::Error::other(error)))?
 }
 
-/// How bytes reach this socket.
-fn way_to(cache: &RawDiskCache, socket: BorrowedFd<'_>) -> io::Result<ReadPath> {
-    if !cache.info().mapped {
-        return Ok(ReadPath::Pread);
+/// How bytes reach a socket.
+fn way_of(cache: &RawDiskCache) -> ReadPath {
+    if !cache.engine().reads.tracks_pages() {
+        return ReadPath::Pread;
     }
-    // `sendfile` has no flag for "do not wait", so a call on a blocking socket could not be cancelled.
-    let waits = !rustix::fs::fcntl_getfl(socket)?.contains(OFlags::NONBLOCK);
     let by_reference = cache.info().sendfile && cache.zero_copy().config().enable_sendfile;
-    Ok(if by_reference && !waits { ReadPath::Sendfile } else { ReadPath::Mapped })
+    if by_reference { ReadPath::Sendfile } else { ReadPath::Mapped }
 }
 
 /// The caller's end of a transfer. Dropping it cancels the transfer.
@@ -123,27 +131,37 @@ struct Transfer {
     /// Reports a hang-up when the caller has dropped its end.
     cancelled: PipeReader,
     way: ReadPath,
+    is_blocking: bool,
 }
 
 impl Transfer {
     fn run(self) -> Result<u64, CacheError> {
-        let len = self.object.len();
-        let mut sent = 0;
-        while sent < len {
-            let mut window = self.object.window_at(sent);
-            if self.way == ReadPath::Pread {
-                window.end = window.end.min(sent + COPY_BYTES);
-            }
-            sent = window.end;
-            let bytes = if self.way == ReadPath::Pread {
-                self.object.read_blocking(&window)?
-            } else {
-                self.object.prepare_blocking(&window)?;
-                self.object.slice(window).ok_or(CacheError::Closed)?
-            };
-            if !self.send(&bytes).map_err(|source| self.cache.io_error(SENDING, source))? {
+        let failed = |source| self.cache.io_error(SENDING, source);
+        let (mut sent, mut copy) = (0, Bytes::new());
+        while sent < self.object.len() {
+            if !self.wait_for_room().map_err(failed)? {
                 // Cancelled: this result is never read.
                 return Err(CacheError::Closed);
+            }
+            let end = self.object.window_at(sent).end;
+            let result = if self.way == ReadPath::Pread {
+                if copy.is_empty() {
+                    copy = self.object.read_blocking(&(sent..end.min(sent + COPY_BYTES)))?;
+                }
+                send_slices(self.socket.as_fd(), &[IoSlice::new(&copy)], false)
+                    .inspect(|bytes| copy.advance(*bytes))
+            } else {
+                // After the wait, during which the system may have dropped the pages.
+                let next = sent..end.min(sent + PART_BYTES as u64);
+                if !self.object.is_ready(next.clone()) {
+                    self.object.prepare_blocking(&next)?;
+                }
+                self.send_mapped(&self.object.slice(next).ok_or(CacheError::Closed)?)
+            };
+            match result {
+                Ok(bytes) => sent += bytes as u64,
+                Err(error) if is_passing(&error) => {}
+                Err(error) => return Err(failed(error)),
             }
         }
         if self.way != ReadPath::Pread {
@@ -152,36 +170,26 @@ impl Transfer {
         Ok(sent)
     }
 
-    /// Sends all bytes; `false`: the transfer was cancelled before the end.
-    fn send(&self, bytes: &[u8]) -> io::Result<bool> {
-        let mut rest = bytes;
-        while !rest.is_empty() {
-            if !self.wait_for_room()? {
-                return Ok(false);
-            }
-            let slices = [IoSlice::new(rest)];
-            let sent = match self.cache.first_mapped(&slices) {
-                // Not `try_send`: this thread may wait for the disk, so its waits are not counted.
-                Some((index, part)) => {
-                    let by_reference = self.way == ReadPath::Sendfile;
-                    let socket = self.socket.as_fd();
-                    send_part(
-                        &self.cache.engine().reads,
-                        socket,
-                        &slices,
-                        (index, part),
-                        by_reference,
-                    )
-                }
-                None => send_slices(self.socket.as_fd(), &slices, false),
-            };
-            match sent {
-                Ok(sent) => rest = rest.get(sent..).unwrap_or_default(),
-                Err(error) if is_passing(&error) => {}
-                Err(error) => return Err(error),
-            }
+    /// Sends some of the bytes, without waiting long for the socket.
+    fn send_mapped(&self, bytes: &[u8]) -> io::Result<usize> {
+        let (socket, by_reference) = (self.socket.as_fd(), self.way == ReadPath::Sendfile);
+        // Not `try_send`: this thread may wait for the disk, so its waits are not counted.
+        let send = |bytes: &[u8]| {
+            let slices = [IoSlice::new(bytes)];
+            let next = self.cache.first_mapped(&slices).ok_or(io::ErrorKind::InvalidInput)?;
+            send_part(&self.cache.engine().reads, socket, &slices, next, by_reference)
+        };
+        if !(by_reference && self.is_blocking) {
+            return send(bytes);
         }
-        Ok(true)
+        // `sendfile` has no flag for "do not wait". A writable socket has a third of its buffer free, unless an option such as
+        // `TCP_NOTSENT_LOWAT` limits it further. The timeout is for that case.
+        let room = (sockopt::socket_send_buffer_size(socket)? / 4).max(1);
+        let timeout = sockopt::socket_timeout(socket, Timeout::Send)?;
+        sockopt::set_socket_timeout(socket, Timeout::Send, Some(SEND_TIMEOUT))?;
+        let sent = send(&bytes[..bytes.len().min(room)]);
+        sockopt::set_socket_timeout(socket, Timeout::Send, timeout)?;
+        sent
     }
 
     /// Waits until the socket takes bytes; `false`: the transfer was cancelled.

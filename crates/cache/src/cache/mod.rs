@@ -1,7 +1,7 @@
 //! [`RawDiskCache`], the handle of an open cache.
 mod compat;
 mod renew;
-mod send;
+pub(crate) mod send;
 
 use std::io;
 use std::path::Path;
@@ -182,7 +182,7 @@ impl RawDiskCache {
     /// The object's bytes, copied to the heap by `pread`.
     pub async fn lookup(&self, key: &str) -> Result<Option<Bytes>, CacheError> {
         match self.open(key).await? {
-            Some(object) => object.read(0..object.len(), Reason::SmallRead).await.map(Some),
+            Some(object) => object.or_miss(object.read(0..object.len(), Reason::SmallRead).await),
             None => Ok(None),
         }
     }

@@ -1,7 +1,10 @@
 //! Sends parts of the cache file to sockets.
 use std::io::{self, IoSlice};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::pin::Pin;
+use std::sync::Arc;
 
+use bytes::Bytes;
 use rustix::net::{SendAncillaryBuffer, SendFlags};
 
 use crate::cache::RawDiskCache;
@@ -12,11 +15,56 @@ use crate::read::ReadSide;
 use crate::zero_copy::{FileRange, ReadPath, ZeroCopyManager};
 
 /// Limit on the bytes of the file that one call sends. Callers check before each call that they are in memory.
-const PART_BYTES: usize = 256 * 1024;
+pub(crate) const PART_BYTES: usize = 256 * 1024;
 /// Limit on the slices that one call sends.
 const MOST_SLICES: usize = 16;
 
+/// The outcome of [`RawDiskCache::send_verified`].
+#[doc(hidden)]
+pub enum Sending {
+    /// This many bytes were sent.
+    Sent(usize),
+    /// Another thread reads, verifies and sends the next bytes, as for [`RawDiskCache::send_from_disk`].
+    FromDisk(Pin<Box<dyn Future<Output = io::Result<usize>> + Send>>),
+}
+
+impl std::fmt::Debug for Sending {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Sent(bytes) => f.debug_tuple("Sent").field(bytes).finish(),
+            Self::FromDisk(_) => f.write_str("FromDisk"),
+        }
+    }
+}
+
 impl RawDiskCache {
+    /// Sends slices in order to a socket, without waiting for it or for the disk; may send less. Mapped bytes leave only from verified
+    /// pages. Others are verified by their object: `object`, or one that was [lent](Object::lend).
+    ///
+    /// # Errors
+    /// As for [`Self::try_send`].
+    #[doc(hidden)]
+    pub fn send_verified(
+        &self,
+        object: Option<&Object>,
+        socket: BorrowedFd<'_>,
+        slices: &[IoSlice<'_>],
+        way: ReadPath,
+    ) -> io::Result<Sending> {
+        let Some((index, part)) = self.first_mapped(slices) else {
+            return send_slices(socket, slices, false).map(Sending::Sent);
+        };
+        let reads = &self.engine().reads;
+        let is_verified = match object {
+            Some(object) => object.is_in_memory(part),
+            None => reads.joined.resolve(part).is_some_and(|part| reads.is_sendable(part)),
+        };
+        if is_verified {
+            return self.send_watched(socket, slices, (index, part), way).map(Sending::Sent);
+        }
+        Ok(Sending::FromDisk(Box::pin(self.send_later(object.cloned(), socket, slices, way))))
+    }
+
     /// The part of the cache file that [`Self::try_send`] would send next of these slices. `None`: no slice lies in the
     /// mapping, so sending them cannot wait for the disk.
     pub fn next_part(&self, slices: &[IoSlice<'_>]) -> Option<FileRange> {
@@ -27,7 +75,8 @@ impl RawDiskCache {
     /// are sent by reference if `way` is [`ReadPath::Sendfile`] and that is safe on this file; otherwise the kernel copies
     /// them. They are never read in user space.
     ///
-    /// Waits for the disk if [`Self::next_part`] is not in memory: check [`Object::is_in_memory`] first.
+    /// If [`Self::next_part`] is not in memory, this waits for the disk and sends bytes that are not verified. So check
+    /// [`Object::is_in_memory`] first.
     ///
     /// # Errors
     /// [`io::ErrorKind::WouldBlock`] when the socket is full, and the system's error when the connection is broken.
@@ -40,8 +89,19 @@ impl RawDiskCache {
         let Some((index, part)) = self.first_mapped(slices) else {
             return send_slices(socket, slices, false);
         };
+        self.send_watched(socket, slices, (index, part), way)
+    }
+
+    /// As [`send_part`], and counts the call if it waited for the disk.
+    fn send_watched(
+        &self,
+        socket: BorrowedFd<'_>,
+        slices: &[IoSlice<'_>],
+        next: (usize, FileRange),
+        way: ReadPath,
+    ) -> io::Result<usize> {
         let by_reference = way == ReadPath::Sendfile && self.info().sendfile;
-        let send = || send_part(&self.engine().reads, socket, slices, (index, part), by_reference);
+        let send = || send_part(&self.engine().reads, socket, slices, next, by_reference);
         let (sent, blocked) = stall::watched(send);
         if blocked {
             ZeroCopyManager::count_blocked_send();
@@ -49,8 +109,8 @@ impl RawDiskCache {
         sent
     }
 
-    /// As [`Self::try_send`], if [`Self::next_part`] is not in memory: a thread that may block reads that part of `object` and
-    /// then sends it. No other thread waits, even if the system drops the pages again right after the read.
+    /// As [`Self::try_send`], if [`Self::next_part`] is not in memory: a thread that may block reads that part of `object`,
+    /// verifies it and sends it. No other thread waits, even if the system drops the pages again right after the read.
     ///
     /// The result is the number of bytes sent. It is 0 if the part was only read, because the socket was full.
     pub fn send_from_disk(
@@ -60,10 +120,21 @@ impl RawDiskCache {
         slices: &[IoSlice<'_>],
         way: ReadPath,
     ) -> impl Future<Output = io::Result<usize>> + Send + use<> {
+        self.send_later(Some(object.clone()), socket, slices, way)
+    }
+
+    fn send_later(
+        &self,
+        object: Option<Object>,
+        socket: BorrowedFd<'_>,
+        slices: &[IoSlice<'_>],
+        way: ReadPath,
+    ) -> impl Future<Output = io::Result<usize>> + Send + use<> {
         let found = self.first_mapped(slices);
         let before = slices.iter().take(found.map_or(0, |(index, _)| index));
         let transfer = FromDisk {
-            object: object.clone(),
+            reads: self.engine().reads.clone(),
+            object,
             part: found.map(|(_, part)| part),
             before: before.flat_map(|slice| slice.iter().copied()).collect(),
             // A duplicate, because the connection may be closed meanwhile.
@@ -83,11 +154,35 @@ impl RawDiskCache {
         sendfile(&self.engine().reads, socket, range)
     }
 
+    /// Whether stores wait because all space is pinned. Overdue pins are [revoked](Object::is_revoked) then.
+    #[doc(hidden)]
+    pub fn is_short_of_space(&self) -> bool {
+        self.engine().catalog.segments.demand.is_pressed()
+    }
+
+    /// A verified copy of a mapped range from [`Self::locate`], or of its first part. The copy pins nothing. `object` is as for
+    /// [`Self::send_verified`].
+    #[doc(hidden)]
+    pub fn copy_mapped(
+        &self,
+        object: Option<Object>,
+        range: FileRange,
+    ) -> impl Future<Output = Result<Bytes, CacheError>> + Send + use<> {
+        let reads = self.engine().reads.clone();
+        let job = self.engine().disk.blocking.run(move || {
+            let place = reads.joined.resolve(range).ok_or(CacheError::Closed)?;
+            reads.owner_of(object.as_ref(), place).ok_or(CacheError::Closed)?.copy_place(place)
+        });
+        async move { job.await.ok_or(CacheError::Closed)? }
+    }
+
     /// The first slice that lies in the mapping, and its part that is sent next.
     pub(crate) fn first_mapped(&self, slices: &[IoSlice<'_>]) -> Option<(usize, FileRange)> {
         let mut found = slices.iter().enumerate();
         let (index, range) = found.find_map(|(index, slice)| Some((index, self.locate(slice)?)))?;
-        Some((index, FileRange { len: range.len.min(PART_BYTES as u64), ..range }))
+        // A body in parts may go on elsewhere in the file.
+        let len = self.engine().reads.joined.resolve(range).map_or(range.len, |place| place.len);
+        Some((index, FileRange { len: len.min(PART_BYTES as u64), ..range }))
     }
 }
 
@@ -132,7 +227,9 @@ fn sendfile(reads: &ReadSide, socket: BorrowedFd<'_>, part: FileRange) -> io::Re
 
 /// A part of the file that is read from the disk and sent by the same thread.
 struct FromDisk {
-    object: Object,
+    reads: Arc<ReadSide>,
+    /// The object that the part is expected to belong to.
+    object: Option<Object>,
     part: Option<FileRange>,
     /// The bytes that are sent before it: the head of an answer, or the framing of a range.
     before: Vec<u8>,
@@ -144,12 +241,16 @@ struct FromDisk {
 impl FromDisk {
     fn run(self) -> io::Result<usize> {
         let Some(part) = self.part else { return Ok(0) };
-        self.object.page_in_blocking(part).map_err(io::Error::other)?;
-        let reads = self.object.reads();
-        // A body in parts may go on elsewhere in the file.
+        let reads = &self.reads;
         let place = reads.joined.resolve(part).ok_or(io::ErrorKind::InvalidInput)?;
+        let Some(owner) = reads.owner_of(self.object.as_ref(), place) else {
+            return Err(io::Error::other("mapped bytes cannot be verified without their object"));
+        };
+        owner.page_in_blocking(place).map_err(io::Error::other)?;
         let len = usize::try_from(place.len).map_err(io::Error::other)?;
-        let mapped = reads.disk.mapped_file().and_then(|file| file.slice(place.offset, len));
+        let file = reads.disk.mapped_file().ok_or(io::ErrorKind::Unsupported)?;
+        file.forget_use(place);
+        let mapped = file.slice(place.offset, len);
         let (Some(mapped), Some(socket)) = (mapped, self.socket) else { return Ok(0) };
         let slices = [IoSlice::new(&self.before), IoSlice::new(mapped.as_ref())];
         match send_part(reads, socket.as_fd(), &slices, (1, place), self.by_reference) {

@@ -1,6 +1,7 @@
 //! A cache file or block device: one descriptor for reading through the page cache, one for writing past it.
 use std::fs::{File, Metadata, OpenOptions};
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{FileExt, FileTypeExt, OpenOptionsExt};
 use std::path::Path;
@@ -14,6 +15,7 @@ use rustix::fs::{Advice, FallocateFlags, FlockOperation};
 
 use crate::device::now::ReadNow;
 use crate::device::send;
+use crate::device::verified::VerifiedPages;
 use crate::device::watch::DiskWatch;
 use crate::error::CacheError;
 use crate::sys::joined::Joined;
@@ -71,6 +73,8 @@ pub(crate) struct CacheFile {
     buffered: File,
     direct: Option<File>,
     mapping: Option<Arc<Mapping>>,
+    /// `None`: there is no mapping, or the system does not show when it drops a page.
+    verified: Option<VerifiedPages>,
     size: u64,
     /// Whether bytes in a socket's queue keep their value when their space is rewritten: the result of `io/probe.rs`.
     sends_by_reference: AtomicBool,
@@ -130,6 +134,7 @@ impl CacheFile {
             buffered,
             direct,
             mapping: None,
+            verified: None,
             size: len,
             sends_by_reference: AtomicBool::new(false),
             read_now: ReadNow::default(),
@@ -189,7 +194,15 @@ impl CacheFile {
     /// Maps the whole file.
     pub(crate) fn map(&mut self) -> io::Result<()> {
         let len = usize::try_from(self.size).map_err(io::Error::other)?;
-        self.mapping = Some(Arc::new(Mapping::new(&self.buffered, len)?));
+        let mapping = Arc::new(Mapping::new(&self.buffered, len)?);
+        match VerifiedPages::new(&self.buffered, mapping.clone()) {
+            Ok(verified) => self.verified = Some(verified),
+            Err(error) => tracing::warn!(
+                %error,
+                "/proc/self/pagemap cannot be used, so objects are copied and verified for each response"
+            ),
+        }
+        self.mapping = Some(mapping);
         Ok(())
     }
 
@@ -236,21 +249,41 @@ impl CacheFile {
         crate::sys::ring::Descriptors { read: self.buffered.as_raw_fd(), write }
     }
 
-    /// Whether a range is in memory; `None`: the file is not mapped, or the system cannot tell.
-    pub(crate) fn is_resident(&self, range: FileRange) -> Option<bool> {
-        let (start, len) = (usize::try_from(range.offset).ok()?, usize::try_from(range.len).ok()?);
-        self.mapping.as_ref()?.is_resident(start, len)
+    /// Whether a range is in memory, verified or not. Also true if the file is not mapped, or the system cannot tell.
+    pub(crate) fn is_resident(&self, range: FileRange) -> bool {
+        let range = offsets(range);
+        let mapping = self.mapping.as_ref();
+        mapping.and_then(|mapping| mapping.is_resident(range.start, range.len())).unwrap_or(true)
     }
 
-    /// Waits until a range of the mapping is in memory and mapped. Its pages then count as not used yet: the system keeps
-    /// those that were used twice for longer, and an object that is read once must not displace objects in demand.
-    pub(crate) fn populate(&self, range: FileRange) {
-        if let (Some(mapping), Ok(start), Ok(len)) =
-            (&self.mapping, usize::try_from(range.offset), usize::try_from(range.len))
-        {
-            let _watched = self.watch.begin();
-            mapping.populate(start, len);
-            mapping.forget_use(start, len);
+    /// Whether [`Self::is_verified`] can ever be true.
+    pub(crate) fn tracks_pages(&self) -> bool {
+        self.verified.is_some()
+    }
+
+    /// Whether a range is in memory, in the very pages that passed [`Self::verify`].
+    pub(crate) fn is_verified(&self, range: FileRange) -> bool {
+        self.verified.as_ref().is_some_and(|verified| verified.contains(&offsets(range)))
+    }
+
+    /// Records a range as verified if `check` accepts the bytes that it reads there. Blocks.
+    pub(crate) fn verify<E>(
+        &self,
+        range: FileRange,
+        check: impl FnOnce() -> Result<(), E>,
+    ) -> Result<(), E> {
+        let _watched = self.watch.begin();
+        match &self.verified {
+            Some(verified) => verified.verify(&self.buffered, &offsets(range), check),
+            None => check(),
+        }
+    }
+
+    /// Lets the verified pages of a range count as not used yet. The system keeps those that were used twice for longer, and an
+    /// object that is read once must not displace objects in demand.
+    pub(crate) fn forget_use(&self, range: FileRange) {
+        if let Some(verified) = &self.verified {
+            verified.forget_use(&offsets(range));
         }
     }
 
@@ -295,6 +328,12 @@ impl CacheFile {
             sent => Ok(sent),
         }
     }
+}
+
+/// A range of the file as offsets in its mapping.
+fn offsets(range: FileRange) -> Range<usize> {
+    let offset = |at: u64| usize::try_from(at).unwrap_or(usize::MAX);
+    offset(range.offset)..offset(range.offset.saturating_add(range.len))
 }
 
 impl Device for CacheFile {

@@ -4,6 +4,8 @@ pub(crate) mod faulty;
 pub(crate) mod file;
 mod now;
 mod send;
+pub(crate) mod verified;
 pub(crate) mod watch;
+mod writers;
 
 pub(crate) use file::{CacheFile, Device};

@@ -1,5 +1,6 @@
 //! The body of an object, whether it lies in one extent or in parts.
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use straightway_buffer::Reason;
@@ -7,8 +8,10 @@ use straightway_buffer::Reason;
 use super::object::Object;
 use super::slices::Slices;
 use crate::error::CacheError;
+use crate::format::units::CHUNK_BYTES;
 use crate::observe::Removal;
 use crate::state::description::WINDOW_BYTES;
+use crate::sys::residency::tick_ms;
 use crate::zero_copy::FileRange;
 
 impl Object {
@@ -16,12 +19,13 @@ impl Object {
     /// mapping.
     ///
     /// Reading the slice's bytes reads the file: if another process truncates it, that is a SIGBUS. Passing the slice
-    /// to a system call is safe, because the call fails with EFAULT instead. Both wait for the disk if the system has
-    /// dropped the pages from memory, so check [`Self::is_in_memory`] first.
+    /// to a system call is safe, because the call fails with EFAULT instead. If the system has dropped the pages
+    /// from memory, both wait for the disk and get bytes that are not verified. So check [`Self::is_in_memory`] first.
     ///
     /// A body of more than about 1 MiB lies in parts. The first call maps them side by side, with a system call for
     /// each. [`Self::slice`] is cheaper for a range of the body.
     pub fn bytes(&self) -> Option<Bytes> {
+        self.lend();
         if let Some(divided) = self.divided() {
             if divided.parts(self.len()) > 1 {
                 return self.joined_bytes(divided);
@@ -52,6 +56,7 @@ impl Object {
     /// A range inside one [`Self::window_at`] as a slice of the mapping, which pins the object. `None`: there is no
     /// mapping, or the range is longer. As for [`Self::bytes`], reading it reads the file.
     pub fn slice(&self, range: Range<u64>) -> Option<Bytes> {
+        self.lend();
         self.slices()?.slice(range)
     }
 
@@ -64,30 +69,51 @@ impl Object {
 
     /// Whether this range is verified and in memory, so that sending it now neither blocks nor risks wrong bytes.
     pub fn is_ready(&self, range: Range<u64>) -> bool {
-        if let Some(divided) = self.divided() {
-            return self.are_parts_verified(divided, &range)
-                && self.are_parts_in_memory(divided, &range);
+        // For a short body, asking the system would be a large share of a hit's cost.
+        if self.len() < CHUNK_BYTES as u64 && self.was_just_ready() {
+            return true;
         }
-        self.0.is_ready(&range)
+        if self.check(&range).is_err() {
+            return false;
+        }
+        let is_ready = match self.divided() {
+            Some(divided) => self.are_parts_ready(divided, &range),
+            None => self.0.is_ready(&range),
+        };
+        if !is_ready || (range.end - range.start == self.len() && self.len() <= WINDOW_BYTES) {
+            let now_ms = if is_ready { tick_ms() } else { 0 };
+            self.description().ready_ms.store(now_ms, Ordering::Relaxed);
+        }
+        is_ready
     }
 
-    /// Whether this range was verified since the cache was opened. It need not be in memory any more.
+    /// Whether the whole body was found ready in this timer tick. Never while memory is short.
+    fn was_just_ready(&self) -> bool {
+        let ready_ms = self.description().ready_ms.load(Ordering::Relaxed);
+        ready_ms != 0 && ready_ms == tick_ms() && !self.is_memory_short()
+    }
+
+    /// Whether this range was verified since the cache was opened. It need not be in memory any more, and the disk may have damaged
+    /// it since. Only [`Self::is_ready`] allows sending it.
     pub fn is_verified(&self, range: Range<u64>) -> bool {
         if let Some(divided) = self.divided() {
             return self.are_parts_verified(divided, &range);
         }
-        self.0.is_verified(&range)
+        self.0.has_passed(&range)
     }
 
-    /// Whether this part of the cache file is in memory, so that sending it does not wait for the disk. Check right
-    /// before sending, because the system may drop pages at any time. Takes 0.1 us a page; for objects of up to 1 MiB
-    /// the answer is reused for 100 ms, except while memory is short.
+    /// Whether this part of the cache file is in memory, in the very pages that were verified. Sending it then neither waits for the
+    /// disk nor risks wrong bytes. Check right before sending, because the system may drop pages at any time. Takes a system call.
+    /// For objects of up to 1 MiB, the answer of [`Self::is_ready`] is reused within its timer tick (1 to 10 ms), except while memory is
+    /// short.
     pub fn is_in_memory(&self, part: FileRange) -> bool {
-        self.0.is_resident(part)
+        let reads = self.reads();
+        (self.was_just_ready() && self.owns(part))
+            || reads.joined.resolve(part).is_some_and(|part| reads.is_sendable(part))
     }
 
-    /// Reads a part of the cache file into memory, on a thread that may block. If the part belongs to this object, it is
-    /// verified again.
+    /// Reads a part of the cache file into memory, on a thread that may block. If the part belongs to this object, or to
+    /// a slice from [`Self::bytes`] or [`Self::slice`] of another one, it is verified again.
     ///
     /// # Errors
     /// As for [`Self::prepare`].
@@ -96,7 +122,13 @@ impl Object {
         part: FileRange,
     ) -> impl Future<Output = Result<(), CacheError>> + Send + use<> {
         let object = self.clone();
-        let job = self.0.reads.disk.blocking.run(move || object.page_in_blocking(part));
+        let job = self.0.reads.disk.blocking.run(move || {
+            let part = object.reads().joined.resolve(part).ok_or(CacheError::Closed)?;
+            match object.reads().owner_of(Some(&object), part) {
+                Some(owner) => owner.page_in_blocking(part),
+                None => object.0.read_through(part),
+            }
+        });
         async move { job.await.ok_or(CacheError::Closed)? }
     }
 
@@ -123,7 +155,7 @@ impl Object {
     }
 
     /// Copies the range into a pooled buffer, and counts the copy under `reason`. Above 64 KiB, the buffer is allocated
-    /// for this call. Bytes that were not verified yet are verified first. Pages that are not in memory are read on a
+    /// for this call. The copy is verified. Pages that are not in memory are read on a
     /// thread that may block.
     pub async fn read(&self, range: Range<u64>, reason: Reason) -> Result<Bytes, CacheError> {
         match self.divided() {
@@ -168,28 +200,25 @@ impl Object {
         }
     }
 
-    /// As [`Self::page_in`], for threads that may block.
+    /// Reads and verifies a range of the file that this object [owns](Self::owns), on a thread that may block.
     pub(crate) fn page_in_blocking(&self, part: FileRange) -> Result<(), CacheError> {
-        let part = self.0.reads.joined.resolve(part).ok_or(CacheError::Closed)?;
-        let of_part = self.part_with(part);
+        let of_part = self.part_with(part)?;
         let pinned = of_part.as_ref().map_or(&self.0, |part| &part.0);
-        let read = match pinned.range_at(part) {
-            Some(range) => pinned.warm(&range),
-            None => pinned.read_through(part),
-        };
+        let read = pinned.warm(&pinned.range_at(part).ok_or(CacheError::Closed)?);
         if of_part.is_some()
             && matches!(read, Err(CacheError::Corrupt { .. } | CacheError::Io { .. }))
         {
             // If a part is damaged, the whole object is.
             self.give_up(Removal::Corrupt);
         }
-        read?;
-        // A read returns once its own bytes are there. The system may still be reading the rest of the same folio, and
-        // an access to the mapping waits for all of it.
-        if let Some(file) = self.0.reads.disk.mapped_file() {
-            file.populate(part);
-        }
-        Ok(())
+        read
+    }
+
+    /// Copies a range of the file that this object [owns](Self::owns), on a thread that may block.
+    pub(crate) fn copy_place(&self, place: FileRange) -> Result<Bytes, CacheError> {
+        let part = self.part_with(place)?;
+        let extent = part.as_ref().unwrap_or(self);
+        extent.read_blocking(&extent.0.range_at(place).ok_or(CacheError::Closed)?)
     }
 
     /// Verifies the whole body, in memory or not, on a thread that may block. Ends early when `go_on` returns `false`;

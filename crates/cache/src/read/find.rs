@@ -14,6 +14,20 @@ use crate::observe::Removal;
 use crate::read::side::ReadSide;
 use crate::state::description::Description;
 
+impl Object {
+    /// Turns damage into a miss if opening the object would have done so on its first read.
+    pub(crate) fn or_miss<T>(&self, read: Result<T, CacheError>) -> Result<Option<T>, CacheError> {
+        match read {
+            Err(CacheError::Corrupt { .. } | CacheError::Io { .. })
+                if self.len() <= self.reads().verify_ahead =>
+            {
+                Ok(None)
+            }
+            read => read.map(Some),
+        }
+    }
+}
+
 impl ReadSide {
     /// Finds and pins the live object of a key, or with `expired` also an expired one that its writer keeps. Does not
     /// count, verify or mark the object as used.

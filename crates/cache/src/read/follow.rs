@@ -1,5 +1,4 @@
 //! Reading a body while it is being written.
-use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -7,7 +6,8 @@ use straightway_buffer::Reason;
 
 use crate::error::CacheError;
 use crate::format::location::Location;
-use crate::format::units::{BLOCK_BYTES, UNIT_BYTES};
+use crate::meta::Version;
+use crate::read::Object;
 use crate::read::pin::Unpin;
 use crate::read::side::ReadSide;
 use crate::state::progress::{Progress, Written};
@@ -29,17 +29,20 @@ impl Following {
     }
 
     /// The bytes from `at` on, up to the end of their part; waits for them. `None`: the body ends there. They are a slice of
-    /// the mapping where there is one, and a copy otherwise.
+    /// the mapping where there is one, and a copy otherwise. Both are verified.
     ///
     /// # Errors
-    /// [`CacheError::Closed`] if the writer gave up, or has ended and the bytes were evicted.
+    /// [`CacheError::Closed`] if the writer gave up, or has ended and the bytes were evicted. [`CacheError::Corrupt`] or
+    /// [`CacheError::Io`] if they are damaged or cannot be read.
     ///
     /// # Cancel safety
     /// Dropping the future loses nothing.
     pub async fn read(&self, at: u64) -> Result<Option<Bytes>, CacheError> {
-        match self.progress.part_at(at).await? {
-            Some(part) => self.read_part(part).await.map(Some),
-            None => Ok(None),
+        let Some((part, from, to)) = self.progress.part_at(at).await? else { return Ok(None) };
+        let part = self.open(part).await?;
+        match part.slice(from..to) {
+            Some(mapped) => part.prepare(from..to).await.map(|()| Some(mapped)),
+            None => part.read(from..to, Reason::SmallRead).await.map(Some),
         }
     }
 
@@ -53,48 +56,33 @@ impl Following {
     /// Dropping the future loses nothing.
     pub async fn copy(&self, at: u64, most: usize) -> Result<Option<Bytes>, CacheError> {
         let Some((part, from, to)) = self.progress.part_at(at).await? else { return Ok(None) };
-        let (location, _pin) = self.pin(part).ok_or(CacheError::Closed)?;
-        self.copy_part(location, from..to.min(from.saturating_add(most as u64))).await.map(Some)
+        let range = from..to.min(from.saturating_add(most as u64));
+        self.open(part).await?.read(range, Reason::SmallRead).await.map(Some)
     }
 
-    async fn read_part(&self, (part, from, to): (Written, u64, u64)) -> Result<Bytes, CacheError> {
-        let (location, pin) = self.pin(part).ok_or(CacheError::Closed)?;
-        let len = usize::try_from(to - from).map_err(|_| CacheError::Closed)?;
-        let offset = offset_of(location, from);
-        if let Some(slice) = self.reads.disk.mapped_file().and_then(|file| file.slice(offset, len))
-        {
-            return Ok(pin.pinning(slice));
-        }
-        self.copy_part(location, from..to).await
+    /// A part as an object, so that it is read and verified like any other.
+    async fn open(&self, part: Written) -> Result<Object, CacheError> {
+        let (location, seq, pin) = self.pin(part).ok_or(CacheError::Closed)?;
+        let version = Version { unit: location.unit(), seq };
+        let known = self.reads.catalog.descriptions.find(version);
+        let description = if known.is_some() { known } else { self.reads.load(version).await? };
+        let description = description.filter(|description| description.hash == part.hash);
+        let description = description.ok_or(CacheError::Corrupt { key: String::new() })?;
+        Ok(pin.into_object(description, location, None))
     }
 
-    async fn copy_part(&self, location: Location, range: Range<u64>) -> Result<Bytes, CacheError> {
-        let offset = offset_of(location, range.start);
-        let len = usize::try_from(range.end - range.start).map_err(|_| CacheError::Closed)?;
-        let buffer = self.reads.disk.buffers.acquire(len)?;
-        let read = self.reads.disk.io.read(buffer, offset, len).await;
-        straightway_buffer::count_copied(len, Reason::SmallRead);
-        read.map(straightway_buffer::PooledBuffer::freeze)
-            .map_err(|source| self.reads.disk.io_error("reading an object", source))
-    }
-
-    /// Pins a part where it was written, or where it has been moved since.
-    fn pin(&self, part: Written) -> Option<(Location, Unpin<'_>)> {
+    /// Pins a part where it was written, or where it has been moved since. Also returns the number of its segment.
+    fn pin(&self, part: Written) -> Option<(Location, u64, Unpin<'_>)> {
         if let Some((leader, seq)) = self.reads.catalog.try_pin(part.location) {
             let pin = Unpin::new(&self.reads, leader);
             // Another segment may have taken the place, with the same low bits in its number.
             if seq == part.seq {
-                return Some((part.location, pin));
+                return Some((part.location, seq, pin));
             }
         }
-        let (location, (leader, _)) = self.reads.catalog.pin_now(part.hash)?;
-        Some((location, Unpin::new(&self.reads, leader)))
+        let (location, (leader, seq)) = self.reads.catalog.pin_now(part.hash)?;
+        Some((location, seq, Unpin::new(&self.reads, leader)))
     }
-}
-
-/// Where a byte of a part's body lies in the cache file.
-fn offset_of(part: Location, from: u64) -> u64 {
-    part.unit() * UNIT_BYTES + BLOCK_BYTES + from
 }
 
 #[cfg(test)]

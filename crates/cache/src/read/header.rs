@@ -42,10 +42,7 @@ impl ReadSide {
             }
         };
         let description = self.parse_header(&buffer, version);
-        if let Some(description) = &description {
-            self.catalog.descriptions.insert(description.clone());
-        }
-        Ok(description)
+        Ok(description.map(|description| self.catalog.descriptions.share(description)))
     }
 
     /// As [`Self::load`], on a thread that may block. A description read here is not kept in memory.

@@ -7,8 +7,8 @@ use straightway_buffer::{Reason, copy_counted};
 
 use super::kept::KEPT_BODY_BYTES;
 use super::object::Object;
+use super::verify::Wait;
 use crate::error::CacheError;
-use crate::format::units::CHUNK_BYTES;
 use crate::state::description::{Description, WINDOW_BYTES};
 use crate::zero_copy::ReadPath;
 
@@ -34,7 +34,7 @@ impl Object {
         zero_copy.choose_by(config, len, local)
     }
 
-    fn is_memory_short(&self) -> bool {
+    pub(super) fn is_memory_short(&self) -> bool {
         let reads = &self.0.reads;
         reads.pressure.is_on(|| reads.up_ms(self.0.since))
     }
@@ -75,19 +75,15 @@ impl Object {
         let whole = range.end - range.start == self.len();
         let mut buffer = self.buffer_for(&range)?;
         let len = buffer.len();
-        // The check is cheap only for small objects, whose answer is cached. For others the read itself reports missing
-        // pages.
-        let part = self.0.place(&range);
-        let likely = self.len() > WINDOW_BYTES || self.0.is_resident_at(part, started);
-        let had = if likely && self.0.is_verified(&range) {
-            self.0.read_now(&mut buffer, range.start)?
-        } else {
-            0
-        };
-        if had < len {
-            let pinned = self.0.clone();
+        // Even a read that does not wait finds memory for the missing pages, which takes long while memory is short.
+        let is_dropped = self.len() <= WINDOW_BYTES
+            && self.is_memory_short()
+            && (self.0.reads.disk.mapped_file())
+                .is_some_and(|file| !file.is_resident(self.0.place(&range)));
+        if is_dropped || !self.0.copy(&mut buffer, &range, Wait::Never)? {
+            let object = self.clone();
             let job = self.0.reads.disk.blocking.run(move || {
-                pinned.read_rest(&mut buffer, had, &range)?;
+                object.fill_from_disk(&mut buffer, &range)?;
                 Ok::<_, CacheError>(buffer)
             });
             buffer = job.await.ok_or(CacheError::Closed)??;
@@ -126,12 +122,16 @@ impl Object {
         range: &Range<u64>,
     ) -> Result<(), CacheError> {
         // Where the file is not mapped, only such a read notices missing pages and counts them.
-        let had = if self.0.reads.disk.mapped_file().is_none() && self.0.is_verified(range) {
-            self.0.read_now(buffer, range.start)?
-        } else {
-            0
-        };
-        self.0.read_rest(buffer, had, range)
+        if self.0.reads.disk.mapped_file().is_none() && self.0.copy(buffer, range, Wait::Never)? {
+            return Ok(());
+        }
+        self.fill_from_disk(buffer, range)
+    }
+
+    /// Reads whole windows, because the next read is likely to follow this one.
+    fn fill_from_disk(&self, buffer: &mut [u8], range: &Range<u64>) -> Result<(), CacheError> {
+        self.0.warm(range)?;
+        self.0.copy(buffer, range, Wait::ForDisk).map(drop)
     }
 
     /// Verifies the whole body, in memory or not, on a thread that may block. Ends early when `go_on` returns `false`; it is called
@@ -140,12 +140,10 @@ impl Object {
         &self,
         go_on: &mut dyn FnMut(u64) -> bool,
     ) -> Result<(), CacheError> {
-        let mut buffer = self.0.reads.disk.buffers.acquire(CHUNK_BYTES)?;
         for window in Description::windows(&(0..self.len())) {
-            let bytes = window * WINDOW_BYTES..((window + 1) * WINDOW_BYTES).min(self.len());
-            let len = bytes.end - bytes.start;
-            self.0.verify_window(window, bytes, &mut buffer)?;
-            if !go_on(len) {
+            self.0.check_window(window)?;
+            let bytes = self.description().window(window);
+            if !go_on(bytes.end - bytes.start) {
                 break;
             }
         }

@@ -4,7 +4,9 @@
 //! find, known      a key or an earlier handle -> a pinned object, or a miss
 //! body, slices     its bytes, wherever they lie
 //! parts, hold      a body in parts; each part is read like an object of its own
-//! inline, warm     a body in one extent; what is in memory, and what is verified
+//! inline           a body in one extent
+//! verify           the one way from the disk to a reader
+//! lent             the object behind a mapped slice
 //! side             what all readers share
 //! object, header   the handle, and the description behind it
 //! pin, kept        pins without an object; copies of small objects while memory is short
@@ -18,13 +20,14 @@ mod inline;
 pub(crate) mod joined;
 pub(crate) mod kept;
 mod known;
+mod lent;
 pub(crate) mod object;
 mod parts;
 pub(crate) mod pin;
 pub(crate) mod pressure;
 mod side;
 mod slices;
-mod warm;
+mod verify;
 
 pub use known::Known;
 pub use object::Object;

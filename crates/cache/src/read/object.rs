@@ -28,8 +28,10 @@ pub(super) struct Pinned {
     pub(super) description: Arc<Description>,
     pub(super) location: Location,
     pub(super) leader: u32,
-    /// Whether some of its bytes were found damaged or unreadable.
-    pub(super) damaged: AtomicBool,
+    /// Whether some of its bytes were found damaged or unreadable, or its pin was found overdue.
+    pub(super) revoked: AtomicBool,
+    /// Whether [`Object::lend`] was called.
+    pub(super) lent: AtomicBool,
     pub(super) since: Instant,
     /// Keeps the parts of a divided body where they are.
     pub(super) hold: Option<Hold>,
@@ -73,14 +75,16 @@ impl Object {
 
     /// Whether a store needs the space and this pin is overdue, or the object is damaged. End the response then.
     pub fn is_revoked(&self) -> bool {
-        self.0.damaged.load(Ordering::Relaxed)
-            || (self.0.reads.catalog.segments.demand.is_pressed()
-                && self.0.since.elapsed() > OVERDUE)
+        if self.0.reads.catalog.segments.demand.is_pressed() && self.0.since.elapsed() > OVERDUE {
+            // Stays so, because the reader may need a while to get to this object.
+            self.0.revoked.store(true, Ordering::Relaxed);
+        }
+        self.0.revoked.load(Ordering::Relaxed)
     }
 
     /// Drops the object from the cache: it cannot be served whole any more.
     pub(crate) fn give_up(&self, why: Removal) {
-        self.0.damaged.store(true, Ordering::Relaxed);
+        self.0.revoked.store(true, Ordering::Relaxed);
         self.0.reads.catalog.drop_found(&self.0.description, self.0.location, why);
     }
 
@@ -192,7 +196,17 @@ impl Unpin<'_> {
         hold: Option<Hold>,
     ) -> Object {
         let (reads, leader) = self.keep();
-        let (damaged, since) = (AtomicBool::new(false), Instant::now());
-        Object(Arc::new(Pinned { reads, description, location, leader, damaged, since, hold }))
+        let (revoked, lent, since) =
+            (AtomicBool::new(false), AtomicBool::new(false), Instant::now());
+        Object(Arc::new(Pinned {
+            reads,
+            description,
+            location,
+            leader,
+            revoked,
+            lent,
+            since,
+            hold,
+        }))
     }
 }

@@ -71,7 +71,15 @@ impl Object {
         self.part_of(description.ok_or_else(|| self.spoiled(self.corrupt()))?, location)
     }
 
+    /// The part, with a description that other readers share.
     fn part_blocking(&self, part: u64) -> Result<Object, CacheError> {
+        let found = self.unshared_part(part)?;
+        let shared = self.reads().catalog.descriptions.share(found.description().clone());
+        self.part_of(shared, found.location())
+    }
+
+    /// The part, for a walk that must not displace the descriptions in demand. Blocks.
+    fn unshared_part(&self, part: u64) -> Result<Object, CacheError> {
         let (location, version) = self.place(part)?;
         let description = match self.reads().catalog.descriptions.find(version) {
             Some(description) => description,
@@ -104,12 +112,13 @@ impl Object {
         self.hold()?.places.verified.get(usize::try_from(part).ok()?)
     }
 
-    pub(crate) fn are_parts_in_memory(&self, divided: Divided, range: &Range<u64>) -> bool {
-        let Some(file) = self.reads().disk.mapped_file() else { return true };
-        self.pieces(divided, range).all(|(part, wanted)| {
-            self.place_of_piece(part, &wanted)
-                .is_some_and(|place| file.is_resident(place).unwrap_or(true))
-        })
+    pub(crate) fn are_parts_ready(&self, divided: Divided, range: &Range<u64>) -> bool {
+        self.are_parts_verified(divided, range)
+            && self.pieces(divided, range).all(|(part, wanted)| self.is_sendable(part, &wanted))
+    }
+
+    fn is_sendable(&self, part: u64, wanted: &Range<u64>) -> bool {
+        self.place_of_piece(part, wanted).is_some_and(|place| self.reads().is_sendable(place))
     }
 
     fn place_of_piece(&self, part: u64, wanted: &Range<u64>) -> Option<FileRange> {
@@ -134,6 +143,9 @@ impl Object {
         range: Range<u64>,
     ) -> Result<(), CacheError> {
         for (part, wanted) in self.pieces(divided, &range) {
+            if self.is_part_verified(part) && self.is_sendable(part, &wanted) {
+                continue;
+            }
             let part = self.part(part).await?;
             part.prepare_inline(wanted).await.map_err(|error| self.spoiled(error))?;
         }
@@ -200,7 +212,7 @@ impl Object {
     ) -> Result<(), CacheError> {
         let mut goes_on = true;
         for (part, _) in self.pieces(divided, &(0..self.len())) {
-            let part = self.part_blocking(part)?;
+            let part = self.unshared_part(part)?;
             let mut watched = |bytes| {
                 goes_on = go_on(bytes);
                 goes_on
@@ -213,14 +225,18 @@ impl Object {
         Ok(())
     }
 
-    /// The part that contains a range of the file.
-    pub(crate) fn part_with(&self, range: FileRange) -> Option<Object> {
+    /// The part that contains a range of the file. Blocks.
+    pub(crate) fn part_with(&self, range: FileRange) -> Result<Option<Object>, CacheError> {
+        self.number_of_part_with(range).map(|part| self.part_blocking(part)).transpose()
+    }
+
+    pub(super) fn number_of_part_with(&self, range: FileRange) -> Option<u64> {
         let parts = &self.hold()?.places.parts;
         let part = (0..).zip(parts).find(|(_, (location, _))| {
             let start = location.unit() * UNIT_BYTES;
             (start..start + location.size_units() * UNIT_BYTES).contains(&range.offset)
         });
-        self.part_blocking(part?.0).ok()
+        Some(part?.0)
     }
 
     /// Copies a range that may touch several parts.

@@ -1,8 +1,6 @@
 //! Pins that no object owns: on their way to an object, or held by mapped bytes.
 use std::sync::Arc;
 
-use bytes::Bytes;
-
 use crate::read::side::ReadSide;
 
 /// Mapped bytes with the pin that keeps them in place, as the owner of a [`Bytes`].
@@ -14,18 +12,6 @@ pub(super) struct MappedBody<S, P> {
 impl<S: AsRef<[u8]>, P> AsRef<[u8]> for MappedBody<S, P> {
     fn as_ref(&self) -> &[u8] {
         self.slice.as_ref()
-    }
-}
-
-/// A pin without an object.
-struct Pin {
-    reads: Arc<ReadSide>,
-    leader: u32,
-}
-
-impl Drop for Pin {
-    fn drop(&mut self) {
-        self.reads.catalog.segments.unpin(self.leader);
     }
 }
 
@@ -45,13 +31,6 @@ impl<'a> Unpin<'a> {
         let pin = (self.reads.clone(), self.leader);
         std::mem::forget(self);
         pin
-    }
-
-    /// Mapped bytes that take over the pin.
-    pub(crate) fn pinning(self, slice: impl AsRef<[u8]> + Send + 'static) -> Bytes {
-        let (reads, leader) = self.keep();
-        let pin = Pin { reads, leader };
-        Bytes::from_owner(MappedBody { slice, _pinned: pin })
     }
 }
 

@@ -1,13 +1,17 @@
 //! [`ReadSide`], what readers share.
-use std::sync::Arc;
+use std::any::Any;
+use std::sync::{Arc, Weak};
 use std::time::Instant;
+
+use parking_lot::Mutex;
 
 use super::joined::JoinedMaps;
 use super::kept::Kept;
 use super::pressure::Pressure;
+use crate::device::CacheFile;
 use crate::state::catalog::Catalog;
 use crate::state::disk::Disk;
-use crate::zero_copy::ZeroCopyManager;
+use crate::zero_copy::{FileRange, ZeroCopyManager};
 
 /// Finds and reads objects. It has no way to the journal, so a reader changes nothing that survives a restart.
 #[derive(Debug)]
@@ -16,6 +20,8 @@ pub(crate) struct ReadSide {
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) zero_copy: ZeroCopyManager,
     pub(crate) joined: JoinedMaps,
+    /// Open objects whose slices may reach a socket without them: see `lent.rs`. Their type is erased, because it names this one.
+    pub(super) lent: Mutex<Vec<Weak<dyn Any + Send + Sync>>>,
     pub(super) kept: Kept,
     pub(super) pressure: Pressure,
     /// Objects of up to this many bytes are verified whole when they are opened.
@@ -32,8 +38,19 @@ impl ReadSide {
         verify_ahead: u64,
         opened: Instant,
     ) -> Self {
-        let (joined, kept, pressure) = Default::default();
-        Self { disk, catalog, zero_copy, joined, kept, pressure, verify_ahead, opened }
+        let (joined, lent, kept, pressure) = Default::default();
+        Self { disk, catalog, zero_copy, joined, lent, kept, pressure, verify_ahead, opened }
+    }
+
+    /// Whether a range of the file lies in verified pages. Always true without a mapping, because its bytes are then copied, and
+    /// each copy is verified.
+    pub(crate) fn is_sendable(&self, range: FileRange) -> bool {
+        self.disk.mapped_file().is_none_or(|file| file.is_verified(range))
+    }
+
+    /// Whether the cache can tell that mapped bytes are still verified. If not, copies are cheaper.
+    pub(crate) fn tracks_pages(&self) -> bool {
+        self.disk.mapped_file().is_some_and(CacheFile::tracks_pages)
     }
 
     /// Milliseconds from the opening of the cache to `then`.

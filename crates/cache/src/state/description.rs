@@ -1,7 +1,8 @@
 //! Descriptions of stored objects, and the bounded memory that keeps those of recently used ones.
+use std::convert::Infallible;
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use quick_cache::Weighter;
@@ -30,21 +31,22 @@ pub(crate) struct Description {
     /// Absolute offset of the checksums behind it.
     pub(crate) trailer: u64,
     pub(crate) extent_len: u64,
+    /// The checksum of each chunk, once a reader has needed them.
+    pub(crate) sums: OnceLock<Box<[[u8; 4]]>>,
+    /// Held while a window is verified, so that other readers wait for the result.
+    pub(crate) checking: Mutex<()>,
+    /// A bit for each window that has passed its checksums once. That alone does not allow sending it: see `read/verify.rs`.
     verified: Box<[AtomicU64]>,
     /// Number of windows that are not verified yet, so that the whole body can be checked in one step.
     unverified: AtomicU64,
     /// The last known locations of the parts of a divided body.
     pub(crate) places: Mutex<Option<Arc<Places>>>,
-    /// When the whole body was last found in memory, in milliseconds since the cache was opened; 0: never.
-    resident_ms: AtomicU64,
+    /// The timer tick in which the whole body was last found in verified pages; 0: it was not.
+    pub(crate) ready_ms: AtomicU64,
 }
 
 /// The body is verified in steps of this many bytes.
-pub(crate) const WINDOW_BYTES: u64 = WINDOW as u64;
-/// The same, as a length in memory.
-pub(crate) const WINDOW: usize = 1 << 20;
-/// Checksummed chunks in a window.
-pub(crate) const WINDOW_CHUNKS: u64 = WINDOW_BYTES / CHUNK_BYTES as u64;
+pub(crate) const WINDOW_BYTES: u64 = 1 << 20;
 
 impl Description {
     pub(crate) fn new(
@@ -61,7 +63,6 @@ impl Description {
         let words = usize::try_from(windows.div_ceil(64)).unwrap_or(usize::MAX);
         let verified = (0..words).map(|_| AtomicU64::new(0)).collect();
         let Parts { body, trailer, extent_len } = parts;
-        let (unverified, resident_ms) = (AtomicU64::new(windows), AtomicU64::new(0));
         Self {
             meta,
             annex,
@@ -72,10 +73,12 @@ impl Description {
             body,
             trailer,
             extent_len,
+            sums: OnceLock::new(),
+            checking: Mutex::default(),
             verified,
-            unverified,
+            unverified: AtomicU64::new(windows),
             places: Mutex::default(),
-            resident_ms,
+            ready_ms: AtomicU64::new(0),
         }
     }
 
@@ -138,13 +141,15 @@ impl Description {
         }
     }
 
-    pub(crate) fn was_resident(&self, now_ms: u64, within_ms: u64) -> bool {
-        let then_ms = self.resident_ms.load(Ordering::Relaxed);
-        then_ms != 0 && now_ms.saturating_sub(then_ms) < within_ms
+    /// The bytes of the body in a window.
+    pub(crate) fn window(&self, window: u64) -> Range<u64> {
+        window * WINDOW_BYTES..((window + 1) * WINDOW_BYTES).min(self.meta.len)
     }
 
-    pub(crate) fn set_resident(&self, now_ms: u64) {
-        self.resident_ms.store(now_ms.max(1), Ordering::Relaxed);
+    /// The number of checksums in this extent.
+    pub(crate) fn chunks(&self) -> usize {
+        let inline = if self.annex.divided.is_some() { 0 } else { self.meta.len };
+        usize::try_from(inline.div_ceil(CHUNK_BYTES as u64)).unwrap_or(usize::MAX / 8)
     }
 
     /// The newest generation whose purges are known not to cover it.
@@ -183,11 +188,12 @@ impl Description {
         let tags: usize = self.meta.tags.iter().map(|tag| tag.len() + size_of::<String>()).sum();
         let text =
             self.meta.key.len() + self.meta.content_type.as_ref().map_or(0, String::len) + tags;
-        // The description, the overhead of two allocations, and a slot of the map.
+        // The description, the overhead of three allocations, and a slot of the map.
         let attributes = self.annex.attributes.len();
         let parts = self.annex.divided.map_or(0, |divided| divided.parts(self.meta.len));
         let places = PLACE_BYTES * usize::try_from(parts).unwrap_or(usize::MAX / PLACE_BYTES);
-        (size_of::<Self>() + text + attributes + places + self.verified.len() * 8 + 96) as u64
+        let checks = self.verified.len() * 8 + self.chunks() * 4;
+        (size_of::<Self>() + text + attributes + places + checks + 112) as u64
     }
 }
 
@@ -232,6 +238,15 @@ impl Descriptions {
 
     pub(crate) fn insert(&self, description: Arc<Description>) {
         self.cache.insert(description.version, description);
+    }
+
+    /// Keeps a description that was read from the device. Returns the one of another reader instead if that came first, so that both
+    /// see what the other has verified.
+    pub(crate) fn share(&self, description: Arc<Description>) -> Arc<Description> {
+        let version = description.version;
+        let Ok(shared) =
+            self.cache.get_or_insert_with(&version, || Ok::<_, Infallible>(description));
+        shared
     }
 
     pub(crate) fn remove(&self, version: Version) {

@@ -2,6 +2,7 @@
 #[cfg(unix)]
 pub(crate) mod joined;
 pub(crate) mod mapping;
+pub(crate) mod page_map;
 pub(crate) mod residency;
 #[cfg(target_os = "linux")]
 pub(crate) mod ring;

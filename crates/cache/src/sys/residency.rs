@@ -1,15 +1,35 @@
 //! System calls that tell whether a send will wait for the disk (`mincore`), and whether it did (`getrusage`), and that keep pages
 //! in memory (`mlock`).
+use std::sync::OnceLock;
+
 #[cfg(target_os = "linux")]
 pub(crate) use linux::{forget_use, is_resident, lock, thread_reads, tick_ms, unlock};
 #[cfg(not(target_os = "linux"))]
 pub(crate) use other::{forget_use, is_resident, lock, thread_reads, tick_ms, unlock};
 
+/// Bytes in a page of memory.
+pub(crate) fn page_bytes() -> usize {
+    static PAGE: OnceLock<usize> = OnceLock::new();
+    *PAGE.get_or_init(|| configured(libc::_SC_PAGESIZE).unwrap_or(4096))
+}
+
+/// Bytes of the machine's memory.
+pub(crate) fn memory_bytes() -> usize {
+    configured(libc::_SC_PHYS_PAGES).map_or(1 << 30, |pages| pages.saturating_mul(page_bytes()))
+}
+
+fn configured(name: libc::c_int) -> Option<usize> {
+    // SAFETY: sysconf(3) takes any number; one that it does not know gives -1.
+    let value = unsafe { libc::sysconf(name) };
+    usize::try_from(value).ok().filter(|value| *value > 0)
+}
+
 #[cfg(target_os = "linux")]
 mod linux {
     use std::io;
     use std::ops::Range;
-    use std::sync::OnceLock;
+
+    use super::page_bytes;
 
     /// Pages that one call checks. The result for the first ones often suffices.
     const PAGES_AT_ONCE: usize = 128;
@@ -65,15 +85,6 @@ mod linux {
         let start = std::ptr::without_provenance::<libc::c_void>(addresses.start);
         // SAFETY: munlock(2): afterwards the pages "can be moved to external swap space again"; as for mlock otherwise.
         unsafe { libc::munlock(start, addresses.len()) };
-    }
-
-    fn page_bytes() -> usize {
-        static PAGE: OnceLock<usize> = OnceLock::new();
-        *PAGE.get_or_init(|| {
-            // SAFETY: sysconf(3) takes any number; one that it does not know gives -1.
-            let size = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
-            usize::try_from(size).ok().filter(|size| *size > 0).unwrap_or(4096)
-        })
     }
 
     /// Reads from a device that the calling thread has caused: sectors plus major page faults. Only an increase has a meaning.

@@ -1,0 +1,322 @@
+//! Records which bytes of the page cache have passed their checksum.
+//!
+//! The system may drop a page at any time, and any reader of the file may bring it back with other bytes. So the record belongs
+//! to the page in memory, not to its place in the file. Bytes count as verified while both of these hold:
+//!
+//! 1. Their page has an entry in the page tables of the *witness*, a second mapping of the file whose addresses are never read or
+//!    handed out. A dropped page loses its entry, and no read of the file restores it.
+//! 2. Their bit is set. There is one for each 64 bytes, because small objects share pages.
+//!
+//! Only [`VerifiedPages::verify`] makes entries. The system may then map neighbouring pages too, but only in the same page table.
+//! So `verify` first clears the bits of all pages of that table that have no entry.
+use std::collections::{HashMap, VecDeque};
+use std::fs::File;
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::{Mutex, RwLock};
+
+use crate::device::writers::OtherWriters;
+use crate::sys::mapping::Mapping;
+use crate::sys::page_map::{PageMap, table_span};
+use crate::sys::residency::{memory_bytes, page_bytes};
+
+/// Bytes for each bit. Extents begin at multiples of it.
+const BIT_BYTES: usize = 64;
+/// Bytes for each word of bits. Pages are multiples of it.
+const WORD_BYTES: usize = 64 * BIT_BYTES;
+/// Tables that are examined for each new one. With more than one, the tables without pages are released faster than new ones come.
+const SWEEP: usize = 2;
+
+/// The verified bytes of a mapped file. Ranges are offsets in the file.
+#[derive(Debug)]
+pub(crate) struct VerifiedPages {
+    witness: Mapping,
+    /// The mapping that readers get. Its page tables are released together with those of the witness.
+    shared: Arc<Mapping>,
+    page_map: PageMap,
+    writers: OtherWriters,
+    /// Bytes that a page table covers.
+    span: usize,
+    /// The distance of the file's first byte from the start of its page table.
+    skew: usize,
+    tables: RwLock<HashMap<usize, Arc<Table>>>,
+    /// The keys of `tables`, in the order in which they are examined.
+    order: Mutex<VecDeque<usize>>,
+    /// Limit on the tables: they may cover twice the machine's memory.
+    max_tables: usize,
+}
+
+/// The bits for the pages of one page table.
+#[derive(Debug)]
+struct Table {
+    words: Box<[AtomicU64]>,
+    /// [`OtherWriters::count`] when the bits were last cleared. They are void once it has changed.
+    writers: AtomicU64,
+    /// Held from clearing bits to setting them, so that no other thread maps a page again during its check.
+    checking: Mutex<()>,
+}
+
+impl VerifiedPages {
+    /// Fails where the system does not show its page tables.
+    pub(crate) fn new(file: &File, shared: Arc<Mapping>) -> io::Result<Self> {
+        let page_map = PageMap::open()?;
+        let witness = Mapping::without_read_ahead(file, shared.len())?;
+        let span = table_span();
+        let this = Self {
+            skew: witness.address() % span,
+            witness,
+            shared,
+            page_map,
+            writers: OtherWriters::of(file),
+            span,
+            tables: RwLock::default(),
+            order: Mutex::default(),
+            max_tables: 2 * memory_bytes() / span,
+        };
+        let before = this.has_entries(&(0..1));
+        this.witness.populate(0, 1);
+        let works = !before && this.has_entries(&(0..1));
+        this.release(file, 0);
+        if works { Ok(this) } else { Err(io::ErrorKind::Unsupported.into()) }
+    }
+
+    /// Whether the range is in memory, in the very pages that passed [`Self::verify`]. Does not wait for the disk.
+    pub(crate) fn contains(&self, range: &Range<usize>) -> bool {
+        // In this order, because bits are cleared before entries are made.
+        range.is_empty() || (self.has_entries(range) && self.has_bits(range))
+    }
+
+    /// Brings the range into memory, and records it if `check` accepts the bytes that it reads from the page cache. Blocks. Waits
+    /// for other checks nearby.
+    pub(crate) fn verify<E>(
+        &self,
+        file: &File,
+        range: &Range<usize>,
+        check: impl FnOnce() -> Result<(), E>,
+    ) -> Result<(), E> {
+        let tables: Vec<_> =
+            self.numbers(range).map(|number| (number, self.table(file, number))).collect();
+        let _checking: Vec<_> = tables.iter().map(|(_, table)| table.checking.lock()).collect();
+        for (number, table) in &tables {
+            self.clear_dropped(*number, table);
+        }
+        // Before the check, so that a page that is dropped during it has no entry afterwards.
+        self.witness.populate(range.start, range.len());
+        let checked = check();
+        for (number, table) in &tables {
+            for (word, bits) in self.bits(*number, range) {
+                match checked {
+                    Ok(()) => table.words[word].fetch_or(bits, Ordering::AcqRel),
+                    Err(_) => table.words[word].fetch_and(!bits, Ordering::AcqRel),
+                };
+            }
+        }
+        checked
+    }
+
+    /// Lets the pages of a range count as not used yet.
+    pub(crate) fn forget_use(&self, range: &Range<usize>) {
+        self.witness.forget_use(range.start, range.len());
+    }
+
+    fn has_entries(&self, range: &Range<usize>) -> bool {
+        let mut all = true;
+        self.scan(range, |_, present| all &= present) && all
+    }
+
+    fn has_bits(&self, range: &Range<usize>) -> bool {
+        let writers = self.writers.count();
+        let tables = self.tables.read();
+        self.numbers(range).all(|number| {
+            tables.get(&number).is_some_and(|table| {
+                let is_set = |(word, bits): (usize, u64)| {
+                    table.words[word].load(Ordering::Acquire) & bits == bits
+                };
+                table.writers.load(Ordering::Acquire) == writers
+                    && self.bits(number, range).all(is_set)
+            })
+        })
+    }
+
+    /// Clears the bits of the pages that have no entry.
+    fn clear_dropped(&self, number: usize, table: &Table) {
+        let clear = |words: &[AtomicU64]| {
+            for word in words {
+                word.store(0, Ordering::Release);
+            }
+        };
+        let writers = self.writers.count();
+        let is_scanned = self.scan(&self.covered(number), |address, present| {
+            if !present {
+                let first = address % self.span / WORD_BYTES;
+                clear(&table.words[first..first + page_bytes() / WORD_BYTES]);
+            }
+        });
+        if !is_scanned || table.writers.load(Ordering::Acquire) != writers {
+            clear(&table.words);
+            table.writers.store(writers, Ordering::Release);
+        }
+    }
+
+    /// As [`PageMap::scan`]. Returns whether the system answered.
+    fn scan(&self, range: &Range<usize>, found: impl FnMut(usize, bool)) -> bool {
+        self.witness.get(range).is_some_and(|mapped| self.page_map.scan(mapped, found).is_ok())
+    }
+
+    /// The table of this number, which is made if there is none.
+    fn table(&self, file: &File, number: usize) -> Arc<Table> {
+        if let Some(table) = self.tables.read().get(&number) {
+            return table.clone();
+        }
+        for _ in 0..SWEEP {
+            self.sweep(file);
+        }
+        let new = || {
+            self.order.lock().push_back(number);
+            let words = (0..self.span / WORD_BYTES).map(|_| AtomicU64::new(0)).collect();
+            let writers = AtomicU64::new(self.writers.count());
+            Arc::new(Table { words, writers, checking: Mutex::default() })
+        };
+        self.tables.write().entry(number).or_insert_with(new).clone()
+    }
+
+    /// Examines the next table, and releases it if it has no pages left or there are too many tables. The system itself keeps an empty
+    /// page table until its mapping ends.
+    fn sweep(&self, file: &File) {
+        let Some(number) = self.order.lock().pop_front() else { return };
+        let mut has_pages = false;
+        self.scan(&self.covered(number), |_, present| has_pages |= present);
+        let mut tables = self.tables.write();
+        let is_in_use = tables.get(&number).is_some_and(|table| Arc::strong_count(table) > 1);
+        if is_in_use || (has_pages && tables.len() < self.max_tables) {
+            self.order.lock().push_back(number);
+            return;
+        }
+        tables.remove(&number);
+        drop(tables);
+        self.release(file, number);
+    }
+
+    fn release(&self, file: &File, number: usize) {
+        for mapping in [&self.witness, &*self.shared] {
+            if let Err(error) = mapping.release_tables(file, &self.covered(number)) {
+                tracing::debug!(%error, "page tables could not be released");
+            }
+        }
+    }
+
+    /// The numbers of the tables that a range touches.
+    fn numbers(&self, range: &Range<usize>) -> Range<usize> {
+        (range.start + self.skew) / self.span..(range.end + self.skew).div_ceil(self.span)
+    }
+
+    /// The range of the file that a table covers.
+    fn covered(&self, number: usize) -> Range<usize> {
+        let end = (number + 1) * self.span - self.skew;
+        (number * self.span).saturating_sub(self.skew)..end.min(self.witness.len())
+    }
+
+    /// The bits of a range in one table, each with the index of its word.
+    fn bits(&self, number: usize, range: &Range<usize>) -> impl Iterator<Item = (usize, u64)> {
+        let within = |at: usize| (at + self.skew).saturating_sub(number * self.span).min(self.span);
+        let (first, end) = (within(range.start) / BIT_BYTES, within(range.end).div_ceil(BIT_BYTES));
+        (first / 64..end.div_ceil(64)).map(move |word| {
+            let (low, high) = (first.saturating_sub(word * 64), (end - word * 64).min(64));
+            (word, (u64::MAX << low) & (u64::MAX >> (64 - high)))
+        })
+    }
+}
+
+#[cfg(test)]
+#[cfg(all(target_os = "linux", not(miri)))]
+mod tests {
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    fn pages_of(len: usize) -> Option<(File, VerifiedPages)> {
+        let file = tempfile::tempfile().expect("a file");
+        file.set_len(len as u64).expect("a length");
+        let shared = Arc::new(Mapping::without_read_ahead(&file, len).expect("mapped"));
+        let pages = VerifiedPages::new(&file, shared);
+        let pages = pages.inspect_err(|error| println!("SKIP no page map: {error}")).ok()?;
+        Some((file, pages))
+    }
+
+    fn pass(file: &File, pages: &VerifiedPages, range: Range<usize>) {
+        pages.verify(file, &range, || Ok::<_, ()>(())).expect("accepted");
+    }
+
+    /// Removes entries, as the system does when it drops their pages.
+    fn unmap(file: &File, pages: &VerifiedPages, range: Range<usize>) {
+        pages.witness.release_tables(file, &range).expect("released");
+    }
+
+    #[test]
+    fn only_the_bytes_that_passed_are_verified() {
+        let Some((file, pages)) = pages_of(8 * MIB) else { return };
+        pass(&file, &pages, 128..200);
+        pass(&file, &pages, MIB + 64..5 * MIB);
+        assert!(pages.verify(&file, &(256..320), || Err(())).is_err());
+        for range in [128..200, 130..131, MIB + 64..5 * MIB, 2 * MIB - 1..2 * MIB + 1] {
+            assert!(pages.contains(&range), "{range:?}");
+        }
+        for range in [127..200, 128..257, 256..320, MIB..MIB + 65, 5 * MIB - 1..5 * MIB + 1] {
+            assert!(!pages.contains(&range), "{range:?}");
+        }
+    }
+
+    #[test]
+    fn a_page_that_comes_back_for_a_neighbour_is_not_verified() {
+        let Some((file, pages)) = pages_of(8 * MIB) else { return };
+        pass(&file, &pages, 0..64);
+        unmap(&file, &pages, 0..1);
+        assert!(!pages.contains(&(0..64)));
+        pass(&file, &pages, 64..128);
+        assert!(pages.contains(&(64..128)) && !pages.contains(&(0..64)));
+    }
+
+    #[test]
+    fn a_page_that_is_dropped_during_its_check_is_not_verified() {
+        let Some((file, pages)) = pages_of(8 * MIB) else { return };
+        let check = || pages.witness.release_tables(&file, &(0..1));
+        pages.verify(&file, &(0..64), check).expect("accepted");
+        assert!(!pages.contains(&(0..64)));
+    }
+
+    fn page_table_kib() -> usize {
+        let status = std::fs::read_to_string("/proc/self/status").expect("a status");
+        let field = status.lines().find_map(|line| line.strip_prefix("VmPTE:")).expect("VmPTE");
+        field.trim().trim_end_matches(" kB").parse().expect("a number")
+    }
+
+    /// Reads a page from each 2 MiB of 8 GiB, whose page tables would take 32 MiB.
+    #[test]
+    fn page_tables_are_released_and_their_number_is_limited() {
+        let Some((file, mut pages)) = pages_of(8192 * MIB) else { return };
+        pages.max_tables = 64;
+        let before = page_table_kib();
+        for at in (0..8192 * MIB).step_by(2 * MIB) {
+            pass(&file, &pages, at..at + 64);
+            pages.shared.populate(at, 1);
+        }
+        let grown = page_table_kib().saturating_sub(before);
+        assert!(grown < 4096, "page tables grew by {grown} KiB");
+        assert!(pages.tables.read().len() <= 64);
+    }
+
+    #[test]
+    fn tables_without_pages_are_released_and_others_stay() {
+        let Some((file, pages)) = pages_of(256 * MIB) else { return };
+        pass(&file, &pages, 0..64);
+        for at in (4 * MIB..256 * MIB).step_by(2 * MIB) {
+            pass(&file, &pages, at..at + 64);
+            unmap(&file, &pages, at..at + 64);
+        }
+        assert!(pages.contains(&(0..64)));
+        assert!(pages.tables.read().len() <= 3);
+    }
+}

@@ -1,0 +1,47 @@
+//! Finds the object that a slice of the mapping belongs to.
+//!
+//! A socket gets only addresses, and may hold a slice for long. If its pages are dropped meanwhile, only its object can verify them
+//! again.
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+
+use super::object::{Object, Pinned};
+use super::side::ReadSide;
+use crate::zero_copy::FileRange;
+
+impl ReadSide {
+    /// The object whose body has this range of the file: the `likely` one, or a lent one.
+    pub(crate) fn owner_of(&self, likely: Option<&Object>, range: FileRange) -> Option<Object> {
+        if let Some(object) = likely.filter(|object| object.owns(range)) {
+            return Some(object.clone());
+        }
+        // Not searched under the lock, for which network threads wait.
+        let objects = self.lent.lock().clone();
+        let open = objects.iter().filter_map(|object| object.upgrade()?.downcast::<Pinned>().ok());
+        open.map(Object).find(|object| object.owns(range))
+    }
+}
+
+impl Object {
+    /// Lets the cache find this object by the address of a slice, as long as the slice exists.
+    #[doc(hidden)]
+    pub fn lend(&self) {
+        if self.0.lent.swap(true, Ordering::Relaxed) {
+            return;
+        }
+        let mut objects = self.0.reads.lent.lock();
+        // So the list is at most a few times as long as the most objects that were open at once.
+        if objects.len() == objects.capacity() {
+            objects.retain(|object| object.strong_count() > 0);
+            let open = objects.len();
+            objects.reserve(open);
+        }
+        let object: Weak<Pinned> = Arc::downgrade(&self.0);
+        objects.push(object);
+    }
+
+    /// Whether a range of the file lies in this object's body.
+    pub(crate) fn owns(&self, range: FileRange) -> bool {
+        self.0.range_at(range).is_some() || self.number_of_part_with(range).is_some()
+    }
+}

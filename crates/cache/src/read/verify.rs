@@ -1,0 +1,238 @@
+//! The one way from the disk to a reader: every read of a body's bytes is in this file.
+//!
+//! That an extent passed its checksums once says nothing about the next read from the disk. So bytes leave only in two ways:
+//!
+//! - A copy is compared with the checksums after it was made ([`Pinned::copy`]).
+//! - Pages are sent, or copied without that comparison, only while they are the very pages that passed ([`crate::device::verified`]).
+//!
+//! Other readers of the file need no care, because the pages that they bring into memory do not count as verified.
+use std::io;
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use super::object::Pinned;
+use crate::error::CacheError;
+use crate::format::crc32c;
+use crate::format::units::CHUNK_BYTES;
+use crate::io::stall;
+use crate::observe::Removal;
+use crate::state::description::{Description, WINDOW_BYTES};
+use crate::zero_copy::FileRange;
+
+/// Bytes that one call asks the system to read ahead. It finds memory for them first, and on most servers' kernels, a
+/// network thread that wants the processor waits until the call returns.
+const READ_AHEAD_BYTES: usize = 64 * 1024;
+/// For a body of up to this length, the checksum costs less than asking for its pages.
+const SHORT_BODY_BYTES: u64 = 16 * 1024;
+const CHUNK: u64 = CHUNK_BYTES as u64;
+
+/// Whether a read may wait for the disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Wait {
+    Never,
+    ForDisk,
+}
+
+impl Pinned {
+    /// The file range that holds a range of the body.
+    pub(super) fn place(&self, range: &Range<u64>) -> FileRange {
+        FileRange { offset: self.description.body + range.start, len: range.end - range.start }
+    }
+
+    /// Which range of the body lies in a part of the file, if the part lies in the body.
+    pub(super) fn range_at(&self, part: FileRange) -> Option<Range<u64>> {
+        if self.description.annex.divided.is_some() {
+            // The body lies in other extents.
+            return None;
+        }
+        let start = part.offset.checked_sub(self.description.body)?;
+        let end = start.checked_add(part.len)?;
+        (end <= self.description.meta.len).then_some(start..end)
+    }
+
+    /// Whether the range has passed its checksums since the cache was opened. Its bytes may have been damaged since.
+    pub(super) fn has_passed(&self, range: &Range<u64>) -> bool {
+        Description::windows(range).all(|window| self.description.is_verified(window))
+    }
+
+    /// Whether the range needs no [`Self::warm`].
+    pub(super) fn is_ready(&self, range: &Range<u64>) -> bool {
+        self.has_passed(range) && self.reads.is_sendable(self.place(range))
+    }
+
+    /// Fills a buffer of the range's length with verified bytes. `false`: that needs [`Self::warm`], or a wait that is not allowed.
+    pub(super) fn copy(
+        &self,
+        buffer: &mut [u8],
+        range: &Range<u64>,
+        wait: Wait,
+    ) -> Result<bool, CacheError> {
+        if range.is_empty() {
+            return Ok(true);
+        }
+        if wait == Wait::Never && !(self.has_passed(range) && self.description.sums.get().is_some())
+        {
+            return Ok(false);
+        }
+        if !self.read(buffer, range.start, wait)? {
+            return Ok(false);
+        }
+        // Asked after the copy, so that a page that was dropped before it is noticed.
+        let file = self.reads.disk.mapped_file();
+        if self.description.meta.len > SHORT_BODY_BYTES
+            && file.is_some_and(|file| file.is_verified(self.place(range)))
+            && self.has_passed(range)
+        {
+            return Ok(true);
+        }
+        self.check_copy(buffer, range, wait)
+    }
+
+    /// Compares a copy with the checksums. Chunks of which it has only a part are read whole.
+    fn check_copy(&self, copy: &[u8], range: &Range<u64>, wait: Wait) -> Result<bool, CacheError> {
+        let index = |at: u64| usize::try_from(at).unwrap_or(usize::MAX);
+        for chunk in range.start / CHUNK..range.end.div_ceil(CHUNK) {
+            let whole = chunk * CHUNK..((chunk + 1) * CHUNK).min(self.description.meta.len);
+            let (start, end) = (whole.start.max(range.start), whole.end.min(range.end));
+            let copied = &copy[index(start - range.start)..index(end - range.start)];
+            if (start..end) == whole {
+                self.check_chunk(chunk, copied)?;
+                continue;
+            }
+            let mut buffer = self.reads.disk.buffers.acquire(index(whole.end - whole.start))?;
+            buffer.set_len(index(whole.end - whole.start))?;
+            if !self.read(&mut buffer, whole.start, wait)? {
+                return Ok(false);
+            }
+            self.check_chunk(chunk, &buffer)?;
+            if buffer[index(start - whole.start)..index(end - whole.start)] != *copied {
+                return Err(self.corrupt());
+            }
+        }
+        Ok(true)
+    }
+
+    /// Reads bytes of the body from `start` on, not verified. `false`: some are not in memory.
+    fn read(&self, buffer: &mut [u8], start: u64, wait: Wait) -> Result<bool, CacheError> {
+        let (device, offset) = (&self.reads.disk.device, self.description.body + start);
+        if wait == Wait::ForDisk {
+            device.read_at(buffer, offset).map_err(|source| self.unreadable(source))?;
+            return Ok(true);
+        }
+        let had = device.read_now(buffer, offset).map_err(|source| self.unreadable(source))?;
+        if had.is_some_and(|had| had < buffer.len()) {
+            if self.reads.disk.mapped_file().is_some() {
+                // `warm` counts the read, but may find the pages back in memory.
+                self.note_dropped();
+            } else {
+                self.reads.zero_copy.count_cold();
+            }
+            // The call has started a read of the missing pages, but has not waited for it.
+            stall::forget();
+        }
+        Ok(had == Some(buffer.len()))
+    }
+
+    /// Reads a part of the file that belongs to another object into the page cache.
+    pub(super) fn read_through(&self, part: FileRange) -> Result<(), CacheError> {
+        let mut buffer = self.reads.disk.buffers.acquire(CHUNK_BYTES)?;
+        let (mut at, end) = (part.offset, part.offset.saturating_add(part.len));
+        while at < end {
+            let len = usize::try_from(end - at).unwrap_or(CHUNK_BYTES).min(CHUNK_BYTES);
+            buffer.set_len(len)?;
+            let read = self.reads.disk.device.read_at(&mut buffer, at);
+            read.map_err(|source| self.reads.disk.io_error("reading an object", source))?;
+            at += len as u64;
+        }
+        Ok(())
+    }
+
+    /// Reads and verifies every window of the range that is not ready. Runs where blocking is allowed. An I/O error is returned
+    /// here, and does not cause a SIGBUS later.
+    pub(super) fn warm(&self, range: &Range<u64>) -> Result<(), CacheError> {
+        for window in Description::windows(range) {
+            let bytes = self.description.window(window);
+            if self.is_ready(&bytes) {
+                continue;
+            }
+            let _checking = self.description.checking.lock();
+            // Another reader may have verified it meanwhile.
+            if self.is_ready(&bytes) {
+                continue;
+            }
+            let (file, place) = (self.reads.disk.mapped_file(), self.place(&bytes));
+            if self.has_passed(&bytes) && file.is_some_and(|file| !file.is_resident(place)) {
+                self.note_dropped();
+            }
+            self.reads.zero_copy.count_cold();
+            self.read_ahead(bytes.start, range.end.max(bytes.end));
+            match file {
+                Some(file) => file.verify(place, || self.check_window(window))?,
+                None => self.check_window(window)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn note_dropped(&self) {
+        self.reads.pressure.note_dropped(self.reads.up_ms(Instant::now()));
+    }
+
+    /// Starts to read this window and the next one while the first is verified.
+    fn read_ahead(&self, from: u64, end: u64) {
+        let Some(file) = self.reads.disk.device.file() else { return };
+        let end = end.min(from + 2 * WINDOW_BYTES);
+        for at in (from..end).step_by(READ_AHEAD_BYTES) {
+            let len = (end - at).min(READ_AHEAD_BYTES as u64);
+            file.will_need(self.description.body + at, len);
+        }
+    }
+
+    /// Reads a window and compares it with its checksums. Blocks.
+    pub(super) fn check_window(&self, window: u64) -> Result<(), CacheError> {
+        let bytes = self.description.window(window);
+        let mut buffer = self.reads.disk.buffers.acquire(CHUNK_BYTES)?;
+        for at in bytes.clone().step_by(CHUNK_BYTES) {
+            buffer.set_len(usize::try_from((bytes.end - at).min(CHUNK)).unwrap_or(CHUNK_BYTES))?;
+            self.read(&mut buffer, at, Wait::ForDisk)?;
+            self.check_chunk(at / CHUNK, &buffer)?;
+        }
+        self.description.set_verified(window);
+        Ok(())
+    }
+
+    /// Blocks if the checksums are not in memory yet.
+    fn check_chunk(&self, chunk: u64, bytes: &[u8]) -> Result<(), CacheError> {
+        let sums = match self.description.sums.get() {
+            Some(sums) => sums,
+            None => self.load_sums()?,
+        };
+        let expected = usize::try_from(chunk).ok().and_then(|chunk| sums.get(chunk));
+        if expected == Some(&crc32c(bytes).to_le_bytes()) { Ok(()) } else { Err(self.corrupt()) }
+    }
+
+    fn load_sums(&self) -> Result<&[[u8; 4]], CacheError> {
+        let description = &self.description;
+        let mut sums = vec![[0; 4]; description.chunks()];
+        let read = self.reads.disk.device.read_at(sums.as_flattened_mut(), description.trailer);
+        read.map_err(|source| self.unreadable(source))?;
+        Ok(description.sums.get_or_init(|| sums.into()))
+    }
+
+    fn corrupt(&self) -> CacheError {
+        self.drop_damaged();
+        CacheError::Corrupt { key: self.description.meta.key.clone() }
+    }
+
+    fn unreadable(&self, source: io::Error) -> CacheError {
+        self.drop_damaged();
+        self.reads.disk.io_error("reading an object", source)
+    }
+
+    /// Drops the object, so that the next reader gets a miss.
+    fn drop_damaged(&self) {
+        self.revoked.store(true, Ordering::Relaxed);
+        self.reads.catalog.drop_found(&self.description, self.location, Removal::Corrupt);
+    }
+}
