@@ -47,7 +47,7 @@ pub(crate) async fn settle(purging: &Purging) -> Result<(), CacheError> {
     let rules = &purging.catalog.rules;
     let mut left = rules.count_overdue();
     while left > 0 {
-        // A change without an effect: any batch begins with the overdue purges.
+        // A change without an effect: any batch takes the overdue purges.
         purging.committer.commit(Change::DropParts(Vec::new()), None).await?;
         let before = std::mem::replace(&mut left, rules.count_overdue());
         if left >= before {

@@ -1,6 +1,6 @@
 //! Overdue purges: removals and purges that were requested and are not durable, because the disk failed or the caller gave up.
 //!
-//! They hide their objects from readers, whatever the objects' age. The committer begins each batch with them until they are durable.
+//! They hide their objects from readers, whatever the objects' age. The committer adds them to each batch until they are durable.
 //! A writer of a key that they cover waits for that, so they never remove an object that was stored after they failed.
 use std::collections::HashMap;
 

@@ -227,7 +227,7 @@ impl Rules {
         self.change_overdue(|overdue| overdue.add(target, is_present));
     }
 
-    /// The overdue purges with which the committer begins a batch.
+    /// The overdue purges that the committer adds to its next batch.
     pub(crate) fn next_overdue(&self) -> Vec<Target> {
         if self.has_overdue() { self.overdue.read().next_batch() } else { Vec::new() }
     }

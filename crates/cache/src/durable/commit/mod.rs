@@ -40,26 +40,33 @@ pub(crate) fn run(durable: &DurableState, queue: &CommitQueue) {
         }
     };
     while let Some(first) = queue.0.recv() {
+        // Read before the queue, so that the batch has the change of a caller that gave up.
+        let overdue = durable.catalog.rules.next_overdue();
         let mut batch = vec![first];
         while batch.len() < MAX_BATCH
             && let Some(next) = queue.0.try_recv()
         {
             batch.push(next);
         }
-        commit_batch(durable, &mut writer, batch);
+        commit_batch(durable, &mut writer, batch, overdue);
     }
     // After refused changes, the next start would otherwise find them in the journal, or would miss the overdue purges.
     let rules = &durable.catalog.rules;
     while durable.committer.journal.head() < writer.written_below || rules.has_overdue() {
         let overdue = rules.count_overdue();
-        commit_batch(durable, &mut writer, Vec::new());
+        commit_batch(durable, &mut writer, Vec::new(), rules.next_overdue());
         if rules.count_overdue() >= overdue {
             break;
         }
     }
 }
 
-fn commit_batch(durable: &DurableState, writer: &mut JournalWriter, batch: Vec<Op>) {
+fn commit_batch(
+    durable: &DurableState,
+    writer: &mut JournalWriter,
+    batch: Vec<Op>,
+    mut overdue: Vec<Target>,
+) {
     // Taken after the batch was received, so that it includes the opening of every segment that the batch refers to.
     let opens = std::mem::take(&mut durable.catalog.segments.space.lock().opens);
     let mut decided =
@@ -69,11 +76,11 @@ fn commit_batch(durable: &DurableState, writer: &mut JournalWriter, batch: Vec<O
     decided.records.extend(writer.displaced.iter().map(|hash| Record::Remove { hash: *hash }));
     writer.unflushed.extend(writer.displaced.iter().copied());
     decided.sync = writer.unflushed.len() > MAX_UNFLUSHED;
-    let mut overdue = durable.catalog.rules.next_overdue();
-    overdue.retain(|target| decided.add_overdue(durable, target, &writer.unflushed));
     for op in batch {
         decided.add(durable, op, &writer.unflushed);
     }
+    // Last, because a removal is reported only if it finds its object, and a repeated one never is.
+    overdue.retain(|target| decided.add_overdue(durable, target, &writer.unflushed));
     let head = match writer.write(durable, &decided) {
         Ok(head) => head,
         Err(error) => {
