@@ -106,8 +106,8 @@ pub(crate) async fn confirm(
     if let Ok(Some((_, source))) = timeout(CONFIRM_TIMEOUT, wanted.open()).await {
         return Some(source);
     }
-    // The response could not be stored, so the client needs one of its own.
-    if wanted.was_sent.load(Ordering::Relaxed) {
+    // The slice cannot be stored, so the client needs a response of its own.
+    if wanted.was_sent.load(Ordering::Relaxed) || proxy.store.is_stalled() {
         return None;
     }
     // Another version removes the stored one. While the origin is only unavailable, the stored slices are still of use.

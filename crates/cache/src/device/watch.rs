@@ -4,10 +4,10 @@ use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use tokio::time::{Instant, Sleep, sleep_until};
+use tokio::time::{Sleep, sleep};
 
 use crate::error::CacheError;
 
@@ -95,21 +95,24 @@ impl DiskWatch {
         timeout: Duration,
         cx: &mut Context<'_>,
     ) -> Poll<()> {
-        let (began, timer) = wait.0.get_or_insert_with(|| {
-            let now = Instant::now();
-            (now, Box::pin(sleep_until(now + GRACE)))
-        });
+        let (began, timer) = wait.0.get_or_insert_with(|| (Instant::now(), Box::pin(sleep(GRACE))));
         loop {
             ready!(timer.as_mut().poll(cx));
-            let now = Instant::now();
-            let stalled = self.oldest().unwrap_or(now) + timeout;
-            let deadline = stalled.min(*began + timeout * QUEUE_FACTOR);
-            if deadline <= now {
+            // The timer only wakes. The disk's threads do not share the runtime's clock, which a test may move.
+            let oldest = self.oldest().map(|oldest| oldest.elapsed());
+            let left = time_left(began.elapsed(), oldest.unwrap_or_default(), timeout);
+            if left.is_zero() {
                 return Poll::Ready(());
             }
-            timer.as_mut().reset(deadline);
+            timer.set(sleep(left));
         }
     }
+}
+
+/// How long a wait goes on at least, given its own age and that of the oldest unfinished operation.
+fn time_left(waited: Duration, oldest: Duration, timeout: Duration) -> Duration {
+    let until_stalled = timeout.saturating_sub(oldest).max(GRACE.saturating_sub(waited));
+    until_stalled.min((timeout * QUEUE_FACTOR).saturating_sub(waited))
 }
 
 #[cfg(test)]
@@ -118,28 +121,26 @@ mod tests {
 
     use super::*;
 
-    const TIMEOUT: Duration = Duration::from_secs(2);
-
-    /// The time on the paused clock after which a wait that never ends is given up.
-    async fn given_up_after(watch: &DiskWatch) -> Duration {
-        let began = Instant::now();
-        let result = watch.limit(TIMEOUT, pending::<Result<(), _>>).await;
-        assert!(matches!(result, Err(CacheError::Stalled)));
-        began.elapsed()
+    #[test]
+    fn only_the_first_wait_for_a_stalled_disk_lasts_for_the_timeout() {
+        let ms = Duration::from_millis;
+        for (waited, oldest, left) in
+            [(0, 0, 2000), (100, 1500, 500), (2000, 2000, 0), (0, 9000, 100), (9500, 0, 500)]
+        {
+            assert_eq!(time_left(ms(waited), ms(oldest), ms(2000)), ms(left), "{waited} {oldest}");
+        }
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn only_the_first_wait_for_a_stalled_disk_lasts_for_the_timeout() {
-        let watch = DiskWatch::default();
+    #[tokio::test]
+    async fn an_unfinished_operation_ends_the_waits_until_it_is_finished() {
+        let (watch, timeout) = (DiskWatch::default(), GRACE);
         let stuck = watch.begin();
-        assert!(!watch.is_stalled(TIMEOUT));
-        assert_eq!(given_up_after(&watch).await, TIMEOUT);
+        let waited = watch.limit(timeout, pending::<Result<(), _>>).await;
+        assert!(matches!(waited, Err(CacheError::Stalled)));
         drop(watch.begin());
-        assert!(watch.is_stalled(TIMEOUT), "other operations that end change nothing");
-        assert_eq!(given_up_after(&watch).await, GRACE);
-        assert!(watch.limit(TIMEOUT, || ready(Ok(()))).await.is_ok());
+        assert!(watch.is_stalled(timeout), "other operations that end change nothing");
+        assert!(watch.limit(timeout, || ready(Ok(()))).await.is_ok());
         drop(stuck);
-        assert!(!watch.is_stalled(TIMEOUT));
-        assert_eq!(given_up_after(&watch).await, TIMEOUT * QUEUE_FACTOR);
+        assert!(!watch.is_stalled(timeout));
     }
 }
