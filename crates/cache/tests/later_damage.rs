@@ -115,10 +115,15 @@ async fn a_mapped_slice_is_verified_with_or_without_its_object() {
 async fn a_sound_slice_is_sent_without_its_object_after_its_pages_were_dropped() {
     let scratch = Scratch::new();
     let cache = scratch.cache(16 * MIB).await;
-    cache.store("object", body(1, 100 * KIB)).await.expect("stored");
-    let slice = cache.open("object").await.expect("opened").expect("a hit").slice(5..1005);
-    drop_pages(&scratch.path());
-    assert_eq!(send(&cache, None, &slice.expect("mapped")).await, Some(1000));
+    cache.store("object", body(1, 3 * MIB)).await.expect("stored");
+    let object = cache.open("object").await.expect("opened").expect("a hit");
+    let mut at = 0;
+    while at < object.len() {
+        let slice = object.slice(at..at + 1000).expect("mapped");
+        drop_pages(&scratch.path());
+        assert_eq!(send(&cache, None, &slice).await, Some(1000), "{at}");
+        at = object.window_at(at).end;
+    }
 }
 
 #[tokio::test]

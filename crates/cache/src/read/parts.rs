@@ -231,10 +231,12 @@ impl Object {
     }
 
     pub(super) fn number_of_part_with(&self, range: FileRange) -> Option<u64> {
-        let parts = &self.hold()?.places.parts;
-        let part = (0..).zip(parts).find(|(_, (location, _))| {
-            let start = location.unit() * UNIT_BYTES;
-            (start..start + location.size_units() * UNIT_BYTES).contains(&range.offset)
+        // By the exact length of each part, because that in its location is rounded up.
+        let mut parts = self.pieces(self.divided()?, &(0..self.len()));
+        let part = parts.find(|(part, whole)| {
+            self.place_of_piece(*part, whole).is_some_and(|place| {
+                range.offset >= place.offset && range.offset - place.offset < place.len
+            })
         });
         Some(part?.0)
     }
