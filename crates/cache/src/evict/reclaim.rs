@@ -6,6 +6,7 @@
 //! was stored. The segment becomes free when its last pin is released. A segment with mostly used objects is not
 //! copied, but joins main.
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use crate::durable::change::Change;
 use crate::evict::Eviction;
@@ -21,6 +22,9 @@ use crate::meta::Version;
 use crate::observe::Removal;
 use crate::segment::reserve::{Work, low_water};
 use crate::segment::space::Segment;
+
+/// After emptying segments for this long without space for a writer, overdue pins are revoked.
+const IN_VAIN: Duration = Duration::from_secs(1);
 
 /// Failed attempts to empty segments after which a request has to wait.
 const MAX_FAILURES: u32 = 4;
@@ -47,12 +51,16 @@ pub(crate) fn run(eviction: &Arc<Eviction>) {
         survey: Survey::new(&eviction.catalog),
         allowance: Allowance::new(eviction.disk.layout.capacity()),
         was_crowded: false,
+        in_vain_since: None,
     };
     while let Some(work) = eviction.catalog.segments.demand.wait(!reclaimer.draining.is_empty()) {
         reclaimer.free_drained();
         match work {
             Work::Reserve(len) => reclaimer.serve(len),
-            Work::FreeAhead => reclaimer.fill_up(),
+            Work::FreeAhead => {
+                reclaimer.in_vain_since = None;
+                reclaimer.fill_up();
+            }
         }
     }
 }
@@ -66,11 +74,14 @@ struct Reclaimer<'a> {
     allowance: Allowance,
     /// Whether it was logged that the index is full.
     was_crowded: bool,
+    /// Since when segments have been emptied without any space for the waiting writers.
+    in_vain_since: Option<Instant>,
 }
 
 impl<'a> Reclaimer<'a> {
     /// Reserves space for the writer that has waited longest. Frees segments first if there is none.
     fn serve(&mut self, len: u64) {
+        let in_vain_since = self.in_vain_since.take();
         if self.eviction.catalog.segments.hand_over() {
             return;
         }
@@ -81,7 +92,13 @@ impl<'a> Reclaimer<'a> {
             // Copies may have taken the space. If readers hold it instead, their release wakes the reclaimer.
             let is_served = self.eviction.catalog.segments.hand_over();
             self.eviction.catalog.segments.demand.go_on_if(!is_served && self.draining.is_empty());
-        } else {
+            if is_served {
+                return;
+            }
+        }
+        // A segment of the cache's own extents can be emptied again and again, while readers pin all others.
+        let since = *self.in_vain_since.insert(in_vain_since.unwrap_or_else(Instant::now));
+        if !made || since.elapsed() > IN_VAIN {
             self.eviction.unpin_unfinished(true);
             self.eviction.catalog.segments.demand.set_pressed(true);
         }
