@@ -47,8 +47,6 @@ pub struct NodeState {
     pub(crate) slots: Slots,
     pub(crate) listeners: Listeners,
     pub(crate) requests: Requests,
-    /// Objects up to this many bytes are verified and in memory when the cache has opened them.
-    pub(crate) verify_ahead: u64,
     /// Handles requests for objects.
     pub(crate) objects: Objects,
     /// How requests for some objects are answered, where that was switched on.
@@ -103,7 +101,6 @@ impl NodeState {
             rates: Rates::new(&requests.client_limits),
             listeners,
             requests,
-            verify_ahead: files.verify_ahead,
             objects,
             protocols: ArcSwapOption::empty(),
             has_protocols: AtomicBool::new(false),

@@ -9,7 +9,7 @@ use straightway_buffer::LargeBufferPool;
 use straightway_cache::{
     CacheBuilder, CacheError, CacheInfo, CacheStats, DiskWatch, Expect, FileRange, Object,
     ObjectIter, ObjectMeta, Observer, Presence, Purge, Purged, RawDiskCache, ReadPath, SegmentInfo,
-    StoreOptions, ZeroCopyManager, ZeroCopyStats,
+    Sending, StoreOptions, ZeroCopyManager, ZeroCopyStats,
 };
 use straightway_proxy::{ResponseStore, TimedWriter};
 
@@ -189,30 +189,30 @@ impl Storage {
         self.disk.locate(slice)
     }
 
-    /// The range of the cache file that [`Self::try_send`] would send first.
-    pub(crate) fn next_part(&self, slices: &[IoSlice<'_>]) -> Option<FileRange> {
-        self.disk.next_part(slices)
-    }
-
-    /// Sends slices to a socket without waiting for it; may send less.
-    pub(crate) fn try_send(
+    /// Sends slices to a socket without waiting for it or for the disk; may send less. Mapped bytes leave only verified. `object` is
+    /// the one that they are expected to belong to.
+    pub(crate) fn send(
         &self,
+        object: Option<&Object>,
         socket: BorrowedFd<'_>,
         slices: &[IoSlice<'_>],
         way: ReadPath,
-    ) -> io::Result<usize> {
-        self.disk.try_send(socket, slices, way)
+    ) -> io::Result<Sending> {
+        self.disk.send_verified(object, socket, slices, way)
     }
 
-    /// As [`Self::try_send`], on a thread that may wait for the disk.
-    pub(crate) fn send_from_disk(
+    /// A verified copy of mapped bytes, which pins nothing. `object` is as for [`Self::send`].
+    pub(crate) fn copy_mapped(
         &self,
-        object: &Object,
-        socket: BorrowedFd<'_>,
-        slices: &[IoSlice<'_>],
-        way: ReadPath,
-    ) -> impl Future<Output = io::Result<usize>> + Send + use<> {
-        self.disk.send_from_disk(object, socket, slices, way)
+        object: Option<Object>,
+        range: FileRange,
+    ) -> impl Future<Output = Result<Bytes, CacheError>> + Send + use<> {
+        self.disk.copy_mapped(object, range)
+    }
+
+    /// Whether stores wait because all space is pinned.
+    pub(crate) fn is_short_of_space(&self) -> bool {
+        self.disk.is_short_of_space()
     }
 
     /// Thresholds and choices of the zero-copy paths.

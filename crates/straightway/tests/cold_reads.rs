@@ -6,7 +6,8 @@ mod support;
 use std::fs;
 
 use straightway::cache::{IoMode, ZeroCopyConfig};
-use support::{TestNode, mapped, pattern};
+use support::{TestNode, mapped, pattern, within};
+use tokio::io::AsyncReadExt;
 
 /// Threads are counted by name, and each node has some with the same names.
 static ONE_AT_A_TIME: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
@@ -37,10 +38,8 @@ fn count(name: &str, counter: &str) -> u64 {
     total
 }
 
-/// Has the system drop the pages of the cache file, except those that a process has mapped.
 fn drop_pages(node: &TestNode) {
-    let file = fs::File::open(node.cache_path()).unwrap();
-    rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
+    straightway_testing::drop_pages(&node.cache_path());
 }
 
 #[tokio::test]
@@ -90,17 +89,23 @@ async fn dropped_pages_are_sent_by_the_thread_that_reads_them() {
     let node = TestNode::start_with(|settings| settings.io = IoMode::Standard).await;
     node.set_zero_copy(mapped(true));
     let mut client = node.client().await;
-    let body = pattern(1, 200_000);
+    let body = pattern(1, 12 << 20);
     assert_eq!(client.put("large", "", &body).await.status, 201);
     assert_eq!(client.head("large", "").await.status, 200);
-    drop_pages(&node);
     let (read, sent) = (read_by("sw-io-"), sent_by("sw-io-"));
-    assert!(client.get("large", "").await.body == body);
+    client.send("GET /large HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n").await;
+    // The socket is full most of the time, so the pages of queued slices are dropped.
+    let (mut received, mut piece) = (Vec::new(), vec![0; 256 << 10]);
+    while let len @ 1.. = within(client.stream().read(&mut piece)).await.unwrap() {
+        received.extend(&piece[..len]);
+        drop_pages(&node);
+    }
+    assert!(received.ends_with(&body));
     if read_by("sw-io-") == read {
         println!("SKIP the system counts no reads, or keeps the file in memory");
     } else {
         // Otherwise the system could drop the pages again before the network thread has sent them.
-        assert!(sent_by("sw-io-") - sent >= 200_000, "the network thread sent it");
+        assert!(sent_by("sw-io-") - sent >= 4096, "the network thread sent it");
     }
     node.stop().await;
 }

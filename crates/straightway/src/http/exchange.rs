@@ -5,9 +5,10 @@
 //! (see `server::worker`) reads it to find connections that exceed a time limit, so requests need no timers.
 //!
 //! Only the thread of the connection writes these fields. They are atomic because the type must be `Sync`.
-use std::io::{self, IoSlice};
+mod pin;
+
+use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::os::fd::BorrowedFd;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
@@ -18,7 +19,7 @@ use http::{Extensions, Method, Request, StatusCode, Uri};
 use hyper::upgrade::OnUpgrade;
 use parking_lot::Mutex;
 use straightway_buffer::Reason;
-use straightway_cache::{FileRange, Object, ReadPath};
+use straightway_cache::{Object, ReadPath};
 
 use super::client::Client;
 use super::interim::Interim;
@@ -111,6 +112,8 @@ pub(crate) struct Exchange {
     /// Whether part of the current body had to be read from the disk.
     cold: AtomicBool,
     sending: Mutex<Option<Object>>,
+    /// See [`Self::is_asked_to_unpin`].
+    unpin: AtomicBool,
     /// The record for the access log, written once the response was sent.
     logged: Mutex<Option<Box<Record>>>,
     /// Whether there is such a request.
@@ -158,6 +161,7 @@ impl Exchange {
             linger: AtomicBool::new(false),
             cold: AtomicBool::new(false),
             sending: Mutex::new(None),
+            unpin: AtomicBool::new(false),
             logged: Mutex::new(None),
             is_logged: AtomicBool::new(false),
             route: ServedNote::default(),
@@ -314,14 +318,8 @@ impl Exchange {
         self.measured.store(measured, Ordering::Relaxed);
         self.cold.store(false, Ordering::Relaxed);
         if object.is_some() {
-            *self.sending.lock() = object;
+            self.set_object(object);
         }
-    }
-
-    /// Notes that the body goes on without its object, which is unpinned once the bytes that are queued have left.
-    pub(crate) fn leave_object(&self) {
-        drop(self.sending.lock().take());
-        self.enter(Phase::Handling);
     }
 
     /// How the current body is sent.
@@ -362,21 +360,9 @@ impl Exchange {
         self.stalled_ms.store(0, Ordering::Relaxed);
     }
 
-    /// Lets another thread read and send the `part` of the file that comes first in the slices. `None`: it is in memory, so
-    /// sending it does not wait for the disk.
-    pub(crate) fn send_from_disk(
-        &self,
-        part: FileRange,
-        socket: BorrowedFd<'_>,
-        slices: &[IoSlice<'_>],
-    ) -> Option<Reading> {
-        let sending = self.sending.lock();
-        let object = sending.as_ref().filter(|object| !object.is_in_memory(part))?;
+    /// Notes that part of the current body has to be read from the disk.
+    pub(crate) fn note_cold(&self) {
         self.cold.store(true, Ordering::Relaxed);
-        // The socket has room.
-        self.resumed();
-        let way = self.way().unwrap_or(ReadPath::Pread);
-        Some(Box::pin(self.node.storage.send_from_disk(object, socket, slices, way)))
     }
 
     /// Whether part of the current body had to be read from the disk. The rest of it is then worth reading ahead.
@@ -468,6 +454,7 @@ impl Exchange {
         }
         let Some(way) = self.way() else { return };
         self.way.store(NO_WAY, Ordering::Relaxed);
+        drop(self.sending.lock().take());
         if way == ReadPath::Pread {
             return;
         }
@@ -479,7 +466,6 @@ impl Exchange {
         if cost_ns > 0 && sent >= len && !self.is_cold() {
             manager.observe(way, len, cost_ns);
         }
-        drop(self.sending.lock().take());
     }
 
     /// After the answer, the rest of the request's body is to be read and thrown away.
@@ -552,6 +538,7 @@ impl Exchange {
                 Cut::Stalled
             }
             Phase::Handling | Phase::Flushing if self.is_revoked() => Cut::Revoked,
+            Phase::Handling | Phase::Flushing if self.ask_to_unpin(now_ms) => return self.wake(),
             // Its socket looks whether the client is still there.
             Phase::Handling if stalled_ms == 0 && self.is_silent(now_ms) => return self.wake(),
             _ => return,
@@ -566,11 +553,6 @@ impl Exchange {
         let load = |number: &AtomicU64| number.load(Ordering::Relaxed);
         let is_open_ended = self.interim.is_open() || load(&self.body_len) == 0;
         is_open_ended && self.presence.is_silent(load(&self.started_ns), load(&self.sent), now_ms)
-    }
-
-    fn is_revoked(&self) -> bool {
-        // A response of an origin gives up its object by itself, and goes on from the origin.
-        self.route.how().is_none() && self.sending.lock().as_ref().is_some_and(Object::is_revoked)
     }
 }
 

@@ -225,13 +225,16 @@ pub(super) async fn single(
             range,
         ))));
     };
-    // Smaller objects were verified and read into memory when they were opened.
-    if object.len() > exchange.node().verify_ahead {
-        object
-            .prepare(range.start..range.end.min(range.start.saturating_add(WINDOW_BYTES)))
-            .await?;
+    // Before the head is sent, so that damage is a miss.
+    let first = range.start..range.end.min(range.start.saturating_add(WINDOW_BYTES));
+    let is_cold = !object.is_ready(first.clone());
+    if is_cold {
+        object.prepare(first).await?;
     }
     exchange.start_body(way, len, Some(object.clone()));
+    if is_cold {
+        exchange.note_cold();
+    }
     let together = range.end <= object.window_at(range.start).end;
     if let Some(bytes) = together.then(|| mapped.slice(range.clone())).flatten() {
         return Ok(Body::Once(bytes));
@@ -258,7 +261,7 @@ fn several(
     let len = ranges.iter().map(|range| range.end - range.start).sum();
     let (way, mapped) = way_out(exchange, object, len)
         .map_or((ReadPath::Pread, None), |(way, mapped)| (way, Some(mapped)));
-    exchange.start_body(way, len, mapped.is_some().then(|| object.clone()));
+    exchange.start_body(way, len, Some(object.clone()));
     Body::Object(Box::new(ObjectBody::several(exchange.clone(), object.clone(), mapped, pieces)))
 }
 

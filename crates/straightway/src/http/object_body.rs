@@ -1,9 +1,8 @@
 //! The body of a stored object: slices of the mapping if the socket can send these, otherwise copies.
 //!
-//! A long body is sent in windows. Each window is verified before it is handed on. Meanwhile the next one is verified in the
-//! background, and read again if the system has dropped it from memory. `server::socket` checks right before each send that the
-//! bytes are in memory. A window that fails its checksum, or whose space is needed, ends the connection. So a reader gets the
-//! right bytes or too few, but never wrong ones.
+//! A long body is sent in windows. Each window is verified before it is handed on, while the body can still go on from another
+//! source. Meanwhile the next one is verified in the background. The cache checks again right before each send. A window that fails
+//! its checksum, or whose space is needed, ends the body. So a reader gets the right bytes or too few, but never wrong ones.
 use std::collections::VecDeque;
 use std::error::Error;
 use std::fmt;
@@ -83,6 +82,8 @@ pub struct ObjectBody {
     pub(super) remaining: u64,
     /// The window in preparation: always the next one to go out.
     job: Option<Job>,
+    /// Whether the job was started ahead of need, so that its result may be old.
+    is_ahead: bool,
 }
 
 impl fmt::Debug for ObjectBody {
@@ -103,7 +104,19 @@ impl ObjectBody {
         range: Range<u64>,
     ) -> Self {
         let remaining = range.end - range.start;
-        Self { exchange, object, mapped, span: range, rest: VecDeque::new(), remaining, job: None }
+        if mapped.is_none() {
+            exchange.set_object(Some(object.clone()));
+        }
+        Self {
+            exchange,
+            object,
+            mapped,
+            span: range,
+            rest: VecDeque::new(),
+            remaining,
+            job: None,
+            is_ahead: false,
+        }
     }
 
     /// A body of several pieces.
@@ -114,7 +127,16 @@ impl ObjectBody {
         pieces: VecDeque<Piece>,
     ) -> Self {
         let remaining = pieces.iter().map(Piece::len).sum();
-        Self { exchange, object, mapped, span: 0..0, rest: pieces, remaining, job: None }
+        Self {
+            exchange,
+            object,
+            mapped,
+            span: 0..0,
+            rest: pieces,
+            remaining,
+            job: None,
+            is_ahead: false,
+        }
     }
 
     pub(super) fn poll_piece(
@@ -154,18 +176,24 @@ impl ObjectBody {
         cx: &mut Context<'_>,
         window: &Range<u64>,
     ) -> Poll<Result<Bytes, CacheError>> {
-        if self.job.is_none() {
-            if let Some(bytes) = self.mapped_window(window)
-                && self.object.is_verified(window.clone())
+        loop {
+            if self.job.is_none()
+                && let Some(bytes) = self.mapped_window(window)
             {
-                return Poll::Ready(Ok(bytes));
+                if self.object.is_ready(window.clone()) {
+                    return Poll::Ready(Ok(bytes));
+                }
+                self.exchange.note_cold();
             }
-            self.job = Some(self.start(window.clone()));
+            let mut job = self.job.take().unwrap_or_else(|| self.start(window.clone()));
+            let Poll::Ready(result) = job.as_mut().poll(cx) else {
+                self.job = Some(job);
+                return Poll::Pending;
+            };
+            if !std::mem::take(&mut self.is_ahead) || result.is_err() {
+                return Poll::Ready(result);
+            }
         }
-        let Some(job) = &mut self.job else { return Poll::Pending };
-        let result = ready!(job.as_mut().poll(cx));
-        self.job = None;
-        Poll::Ready(result)
     }
 
     fn start(&self, window: Range<u64>) -> Job {
@@ -182,7 +210,7 @@ impl ObjectBody {
     }
 
     /// Starts to warm the next window while this one is being sent, unless it is warm. A verified window is checked only if
-    /// part of this body had to be read from the disk, because the check takes 28 us.
+    /// part of this body had to be read from the disk, because the check takes a system call.
     fn look_ahead(&mut self, cx: &mut Context<'_>) {
         if self.span.is_empty() {
             return;
@@ -201,7 +229,7 @@ impl ObjectBody {
             if let Poll::Ready(result) = job.as_mut().poll(cx) {
                 job = Box::pin(std::future::ready(result));
             }
-            self.job = Some(job);
+            (self.job, self.is_ahead) = (Some(job), true);
             let after = next.end..self.span.end;
             if !after.is_empty() {
                 self.object.prefetch(self.window(&after));

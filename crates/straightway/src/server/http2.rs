@@ -5,6 +5,7 @@
 //! Frames are made in user space, so bodies are copied out of the cache, as for TLS.
 //!
 //! This drives h2, the library below hyper, directly, because hyper's HTTP/2 server cannot send `100 Continue`.
+use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -40,6 +41,8 @@ const CONNECTION_WINDOW_BYTES: u32 = MAX_STREAMS * STREAM_WINDOW_BYTES;
 const SMALL_FRAMES_BYTES: usize = 512 * 1024;
 /// Bytes of one response that wait for the client, beside one piece of its body.
 const SEND_BUFFER_BYTES: usize = 16 * 1024;
+/// Pieces of a stalled response that are taken ahead, so that its body can give up a revoked object.
+const MAX_FRAMES_AHEAD: usize = 8;
 /// Largest request head in bytes, as for HTTP/1.1.
 const MAX_HEAD_BYTES: u32 = 16 * 1024;
 
@@ -233,13 +236,20 @@ async fn send_body(
     stream: &mut SendStream<Piece>,
     unsent: &Unsent,
 ) -> Result<(), h2::Error> {
+    // Frames that were taken from the body before the client had room for them.
+    let mut ahead = VecDeque::new();
     loop {
         let frame = poll_fn(|cx| match stream.poll_reset(cx) {
             Poll::Ready(reason) => Poll::Ready(Err(h2::Error::from(reason?))),
-            Poll::Pending => Pin::new(&mut body).poll_frame(cx).map(Ok),
+            Poll::Pending => match ahead.pop_front() {
+                Some(frame) => Poll::Ready(Ok(frame)),
+                None => Pin::new(&mut body).poll_frame(cx).map(Ok),
+            },
         });
         let (bytes, is_last) = match frame.await? {
-            Some(Ok(frame)) => (frame.into_data().unwrap_or_default(), body.is_end_stream()),
+            Some(Ok(frame)) => {
+                (frame.into_data().unwrap_or_default(), ahead.is_empty() && body.is_end_stream())
+            }
             Some(Err(error)) => {
                 tracing::debug!(%error, "a response broke off");
                 stream.send_reset(Reason::INTERNAL_ERROR);
@@ -253,7 +263,20 @@ async fn send_body(
             // One byte only, so that a stream that waits does not bind the window of the connection.
             stream.reserve_capacity(1);
             while stream.capacity() == 0 {
-                poll_fn(|cx| stream.poll_capacity(cx)).await.ok_or(Reason::CANCEL)??;
+                let capacity = poll_fn(|cx| {
+                    if exchange.is_asked_to_unpin()
+                        && ahead.len() < MAX_FRAMES_AHEAD
+                        && let Poll::Ready(frame) = Pin::new(&mut body).poll_frame(cx)
+                    {
+                        if !matches!(frame, Some(Ok(_))) {
+                            body = Body::Empty;
+                        }
+                        ahead.push_back(frame);
+                        exchange.unpinned();
+                    }
+                    stream.poll_capacity(cx)
+                });
+                capacity.await.ok_or(Reason::CANCEL)??;
             }
         }
         stream.send_data(Piece { bytes, _unsent: unsent.clone() }, is_last)?;

@@ -13,7 +13,8 @@
 //!
 //! No byte of a mapped slice is ever read by this code: the kernel reads it, and a truncated file is an error of this one
 //! connection (EFAULT, or an early end from `sendfile`), where a read from user code would be a SIGBUS. This thread
-//! does not wait either while the kernel reads one from the disk: it checks before each call that they are in memory.
+//! does not wait either while the kernel reads one from the disk: the cache checks before each call that they are in
+//! memory and verified.
 use std::io::{self, IoSlice};
 use std::os::fd::AsFd;
 use std::pin::Pin;
@@ -25,10 +26,11 @@ use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_util::rt::TokioIo;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::sockopt;
-use straightway_cache::ReadPath;
+use straightway_cache::{ReadPath, Sending};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 
+use super::backlog::Backlog;
 use super::pace::{self, Pace};
 use crate::counters::{Cut, bump};
 use crate::http::exchange::{Exchange, Phase, Reading};
@@ -74,12 +76,14 @@ pub(crate) struct Socket<T: Transport> {
     reading: Option<Reading>,
     /// Limits what is sent, if anything does.
     pace: Option<Pace>,
+    /// Bytes that were taken from hyper and not sent yet, if there are any.
+    backlog: Option<Box<Backlog>>,
 }
 
 impl<T: Transport> Socket<T> {
     pub(crate) fn new(transport: T, exchange: Arc<Exchange>) -> Self {
         let pace = Pace::of(&exchange);
-        Self { io: TokioIo::new(transport), exchange, reading: None, pace }
+        Self { io: TokioIo::new(transport), exchange, reading: None, pace, backlog: None }
     }
 
     /// Whether the kernel's send queue is empty, except for a few KiB. A socket with the smallest send buffer is writable only then.
@@ -129,8 +133,6 @@ impl<T: Transport> Socket<T> {
         let Some(tcp) = self.io.inner().bare() else {
             return Pin::new(&mut self.io).poll_write_vectored(cx, slices);
         };
-        let storage = &self.exchange.node().storage;
-        let next = storage.next_part(slices);
         loop {
             if let Some(reading) = &mut self.reading {
                 let result = ready!(reading.as_mut().poll(cx));
@@ -141,19 +143,52 @@ impl<T: Transport> Socket<T> {
                 }
             }
             ready!(tcp.poll_write_ready(cx))?;
-            // Checked only once the socket has room, because the answer gets old.
-            if let Some(part) = next {
-                self.reading = self.exchange.send_from_disk(part, tcp.as_fd(), slices);
-                if self.reading.is_some() {
-                    continue;
-                }
-            }
-            let way = self.exchange.way().unwrap_or(ReadPath::Pread);
-            match tcp.try_io(Interest::WRITABLE, || storage.try_send(tcp.as_fd(), slices, way)) {
+            match tcp.try_io(Interest::WRITABLE, || self.exchange.send(tcp.as_fd(), slices)) {
+                Ok(Sending::Sent(bytes)) => return Poll::Ready(Ok(bytes)),
+                Ok(Sending::FromDisk(reading)) => self.reading = Some(reading),
                 Err(error) if is_passing(&error) => {}
-                result => return Poll::Ready(result),
+                Err(error) => return Poll::Ready(Err(error)),
             }
         }
+    }
+
+    /// Sends the backlog, and then removes it.
+    #[cold]
+    fn poll_backlog(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while let Some(bytes) = self.backlog.as_ref().and_then(|backlog| backlog.front()) {
+            let Poll::Ready(sent) = self.poll_send(cx, &[IoSlice::new(&bytes)])? else {
+                self.exchange.refused();
+                return Poll::Pending;
+            };
+            self.exchange.sent(sent, 0);
+            if self.pace.is_some() {
+                pace::count(&self.exchange, sent);
+            }
+            if let Some(backlog) = &mut self.backlog {
+                backlog.advance(sent);
+            }
+        }
+        self.backlog = None;
+        Poll::Ready(Ok(()))
+    }
+
+    /// Takes slices into the backlog while the cache needs their space, and otherwise sends the backlog. `None`: it is empty, so the
+    /// slices are next.
+    #[cold]
+    fn poll_take(
+        &mut self,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<Option<usize>>> {
+        if self.reading.is_some() {
+            // Another thread is sending the first slice.
+            return Poll::Ready(Ok(None));
+        }
+        let backlog = self.backlog.get_or_insert_default();
+        if backlog.is_copying() || self.exchange.is_asked_to_unpin() && backlog.has_room() {
+            return backlog.poll_take(cx, &self.exchange, slices).map_ok(Some);
+        }
+        self.poll_backlog(cx).map_ok(|()| None)
     }
 
     /// Counts body bytes that hyper copied, and refuses mapped ones where they would be read by encryption.
@@ -210,6 +245,11 @@ impl<T: Transport> Write for Socket<T> {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
+        if (this.backlog.is_some() || this.exchange.is_asked_to_unpin())
+            && let Some(taken) = ready!(this.poll_take(cx, slices))?
+        {
+            return Poll::Ready(Ok(taken));
+        }
         let mut part;
         let slices = match &mut this.pace {
             // The part that another thread sends was handled above.
@@ -243,6 +283,14 @@ impl<T: Transport> Write for Socket<T> {
         if this.exchange.presence.take_due() && this.has_client_left() {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }
+        if this.exchange.is_asked_to_unpin() {
+            // hyper's queue is empty now. It polls the body when the task runs again.
+            this.exchange.unpinned();
+            cx.waker().wake_by_ref();
+        }
+        if this.backlog.is_some() {
+            ready!(this.poll_backlog(cx))?;
+        }
         if this.exchange.interim.waits() {
             let io = &mut this.io;
             let written =
@@ -268,6 +316,7 @@ impl<T: Transport> Write for Socket<T> {
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if this.exchange.phase() != Phase::Lingering {
+            ready!(this.poll_backlog(cx))?;
             ready!(Pin::new(&mut this.io).poll_shutdown(cx))?;
             if !this.exchange.lingers() {
                 return Poll::Ready(Ok(()));

@@ -5,6 +5,8 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
+use straightway_testing::{flip_on_disk, offset_of, wait_until};
+
 use crate::origins::{Front, Origin, Reply, is_hit};
 use crate::ranges::{DATE, FRESH, File, MIB, TAG};
 
@@ -114,6 +116,50 @@ fn a_stored_body_that_is_damaged_goes_on_from_the_origin() {
         let asked = origin.asked("/a");
         assert!(asked.len() > 1 && asked[1..].iter().all(|asked| asked.field("range").is_some()));
         assert!(node.get("/a", &[]).body == file.body, "{fields:?}: other bytes");
+    }
+}
+
+#[test]
+fn a_body_that_is_damaged_after_its_first_read_goes_on_from_the_origin() {
+    let (origin, dir) = (Origin::start(), tempfile::tempdir().unwrap());
+    let cache = dir.path().join("test.cache");
+    let node = Front::start_with(&origin, |settings, _| {
+        (settings.cache, settings.size) = (cache.clone(), 32 << 20);
+    });
+    for (seed, len) in [(8, 1000), (9, 300_000), (10, 3 * MIB)] {
+        let (file, target) = (File::new(seed, len, &[FRESH, TAG]), format!("/{len}"));
+        file.serve(&origin, &target);
+        node.keep(&origin, &target);
+        assert!(node.hit(&target, &[]).body == file.body, "{len}: other bytes");
+        let _writer = flip_on_disk(&cache, offset_of(&cache, &file.body[len - 40..]));
+        // Another reader of the file brings the page back.
+        std::fs::read(&cache).unwrap();
+        assert!(node.get(&target, &[]).body == file.body, "{len}: other bytes");
+    }
+}
+
+/// Takes ten seconds, after which pins are overdue.
+#[test]
+fn readers_that_stop_give_up_their_space_and_go_on_from_the_origin() {
+    let origin = Origin::start();
+    let file = File::new(11, 10 * MIB, &[FRESH, TAG]);
+    let node = Front::start_with(&origin, |settings, _| settings.size = 64 << 20);
+    let mut stopped = Vec::new();
+    // More than the cache holds.
+    for target in (0..7).map(|number| format!("/{number}")) {
+        file.serve(&origin, &target);
+        wait_until("the response is stored", || {
+            let reader = node.open("GET", &target, &[]);
+            if is_hit(&reader.head) {
+                stopped.push(reader);
+                return true;
+            }
+            assert!(reader.rest().unwrap() == file.body, "other bytes");
+            false
+        });
+    }
+    for reader in stopped {
+        assert!(reader.rest().unwrap() == file.body, "other bytes");
     }
 }
 

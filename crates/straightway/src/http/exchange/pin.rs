@@ -1,0 +1,89 @@
+//! The object that a response pins: sending its bytes, and giving it up when the cache needs the space.
+//!
+//! A body gives up a revoked object when it is polled, but the body of a client that has stopped reading is not polled. So the sweep
+//! steps in. It cuts the response of a stored object, which has no other source. For the response of an origin, it asks the sender to
+//! [take more](Exchange::is_asked_to_unpin) from the body, which then goes on from the origin.
+use std::io::{self, IoSlice};
+use std::os::fd::BorrowedFd;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use straightway_cache::{CacheError, FileRange, Object, ReadPath, Sending};
+
+use super::{Exchange, Phase};
+
+/// A response that has been stalled for this long is asked to unpin. The cache revokes pins of the same age.
+const OVERDUE_MS: u64 = 10_000;
+
+impl Exchange {
+    /// Notes the object of the current body, so that the sweep sees when it is revoked.
+    pub(crate) fn set_object(&self, object: Option<Object>) {
+        if let Some(former) = std::mem::replace(&mut *self.sending.lock(), object) {
+            // Slices of it may still be queued.
+            former.lend();
+        }
+    }
+
+    /// Notes that the body goes on without its object, which is unpinned once the bytes that are queued have left.
+    pub(crate) fn leave_object(&self) {
+        self.set_object(None);
+        self.enter(Phase::Handling);
+    }
+
+    /// Sends slices to a socket that has room, or lets another thread read, verify and send the next of them.
+    pub(crate) fn send(
+        &self,
+        socket: BorrowedFd<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> io::Result<Sending> {
+        let way = self.way().unwrap_or(ReadPath::Pread);
+        let sending = self.node.storage.send(self.sending.lock().as_ref(), socket, slices, way)?;
+        if matches!(sending, Sending::FromDisk(_)) {
+            self.note_cold();
+            self.resumed();
+        }
+        Ok(sending)
+    }
+
+    /// A verified copy of queued mapped bytes.
+    pub(crate) fn copy_mapped(
+        &self,
+        range: FileRange,
+    ) -> impl Future<Output = Result<Bytes, CacheError>> + Send + use<> {
+        self.node.storage.copy_mapped(self.sending.lock().clone(), range)
+    }
+
+    /// Whether the sender should keep copies of the queued bytes, and poll the body although the client takes nothing.
+    pub(crate) fn is_asked_to_unpin(&self) -> bool {
+        self.unpin.load(Ordering::Relaxed)
+    }
+
+    /// Notes that the sender has done so.
+    pub(crate) fn unpinned(&self) {
+        self.unpin.store(false, Ordering::Relaxed);
+        if self.phase() == Phase::Flushing {
+            // The body has ended, so it cannot leave its object.
+            self.set_object(None);
+        }
+    }
+
+    /// Whether the response has to end, because its object is revoked and its only source.
+    pub(super) fn is_revoked(&self) -> bool {
+        self.sending.lock().as_ref().is_some_and(Object::is_revoked) && self.route.how().is_none()
+    }
+
+    /// Asks a stalled response of an origin to unpin, if stores wait for space. Returns whether it did.
+    pub(super) fn ask_to_unpin(&self, now_ms: u64) -> bool {
+        let stalled_ms = self.stalled_ms.load(Ordering::Relaxed);
+        let is_due = stalled_ms != 0
+            && self.route.how().is_some()
+            && (self.sending.lock().as_ref().is_some_and(Object::is_revoked)
+                // The objects of slices are known only to the body.
+                || now_ms.saturating_sub(stalled_ms) > OVERDUE_MS
+                    && self.node.storage.is_short_of_space());
+        if is_due {
+            self.unpin.store(true, Ordering::Relaxed);
+        }
+        is_due
+    }
+}

@@ -1,0 +1,78 @@
+//! Copies of bytes that a stalled client has not taken yet.
+//!
+//! The slices in hyper's queue pin their object, and hyper does not poll a body while its queue is full. When the cache needs the
+//! space, the socket takes the queued bytes as copies, and sends these before any others.
+use std::collections::VecDeque;
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use bytes::{Buf, Bytes};
+use straightway_buffer::{Reason, copy_counted};
+use straightway_cache::CacheError;
+
+use crate::http::exchange::Exchange;
+
+/// No more is taken once the copies have this many bytes. hyper's queue holds less than 1.6 MiB.
+const MAX_BYTES: usize = 2 << 20;
+
+type Copying = Pin<Box<dyn Future<Output = Result<Bytes, CacheError>> + Send>>;
+
+/// The copies of one connection, in the order of sending.
+#[derive(Default)]
+pub(super) struct Backlog {
+    copies: VecDeque<Bytes>,
+    /// The copy of the first slice in hyper's queue, which another thread makes.
+    copying: Option<Copying>,
+}
+
+impl Backlog {
+    pub(super) fn is_copying(&self) -> bool {
+        self.copying.is_some()
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        self.copies.iter().map(Bytes::len).sum::<usize>() < MAX_BYTES
+    }
+
+    /// Copies the first of the slices, and returns the number of bytes taken. After `Pending`, it has to be called again with the same
+    /// first bytes.
+    pub(super) fn poll_take(
+        &mut self,
+        cx: &mut Context<'_>,
+        exchange: &Exchange,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let Some(slice) = slices.iter().find(|slice| !slice.is_empty()) else {
+            return Poll::Ready(Ok(0));
+        };
+        let copy = if let Some(range) = exchange.node().storage.locate(slice) {
+            let copying = self.copying.get_or_insert_with(|| Box::pin(exchange.copy_mapped(range)));
+            let copy = ready!(copying.as_mut().poll(cx));
+            self.copying = None;
+            copy.map_err(io::Error::other)?
+        } else {
+            let mut copy = vec![0; slice.len()];
+            copy_counted(&mut copy, slice, Reason::Relocate);
+            copy.into()
+        };
+        let len = copy.len();
+        self.copies.push_back(copy);
+        Poll::Ready(Ok(len))
+    }
+
+    /// The bytes to send next.
+    pub(super) fn front(&self) -> Option<Bytes> {
+        self.copies.front().cloned()
+    }
+
+    /// Notes that this many bytes of [`Self::front`] were sent.
+    pub(super) fn advance(&mut self, sent: usize) {
+        if let Some(front) = self.copies.front_mut() {
+            front.advance(sent);
+            if front.is_empty() {
+                self.copies.pop_front();
+            }
+        }
+    }
+}
