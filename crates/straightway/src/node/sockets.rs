@@ -1,5 +1,7 @@
 //! The sockets that a node listens on: opened by a service manager or by the node itself.
+use std::io::ErrorKind;
 use std::net::SocketAddr;
+use std::time::{Duration, Instant};
 
 use tokio::net::TcpListener;
 
@@ -7,6 +9,9 @@ use super::error::NodeError;
 use crate::config::groups::Listeners;
 use crate::server::inherited::Inherited;
 use crate::server::listen;
+
+/// How long a start waits for an address that another process listens on.
+const ADDRESS_WAIT: Duration = Duration::from_secs(1);
 
 /// Listening sockets.
 #[derive(Debug)]
@@ -42,26 +47,52 @@ impl Sockets {
     }
 
     /// Opens the sockets that the settings name and that are not open yet.
-    pub(super) fn open(mut self, settings: &Listeners) -> Result<Self, NodeError> {
-        let open = |addresses: &[SocketAddr]| {
-            addresses.iter().map(|address| bind(*address)).collect::<Result<Vec<_>, _>>()
-        };
-        if self.data.is_empty() {
-            self.data = open(&settings.data)?;
-        }
-        if self.plain.is_empty() {
-            self.plain = open(&settings.plain)?;
+    pub(super) async fn open(mut self, settings: &Listeners) -> Result<Self, NodeError> {
+        for (sockets, addresses) in
+            [(&mut self.data, &settings.data), (&mut self.plain, &settings.plain)]
+        {
+            if sockets.is_empty() {
+                for address in addresses {
+                    sockets.push(bind(*address).await?);
+                }
+            }
         }
         Ok(self)
     }
 }
 
-pub(super) fn bind(address: SocketAddr) -> Result<TcpListener, NodeError> {
-    listen::bind(address).map_err(|source| NodeError::Listen { address, source })
+/// Waits a moment for an address that is in use: a killed process frees its memory before it closes its sockets.
+pub(super) async fn bind(address: SocketAddr) -> Result<TcpListener, NodeError> {
+    let deadline = Instant::now() + ADDRESS_WAIT;
+    loop {
+        match listen::bind(address) {
+            Err(error) if error.kind() == ErrorKind::AddrInUse && Instant::now() < deadline => {
+                tokio::time::sleep(ADDRESS_WAIT / 100).await;
+            }
+            bound => return bound.map_err(|source| NodeError::Listen { address, source }),
+        }
+    }
 }
 
 pub(super) fn local(listener: &TcpListener) -> Result<SocketAddr, NodeError> {
     listener
         .local_addr()
         .map_err(|source| NodeError::System { what: "a listener's address", source })
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_address_that_is_released_after_the_first_attempt_is_taken() {
+        let dying = bind(([127, 0, 0, 1], 0).into()).await.expect("a port");
+        let address = local(&dying).expect("its address");
+        let mut next = Box::pin(bind(address));
+        assert!((&mut next).now_or_never().is_none());
+        drop(dying);
+        next.await.expect("bound");
+    }
 }

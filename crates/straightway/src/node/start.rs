@@ -99,10 +99,10 @@ impl Node {
         let tls = tls_config(&live.routing.routes, encrypted_members)
             .map_err(|error| NodeError::Origins(Box::new(error)))?;
         // Ports first: opening a cache may take seconds, and may format a file.
-        let Sockets { data, plain, admin } = sockets.open(listeners)?;
+        let Sockets { data, plain, admin } = sockets.open(listeners).await?;
         let starting = Starting::begin(match admin {
             Some(admin) => admin,
-            None => bind(listeners.admin)?,
+            None => bind(listeners.admin).await?,
         });
         let failed = |error: FeedError| NodeError::Feed(Box::new(error));
         let name = events.node_name.clone().unwrap_or_else(host_name);
