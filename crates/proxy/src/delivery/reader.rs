@@ -196,6 +196,8 @@ impl Reader {
         let missing = slice::first_missing(&self.proxy, entry, &self.rest).await;
         let later = match missing {
             Some(_) if self.request.directives().only_if_cached => return None,
+            // It cannot ask for a slice, and the origin may send less of its own range than the head would promise.
+            Some(_) if self.request.is_signed => return None,
             Some(at) if at > self.rest.start => {
                 Some(Box::pin(slice::confirm(&self.proxy, &self.request, entry, at)).await?)
             }

@@ -25,7 +25,11 @@ pub(crate) fn scenarios() -> Vec<(&'static str, Scenario)> {
     let expired = Resource { caching: Caching::Expired, framing: Framing::UntilClose, ..sliced };
     let mut late = scenario(expired, &[], &[whole, whole, whole, Step::Leave, whole]);
     (late.steps[2].1, late.steps[3].1) = (Then::Turns(1), Then::Turns(4));
+    let signed = Client { user: User::Signed, wants: Wants::Suffix(8193), ..Client::PLAIN };
+    let steps = [start(Wants::Range(0, 5327)), Step::Start(signed)];
+    let short = scenario(Resource { ranges: Ranges::Capped, ..sliced }, &[Fault::Stall(5)], &steps);
     vec![
+        ("a signed request joins a first slice, and needs the next one", short),
         ("a client joins a validation whose leader has left", late),
         (
             "a HEAD without a length confirms other bytes under the same weak tag",
