@@ -288,9 +288,8 @@ impl Miss {
                     let status = CacheResult::origin_error(grant.head(), now()).status;
                     return Some(self.serve(&grant, CacheResult::joined(status)).await);
                 }
-                let is_final = |error: &Arc<OriginError>| {
-                    self.waits >= MAX_WAITS || matches!(**error, OriginError::TimedOut)
-                };
+                // Any other error may have been that of one connection. After a timeout, the client has waited long enough.
+                let is_final = |error: &Arc<OriginError>| matches!(**error, OriginError::TimedOut);
                 return error.filter(is_final).map(|error| Err(failure(error, stale.is_some())));
             }
         };

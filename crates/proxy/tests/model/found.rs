@@ -28,7 +28,19 @@ pub(crate) fn scenarios() -> Vec<(&'static str, Scenario)> {
     let signed = Client { user: User::Signed, wants: Wants::Suffix(8193), ..Client::PLAIN };
     let steps = [start(Wants::Range(0, 5327)), Step::Start(signed)];
     let short = scenario(Resource { ranges: Ranges::Capped, ..sliced }, &[Fault::Stall(5)], &steps);
+    let unstated = Resource {
+        len: 100,
+        caching: Caching::Unstated,
+        framing: Framing::UntilClose,
+        ..Resource::PLAIN
+    };
+    let faults = [Fault::HoldHead, Fault::None, Fault::None, Fault::Disconnect];
+    let steps = [start(Wants::Range(267, 3000)), signed_in, start(Wants::TwoRanges), whole];
     vec![
+        (
+            "the third fetch that a client waits for loses its connection",
+            scenario(unstated, &faults, &steps),
+        ),
         ("a signed request joins a first slice, and needs the next one", short),
         ("a client joins a validation whose leader has left", late),
         (
