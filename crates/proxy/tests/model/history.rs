@@ -40,6 +40,8 @@ pub(crate) struct History {
     pub(crate) version: usize,
     /// Time on the paused clock.
     pub(crate) elapsed: Duration,
+    /// Whether the cache refused a store, as it does if its reclaimer gets no processor for a moment.
+    pub(crate) lacked_space: bool,
     /// What the run waited for in vain.
     pub(crate) stuck: Option<&'static str>,
 }

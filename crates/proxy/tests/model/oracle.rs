@@ -406,6 +406,7 @@ fn asked_once(scenario: &Scenario, history: &History) -> Verdict {
             && (scenario.resource.len + history.version) as u64 <= SMALL_OBJECT_BYTES;
     // Long bodies evict each other, and each list of codings may need a request to learn its variant.
     let applies = has_room
+        && !history.lacked_space
         && scenario.resource.len < MAX_BODY_BYTES
         && scenario.resource.vary != Vary::Encoding
         && history.elapsed < Duration::from_millis(500)

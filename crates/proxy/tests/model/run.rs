@@ -142,6 +142,7 @@ impl Driver {
             self.take_memory().await;
         }
         let began = tokio::time::Instant::now();
+        let refused = self.node.cache.stats().no_space;
         for (step, then) in &scenario.steps {
             self.take(*step).await;
             match then {
@@ -162,7 +163,12 @@ impl Driver {
         self.node.gate.send_replace(true);
         let has_ended = |history: &History| history.visits.iter().all(|visit| visit.ended != NEVER);
         self.until("clients that had paused", has_ended).await;
-        History { elapsed: began.elapsed(), ..std::mem::take(&mut self.recorder.history.lock()) }
+        let lacked_space = self.node.cache.stats().no_space > refused;
+        History {
+            elapsed: began.elapsed(),
+            lacked_space,
+            ..std::mem::take(&mut self.recorder.history.lock())
+        }
     }
 
     async fn take(&mut self, step: Step) {
