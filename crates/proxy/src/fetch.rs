@@ -11,11 +11,11 @@ use straightway_caching::{
     CacheStatus, ContentRange, Failure, Forward, NotStored, Outcome, Storable, Stored,
 };
 
-use crate::collapse::body::BodyWriter;
+use crate::body_writer::BodyWriter;
 use crate::collapse::hints::Hint;
 use crate::collapse::in_flight::{Collapse, FetchState, LeaderGuard};
-use crate::delivery::fallback::Fallback;
 use crate::error::ProxyError;
+use crate::fallback::Fallback;
 use crate::heat::SMALL_BYTES;
 use crate::plan::Plan;
 use crate::proxy::{OriginResponse, Proxy, Via};

@@ -2,6 +2,7 @@
 #![forbid(unsafe_code)]
 
 mod background;
+mod body_writer;
 pub mod boxed;
 mod bump;
 pub mod clock;
@@ -9,6 +10,7 @@ mod collapse;
 mod cookies;
 mod delivery;
 mod error;
+mod fallback;
 mod fetch;
 mod forward;
 mod get;
@@ -31,6 +33,7 @@ mod served;
 mod sharing;
 mod slice;
 mod store;
+mod transfer;
 mod upstream;
 
 pub use bump::bump;

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use http::header::{AGE, CONTENT_LENGTH, CONTENT_RANGE, HeaderMap, SET_COOKIE};
 use straightway_caching::{Failure, Occasion, Stored, Timestamp};
 
-use crate::collapse::shared_body::SharedBody;
 use crate::request::ProxyRequest;
 use crate::store::responses::now;
 use crate::store::stored_response::StoredResponse;
+use crate::transfer::shared_body::SharedBody;
 
 /// A response that more than one client may want. Only a [`Grant`] gives access to its body.
 #[derive(Debug, Clone)]

@@ -13,14 +13,14 @@ use straightway_cache::Object;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
-use crate::collapse::body::BodyWriter;
+use crate::body_writer::BodyWriter;
 use crate::collapse::hints::Hint;
 use crate::collapse::in_flight::{Collapse, FetchState, LeaderGuard};
-use crate::collapse::shared_body::SharedBody;
-use crate::delivery::fallback::Fallback;
+use crate::fallback::Fallback;
 use crate::proxy::{OriginResponse, Proxy, Via};
 use crate::request::ProxyRequest;
 use crate::store::stored_response::StoredResponse;
+use crate::transfer::shared_body::SharedBody;
 
 /// Times that a slice may disappear before it is read.
 const TRIES: usize = 3;

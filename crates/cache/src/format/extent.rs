@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use crate::format::location::MAX_FILE_BYTES;
 use crate::format::part::Divided;
-use crate::format::units::CHUNK_BYTES;
+use crate::format::units::{CHUNK_BYTES, large_extent_len, trailer_len};
 use crate::format::{FormatError, Reader, Writer, crc32c};
 use crate::meta::ObjectMeta;
 
@@ -402,20 +402,6 @@ pub(crate) fn rewrite_seq(bytes: &mut [u8], seq: u64) -> Result<(), FormatError>
     let (body, sum) = header.split_at_mut(header_len - 4);
     sum.copy_from_slice(&crc32c(body).to_le_bytes());
     Ok(())
-}
-
-/// Bytes of checksums for a body.
-pub(crate) fn trailer_len(body_len: u64) -> u64 {
-    body_len.div_ceil(CHUNK_BYTES as u64).saturating_mul(4)
-}
-
-/// Bytes that a large extent takes for a body.
-pub(crate) fn large_extent_len(body_len: u64) -> u64 {
-    LARGE_HEADER_BYTES
-        .saturating_add(body_len)
-        .saturating_add(trailer_len(body_len))
-        .checked_next_multiple_of(LARGE_HEADER_BYTES)
-        .unwrap_or(u64::MAX)
 }
 
 /// Writes a small body and its checksum into the space of its extent.

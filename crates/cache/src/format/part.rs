@@ -5,8 +5,7 @@
 //! the others, so that no body ends with a very small part.
 use std::ops::Range;
 
-use crate::format::extent::large_extent_len;
-use crate::format::units::CHUNK_BYTES;
+use crate::format::units::{CHUNK_BYTES, large_extent_len};
 
 /// Checksummed chunks in a part. Eighteen such parts fill a region of 16 MiB, their headers included, but for 0.7 %.
 const CHUNKS: u64 = 14;

@@ -8,3 +8,17 @@ pub(crate) const BLOCK_BYTES: u64 = BLOCK as u64;
 pub(crate) const BLOCK: usize = super::BLOCK_BYTES;
 /// A checksum covers this many bytes of body.
 pub(crate) const CHUNK_BYTES: usize = 64 * 1024;
+
+/// Bytes of checksums for a body.
+pub(crate) fn trailer_len(body_len: u64) -> u64 {
+    body_len.div_ceil(CHUNK_BYTES as u64).saturating_mul(4)
+}
+
+/// Bytes that a large extent takes for a body: a block for the header, the body and its checksums.
+pub(crate) fn large_extent_len(body_len: u64) -> u64 {
+    BLOCK_BYTES
+        .saturating_add(body_len)
+        .saturating_add(trailer_len(body_len))
+        .checked_next_multiple_of(BLOCK_BYTES)
+        .unwrap_or(u64::MAX)
+}

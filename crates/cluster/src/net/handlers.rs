@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use iroh::endpoint::{RecvStream, SendStream};
 
-use super::join::JoinService;
+use super::join_service::JoinService;
 use crate::ids::RaftId;
 use crate::store::BoxFuture;
 

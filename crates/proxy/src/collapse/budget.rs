@@ -7,7 +7,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 /// Memory for all of them, in units of [`UNIT_BYTES`]: 384 MiB.
 const ALL_UNITS: usize = 128 * MOST_UNITS as usize;
-pub(super) const UNIT_BYTES: u64 = 64 * 1024;
+pub(crate) const UNIT_BYTES: u64 = 64 * 1024;
 /// Units for a long response: its last MiB, and the bytes that are being written to the device.
 const MOST_UNITS: u32 = 48;
 

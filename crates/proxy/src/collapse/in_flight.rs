@@ -10,10 +10,10 @@ use straightway_cache::Purge;
 use straightway_caching::{CacheStatus, Failure, Stored};
 use tokio::sync::watch;
 
-use super::purge_mark::PurgeMark;
-use super::shared_body::SharedBody;
 use crate::request::ProxyRequest;
 use crate::sharing::CachedResponse;
+use crate::transfer::purge_mark::PurgeMark;
+use crate::transfer::shared_body::SharedBody;
 use crate::upstream::OriginError;
 
 /// The state of a fetch, for the clients that wait for it.

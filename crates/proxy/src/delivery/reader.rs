@@ -17,14 +17,14 @@ use straightway_cache::{CacheError, Object};
 use straightway_caching::{ContentRange, Stored, Times};
 use tokio::time::{Instant, timeout};
 
-use super::fallback::{Continuation, Fallback};
-use crate::collapse::shared_body::SharedBody;
+use crate::fallback::{Continuation, Fallback};
 use crate::proxy::Proxy;
 use crate::request::ProxyRequest;
 use crate::sharing::CachedBody;
 use crate::slice::{self, Slice, SliceSource};
 use crate::store::stored_response::StoredResponse;
 use crate::store::timed::DISK_TIMEOUT;
+use crate::transfer::shared_body::SharedBody;
 use crate::upstream::{OriginBody, OriginError};
 
 /// Bytes that are copied at a time where they have to be.

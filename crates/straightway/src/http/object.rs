@@ -19,7 +19,7 @@ use super::object_body::{COPY_BYTES, ObjectBody, Piece, WINDOW_BYTES};
 use super::object_headers::{self, Known, ObjectHeaders};
 use super::plan::{self, Plan};
 use super::problem::Problem;
-use super::protocols::stored::{may_serve, set_type};
+use super::protocol_rules::{may_serve, set_type};
 use crate::clock::now_ms;
 use crate::objects::{Arriving, Found, Remote};
 

@@ -5,10 +5,10 @@ use http::HeaderMap;
 use straightway_cache::{CacheError, ObjectMeta, Purge, Purged};
 use straightway_cluster::Cluster;
 
+use super::Found;
 use super::ObjectError;
 use super::cluster::{Description, Member};
 use super::condition::Condition;
-use super::found::Found;
 use super::local::{self, Local};
 use super::options::ObjectOptions;
 use super::page::Page;

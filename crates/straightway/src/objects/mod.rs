@@ -9,7 +9,6 @@ mod error;
 mod events;
 pub(crate) mod fields;
 mod folder;
-mod found;
 mod front;
 mod local;
 pub(crate) mod names;
@@ -24,8 +23,17 @@ pub(crate) use condition::Condition;
 pub(crate) use error::ObjectError;
 pub(crate) use events::CacheEvents;
 pub(crate) use folder::{Child, Folder};
-pub(crate) use found::Found;
 pub(crate) use front::Objects;
 pub(crate) use options::ObjectOptions;
 pub(crate) use page::{Cursor, Page};
 pub(crate) use storing::Storing;
+
+/// The object of a key.
+pub(crate) enum Found {
+    /// An object in this node's cache. One of a cluster comes with the description that its members agree on.
+    Here(straightway_cache::Object, Option<cluster::Description>),
+    /// An object whose bytes must be fetched.
+    Elsewhere(cluster::Remote),
+    /// Nothing.
+    Nothing,
+}

@@ -8,12 +8,12 @@ use iroh::{Endpoint, SecretKey};
 use straightway_wire::RequestIds;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::service::{AGREEING, JoinAnswer, JoinRefusal, Joiner};
 use super::wire::{self, Answer, Answered, Asked, invalid, proof, understood};
 use crate::error::ClusterError;
 use crate::ids::NodeKey;
 use crate::net::close::{CloseCode, GOODBYE};
 use crate::net::endpoint::{self, JOIN_ALPN, NotDialled, node_key};
+use crate::net::join_service::{AGREEING, JoinAnswer, JoinRefusal, Joiner};
 use crate::net::limits::NetLimits;
 use crate::net::ticket::{JoinRole, Ticket};
 

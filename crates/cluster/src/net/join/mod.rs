@@ -5,9 +5,8 @@
 //! another one.
 mod ask;
 mod serve;
-mod service;
+
 mod wire;
 
 pub use ask::join;
 pub(crate) use serve::serve;
-pub use service::{JoinAnswer, JoinRefusal, JoinRequest, JoinService, Joiner, TicketGrant};

@@ -7,14 +7,14 @@ use data_encoding::HEXLOWER;
 use iroh::endpoint::{Connection, SendStream, VarInt};
 use straightway_wire::RequestId;
 
-use super::service::{
-    AGREEING, JoinAnswer, JoinRefusal, JoinRequest, Joiner, MAX_ADDRESSES, MAX_TEXT,
-};
 use super::wire::{self, Answer, Asked, answered, invalid, proof};
 use crate::error::ClusterError;
 use crate::net::close::CloseCode;
 use crate::net::endpoint::node_key;
 use crate::net::half_open::Shaking;
+use crate::net::join_service::{
+    AGREEING, JoinAnswer, JoinRefusal, JoinRequest, Joiner, MAX_ADDRESSES, MAX_TEXT,
+};
 use crate::net::refusals::Refusal;
 use crate::net::state::NetworkState;
 use crate::net::ticket::{JoinRole, TicketId};

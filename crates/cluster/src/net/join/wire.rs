@@ -13,10 +13,10 @@ use straightway_wire::{
     write_message_zero_copy,
 };
 
-use super::service::{AGREEING, JoinAnswer, JoinRefusal};
 use crate::error::ClusterError;
 use crate::ids::{NodeKey, RaftId};
 use crate::net::endpoint::exported;
+use crate::net::join_service::{AGREEING, JoinAnswer, JoinRefusal};
 use crate::net::members::{MemberAddress, WrittenMember};
 use crate::net::ticket::{JoinRole, TicketId};
 

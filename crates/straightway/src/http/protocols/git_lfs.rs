@@ -11,7 +11,6 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::messages::{document, read};
-use super::text::sha256;
 use crate::auth::Act;
 use crate::config::settings::has_host_characters;
 use crate::http::authorize::authorize;
@@ -21,6 +20,7 @@ use crate::http::exchange::Exchange;
 use crate::http::key;
 use crate::http::problem::Problem;
 use crate::http::request_body::RequestBody;
+use crate::http::text::sha256;
 
 /// How the path of a batch request ends.
 pub(super) const BATCH: &str = "/objects/batch";

@@ -3,12 +3,9 @@
 //! Requests that only one protocol sends are always answered. Behaviour that changes an answer of the plain cache is switched on for the
 //! whole node or for a prefix of keys ([`crate::state::Protocols`]). A `GET` that finds its object meets none of this unless something is
 //! switched on.
-mod bazel;
 mod git_lfs;
 mod messages;
 mod nx;
-pub(super) mod stored;
-mod text;
 mod turborepo;
 mod web;
 mod webdav;
@@ -21,6 +18,7 @@ use http::request::Parts;
 use http::{HeaderMap, Method, Response, Uri};
 
 use self::messages::keys_of;
+use super::bazel;
 use super::body::Body;
 use super::exchange::Exchange;
 use super::problem::Problem;

@@ -11,7 +11,6 @@ use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 
 use super::messages::document;
-use super::text::{escaped, segment};
 use crate::http::accept::quality;
 use crate::http::authorize::{may_read, may_show};
 use crate::http::body::Body;
@@ -19,6 +18,7 @@ use crate::http::conditional::format_date;
 use crate::http::exchange::Exchange;
 use crate::http::object;
 use crate::http::problem::Problem;
+use crate::http::text::{escaped, segment};
 use crate::objects::{Child, Folder};
 
 /// Most objects and folders on a page.

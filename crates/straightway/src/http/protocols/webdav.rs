@@ -10,7 +10,6 @@ use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use straightway_cache::ObjectMeta;
 
 use super::messages::{document, keys_of, read};
-use super::text::{escaped, path};
 use crate::auth::Act;
 use crate::clock::now_ms;
 use crate::http::authorize::{authorize, authorize_list, may_show};
@@ -20,6 +19,7 @@ use crate::http::etag;
 use crate::http::exchange::Exchange;
 use crate::http::problem::Problem;
 use crate::http::request_body::RequestBody;
+use crate::http::text::{escaped, path};
 use crate::objects::Objects;
 use crate::state::NodeState;
 

@@ -13,8 +13,8 @@ use super::member::Member;
 use super::remote::Remote;
 use super::store::meta_of;
 use crate::clock::now_ms;
+use crate::objects::Found;
 use crate::objects::ObjectError;
-use crate::objects::found::Found;
 use crate::objects::names::object_key;
 
 /// The request header that selects a linearizable read.

@@ -1,8 +1,8 @@
 //! Finding objects in this node's cache.
 use straightway_cache::{CacheError, ObjectMeta};
 
+use crate::objects::Found;
 use crate::objects::ObjectError;
-use crate::objects::found::Found;
 use crate::objects::recent::RecentKeys;
 use crate::storage::Storage;
 use straightway_proxy::is_response;

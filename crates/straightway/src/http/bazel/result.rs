@@ -2,7 +2,7 @@
 //!
 //! Only these fields are read; all others are passed over, as protobuf wants it. Lengths are checked before they are used. `None` everywhere: the bytes are not what they should be.
 
-use super::super::text::sha256;
+use crate::http::text::sha256;
 
 /// The name of an output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

@@ -32,7 +32,7 @@ pub(crate) struct SharedBody {
 
 impl SharedBody {
     /// A body that is being stored under `own_key`.
-    pub(super) fn new(
+    pub(crate) fn new(
         head: Arc<Stored>,
         len: Option<u64>,
         arrival: Arc<Arrival>,
@@ -118,7 +118,7 @@ impl SharedBody {
     }
 
     /// Returns once slices have taken the place of the transfer.
-    pub(super) async fn superseded(&self) {
+    pub(crate) async fn superseded(&self) {
         self.superseded.notified().await;
     }
 }

@@ -16,16 +16,13 @@ use crate::state::NodeState;
 type MayServe<'a> = Pin<Box<dyn Future<Output = Result<bool, Problem>> + Send + 'a>>;
 
 /// Asks whether the object of a key may be served; `None`: it may, because nothing is switched on that looks at it.
-pub(in crate::http) fn may_serve<'a>(
-    exchange: &'a Arc<Exchange>,
-    key: &'a str,
-) -> Option<MayServe<'a>> {
+pub(super) fn may_serve<'a>(exchange: &'a Arc<Exchange>, key: &'a str) -> Option<MayServe<'a>> {
     let is_bazel = exchange.node().manner(key).protocol == Some(Protocol::Bazel);
     is_bazel.then(|| Box::pin(bazel::is_complete(exchange, key)) as MayServe<'_>)
 }
 
 /// Sets the media type from the file extension if the object was stored without one.
-pub(in crate::http) fn set_type(node: &NodeState, key: &str, response: &mut Response<Body>) {
+pub(super) fn set_type(node: &NodeState, key: &str, response: &mut Response<Body>) {
     let headers = response.headers_mut();
     if node.manner(key).web
         && headers.get(CONTENT_TYPE).is_some_and(|value| value == "application/octet-stream")

@@ -13,14 +13,14 @@ use straightway_cache::CacheError;
 use thiserror::Error;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::budget::UNIT_BYTES;
-use super::hints::Hint;
-use super::in_flight::{FetchState, LeaderGuard};
-use super::shared_body::SharedBody;
 use crate::boxed;
-use crate::delivery::fallback::{Continuation, Fallback};
+use crate::collapse::budget::UNIT_BYTES;
+use crate::collapse::hints::Hint;
+use crate::collapse::in_flight::{FetchState, LeaderGuard};
+use crate::fallback::{Continuation, Fallback};
 use crate::proxy::{OriginResponse, Proxy};
 use crate::store::timed::TimedWriter;
+use crate::transfer::shared_body::SharedBody;
 use crate::upstream::{BodyReader, OriginError};
 
 /// How often a body of unknown length checks that it still has a reader. It may be a stream that never ends.
