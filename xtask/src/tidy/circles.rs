@@ -1,5 +1,5 @@
-//! Circles between the files of a crate: files that import from each other, directly or through others. None of them can be read or
-//! tested alone.
+//! Circles between the files or the folders of a crate: modules that import from each other, directly or through others. None of them
+//! can be read or tested alone. A folder imports what any of its files imports.
 //!
 //! An import is any path in shipped code that begins with `crate`, `super`, `self` or a module that the file declares. It leads to the
 //! file that has the item, behind re-exports. Two kinds do not count: `pub use`, which only gives an item one more name, and what a module
@@ -38,30 +38,42 @@ pub(super) fn check(files: &[(String, String)]) -> Vec<String> {
     found.collect()
 }
 
-/// The groups of files that import each other.
+/// The groups of files, and of folders and files side by side, that import each other.
 fn circles(files: &[(&str, &str)]) -> BTreeSet<Vec<String>> {
     let modules: BTreeMap<Module, Imports> =
         files.iter().map(|(path, code)| (module(path), imports(&module(path), code))).collect();
-    let arrows: BTreeMap<&Module, Vec<&Module>> = modules
-        .iter()
-        .map(|(from, imports)| {
-            let homes = imports.paths.iter().filter_map(|path| home(&modules, path, 0));
-            (from, homes.filter(|to| !to.starts_with(from)).collect())
-        })
-        .collect();
-    let mut reached: BTreeMap<&Module, BTreeSet<&Module>> = BTreeMap::new();
-    for module in modules.keys() {
-        let (mut seen, mut next) = (BTreeSet::new(), vec![module]);
+    let (mut of_files, mut of_siblings) = (Arrows::new(), Arrows::new());
+    for (from, imports) in &modules {
+        let homes = imports.paths.iter().filter_map(|path| home(&modules, path, 0));
+        for to in homes.filter(|to| !to.starts_with(from)) {
+            of_files.entry(from).or_default().insert(to);
+            if let Some(fork) = from.iter().zip(to).position(|(from, to)| from != to) {
+                of_siblings.entry(&from[..=fork]).or_default().insert(&to[..=fork]);
+            }
+        }
+    }
+    groups(&of_files).chain(groups(&of_siblings)).collect()
+}
+
+/// The modules that each module imports.
+type Arrows<'a> = BTreeMap<&'a [&'a str], BTreeSet<&'a [&'a str]>>;
+
+/// For each module on a circle, all modules that it reaches and that reach it.
+fn groups<'a>(arrows: &'a Arrows<'a>) -> impl Iterator<Item = Vec<String>> {
+    let mut reached = Arrows::new();
+    for module in arrows.keys() {
+        let (mut seen, mut next) = (BTreeSet::new(), vec![*module]);
         while let Some(from) = next.pop() {
-            next.extend(arrows[from].iter().filter(|to| seen.insert(**to)));
+            next.extend(arrows.get(from).into_iter().flatten().filter(|to| seen.insert(**to)));
         }
         reached.insert(module, seen);
     }
-    let groups = reached.iter().map(|(module, seen)| {
-        let group = seen.iter().filter(|other| reached[**other].contains(module));
-        group.map(|module| module.join("::")).collect::<Vec<_>>()
-    });
-    groups.filter(|group| group.len() > 1).collect()
+    let group = move |module| {
+        let leads_back =
+            |other: &&&[&str]| reached.get(**other).is_some_and(|seen| seen.contains(module));
+        reached[module].iter().filter(leads_back).map(|other| other.join("::")).collect::<Vec<_>>()
+    };
+    arrows.keys().map(group).filter(|group| group.len() > 1)
 }
 
 /// `a/mod.rs` and `a.rs` are the module `a`.
@@ -205,6 +217,18 @@ mod tests {
         assert_eq!(found(&[top, a, back, c]), [["a", "b"]]);
         let far = ("c/mod.rs", "use crate::A;\npub struct C;");
         assert_eq!(found(&[top, a, b, far]), [["a", "b", "c"]], "behind a re-export");
+    }
+
+    #[test]
+    fn folders_that_import_each_other_are_a_circle_though_no_files_do() {
+        let files = [
+            ("a/high.rs", "use crate::b::low::B;"),
+            ("a/low.rs", "pub struct A;"),
+            ("b/low.rs", "pub struct B;"),
+            ("b/high.rs", "use crate::a::low::A;"),
+        ];
+        assert_eq!(found(&files[..3]), Vec::<Vec<String>>::new());
+        assert_eq!(found(&files), [["a", "b"]]);
     }
 
     #[test]
