@@ -70,33 +70,104 @@ pub(crate) fn open(
     let opened = CacheFile::open(&builder.path, size, Access { portable })?;
     let (mut file, fresh) = (opened.file, opened.fresh);
     let buffers = LargeBufferPool::new(PoolConfig { name: "cache", ..PoolConfig::default() });
-    let failed = |what| {
-        let path = builder.path.clone();
-        move |source: io::Error| CacheError::Io { what, path, source }
-    };
-    let found = read_superblock(&file, &builder, &planned, fresh)?;
+    let found = existing_superblock(&file, &builder, &planned, fresh, &buffers)?;
     let formatted = found.is_none();
     let mut superblock = match found {
-        Some((found, differs)) => {
-            let mut found = matching(found, &builder)?;
-            if differs {
-                tracing::warn!(path = %builder.path.display(), "one copy of the superblock was damaged or stale; writing it anew");
-                write_superblock(&file, &found, &buffers)
-                    .map_err(failed("writing the superblock"))?;
-            }
-            if let Some(size) = builder.size.filter(|size| *size > found.layout.size) {
-                grow(&mut file, &mut found, size, &builder, &buffers)?;
-            }
-            found
-        }
+        Some(found) => found,
         None => format(&file, planned, &builder, &buffers)?,
     };
+    if let Some(size) = builder.size.filter(|size| *size > superblock.layout.size) {
+        grow(&mut file, &mut superblock, size, &builder, &buffers)?;
+    }
     let hazard = probe(&mut file, &buffers, superblock.layout.probe, portable);
     if !portable && hazard.coherent {
-        file.map().map_err(failed("mapping the cache file"))?;
+        file.map().map_err(failed(&builder, "mapping the cache file"))?;
     }
-    let recovered = recover(&file, &superblock.layout, superblock.epoch, builder.index_memory)
-        .map_err(failed("recovering the index"))?;
+    let recovered = restore(&file, &mut superblock, &builder, &buffers, formatted)?;
+    let backend = Backend::of_file(&builder, file, hazard, device)?;
+    assemble(builder, backend, buffers, &superblock, recovered, started)
+}
+
+/// Opens the cache on a device that is no file and is formatted already. Blocks.
+#[cfg(all(test, not(loom)))]
+pub(crate) fn open_on(
+    builder: CacheBuilder,
+    device: Arc<dyn Device>,
+) -> Result<Opened, CacheError> {
+    let started = Instant::now();
+    let buffers = LargeBufferPool::new(PoolConfig { name: "cache", ..PoolConfig::default() });
+    let found = existing_superblock(&*device, &builder, &plan(&builder)?.1, false, &buffers)?;
+    let mut superblock = found.ok_or_else(|| CacheError::Foreign { path: builder.path.clone() })?;
+    let recovered = restore(&*device, &mut superblock, &builder, &buffers, false)?;
+    // With the usual low priority, a busy machine would hold up every step of a simulation.
+    let blocking = Arc::new(
+        BlockingPool::with_start(2, || {}).map_err(failed(&builder, "starting a thread"))?,
+    );
+    let io = Arc::new(StandardEngine::new("portable", device.clone(), blocking.clone()));
+    let backend = Backend { device, io, blocking, place: Place::nowhere(), sendfile_safe: false };
+    assemble(builder, backend, buffers, &superblock, recovered, started)
+}
+
+/// The device of a cache, and the means to use it.
+struct Backend {
+    device: Arc<dyn Device>,
+    io: Arc<dyn IoEngine>,
+    blocking: Arc<BlockingPool>,
+    place: Place,
+    sendfile_safe: bool,
+}
+
+impl Backend {
+    fn of_file(
+        builder: &CacheBuilder,
+        file: CacheFile,
+        hazard: Hazard,
+        device: impl FnOnce(Arc<CacheFile>) -> Arc<dyn Device>,
+    ) -> Result<Self, CacheError> {
+        let place =
+            Place::of(&builder.path, &file).map_err(failed(builder, "measuring the cache file"))?;
+        let file = Arc::new(file);
+        let blocking =
+            Arc::new(BlockingPool::new(IO_THREADS).map_err(failed(builder, "starting a thread"))?);
+        let io = start_engine(builder.io, &file, &blocking)?;
+        Ok(Self { device: device(file), io, blocking, place, sendfile_safe: hazard.sendfile_safe })
+    }
+}
+
+fn failed(builder: &CacheBuilder, what: &'static str) -> impl FnOnce(io::Error) -> CacheError {
+    move |source| CacheError::Io { what, path: builder.path.clone(), source }
+}
+
+/// The superblock of an existing cache, with both copies in order. `None`: the device must be formatted.
+fn existing_superblock(
+    device: &dyn Device,
+    builder: &CacheBuilder,
+    planned: &Layout,
+    fresh: bool,
+    buffers: &LargeBufferPool,
+) -> Result<Option<Superblock>, CacheError> {
+    let Some((found, differs)) = read_superblock(device, builder, planned, fresh)? else {
+        return Ok(None);
+    };
+    let found = matching(found, builder)?;
+    if differs {
+        tracing::warn!(path = %builder.path.display(), "one copy of the superblock was damaged or stale; writing it anew");
+        write_superblock(device, &found, buffers)
+            .map_err(failed(builder, "writing the superblock"))?;
+    }
+    Ok(Some(found))
+}
+
+/// Recovers the index, and brings the superblock up to date.
+fn restore(
+    device: &dyn Device,
+    superblock: &mut Superblock,
+    builder: &CacheBuilder,
+    buffers: &LargeBufferPool,
+    formatted: bool,
+) -> Result<Recovered, CacheError> {
+    let recovered = recover(device, &superblock.layout, superblock.epoch, builder.index_memory)
+        .map_err(failed(builder, "recovering the index"))?;
     for what in recovered.damage.iter().filter(|_| !formatted) {
         tracing::warn!(path = %builder.path.display(), what, "damaged metadata");
     }
@@ -107,12 +178,13 @@ pub(crate) fn open(
         tracing::info!(path = %builder.path.display(), from = superblock.version, to = VERSION, "the cache file has a new format now; its objects stay");
     }
     if recovered.journal.lost && !formatted {
-        superblock.epoch += 1;
+        superblock.epoch = superblock.epoch.wrapping_add(1);
     }
     if upgraded || recovered.journal.lost && !formatted {
-        write_superblock(&file, &superblock, &buffers).map_err(failed("writing the superblock"))?;
+        write_superblock(device, superblock, buffers)
+            .map_err(failed(builder, "writing the superblock"))?;
     }
-    assemble(builder, (file, device), buffers, &superblock, hazard, recovered, started)
+    Ok(recovered)
 }
 
 /// The default size of a new cache: a whole block device, or [`DEFAULT_SIZE`].
@@ -140,7 +212,7 @@ fn geometry(error: &FormatError) -> CacheError {
 
 /// The superblock from an undamaged copy, and whether the other copy differs. `None`: the file must be formatted.
 fn read_superblock(
-    file: &CacheFile,
+    file: &dyn Device,
     builder: &CacheBuilder,
     planned: &Layout,
     fresh: bool,
@@ -201,7 +273,7 @@ fn read_superblock(
 }
 
 /// Whether the first MiB is zero, which tells a preallocated file from a foreign one.
-fn is_all_zero(file: &CacheFile) -> io::Result<bool> {
+fn is_all_zero(file: &dyn Device) -> io::Result<bool> {
     let mut chunk = vec![0; usize::try_from(file.len().min(1 << 20)).unwrap_or(0)];
     file.read_at(&mut chunk, 0)?;
     Ok(chunk.iter().all(|byte| *byte == 0))
@@ -240,11 +312,7 @@ fn grow(
     let from = superblock.layout.size;
     tracing::info!(path = %builder.path.display(), from, to = size, "the cache file is larger now; its objects stay");
     superblock.layout = layout;
-    write_superblock(file, superblock, buffers).map_err(|source| CacheError::Io {
-        what: "writing the superblock",
-        path: builder.path.clone(),
-        source,
-    })
+    write_superblock(file, superblock, buffers).map_err(failed(builder, "writing the superblock"))
 }
 
 /// Writes the superblocks of an empty cache.
@@ -284,7 +352,7 @@ fn format(
 }
 
 fn write_superblock(
-    file: &CacheFile,
+    file: &dyn Device,
     superblock: &Superblock,
     buffers: &LargeBufferPool,
 ) -> io::Result<()> {
@@ -372,28 +440,19 @@ fn pin_words(map: &SpaceMap, regions: u32) -> PinTable {
 
 fn assemble(
     builder: CacheBuilder,
-    (file, device): (CacheFile, impl FnOnce(Arc<CacheFile>) -> Arc<dyn Device>),
+    backend: Backend,
     buffers: LargeBufferPool,
     superblock: &Superblock,
-    hazard: Hazard,
     recovered: Recovered,
     started: Instant,
 ) -> Result<Opened, CacheError> {
     let Superblock { epoch, secret, layout, .. } = *superblock;
-    let (mapped, direct) = (file.is_mapped(), file.is_direct());
-    let place = Place::of(&builder.path, &file).map_err(|source| CacheError::Io {
-        what: "measuring the cache file",
-        path: builder.path.clone(),
-        source,
-    })?;
-    let file = Arc::new(file);
-    let thread_failed =
-        |source| CacheError::Io { what: "starting a thread", path: builder.path.clone(), source };
-    let blocking = Arc::new(BlockingPool::new(IO_THREADS).map_err(thread_failed)?);
-    let io = start_engine(builder.io, &file, &blocking)?;
+    let Backend { device, io, blocking, place, sendfile_safe } = backend;
+    let (mapped, direct) =
+        device.file().map_or((false, false), |file| (file.is_mapped(), file.is_direct()));
     let (committer, commits) = Committer::new(epoch, &recovered.journal);
     let (packer, needles) = PackQueue::new();
-    let sendfile = mapped && hazard.sendfile_safe;
+    let sendfile = mapped && sendfile_safe;
     let orphans = Arc::new(Orphans::default());
     if let Some(search) = recovered.separated {
         orphans.search(search);
@@ -408,7 +467,7 @@ fn assemble(
         path: builder.path,
         layout,
         align: layout.align(),
-        device: device(file),
+        device,
         io,
         blocking,
         buffers,

@@ -108,7 +108,7 @@ impl RawDiskCache {
         Ok((Self::start(opened)?, faulty.ok_or(CacheError::Closed)?))
     }
 
-    fn start(opened: Opened) -> Result<Self, CacheError> {
+    pub(crate) fn start(opened: Opened) -> Result<Self, CacheError> {
         let Opened { engine, place, queues, info, scrub_rate } = opened;
         let threads = Threads::start(&engine, queues, scrub_rate)?;
         Ok(Self(Arc::new(OpenCache { engine, threads, info, place: Arc::new(place) })))

@@ -55,6 +55,13 @@ impl Place {
         Ok(Self { path, identity, len, shortest: AtomicU64::new(len) })
     }
 
+    /// The place of a device that is no file.
+    #[cfg(all(test, not(loom)))]
+    pub(crate) fn nowhere() -> Self {
+        let identity = Identity::BlockDevice(0);
+        Self { path: PathBuf::new(), identity, len: 0, shortest: AtomicU64::new(0) }
+    }
+
     /// Looks at the path. Blocks for one system call.
     pub(crate) fn look(&self) -> io::Result<Presence> {
         use io::ErrorKind::{NotADirectory, NotFound};

@@ -26,15 +26,22 @@ const MAX_QUEUED: usize = 64 * 1024;
 const MAX_QUEUED_FOR_HINTS: usize = 64;
 
 impl BlockingPool {
+    /// A pool whose threads let others run first.
     pub(crate) fn new(threads: usize) -> io::Result<Self> {
+        Self::with_start(threads, run_after_others)
+    }
+
+    /// A pool whose threads call `start` before their first job.
+    pub(crate) fn with_start(threads: usize, start: fn()) -> io::Result<Self> {
         let (sender, receiver) = queue::bounded::<Job>(MAX_QUEUED);
         let receiver = Arc::new(receiver);
         let threads: io::Result<Vec<_>> = (0..threads.max(1))
             .map(|number| {
                 let receiver = receiver.clone();
-                std::thread::Builder::new()
-                    .name(format!("sw-io-{number}"))
-                    .spawn(move || work(&receiver))
+                std::thread::Builder::new().name(format!("sw-io-{number}")).spawn(move || {
+                    start();
+                    work(&receiver);
+                })
             })
             .collect();
         Ok(Self { sender: Some(sender), threads: Mutex::new(threads?) })
@@ -79,7 +86,6 @@ impl Drop for BlockingPool {
 }
 
 fn work(receiver: &Receiver<Job>) {
-    run_after_others();
     while let Some(job) = receiver.recv() {
         if catch_unwind(AssertUnwindSafe(job)).is_err() {
             tracing::error!("an I/O job panicked");
