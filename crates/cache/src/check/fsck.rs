@@ -7,7 +7,7 @@ use crate::device::file::Access;
 use crate::device::{CacheFile, Device};
 use crate::durable::recover::{Recovered, recover};
 use crate::error::CacheError;
-use crate::format::extent::{ExtentHeader, ExtentView, MAX_HEADER_BYTES};
+use crate::format::extent::{ExtentHeader, ExtentView, MAX_HEADER_BYTES, STAMP_BYTES, Stamp};
 use crate::format::hash::{hash_bytes, hash_key};
 use crate::format::location::Location;
 use crate::format::rule::Rule;
@@ -252,7 +252,14 @@ impl Check<'_> {
                 return Ok(false);
             }
         }
-        Ok(true)
+        if !view.is_stamped || chunks == 0 {
+            return Ok(true);
+        }
+        let mut trailer =
+            vec![0; 4 * usize::try_from(chunks).map_err(io::Error::other)? + STAMP_BYTES];
+        self.file.read_at(&mut trailer, offset + view.trailer_offset())?;
+        let (sums, found) = trailer.split_at(trailer.len() - STAMP_BYTES);
+        Ok(Stamp { hash: view.key_hash(), stored_ms: view.stored_ms() }.after(sums) == found)
     }
 
     fn damaged(&mut self, key: Option<&str>, offset: u64, what: String) {

@@ -1,11 +1,14 @@
 //! An extent: header, body, checksums.
 //!
 //! ```text
-//! small (body < 64 KiB), 64-byte aligned:   header | body | checksums            | padding to 64
-//! large, block aligned:                     header, padded to a block | body | checksums | padding to a block
+//! small (body < 64 KiB), 64-byte aligned:   header | body | checksums | stamp    | padding to 64
+//! large, block aligned:                     header, padded to a block | body | checksums | stamp | padding to a block
 //! ```
 //! A checksum is the CRC-32C of 64 KiB of body. The header has the segment's sequence number and the keyed hash of its
 //! key. So a client that stores bytes which look like a header cannot forge one without the cache's secret.
+//!
+//! A power failure may leave a new header in front of the body and checksums of the extent that was there before. The
+//! [`Stamp`] tells them apart.
 //!
 //! The body of a large object may lie in parts, which are large extents of their own ([`Divided`]). The object's own extent
 //! then has no body.
@@ -38,6 +41,10 @@ const FLAG_ATTRIBUTES: u16 = 2;
 const FLAG_DIVIDED: u16 = 4;
 /// Since version 3: the object stays when its lifetime ends.
 const FLAG_OUTLIVES: u16 = 8;
+/// A stamp follows the checksums. Readers that do not know it take it for padding.
+const FLAG_STAMPED: u16 = 16;
+/// Length of a stamp.
+pub(crate) const STAMP_BYTES: usize = 4;
 /// Everything before the key.
 const FIXED_BYTES: usize = 4 + 2 + 2 + 8 * 6 + 8 * 3 + 4 + 32 + 2 + 2 + 2;
 const SEQ_AT: usize = 8;
@@ -67,6 +74,26 @@ pub(crate) struct Annex {
     pub(crate) outlives: bool,
 }
 
+/// Binds the checksums of a body to its header. It leaves out the segment's number, which changes in a copy.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Stamp {
+    /// The keyed hash of the key.
+    pub(crate) hash: u64,
+    pub(crate) stored_ms: u64,
+}
+
+impl Stamp {
+    /// The bytes that follow these checksums.
+    pub(crate) fn after(self, checksums: &[u8]) -> [u8; STAMP_BYTES] {
+        let mut fields = [0; 20];
+        let mut w = Writer::new(&mut fields);
+        w.u64(self.hash);
+        w.u64(self.stored_ms);
+        w.u32(crc32c(checksums));
+        crc32c(&fields).to_le_bytes()
+    }
+}
+
 /// The offsets in an extent, from its start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Shape {
@@ -94,12 +121,17 @@ impl<'a> ExtentHeader<'a> {
             + 4
     }
 
+    pub(crate) fn stamp(&self) -> Stamp {
+        Stamp { hash: self.hash, stored_ms: self.meta.stored_ms }
+    }
+
     fn flags(&self) -> u16 {
         let flag = |set: bool, flag: u16| if set { flag } else { 0 };
         flag(self.meta.digest.is_some(), FLAG_DIGEST)
             | flag(!self.annex.attributes.is_empty(), FLAG_ATTRIBUTES)
             | flag(self.annex.divided.is_some(), FLAG_DIVIDED)
             | flag(self.annex.outlives, FLAG_OUTLIVES)
+            | FLAG_STAMPED
     }
 
     /// The shape of a small extent.
@@ -108,7 +140,7 @@ impl<'a> ExtentHeader<'a> {
         let body_offset = header_len.next_multiple_of(8);
         let inline = if self.annex.divided.is_some() { 0 } else { self.meta.len };
         let trailer_offset = body_offset as u64 + inline;
-        let extent_len = (trailer_offset + trailer_len(inline)).next_multiple_of(UNIT);
+        let extent_len = (trailer_offset + trailer_len(inline, true)).next_multiple_of(UNIT);
         Shape {
             header_len,
             body_offset: u32::try_from(body_offset).unwrap_or(u32::MAX),
@@ -208,6 +240,7 @@ impl<'a> ExtentHeader<'a> {
             attributes: &[],
             divided: None,
             outlives: flags & FLAG_OUTLIVES != 0,
+            is_stamped: flags & FLAG_STAMPED != 0,
         };
         view.with_texts(flags)
     }
@@ -268,6 +301,7 @@ pub(crate) struct ExtentView<'a> {
     attributes: &'a [u8],
     divided: Option<Divided>,
     outlives: bool,
+    pub(crate) is_stamped: bool,
 }
 
 impl<'a> ExtentView<'a> {
@@ -320,7 +354,7 @@ impl<'a> ExtentView<'a> {
         let inline = self.inline_len();
         let ends = [
             u64::from(self.body_offset).checked_add(inline),
-            self.trailer_offset.checked_add(trailer_len(inline)),
+            self.trailer_offset.checked_add(trailer_len(inline, self.is_stamped)),
         ];
         let inside = ends[0] == Some(self.trailer_offset)
             && ends[1].is_some_and(|end| end <= self.extent_len);
@@ -405,162 +439,24 @@ pub(crate) fn rewrite_seq(bytes: &mut [u8], seq: u64) -> Result<(), FormatError>
 }
 
 /// Writes a small body and its checksum into the space of its extent.
-pub(crate) fn put_body(room: &mut [u8], shape: &Shape, body: &[u8]) {
+pub(crate) fn put_body(room: &mut [u8], shape: &Shape, body: &[u8], stamp: Stamp) {
     let start = shape.body_offset as usize;
     room[start..start + body.len()].copy_from_slice(body);
     if !body.is_empty() {
         let sum = crc32c(body).to_le_bytes();
-        room[start + body.len()..start + body.len() + 4].copy_from_slice(&sum);
+        room[start + body.len()..][..8].copy_from_slice([sum, stamp.after(&sum)].as_flattened());
     }
 }
 
-/// The checksums as they lie behind a large body.
-pub(crate) fn trailer(checksums: &[u32]) -> Vec<u8> {
-    checksums.iter().flat_map(|sum| sum.to_le_bytes()).collect()
+/// The checksums and the stamp as they lie behind a large body.
+pub(crate) fn trailer(checksums: &[u32], stamp: Stamp) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(4 * checksums.len() + STAMP_BYTES);
+    bytes.extend(checksums.iter().flat_map(|sum| sum.to_le_bytes()));
+    if !bytes.is_empty() {
+        bytes.extend(stamp.after(&bytes));
+    }
+    bytes
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use proptest::prelude::*;
-
-    static NO_ANNEX: Annex = Annex { attributes: Bytes::new(), divided: None, outlives: false };
-
-    fn meta() -> impl Strategy<Value = ObjectMeta> {
-        (
-            "\\PC{1,200}",
-            0..1u64 << 40,
-            proptest::option::of("[a-z/]{1,40}"),
-            proptest::collection::vec("\\PC{0,20}", 0..16),
-            any::<(u64, u64)>(),
-            proptest::option::of(1..u64::MAX),
-            any::<Option<[u8; 32]>>(),
-        )
-            .prop_map(
-                |(
-                    key,
-                    len,
-                    content_type,
-                    tags,
-                    (stored_ms, last_modified_ms),
-                    expires_ms,
-                    digest,
-                )| ObjectMeta {
-                    key,
-                    len,
-                    content_type,
-                    tags,
-                    stored_ms,
-                    expires_ms,
-                    last_modified_ms,
-                    digest,
-                },
-            )
-    }
-
-    const CHUNK: u32 = 64 * 1024;
-
-    fn annex() -> impl Strategy<Value = Annex> {
-        (
-            proptest::collection::vec(any::<u8>(), 0..2000),
-            proptest::option::of((any::<u64>(), 1..1000u32)),
-            any::<bool>(),
-        )
-            .prop_map(|(attributes, divided, outlives)| Annex {
-                outlives,
-                attributes: attributes.into(),
-                divided: divided.map(|(body, chunks)| Divided { body, part_bytes: chunks * CHUNK }),
-            })
-    }
-
-    proptest! {
-        #[test]
-        fn a_header_comes_back(meta in meta(), annex in annex(), hash in any::<u64>(), seq in any::<u64>()) {
-            let header = ExtentHeader::new(&meta, hash, seq ^ 7, &annex);
-            let large = annex.divided.is_none().then(|| header.large_shape());
-            for shape in std::iter::once(header.needle_shape()).chain(large) {
-                let mut bytes = vec![0; 4096];
-                header.encode_into(&mut bytes, seq, &shape).expect("fits");
-                rewrite_seq(&mut bytes, seq ^ 1).expect("sound");
-                let view = ExtentHeader::parse(&bytes).expect("sound");
-                prop_assert_eq!((view.seq(), view.key_hash(), view.key()), (seq ^ 1, hash, meta.key.as_str()));
-                prop_assert_eq!(view.generation(), seq ^ 7);
-                prop_assert_eq!(view.annex(), annex.clone());
-                prop_assert_eq!(ExtentHeader::len_of(&bytes), Some(shape.header_len));
-                prop_assert_eq!(view.content_type(), meta.content_type.as_deref());
-                prop_assert_eq!(view.tags().collect::<Vec<_>>(), meta.tags.iter().map(String::as_str).collect::<Vec<_>>());
-                prop_assert_eq!((view.expires_ms(), view.digest(), view.body_len()), (meta.expires_ms, meta.digest, meta.len));
-                prop_assert_eq!((view.trailer_offset(), view.extent_len()), (shape.trailer_offset, shape.extent_len));
-            }
-        }
-
-        #[test]
-        fn any_flipped_bit_is_noticed(meta in meta(), annex in annex(), bit in any::<prop::sample::Index>()) {
-            let header = ExtentHeader::new(&meta, 7, 0, &annex);
-            let shape = header.needle_shape();
-            let mut bytes = vec![0; shape.header_len];
-            header.encode_into(&mut bytes, 3, &shape).expect("fits");
-            let bit = bit.index(bytes.len() * 8);
-            bytes[bit / 8] ^= 1 << (bit % 8);
-            prop_assert!(ExtentHeader::parse(&bytes).is_err());
-        }
-
-        #[test]
-        fn a_view_never_points_outside_itself(meta in meta(), at in 56..84usize, value: u8) {
-            // Any byte of the lengths and offsets changed, under a right checksum.
-            let header = ExtentHeader::new(&meta, 7, 0, &NO_ANNEX);
-            let shape = header.needle_shape();
-            let mut bytes = vec![0; shape.header_len];
-            header.encode_into(&mut bytes, 3, &shape).expect("fits");
-            bytes[at] = value;
-            let end = bytes.len() - 4;
-            let sum = crc32c(&bytes[..end]);
-            bytes[end..].copy_from_slice(&sum.to_le_bytes());
-            if let Ok(view) = ExtentHeader::parse(&bytes) {
-                prop_assert!(view.body_offset() as usize >= bytes.len());
-                prop_assert_eq!(u64::from(view.body_offset()) + view.body_len(), view.trailer_offset());
-                prop_assert!(view.trailer_offset() + trailer_len(view.body_len()) <= view.extent_len());
-            }
-        }
-
-        #[test]
-        fn arbitrary_bytes_never_panic(mut bytes in proptest::collection::vec(any::<u8>(), 0..600), genuine in any::<bool>()) {
-            if genuine && bytes.len() > 8 {
-                bytes[..4].copy_from_slice(&MAGIC);
-                let len = bytes.len();
-                bytes[4..6].copy_from_slice(&u16::try_from(len).expect("short").to_le_bytes());
-                let sum = crc32c(&bytes[..len - 4]);
-                bytes[len - 4..].copy_from_slice(&sum.to_le_bytes());
-            }
-            drop(ExtentHeader::parse(&bytes));
-            drop(rewrite_seq(&mut bytes, 1));
-        }
-    }
-
-    #[test]
-    fn the_longest_header_fits_its_block() {
-        let tag_bytes = MAX_TAGS_AND_ATTRIBUTES_BYTES - MAX_ATTRIBUTES_BYTES;
-        let tags = vec!["t".repeat(tag_bytes / MAX_TAGS); MAX_TAGS];
-        let meta = ObjectMeta {
-            key: "k".repeat(2048),
-            len: 1 << 40,
-            content_type: Some("c".repeat(MAX_CONTENT_TYPE_BYTES)),
-            tags,
-            stored_ms: 1,
-            expires_ms: None,
-            last_modified_ms: 1,
-            digest: None,
-        };
-        let mut block = vec![0; 4096];
-        let header = ExtentHeader::new(&meta, 1, 0, &NO_ANNEX);
-        header.encode_into(&mut block, 1, &header.large_shape()).expect("fits");
-        ExtentHeader::parse(&block).expect("sound");
-        let annex = Annex {
-            attributes: vec![1; MAX_ATTRIBUTES_BYTES].into(),
-            divided: Some(Divided { body: 1, part_bytes: CHUNK }),
-            outlives: true,
-        };
-        let header = ExtentHeader::new(&meta, 1, 0, &annex);
-        assert!(header.header_len() <= MAX_HEADER_BYTES, "{}", header.header_len());
-    }
-}
+mod tests;

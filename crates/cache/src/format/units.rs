@@ -9,16 +9,16 @@ pub(crate) const BLOCK: usize = super::BLOCK_BYTES;
 /// A checksum covers this many bytes of body.
 pub(crate) const CHUNK_BYTES: usize = 64 * 1024;
 
-/// Bytes of checksums for a body.
-pub(crate) fn trailer_len(body_len: u64) -> u64 {
-    body_len.div_ceil(CHUNK_BYTES as u64).saturating_mul(4)
+/// Bytes of checksums and stamp for a body. An empty body has neither.
+pub(crate) fn trailer_len(body_len: u64, is_stamped: bool) -> u64 {
+    4 * (body_len.div_ceil(CHUNK_BYTES as u64) + u64::from(is_stamped && body_len > 0))
 }
 
 /// Bytes that a large extent takes for a body: a block for the header, the body and its checksums.
 pub(crate) fn large_extent_len(body_len: u64) -> u64 {
     BLOCK_BYTES
         .saturating_add(body_len)
-        .saturating_add(trailer_len(body_len))
+        .saturating_add(trailer_len(body_len, true))
         .checked_next_multiple_of(BLOCK_BYTES)
         .unwrap_or(u64::MAX)
 }

@@ -14,6 +14,7 @@ use std::time::Instant;
 use super::object::Pinned;
 use crate::error::CacheError;
 use crate::format::crc32c;
+use crate::format::extent::Stamp;
 use crate::format::units::CHUNK_BYTES;
 use crate::io::stall;
 use crate::observe::Removal;
@@ -214,9 +215,13 @@ impl Pinned {
 
     fn load_sums(&self) -> Result<&[[u8; 4]], CacheError> {
         let description = &self.description;
-        let mut sums = vec![[0; 4]; description.chunks()];
+        let mut sums = vec![[0; 4]; description.chunks() + usize::from(description.is_stamped)];
         let read = self.reads.disk.device.read_at(sums.as_flattened_mut(), description.trailer);
         read.map_err(|source| self.unreadable(source))?;
+        let stamp = Stamp { hash: description.hash, stored_ms: description.meta.stored_ms };
+        if description.is_stamped && sums.pop() != Some(stamp.after(sums.as_flattened())) {
+            return Err(self.corrupt());
+        }
         Ok(description.sums.get_or_init(|| sums.into()))
     }
 

@@ -31,6 +31,8 @@ pub(crate) struct Description {
     /// Absolute offset of the checksums behind it.
     pub(crate) trailer: u64,
     pub(crate) extent_len: u64,
+    /// Whether a stamp follows the checksums.
+    pub(crate) is_stamped: bool,
     /// The checksum of each chunk, once a reader has needed them.
     pub(crate) sums: OnceLock<Box<[[u8; 4]]>>,
     /// Held while a window is verified, so that other readers wait for the result.
@@ -62,7 +64,7 @@ impl Description {
         let windows = inline.div_ceil(WINDOW_BYTES);
         let words = usize::try_from(windows.div_ceil(64)).unwrap_or(usize::MAX);
         let verified = (0..words).map(|_| AtomicU64::new(0)).collect();
-        let Parts { body, trailer, extent_len } = parts;
+        let Parts { body, trailer, extent_len, is_stamped } = parts;
         Self {
             meta,
             annex,
@@ -73,6 +75,7 @@ impl Description {
             body,
             trailer,
             extent_len,
+            is_stamped,
             sums: OnceLock::new(),
             checking: Mutex::default(),
             verified,
@@ -98,6 +101,7 @@ impl Description {
             body: offset + u64::from(view.body_offset()),
             trailer: offset + view.trailer_offset(),
             extent_len: view.extent_len(),
+            is_stamped: view.is_stamped,
         };
         let version = Version { unit, seq: view.seq() };
         Self::new(meta, view.key_hash(), view.generation(), version, parts, view.annex())
@@ -203,6 +207,7 @@ pub(crate) struct Parts {
     pub(crate) body: u64,
     pub(crate) trailer: u64,
     pub(crate) extent_len: u64,
+    pub(crate) is_stamped: bool,
 }
 
 /// Descriptions of recently used extents, bounded in bytes. The keys are place and segment, which are unique for each

@@ -45,7 +45,7 @@ impl WriteSide {
         buffer.fill(0);
         header.encode_into(&mut buffer, held.reservation.seq, &shape).map_err(io::Error::other)?;
         let sums: Vec<u32> = bytes.chunks(CHUNK_BYTES).map(crc32c).collect();
-        let trailer = extent::trailer(&sums);
+        let trailer = extent::trailer(&sums, header.stamp());
         buffer[BLOCK..BLOCK + bytes.len()].copy_from_slice(bytes);
         buffer[BLOCK + bytes.len()..][..trailer.len()].copy_from_slice(&trailer);
         self.disk.device.write_at(&buffer, held.reservation.offset)?;

@@ -149,11 +149,12 @@ fn place(
         body: reservation.offset + u64::from(shape.body_offset),
         trailer: reservation.offset + shape.trailer_offset,
         extent_len: shape.extent_len,
+        is_stamped: true,
     };
     let room = pack.room(&*writes.disk.device, reservation.offset, shape.extent_len);
     room.and_then(|room| {
         header.encode_into(room, reservation.seq, &shape).map_err(io::Error::other)?;
-        extent::put_body(room, &shape, &needle.content.body);
+        extent::put_body(room, &shape, &needle.content.body, header.stamp());
         Ok(())
     })
     .map_err(|source| writes.disk.io_error("packing a small object", source))?;

@@ -268,7 +268,11 @@ impl PartWriter {
         block.set_len(BLOCK)?;
         buffers.push(block.freeze());
         buffers.extend(chunks);
-        tail.append_padded(&extent::trailer(sums), &writes.disk.buffers, &mut buffers)?;
+        tail.append_padded(
+            &extent::trailer(sums, header.stamp()),
+            &writes.disk.buffers,
+            &mut buffers,
+        )?;
         let units = shape.extent_len / UNIT_BYTES;
         let location = Location::new(reservation.offset / UNIT_BYTES, reservation.seq, units);
         let location = location.with_role(Role::Part);
