@@ -35,6 +35,7 @@ use crate::state::catalog::Catalog;
 use crate::state::claim::Claims;
 use crate::state::description::Descriptions;
 use crate::state::disk::Disk;
+use crate::state::dropped::Dropped;
 use crate::state::ghosts::Ghosts;
 use crate::state::orphans::Orphans;
 use crate::state::rules::Rules;
@@ -472,6 +473,7 @@ fn assemble(
         blocking,
         buffers,
         counters: counters.clone(),
+        failed_flushes: Mutex::default(),
     });
     let catalog = Arc::new(Catalog {
         layout,
@@ -481,6 +483,7 @@ fn assemble(
         segments: Segments::new(recovered.map, pins, layout.regions),
         rules: Rules::new(generation, rules, layout.rule_bytes()),
         descriptions: Descriptions::new(builder.metadata_cache),
+        dropped: Dropped::default(),
         claims: Claims::new(orphans.clone()),
         orphans,
         ghosts: Ghosts::new(layout.capacity(), max_entries),

@@ -92,7 +92,7 @@ fn write_with(durable: &DurableState, searching: bool) -> io::Result<()> {
     }
     let entries = dump.put_index()?;
     dump.flush()?;
-    durable.disk.device.sync()?;
+    durable.disk.flush()?;
     let head = Head {
         epoch: journal.epoch,
         number,
@@ -106,7 +106,7 @@ fn write_with(durable: &DurableState, searching: bool) -> io::Result<()> {
         searching,
     };
     write_block(durable, &head.encode(), base)?;
-    durable.disk.device.sync()?;
+    durable.disk.flush()?;
     journal.checkpointed(number, start);
     durable.keys.write_soon();
     durable.catalog.rules.forget(&swept);

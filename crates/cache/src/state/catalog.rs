@@ -13,6 +13,7 @@ use crate::observe::{Observer, Removal};
 use crate::segment::reserve::Segments;
 use crate::state::claim::Claims;
 use crate::state::description::{Description, Descriptions};
+use crate::state::dropped::Dropped;
 use crate::state::ghosts::Ghosts;
 use crate::state::orphans::{Orphan, Orphans};
 use crate::state::rules::Rules;
@@ -30,6 +31,7 @@ pub(crate) struct Catalog {
     pub(crate) segments: Arc<Segments>,
     pub(crate) rules: Arc<Rules>,
     pub(crate) descriptions: Descriptions,
+    pub(crate) dropped: Dropped,
     pub(crate) orphans: Arc<Orphans>,
     pub(crate) claims: Arc<Claims>,
     pub(crate) ghosts: Ghosts,
@@ -127,15 +129,21 @@ impl Catalog {
         }
     }
 
-    /// Drops an object that was found expired or damaged. This is not journaled, because a reader finds it again after
-    /// a restart. `false`: the index no longer has the object.
+    /// Drops an object that was found expired or damaged. Expiry is not journaled, because the object is expired after
+    /// a restart too. `false`: the index no longer has the object.
     pub(crate) fn drop_found(
         &self,
         description: &Description,
         location: Location,
         why: Removal,
     ) -> bool {
-        if !self.index.remove_if(description.hash, location) {
+        let remove = || self.index.remove_if(description.hash, location);
+        let is_removed = if why == Removal::Expired {
+            remove()
+        } else {
+            self.dropped.note(description.hash, remove)
+        };
+        if !is_removed {
             return false;
         }
         self.replaced(Some(location));
@@ -160,7 +168,7 @@ impl Catalog {
     /// Drops an entry whose header is damaged. The damage is counted and logged only once, because the entry leaves the
     /// index here.
     pub(crate) fn forget_unreadable(&self, hash: u64, location: Location) {
-        if self.index.remove_if(hash, location) {
+        if self.dropped.note(hash, || self.index.remove_if(hash, location)) {
             self.gone(Some(location));
             self.counters.checksum_failures.add(1);
             tracing::warn!(

@@ -4,6 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use straightway_buffer::{LargeBufferPool, PooledBuffer};
 
 use crate::device::{CacheFile, Device};
@@ -28,6 +29,8 @@ pub(crate) struct Disk {
     pub(crate) blocking: Arc<BlockingPool>,
     pub(crate) buffers: LargeBufferPool,
     pub(crate) counters: Arc<Counters>,
+    /// Locked during a flush.
+    pub(crate) failed_flushes: Mutex<u64>,
 }
 
 impl fmt::Debug for Disk {
@@ -40,6 +43,16 @@ impl Disk {
     /// The cache file if it is mapped.
     pub(crate) fn mapped_file(&self) -> Option<&CacheFile> {
         self.device.file().filter(|file| file.is_mapped())
+    }
+
+    /// Flushes the device, and returns the number of flushes that have failed before.
+    ///
+    /// A failed flush may lose the writes of all threads, and the system reports that to only one of them. So a write is
+    /// on the medium only if this number is the same as before the write.
+    pub(crate) fn flush(&self) -> io::Result<u64> {
+        let mut failed = self.failed_flushes.lock();
+        self.device.sync().inspect_err(|_| *failed += 1)?;
+        Ok(*failed)
     }
 
     /// A buffer of one journal block.

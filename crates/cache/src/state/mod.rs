@@ -3,6 +3,7 @@ pub(crate) mod catalog;
 pub(crate) mod claim;
 pub(crate) mod description;
 pub(crate) mod disk;
+pub(crate) mod dropped;
 pub(crate) mod ghosts;
 pub(crate) mod orphans;
 pub(crate) mod overdue;

@@ -55,7 +55,7 @@ impl WriteSide {
         let location = location.with_role(Role::Internal);
         let change = Change::Parts(vec![NewPart { hash, location, units }]);
         self.committer.commit_blocking(change, Some(held)).map_err(io::Error::other)?;
-        self.disk.device.sync()
+        self.disk.flush().map(drop)
     }
 
     /// Fills a buffer with a blob's bytes from `offset` on, verified. Blocks.

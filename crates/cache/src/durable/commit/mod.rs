@@ -5,9 +5,9 @@
 //! segment. A new key is not flushed, because losing it is only a miss. Only this thread inserts into the index, and it
 //! does so in journal order, so replaying the journal rebuilds the index.
 //!
-//! If the full index displaces an entry, the next batch journals its removal without a flush. If the same key is stored
-//! again before that record is flushed, the store flushes it too, because a crash could otherwise bring back the
-//! displaced bytes.
+//! Some changes of a key need no flush of their own: a renewal, and a removal that no client waits for. The removal of
+//! an entry that the full index displaced or a reader dropped is journaled by the next batch. If such a key is stored
+//! again before the next flush, the store is flushed, because a crash could otherwise bring back the older bytes.
 mod apply;
 
 use std::collections::{HashMap, HashSet};
@@ -26,7 +26,7 @@ use crate::state::claim::{Claim, NewPart};
 use crate::state::overdue::Target;
 use crate::state::rules::Tally;
 
-/// Displaced hashes that may wait for a flush.
+/// Changed keys that may wait for a flush.
 const MAX_UNFLUSHED: usize = 4096;
 /// Maximum number of changes that share a flush.
 const MAX_BATCH: usize = 512;
@@ -71,16 +71,17 @@ fn commit_batch(
     let opens = std::mem::take(&mut durable.catalog.segments.space.lock().opens);
     let mut decided =
         Decided { records: opens.iter().map(open_record).collect(), ..Decided::default() };
+    writer.displaced.extend(durable.catalog.dropped.take());
     // A key that was stored again in the batch that displaced it stays.
     writer.displaced.retain(|hash| durable.catalog.index.find(*hash).is_none());
     decided.records.extend(writer.displaced.iter().map(|hash| Record::Remove { hash: *hash }));
     writer.unflushed.extend(writer.displaced.iter().copied());
     decided.sync = writer.unflushed.len() > MAX_UNFLUSHED;
     for op in batch {
-        decided.add(durable, op, &writer.unflushed);
+        decided.add(durable, op, &mut writer.unflushed);
     }
     // Last, because a removal is reported only if it finds its object, and a repeated one never is.
-    overdue.retain(|target| decided.add_overdue(durable, target, &writer.unflushed));
+    overdue.retain(|target| decided.add_overdue(durable, target, &mut writer.unflushed));
     let head = match writer.write(durable, &decided) {
         Ok(head) => head,
         Err(error) => {
@@ -131,7 +132,7 @@ struct Decided {
 }
 
 impl Decided {
-    fn add(&mut self, durable: &DurableState, mut op: Op, unflushed: &HashSet<u64>) {
+    fn add(&mut self, durable: &DurableState, mut op: Op, unflushed: &mut HashSet<u64>) {
         let now = |overlay: &HashMap<u64, Option<Location>>, hash: u64| {
             overlay.get(&hash).copied().unwrap_or_else(|| durable.catalog.index.find(hash))
         };
@@ -165,7 +166,13 @@ impl Decided {
                     self.overlay.insert(hash, Some(location));
                     // A renewed object needs no flush: its body stays, and a crash may bring back only its former
                     // description.
-                    self.sync |= previous.is_some() && !*renews || unflushed.contains(&hash);
+                    if *renews {
+                        unflushed.insert(hash);
+                    } else {
+                        self.sync |= previous.is_some()
+                            || unflushed.contains(&hash)
+                            || durable.catalog.dropped.may_have(hash);
+                    }
                 }
                 (
                     Record::Insert { hash, location, extent_units: description.units() },
@@ -191,6 +198,7 @@ impl Decided {
                 if applied {
                     self.overlay.insert(*hash, None);
                     self.sync |= !matches!(why, Why::Swept | Why::Discarded | Why::Evicted { .. });
+                    unflushed.extend(previous.map(|_| *hash));
                     if matches!(why, Why::Purged { .. }) {
                         // Removes the committed object, and keeps uploads that are under way out of the index.
                         durable.catalog.rules.purge_uploads(*hash);
@@ -227,7 +235,7 @@ impl Decided {
         &mut self,
         durable: &DurableState,
         target: &Target,
-        unflushed: &HashSet<u64>,
+        unflushed: &mut HashSet<u64>,
     ) -> bool {
         let change = match target.clone() {
             Target::Key { hash, only_at } => {
@@ -276,13 +284,17 @@ fn open_record(opened: &Opened) -> Record {
 /// Writes blocks at the head of both copies of the ring.
 struct JournalWriter {
     block: straightway_buffer::PooledBuffer,
+    /// The highest block that recovery must find. It starts empty if one up to here is missing.
     synced: u64,
+    /// The number of failed flushes at the last flush. `None`: the journal may end with blocks that are not on the
+    /// medium, and that no flush brings there, because a flush has failed in this process or in the one before it.
+    failed_flushes: Option<u64>,
     /// The block after the last one that was ever written. Blocks from the head on have changes that were refused, because a later
     /// block or the flush failed.
     written_below: u64,
-    /// Hashes that the last batch displaced from the index. Their removal is not journaled yet.
+    /// Hashes that were displaced or dropped from the index. Their removal is not journaled yet.
     displaced: Vec<u64>,
-    /// Displaced hashes whose removal is journaled and not flushed.
+    /// Hashes whose removal or renewal is journaled and not flushed.
     unflushed: HashSet<u64>,
 }
 
@@ -290,7 +302,7 @@ impl JournalWriter {
     fn new(durable: &DurableState) -> io::Result<Self> {
         let block = durable.disk.journal_block()?;
         let (displaced, unflushed) = (Vec::new(), HashSet::new());
-        Ok(Self { block, synced: 0, written_below: 0, displaced, unflushed })
+        Ok(Self { block, synced: 0, failed_flushes: None, written_below: 0, displaced, unflushed })
     }
 
     /// Writes the records. Returns the new head, which is the block after the last written one.
@@ -304,6 +316,19 @@ impl JournalWriter {
         let mut records = decided.records.iter().peekable();
         let mut written = 0;
         let replaces_refused = head < self.written_below;
+        if records.peek().is_none() && !replaces_refused {
+            return Ok(head);
+        }
+        let known = self.failed_flushes.take();
+        let failed_flushes = if let Some(known) = known {
+            known
+        } else {
+            // Recovery ends at the first missing block, and would silently drop the flushed changes behind it. So this
+            // batch declares all earlier blocks flushed.
+            let failed_flushes = durable.disk.flush()?;
+            self.synced = head.saturating_sub(1);
+            failed_flushes
+        };
         while records.peek().is_some() || head < self.written_below {
             journal.make_room(written + 1, ring)?;
             let mut builder = BlockBuilder::new(journal.epoch, head, self.synced);
@@ -318,12 +343,15 @@ impl JournalWriter {
             head += 1;
             written += 1;
         }
-        if decided.sync || replaces_refused {
-            durable.disk.device.sync()?;
-            durable.catalog.counters.journal_flushes.add(1);
+        if decided.sync || replaces_refused || known.is_none() {
+            if durable.disk.flush()? != failed_flushes {
+                return Err(io::Error::other("an earlier flush of the device has failed"));
+            }
+            durable.catalog.counters.journal_flushes.add((decided.sync || replaces_refused).into());
             self.unflushed.clear();
             self.synced = head.saturating_sub(1);
         }
+        self.failed_flushes = Some(failed_flushes);
         Ok(head)
     }
 
