@@ -167,7 +167,7 @@ fn restore(
     buffers: &LargeBufferPool,
     formatted: bool,
 ) -> Result<Recovered, CacheError> {
-    let recovered = recover(device, &superblock.layout, superblock.epoch, builder.index_memory)
+    let mut recovered = recover(device, &superblock.layout, superblock.epoch, builder.index_memory)
         .map_err(failed(builder, "recovering the index"))?;
     for what in recovered.damage.iter().filter(|_| !formatted) {
         tracing::warn!(path = %builder.path.display(), what, "damaged metadata");
@@ -180,6 +180,9 @@ fn restore(
     }
     if recovered.journal.lost && !formatted {
         superblock.epoch = superblock.epoch.wrapping_add(1);
+        // The extents of earlier epochs are still in the regions, so their segments' numbers must not be used again. A
+        // number has 40 bits.
+        recovered.map.skip_seq_to((superblock.epoch % 256) << 31);
     }
     if upgraded || recovered.journal.lost && !formatted {
         write_superblock(device, superblock, buffers)

@@ -17,6 +17,7 @@ impl ReadSide {
         let offset = version.unit * UNIT_BYTES;
         let inside =
             offset.checked_add(view.extent_len()).is_some_and(|end| end <= self.disk.layout.size);
+        let inside = inside && view.body_len() <= self.disk.layout.size;
         let genuine = view.seq() == version.seq && view.key_hash() == self.catalog.hash(view.key());
         (inside && genuine).then(|| Arc::new(Description::from_view(&view, offset, version.unit)))
     }

@@ -46,8 +46,13 @@ pub(crate) struct Purges {
 
 type Block = [u8; crate::format::BLOCK_BYTES];
 
+const BLANK: Block = [0; crate::format::BLOCK_BYTES];
+
 /// Sequence numbers skipped at each start, so that one used shortly before a crash is not used again.
 const SEQ_SKIP: u64 = 1024;
+
+/// No cache counts this far. A higher number is damage that has passed its checksum, and would overflow.
+const MAX_NUMBER: u64 = 1 << 62;
 
 /// Memory for an entry of the index, with spare room.
 const ROOMY_ENTRY_BYTES: u64 = 30;
@@ -63,8 +68,10 @@ pub(crate) fn recover(
     let mut damage = Vec::new();
     let mut heads = Vec::new();
     for (slot, base) in layout.checkpoint.into_iter().enumerate() {
-        match Head::decode(&read_block(device, base)?) {
-            Ok(head) if head.epoch == epoch => heads.push((head, base)),
+        match Head::decode(&read_block(device, base)?.unwrap_or(BLANK)) {
+            Ok(head) if head.epoch == epoch && is_plausible(&head, layout) => {
+                heads.push((head, base));
+            }
             Ok(_) => {}
             Err(error) => damage.push(format!("checkpoint {slot}: {error}")),
         }
@@ -107,6 +114,13 @@ pub(crate) fn recover(
     })
 }
 
+fn is_plausible(head: &Head, layout: &Layout) -> bool {
+    let numbers = [head.number, head.journal_start, head.next_seq, head.generation];
+    head.entry_pages() < u64::from(layout.checkpoint_blocks)
+        && head.stored < 3 * MAX_NUMBER
+        && numbers.iter().all(|number| *number < MAX_NUMBER)
+}
+
 /// Memory for an index of `entries` entries and some more.
 fn enough_for(entries: u64) -> u64 {
     LEAST_INDEX_MEMORY.max(entries.saturating_mul(ROOMY_ENTRY_BYTES))
@@ -119,17 +133,17 @@ struct State<'a> {
     layout: &'a Layout,
 }
 
-fn read_block(device: &dyn Device, offset: u64) -> io::Result<Block> {
-    let mut block = [0; crate::format::BLOCK_BYTES];
+/// `None`: a sector cannot be read. That counts as damage to this copy, and there is a second one.
+fn read_block(device: &dyn Device, offset: u64) -> io::Result<Option<Block>> {
+    let mut block = BLANK;
     match device.read_at(&mut block, offset) {
         // The file is shorter than when it was formatted.
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Err(error),
         Err(error) => {
-            // An unreadable sector counts as damage to this copy. There is a second copy.
             tracing::warn!(offset, %error, "metadata cannot be read");
-            Ok([0; crate::format::BLOCK_BYTES])
+            Ok(None)
         }
-        Ok(()) => Ok(block),
+        Ok(()) => Ok(Some(block)),
     }
 }
 
@@ -151,7 +165,7 @@ fn load(
     let mut map = SpaceMap::new(layout.regions, layout.region_size, layout.data_offset);
     let mut purges = Purges { generation: head.generation, rules: Vec::new() };
     for page in 0..pages {
-        let block = read_block(device, base + (page + 1) * BLOCK_BYTES)?;
+        let block = read_block(device, base + (page + 1) * BLOCK_BYTES)?.unwrap_or(BLANK);
         if page < head.segment_pages() {
             match decode_segments(&block, head.number, page) {
                 Ok(segments) => {
@@ -189,15 +203,18 @@ fn load(
 
 fn install(map: &mut SpaceMap, layout: &Layout, entry: &SegmentEntry) {
     let fits = entry.regions > 0
-        && entry.first.checked_add(entry.regions).is_some_and(|end| end <= layout.regions);
+        && entry.first.checked_add(entry.regions).is_some_and(|end| end <= layout.regions)
+        && entry.seq.max(entry.age) < MAX_NUMBER;
     if let Some(kind) = Kind::from_code(entry.kind).filter(|_| fits) {
+        let [start, end] =
+            [entry.first, entry.first + entry.regions].map(|at| map.region_offset(at));
         map.install(Segment {
             first: entry.first,
             regions: entry.regions,
             seq: entry.seq,
             age: entry.age,
             kind,
-            cursor: entry.cursor,
+            cursor: entry.cursor.clamp(start, end),
             open: entry.open,
             draining: false,
             freeing: false,
@@ -216,18 +233,26 @@ fn replay(
     damage: &mut Vec<String>,
 ) -> io::Result<Resume> {
     let ring = u64::from(layout.journal_blocks);
-    let mut seq = head.journal_start;
+    let (mut seq, mut is_unreadable) = (head.journal_start, false);
     while seq < head.journal_start + ring {
-        let Some(block) = sound_block(device, layout, epoch, seq, damage)? else { break };
+        let block = match sound_block(device, layout, epoch, seq, damage)? {
+            Slot::Sound(block) => block,
+            Slot::Unwritten => break,
+            Slot::Unreadable => {
+                is_unreadable = true;
+                break;
+            }
+        };
         if let Ok(view) = BlockView::parse(&block) {
             view.records().filter_map(Result::ok).for_each(|record| state.apply(record));
         }
         seq += 1;
     }
     let (max_seen, max_synced) = scan_ahead(device, layout, epoch, seq)?;
-    let lost = max_synced >= seq && max_synced > 0;
+    let lost = is_unreadable || max_synced >= seq && max_synced > 0;
     if lost {
-        damage.push(format!("journal block {seq} is lost although later ones say that it was flushed: starting empty"));
+        damage
+            .push(format!("journal block {seq} is lost and may have been flushed: starting empty"));
     }
     let next = seq.max(max_seen + 1);
     Ok(Resume {
@@ -240,6 +265,15 @@ fn replay(
     })
 }
 
+/// The place of a journal block, in both copies.
+enum Slot {
+    Sound(Box<Block>),
+    /// The block was never written, or its write was interrupted.
+    Unwritten,
+    /// Read errors hide whether the block is there.
+    Unreadable,
+}
+
 /// A journal block from an undamaged copy.
 fn sound_block(
     device: &dyn Device,
@@ -247,11 +281,14 @@ fn sound_block(
     epoch: u64,
     seq: u64,
     damage: &mut Vec<String>,
-) -> io::Result<Option<Block>> {
+) -> io::Result<Slot> {
     let slot = seq % u64::from(layout.journal_blocks) * BLOCK_BYTES;
-    let mut bad = 0;
+    let (mut bad, mut has_read_error, mut is_unwritten) = (0, false, false);
     for copy in layout.journal {
-        let block = read_block(device, copy + slot)?;
+        let Some(block) = read_block(device, copy + slot)? else {
+            (bad, has_read_error) = (bad + 1, true);
+            continue;
+        };
         match BlockView::parse(&block) {
             Ok(view)
                 if view.epoch == epoch
@@ -261,12 +298,16 @@ fn sound_block(
                 if bad > 0 {
                     damage.push(format!("journal block {seq}: first copy damaged, second used"));
                 }
-                return Ok(Some(block));
+                return Ok(Slot::Sound(Box::new(block)));
             }
-            _ => bad += 1,
+            other => {
+                bad += 1;
+                // A flushed block is in both copies.
+                is_unwritten |= other.is_ok() || block == BLANK;
+            }
         }
     }
-    Ok(None)
+    Ok(if has_read_error && !is_unwritten { Slot::Unreadable } else { Slot::Unwritten })
 }
 
 /// The highest block of this epoch in the ring, and the highest one that a block after `seq` reports as flushed.
@@ -286,12 +327,17 @@ fn scan_ahead(
             if device.read_at(&mut chunk[..len], at).is_err() {
                 // Some sectors cannot be read, so the blocks are read one by one.
                 for (n, block) in chunk[..len].chunks_mut(crate::format::BLOCK_BYTES).enumerate() {
-                    block.copy_from_slice(&read_block(device, at + n as u64 * BLOCK_BYTES)?);
+                    let found = read_block(device, at + n as u64 * BLOCK_BYTES)?;
+                    block.copy_from_slice(&found.unwrap_or(BLANK));
+                    if found.is_none() {
+                        // It may be left over from an interrupted write, and readable at the next start.
+                        max_seen = max_seen.max(seq + u64::from(layout.journal_blocks));
+                    }
                 }
             }
             for block in chunk[..len].as_chunks::<{ crate::format::BLOCK_BYTES }>().0 {
                 let Ok(view) = BlockView::parse(block) else { continue };
-                if view.epoch == epoch && view.seq >= seq {
+                if view.epoch == epoch && (seq..MAX_NUMBER).contains(&view.seq) {
                     max_seen = max_seen.max(view.seq);
                     max_synced = max_synced.max(view.synced);
                 }
@@ -319,6 +365,8 @@ impl State<'_> {
             Record::SegmentOpen { seq, first_region, regions, class } => {
                 self.open(seq, first_region, regions, class);
             }
+            Record::SegmentFree { seq: MAX_NUMBER.., .. }
+            | Record::Purge(Rule { generation: MAX_NUMBER.., .. }) => {}
             Record::SegmentFree { seq, first_region } => {
                 if self.map.segment(first_region).is_some_and(|segment| segment.seq == seq) {
                     self.map.free(first_region);
@@ -344,6 +392,9 @@ impl State<'_> {
     }
 
     fn open(&mut self, seq: u64, first: u32, regions: u32, class: u8) {
+        if first >= self.layout.regions || regions > self.layout.regions - first {
+            return;
+        }
         let known = self.map.segment(first).filter(|segment| segment.seq == seq);
         let new = (self.map.next_age(), self.map.region_offset(first));
         let (age, cursor) = known.map_or(new, |known| (known.age, known.cursor));
@@ -370,7 +421,9 @@ impl State<'_> {
         let offset = location.unit() * UNIT_BYTES;
         let end = offset.saturating_add(units.saturating_mul(UNIT_BYTES));
         if let Some(segment) = self.map.segment_of_mut(location) {
-            segment.cursor = segment.cursor.max(end);
+            let regions = u64::from(segment.first + segment.regions);
+            let limit = self.layout.data_offset + regions * self.layout.region_size;
+            segment.cursor = segment.cursor.max(end.min(limit));
         }
     }
 }
@@ -409,7 +462,16 @@ fn settle(
         }
     }
     map.resume(BLOCK_BYTES);
-    map.skip_seq_to(map.next_seq() + SEQ_SKIP);
+    if !was_closed {
+        // Extents whose records were lost may lie behind the cursors. If a key were stored at such a place again, and
+        // only its record survived the next power failure, the record would lead to the older extent.
+        let open: Vec<u32> = map.segments().filter(|one| one.open).map(|one| one.first).collect();
+        for leader in open {
+            map.close(leader);
+        }
+    }
+    // The blocks since the checkpoint make two starts from the same checkpoint differ.
+    map.skip_seq_to(map.next_seq() + SEQ_SKIP + (journal.head - journal.newest));
     let stored = Some(head.stored).filter(|_| was_closed);
     Recovered { index, index_memory, map, journal, purges, separated, stored, damage }
 }
