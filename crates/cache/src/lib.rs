@@ -48,6 +48,9 @@ mod sync;
 #[allow(unsafe_code, reason = "mapping and system calls; each block is argued")]
 mod sys;
 mod table;
+#[cfg(test)]
+#[cfg(not(loom))]
+mod tests;
 mod threads;
 mod write;
 mod zero_copy;

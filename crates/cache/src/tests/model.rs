@@ -1,0 +1,116 @@
+//! [`Model`], the versions that each key may have. A miss is always allowed.
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
+
+use bytes::Bytes;
+use straightway_testing::random_bytes;
+
+use crate::Purge;
+
+/// The longest body.
+pub(super) const MAX_BODY_BYTES: usize = 2 << 20;
+
+/// Every body is a slice of these bytes, from an offset of its own.
+static BYTES: LazyLock<Bytes> = LazyLock::new(|| random_bytes(1, MAX_BODY_BYTES + 65_536).into());
+
+/// An object that the driver has begun to store. Its attributes begin with its `id`.
+#[derive(Debug, Clone)]
+pub(super) struct Version {
+    pub(super) id: usize,
+    pub(super) key: String,
+    pub(super) len: usize,
+    pub(super) tags: Vec<String>,
+    /// Whether a purge that covers it was answered after its upload began.
+    is_purged: bool,
+    /// The same for a purge that was only requested.
+    may_be_purged: bool,
+}
+
+impl Version {
+    pub(super) fn body(&self) -> Bytes {
+        BYTES.slice(self.id..self.id + self.len)
+    }
+
+    pub(super) fn attributes(&self, padding: usize) -> Bytes {
+        [&self.id.to_le_bytes()[..], &BYTES[..padding]].concat().into()
+    }
+
+    fn is_covered_by(&self, purge: &Purge) -> bool {
+        match purge {
+            Purge::Key(key) => self.key == *key,
+            Purge::Prefix(prefix) => self.key.starts_with(prefix),
+            Purge::Tag(tag) => self.tags.contains(tag),
+            Purge::All => true,
+        }
+    }
+}
+
+/// An operation that failed or was cut off by a crash may or may not take effect. So only answers take versions away.
+#[derive(Debug, Default)]
+pub(super) struct Model {
+    versions: Vec<Version>,
+    allowed: BTreeMap<String, BTreeSet<usize>>,
+}
+
+impl Model {
+    /// Notes that an upload begins.
+    pub(super) fn begin(&mut self, key: &str, len: usize, tags: Vec<String>) -> Version {
+        let id = self.versions.len();
+        self.versions.push(Version {
+            id,
+            key: key.to_owned(),
+            len,
+            tags,
+            is_purged: false,
+            may_be_purged: false,
+        });
+        self.versions[id].clone()
+    }
+
+    /// Notes that an upload is about to be finished.
+    pub(super) fn offer(&mut self, version: &Version) {
+        if !self.versions[version.id].is_purged {
+            self.allowed.entry(version.key.clone()).or_default().insert(version.id);
+        }
+    }
+
+    /// Notes that a store was answered. A purged upload counts as stored before its purge, so later versions may stay.
+    pub(super) fn stored(&mut self, version: &Version) {
+        if !self.versions[version.id].may_be_purged {
+            self.allowed.insert(version.key.clone(), [version.id].into());
+        }
+    }
+
+    /// Notes that a removal was answered.
+    pub(super) fn removed(&mut self, key: &str) {
+        self.allowed.remove(key);
+    }
+
+    /// Notes that a purge is about to be requested.
+    pub(super) fn purging(&mut self, purge: &Purge) {
+        for version in self.versions.iter_mut().filter(|version| version.is_covered_by(purge)) {
+            version.may_be_purged = true;
+        }
+    }
+
+    /// Notes that a purge was answered.
+    pub(super) fn purged(&mut self, purge: &Purge) {
+        for version in self.versions.iter_mut().filter(|version| version.is_covered_by(purge)) {
+            version.is_purged = true;
+            if let Some(allowed) = self.allowed.get_mut(&version.key) {
+                allowed.remove(&version.id);
+            }
+        }
+    }
+
+    /// The version that an object with these attributes is. Panics if the key must not have it.
+    pub(super) fn judge(&self, key: &str, attributes: &[u8]) -> Version {
+        let id = usize::from_le_bytes(*attributes.first_chunk().expect("attributes with an id"));
+        let allowed = self.allowed.get(key);
+        assert!(
+            allowed.is_some_and(|allowed| allowed.contains(&id)),
+            "version {id} of {key} has returned; allowed: {allowed:?}"
+        );
+        self.versions[id].clone()
+    }
+}
