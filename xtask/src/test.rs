@@ -333,8 +333,19 @@ fn count(tally: &mut Tally, _slow: bool) {
 }
 
 /// Fuzz targets, and for how many seconds each runs here. To search for longer, build them with `--release` and run them by hand.
-const FUZZ: &[&str] =
-    &["frame", "reassemble", "overlay", "pcap", "pcapng", "websocket", "archive", "raft", "wire"];
+const FUZZ: &[&str] = &[
+    "frame",
+    "reassemble",
+    "overlay",
+    "pcap",
+    "pcapng",
+    "websocket",
+    "archive",
+    "raft",
+    "wire",
+    "cache_file",
+    "stored",
+];
 const FUZZ_SECONDS: u32 = 4;
 
 /// Fuzz targets for the node. The ordinary tests run the same checks on seeded inputs.

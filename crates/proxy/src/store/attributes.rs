@@ -70,20 +70,24 @@ pub(crate) fn describe(object: &Object) -> Option<Described> {
         {
             return Some(described.clone());
         }
-        let mut bytes = object.attributes().clone();
-        let described = match bytes.try_get_u8().ok()? {
-            RESPONSE => Described::Response(Arc::new(Stored::from_bytes(bytes)?), None),
-            SLICES => {
-                let (number, len) = (bytes.try_get_u64_le().ok()?, bytes.try_get_u64_le().ok()?);
-                let slices = Some(Slices { number, len }).filter(|slices| slices.len > 0);
-                Described::Response(Arc::new(Stored::from_bytes(bytes)?), Some(slices?))
-            }
-            VARIANTS => Described::Variants(Arc::new(Variants::from_bytes(bytes)?)),
-            ALIAS => Described::Alias(std::str::from_utf8(&bytes).ok()?.into()),
-            _ => return None,
-        };
+        let described = decode(object.attributes().clone())?;
         recent[slot] = Some((version, described.clone()));
         Some(described)
+    })
+}
+
+/// As [`describe`], from the attributes themselves.
+pub(crate) fn decode(mut bytes: Bytes) -> Option<Described> {
+    Some(match bytes.try_get_u8().ok()? {
+        RESPONSE => Described::Response(Arc::new(Stored::from_bytes(bytes)?), None),
+        SLICES => {
+            let (number, len) = (bytes.try_get_u64_le().ok()?, bytes.try_get_u64_le().ok()?);
+            let slices = Some(Slices { number, len }).filter(|slices| slices.len > 0);
+            Described::Response(Arc::new(Stored::from_bytes(bytes)?), Some(slices?))
+        }
+        VARIANTS => Described::Variants(Arc::new(Variants::from_bytes(bytes)?)),
+        ALIAS => Described::Alias(std::str::from_utf8(&bytes).ok()?.into()),
+        _ => return None,
     })
 }
 

@@ -7,5 +7,7 @@ mod purge;
 pub(crate) mod responses;
 pub(crate) mod stored_response;
 pub(crate) mod tags;
+#[cfg(test)]
+mod tests;
 pub(crate) mod timed;
 pub(crate) mod variants;
