@@ -137,7 +137,8 @@ struct Transfer {
 impl Transfer {
     fn run(self) -> Result<u64, CacheError> {
         let failed = |source| self.cache.io_error(SENDING, source);
-        let (mut sent, mut copy) = (0, Bytes::new());
+        // After each read from the disk the loop begins anew, because the caller may have given up meanwhile.
+        let (mut sent, mut copy, mut has_read) = (0, Bytes::new(), false);
         while sent < self.object.len() {
             if !self.wait_for_room().map_err(failed)? {
                 // Cancelled: this result is never read.
@@ -147,14 +148,18 @@ impl Transfer {
             let result = if self.way == ReadPath::Pread {
                 if copy.is_empty() {
                     copy = self.object.read_blocking(&(sent..end.min(sent + COPY_BYTES)))?;
+                    continue;
                 }
                 send_slices(self.socket.as_fd(), &[IoSlice::new(&copy)], false)
                     .inspect(|bytes| copy.advance(*bytes))
             } else {
-                // After the wait, during which the system may have dropped the pages.
+                // After the wait, during which the system may have dropped the pages. Not twice in a row, or pages that are dropped at once
+                // would never be sent.
                 let next = sent..end.min(sent + PART_BYTES as u64);
-                if !self.object.is_ready(next.clone()) {
+                if !std::mem::take(&mut has_read) && !self.object.is_ready(next.clone()) {
                     self.object.prepare_blocking(&next)?;
+                    has_read = true;
+                    continue;
                 }
                 self.send_mapped(&self.object.slice(next).ok_or(CacheError::Closed)?)
             };
