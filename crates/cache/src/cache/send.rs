@@ -56,7 +56,7 @@ impl RawDiskCache {
         };
         let reads = &self.engine().reads;
         let is_verified = match object {
-            Some(object) => object.is_in_memory(part),
+            Some(object) => object.is_sendable(part),
             None => reads.joined.resolve(part).is_some_and(|part| reads.is_sendable(part)),
         };
         if is_verified {

@@ -67,7 +67,8 @@ impl Object {
         Some(Slices { object: self.clone(), file: self.pinning(file) })
     }
 
-    /// Whether this range is verified and in memory, so that sending it now neither blocks nor risks wrong bytes.
+    /// Whether this range is verified and in memory, so that sending it now neither blocks nor risks wrong bytes. Where the
+    /// system does not tell which pages it has dropped, no range of the mapping is ready: use [`Self::read`] then.
     pub fn is_ready(&self, range: Range<u64>) -> bool {
         // For a short body, asking the system would be a large share of a hit's cost.
         if self.len() < CHUNK_BYTES as u64 && self.was_just_ready() {
@@ -106,7 +107,18 @@ impl Object {
     /// disk nor risks wrong bytes. Check right before sending, because the system may drop pages at any time. Takes a system call.
     /// For objects of up to 1 MiB, the answer of [`Self::is_ready`] is reused within its timer tick (1 to 10 ms), except while memory is
     /// short.
+    ///
+    /// Where the system does not tell which pages it has dropped, this says only that the part is in memory.
     pub fn is_in_memory(&self, part: FileRange) -> bool {
+        let reads = self.reads();
+        match reads.disk.mapped_file().filter(|_| !reads.tracks_pages()) {
+            Some(file) => reads.joined.resolve(part).is_none_or(|part| file.is_resident(part)),
+            None => self.is_sendable(part),
+        }
+    }
+
+    /// Whether this part of the cache file is known to be in the very pages that were verified.
+    pub(crate) fn is_sendable(&self, part: FileRange) -> bool {
         let reads = self.reads();
         (self.was_just_ready() && self.owns(part))
             || reads.joined.resolve(part).is_some_and(|part| reads.is_sendable(part))

@@ -130,7 +130,13 @@ impl Object {
 
     /// Reads whole windows, because the next read is likely to follow this one.
     fn fill_from_disk(&self, buffer: &mut [u8], range: &Range<u64>) -> Result<(), CacheError> {
-        self.0.warm(range)?;
+        // Without the page map no window ever counts as warm, and the copy is compared with the checksums anyway.
+        if self.0.reads.tracks_pages()
+            || self.0.reads.disk.mapped_file().is_none()
+            || !self.0.has_passed(range)
+        {
+            self.0.warm(range)?;
+        }
         self.0.copy(buffer, range, Wait::ForDisk).map(drop)
     }
 

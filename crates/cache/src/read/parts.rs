@@ -114,10 +114,12 @@ impl Object {
 
     pub(crate) fn are_parts_ready(&self, divided: Divided, range: &Range<u64>) -> bool {
         self.are_parts_verified(divided, range)
-            && self.pieces(divided, range).all(|(part, wanted)| self.is_sendable(part, &wanted))
+            && self
+                .pieces(divided, range)
+                .all(|(part, wanted)| self.is_part_sendable(part, &wanted))
     }
 
-    fn is_sendable(&self, part: u64, wanted: &Range<u64>) -> bool {
+    fn is_part_sendable(&self, part: u64, wanted: &Range<u64>) -> bool {
         self.place_of_piece(part, wanted).is_some_and(|place| self.reads().is_sendable(place))
     }
 
@@ -143,7 +145,7 @@ impl Object {
         range: Range<u64>,
     ) -> Result<(), CacheError> {
         for (part, wanted) in self.pieces(divided, &range) {
-            if self.is_part_verified(part) && self.is_sendable(part, &wanted) {
+            if self.is_part_verified(part) && self.is_part_sendable(part, &wanted) {
                 continue;
             }
             let part = self.part(part).await?;
