@@ -251,6 +251,10 @@ impl ObjectBody {
 
 impl Drop for ObjectBody {
     fn drop(&mut self) {
+        if self.mapped.is_none() {
+            // Only copies are queued, which need no pin.
+            self.exchange.set_object(None);
+        }
         self.exchange.enter(Phase::Flushing);
     }
 }
