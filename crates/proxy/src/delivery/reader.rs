@@ -29,7 +29,7 @@ use crate::upstream::{OriginBody, OriginError};
 
 /// Bytes that are copied at a time where they have to be.
 const COPY_BYTES: u64 = 64 * 1024;
-/// Bytes of the mapping that are sent at a time. Few, because the socket does not look again whether they are in memory.
+/// Bytes of the mapping that are sent at a time.  Few, because the fallback cannot replace those that are queued.
 const MAPPED_BYTES: u64 = 256 * 1024;
 /// How long in all a reader lets slower ones hold back a body that is not stored.
 const PATIENCE: Duration = Duration::from_millis(250);
@@ -310,7 +310,9 @@ impl Reader {
                 if wanted.is_empty() {
                     return Step::End;
                 }
-                let read = || read_object(object, wanted, self.request.client.takes_mapped);
+                // A checksum would read the mapping on this thread, which must not wait for the disk.
+                let takes_mapped = self.request.client.takes_mapped && self.checksum.is_none();
+                let read = || read_object(object, wanted, takes_mapped);
                 let read = Box::pin(self.proxy.store.disk_watch().limit(DISK_TIMEOUT, read)).await;
                 read.map_or(Step::Lost(None), Step::Bytes)
             }
