@@ -71,7 +71,16 @@ impl Mapping {
         let (at, flags) = (old.as_ptr().cast_mut().cast(), MapFlags::SHARED | MapFlags::FIXED);
         // SAFETY: mmap(2): MAP_FIXED replaces the pages in one step, and they all lie in this mapping. They get the same bytes of the same
         // file with the same protection, so no holder of a slice sees a change.
-        unsafe { rustix::mm::mmap(at, old.len(), ProtFlags::READ, flags, file, start as u64)? };
+        let mapped =
+            unsafe { rustix::mm::mmap(at, old.len(), ProtFlags::READ, flags, file, start as u64) };
+        if mapped.is_err() && self.is_resident(start, old.len()).is_none() {
+            // Older kernels may unmap the range and then fail. Other memory could take the hole, and would be sent to clients.
+            tracing::error!(
+                "a part of the cache file could not be mapped again; restart with more memory"
+            );
+            std::process::abort();
+        }
+        mapped?;
         // With equal advice, the system merges the new part with the rest of the mapping.
         self.map.advise_range(self.advice, start, old.len())
     }
