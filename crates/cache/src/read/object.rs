@@ -73,7 +73,8 @@ impl Object {
         &self.description().annex.attributes
     }
 
-    /// Whether a store needs the space and this pin is overdue, or the object is damaged. End the response then.
+    /// Whether a store needs the space and this pin is overdue, or the object is damaged. End the response then: the
+    /// answer stays `true`.
     pub fn is_revoked(&self) -> bool {
         if self.0.reads.catalog.segments.demand.is_pressed() && self.0.since.elapsed() > OVERDUE {
             // Stays so, because the reader may need a while to get to this object.
