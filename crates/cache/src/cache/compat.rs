@@ -52,7 +52,8 @@ impl RawDiskCache {
     }
 
     /// Sends the object's bytes to a socket; `None` when there is no such object. The socket may be blocking or not: it is
-    /// written to on a thread that may block. Dropping the future ends the transfer.
+    /// written to on a thread that may block. Dropping the future ends the transfer. A blocking socket has a send timeout of
+    /// 20 ms while a call sends to it, so for that long after the future is dropped too.
     pub async fn sendfile_to_socket(
         &self,
         key: &str,
