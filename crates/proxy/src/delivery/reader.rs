@@ -305,7 +305,7 @@ impl Reader {
                 drop(Box::pin(self.resume(false)).await);
                 Step::Again
             }
-            Source::Object { object, base, .. } => {
+            Source::Object { object, base, stays } => {
                 let wanted = self.rest.start - *base..object.len().min(self.rest.end - *base);
                 if wanted.is_empty() {
                     return Step::End;
@@ -313,7 +313,16 @@ impl Reader {
                 // A checksum would read the mapping on this thread, which must not wait for the disk.
                 let takes_mapped = self.request.client.takes_mapped && self.checksum.is_none();
                 let read = || read_object(object, wanted, takes_mapped);
-                let read = Box::pin(self.proxy.store.disk_watch().limit(DISK_TIMEOUT, read)).await;
+                let read = if *stays {
+                    Box::pin(read()).await
+                } else {
+                    Box::pin(self.proxy.store.disk_watch().limit(DISK_TIMEOUT, read)).await
+                };
+                if matches!(read, Err(CacheError::Stalled)) && !std::mem::replace(stays, true) {
+                    // The bytes are intact. If the origin cannot send them, they are worth the wait.
+                    drop(Box::pin(self.resume(true)).await);
+                    return Step::Again;
+                }
                 read.map_or(Step::Lost(None), Step::Bytes)
             }
             Source::Shared { body, reader, base, patience, stays } => {
