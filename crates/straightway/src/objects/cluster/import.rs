@@ -182,6 +182,8 @@ async fn insist(
             Err(NotImported::Cluster(
                 error @ (ClusterError::Invalid { .. } | ClusterError::Config { .. }),
             )) => return Err(error.into()),
+            // An object that is given up here is lost, so a pause of the disk is no reason.
+            Err(_) if storage.is_stalled() => sleep(RETRY_DELAY).await,
             Err(error) if tries < TRIES => {
                 tracing::debug!(key = meta.key, %error, "an object could not be imported; trying again");
                 tries += 1;
