@@ -18,6 +18,9 @@ use crate::config::groups::{self, Settings};
 /// After the disk has not finished an operation for this long, the node is not ready, and changes of its own objects fail. Longer than
 /// the proxy's timeout, because these requests have no other way.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// An upload of more bytes, or of an unknown length, is costly to repeat. Once it has begun, it outlasts a longer stall.
+const LONG_UPLOAD_BYTES: u64 = 16 << 20;
+const LONG_UPLOAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// The name of the file in the data folder that records overdue purges of responses.
 const PURGE_MARKER: &str = "overdue-purges";
 
@@ -129,7 +132,9 @@ impl Storage {
         options: StoreOptions,
     ) -> Result<TimedWriter, CacheError> {
         let begin = || self.disk_of(key).writer(key, len, options);
-        TimedWriter::begin(&self.watch, STALL_TIMEOUT, begin).await
+        let writer = TimedWriter::begin(&self.watch, STALL_TIMEOUT, begin).await?;
+        let is_long = len.is_none_or(|len| len > LONG_UPLOAD_BYTES);
+        Ok(writer.with_timeout(if is_long { LONG_UPLOAD_TIMEOUT } else { STALL_TIMEOUT }))
     }
 
     /// Gives an object new attributes and a new lifetime.

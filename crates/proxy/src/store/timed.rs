@@ -138,6 +138,12 @@ impl TimedWriter {
         Ok(Self { writer, watch: watch.clone(), timeout })
     }
 
+    /// Sets the timeout of all further calls.
+    #[must_use]
+    pub fn with_timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
+    }
+
     /// See [`ObjectWriter::set_attributes`].
     pub fn set_attributes(&mut self, attributes: Bytes) -> Result<(), CacheError> {
         self.writer.set_attributes(attributes)
