@@ -77,7 +77,13 @@ impl Storage {
 
     /// Writes a last checkpoint and stops the background threads.
     pub(crate) async fn close(&self) -> Result<(), CacheError> {
-        self.disk.close().await
+        let is_settled =
+            self.watch.limit(STALL_TIMEOUT, || self.disk.settle_purges()).await.is_ok();
+        self.disk.close().await?;
+        if is_settled {
+            self.responses.remove_marker().await;
+        }
+        Ok(())
     }
 
     /// The responses of origins.

@@ -27,6 +27,8 @@ pub(super) struct PurgeMarker {
 struct State {
     /// Purges that have failed since all were durable. The task runs while there are any.
     failures: usize,
+    /// Those of them that are of a prefix or a tag.
+    scopes: usize,
     exists: bool,
     /// Whether an attempt to make the file has failed.
     is_refused: bool,
@@ -42,8 +44,8 @@ impl PurgeMarker {
         self.path.exists()
     }
 
-    /// Has the file made, and kept until `cache` has no overdue purges. Returns the number of failures so far.
-    pub(super) fn note_failure(self: &Arc<Self>, cache: &TimedCache) -> usize {
+    /// Has the file made, and kept until `cache` has no overdue purges.
+    pub(super) fn note_failure(self: &Arc<Self>, cache: &TimedCache) {
         let mut failures = 0;
         self.state.send_modify(|state| {
             state.failures += 1;
@@ -52,7 +54,12 @@ impl PurgeMarker {
         if failures == 1 {
             tokio::spawn(self.clone().keep(cache.clone()));
         }
-        failures
+    }
+
+    /// Counts a failure as that of a prefix or a tag. Returns the number of these so far.
+    pub(super) fn count_scope(&self) -> usize {
+        self.state.send_modify(|state| state.scopes += 1);
+        self.state.borrow().scopes
     }
 
     /// Returns once no restart can undo the purges that have failed so far.

@@ -14,7 +14,7 @@ use super::timed::DISK_TIMEOUT;
 
 /// How the keys of all responses begin.
 const SCHEMES: [&str; 3] = ["http://", "https://", "file://"];
-/// After this many failures, the purge of a prefix or a tag purges all responses, because the cache keeps a limited number of them.
+/// After this many purges of prefixes and tags have failed, the next one purges all responses, because the cache keeps a limited number of them.
 const MAX_FAILURES: usize = 512;
 /// How long a purge of the cluster waits for the marker. The member applies nothing meanwhile, and loses its serve lease.
 const MARKER_TIMEOUT: Duration = Duration::from_mins(1);
@@ -38,6 +38,13 @@ impl ResponseStore {
         self
     }
 
+    /// Removes the record of overdue purges. Only for a cache that was closed with none.
+    pub async fn remove_marker(&self) {
+        if let Some(marker) = self.marker.as_ref().filter(|marker| marker.is_left()) {
+            marker.remove().await;
+        }
+    }
+
     /// Purges the responses that a purge of the cluster covers. When this returns they are not served any more, not even after a restart.
     pub async fn purge(&self, what: &Purge) {
         let varied = match what {
@@ -49,7 +56,8 @@ impl ResponseStore {
         if let Err(error) = purged.unwrap_or(Err(CacheError::Stalled)) {
             tracing::warn!(?what, %error, "responses of origins cannot be purged now; they are hidden until they can");
             let Some(marker) = &self.marker else { return };
-            if marker.note_failure(&self.cache) > MAX_FAILURES && !matches!(what, Purge::Key(_)) {
+            marker.note_failure(&self.cache);
+            if !matches!(what, Purge::Key(_)) && marker.count_scope() > MAX_FAILURES {
                 drop(timeout(DISK_TIMEOUT, self.purge_all()).await);
                 marker.note_failure(&self.cache);
             }
@@ -69,7 +77,8 @@ impl ResponseStore {
         self.start_purges(of_responses(&Purge::All)).await
     }
 
-    /// Removes all responses with a key, because a request has changed what the origin has. No restart brings them back.
+    /// Removes all responses with a key, because a request has changed what the origin has. No restart brings them back,
+    /// unless neither the cache nor the marker can be written.
     pub(crate) async fn invalidate(&self, key: &str) {
         if !self.remove(key).await
             && let Some(marker) = &self.marker
@@ -80,7 +89,12 @@ impl ResponseStore {
                 marker.attempted().await;
                 Ok(())
             };
-            drop(self.cache.watch.limit(DISK_TIMEOUT, attempted).await);
+            if self.cache.watch.limit(DISK_TIMEOUT, attempted).await.is_err() {
+                tracing::warn!(
+                    key,
+                    "a crash before the disk answers would bring back an outdated response"
+                );
+            }
         }
     }
 
