@@ -416,9 +416,13 @@ impl Fetch {
             let is_same = |flight: &crate::collapse::in_flight::InFlight| {
                 flight.arriving().is_some_and(|body| request.fits(&body.head))
             };
-            let Collapse::Leader(guard) =
-                self.proxy.in_flight.enter(request.key(), request, Some(self.purges), is_same)
-            else {
+            let Collapse::Leader(guard) = self.proxy.in_flight.enter_as(
+                None,
+                request.key(),
+                request,
+                Some(self.purges),
+                is_same,
+            ) else {
                 return None;
             };
             self.guard = Some(guard);

@@ -31,7 +31,7 @@ pub(crate) struct Candidate {
 impl Candidate {
     /// Whether the request may get the response of a fetch. A purge that this member has missed cannot have marked it as outdated.
     pub(crate) fn may_join(&self, flight: &InFlight) -> bool {
-        self.unsure_until.is_none_or(|until| flight.began >= until)
+        self.unsure_until.is_none_or(|until| flight.began >= Some(until))
     }
 }
 

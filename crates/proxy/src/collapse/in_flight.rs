@@ -39,7 +39,8 @@ pub(crate) struct InFlight {
     /// The request of the leader.
     pub(crate) cause: Arc<ProxyRequest>,
     /// A moment before the request is sent.
-    pub(crate) began: Instant,
+    /// `None`: it entered the table with its response.
+    pub(crate) began: Option<Instant>,
     state: watch::Sender<FetchState>,
     mark: Arc<PurgeMark>,
 }
@@ -109,6 +110,18 @@ impl InFlightTable {
         purges: Option<u64>,
         fits: impl Fn(&InFlight) -> bool,
     ) -> Collapse {
+        self.enter_as(Some(Instant::now()), key, request, purges, fits)
+    }
+
+    /// As [`Self::enter`], with the value for [`InFlight::began`].
+    pub(crate) fn enter_as(
+        self: &Arc<Self>,
+        began: Option<Instant>,
+        key: &str,
+        request: &Arc<ProxyRequest>,
+        purges: Option<u64>,
+        fits: impl Fn(&InFlight) -> bool,
+    ) -> Collapse {
         let mut flights = self.flights.lock();
         if purges.is_some_and(|before| before != self.purges()) {
             return Collapse::Outdated;
@@ -119,7 +132,7 @@ impl InFlightTable {
             return Collapse::Follower(flight.clone());
         }
         let state = watch::Sender::new(FetchState::Waiting);
-        let (cause, began) = (request.clone(), Instant::now());
+        let cause = request.clone();
         let flight = Arc::new(InFlight { cause, began, state, mark: Arc::default() });
         flights.push(flight.clone());
         Collapse::Leader(LeaderGuard { table: self.clone(), key: key.to_owned(), flight })
