@@ -250,7 +250,7 @@ impl Decided {
         let purges = self.purges.len();
         self.add(durable, Op::unanswered(change), unflushed);
         let is_added = matches!(target, Target::Key { .. }) || self.purges.len() > purges;
-        if !is_added {
+        if !is_added && !durable.catalog.rules.swept().is_empty() {
             durable.committer.journal.want_checkpoint();
         }
         is_added
