@@ -1,6 +1,7 @@
 //! A walk over the headers of all objects. It relies on nothing but the index, so it finds what the sorted keys lack.
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use straightway_buffer::PooledBuffer;
 
@@ -19,6 +20,11 @@ const DENSE_BYTES: u64 = 16 * 1024;
 /// Bytes that are read at a time then.
 const DENSE_READ_BYTES: usize = 256 * 1024;
 
+/// An object whose header cannot be read is dropped. After this many in a row the disk is at fault, and the walk ends.
+const MAX_LOST: u32 = 8;
+/// Keeps the next walk from dropping further objects at once.
+const FAILURE_PAUSE: Duration = Duration::from_millis(250);
+
 /// What a walk tells of an object.
 pub(crate) struct Header<'a> {
     pub(crate) hash: u64,
@@ -33,7 +39,8 @@ pub(crate) struct Header<'a> {
 pub(crate) fn walk(reads: &Arc<ReadSide>, mut visit: impl FnMut(&Header<'_>) -> bool) -> bool {
     let index = &reads.catalog.index;
     let Ok(buffer) = reads.disk.aligned(DENSE_READ_BYTES) else { return false };
-    let mut window = Window { disk: &reads.disk, buffer, held: 0..0 };
+    let mut window = Window { disk: &reads.disk, buffer, held: 0..0, has_failed: false };
+    let mut lost = 0;
     let (mut entries, mut shard_entries) = (Vec::new(), Vec::new());
     for shard in 0..index.shards() {
         index.copy_shard(shard, &mut shard_entries);
@@ -47,6 +54,12 @@ pub(crate) fn walk(reads: &Arc<ReadSide>, mut visit: impl FnMut(&Header<'_>) -> 
             for (hash, location) in some {
                 let goes_on = window.visit(*hash, *location, is_dense, &mut visit);
                 if !goes_on.unwrap_or_else(|| visit_pinned(reads, *hash, *location, &mut visit)) {
+                    return false;
+                }
+                let is_lost = window.has_failed && reads.catalog.is_gone(*hash, *location);
+                lost = if is_lost { lost + 1 } else { 0 };
+                if lost == MAX_LOST {
+                    std::thread::sleep(FAILURE_PAUSE);
                     return false;
                 }
             }
@@ -76,6 +89,8 @@ struct Window<'a> {
     disk: &'a Disk,
     buffer: PooledBuffer,
     held: Range<u64>,
+    /// Whether the last read failed.
+    has_failed: bool,
 }
 
 impl Window<'_> {
@@ -104,7 +119,9 @@ impl Window<'_> {
             let len = len.min(self.disk.layout.size.checked_sub(offset)?);
             self.held = 0..0;
             self.buffer.set_len(usize::try_from(len).ok()?).ok()?;
-            self.disk.device.read_at(&mut self.buffer, offset).ok()?;
+            let read = self.disk.device.read_at(&mut self.buffer, offset);
+            self.has_failed = read.is_err();
+            read.ok()?;
             self.held = offset..offset + len;
         }
         let start = usize::try_from(offset - self.held.start).ok()?;

@@ -56,8 +56,9 @@ fn count_by_names(purging: &Arc<Purging>) -> bool {
         entries.sort_unstable_by_key(|(_, location)| location.unit());
         entries.dedup();
         let mut removal = Removal::new(purging);
-        if entries.into_iter().all(|(hash, location)| removal.add(hash, location)) {
-            removal.finish();
+        if entries.into_iter().all(|(hash, location)| removal.add(hash, location))
+            && removal.finish()
+        {
             live.tally.counted.send_replace(true);
         }
     }
@@ -86,9 +87,9 @@ fn remove_by_walk(purging: &Arc<Purging>) {
     });
     if removal.finish() && is_whole {
         Rules::proved(&provable);
-    }
-    for live in present.iter().filter(|_| !rules.is_stopped()) {
-        live.tally.counted.send_replace(true);
+        for live in &present {
+            live.tally.counted.send_replace(true);
+        }
     }
 }
 
