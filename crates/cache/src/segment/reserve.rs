@@ -156,6 +156,9 @@ impl Segments {
         {
             self.pins.seal(closed);
         }
+        if let Some(closed) = space.map.close_stale_lane() {
+            self.pins.seal(closed);
+        }
         let (reservation, opened) = match body {
             Some(body) => space.map.reserve_in_lane(body, kind, len, align, spare)?,
             None => space.map.reserve(kind, len, align, spare)?,

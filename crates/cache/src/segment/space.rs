@@ -212,6 +212,14 @@ impl SpaceMap {
         self.ended_lanes.extend(self.lanes.remove(&body));
     }
 
+    /// Closes the segment of an ended lane that no writer has continued while a quarter of the file was written, so that it can
+    /// be evicted. Returns it.
+    pub(crate) fn close_stale_lane(&mut self) -> Option<u32> {
+        let leader = *self.ended_lanes.first()?;
+        let is_stale = self.segment(leader)?.seq + self.owner.len() as u64 / 4 < self.next_seq;
+        is_stale.then(|| self.close(leader)).map(|()| leader)
+    }
+
     /// If the shared segment has no room for `len` bytes, replaces it by that of an ended lane. Returns the segment
     /// that this closed.
     pub(crate) fn continue_ended_lane(&mut self, kind: Kind, len: u64, align: u64) -> Option<u32> {
