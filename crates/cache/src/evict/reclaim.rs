@@ -25,6 +25,10 @@ use crate::segment::space::Segment;
 
 /// After emptying segments for this long without space for a writer, overdue pins are revoked.
 const IN_VAIN: Duration = Duration::from_secs(1);
+/// The least number of turns in that time.
+const IN_VAIN_TURNS: u32 = 8;
+/// Pause between further turns, each of which copies and flushes.
+const IN_VAIN_PAUSE: Duration = Duration::from_millis(20);
 
 /// Failed attempts to empty segments after which a request has to wait.
 const MAX_FAILURES: u32 = 4;
@@ -74,8 +78,8 @@ struct Reclaimer<'a> {
     allowance: Allowance,
     /// Whether it was logged that the index is full.
     was_crowded: bool,
-    /// Since when segments have been emptied without any space for the waiting writers.
-    in_vain_since: Option<Instant>,
+    /// Since when segments have been emptied without any space for the waiting writers, and in how many turns.
+    in_vain_since: Option<(Instant, u32)>,
 }
 
 impl<'a> Reclaimer<'a> {
@@ -97,10 +101,16 @@ impl<'a> Reclaimer<'a> {
             }
         }
         // A segment of the cache's own extents can be emptied again and again, while readers pin all others.
-        let since = *self.in_vain_since.insert(in_vain_since.unwrap_or_else(Instant::now));
-        if !made || since.elapsed() > IN_VAIN {
+        let (since, turns) = in_vain_since.unwrap_or_else(|| (Instant::now(), 0));
+        self.in_vain_since = Some((since, turns.saturating_add(1)));
+        // On a slow disk, a few compactions that do gain space take longer than that.
+        let is_vain = turns > IN_VAIN_TURNS && since.elapsed() > IN_VAIN;
+        if !made || is_vain {
             self.eviction.unpin_unfinished(true);
             self.eviction.catalog.segments.demand.set_pressed(true);
+        }
+        if made && is_vain {
+            std::thread::sleep(IN_VAIN_PAUSE);
         }
     }
 
