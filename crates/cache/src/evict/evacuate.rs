@@ -86,6 +86,12 @@ impl<'a> Evacuation<'a> {
             eviction.catalog.drop_found(&description, from, Removal::Expired);
             return Ok(None);
         }
+        let first_part = description.annex.divided.map(|it| eviction.catalog.part_hash(it.body, 0));
+        if first_part.is_some_and(|part| eviction.catalog.index.find(part).is_none()) {
+            // It was renewed while its parts were evicted. Only a part evicts a record, so it would stay for good.
+            eviction.catalog.drop_found(&description, from, Removal::Evicted);
+            return Ok(None);
+        }
         if !must_stay && eviction.catalog.rules.is_purged(&description) {
             return Ok(None);
         }
