@@ -153,8 +153,15 @@ async fn dropped_pages_are_read_by_other_threads_where_bytes_are_copied() {
         };
         let warm = read().await;
         assert_eq!(read().await, warm, "in memory, it is read at once");
-        drop_pages(&scratch.path());
-        assert!(read().await > warm, "{len} {whole}");
+        // A read that does not wait starts the disk too, and gets its bytes if the thread is preempted for long enough.
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            drop_pages(&scratch.path());
+            if read().await > warm {
+                break;
+            }
+            assert!(Instant::now() < deadline, "{len} {whole}");
+        }
     }
 }
 
