@@ -9,7 +9,7 @@
 //!
 //! Only [`VerifiedPages::verify`] makes entries. The system may then map neighbouring pages too, but only in the same page table.
 //! So `verify` first clears the bits of all pages of that table that have no entry.
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
 use std::io;
 use std::ops::Range;
@@ -42,7 +42,7 @@ pub(crate) struct VerifiedPages {
     span: usize,
     /// The distance of the file's first byte from the start of its page table.
     skew: usize,
-    tables: RwLock<HashMap<usize, Arc<Table>>>,
+    tables: RwLock<BTreeMap<usize, Arc<Table>>>,
     /// The keys of `tables`, in the order in which they are examined.
     order: Mutex<VecDeque<usize>>,
     /// Limit on the tables: they may cover twice the machine's memory.
