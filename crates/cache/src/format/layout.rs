@@ -36,7 +36,7 @@ pub(crate) const ENTRIES_PER_PAGE: u64 = 240;
 pub(crate) const SEGMENTS_PER_PAGE: u64 = 96;
 /// If the mean size of the objects is not given, a checkpoint has room for one entry for this many bytes of the file
 /// ...
-const SMALLEST_MEAN_BYTES: u64 = 640;
+const SMALLEST_MEAN_BYTES: u64 = 660;
 /// ... up to this many entries, and for one entry for this many bytes beyond that.
 const EASY_ENTRIES: u64 = 4 << 20;
 const USUAL_MEAN_BYTES: u64 = 8 * 1024;
@@ -57,7 +57,7 @@ impl Sizes {
         // because small regions mean small parts, each with a header, and more unused ends.
         let region = (size / 512).max((size / 256).min(8 << 20)).max((size / 64).min(2 << 20));
         // A checkpoint follows after a third of the journal, so a larger file needs a larger one.
-        let journal = (size / 256).max((size / 64).min(4 << 20));
+        let journal = (size / 256).max((size / 64).min(7 << 20));
         Self { region: 1 << region.max(1).ilog2(), journal, growth: 16 }
     }
 }
