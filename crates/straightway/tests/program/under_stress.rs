@@ -155,7 +155,7 @@ fn threads_that_read_the_disk_let_network_threads_run_first() {
     });
 }
 
-/// The system calls that `strace -c` counts while hot objects are fetched: `sendfile` or `writev`/`sendmsg`, and not one read of the file.
+/// The system calls that strace sees while hot objects are fetched: `sendfile` or `writev`/`sendmsg`, and not one read of the file.
 #[test]
 fn a_hot_get_is_sent_without_reading_the_file() {
     // The system may drop the pages at any moment, and they must then be read. A node that always reads fails each time.
@@ -163,7 +163,7 @@ fn a_hot_get_is_sent_without_reading_the_file() {
     assert_eq!(result, Ok(()), "the file was read");
 }
 
-/// Traces hot GETs on a new node. Fails with strace's table if the file was read.
+/// Traces hot GETs on a new node. Fails with the calls if the file was read.
 fn hot_gets() -> Result<(), String> {
     let dir = scratch();
     let node = Node::start(&dir.path().join("hot.cache"), &["--size", "64MiB", "--io", "standard"]);
@@ -179,8 +179,11 @@ fn hot_gets() -> Result<(), String> {
     }
     let threads = answering_threads(node.child.id());
     assert!(!threads.is_empty(), "no thread answers requests");
+    let trace = dir.path().join("trace");
+    // With the paths of descriptors, because older kernels have the page map read by `pread` too.
     let tracer = Command::new("strace")
-        .arg("-c")
+        .args(["-y", "-s0", "-o"])
+        .arg(&trace)
         .args(threads.iter().flat_map(|thread| ["-p", thread]))
         .stderr(Stdio::piped())
         .stdout(Stdio::null())
@@ -209,17 +212,17 @@ fn hot_gets() -> Result<(), String> {
     }
     let interrupted = Command::new("kill").args(["-INT", &tracer.id().to_string()]).status();
     assert!(interrupted.expect("kill runs").success());
-    let mut counts = String::new();
-    report.read_to_string(&mut counts).expect("a table");
+    report.read_to_string(&mut String::new()).expect("its last words");
     tracer.wait().expect("strace ends");
-    let calls = |name: &str| -> u64 {
-        let row = counts.lines().find(|line| line.split_whitespace().last() == Some(name));
-        row.and_then(|row| row.split_whitespace().nth(3)).and_then(|n| n.parse().ok()).unwrap_or(0)
+    let trace = std::fs::read_to_string(trace).expect("a trace");
+    let calls = |names: &[&str]| -> Vec<&str> {
+        trace.lines().filter(|line| names.iter().any(|name| line.contains(name))).collect()
     };
-    let sent = calls("sendfile") + calls("writev") + calls("sendmsg");
-    assert!(sent >= 100, "{counts}");
-    if ["pread64", "preadv", "preadv2", "io_uring_enter"].iter().any(|read| calls(read) > 0) {
-        return Err(counts);
+    assert!(calls(&["sendfile(", "writev(", "sendmsg("]).len() >= 100, "{trace}");
+    let mut reads = calls(&["pread64(", "preadv(", "preadv2(", "io_uring_enter("]);
+    reads.retain(|line| !line.contains("/pagemap>"));
+    if !reads.is_empty() {
+        return Err(reads.join("\n"));
     }
     let mut admin = Client::connect(node.admin).expect("connected");
     let stats = String::from_utf8(admin.get("/api/stats").expect("answered").body).expect("text");

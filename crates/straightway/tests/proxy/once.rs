@@ -53,7 +53,8 @@ fn copies_of_a_miss(reply: Reply, body: &[u8]) -> u64 {
     assert!(get() == body, "other bytes");
     wait_until("it is stored", || node.stats()["cache"]["objects"] == 1);
     let copies = &node.stats()["copies"];
-    assert_eq!(copies["checksums"], 16 * 4, "{copies}");
+    // One for each of 16 chunks, and the stamp of each of 6 parts.
+    assert_eq!(copies["checksums"], (16 + 6) * 4, "{copies}");
     assert_eq!((&copies["small_read"], &copies["gather"]), (&0.into(), &0.into()), "{copies}");
     assert!(get() == body, "other bytes are stored");
     assert_eq!(origin.lines(), ["GET /a"]);
