@@ -123,8 +123,12 @@ impl VerifiedPages {
     }
 
     fn has_entries(&self, range: &Range<usize>) -> bool {
-        let mut all = true;
-        self.scan(range, |_, present| all &= present) && all
+        self.witness.get(range).and_then(|mapped| self.page_map.has_all(mapped)).unwrap_or_else(
+            || {
+                let mut all = true;
+                self.scan(range, |_, present| all &= present) && all
+            },
+        )
     }
 
     fn has_bits(&self, range: &Range<usize>) -> bool {

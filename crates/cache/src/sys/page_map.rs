@@ -9,10 +9,33 @@ use super::residency::page_bytes;
 const ENTRY_BYTES: usize = 8;
 /// Pages that one call asks about.
 const PAGES_AT_ONCE: usize = 320;
-/// Pages of a small object.
-const FEW_PAGES: usize = 16;
+
 /// Bit 63 of an entry: "page present".
 const PRESENT: u64 = 1 << 63;
+
+#[cfg(target_os = "linux")]
+const PAGEMAP_SCAN: libc::Ioctl = libc::_IOWR::<ScanRequest>(b'f' as u32, 16);
+#[cfg(target_os = "linux")]
+const PAGE_IS_PRESENT: u64 = 1 << 3;
+
+/// `struct pm_scan_arg` of `linux/fs.h`.
+#[cfg(target_os = "linux")]
+#[derive(Default)]
+#[repr(C)]
+struct ScanRequest {
+    size: u64,
+    flags: u64,
+    start: u64,
+    end: u64,
+    walk_end: u64,
+    vec: u64,
+    vec_len: u64,
+    max_pages: u64,
+    category_inverted: u64,
+    category_mask: u64,
+    category_anyof_mask: u64,
+    return_mask: u64,
+}
 
 /// The page map of this process.
 #[derive(Debug)]
@@ -24,28 +47,48 @@ impl PageMap {
         File::open("/proc/self/pagemap").map(Self)
     }
 
-    /// Calls `found` with the address of each page that a slice touches, and whether the page has an entry. Does not read
-    /// the slice.
-    pub(crate) fn scan(&self, mapped: &[u8], found: impl FnMut(usize, bool)) -> io::Result<()> {
-        // Clearing the large buffer would be a good part of a small hit.
-        if mapped.len() < FEW_PAGES * page_bytes() {
-            self.scan_with(&mut [[0; ENTRY_BYTES]; FEW_PAGES + 1], mapped, found)
-        } else {
-            self.scan_with(&mut [[0; ENTRY_BYTES]; PAGES_AT_ONCE], mapped, found)
+    /// Whether all pages that a slice touches have an entry, by one cheap call. `None`: Linux is older than 6.7, or this is
+    /// another system. Does not read the slice.
+    pub(crate) fn has_all(&self, mapped: &[u8]) -> Option<bool> {
+        #[cfg(target_os = "linux")]
+        {
+            use std::os::fd::AsRawFd;
+
+            let (page, start) = (page_bytes() as u64, mapped.as_ptr() as u64);
+            // A `page_region`: start, end, categories.
+            let mut first_absent = [0_u64; 3];
+            let mut request = ScanRequest {
+                size: size_of::<ScanRequest>() as u64,
+                start: start / page * page,
+                end: (start + mapped.len() as u64).next_multiple_of(page),
+                vec: first_absent.as_mut_ptr() as u64,
+                vec_len: 1,
+                max_pages: 1,
+                category_inverted: PAGE_IS_PRESENT,
+                category_mask: PAGE_IS_PRESENT,
+                ..ScanRequest::default()
+            };
+            // SAFETY: PAGEMAP_SCAN(2const): the call reads and writes the request, and writes at most `vec_len` regions to `vec`.
+            // Both outlive it. Without flags it changes no page.
+            let regions =
+                unsafe { libc::ioctl(self.0.as_raw_fd(), PAGEMAP_SCAN, &raw mut request) };
+            (regions >= 0).then_some(regions == 0)
+        }
+        #[cfg(not(target_os = "linux"))]
+        {
+            let _ = mapped;
+            None
         }
     }
 
-    fn scan_with(
-        &self,
-        entries: &mut [[u8; ENTRY_BYTES]],
-        mapped: &[u8],
-        mut found: impl FnMut(usize, bool),
-    ) -> io::Result<()> {
+    /// Calls `found` with the address of each page that a slice touches, and whether the page has an entry. Does not read
+    /// the slice.
+    pub(crate) fn scan(&self, mapped: &[u8], mut found: impl FnMut(usize, bool)) -> io::Result<()> {
         let (page, start) = (page_bytes(), mapped.as_ptr() as usize);
         let (mut next, end) = (start / page, (start + mapped.len()).div_ceil(page));
-        let at_once = entries.len();
+        let mut entries = [[0; ENTRY_BYTES]; PAGES_AT_ONCE];
         while next < end {
-            let entries = &mut entries[..(end - next).min(at_once)];
+            let entries = &mut entries[..(end - next).min(PAGES_AT_ONCE)];
             self.0.read_exact_at(entries.as_flattened_mut(), (next * ENTRY_BYTES) as u64)?;
             for entry in entries {
                 found(next * page, u64::from_ne_bytes(*entry) & PRESENT != 0);
@@ -59,4 +102,31 @@ impl PageMap {
 /// Bytes of memory that one page table covers: 2 MiB with pages of 4 KiB.
 pub(crate) fn table_span() -> usize {
     page_bytes() / ENTRY_BYTES * page_bytes()
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_ways_find_the_pages_without_an_entry() {
+        let Ok(map) = PageMap::open() else { return println!("SKIP there is no page map") };
+        let (page, far) = (page_bytes(), 2 * table_span());
+        let mut memory = memmap2::MmapMut::map_anon(far + page).expect("memory");
+        drop(memory.advise(memmap2::Advice::NoHugePage));
+        (memory[0], memory[page], memory[3 * page]) = (1, 1, 1);
+        // The last page has not even a page table.
+        let cases = [
+            (1..2 * page, true),
+            (page..4 * page, false),
+            (0..2 * page + 1, false),
+            (far..far + 1, false),
+        ];
+        for (range, expected) in cases {
+            let mut all = true;
+            map.scan(&memory[range.clone()], |_, present| all &= present).expect("read");
+            assert_eq!(all, expected, "{range:?}");
+            assert_ne!(map.has_all(&memory[range.clone()]), Some(!expected), "{range:?}");
+        }
+    }
 }
