@@ -40,7 +40,8 @@ async fn a_slow_body_and_its_slow_reader_leave_the_other_space_to_others() {
 #[tokio::test]
 async fn many_slow_bodies_survive_while_eviction_laps_the_cache() {
     let scratch = Scratch::new();
-    let cache = scratch.cache(16 * MIB).await;
+    let clock = Arc::new(ManualClock::new(1_000_000));
+    let cache = scratch.builder(16 * MIB).clock(clock.clone()).open().await.expect("opened");
     let other = body(99, 250 * KIB);
     let mut slow = Vec::new();
     for seed in 0..80 {
@@ -48,6 +49,8 @@ async fn many_slow_bodies_survive_while_eviction_laps_the_cache() {
         let mut writer = begin(&cache, &key, (seed % 2 == 0).then_some(bytes.len())).await;
         writer.write(&bytes[..128 * KIB]).await.expect("written");
         slow.push((key, bytes, writer));
+        // It counts as stalled from now on.
+        clock.advance(2000);
         for again in 0..2 {
             cache.store(&format!("{seed}/{again}"), other.clone()).await.expect("stored meanwhile");
         }

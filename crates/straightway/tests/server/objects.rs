@@ -207,7 +207,7 @@ async fn requests_that_make_no_sense_here_are_refused() {
         node.client().await.put("n", "content-encoding: identity\r\n", b"body").await.status,
         201
     );
-    let tags = (0..17).map(|at| at.to_string()).collect::<Vec<_>>().join(",");
+    let tags = (0..65).map(|at| at.to_string()).collect::<Vec<_>>().join(",");
     node.client()
         .await
         .put("t", &format!("cache-tag: {tags}\r\n"), b"body")
