@@ -203,7 +203,17 @@ impl Reader {
             }
             _ => None,
         };
-        Some(match (self.open().await?, later) {
+        let unconfirmed = missing.filter(|_| later.is_none()).map(|_| entry.clone());
+        let first = self.open().await?;
+        // A slice that another client has asked for may be older than this request, so it confirms nothing.
+        if let Some(entry) = unconfirmed.filter(|_| !matches!(first, SliceSource::Origin))
+            && let Some((_, bytes)) = entry.slice_at(self.rest.start)
+            && let Some(at) =
+                slice::first_missing(&self.proxy, &entry, &(bytes.end..self.rest.end)).await
+        {
+            Box::pin(slice::confirm(&self.proxy, &self.request, &entry, at)).await?;
+        }
+        Some(match (first, later) {
             (_, Some(SliceSource::Origin)) => SliceSource::Origin,
             (SliceSource::Cache, Some(SliceSource::Joined)) => SliceSource::Joined,
             (SliceSource::Cache, _) if missing.is_some() => SliceSource::Origin,

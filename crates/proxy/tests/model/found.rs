@@ -36,7 +36,14 @@ pub(crate) fn scenarios() -> Vec<(&'static str, Scenario)> {
     };
     let faults = [Fault::HoldHead, Fault::None, Fault::None, Fault::Disconnect];
     let steps = [start(Wants::Range(267, 3000)), signed_in, start(Wants::TwoRanges), whole];
+    let rest = start(Wants::Range(889, 8192));
+    let steps = [start(Wants::Range(4178, 8191)), whole, Step::Change, Step::Leave, rest];
+    let mut outdated = scenario(Resource { len: 8193, ..Resource::PLAIN }, &[], &steps);
+    for (step, turns) in outdated.steps.iter_mut().zip([6, 4, 0, 0]) {
+        step.1 = Then::Turns(turns);
+    }
     vec![
+        ("a client joins a first slice after the file has changed", outdated),
         (
             "the third fetch that a client waits for loses its connection",
             scenario(unstated, &faults, &steps),
