@@ -36,6 +36,7 @@ pub(crate) fn scenarios() -> Vec<(&'static str, Scenario)> {
     };
     let faults = [Fault::HoldHead, Fault::None, Fault::None, Fault::Disconnect];
     let steps = [start(Wants::Range(267, 3000)), signed_in, start(Wants::TwoRanges), whole];
+    let third = scenario(unstated, &faults, &steps);
     let rest = start(Wants::Range(889, 8192));
     let steps = [start(Wants::Range(4178, 8191)), whole, Step::Change, Step::Leave, rest];
     let mut outdated = scenario(Resource { len: 8193, ..Resource::PLAIN }, &[], &steps);
@@ -44,10 +45,7 @@ pub(crate) fn scenarios() -> Vec<(&'static str, Scenario)> {
     }
     vec![
         ("a client joins a first slice after the file has changed", outdated),
-        (
-            "the third fetch that a client waits for loses its connection",
-            scenario(unstated, &faults, &steps),
-        ),
+        ("the third fetch that a client waits for loses its connection", third),
         ("a signed request joins a first slice, and needs the next one", short),
         ("a client joins a validation whose leader has left", late),
         (
