@@ -169,8 +169,9 @@ impl Responder<'_> {
             body = CachedBody::Stored(sliced.ok_or(Unusable)?);
         }
         let mut reader = self.reader(body, range);
+        let has_asked = matches!(self.result.served, Served::Miss | Served::Revalidated);
         // Boxed: most bodies do not lie in slices.
-        let source = Box::pin(reader.open_first()).await.ok_or(Unusable)?;
+        let source = Box::pin(reader.open_first(has_asked)).await.ok_or(Unusable)?;
         let status = CacheStatus::forwarded(Forward::Partial).stored();
         let fetched = match source {
             SliceSource::Cache => return Ok(reader),

@@ -188,7 +188,8 @@ impl Reader {
     }
 
     /// Opens the first slice, if the body lies in slices. Returns where the range comes from, or `None` if it cannot be had.
-    pub(crate) async fn open_first(&mut self) -> Option<SliceSource> {
+    /// `has_asked`: the origin has named this version in its response to this very request.
+    pub(crate) async fn open_first(&mut self, has_asked: bool) -> Option<SliceSource> {
         let Some(CachedBody::Stored(entry @ StoredResponse { slices: Some(_), .. })) = &self.cached
         else {
             return Some(SliceSource::Cache);
@@ -203,7 +204,7 @@ impl Reader {
             }
             _ => None,
         };
-        let unconfirmed = missing.filter(|_| later.is_none()).map(|_| entry.clone());
+        let unconfirmed = missing.filter(|_| later.is_none() && !has_asked).map(|_| entry.clone());
         let first = self.open().await?;
         // A slice that another client has asked for may be older than this request, so it confirms nothing.
         if let Some(entry) = unconfirmed.filter(|_| !matches!(first, SliceSource::Origin))
