@@ -95,10 +95,9 @@ fn a_relay_carries_ping_and_tcp_and_is_captured() {
         result.expect("carried");
     });
     for counts in &counts {
-        assert!(
-            counts.out.load(Ordering::Relaxed) > 500 && counts.back.load(Ordering::Relaxed) > 500,
-            "{counts:?}"
-        );
+        // One way has the data. The number of acknowledgements on the other depends on timing.
+        let (out, back) = (counts.out.load(Ordering::Relaxed), counts.back.load(Ordering::Relaxed));
+        assert!(out.max(back) > 500 && out.min(back) > 0, "{counts:?}");
         assert!(counts.round_trip_us.load(Ordering::Relaxed) > 0, "heartbeats were answered");
     }
     agrees_with_tshark(&file);
