@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use crate::read::side::ReadSide;
 
-/// Mapped bytes with the pin that keeps them in place, as the owner of a [`Bytes`].
+/// Mapped bytes with the pin that keeps them in place, as the owner of a [`bytes::Bytes`].
 pub(super) struct MappedBody<S, P> {
     pub(super) slice: S,
     pub(super) _pinned: P,

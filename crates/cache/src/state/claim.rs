@@ -1,7 +1,7 @@
 //! Parts that no record names yet.
 //!
 //! A new part is not in the index, and its body pins its segment. If such pins hold too much other space, the reclaimer
-//! enters the parts into the index and releases the pins ([`crate::evict::unpin`]). From then on it may move the parts,
+//! enters the parts into the index and releases the pins (`evict/unpin.rs`). From then on it may move the parts,
 //! but not evict them.
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Weak};
