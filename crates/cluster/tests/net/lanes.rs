@@ -1,4 +1,5 @@
 //! Messages and calls between members.
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -331,13 +332,16 @@ async fn calls_are_answered_refused_or_given_up() {
     nodes[1].answers.hanging.notified().await;
     let busy = call("echo", Bytes::new()).await;
     assert!(matches!(busy, Err(ClusterError::Busy { what: "the peer" })), "{busy:?}");
-    // Dropped calls make room.
-    for _ in 0..10 {
-        let mut dropped = Box::pin(call("hang", Bytes::new()));
-        let polled = std::future::poll_fn(|context| {
-            std::task::Poll::Ready(dropped.as_mut().poll(context).is_pending())
-        });
-        assert!(polled.await, "it waits");
+    // Dropped calls make room. The peer's refusal can arrive before the first poll ends, and such a call does not count.
+    let mut dropped = 0;
+    while dropped < 10 {
+        let mut call = Box::pin(call("hang", Bytes::new()));
+        match std::future::poll_fn(|context| Poll::Ready(call.as_mut().poll(context))).await {
+            Poll::Pending => dropped += 1,
+            Poll::Ready(busy) => {
+                assert!(matches!(busy, Err(ClusterError::Busy { what: "the peer" })), "{busy:?}");
+            }
+        }
     }
     let busy = call("echo", Bytes::new()).await;
     assert!(matches!(busy, Err(ClusterError::Busy { what: "the peer" })), "{busy:?}");
