@@ -220,6 +220,8 @@ pub(crate) fn is_same_weakly(one: &HeaderValue, other: &HeaderValue) -> bool {
 }
 
 /// Whether the answer to a `HEAD` request shows that the stored response is unchanged (RFC 9111 §4.3.5).
+///
+/// Unlike the RFC, this requires a validator. Otherwise a client that polls with `HEAD` would keep an old body fresh for ever.
 fn is_confirmed_by_head(stored: &Stored, response: &ResponseHead<'_>) -> bool {
     let is_equal = |name: &HeaderName| {
         let new = response.headers.get(name);
@@ -228,6 +230,7 @@ fn is_confirmed_by_head(stored: &Stored, response: &ResponseHead<'_>) -> bool {
     response.status == StatusCode::OK
         && stored.has_room_for(response.headers)
         && stored.status() == StatusCode::OK
+        && [ETAG, LAST_MODIFIED].iter().any(|name| response.headers.contains_key(name))
         && [ETAG, LAST_MODIFIED, CONTENT_LENGTH].iter().all(is_equal)
 }
 
@@ -361,7 +364,9 @@ mod tests {
     fn head_confirms_or_outdates() {
         let asked = [stored("ETag: \"a\"\nLast-Modified: x\nContent-Length: 5")];
         for (status, response, expected) in [
-            (200, "", "unchanged 0"),
+            (200, "", "outdated"),
+            (200, "Content-Length: 5", "outdated"),
+            (200, "Last-Modified: x", "unchanged 0"),
             (200, "ETag: \"a\"\nContent-Length: 5", "unchanged 0"),
             (200, "ETag: \"b\"\nContent-Length: 5", "outdated"),
             (200, "ETag: \"a\"\nContent-Length: 6", "outdated"),
