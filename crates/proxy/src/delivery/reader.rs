@@ -33,6 +33,8 @@ const COPY_BYTES: u64 = 64 * 1024;
 const MAPPED_BYTES: u64 = 256 * 1024;
 /// How long in all a reader lets slower ones hold back a body that is not stored.
 const PATIENCE: Duration = Duration::from_millis(250);
+/// The same, after the origin was unavailable when the reader wanted to leave.
+const RETRY_PAUSE: Duration = Duration::from_secs(3);
 
 /// Reads a range of one version of a response.
 pub(crate) struct Reader {
@@ -344,8 +346,13 @@ impl Reader {
                     } else {
                         // The slower readers might never get these bytes again. So this one leaves if the origin repeats them, and
                         // otherwise keeps their pace.
-                        *patience = Duration::MAX;
-                        drop(Box::pin(self.resume(false)).await);
+                        *patience = RETRY_PAUSE;
+                        let resumed = Box::pin(self.resume(false)).await;
+                        if let (Err(OriginError::Replaced), Source::Shared { patience, .. }) =
+                            (resumed, &mut self.source)
+                        {
+                            *patience = Duration::MAX;
+                        }
                     }
                     return Step::Again;
                 };

@@ -1,6 +1,6 @@
 //! Shrunk scenarios that have shown faults. They stay the same when the generator changes.
 use crate::scenario::{
-    Caching, Client, Fault, Framing, Ranges, Resource, Scenario, Step, Store, Then, User,
+    Caching, Client, Fault, Framing, Pace, Ranges, Resource, Scenario, Step, Store, Then, User,
     Validator, Vary, Wants,
 };
 
@@ -43,7 +43,19 @@ pub(crate) fn scenarios() -> Vec<(&'static str, Scenario)> {
     for (step, turns) in outdated.steps.iter_mut().zip([6, 4, 0, 0]) {
         step.1 = Then::Turns(turns);
     }
+    let unsafe_tag = Resource { len: 2_000_000, validator: Validator::Weak, ..chunked };
+    let paused = Step::Start(Client { pace: Pace::PausesAt(8192), ..Client::PLAIN });
+    let busy = scenario(unsafe_tag, &[Fault::HoldHead, Fault::Refuse(503)], &[paused, whole]);
+    let changed = scenario(unsafe_tag, &[Fault::HoldHead], &[paused, whole, Step::Change]);
+    let unnamed =
+        Resource { caching: Caching::Expired, validator: Validator::None, ..Resource::PLAIN };
     vec![
+        ("a client is held back on an unstored body, and the origin is busy for a moment", busy),
+        ("the same, but the origin has other bytes", changed),
+        (
+            "a HEAD without a validator meets a changed body of the same length",
+            scenario(unnamed, &[], &[whole, Step::Change, start(Wants::Head), whole]),
+        ),
         ("a client joins a first slice after the file has changed", outdated),
         ("the third fetch that a client waits for loses its connection", third),
         ("a signed request joins a first slice, and needs the next one", short),

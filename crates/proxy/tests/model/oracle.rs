@@ -35,6 +35,21 @@ pub(crate) fn judge(scenario: &Scenario, history: &History) -> Result<(), Violat
     asked_once(scenario, history).map_err(|rule| Violation { rule, client: None })
 }
 
+/// Whether a client may have to keep the pace of one that has paused. That is so if the origin has shown that it will not send the same
+/// bytes again: going ahead would cut the other download.
+pub(crate) fn may_be_held_back(resource: &Resource, history: &History, number: usize) -> bool {
+    let visit = &history.visits[number];
+    let is_refused = |exchange: &Exchange| {
+        exchange.client == Some(number)
+            && exchange.began > visit.answered
+            && exchange.is_answer()
+            && visit.field("x-content") != Some(&exchange.content.number().to_string())
+    };
+    !resource.validator.is_safe()
+        && history.visits.iter().any(|other| other.state == State::Paused)
+        && history.exchanges.iter().any(is_refused)
+}
+
 fn require(holds: bool, rule: &'static str) -> Verdict {
     if holds { Ok(()) } else { Err(rule) }
 }
@@ -86,7 +101,8 @@ impl Case<'_> {
     /// Whether a `HEAD` has given its fields to an earlier body that its weak tag calls the same (RFC 9111 §4.3.5).
     fn is_relabelled(&self, content: Content) -> bool {
         let answers = || self.history.exchanges.iter().filter(|exchange| exchange.is_answer());
-        answers().any(|head| head.request.starts_with("HEAD") && head.content == content)
+        self.resource.validator == Validator::Weak
+            && answers().any(|head| head.request.starts_with("HEAD") && head.content == content)
             && answers().any(|earlier| {
                 earlier.content.is_equivalent(content, self.resource)
                     && self.body(earlier.content).is_ok()
@@ -332,11 +348,8 @@ impl Case<'_> {
     fn may_be_cut(&self, content: Content) -> bool {
         let exchanges = &self.history.exchanges;
         let is_broken = exchanges.iter().any(Exchange::is_broken);
-        let is_safe = !matches!(
-            self.resource.validator,
-            Validator::None | Validator::Weak | Validator::WeakAndDate
-        );
-        let can_resume = is_safe && self.resource.ranges != Ranges::Ignored;
+        let can_resume =
+            self.resource.validator.is_safe() && self.resource.ranges != Ranges::Ignored;
         // The rest of a content is gone if the origin has another one for this client.
         let is_gone =
             content != Content::of(self.resource, self.history.version, &self.visit.client);

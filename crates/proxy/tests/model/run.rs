@@ -16,6 +16,7 @@ use tokio::task::{AbortHandle, yield_now};
 
 use crate::clients::{HOST, Node};
 use crate::history::{History, NEVER, PurgeCall, Recorder, State};
+use crate::oracle::may_be_held_back;
 use crate::origin::{ENDLESS, Origin};
 use crate::scenario::{Client, Fault, SMALL_OBJECT_BYTES, Scenario, Scope, Step, Store, Then};
 
@@ -156,8 +157,10 @@ impl Driver {
         }
         self.origin.gate.send_replace(true);
         let is_idle = |history: &History| {
-            history.visits.iter().all(|visit| visit.state != State::Running)
-                && history.purges.iter().all(|purge| purge.ended != NEVER)
+            history.visits.iter().enumerate().all(|(number, visit)| {
+                visit.state != State::Running
+                    || may_be_held_back(&scenario.resource, history, number)
+            }) && history.purges.iter().all(|purge| purge.ended != NEVER)
         };
         self.until("clients that read, and purges", is_idle).await;
         self.node.gate.send_replace(true);

@@ -316,6 +316,11 @@ impl User {
 }
 
 impl Validator {
+    /// Whether it tells that two responses have the same bytes.
+    pub(crate) fn is_safe(self) -> bool {
+        !matches!(self, Self::None | Self::Weak | Self::WeakAndDate)
+    }
+
     pub(crate) fn has_date(self) -> bool {
         matches!(self, Self::Date | Self::WeakAndDate | Self::UnquotedAndDate | Self::TagPerServer)
     }
