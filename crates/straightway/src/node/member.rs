@@ -149,7 +149,7 @@ async fn member(
             .map_err(data_folder)?,
         reason = cluster.failed() => return Err(NodeError::Expelled { reason }),
     }
-    tokio::spawn(sweep(cluster.clone(), held));
+    tokio::spawn(sweep(cluster.clone(), held, observer));
     let mut ticket = None;
     if ready && first {
         let issued = cluster.ticket(TICKET_LIFETIME, JoinRole::Voter).await;

@@ -2,7 +2,7 @@
 #![allow(clippy::expect_used, reason = "a test that cannot go on says so")]
 use std::time::{Duration, Instant};
 
-use crate::nodes::Nodes;
+use crate::nodes::{Nodes, insist};
 use crate::process::body_of;
 
 /// If a copy takes longer than this, a third one is started, which may arrive long after the PUT was answered.
@@ -82,4 +82,24 @@ fn objects_of_an_unreachable_member_are_copied_to_another() {
     let paths = put_some(&nodes);
     nodes.kill(2);
     have(&nodes, [0, 1], &paths);
+}
+
+#[test]
+fn a_purge_of_everything_frees_what_a_killed_put_has_left() {
+    let mut nodes = Nodes::start(3);
+    let stored = |nodes: &Nodes| nodes.stats(0)["cache"]["objects"].as_u64();
+    // The others cannot take their copies, so the object is stored but never announced.
+    (1..3).for_each(|at| nodes.signal(at, "STOP"));
+    let mut client = nodes.client(0);
+    client.send("PUT", "/left", &[], Some(&body_of("/left", 1, 300_000))).expect("sent");
+    nodes.wait_for("the member has the bytes", |nodes| stored(nodes) == Some(1));
+    nodes.kill(0);
+    (1..3).for_each(|at| nodes.signal(at, "CONT"));
+    nodes.restart(0);
+    assert_eq!(stored(&nodes), Some(1));
+
+    insist("the purge", || Ok(nodes.purge(0, r#"{"all":true}"#)?.0));
+    nodes.wait_for("the caches are empty", |nodes| {
+        (0..3).all(|at| nodes.stats(at)["cache"]["objects"] == 0)
+    });
 }

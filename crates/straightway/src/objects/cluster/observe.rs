@@ -7,7 +7,7 @@ use straightway_cluster::catalogue::{Entry, Event, Scope as Purged};
 use straightway_cluster::{BoxFuture, Cluster, ObjectId, ObjectStore, Observer, RaftId};
 use straightway_codec::event::{EventRef, Kind, Scope};
 use tokio::runtime::Handle;
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 
 use super::store::{CacheStore, meta_of};
 use crate::feed::FeedObserver;
@@ -30,6 +30,7 @@ pub(crate) struct ClusterObserver {
     /// The responses of origins, of which the catalogue does not know, and the runtime that purges them.
     responses: OnceLock<(ResponseStore, Handle)>,
     origins: OnceLock<Arc<Proxy>>,
+    emptied: Notify,
 }
 
 impl ClusterObserver {
@@ -41,6 +42,7 @@ impl ClusterObserver {
             forget: OnceLock::new(),
             responses: OnceLock::new(),
             origins: OnceLock::new(),
+            emptied: Notify::new(),
         })
     }
 
@@ -81,6 +83,14 @@ impl ClusterObserver {
             runtime.block_on(responses.purge(what));
         }
         outdate();
+        if matches!(what, Purge::All) {
+            self.emptied.notify_one();
+        }
+    }
+
+    /// Returns once everything has been purged, or a snapshot may have hidden such a purge, since the last call.
+    pub(super) async fn emptied(&self) {
+        self.emptied.notified().await;
     }
 
     /// Called once the cluster runs.

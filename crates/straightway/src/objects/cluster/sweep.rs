@@ -1,11 +1,13 @@
-//! Removes objects from the cache that are not in the catalogue: the remains of failed PUTs, and objects that were removed while
-//! this member was away.
+//! Removes objects from the cache that are not in the catalogue: the remains of failed PUTs, objects that were removed while this
+//! member was away, and those whose removal was lost in a crash.
 use std::collections::HashSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use straightway_cluster::{Cluster, ObjectId, ObjectStore};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
+use super::observe::ClusterObserver;
 use super::store::CacheStore;
 use crate::objects::names::object_of_key;
 use crate::storage::Storage;
@@ -14,6 +16,10 @@ use crate::storage::Storage;
 /// started its PUT confirms that it gave up. A PUT may take as long as its client, so its bytes may be here long before it is
 /// committed.
 const SWEEP_INTERVAL: Duration = Duration::from_mins(10);
+/// The same after a purge of everything, from which an operator expects an empty cache.
+const AFTER_PURGE: Duration = Duration::from_secs(2);
+/// Sweeps that follow such a purge at that interval, until one finds nothing.
+const SWEEPS_AFTER_PURGE: u32 = 8;
 /// Time limit for the answers of other members.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// Objects checked without a pause.
@@ -23,11 +29,18 @@ const PAUSE: Duration = Duration::from_millis(50);
 const MAX_REMEMBERED: usize = 65_536;
 
 /// Sweeps until the node stops.
-pub(crate) async fn run(cluster: Cluster, storage: Storage) {
+pub(crate) async fn run(cluster: Cluster, storage: Storage, observer: Arc<ClusterObserver>) {
     let store = CacheStore::new(storage.clone());
     let mut before = HashSet::new();
+    let mut early_sweeps = 0;
     loop {
-        sleep(SWEEP_INTERVAL).await;
+        if early_sweeps == 0 && timeout(SWEEP_INTERVAL, observer.emptied()).await.is_ok() {
+            early_sweeps = SWEEPS_AFTER_PURGE;
+        }
+        if early_sweeps > 0 {
+            early_sweeps -= 1;
+            sleep(AFTER_PURGE).await;
+        }
         // Without answers of other members, the local catalogue may be outdated.
         if !cluster.ready(PATIENCE).await {
             continue;
@@ -41,6 +54,9 @@ pub(crate) async fn run(cluster: Cluster, storage: Storage) {
                 "removing copies that no key of the cluster refers to"
             );
             store.forget(gone).await;
+        }
+        if unknown.is_empty() {
+            early_sweeps = 0;
         }
         before = unknown;
     }
