@@ -124,7 +124,7 @@ fn main() -> ExitCode {
         Task::Stress { times, one_in, most_ms, filter } => {
             stress::run(times, one_in, most_ms, &filter)
         }
-        Task::Soak(options) => soak::run(&options).is_good,
+        Task::Soak(options) => soak::run(&options).failures.is_empty(),
         Task::Bench { what } => bench(what),
     };
     if good { ExitCode::SUCCESS } else { ExitCode::FAILURE }

@@ -54,7 +54,8 @@ impl Options {
 /// How a run ended.
 #[derive(Debug)]
 pub(crate) struct Outcome {
-    pub(crate) is_good: bool,
+    /// What went wrong, a line for each kind. Empty if all went well.
+    pub(crate) failures: Vec<String>,
     /// The `SKIP` line, if the nodes ran without a memory limit.
     pub(crate) skip: Option<String>,
 }
@@ -67,24 +68,23 @@ pub(crate) fn run(options: &Options) -> Outcome {
         println!("{line}");
     }
     let folder = PathBuf::from(format!("target/soak/{}", std::process::id()));
-    let is_good = soak(options, &folder, skip.is_none()).unwrap_or_else(|error| {
-        println!("the soak did not start: {error}");
-        false
-    });
+    let failures = soak(options, &folder, skip.is_none())
+        .unwrap_or_else(|error| vec![format!("the soak did not start: {error}")]);
     let Options { minutes, seed, clients, .. } = options;
-    if is_good {
+    if failures.is_empty() {
         drop(fs::remove_dir_all(&folder));
         println!("soak: no violation");
     } else {
+        println!("{}", failures.join("\n"));
         println!("soak: FAILED; logs and cache files are in {}", folder.display());
         println!(
             "again with: cargo xtask soak --minutes {minutes} --seed {seed} --clients {clients}"
         );
     }
-    Outcome { is_good, skip }
+    Outcome { failures, skip }
 }
 
-fn soak(options: &Options, folder: &Path, may_limit: bool) -> io::Result<bool> {
+fn soak(options: &Options, folder: &Path, may_limit: bool) -> io::Result<Vec<String>> {
     let program = options.binary.clone().map_or_else(build, Ok)?;
     fs::create_dir_all(folder)?;
     // A copy, because restarts must run the same program even if it is rebuilt meanwhile.

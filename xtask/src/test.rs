@@ -127,6 +127,8 @@ struct Tally {
     skips: BTreeSet<String>,
     /// The steps that failed, by name.
     broken: BTreeSet<&'static str>,
+    /// Reasons for failures that a second run may not show again. They are repeated at the end of the output.
+    details: Vec<String>,
 }
 
 impl Tally {
@@ -197,6 +199,7 @@ impl Tally {
             lines.push(format!("{skip} ({why})"));
             self.failed += u64::from(ci && reason.is_none());
         }
+        lines.append(&mut self.details);
         lines.extend(
             self.broken
                 .iter()
@@ -317,7 +320,8 @@ fn soak(tally: &mut Tally) {
     }
     let outcome = crate::soak::run(&crate::soak::Options::one_minute(proxy::NODE));
     tally.skips.extend(outcome.skip);
-    tally.note("soak", outcome.is_good);
+    tally.note("soak", outcome.failures.is_empty());
+    tally.details.extend(outcome.failures);
 }
 
 /// The buffers' allocation counts again, without debug assertions, because the pool tracks its buffers with them. No other crate

@@ -15,7 +15,8 @@ pub(super) struct Report {
     began: Instant,
     pub(super) duration: Duration,
     counters: Mutex<BTreeMap<&'static str, u64>>,
-    violations: Mutex<BTreeMap<&'static str, u64>>,
+    /// For each kind: how many there were, and the first one.
+    violations: Mutex<BTreeMap<&'static str, (u64, String)>>,
 }
 
 impl Report {
@@ -54,23 +55,22 @@ impl Report {
 
     pub(super) fn violation(&self, kind: &'static str, detail: impl Display) {
         let mut violations = lock(&self.violations);
-        let count = violations.entry(kind).or_default();
+        let (count, _) = violations.entry(kind).or_insert_with(|| (0, detail.to_string()));
         *count += 1;
         if *count <= SHOWN {
             self.say(format_args!("VIOLATION {kind}: {detail}"));
         }
     }
 
-    /// Prints the totals. Returns whether the run had no violation.
-    pub(super) fn close(self) -> bool {
+    /// Prints the counters. Returns a line for each kind of violation.
+    pub(super) fn close(self) -> Vec<String> {
         for (counter, count) in lock(&self.counters).iter() {
             println!("{count:>14} {counter}");
         }
-        let violations = lock(&self.violations);
-        for (kind, count) in violations.iter() {
-            println!("{count:>14} VIOLATION {kind}");
-        }
-        violations.is_empty()
+        let line = |(kind, (count, first)): (_, &(u64, String))| {
+            format!("VIOLATION {kind} ({count} in all): {first}")
+        };
+        lock(&self.violations).iter().map(line).collect()
     }
 }
 
