@@ -61,9 +61,15 @@ impl DurableState {
                 displaced
             }
             Change::Parts(parts) => self.place_parts(&parts),
-            Change::Move { hash, to, .. } => {
-                self.place(hash, to).err().map(|Full| hash).into_iter().collect()
-            }
+            Change::Move { hash, to, .. } => match self.place(hash, to) {
+                Ok(Some(_)) => Vec::new(),
+                // It was dropped since the change was accepted, and a sweep may count on that.
+                Ok(None) => {
+                    self.catalog.gone(self.catalog.index.remove(hash));
+                    vec![hash]
+                }
+                Err(Full) => vec![hash],
+            },
             Change::Remove { hash, why, .. } => {
                 self.catalog.replaced(self.catalog.index.remove(hash));
                 self.tell(why, previous.is_some());
