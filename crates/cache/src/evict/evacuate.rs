@@ -47,7 +47,7 @@ impl<'a> Evacuation<'a> {
         let kind = if same { segment.kind } else { segment.kind.promoted() };
         let mut copied = Vec::new();
         for (hash, location) in extents {
-            match self.copy(segment, kind, *hash, *location) {
+            match self.copy(segment, kind, (*hash, *location), compaction) {
                 Ok(one) => copied.extend(one),
                 Err(error) => tracing::debug!(%error, "an object was not copied forward"),
             }
@@ -69,8 +69,8 @@ impl<'a> Evacuation<'a> {
         &mut self,
         segment: &Segment,
         kind: Kind,
-        hash: u64,
-        from: Location,
+        (hash, from): Extent,
+        compaction: bool,
     ) -> io::Result<Option<Copied>> {
         let eviction = self.eviction;
         let offset = from.unit() * UNIT_BYTES;
@@ -92,7 +92,8 @@ impl<'a> Evacuation<'a> {
             eviction.catalog.drop_found(&description, from, Removal::Evicted);
             return Ok(None);
         }
-        if !must_stay && eviction.catalog.rules.is_purged(&description) {
+        // A compaction that leaves an extent behind counts as stuck, and live objects are evicted instead. The sweep follows the copy.
+        if !compaction && !must_stay && eviction.catalog.rules.is_purged(&description) {
             return Ok(None);
         }
         let small = kind.is_small();
@@ -200,7 +201,8 @@ mod tests {
             .expect("its segment")
             .clone();
         let mut evacuation = Evacuation::new(&engine.eviction).expect("a buffer");
-        let mut copy = || evacuation.copy(&segment, segment.kind, hash, part).expect("read");
+        let mut copy =
+            || evacuation.copy(&segment, segment.kind, (hash, part), false).expect("read");
         assert!(copy().is_some(), "in time");
         clock.advance(1001);
         assert!(copy().is_none(), "expired");
