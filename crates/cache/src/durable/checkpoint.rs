@@ -79,6 +79,7 @@ fn write_with(durable: &DurableState, searching: bool) -> io::Result<()> {
     let swept = durable.catalog.rules.swept();
     let (generation, rules) = durable.catalog.rules.snapshot();
     let base = durable.disk.layout.checkpoint[usize::from(!number.is_multiple_of(2))];
+    let failed_flushes = *durable.disk.failed_flushes.lock();
     let buffer = durable.disk.aligned(WRITE_BYTES)?;
     let mut dump = Dump { durable, base, page: 0, number, buffer };
     let (segments, next_seq) = segments(&durable.catalog.segments);
@@ -92,7 +93,7 @@ fn write_with(durable: &DurableState, searching: bool) -> io::Result<()> {
     }
     let entries = dump.put_index()?;
     dump.flush()?;
-    durable.disk.flush()?;
+    durable.disk.flush_since(failed_flushes)?;
     let head = Head {
         epoch: journal.epoch,
         number,
@@ -106,7 +107,7 @@ fn write_with(durable: &DurableState, searching: bool) -> io::Result<()> {
         searching,
     };
     write_block(durable, &head.encode(), base)?;
-    durable.disk.flush()?;
+    durable.disk.flush_since(failed_flushes)?;
     journal.checkpointed(number, start);
     durable.keys.write_soon();
     durable.catalog.rules.forget(&swept);

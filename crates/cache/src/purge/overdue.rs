@@ -138,6 +138,21 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_move_does_not_escape_a_refused_removal() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let (cache, device) = with_refused_purges(dir.path()).await;
+        let engine = cache.engine();
+        let hash = engine.catalog.hash("conditional");
+        let from = engine.catalog.index.find(hash).expect("not removed yet");
+        let to = engine.catalog.index.find(engine.catalog.hash("other")).expect("stored");
+        device.refuse(0..0);
+        let change = super::Change::Move { hash, from, to, units: to.size_units() };
+        assert!(!engine.committer.commit(change, None).await.expect("answered").applied);
+        cache.settle_purges().await.expect("durable");
+        assert_eq!(engine.catalog.index.find(hash), None);
+    }
+
+    #[tokio::test]
     async fn an_object_that_is_stored_after_a_refused_purge_stays() {
         for key in KEYS {
             let dir = tempfile::tempdir().expect("a folder");

@@ -55,6 +55,15 @@ impl Disk {
         Ok(*failed)
     }
 
+    /// Flushes the writes since a moment at which this many flushes had failed. Fails if another flush has failed meanwhile.
+    pub(crate) fn flush_since(&self, failed_flushes: u64) -> io::Result<()> {
+        if self.flush()? == failed_flushes {
+            Ok(())
+        } else {
+            Err(io::Error::other("an earlier flush of the device has failed"))
+        }
+    }
+
     /// A buffer of one journal block.
     pub(crate) fn journal_block(&self) -> io::Result<PooledBuffer> {
         self.aligned(BLOCK)

@@ -8,6 +8,7 @@ use parking_lot::{Condvar, Mutex, RwLock};
 use tokio::sync::futures::Notified;
 use tokio::sync::watch;
 
+use crate::format::location::Location;
 use crate::format::rule::Rule;
 use crate::state::description::Description;
 use crate::state::overdue::{Overdue, Target};
@@ -208,6 +209,11 @@ impl Rules {
     #[inline]
     pub(crate) fn is_removal_overdue(&self, hash: u64) -> bool {
         self.has_overdue() && self.overdue.read().covers_anywhere(hash)
+    }
+
+    /// Whether a removal is overdue that covers the object of a key at this place.
+    pub(crate) fn is_removal_overdue_at(&self, hash: u64, at: Location) -> bool {
+        self.has_overdue() && self.overdue.read().covers_key(hash, Some(at))
     }
 
     /// Whether an overdue purge would cover a new object.

@@ -71,7 +71,10 @@ fn commit_batch(
     let opens = std::mem::take(&mut durable.catalog.segments.space.lock().opens);
     let mut decided =
         Decided { records: opens.iter().map(open_record).collect(), ..Decided::default() };
-    writer.displaced.extend(durable.catalog.dropped.take());
+    // While batches fail, these add up. They must not outgrow the journal.
+    if writer.displaced.len() < MAX_UNFLUSHED {
+        writer.displaced.extend(durable.catalog.dropped.take());
+    }
     // A key that was stored again in the batch that displaced it stays.
     writer.displaced.retain(|hash| durable.catalog.index.find(*hash).is_none());
     decided.records.extend(writer.displaced.iter().map(|hash| Record::Remove { hash: *hash }));
@@ -182,7 +185,9 @@ impl Decided {
             }
             Change::Move { hash, from, to, units } => {
                 let previous = now(&self.overlay, *hash);
-                let applied = previous.is_some_and(|p| p.same_place(*from));
+                // An overdue removal that names the old place would miss the new one.
+                let applied = previous.is_some_and(|p| p.same_place(*from))
+                    && !durable.catalog.rules.is_removal_overdue_at(*hash, *from);
                 if applied {
                     self.overlay.insert(*hash, Some(*to));
                 }
@@ -344,9 +349,7 @@ impl JournalWriter {
             written += 1;
         }
         if decided.sync || replaces_refused || known.is_none() {
-            if durable.disk.flush()? != failed_flushes {
-                return Err(io::Error::other("an earlier flush of the device has failed"));
-            }
+            durable.disk.flush_since(failed_flushes)?;
             durable.catalog.counters.journal_flushes.add((decided.sync || replaces_refused).into());
             self.unflushed.clear();
             self.synced = head.saturating_sub(1);
