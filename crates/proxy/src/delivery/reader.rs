@@ -31,6 +31,8 @@ use crate::upstream::{OriginBody, OriginError};
 const COPY_BYTES: u64 = 64 * 1024;
 /// Bytes of the mapping that are sent at a time.  Few, because the fallback cannot replace those that are queued.
 const MAPPED_BYTES: u64 = 256 * 1024;
+/// Slices of other clients that a reader passes over before its response begins, in search of one that confirms the version.
+const MAX_JOINED_SLICES: usize = 3;
 /// How long in all a reader lets slower ones hold back a body that is not stored.
 const PATIENCE: Duration = Duration::from_millis(250);
 /// The same, after the origin was unavailable when the reader wanted to leave.
@@ -206,15 +208,25 @@ impl Reader {
             }
             _ => None,
         };
-        let unconfirmed = missing.filter(|_| later.is_none() && !has_asked).map(|_| entry.clone());
+        let is_confirmed = has_asked || matches!(later, Some(SliceSource::Origin));
+        let unconfirmed = missing.filter(|_| !is_confirmed).map(|at| (entry.clone(), at));
         let first = self.open().await?;
-        // A slice that another client has asked for may be older than this request, so it confirms nothing.
-        if let Some(entry) = unconfirmed.filter(|_| !matches!(first, SliceSource::Origin))
-            && let Some((_, bytes)) = entry.slice_at(self.rest.start)
-            && let Some(at) =
-                slice::first_missing(&self.proxy, &entry, &(bytes.end..self.rest.end)).await
+        // A slice that another client has asked for may be older than this request, so it confirms nothing. The next one may.
+        if let Some((entry, mut at)) = unconfirmed.filter(|_| !matches!(first, SliceSource::Origin))
         {
-            Box::pin(slice::confirm(&self.proxy, &self.request, &entry, at)).await?;
+            for _ in 0..MAX_JOINED_SLICES {
+                let Some((_, bytes)) = entry.slice_at(at) else { break };
+                let behind = bytes.end..self.rest.end;
+                let Some(next) = slice::first_missing(&self.proxy, &entry, &behind).await else {
+                    break;
+                };
+                let source =
+                    Box::pin(slice::confirm(&self.proxy, &self.request, &entry, next)).await?;
+                if matches!(source, SliceSource::Origin) {
+                    break;
+                }
+                at = next;
+            }
         }
         Some(match (first, later) {
             (_, Some(SliceSource::Origin)) => SliceSource::Origin,
