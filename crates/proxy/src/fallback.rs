@@ -82,8 +82,8 @@ impl Fallback {
         at: u64,
         is_patient: bool,
     ) -> Result<Continuation, OriginError> {
-        self.attempts = (at, if self.attempts.0 == at { self.attempts.1 + 1 } else { 1 });
-        if self.attempts.1 > MAX_ATTEMPTS {
+        let attempts = if self.attempts.0 == at { self.attempts.1 } else { 0 };
+        if attempts >= MAX_ATTEMPTS {
             return Err(OriginError::Broken("it breaks off at the same place each time".into()));
         }
         let (is_signed, has_range) = (self.request.is_signed, self.request.range().is_some());
@@ -124,6 +124,7 @@ impl Fallback {
                 let range = range.and_then(|range| ContentRange::parse(range.as_bytes()));
                 self.len = self.len.or(range.map(|range| range.complete_len()));
                 let is_shareable = response.may_extend(&self.request, &self.head);
+                self.attempts = (at, attempts + 1);
                 return Ok(Continuation { body: response.body, start: bytes.start, is_shareable });
             }
             has_other_servers |= self.differs_only_in_tag(&response);

@@ -45,12 +45,13 @@ pub(crate) fn scenarios() -> Vec<(&'static str, Scenario)> {
     }
     let unsafe_tag = Resource { len: 2_000_000, validator: Validator::Weak, ..chunked };
     let paused = Step::Start(Client { pace: Pace::PausesAt(8192), ..Client::PLAIN });
-    let busy = scenario(unsafe_tag, &[Fault::HoldHead, Fault::Refuse(503)], &[paused, whole]);
+    let faults = [[Fault::HoldHead].as_slice(), &[Fault::Refuse(503); 4]].concat();
+    let busy = scenario(unsafe_tag, &faults, &[paused, whole]);
     let changed = scenario(unsafe_tag, &[Fault::HoldHead], &[paused, whole, Step::Change]);
     let unnamed =
         Resource { caching: Caching::Expired, validator: Validator::None, ..Resource::PLAIN };
     vec![
-        ("a client is held back on an unstored body, and the origin is busy for a moment", busy),
+        ("a client is held back on an unstored body, and the origin is busy for a while", busy),
         ("the same, but the origin has other bytes", changed),
         (
             "a HEAD without a validator meets a changed body of the same length",
