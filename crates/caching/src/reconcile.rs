@@ -85,8 +85,10 @@ impl Policy {
             Some(variant) if is_confirmed_by_head(variant.as_ref(), response) => {
                 Outcome::Unchanged(variant)
             }
-            Some(variant) => Outcome::Outdated(variant),
-            None => Outcome::Unrelated,
+            Some(variant) if is_refuted_by_head(variant.as_ref(), response) => {
+                Outcome::Outdated(variant)
+            }
+            _ => Outcome::Unrelated,
         }
     }
 
@@ -223,15 +225,20 @@ pub(crate) fn is_same_weakly(one: &HeaderValue, other: &HeaderValue) -> bool {
 ///
 /// Unlike the RFC, this requires a validator. Otherwise a client that polls with `HEAD` would keep an old body fresh for ever.
 fn is_confirmed_by_head(stored: &Stored, response: &ResponseHead<'_>) -> bool {
-    let is_equal = |name: &HeaderName| {
+    [ETAG, LAST_MODIFIED].iter().any(|name| response.headers.contains_key(name))
+        && !is_refuted_by_head(stored, response)
+}
+
+/// Whether the answer to a `HEAD` request shows that the stored response has changed, or cannot be applied to it.
+fn is_refuted_by_head(stored: &Stored, response: &ResponseHead<'_>) -> bool {
+    let differs = |name: &HeaderName| {
         let new = response.headers.get(name);
-        new.is_none() || stored.headers().get(name) == new
+        new.is_some() && stored.headers().get(name) != new
     };
-    response.status == StatusCode::OK
-        && stored.has_room_for(response.headers)
-        && stored.status() == StatusCode::OK
-        && [ETAG, LAST_MODIFIED].iter().any(|name| response.headers.contains_key(name))
-        && [ETAG, LAST_MODIFIED, CONTENT_LENGTH].iter().all(is_equal)
+    response.status != StatusCode::OK
+        || !stored.has_room_for(response.headers)
+        || stored.status() != StatusCode::OK
+        || [ETAG, LAST_MODIFIED, CONTENT_LENGTH].iter().any(differs)
 }
 
 #[cfg(test)]
@@ -364,8 +371,9 @@ mod tests {
     fn head_confirms_or_outdates() {
         let asked = [stored("ETag: \"a\"\nLast-Modified: x\nContent-Length: 5")];
         for (status, response, expected) in [
-            (200, "", "outdated"),
-            (200, "Content-Length: 5", "outdated"),
+            (200, "", "unrelated"),
+            (200, "Content-Length: 5", "unrelated"),
+            (200, "Content-Length: 6", "outdated"),
             (200, "Last-Modified: x", "unchanged 0"),
             (200, "ETag: \"a\"\nContent-Length: 5", "unchanged 0"),
             (200, "ETag: \"b\"\nContent-Length: 5", "outdated"),
