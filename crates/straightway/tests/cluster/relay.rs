@@ -1,8 +1,8 @@
 //! Members relay the large responses of other members, and copy only small and hot ones.
 use std::io::{self, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Barrier};
 
 use straightway_testing::DescribedBody;
 use straightway_testing::http::{field, read_head};
@@ -11,6 +11,8 @@ use crate::nodes::Nodes;
 use crate::process::Answer;
 
 const LARGE: usize = 400_000;
+/// The first `GET` of a name that begins with `held` passes this twice before it is answered.
+static HOLD: Barrier = Barrier::new(2);
 
 /// Three members in front of an origin that answers `/NAME/LENGTH`.
 ///
@@ -67,6 +69,10 @@ fn serve(mut stream: &TcpStream, gets: &AtomicUsize) -> io::Result<()> {
         let (line, fields) = read_head(&mut requests)?;
         let (is_get, path) = (line.starts_with("GET"), line.split(' ').nth(1).unwrap());
         let is_first = is_get && gets.fetch_add(1, Ordering::SeqCst) == 0;
+        if is_first && path.starts_with("/held") {
+            HOLD.wait();
+            HOLD.wait();
+        }
         let (whole, stalls) = (body(path), path.starts_with("/stalls"));
         let range = field(&fields, "range").and_then(|range| range[6..].split_once('-'));
         let (mut head, bytes) = match range {
@@ -86,7 +92,7 @@ fn serve(mut stream: &TcpStream, gets: &AtomicUsize) -> io::Result<()> {
             stream,
             "HTTP/1.1 {head}\r\ncache-control: max-age=600\r\ncontent-length: {len}\r\n\r\n"
         )?;
-        if is_get {
+        if !line.starts_with("HEAD") {
             stream.write_all(if stalls && is_first { &bytes[..len / 2] } else { bytes })?;
         }
     }
@@ -133,6 +139,25 @@ fn other_members_copy_only_small_and_hot_responses() {
     assert!(!is_relayed(&answer) && answer.body == body(small), "{:?}", statuses(&answer));
     cluster.wait_for_store(other, small);
     assert_eq!(cluster.gets(), 2);
+}
+
+#[test]
+fn a_relayed_response_that_a_post_has_outdated_is_not_copied() {
+    let cluster = Fixture::start();
+    let path = "/held/100";
+    let (owner, other) = cluster.owner_and_other(path);
+    let mut client = cluster.nodes.client(other);
+    client.send("GET", path, &[], None).unwrap();
+    HOLD.wait();
+    let posted = cluster.nodes.client(owner).request("POST", path, &[], Some(b"")).unwrap();
+    assert_eq!(posted.status, 200);
+    HOLD.wait();
+    let head = client.head().unwrap();
+    assert!(
+        statuses(&head).iter().all(|status| !status.contains("stored")),
+        "{:?}",
+        statuses(&head)
+    );
 }
 
 #[test]

@@ -157,6 +157,10 @@ impl Observer for ClusterObserver {
 
     fn keeps<'a>(&'a self, key: &'a str) -> BoxFuture<'a, bool> {
         Box::pin(async move {
+            // A member asks because the key is outdated. A relayed request is in flight only once its response is here, which must not be stored.
+            if let Some(origins) = self.origins.get() {
+                origins.note_purge(0, &Purge::Key(key.to_owned()));
+            }
             // In this order: a response is stored before the question for it ends.
             if self.origins.get().is_some_and(|origins| origins.is_asking_for(key)) {
                 return true;
