@@ -37,7 +37,9 @@ impl Deployment {
         let mut deployment = Self { nodes: Vec::new(), site, origin_url };
         for name in names {
             let ticket = deployment.nodes.first().map(|first| {
-                first.api("POST", "/api/cluster/ticket", Some(&serde_json::json!({})))
+                let ask = || first.api("POST", "/api/cluster/ticket", Some(&serde_json::json!({})));
+                // A busy machine may miss the deadline of a change.
+                ask().or_else(|_| ask())
             });
             let ticket = ticket.transpose()?;
             let flags = match &ticket {
@@ -110,6 +112,14 @@ impl Deployment {
             // On a busy machine, a majority may miss its deadline at any time. `aftermath` checks that the cluster recovers.
             Ok(answer) if answer.status == 503 && self.is_cluster() => {
                 report.count("refusals of the cluster");
+            }
+            // Likewise a disk that all nodes share (docs/running.md, "A disk that fails or does not answer").
+            Ok(answer)
+                if answer.status == 503
+                    && String::from_utf8_lossy(&answer.body)
+                        .contains("the disk does not answer") =>
+            {
+                report.count("refusals because of a slow disk");
             }
             Ok(answer) => {
                 let detail = String::from_utf8_lossy(&answer.body);

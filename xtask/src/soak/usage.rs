@@ -1,4 +1,5 @@
 //! Samples memory, descriptors and threads of the long-lived node, and checks that they stay flat.
+use std::fs::{self, DirEntry};
 use std::time::Duration;
 
 use straightway_testing::process_status;
@@ -49,8 +50,13 @@ pub(super) fn watch(deployment: &Deployment, report: &Report) {
 
 fn sample(pid: u32) -> Option<Sample> {
     let number = |name| process_status(pid, name)?.trim_end_matches(" kB").parse::<u64>().ok();
-    let descriptors = std::fs::read_dir(format!("/proc/{pid}/fd")).ok()?.count() as u64;
-    Some([number("RssAnon")? >> 10, descriptors, number("Threads")?])
+    let descriptors = fs::read_dir(format!("/proc/{pid}/fd")).ok()?.count() as u64;
+    // The kernel starts and ends the workers of io_uring as the disk's speed varies.
+    let is_own = |task: &DirEntry| {
+        fs::read_to_string(task.path().join("comm")).is_ok_and(|name| !name.starts_with("iou-wrk"))
+    };
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).ok()?.flatten().filter(is_own).count();
+    Some([number("RssAnon")? >> 10, descriptors, threads as u64])
 }
 
 /// The medians of the second quarter and of the last one. The first quarter is the warm-up.
