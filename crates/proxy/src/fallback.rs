@@ -72,8 +72,8 @@ impl Fallback {
         self.len
     }
 
-    /// Asks for a body that holds the first byte of `wanted`, for a reader that has come to `at`. `is_patient`: waits while the origin is
-    /// unavailable.
+    /// Asks for a body that holds `wanted` from its start up to and including `at`, where the reader is. `is_patient`: waits while the
+    /// origin is unavailable.
     ///
     /// Without a [safe validator](Stored::has_safe_validator) the result may have other bytes, and the caller has to compare them.
     pub(crate) async fn resume(
@@ -113,9 +113,9 @@ impl Fallback {
                 };
                 tokio::time::sleep(Duration::from_millis(pauses.next().ok_or(error)?)).await;
             };
-            if let Some(bytes) =
-                self.bytes_in(&response).filter(|bytes| bytes.contains(&wanted.start))
-            {
+            // A range that the origin has shortened may end before the reader's place.
+            let is_of_use = |bytes: &Range<u64>| bytes.start <= wanted.start && at < bytes.end;
+            if let Some(bytes) = self.bytes_in(&response).filter(is_of_use) {
                 if way != Way::Rest && has_ranges {
                     self.proxy.hints.note(self.request.key(), Hint::KeepRange);
                 }

@@ -48,11 +48,16 @@ pub(crate) fn scenarios() -> Vec<(&'static str, Scenario)> {
     let faults = [[Fault::HoldHead].as_slice(), &[Fault::Refuse(503); 4]].concat();
     let busy = scenario(unsafe_tag, &faults, &[paused, whole]);
     let changed = scenario(unsafe_tag, &[Fault::HoldHead], &[paused, whole, Step::Change]);
+    let short_ranges = Resource { ranges: Ranges::Capped, framing: Framing::Length, ..unsafe_tag };
+    let steps = [paused, start(Wants::Range(1000, 1_999_999))];
+    let beyond =
+        Scenario { store: Store::Full, ..scenario(short_ranges, &[Fault::HoldHead], &steps) };
     let unnamed =
         Resource { caching: Caching::Expired, validator: Validator::None, ..Resource::PLAIN };
     vec![
         ("a client is held back on an unstored body, and the origin is busy for a while", busy),
         ("the same, but the origin has other bytes", changed),
+        ("the same, but the origin shortens the client's range to less than it has read", beyond),
         (
             "a HEAD without a validator meets a changed body of the same length",
             scenario(unnamed, &[], &[whole, Step::Change, start(Wants::Head), whole]),
