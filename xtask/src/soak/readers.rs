@@ -214,11 +214,8 @@ impl<'a> Download<'a> {
     /// Whether the body may have lost its source when the origin could not resume it (docs/origins.md, "Delivery").
     fn may_be_cut(&self, deployment: &Deployment) -> bool {
         let has_changed = self.file.version() > self.version;
-        let is_sliced = self.file.can_resume() && self.file.len(self.version) > SLICE;
         let has_lost_member = deployment.was_troubled_since(self.began);
-        self.cache_status.is_some()
-            && (is_sliced && has_changed
-                || has_lost_member && (has_changed || !self.file.can_resume()))
+        self.cache_status.is_some() && (has_changed || has_lost_member && !self.file.can_resume())
     }
 }
 
