@@ -235,7 +235,7 @@ impl Upstream<Received> for Transfer {
                 return Err(error);
             }
             let missing = self.offset + at..self.len.map_or(u64::MAX, |len| self.offset + len);
-            let Continuation { body, start, is_shareable } =
+            let Continuation { body, start, is_shareable, .. } =
                 Box::pin(self.fallback.resume(missing.clone(), missing.start, true)).await?;
             if !is_shareable {
                 return Err(error);

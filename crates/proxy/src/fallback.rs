@@ -25,6 +25,19 @@ const MAX_ROUNDS: usize = 3;
 /// The pauses between requests while the origin is unavailable: enough for a restart, and less than clients wait for a byte.
 const PAUSES_MS: [u64; 6] = [100, 400, 700, 1300, 2500, 3000];
 
+/// Fields that differ between two responses with the same content.
+const VOLATILE: [&str; 9] = [
+    "age",
+    "cache-control",
+    "cache-status",
+    "content-length",
+    "content-range",
+    "date",
+    "expires",
+    "set-cookie",
+    "via",
+];
+
 /// The way to the rest of one version of a response.
 #[derive(Debug)]
 pub(crate) struct Fallback {
@@ -45,6 +58,8 @@ pub(crate) struct Continuation {
     pub(crate) start: u64,
     /// Whether its bytes may be stored and given to other clients.
     pub(crate) is_shareable: bool,
+    /// Whether its head fits the first one: by a validator, even a weak one, or else by all fields that both have.
+    pub(crate) has_same_head: bool,
 }
 
 /// How the origin is asked, from the cheapest way to the surest.
@@ -125,7 +140,13 @@ impl Fallback {
                 self.len = self.len.or(range.map(|range| range.complete_len()));
                 let is_shareable = response.may_extend(&self.request, &self.head);
                 self.attempts = (at, attempts + 1);
-                return Ok(Continuation { body: response.body, start: bytes.start, is_shareable });
+                let has_same_head = self.has_same_head(&response.head.headers);
+                return Ok(Continuation {
+                    body: response.body,
+                    start: bytes.start,
+                    is_shareable,
+                    has_same_head,
+                });
             }
             has_other_servers |= self.differs_only_in_tag(&response);
         }
@@ -206,6 +227,16 @@ impl Fallback {
             && (is_left_out || is_equal(CONTENT_ENCODING))
             && is_as_long;
         is_same.then_some(bytes)
+    }
+
+    /// For a response that has passed [`Self::bytes_in`], which compares the validators.
+    fn has_same_head(&self, new: &HeaderMap) -> bool {
+        let own = self.head.headers();
+        let mut shared =
+            own.keys().filter(|name| new.contains_key(*name) && !VOLATILE.contains(&name.as_str()));
+        own.contains_key(ETAG)
+            || own.contains_key(LAST_MODIFIED)
+            || shared.all(|name| own.get_all(name) == new.get_all(name))
     }
 
     /// Whether a response seems to be the same file from another server. The next request may reach the first server again.

@@ -31,6 +31,8 @@ use crate::upstream::{OriginBody, OriginError};
 const COPY_BYTES: u64 = 64 * 1024;
 /// Bytes of the mapping that are sent at a time.  Few, because the fallback cannot replace those that are queued.
 const MAPPED_BYTES: u64 = 256 * 1024;
+/// Equal bytes that show two responses to be the same, although they have no validator and their fields differ.
+const MIN_COMPARED_BYTES: u64 = 1024;
 /// Slices of other clients that a reader passes over before its response begins, in search of one that confirms the version.
 const MAX_JOINED_SLICES: usize = 3;
 /// How long in all a reader lets slower ones hold back a body that is not stored.
@@ -279,8 +281,12 @@ impl Reader {
             (false, None) => return Err(OriginError::Replaced),
         };
         let (body, unread) = loop {
-            let Continuation { mut body, start, .. } =
+            let Continuation { mut body, start, has_same_head, .. } =
                 fallback.resume(from..self.rest.end, self.rest.start, is_patient).await?;
+            // The client has the old head, which must not get the body of another version.
+            if !has_same_head && self.rest.start - from < MIN_COMPARED_BYTES {
+                return Err(OriginError::Replaced);
+            }
             // The fallback limits the attempts at one offset.
             let Some((unread, skipped)) = skip(&mut body, start, from..self.rest.start).await
             else {

@@ -54,7 +54,16 @@ pub(crate) fn scenarios() -> Vec<(&'static str, Scenario)> {
         Scenario { store: Store::Full, ..scenario(short_ranges, &[Fault::HoldHead], &steps) };
     let unnamed =
         Resource { caching: Caching::Expired, validator: Validator::None, ..Resource::PLAIN };
+    let plain = Resource {
+        len: 12_000,
+        validator: Validator::None,
+        ranges: Ranges::Ignored,
+        ..Resource::PLAIN
+    };
+    let steps = [start(Wants::Range(11_000, 11_500)), Step::Change];
+    let anew = scenario(plain, &[Fault::Stall(4)], &steps);
     vec![
+        ("a body without a validator stalls before the client's range, and changes", anew),
         ("a client is held back on an unstored body, and the origin is busy for a while", busy),
         ("the same, but the origin has other bytes", changed),
         ("the same, but the origin shortens the client's range to less than it has read", beyond),

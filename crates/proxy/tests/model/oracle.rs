@@ -82,14 +82,13 @@ impl Case<'_> {
                 self.fields()?;
                 self.cookies()?;
                 self.status(content)?;
-                // A body that starts anew is that of the new request, and no validator says otherwise.
-                let is_unnamed =
-                    matches!(self.resource.validator, Validator::None | Validator::Weak);
-                let is_anew =
-                    || self.own().any(|own| own.is_answer() && self.body(own.content).is_ok());
-                self.body(content).or_else(|rule| {
-                    require(is_unnamed && is_anew() || self.is_relabelled(content), rule)
-                })
+                // A body that starts anew is that of the new request, which the weak tag calls the same.
+                let is_anew = || {
+                    self.resource.validator == Validator::Weak
+                        && self.own().any(|own| own.is_answer() && self.body(own.content).is_ok())
+                };
+                self.body(content)
+                    .or_else(|rule| require(is_anew() || self.is_relabelled(content), rule))
             }
             status => require(
                 self.own().any(|own| own.fault == Fault::Refuse(status)),
