@@ -55,6 +55,8 @@ pub(crate) struct Reader {
     rest: Range<u64>,
     /// Of all bytes so far, if no validator can tell whether another response of the origin continues them.
     checksum: Option<Box<Digest>>,
+    /// Whether the client got its first bytes straight from the cache, and a checksum of them would be needed to resume.
+    lacks_checksum: bool,
 }
 
 /// Where the next bytes come from. `base` is the offset of the source's first byte in the whole body.
@@ -119,6 +121,7 @@ impl Reader {
             start,
             rest,
             checksum: None,
+            lacks_checksum: false,
         }
     }
 
@@ -172,8 +175,10 @@ impl Reader {
         sent: u64,
     ) -> Option<Self> {
         let entry = StoredResponse::of(object)?;
+        let lacks_checksum = sent > 0 && !entry.head.has_safe_validator();
         let mut reader =
             Self::new(proxy, request, entry.head.clone(), CachedBody::Stored(entry), range);
+        reader.lacks_checksum = lacks_checksum;
         reader.rest.start += sent;
         if sent == 0 {
             reader.keep_checksum();
@@ -258,6 +263,9 @@ impl Reader {
                 }
                 Step::Lost(error) => error,
             };
+            if std::mem::take(&mut self.lacks_checksum) {
+                self.checksum = Box::pin(self.checksum_of_stored()).await;
+            }
             // The object is unpinned and the shared transfer goes on, however long the origin takes.
             (self.source, self.cached) = (Source::None, None);
             tracing::debug!(
@@ -270,6 +278,19 @@ impl Reader {
             Box::pin(self.resume(true)).await.map_err(|error| lost.unwrap_or(error))?;
         }
         Ok(None)
+    }
+
+    /// Reads the bytes that the client has from the cache again, for their checksum. `None`: they cannot be read either.
+    async fn checksum_of_stored(&self) -> Option<Box<Digest>> {
+        let Source::Object { object, .. } = &self.source else { return None };
+        let (mut checksum, mut at) = (new_checksum(), self.start);
+        while at < self.rest.start {
+            let read = || read_object(object, at..self.rest.start, false);
+            let bytes = self.proxy.store.disk_watch().limit(DISK_TIMEOUT, read).await.ok()?;
+            checksum.update(&bytes);
+            at += bytes.len() as u64;
+        }
+        Some(checksum)
     }
 
     /// Goes on from the origin. The current source is kept until the origin has reached the same byte of the same version.

@@ -94,7 +94,7 @@ fn damage(cache: &Path, bytes: &[u8]) {
 #[test]
 fn a_stored_body_that_is_damaged_goes_on_from_the_origin() {
     let file = File::new(5, LARGE, &[]);
-    for fields in [[FRESH, TAG], [FRESH, DATE]] {
+    for fields in [[FRESH, TAG], [FRESH, DATE], [FRESH, "etag: W/\"1\""]] {
         let (origin, dir) = (Origin::start(), tempfile::tempdir().unwrap());
         let (file, cache) = (file.with_fields(&fields), dir.path().join("test.cache"));
         file.serve(&origin, "/a");
@@ -114,7 +114,11 @@ fn a_stored_body_that_is_damaged_goes_on_from_the_origin() {
             assert!(reader.rest().unwrap() == file.body, "{fields:?}: other bytes");
         }
         let asked = origin.asked("/a");
-        assert!(asked.len() > 1 && asked[1..].iter().all(|asked| asked.field("range").is_some()));
+        let is_safe = !fields[1].contains("W/");
+        assert!(
+            asked.len() > 1
+                && asked[1..].iter().all(|asked| asked.field("range").is_some() == is_safe)
+        );
         assert!(node.get("/a", &[]).body == file.body, "{fields:?}: other bytes");
     }
 }
