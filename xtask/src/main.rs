@@ -1,5 +1,6 @@
-//! Commands for developers: `cargo xtask test|tidy|stress|soak|bench`.
+//! Commands for developers: `cargo xtask test|tidy|stress|soak|ratchet|bench`.
 #![forbid(unsafe_code)]
+mod ratchet;
 mod soak;
 mod stress;
 mod test;
@@ -64,6 +65,8 @@ enum Task {
     },
     /// Run one node and a cluster of three under load, kills, stops and reloads, and check every response
     Soak(soak::Options),
+    /// Count the instructions and system calls of five kinds of requests, and compare them with the baseline
+    Ratchet(ratchet::Options),
     /// Run the benchmarks, each beside other programs or libraries
     Bench {
         /// The benchmark to run
@@ -125,6 +128,7 @@ fn main() -> ExitCode {
             stress::run(times, one_in, most_ms, &filter)
         }
         Task::Soak(options) => soak::run(&options).failures.is_empty(),
+        Task::Ratchet(options) => matches!(test::count_requests(options), ratchet::Outcome::Passed),
         Task::Bench { what } => bench(what),
     };
     if good { ExitCode::SUCCESS } else { ExitCode::FAILURE }

@@ -11,6 +11,8 @@ use std::time::Instant;
 
 use output::Seen;
 
+use crate::ratchet;
+
 /// Tests that CI may skip: the beginning of their `SKIP` line, and the reason.
 const MAY_SKIP: &[(&str, &str)] = &[
     ("SKIP cargo-deny ", "takes minutes to build; run by those who release"),
@@ -25,6 +27,11 @@ const MAY_SKIP: &[(&str, &str)] = &[
     ),
     ("SKIP cluster clocks: ", "time namespaces need root and a kernel that has them"),
     ("SKIP cluster upgrade: ", "needs the program of an earlier version (CONTRIBUTING.md)"),
+    (
+        "SKIP ratchet baseline: ",
+        "each compiler has its own; `cargo xtask ratchet --accept` writes it",
+    ),
+    ("SKIP ratchet system: ", "without them, the node takes other ways than those of the baseline"),
     ("SKIP soak memory limit: ", "needs the right to make a cgroup"),
     ("SKIP the system counts no reads", "some systems do not tell what a thread read"),
     ("SKIP this system does not say which pages", "some systems do not tell it"),
@@ -42,6 +49,7 @@ const STEPS: &[Step] = &[
         tally.cargo("clippy", &args, &[]);
     }),
     ("tests", tests),
+    ("ratchet", |tally, _| ratchet(tally)),
     ("soak", |tally, _| soak(tally)),
     ("cases", |tally, _| proxy::cases(tally)),
     ("clients", |tally, _| proxy::clients(tally)),
@@ -221,6 +229,8 @@ fn answers(program: &str, arguments: &str) -> Option<String> {
 /// Programs that the tests call, each with its Debian package and its purpose.
 const PROGRAMS: &[(&str, &str, &str)] = &[
     ("strace", "strace", "counts system calls"),
+    ("valgrind", "valgrind", "counts instructions"),
+    ("openssl", "openssl", "is a TLS client"),
     ("tshark", "tshark", "reads what we capture"),
     ("ip", "iproute2", "makes network namespaces"),
     ("ping", "iputils-ping", "crosses the relay"),
@@ -311,6 +321,24 @@ fn tests(tally: &mut Tally, slow: bool) {
 /// Builds the node and the examples as the step `tests` does, so that nothing is built twice.
 fn build_tests() -> bool {
     proxy::succeeds(crate::cargo().args(["test", "--no-run", "--quiet"]).args(WHICH))
+}
+
+/// Runs the ratchet, on the program that the tests have built unless `options` name another one.
+pub(crate) fn count_requests(options: ratchet::Options) -> ratchet::Outcome {
+    let program = options.binary.or_else(|| build_tests().then(|| proxy::NODE.into()));
+    program.map_or(ratchet::Outcome::Failed, |program| ratchet::run(&program, options.accept))
+}
+
+fn ratchet(tally: &mut Tally) {
+    if let Some(missing) = ["valgrind", "openssl"].into_iter().find(|name| !is_installed(name)) {
+        tally.skips.insert(format!("SKIP ratchet: {missing} is not installed"));
+        return;
+    }
+    match count_requests(ratchet::Options::default()) {
+        ratchet::Outcome::Passed => tally.note("ratchet", true),
+        ratchet::Outcome::Failed => tally.note("ratchet", false),
+        ratchet::Outcome::Skipped(line) => drop(tally.skips.insert(line)),
+    }
 }
 
 /// One minute of `cargo xtask soak`, with the program that the tests have built.

@@ -1,0 +1,109 @@
+//! `cargo xtask ratchet`: counts the instructions and system calls of five kinds of requests, and compares them with a baseline.
+//!
+//! The [node] runs under callgrind, with clocks that stand still, and gets the [requests] one at a time. Each is counted by itself, from
+//! an idle node to an idle node. The typical counts of these samples are compared with the [baseline].
+mod baseline;
+mod node;
+mod requests;
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use baseline::{Baseline, Counts};
+use node::{Node, Sample};
+use requests::{CASES, Case, Clients};
+
+/// Requests before the first sample, which fill pools and tables.
+const WARM_UP: usize = 8;
+const SAMPLES: usize = 9;
+
+/// What to measure, and what to do with the counts.
+#[derive(Debug, Default, clap::Args)]
+pub(crate) struct Options {
+    /// Write the counts as the new baseline of this compiler
+    #[arg(long)]
+    pub(crate) accept: bool,
+    /// The program to run, instead of building the tests. Baselines are those of the tests' build
+    #[arg(long, value_name = "PATH", value_parser = |path: &str| fs::canonicalize(path))]
+    pub(crate) binary: Option<PathBuf>,
+}
+
+/// How a run ended.
+#[derive(Debug)]
+pub(crate) enum Outcome {
+    Passed,
+    Failed,
+    /// With the `SKIP` line.
+    Skipped(String),
+}
+
+/// Measures `program`, and compares the counts with the baseline or accepts them.
+pub(crate) fn run(program: &Path, accept: bool) -> Outcome {
+    let folder = PathBuf::from(format!("target/ratchet/{}", std::process::id()));
+    let outcome = judge(program, &folder, accept).unwrap_or_else(|error| {
+        println!("the ratchet could not count: {error}");
+        Outcome::Failed
+    });
+    drop(fs::remove_dir_all(&folder));
+    if let Outcome::Skipped(line) = &outcome {
+        println!("{line}");
+    }
+    outcome
+}
+
+fn judge(program: &Path, folder: &Path, accept: bool) -> io::Result<Outcome> {
+    let path = baseline::path()?;
+    if !accept && !path.exists() {
+        let path = path.display();
+        return Ok(Outcome::Skipped(format!("SKIP ratchet baseline: there is no {path}")));
+    }
+    let mut node = Node::start(program, folder, requests::start_origin()?)?;
+    if !node.has_usual_ways() {
+        let line = "SKIP ratchet system: needs Linux 6.7, and direct writes below target/";
+        return Ok(Outcome::Skipped(line.into()));
+    }
+    let mut clients = Clients::connect(node.plain, node.tls)?;
+    let mut measured = Baseline::default();
+    for case in CASES {
+        measured.insert(case.name.into(), measure(&mut node, &mut clients, case)?);
+    }
+    if accept {
+        baseline::write(&path, &measured)?;
+        println!("wrote {}; commit it with the reason", path.display());
+        return Ok(Outcome::Passed);
+    }
+    let verdict = baseline::compare(&baseline::read(&path)?, &measured);
+    for line in verdict.worse.iter().chain(&verdict.better) {
+        println!("{line}");
+    }
+    if !verdict.worse.is_empty() || !verdict.better.is_empty() {
+        println!("to make these counts the baseline: cargo xtask ratchet --accept");
+    }
+    Ok(if verdict.worse.is_empty() { Outcome::Passed } else { Outcome::Failed })
+}
+
+/// The counts of a case, which it prints with the names of the system calls.
+///
+/// Threads that spin and tables that grow only add instructions. So the second lowest sample counts, which also survives one lucky order
+/// of threads. Of the system calls, the median counts.
+fn measure(node: &mut Node, clients: &mut Clients, case: &Case) -> io::Result<Counts> {
+    for _ in 0..WARM_UP {
+        clients.ask(case)?;
+    }
+    node.sample()?;
+    let mut samples: Vec<Sample> = Vec::new();
+    for _ in 0..SAMPLES {
+        clients.ask_again(case)?;
+        samples.push(node.sample()?);
+    }
+    samples.sort_by_key(|sample| sample.instructions);
+    let instructions = samples[1].instructions;
+    samples.sort_by_key(|sample| sample.calls.len());
+    let calls = &samples[SAMPLES / 2].calls;
+    let (name, system_calls) = (case.name, calls.len() as u64);
+    println!(
+        "{name}: {instructions} instructions, {system_calls} system calls ({})",
+        calls.join(" ")
+    );
+    Ok(Counts { instructions, system_calls })
+}

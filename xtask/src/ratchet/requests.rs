@@ -1,0 +1,138 @@
+//! The counted requests, their clients and their origin.
+use std::io::{self, BufRead, BufReader, Write};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::process::{Child, Command, Stdio};
+use std::thread;
+
+use straightway_testing::http::{Client, field, read_head};
+use straightway_testing::{PATIENCE, random_bytes};
+
+/// One kind of request.
+#[derive(Debug)]
+pub(super) struct Case {
+    pub(super) name: &'static str,
+    kind: Kind,
+    body_bytes: usize,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Hit,
+    TlsHit,
+    Miss,
+    Put,
+}
+
+/// Each body fits into the buffer of a loopback socket, so the number of calls does not depend on the speed of its reader.
+pub(super) const CASES: &[Case] = &[
+    Case { name: "hit of 1 KiB", kind: Kind::Hit, body_bytes: 1 << 10 },
+    Case { name: "hit of 1 MiB", kind: Kind::Hit, body_bytes: 1 << 20 },
+    Case { name: "TLS hit of 64 KiB", kind: Kind::TlsHit, body_bytes: 64 << 10 },
+    Case { name: "miss of 1 KiB", kind: Kind::Miss, body_bytes: 1 << 10 },
+    Case { name: "PUT of 1 KiB", kind: Kind::Put, body_bytes: 1 << 10 },
+];
+
+/// One plain connection, and one over TLS through `openssl s_client`.
+#[derive(Debug)]
+pub(super) struct Clients {
+    plain: BufReader<TcpStream>,
+    openssl: Child,
+    /// Its input and output. A socket, because a pipe has no timeout.
+    tls: BufReader<UnixStream>,
+    /// Makes new keys.
+    requests: u32,
+}
+
+impl Clients {
+    pub(super) fn connect(plain: SocketAddr, tls: SocketAddr) -> io::Result<Self> {
+        let plain = Client::connect(plain)?.stream;
+        let mut command = Command::new("openssl");
+        command.args(["s_client", "-quiet", "-tls1_3", "-ciphersuites", "TLS_AES_128_GCM_SHA256"]);
+        command.args(["-connect", &tls.to_string()]);
+        let (ours, theirs) = UnixStream::pair()?;
+        ours.set_read_timeout(Some(PATIENCE))?;
+        command.stdin(OwnedFd::from(theirs.try_clone()?)).stdout(OwnedFd::from(theirs));
+        let openssl = command.stderr(Stdio::null()).spawn()?;
+        Ok(Self { plain, openssl, tls: BufReader::new(ours), requests: 0 })
+    }
+
+    /// Like [`Self::ask`], after the warm-up: fails if a hit was none.
+    pub(super) fn ask_again(&mut self, case: &Case) -> io::Result<()> {
+        let status = self.ask(case)?;
+        if status.contains("hit") != matches!(case.kind, Kind::Hit | Kind::TlsHit) {
+            return Err(io::Error::other(format!("{}: Cache-Status is `{status}`", case.name)));
+        }
+        Ok(())
+    }
+
+    /// Sends one request and checks its answer. Returns the `Cache-Status`.
+    pub(super) fn ask(&mut self, case: &Case) -> io::Result<String> {
+        self.requests += 1;
+        let (number, len) = (self.requests, case.body_bytes);
+        let mut body = body(len);
+        let line = match case.kind {
+            Kind::Hit | Kind::TlsHit => format!("GET /origin/hit/{len} HTTP/1.1"),
+            Kind::Miss => format!("GET /origin/{number:06}/{len} HTTP/1.1"),
+            Kind::Put => format!("PUT /{number:06} HTTP/1.1\r\ncontent-length: {len}"),
+        };
+        // One write, so that the node finds the whole request with its first read.
+        let mut request = format!("{line}\r\nhost: localhost\r\n\r\n").into_bytes();
+        if case.kind == Kind::Put {
+            request.append(&mut body);
+        }
+        let answers: &mut dyn BufRead = if case.kind == Kind::TlsHit {
+            self.tls.get_mut().write_all(&request)?;
+            &mut self.tls
+        } else {
+            self.plain.get_mut().write_all(&request)?;
+            &mut self.plain
+        };
+        let (status, fields) = read_head(&mut &mut *answers)?;
+        let len = field(&fields, "content-length").and_then(|len| len.parse().ok());
+        let mut received = vec![0; len.unwrap_or(0)];
+        answers.read_exact(&mut received)?;
+        if !status.starts_with("HTTP/1.1 20") || received != body {
+            return Err(io::Error::other(format!("{}: wrong answer, {status}", case.name)));
+        }
+        Ok(field(&fields, "cache-status").unwrap_or_default().to_owned())
+    }
+}
+
+impl Drop for Clients {
+    fn drop(&mut self) {
+        drop(self.openssl.kill());
+        drop(self.openssl.wait());
+    }
+}
+
+fn body(len: usize) -> Vec<u8> {
+    random_bytes(1, len)
+}
+
+/// Starts an origin that has a body for any path that ends with its length. It serves until the process ends.
+pub(super) fn start_origin() -> io::Result<SocketAddr> {
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+    let address = listener.local_addr()?;
+    thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            thread::spawn(move || serve(&stream));
+        }
+    });
+    Ok(address)
+}
+
+fn serve(mut stream: &TcpStream) -> io::Result<()> {
+    stream.set_nodelay(true)?;
+    let mut requests = BufReader::new(stream);
+    loop {
+        let (line, _) = read_head(&mut requests)?;
+        let len = line.split(' ').nth(1).and_then(|path| path.rsplit('/').next()?.parse().ok());
+        let len: usize = len.ok_or(io::ErrorKind::InvalidData)?;
+        let head = format!(
+            "HTTP/1.1 200 OK\r\ncontent-length: {len}\r\ncache-control: max-age=3600\r\netag: \"1\"\r\n\r\n"
+        );
+        stream.write_all(&[head.as_bytes(), &body(len)].concat())?;
+    }
+}
