@@ -80,14 +80,9 @@ impl Client {
         told.is_member = is_member;
     }
 
-    /// Whether a trusted proxy or a member says that the client speaks HTTPS.
-    pub(super) fn is_https(&self) -> bool {
-        self.told.lock().is_https == Some(true)
-    }
-
-    /// Whether a trusted proxy or a member says that the client speaks plain HTTP, even if it uses TLS itself.
-    pub(super) fn is_plain_http(&self) -> bool {
-        self.told.lock().is_https == Some(false)
+    /// Whether the client speaks HTTPS, as a trusted proxy or a member says. `None`: neither says so.
+    pub(super) fn is_https(&self) -> Option<bool> {
+        self.told.lock().is_https
     }
 
     /// Whether the current request has proved that another member of the cluster sent it.

@@ -31,7 +31,8 @@ pub(crate) fn value(now_ms: u64) -> HeaderValue {
 
 /// Adds the header to an answer that does not have it.
 pub(crate) fn stamp(headers: &mut HeaderMap) {
-    if !headers.contains_key(DATE) {
+    // Comparing the few names costs less than hashing one.
+    if !headers.keys().any(|name| name == DATE) {
         headers.insert(DATE, value(now_ms()));
     }
 }

@@ -222,7 +222,7 @@ impl Exchange {
 
     /// Whether the client speaks HTTPS, to this node, or to a trusted proxy or a member before it.
     pub(crate) fn is_https(&self) -> bool {
-        self.client.is_https() || self.encrypted && !self.client.is_plain_http()
+        self.client.is_https().unwrap_or(self.encrypted)
     }
 
     /// Whether the bytes go to this machine.

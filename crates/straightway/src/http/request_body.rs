@@ -12,8 +12,10 @@ use thiserror::Error;
 use tokio::sync::oneshot;
 
 /// The body of a request.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) enum RequestBody {
+    #[default]
+    Empty,
     Http1(Incoming),
     /// Boxed, so that requests of HTTP/1 do not carry its state.
     Http2(Box<Http2Body>),
@@ -77,7 +79,7 @@ impl RequestBody {
 
 impl From<Incoming> for RequestBody {
     fn from(incoming: Incoming) -> Self {
-        Self::Http1(incoming)
+        if incoming.is_end_stream() { Self::Empty } else { Self::Http1(incoming) }
     }
 }
 
@@ -90,6 +92,7 @@ impl Body for RequestBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BrokeOff>>> {
         match self.get_mut() {
+            Self::Empty => Poll::Ready(None),
             Self::Http1(body) => Pin::new(body).poll_frame(cx).map_err(BrokeOff::from),
             Self::Http2(body) => body.poll_frame(cx).map_err(BrokeOff::from),
         }
@@ -97,6 +100,7 @@ impl Body for RequestBody {
 
     fn is_end_stream(&self) -> bool {
         match self {
+            Self::Empty => true,
             Self::Http1(body) => body.is_end_stream(),
             Self::Http2(body) => body.ahead.is_none() && body.stream.is_end_stream(),
         }
@@ -104,6 +108,7 @@ impl Body for RequestBody {
 
     fn size_hint(&self) -> SizeHint {
         match self {
+            Self::Empty => SizeHint::with_exact(0),
             Self::Http1(body) => body.size_hint(),
             Self::Http2(body) => body.remaining.map(SizeHint::with_exact).unwrap_or_default(),
         }

@@ -1,6 +1,7 @@
 //! The service of the data listeners: calls the handler of each method, and counts and logs the answer.
 use std::convert::Infallible;
-use std::future::Future;
+use std::future::{Future, poll_fn};
+use std::mem::{replace, take};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 
@@ -8,7 +9,7 @@ use http::header::CONNECTION;
 use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
 use http_body::Body as _;
-use tracing::Instrument;
+use tracing::Span;
 
 use super::body::Body;
 use super::cors::Page;
@@ -19,66 +20,77 @@ use super::{admission, date, delete, get, host, protocols, proxied, purge, put};
 use crate::boxed;
 
 /// Answers one request. Errors become answers, so that this never fails.
-pub(crate) async fn handle(
-    exchange: Arc<Exchange>,
+///
+/// Not an `async fn`, which would copy the request once more. For the same reason the handlers of hits borrow it.
+pub(crate) fn handle(
+    exchange: &Arc<Exchange>,
     request: Request<impl Into<RequestBody>>,
-) -> Result<Response<Body>, Infallible> {
-    // Costs nothing unless this level is enabled with `STRAIGHTWAY_LOG=straightway=debug`.
-    let span = tracing::debug_span!(
-        "request",
-        method = %request.method(),
-        target = %request.uri(),
-        status = tracing::field::Empty,
-    );
-    let is_first = exchange.start_request();
-    let (parts, body) = request.into_parts();
-    let target = exchange.logs().then(|| parts.uri.clone());
-    let method = parts.method.clone();
-    let page = Page::of(exchange.node(), &parts);
-    // Pinned first, because `instrument` would copy the whole future.
-    let responding = pin!(respond(&exchange, is_first, parts, body.into()));
-    let result = responding.instrument(span.clone()).await;
-    let mut response = result.unwrap_or_else(Problem::into_response);
-    if let Some(page) = page {
-        page.add_to(&mut response);
+) -> impl Future<Output = Result<Response<Body>, Infallible>> {
+    let (mut parts, body) = request.into_parts();
+    let mut body = body.into();
+    async move {
+        // Disabled unless this level is enabled with `STRAIGHTWAY_LOG=straightway=debug`.
+        let span = tracing::debug_span!(
+            "request",
+            method = %parts.method,
+            target = %parts.uri,
+            status = tracing::field::Empty,
+        );
+        let span = (!span.is_disabled()).then_some(span);
+        let is_first = exchange.start_request();
+        let target = exchange.logs().then(|| Box::new(parts.uri.clone()));
+        let method = parts.method.clone();
+        let page = Page::of(exchange.node(), &parts);
+        let mut responding = pin!(respond(exchange, is_first, &mut parts, &mut body));
+        let result = poll_fn(|cx| {
+            let _entered = span.as_ref().map(Span::enter);
+            responding.as_mut().poll(cx)
+        });
+        let mut response = result.await.unwrap_or_else(Problem::into_response);
+        if let Some(page) = page {
+            page.add_to(&mut response);
+        }
+        finish(exchange, &method, target.as_deref(), &mut response);
+        if let Some(span) = span {
+            span.record("status", response.status().as_u16());
+        }
+        Ok(response)
     }
-    finish(&exchange, &method, target.as_ref(), &mut response);
-    span.record("status", response.status().as_u16());
-    Ok(response)
 }
 
 async fn respond(
     exchange: &Arc<Exchange>,
     is_first: bool,
-    mut parts: Parts,
-    mut body: RequestBody,
+    parts: &mut Parts,
+    body: &mut RequestBody,
 ) -> Result<Response<Body>, Problem> {
     // The client of a new connection could not know that the node stops.
     let refused = if !is_first && exchange.node().is_draining() {
         Some(stopping())
     } else {
-        admission::examine(exchange, &parts)
+        admission::examine(exchange, parts)
     };
     let refused = match (refused, exchange.node().proxied()) {
         (Some(problem), _) => Some(problem),
-        (None, None) => refuse(exchange, &parts),
+        (None, None) => refuse(exchange, parts),
         (None, Some(origins)) => {
             if body.is_end_stream()
-                && let Some(response) = proxied::plain::answer(exchange, origins, &mut parts).await
+                && let Some(response) = proxied::plain::answer(exchange, origins, parts).await
             {
                 return Ok(response);
             }
-            match proxied::route(exchange.node(), origins, &parts) {
+            match proxied::route(exchange.node(), origins, parts) {
                 Ok(Some(route)) => {
-                    admission::identify_member(exchange, &parts);
+                    admission::identify_member(exchange, parts);
                     if body.may_be_empty() && matches!(parts.method, Method::GET | Method::HEAD) {
-                        Box::pin(look_ahead(exchange, &mut body)).await?;
+                        Box::pin(look_ahead(exchange, body)).await?;
                     }
                     // Boxed, so that connections to the node's own objects do not carry the state of a request to an origin.
-                    let answer = || proxied::answer(exchange, origins, route, parts, body);
+                    let answer =
+                        || proxied::answer(exchange, origins, route, take_head(parts), take(body));
                     return boxed::in_place(answer).await;
                 }
-                Ok(None) => refuse(exchange, &parts),
+                Ok(None) => refuse(exchange, parts),
                 Err(problem) => Some(problem),
             }
         }
@@ -88,10 +100,14 @@ async fn respond(
         exchange.linger();
     }
     match (refused, &parts.method) {
-        (Some(problem), _) => protocols::refusal(exchange.node(), &parts, problem),
-        (None, &Method::GET | &Method::HEAD) => get::answer(exchange, &mut parts).await,
-        _ => change(exchange, parts, body).await,
+        (Some(problem), _) => protocols::refusal(exchange.node(), parts, problem),
+        (None, &Method::GET | &Method::HEAD) => get::answer(exchange, parts).await,
+        _ => change(exchange, take_head(parts), take(body)).await,
     }
+}
+
+fn take_head(parts: &mut Parts) -> Parts {
+    replace(parts, Request::new(()).into_parts().0)
 }
 
 /// Finds out whether a request has content, within the time limit of uploads. The cache answers only requests without any.

@@ -43,10 +43,7 @@ pub(super) async fn serve<T: Transport>(
     transport: T,
     exchange: Arc<Exchange>,
 ) -> Option<Cut> {
-    let service = {
-        let exchange = exchange.clone();
-        service_fn(move |request| route::handle(exchange.clone(), request))
-    };
+    let service = service_fn(|request| route::handle(&exchange, request));
     let mut connection =
         pool.http.serve_connection(Socket::new(transport, exchange.clone()), service);
     let mut registered = false;
@@ -85,7 +82,7 @@ pub(super) async fn serve<T: Transport>(
     if is_http2 {
         let Parts { io, read_buf: early, .. } = connection.into_parts();
         // Boxed, so that other connections do not carry its state.
-        return Box::pin(http2::serve(pool, io, early, exchange)).await;
+        return Box::pin(http2::serve(pool, io, early, exchange.clone())).await;
     }
     match exchange.take_tunnel() {
         Some(origin) if cut.is_none() => {
