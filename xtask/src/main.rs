@@ -72,6 +72,9 @@ enum Task {
         /// The benchmark to run
         #[arg(value_enum, default_value = "all")]
         what: Bench,
+        /// Passed on to the benchmark. For `node`: names of parts, `--binary PATH`, `--docs` and more (docs/benchmarks.md)
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
     },
 }
 
@@ -79,12 +82,11 @@ enum Task {
 enum Bench {
     /// Lookups, beside foyer and cacache
     Lookup,
-    /// HTTP hits, beside nginx, Varnish and Traffic Server
-    Http,
+    /// The node's hits, misses, ranges and stores, beside nginx, Traffic Server and Varnish; as root
+    #[value(aliases = ["http", "proxy"])]
+    Node,
     /// Hot hits while cold objects are read from a slow disk, beside nginx and Varnish; as root
     Cold,
-    /// A proxy's hits, misses, herds and ranges, beside nginx, Varnish and Traffic Server
-    Proxy,
     /// 1.5 million small objects: memory, restart, lists and purges
     Keys,
     /// Acquiring and releasing buffers, beside malloc, mimalloc and other pools
@@ -129,7 +131,7 @@ fn main() -> ExitCode {
         }
         Task::Soak(options) => soak::run(&options).failures.is_empty(),
         Task::Ratchet(options) => matches!(test::count_requests(options), ratchet::Outcome::Passed),
-        Task::Bench { what } => bench(what),
+        Task::Bench { what, arguments } => bench(what, &arguments),
     };
     if good { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
@@ -164,12 +166,11 @@ fn install_rivals() {
     }
 }
 
-fn bench(what: Bench) -> bool {
+fn bench(what: Bench, arguments: &[String]) -> bool {
     let bins: &[&str] = match what {
         Bench::Lookup => &["lookup"],
-        Bench::Http => &["http"],
+        Bench::Node => &["node"],
         Bench::Cold => &["cold"],
-        Bench::Proxy => &["proxy"],
         Bench::Keys => &["keys"],
         Bench::Pool => &["pool"],
         Bench::Packet => &["packet"],
@@ -180,22 +181,28 @@ fn bench(what: Bench) -> bool {
         Bench::Wire => &["wire"],
         Bench::Cluster => &["cluster"],
         Bench::All => &[
-            "lookup", "http", "cold", "proxy", "keys", "pool", "packet", "udp", "codec", "feed",
-            "log", "wire", "cluster",
+            "lookup", "node", "cold", "keys", "pool", "packet", "udp", "codec", "feed", "log",
+            "wire", "cluster",
         ],
     };
     if bins.contains(&"feed") {
         install_rivals();
     }
     // The measured node. The other programs are built in a workspace of their own.
-    let built = cargo().args(["build", "--release", "--package", "straightway"]).status();
-    built.is_ok_and(|status| status.success())
+    let build = || cargo().args(["build", "--release", "--package", "straightway"]).status();
+    (arguments.iter().any(|argument| argument == "--binary")
+        || build().is_ok_and(|status| status.success()))
         && bins.iter().all(|bin| {
             // These need none of the Rust libraries for comparison, which take long to build.
-            let is_server = ["http", "cold", "proxy", "keys"].contains(bin);
+            let is_server = ["node", "cold", "keys"].contains(bin);
             let manifest = if is_server { "bench/servers/Cargo.toml" } else { "bench/Cargo.toml" };
             let run = ["run", "--release", "--target-dir", "bench/target", "--manifest-path"];
-            let run = run.into_iter().chain([manifest, "--bin", bin]);
-            cargo().args(run).env("BENCH_JS", RIVALS).status().is_ok_and(|status| status.success())
+            let run = run.into_iter().chain([manifest, "--bin", bin, "--"]);
+            cargo()
+                .args(run)
+                .args(arguments)
+                .env("BENCH_JS", RIVALS)
+                .status()
+                .is_ok_and(|status| status.success())
         })
 }

@@ -1,7 +1,6 @@
 //! Installs, starts and measures the servers of the benchmarks in `bin/`.
 pub mod install;
 pub mod processes;
-pub mod trafficserver;
 
 use tempfile::TempDir;
 

@@ -1,0 +1,323 @@
+//! The load: one thread with many connections, each with one request under way. It checks every status and length.
+use std::io::{self, BufRead, ErrorKind, Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use rustix::buffer::spare_capacity;
+use rustix::event::{Timespec, epoll};
+use rustix::io::Errno;
+use rustls::ClientConfig;
+
+use crate::data::Data;
+use crate::sys;
+use crate::tls::{Record, Session};
+
+const PATIENCE: Duration = Duration::from_secs(30);
+const READ_BYTES: usize = 256 << 10;
+/// The first read of a response. It takes little of a body that is to be discarded.
+const HEAD_BYTES: usize = 2048;
+
+/// Requests for `/PREFIX/SIZE/N`, with N below `objects` and in turn.
+#[derive(Clone, Copy)]
+pub struct Requests<'a> {
+    pub prefix: &'a str,
+    pub size: u64,
+    pub objects: u64,
+    pub kind: Kind,
+    pub bodies: Bodies,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    Get,
+    /// Ranges of this length from object 0, in place of objects.
+    Ranges(u64),
+    Put,
+}
+
+/// What the client does with the bodies that it receives.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Bodies {
+    /// The kernel drops them without a copy, so that the client is not the limit. Under TLS they are read, but not decrypted.
+    Discard,
+    Read,
+    Compare,
+}
+
+impl<'a> Requests<'a> {
+    pub fn get(prefix: &'a str, size: u64, objects: u64) -> Self {
+        Self { prefix, size, objects, kind: Kind::Get, bodies: Bodies::Discard }
+    }
+
+    pub fn compared(self) -> Self {
+        Self { bodies: Bodies::Compare, ..self }
+    }
+}
+
+/// When the client stops asking.
+#[derive(Clone, Copy)]
+pub enum Until {
+    Seconds(f64),
+    Count(u64),
+}
+
+/// Finished requests, and the time that they took.
+#[derive(Clone, Copy)]
+pub struct Done {
+    pub requests: u64,
+    pub seconds: f64,
+}
+
+pub struct Client<'a> {
+    data: &'a Data,
+    poller: OwnedFd,
+    connections: Vec<Connection>,
+}
+
+impl<'a> Client<'a> {
+    pub fn connect(
+        data: &'a Data,
+        to: SocketAddr,
+        count: usize,
+        tls: Option<&Arc<ClientConfig>>,
+    ) -> io::Result<Self> {
+        let poller = epoll::create(epoll::CreateFlags::CLOEXEC)?;
+        let connections = (0..count as u64).map(|index| {
+            let connection = Connection::open(to, tls)?;
+            epoll::add(
+                &poller,
+                &connection.socket,
+                epoll::EventData::new_u64(index),
+                epoll::EventFlags::IN,
+            )?;
+            Ok(connection)
+        });
+        Ok(Self { connections: connections.collect::<io::Result<_>>()?, data, poller })
+    }
+
+    pub fn run(&mut self, requests: Requests, until: Until) -> io::Result<Done> {
+        let (most, seconds) = match until {
+            Until::Seconds(seconds) => (u64::MAX, seconds),
+            Until::Count(count) => (count, f64::INFINITY),
+        };
+        let (mut buffer, mut events) = (vec![0; READ_BYTES], Vec::with_capacity(64));
+        let timeout = Timespec { tv_sec: PATIENCE.as_secs() as i64, tv_nsec: 0 };
+        let (began, mut asked, mut finished) = (Instant::now(), 0, 0);
+        for connection in self.connections.iter_mut().take(most as usize) {
+            connection.ask(self.data, requests, asked)?;
+            asked += 1;
+        }
+        while finished < asked {
+            sys::check_interrupt()?;
+            events.clear();
+            match epoll::wait(&self.poller, spare_capacity(&mut events), Some(&timeout)) {
+                Ok(0) => return Err(io::Error::other("the server stopped answering")),
+                Ok(_) | Err(Errno::INTR) => {}
+                Err(error) => return Err(error.into()),
+            }
+            let has_time = began.elapsed().as_secs_f64() < seconds;
+            for event in &events {
+                let connection = &mut self.connections[event.data.u64() as usize];
+                if connection.advance(self.data, &mut buffer)? {
+                    finished += 1;
+                    if has_time && asked < most {
+                        connection.ask(self.data, requests, asked)?;
+                        asked += 1;
+                    }
+                }
+            }
+        }
+        Ok(Done { requests: finished, seconds: began.elapsed().as_secs_f64() })
+    }
+
+    /// For each connection, when the head of its first response arrived.
+    pub fn first_heads(&self) -> impl Iterator<Item = Instant> {
+        self.connections.iter().filter_map(|connection| connection.response.first_head)
+    }
+}
+
+struct Connection {
+    socket: TcpStream,
+    tls: Option<Box<Session>>,
+    response: Response,
+}
+
+impl Connection {
+    fn open(to: SocketAddr, tls: Option<&Arc<ClientConfig>>) -> io::Result<Self> {
+        let mut socket = TcpStream::connect_timeout(&to, PATIENCE)?;
+        socket.set_nodelay(true)?;
+        socket.set_read_timeout(Some(PATIENCE))?;
+        socket.set_write_timeout(Some(PATIENCE))?;
+        // Closed by a reset, because ports in TIME_WAIT would run out after a few rounds with 10,000 connections.
+        rustix::net::sockopt::set_socket_linger(&socket, Some(Duration::ZERO))?;
+        let tls = tls.map(|config| Session::open(config, &mut socket)).transpose()?.map(Box::new);
+        socket.set_nonblocking(true)?;
+        Ok(Self { socket, tls, response: Response::default() })
+    }
+
+    fn ask(&mut self, data: &Data, requests: Requests, turn: u64) -> io::Result<()> {
+        let Requests { prefix, size, objects, kind, bodies } = requests;
+        let number = turn % objects;
+        let (method, object, at, len, field) = match kind {
+            Kind::Get => ("GET", number, data.start_of(size, number), size, String::new()),
+            Kind::Put => (
+                "PUT",
+                number,
+                data.start_of(size, number),
+                0,
+                format!("Content-Length: {size}\r\n"),
+            ),
+            Kind::Ranges(len) => {
+                // With gaps, so that reading ahead does not fetch the next one.
+                let at = data.start_of(len, number * 3);
+                ("GET", 0, at, len, format!("Range: bytes={at}-{}\r\n", at + len - 1))
+            }
+        };
+        let head =
+            format!("{method} /{prefix}/{size}/{object} HTTP/1.1\r\nHost: bench\r\n{field}\r\n");
+        self.response.expect(at, len, bodies);
+        if let Some(session) = &mut self.tls {
+            return session.send(&mut self.socket, head.as_bytes());
+        }
+        self.socket.write_all(head.as_bytes())?;
+        if kind == Kind::Put {
+            self.socket.set_nonblocking(false)?;
+            let mut next = at;
+            while next < at + size {
+                let left = (at + size - next) as usize;
+                rustix::fs::sendfile(&self.socket, &data.file, Some(&mut next), left)?;
+            }
+            self.socket.set_nonblocking(true)?;
+        }
+        Ok(())
+    }
+
+    /// Takes what has arrived. Returns whether that completed the response.
+    fn advance(&mut self, data: &Data, buffer: &mut [u8]) -> io::Result<bool> {
+        let was_open = self.response.state != State::Complete;
+        let received =
+            if self.tls.is_some() { self.receive_tls(data) } else { self.receive(data, buffer) };
+        match received {
+            Err(error) if error.kind() != ErrorKind::WouldBlock => Err(error),
+            _ => Ok(was_open && self.response.state == State::Complete),
+        }
+    }
+
+    fn receive(&mut self, data: &Data, buffer: &mut [u8]) -> io::Result<()> {
+        let response = &mut self.response;
+        if response.state != State::Body {
+            let len = not_closed(self.socket.read(&mut buffer[..HEAD_BYTES])?)?;
+            response.take(data, &buffer[..len])?;
+        }
+        if response.state != State::Body {
+            Ok(())
+        } else if response.bodies == Bodies::Discard {
+            response.pass(not_closed(sys::discard(&self.socket, response.left as usize)?)?)
+        } else {
+            let len = not_closed(self.socket.read(buffer)?)?;
+            response.take(data, &buffer[..len])
+        }
+    }
+
+    fn receive_tls(&mut self, data: &Data) -> io::Result<()> {
+        let (Some(session), response) = (&mut self.tls, &mut self.response) else { return Ok(()) };
+        not_closed(session.receive(&mut self.socket)?)?;
+        loop {
+            match session
+                .next_record(response.state == State::Body && response.bodies == Bodies::Discard)?
+            {
+                Some(Record::Plain(bytes)) => response.take(data, bytes)?,
+                Some(Record::Skipped(len)) => response.pass(len)?,
+                None => return Ok(()),
+            }
+        }
+    }
+}
+
+fn not_closed(len: usize) -> io::Result<usize> {
+    if len == 0 { Err(io::Error::other("the server closed a connection")) } else { Ok(len) }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    Head,
+    Body,
+    Complete,
+}
+
+/// The response that a connection waits for.
+struct Response {
+    state: State,
+    head: Vec<u8>,
+    /// The place of the next byte of the body in the data file.
+    at: u64,
+    left: u64,
+    bodies: Bodies,
+    first_head: Option<Instant>,
+}
+
+impl Default for Response {
+    fn default() -> Self {
+        Self {
+            state: State::Complete,
+            head: Vec::new(),
+            at: 0,
+            left: 0,
+            bodies: Bodies::Discard,
+            first_head: None,
+        }
+    }
+}
+
+impl Response {
+    fn expect(&mut self, at: u64, len: u64, bodies: Bodies) {
+        (self.state, self.at, self.left, self.bodies) = (State::Head, at, len, bodies);
+        self.head.clear();
+    }
+
+    fn take(&mut self, data: &Data, mut bytes: &[u8]) -> io::Result<()> {
+        while self.state == State::Head {
+            if bytes.read_until(b'\n', &mut self.head)? == 0 {
+                return Ok(());
+            }
+            if self.head.ends_with(b"\r\n\r\n") {
+                self.check_head()?;
+            }
+        }
+        let at = self.at;
+        self.pass(bytes.len())?;
+        if self.bodies == Bodies::Compare && bytes != data.bytes(at, bytes.len() as u64) {
+            return Err(io::Error::other("a body has wrong bytes"));
+        }
+        Ok(())
+    }
+
+    fn check_head(&mut self) -> io::Result<()> {
+        let head = str::from_utf8(&self.head).map_err(io::Error::other)?;
+        let mut fields = head.lines().filter_map(|line| line.split_once(':'));
+        let len = fields.find(|(name, _)| name.eq_ignore_ascii_case("content-length"));
+        if !head.starts_with("HTTP/1.1 20")
+            || len.map_or(Ok(0), |(_, len)| len.trim().parse()) != Ok(self.left)
+        {
+            return Err(io::Error::other(format!("unexpected response {head:?}")));
+        }
+        self.first_head.get_or_insert_with(Instant::now);
+        self.state = State::Body;
+        Ok(())
+    }
+
+    /// Moves past bytes of the body.
+    fn pass(&mut self, len: usize) -> io::Result<()> {
+        self.left = self
+            .left
+            .checked_sub(len as u64)
+            .ok_or_else(|| io::Error::other("a body is too long"))?;
+        self.at += len as u64;
+        if self.left == 0 {
+            self.state = State::Complete;
+        }
+        Ok(())
+    }
+}

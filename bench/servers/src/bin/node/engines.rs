@@ -1,0 +1,166 @@
+//! The contestants: how each server is started with an empty cache, and its settings. Proxies speak TLS on the port after their own.
+use std::rc::Rc;
+use std::{env, fs, io};
+
+use crate::client::{Requests, Until};
+use crate::data::{GIB, KIB};
+use crate::network::Peer;
+use crate::report::Role;
+use crate::rig::{Listener, ORIGIN_PORT, Rig};
+use crate::server::Server;
+
+/// A server at one setting.
+#[derive(Clone)]
+pub struct Contestant {
+    pub name: &'static str,
+    pub role: Role,
+    pub server: Rc<Server>,
+    pub listener: Listener,
+}
+
+impl Contestant {
+    fn new(name: &'static str, role: Role, server: Server) -> Self {
+        Self {
+            name,
+            role,
+            listener: Listener { port: server.port, is_tls: false },
+            server: server.into(),
+        }
+    }
+
+    /// The same server with the settings of another port.
+    fn variant(&self, name: &'static str, port: u16) -> Self {
+        Self { name, listener: Listener { port, is_tls: false }, ..self.clone() }
+    }
+
+    pub fn with_tls(&self) -> Self {
+        Self { listener: Listener { port: self.listener.port + 1, is_tls: true }, ..self.clone() }
+    }
+}
+
+/// The node, nginx with sendfile, and Traffic Server.
+pub fn proxies(rig: &Rig, workers: usize) -> io::Result<[Contestant; 3]> {
+    Ok([node(rig, workers, true)?, nginx(rig, workers)?, traffic_server(rig, workers)?])
+}
+
+fn cache_bytes(rig: &Rig) -> u64 {
+    (8 * rig.options.data_bytes).max(GIB)
+}
+
+pub fn node(rig: &Rig, workers: usize, has_origin: bool) -> io::Result<Contestant> {
+    let origin =
+        if has_origin { format!("--origin http://127.0.0.1:{ORIGIN_PORT}") } else { String::new() };
+    let arguments = format!(
+        "serve --cache cache --size {} --workers {workers} --listen-plain 0.0.0.0:8100 --listen 0.0.0.0:8101 --admin 127.0.0.1:8102 \
+         --tls-cert ../cert.pem --tls-key ../key.pem --insecure {origin}",
+        cache_bytes(rig)
+    );
+    let binary = rig.options.binary.to_string_lossy();
+    let words: Vec<&str> = [&*binary].into_iter().chain(arguments.split_whitespace()).collect();
+    Ok(Contestant::new(
+        "Straightway",
+        Role::Node,
+        Server::start(rig.new_folder()?, &words, 8100, workers, "READY")?,
+    ))
+}
+
+pub fn nginx(rig: &Rig, workers: usize) -> io::Result<Contestant> {
+    let folder = rig.new_folder()?;
+    let settings = include_str!("../../../engines/nginx/proxy.conf");
+    let settings = settings
+        .replace("WORKERS", &workers.to_string())
+        .replace("ORIGIN", &ORIGIN_PORT.to_string());
+    fs::write(folder.path().join("nginx.conf"), settings)?;
+    fs::write(
+        folder.path().join("locations.conf"),
+        include_str!("../../../engines/nginx/locations.conf"),
+    )?;
+    let prefix = folder.path().display().to_string();
+    let server =
+        Server::start(folder, &["nginx", "-p", &prefix, "-c", "nginx.conf"], 8110, workers, "")?;
+    Ok(Contestant::new("nginx, sendfile", Role::Rival, server))
+}
+
+pub fn nginx_corked(nginx: &Contestant) -> Contestant {
+    nginx.variant("nginx, tcp_nopush", 8112)
+}
+
+/// Without sendfile, and with large buffers for TLS.
+pub fn nginx_copying(nginx: &Contestant) -> Contestant {
+    nginx.variant("nginx, copying", 8114)
+}
+
+/// It stores in memory, and leaves TLS to other programs.
+pub fn varnish(rig: &Rig, workers: usize) -> io::Result<Contestant> {
+    let folder = rig.new_folder()?;
+    let state = folder.path().display().to_string();
+    let arguments = format!(
+        "varnishd -F -j none -T none -a 0.0.0.0:8120 -b 127.0.0.1:{ORIGIN_PORT} -s malloc,3g -p thread_pools={workers} \
+         -p thread_pool_min=100 -p thread_queue_limit=20000 -p workspace_client=128k -p timeout_idle=300 -p listen_depth=4096 \
+         -p cli_timeout=3600 -p thread_pool_watchdog=3600 -n"
+    );
+    let words: Vec<&str> = arguments.split(' ').chain([&*state]).collect();
+    Ok(Contestant::new("Varnish", Role::Rival, Server::start(folder, &words, 8120, workers, "")?))
+}
+
+fn traffic_server(rig: &Rig, workers: usize) -> io::Result<Contestant> {
+    let folder = rig.new_folder()?;
+    let (root, etc) = (folder.path().display().to_string(), folder.path().join("etc"));
+    fs::create_dir(&etc)?;
+    for file in fs::read_dir("/etc/trafficserver")?.flatten().filter(|file| file.path().is_file()) {
+        fs::copy(file.path(), etc.join(file.file_name()))?;
+    }
+    let records = include_str!("../../../engines/trafficserver/records.config");
+    fs::write(etc.join("records.config"), records.replace("WORKERS", &workers.to_string()))?;
+    let origin = format!("http://127.0.0.1:{ORIGIN_PORT}");
+    let remap = format!(
+        "map http://bench/range/ {origin}/range/ @plugin=cache_range_requests.so\nmap http://bench/ {origin}/\nmap https://bench/ {origin}/\n"
+    );
+    fs::write(etc.join("remap.config"), remap)?;
+    fs::write(
+        etc.join("ssl_multicert.config"),
+        format!("dest_ip=* ssl_cert_name={root}/../cert.pem ssl_key_name={root}/../key.pem\n"),
+    )?;
+    fs::write(etc.join("storage.config"), format!("{root} {}\n", cache_bytes(rig)))?;
+    let places = format!(
+        "prefix: /usr\nexec_prefix: /usr\nbindir: /usr/bin\nsbindir: /usr/sbin\nincludedir: /usr/include\nlibdir: /usr/lib\n\
+         libexecdir: /usr/lib/trafficserver/modules\nsysconfdir: {root}/etc\ndatadir: {root}\nlocalstatedir: {root}\n\
+         runtimedir: {root}\nlogdir: {root}\ncachedir: {root}\n"
+    );
+    fs::write(folder.path().join("runroot.yaml"), places)?;
+    let server = Server::start(
+        folder,
+        &["env", &format!("TS_RUNROOT={root}"), "traffic_server"],
+        8130,
+        workers,
+        "",
+    )?;
+    let contestant = Contestant::new("Traffic Server", Role::Rival, server);
+    // It listens before its cache is ready, and answers afterwards.
+    let awake = contestant.server.wake();
+    rig.connect(Peer::Local, contestant.listener, 1)?
+        .run(Requests::get("ready", KIB, 1), Until::Count(1))?;
+    drop(awake);
+    Ok(contestant)
+}
+
+/// The floor for hits. `way` is one of those that `floor::run` knows.
+pub fn floor(rig: &Rig, name: &'static str, way: &str, port: u16) -> io::Result<Contestant> {
+    this_program(rig, name, ["--floor", way, &port.to_string(), "../data"], port)
+}
+
+/// The floor for misses.
+pub fn relay(rig: &Rig) -> io::Result<Contestant> {
+    this_program(rig, "floor", ["--relay", "8160", &ORIGIN_PORT.to_string(), "file"], 8160)
+}
+
+fn this_program(
+    rig: &Rig,
+    name: &'static str,
+    arguments: [&str; 4],
+    port: u16,
+) -> io::Result<Contestant> {
+    let program = env::current_exe()?.display().to_string();
+    let words = [&[&*program][..], &arguments].concat();
+    Ok(Contestant::new(name, Role::Floor, Server::start(rig.new_folder()?, &words, port, 1, "")?))
+}

@@ -1,0 +1,68 @@
+//! The command line.
+use std::path::PathBuf;
+use std::str::FromStr;
+use std::{fs, io};
+
+const USAGE: &str = "usage: cargo xtask bench node [PART...] [--binary PATH] [--docs] [--rounds N] [--seconds S] [--data-mib N]";
+
+pub struct Options {
+    pub binary: PathBuf,
+    pub rounds: usize,
+    /// The length of one round of hits.
+    pub seconds: f64,
+    /// The size of the largest object, and the limit on all objects of one case.
+    pub data_bytes: u64,
+    /// Whether the table and the chart go into the manual.
+    pub writes_docs: bool,
+    /// Empty for all.
+    parts: Vec<String>,
+}
+
+impl Options {
+    pub fn parse(arguments: &[&str], parts: &[&str]) -> io::Result<Self> {
+        let wrong =
+            |what: &str| io::Error::other(format!("{what}\n{USAGE}\nparts: {}", parts.join(", ")));
+        let mut options = Self {
+            binary: bench_servers::straightway().into(),
+            rounds: 3,
+            seconds: 0.7,
+            data_bytes: 1 << 30,
+            writes_docs: false,
+            parts: Vec::new(),
+        };
+        let mut arguments = arguments.iter().copied();
+        while let Some(argument) = arguments.next() {
+            let understood = match argument {
+                "--binary" => value(arguments.next()).map(|path| options.binary = path),
+                "--rounds" => {
+                    value(arguments.next()).filter(|n| *n > 0).map(|n| options.rounds = n)
+                }
+                "--seconds" => {
+                    value(arguments.next()).filter(|s| *s > 0.0).map(|s| options.seconds = s)
+                }
+                "--data-mib" => value(arguments.next())
+                    .filter(|mib| [64, 128, 256, 512, 1024].contains(mib))
+                    .map(|mib: u64| options.data_bytes = mib << 20),
+                "--docs" => {
+                    options.writes_docs = true;
+                    Some(())
+                }
+                part => parts.contains(&part).then(|| options.parts.push(part.into())),
+            };
+            understood.ok_or_else(|| {
+                wrong(&format!("`{argument}` is unknown, or lacks a valid value"))
+            })?;
+        }
+        options.binary = fs::canonicalize(&options.binary)
+            .map_err(|error| wrong(&format!("{}: {error}", options.binary.display())))?;
+        Ok(options)
+    }
+
+    pub fn wants(&self, part: &str) -> bool {
+        self.parts.is_empty() || self.parts.iter().any(|wanted| wanted == part)
+    }
+}
+
+fn value<T: FromStr>(argument: Option<&str>) -> Option<T> {
+    argument?.parse().ok()
+}

@@ -1,0 +1,214 @@
+//! Requests for objects that are in memory.
+use std::io;
+use std::process::Command;
+use std::thread::sleep;
+use std::time::Duration;
+
+use super::rounds::{case, from_cache};
+use crate::client::{Bodies, Done, Requests, Until};
+use crate::data::{KIB, MIB, size_name};
+use crate::engines::{self, Contestant};
+use crate::meter::{Cost, Sample};
+use crate::network::{Peer, output};
+use crate::report::{Report, Role};
+use crate::rig::Rig;
+
+/// The load of one case.
+#[derive(Clone, Copy)]
+struct Load {
+    requests: Requests<'static>,
+    peer: Peer,
+    connections: usize,
+    cost: Cost,
+}
+
+impl Load {
+    fn new(size: u64, objects: u64) -> Self {
+        let connections = if size <= MIB {
+            32
+        } else if size <= 16 * MIB {
+            8
+        } else {
+            2
+        };
+        Self {
+            requests: Requests::get("hit", size, objects),
+            peer: Peer::Remote,
+            connections,
+            cost: Cost::Core,
+        }
+    }
+
+    fn title(&self) -> String {
+        format!("hit {}", size_name(self.requests.size))
+    }
+
+    fn measure(self, rig: &Rig, contestant: &Contestant) -> io::Result<Sample> {
+        let _awake = contestant.server.wake();
+        let mut client = rig.connect(self.peer, contestant.listener, self.connections)?;
+        // Each connection is accepted and has its buffers before the measurement.
+        client.run(self.requests, Until::Seconds(rig.options.seconds / 8.0))?;
+        let work = || client.run(self.requests, Until::Seconds(rig.options.seconds));
+        from_cache(rig, 0, || rig.meter.measure(&contestant.server.pids(), self.cost, work))
+    }
+
+    fn case(
+        self,
+        rig: &Rig,
+        report: &mut Report,
+        title: &str,
+        contestants: &[Contestant],
+    ) -> io::Result<()> {
+        case(rig, report, title, contestants, |contestant, _| self.measure(rig, contestant))
+    }
+
+    /// Stores the objects in each cache, and compares every byte of their first hit.
+    fn fill(self, rig: &Rig, contestants: &[Contestant]) -> io::Result<()> {
+        let objects = self.requests.objects;
+        for Contestant { server, listener, name, .. } in
+            contestants.iter().filter(|contestant| contestant.role != Role::Floor)
+        {
+            let _awake = server.wake();
+            let mut client = rig.connect(Peer::Remote, *listener, 8)?;
+            for requests in [self.requests, self.requests.compared()] {
+                client
+                    .run(requests, Until::Count(objects))
+                    .map_err(|error| io::Error::other(format!("{name}: {error}")))?;
+                sleep(Duration::from_millis(50));
+            }
+            server.hold_cache()?;
+        }
+        rig.meter.flush()
+    }
+}
+
+/// All caches, with nginx at each of its settings.
+fn caches(rig: &Rig, workers: usize) -> io::Result<Vec<Contestant>> {
+    let [node, nginx, traffic_server] = engines::proxies(rig, workers)?;
+    let (corked, copying) = (engines::nginx_corked(&nginx), engines::nginx_copying(&nginx));
+    Ok(vec![node, nginx, corked, copying, traffic_server, engines::varnish(rig, workers)?])
+}
+
+pub fn sizes(rig: &Rig, report: &mut Report) -> io::Result<()> {
+    let mut all = caches(rig, 1)?;
+    for (name, way, port) in [
+        ("floor, write", "write", 8140),
+        ("floor, sendfile", "sendfile", 8141),
+        ("floor, corked", "corked", 8142),
+    ] {
+        all.push(engines::floor(rig, name, way, port)?);
+    }
+    let most = rig.options.data_bytes;
+    for size in [KIB, 64 * KIB, MIB, 16 * MIB, (256 * MIB).min(most)] {
+        let remote = Load::new(size, 1);
+        remote.fill(rig, &all)?;
+        remote.case(rig, report, &remote.title(), &all)?;
+        let local = Load { peer: Peer::Local, ..remote };
+        local.case(rig, report, &format!("{}, local", local.title()), &all)?;
+        if [64 * KIB, MIB].contains(&size) {
+            let reading =
+                Load { requests: Requests { bodies: Bodies::Read, ..local.requests }, ..local };
+            reading.case(rig, report, &format!("{}, local, client reads", local.title()), &all)?;
+        }
+    }
+    for (size, objects) in [(64 * KIB, 4096), (MIB, 512)] {
+        let load = Load::new(size, (most / size).min(objects));
+        load.fill(rig, &all)?;
+        load.case(
+            rig,
+            report,
+            &format!("{}, {} objects", load.title(), load.requests.objects),
+            &all,
+        )?;
+    }
+    Ok(())
+}
+
+pub fn tls(rig: &Rig, report: &mut Report) -> io::Result<()> {
+    let [node, nginx, traffic_server] = engines::proxies(rig, 1)?;
+    let mut all: Vec<_> = [node, engines::nginx_copying(&nginx), nginx, traffic_server]
+        .iter()
+        .map(Contestant::with_tls)
+        .collect();
+    all.push(engines::floor(rig, "floor, no cipher", "write", 8140)?);
+    let [small, large] = [KIB, MIB].map(|size| Load { connections: 16, ..Load::new(size, 1) });
+    for load in [small, large] {
+        load.fill(rig, &all)?;
+        load.case(rig, report, &format!("TLS {}", load.title()), &all)?;
+    }
+    case(rig, report, &format!("HTTP/2 {}", large.title()), &all, |contestant, _| {
+        if contestant.role == Role::Floor {
+            return large.measure(rig, contestant);
+        }
+        let _awake = contestant.server.wake();
+        let work = || {
+            h2load(
+                rig,
+                contestant.listener.port,
+                large.requests,
+                (1000.0 * rig.options.seconds) as u64 + 32,
+            )
+        };
+        from_cache(rig, 0, || rig.meter.measure(&contestant.server.pids(), Cost::Core, work))
+    })
+}
+
+/// Asks for object 0 over 8 connections with 4 streams each.
+fn h2load(
+    rig: &Rig,
+    port: u16,
+    Requests { prefix, size, .. }: Requests,
+    count: u64,
+) -> io::Result<Done> {
+    let said = rig.network.at(Peer::Remote, |address| {
+        let mut command = Command::new("h2load");
+        command.args([
+            "-c8",
+            "-m4",
+            "-N30",
+            &format!("-n{count}"),
+            "--tls13-ciphers=TLS_AES_128_GCM_SHA256",
+            "-H",
+            ":authority: bench",
+        ]);
+        output(command.arg(format!("https://{address}:{port}/{prefix}/{size}/0")))
+    })?;
+    let expected =
+        ["protocol: h2".into(), format!(" {count} 2xx"), format!("({}) data", count * size)];
+    let rate = said
+        .split_once(" req/s")
+        .and_then(|(before, _)| before.rsplit(' ').next()?.parse::<f64>().ok());
+    let rate = rate.filter(|_| expected.iter().all(|text| said.contains(text)));
+    rate.map(|rate| Done { requests: count, seconds: count as f64 / rate })
+        .ok_or_else(|| io::Error::other(format!("h2load: {said:?}")))
+}
+
+pub fn connections(rig: &Rig, report: &mut Report) -> io::Result<()> {
+    let [node, nginx, traffic_server] = engines::proxies(rig, 1)?;
+    let floor = engines::floor(rig, "floor, write", "write", 8140)?;
+    let all =
+        [node, engines::nginx_copying(&nginx), traffic_server, engines::varnish(rig, 1)?, floor];
+    let load = Load::new(KIB, 1);
+    load.fill(rig, &all)?;
+    for connections in [10, 100, 1000, 10_000] {
+        Load { connections, ..load }.case(
+            rig,
+            report,
+            &format!("{}, {connections} connections", load.title()),
+            &all,
+        )?;
+    }
+    Ok(())
+}
+
+pub fn workers(rig: &Rig, report: &mut Report) -> io::Result<()> {
+    for (workers, name) in [(1, "1 worker"), (2, "2 workers")] {
+        let all = caches(rig, workers)?;
+        for size in [KIB, MIB] {
+            let load = Load { cost: Cost::Processes, ..Load::new(size, 1) };
+            load.fill(rig, &all)?;
+            load.case(rig, report, &format!("{}, {name}", load.title()), &all)?;
+        }
+    }
+    Ok(())
+}

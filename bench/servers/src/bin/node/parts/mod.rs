@@ -1,0 +1,24 @@
+//! The parts of the benchmark. Each starts its servers, measures its cases, and removes the servers.
+mod herd;
+mod hits;
+mod rounds;
+mod stores;
+
+use std::io;
+
+use crate::report::Report;
+use crate::rig::Rig;
+
+type Part = fn(&Rig, &mut Report) -> io::Result<()>;
+
+pub const ALL: [(&str, Part); 9] = [
+    ("hits", hits::sizes),
+    ("tls", hits::tls),
+    ("connections", hits::connections),
+    ("workers", hits::workers),
+    ("misses", stores::misses),
+    ("ranges", stores::ranges),
+    ("cold", stores::cold),
+    ("put", stores::put),
+    ("herd", herd::herd),
+];

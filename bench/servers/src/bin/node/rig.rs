@@ -1,0 +1,87 @@
+//! What all parts run on: the network, the data, the origin and the meter.
+use std::io;
+use std::path::PathBuf;
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use rustls::ClientConfig;
+use tempfile::TempDir;
+
+use crate::client::Client;
+use crate::data::Data;
+use crate::floor::{self, Way};
+use crate::meter::Meter;
+use crate::network::{Network, Peer, output};
+use crate::options::Options;
+use crate::{sys, tls};
+
+pub const ORIGIN_PORT: u16 = 8000;
+
+/// A listener of a server.
+#[derive(Clone, Copy)]
+pub struct Listener {
+    pub port: u16,
+    pub is_tls: bool,
+}
+
+pub struct Rig {
+    pub options: Options,
+    pub network: Network,
+    pub meter: Meter,
+    data: Arc<Data>,
+    tls: Arc<ClientConfig>,
+    origin_requests: Arc<AtomicU64>,
+    /// Has `data`, `cert.pem`, `key.pem`, and a folder for each server.
+    folder: TempDir,
+}
+
+impl Rig {
+    /// Moves this thread to the client's core, which the origin shares: core 2, or core 1 if there are only two.
+    pub fn new(options: Options) -> io::Result<Self> {
+        let client_core = match std::thread::available_parallelism()?.get() {
+            1 => return Err(io::Error::other("the benchmark needs two cores")),
+            cores => cores.min(3) - 1,
+        };
+        sys::pin(None, [client_core])?;
+        let most = getrlimit(Resource::Nofile).maximum;
+        setrlimit(Resource::Nofile, Rlimit { current: most, maximum: most })?;
+        let network = Network::new(client_core)?;
+        let folder = bench_servers::folder();
+        let certify = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -subj /CN=bench -keyout key.pem -out cert.pem \
+            -addext basicConstraints=critical,CA:FALSE -addext subjectAltName=DNS:bench";
+        output(Command::new("openssl").args(certify.split(' ')).current_dir(&folder))?;
+        let tls = tls::config(&folder.path().join("cert.pem"))?;
+        let data = Arc::new(Data::create(&folder.path().join("data"), options.data_bytes)?);
+        let origin_requests = Arc::new(AtomicU64::new(0));
+        let (listener, bodies, requests) =
+            (floor::listen(ORIGIN_PORT)?, data.clone(), origin_requests.clone());
+        std::thread::spawn(move || {
+            let ended = floor::serve(&listener, &bodies, Way::BySize, &requests);
+            eprintln!("the origin has stopped: {ended:?}");
+        });
+        let meter = Meter::new(folder.path(), client_core, options.data_bytes)?;
+        Ok(Self { options, network, meter, data, tls, origin_requests, folder })
+    }
+
+    /// An empty folder, whose parent has the data and the certificate.
+    pub fn new_folder(&self) -> io::Result<TempDir> {
+        TempDir::new_in(&self.folder)
+    }
+
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    pub fn connect(&self, peer: Peer, to: Listener, connections: usize) -> io::Result<Client<'_>> {
+        let tls = to.is_tls.then_some(&self.tls);
+        self.network.at(peer, |address| {
+            Client::connect(&self.data, (address, to.port).into(), connections, tls)
+        })
+    }
+
+    pub fn origin_requests(&self) -> u64 {
+        self.origin_requests.load(Ordering::Relaxed)
+    }
+}
