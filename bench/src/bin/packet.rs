@@ -88,6 +88,9 @@ fn heartbeat() {
         ("flat: one Vec", each!(messages, |message| {
             black_box(&Vec::<u8>::from(message)[..]);
         })),
+        ("an empty Vec of that capacity", each!(messages, |_message| {
+            black_box(&Vec::<u8>::with_capacity(46)[..]);
+        })),
         ("into the caller's BytesMut", each!(messages, |message| {
             caller.clear();
             message.serialize_into(&mut caller);

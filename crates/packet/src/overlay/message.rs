@@ -196,15 +196,16 @@ impl PacketType<'_> {
 
 /// One allocation, of exactly the size.
 impl From<&Message<'_>> for Vec<u8> {
+    #[inline]
     fn from(message: &Message<'_>) -> Self {
         let payload = message.payload();
-        let mut flat = message.with_head(|head| {
+        message.with_head(|head| {
             let mut flat = Self::with_capacity(head.len() + payload.len());
             flat.extend_from_slice(head);
+            // Inside, where each kind has its own code, so that a control message makes no call to copy nothing.
+            flat.extend_from_slice(payload);
             flat
-        });
-        flat.extend_from_slice(payload);
-        flat
+        })
     }
 }
 
