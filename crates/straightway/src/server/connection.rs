@@ -9,7 +9,8 @@ use hyper::service::service_fn;
 
 use super::http2;
 use super::pool::Pool;
-use super::socket::{Socket, Transport};
+use super::socket::Socket;
+use super::transport::Transport;
 use crate::counters::Cut;
 use crate::http::exchange::Exchange;
 use crate::http::{route, tunnel};

@@ -8,7 +8,8 @@ use bytes::{Buf as _, Bytes};
 use hyper::rt::{Read, ReadBufCursor, Write};
 
 use super::http2_closing::Probe;
-use super::socket::{Socket, Transport};
+use super::socket::Socket;
+use super::transport::Transport;
 
 /// Gives the `early` bytes first, and then those of the connection.
 pub(super) struct Http2Socket<T: Transport> {

@@ -27,46 +27,18 @@ use hyper_util::rt::TokioIo;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::sockopt;
 use straightway_cache::{ReadPath, Sending};
-use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
+use tokio::io::{Interest, ReadBuf};
 use tokio::net::TcpStream;
 
 use super::backlog::Backlog;
 use super::pace::{self, Pace};
+use super::transport::{Transport, in_steps};
 use crate::counters::{Cut, bump};
 use crate::http::exchange::{Exchange, Phase, Reading};
 
 /// The longest slice that is a head or a part's framing. A longer one outside the mapping, in a body that was handed over
 /// mapped, has been copied.
 const LONGEST_FRAMING_BYTES: usize = 16 * 1024;
-
-/// The underlying stream of a [`Socket`].
-pub(crate) trait Transport: AsyncRead + AsyncWrite + Unpin {
-    /// The bare socket, where bytes reach the wire as they are; `None` where they are encrypted on the way.
-    fn bare(&self) -> Option<&TcpStream>;
-
-    /// The socket underneath.
-    fn tcp(&self) -> &TcpStream;
-}
-
-impl Transport for TcpStream {
-    fn bare(&self) -> Option<&TcpStream> {
-        Some(self)
-    }
-
-    fn tcp(&self) -> &TcpStream {
-        self
-    }
-}
-
-impl Transport for tokio_rustls::server::TlsStream<TcpStream> {
-    fn bare(&self) -> Option<&TcpStream> {
-        None
-    }
-
-    fn tcp(&self) -> &TcpStream {
-        self.get_ref().0
-    }
-}
 
 /// One connection's socket, as hyper sees it.
 pub(crate) struct Socket<T: Transport> {
@@ -131,7 +103,8 @@ impl<T: Transport> Socket<T> {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let Some(tcp) = self.io.inner().bare() else {
-            return Pin::new(&mut self.io).poll_write_vectored(cx, slices);
+            ready!(self.poll_records(cx))?;
+            return in_steps(slices, |steps| Pin::new(&mut self.io).poll_write_vectored(cx, steps));
         };
         loop {
             if let Some(reading) = &mut self.reading {
@@ -150,6 +123,18 @@ impl<T: Transport> Socket<T> {
                 Err(error) => return Poll::Ready(Err(error)),
             }
         }
+    }
+
+    /// Sends the records that wait in the TLS layer.
+    fn poll_records(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let transport = self.io.inner();
+        if !transport.has_unsent() {
+            return Poll::Ready(Ok(()));
+        }
+        ready!(transport.tcp().poll_write_ready(cx))?;
+        // The client has made room, even if not for all records.
+        self.exchange.resumed();
+        Pin::new(&mut self.io).poll_flush(cx)
     }
 
     /// Sends the backlog, and then removes it.
@@ -300,12 +285,9 @@ impl<T: Transport> Write for Socket<T> {
                 return Poll::Pending;
             }
         }
-        if this.exchange.is_encrypted() {
-            // Records may be waiting in the TLS layer.
-            if Pin::new(&mut this.io).poll_flush(cx)?.is_pending() {
-                this.exchange.refused();
-                return Poll::Pending;
-            }
+        if this.poll_records(cx)?.is_pending() {
+            this.exchange.refused();
+            return Poll::Pending;
         }
         this.exchange.flushed();
         Poll::Ready(Ok(()))

@@ -14,6 +14,7 @@ use tokio_rustls::TlsAcceptor;
 
 use super::pool::{Pool, Registration};
 use super::socket::Socket;
+use super::transport::MAX_ENCRYPTED_BYTES;
 use super::{connection, http2, proxy_protocol, tls};
 use crate::counters::bump;
 use crate::http::exchange::Exchange;
@@ -187,8 +188,10 @@ async fn drive(pool: &Arc<Pool>, stream: TcpStream, exchange: Arc<Exchange>) {
         connection::serve(pool, stream, exchange).await;
         return;
     };
+    let handshake =
+        acceptor.accept_with(stream, |tls| tls.set_buffer_limit(Some(MAX_ENCRYPTED_BYTES)));
     // The handshake has the same time limit as a request head. It needs its own timer, because the sweep does not see it.
-    match tokio::time::timeout(pool.node.limits().header_timeout, acceptor.accept(stream)).await {
+    match tokio::time::timeout(pool.node.limits().header_timeout, handshake).await {
         Ok(Ok(stream)) if stream.get_ref().1.alpn_protocol() == Some(tls::HTTP2) => {
             let io = Socket::new(stream, exchange.clone());
             Box::pin(http2::serve(pool, io, Bytes::new(), exchange)).await;

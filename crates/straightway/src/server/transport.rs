@@ -1,0 +1,94 @@
+//! The streams that connections run on: TCP, and TLS over TCP.
+use std::io::IoSlice;
+
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio_rustls::server::TlsStream;
+
+/// The longest copy into a TLS record or a buffer of frames.
+///
+/// glibc makes longer copies with `rep movsb`. On AMD processors that is 20 times slower if the target lies a few bytes behind the source,
+/// modulo 4096, as it does when an aligned buffer is copied behind a short header. Short copies are fast at all addresses.
+pub(super) const COPY_STEP_BYTES: usize = 2048;
+/// Most steps that are encrypted for one system call. They have room for all that hyper queues of a body.
+const MAX_STEPS: usize = 80;
+/// Most bytes that are encrypted at a time, and so most bytes that wait in the TLS layer for a slow client.
+pub(super) const MAX_ENCRYPTED_BYTES: usize = MAX_STEPS * COPY_STEP_BYTES;
+
+/// The underlying stream of a [`Socket`](super::socket::Socket).
+pub(crate) trait Transport: AsyncRead + AsyncWrite + Unpin {
+    /// The bare socket, where bytes reach the wire as they are; `None` where they are encrypted on the way.
+    fn bare(&self) -> Option<&TcpStream>;
+
+    /// The socket underneath.
+    fn tcp(&self) -> &TcpStream;
+
+    /// Whether TLS records wait for room in the socket.
+    fn has_unsent(&self) -> bool;
+}
+
+impl Transport for TcpStream {
+    fn bare(&self) -> Option<&TcpStream> {
+        Some(self)
+    }
+
+    fn tcp(&self) -> &TcpStream {
+        self
+    }
+
+    fn has_unsent(&self) -> bool {
+        false
+    }
+}
+
+impl Transport for TlsStream<TcpStream> {
+    fn bare(&self) -> Option<&TcpStream> {
+        None
+    }
+
+    fn tcp(&self) -> &TcpStream {
+        self.get_ref().0
+    }
+
+    fn has_unsent(&self) -> bool {
+        self.get_ref().1.wants_write()
+    }
+}
+
+/// Calls `write` with the beginning of the slices, cut into steps of [`COPY_STEP_BYTES`]. rustls copies each slice on its own.
+pub(super) fn in_steps<R>(slices: &[IoSlice<'_>], write: impl FnOnce(&[IoSlice<'_>]) -> R) -> R {
+    if slices.len() <= MAX_STEPS && slices.iter().all(|slice| slice.len() <= COPY_STEP_BYTES) {
+        return write(slices);
+    }
+    let mut steps = [IoSlice::new(&[]); MAX_STEPS];
+    let all = slices.iter().flat_map(|slice| slice.chunks(COPY_STEP_BYTES));
+    let mut count = 0;
+    for (place, step) in steps.iter_mut().zip(all) {
+        *place = IoSlice::new(step);
+        count += 1;
+    }
+    write(&steps[..count])
+}
+
+#[cfg(test)]
+mod tests {
+    use straightway_testing::random_bytes;
+
+    use super::*;
+
+    #[test]
+    fn a_head_and_two_pieces_are_one_write_of_short_copies() {
+        for (lens, taken) in [
+            (&[200, 1024][..], 1224),
+            (&[200, 0, 65_536, 65_536], 200 + 131_072),
+            (&[1 << 20], MAX_ENCRYPTED_BYTES),
+        ] {
+            let parts: Vec<_> = lens.iter().map(|len| random_bytes(*len as u64, *len)).collect();
+            let slices: Vec<_> = parts.iter().map(|part| IoSlice::new(part)).collect();
+            let steps: Vec<_> =
+                in_steps(&slices, |steps| steps.iter().map(|step| step.to_vec()).collect());
+            assert!(steps.iter().all(|step| step.len() <= COPY_STEP_BYTES));
+            assert!(steps.concat() == parts.concat()[..taken], "{lens:?}");
+        }
+    }
+}
