@@ -81,9 +81,10 @@ pub(super) async fn serve<T: Transport>(
     })
     .await;
     if is_http2 {
-        let Parts { io, read_buf: early, .. } = connection.into_parts();
+        let Parts { mut io, read_buf, .. } = connection.into_parts();
+        io.unread(&read_buf);
         // Boxed, so that other connections do not carry its state.
-        return Box::pin(http2::serve(pool, io, early, exchange.clone())).await;
+        return Box::pin(http2::serve(pool, io, exchange.clone())).await;
     }
     match exchange.take_tunnel() {
         Some(origin) if cut.is_none() => {

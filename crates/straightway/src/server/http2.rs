@@ -19,9 +19,10 @@ use http::header::{CONNECTION, CONTENT_LENGTH, COOKIE, HOST, TE, TRANSFER_ENCODI
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri};
 use http_body::Body as _;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 
-use super::http2_closing::{Closing, Probe};
-use super::http2_socket::Http2Socket;
+use super::http2_closing::Closing;
+use super::http2_socket::{Gathering, Http2Socket};
 use super::pool::{Pool, Registration};
 use super::socket::Socket;
 use super::transport::Transport;
@@ -104,12 +105,10 @@ impl Drop for Stream {
     }
 }
 
-/// Answers requests until the client or a time limit ends the connection, or the node drains. The `early` bytes were read from
-/// the socket already.
+/// Answers requests until the client or a time limit ends the connection, or the node drains.
 pub(super) async fn serve<T: Transport>(
     pool: &Arc<Pool>,
     io: Socket<T>,
-    early: Bytes,
     exchange: Arc<Exchange>,
 ) -> Option<Cut> {
     let connection = Arc::new(Connection {
@@ -117,7 +116,7 @@ pub(super) async fn serve<T: Transport>(
         exchange: exchange.clone(),
         open: AtomicUsize::new(0),
     });
-    let (unsent, probe) = (Unsent::default(), Arc::<Probe>::default());
+    let (unsent, io) = (Unsent::default(), Mutex::new(Gathering::new(io)));
     let mut handshake = Builder::new()
         .max_concurrent_streams(MAX_STREAMS)
         .initial_window_size(STREAM_WINDOW_BYTES)
@@ -125,7 +124,7 @@ pub(super) async fn serve<T: Transport>(
         .data_frame_budget(SMALL_FRAMES_BYTES)
         .max_send_buffer_size(SEND_BUFFER_BYTES)
         .max_header_list_size(MAX_HEAD_BYTES)
-        .handshake::<_, Piece>(TokioIo::new(Http2Socket { early, io, probe: probe.clone() }));
+        .handshake::<_, Piece>(TokioIo::new(Http2Socket(&io)));
     let mut serving = None;
     let mut poll_requests = |cx: &mut Context<'_>, is_ending: bool| {
         let serving = match &mut serving {
@@ -160,17 +159,21 @@ pub(super) async fn serve<T: Transport>(
         }
         let is_used = || connection.open.load(Ordering::Relaxed) > 0;
         let unused = closing.as_mut().and_then(|closing| closing.poll_unused(cx, is_used()));
-        if unused.is_some() {
-            probe.ask();
-        }
-        if let Poll::Ready(result) = poll_requests(cx, is_ending) {
+        let progress = poll_requests(cx, is_ending);
+        let flushed = io.lock().poll_flush(cx);
+        if let Poll::Ready(result) = progress {
             if let Err(error) = result {
                 tracing::debug!(%error, "an HTTP/2 connection ended early");
             }
             return Poll::Ready(cut);
         }
+        if let Poll::Ready(Err(error)) = flushed {
+            tracing::debug!(%error, "an HTTP/2 connection refused frames");
+            return Poll::Ready(cut);
+        }
         let Some(unused) = unused.filter(|_| !is_used()) else { return Poll::Pending };
-        let has_delivered = !exchange.had_request() || !unsent.exist() && probe.has_delivered();
+        let has_delivered = !exchange.had_request()
+            || !unsent.exist() && flushed.is_ready() && io.lock().socket.has_delivered();
         // The sweep no longer watches a connection that it has cut.
         let is_stuck = cut.is_some() && unused >= exchange.node().limits().send_timeout;
         if has_delivered || is_stuck { Poll::Ready(cut) } else { Poll::Pending }

@@ -2,7 +2,6 @@
 //!
 //! h2 waits for the answer to a PING, which a client with a pool of idle connections does not send. RFC 9113 §6.8 asks only for time
 //! for the requests that are on their way. The node therefore closes a connection once it is unused and its responses were delivered.
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Context;
 use std::time::Duration;
 
@@ -12,35 +11,6 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 const PERIOD: Duration = Duration::from_millis(500);
 /// How long a connection stays open for requests that the client sent before it read the GOAWAY.
 const GRACE: Duration = Duration::from_secs(1);
-
-/// A question to a socket that h2 owns: whether all bytes have reached the client. The socket answers when h2 flushes it, so
-/// there is no answer while h2 has bytes left to write.
-#[derive(Debug, Default)]
-pub(super) struct Probe {
-    is_asked: AtomicBool,
-    has_delivered: AtomicBool,
-}
-
-impl Probe {
-    /// Asks the question, and forgets the last answer.
-    pub(super) fn ask(&self) {
-        self.has_delivered.store(false, Ordering::Relaxed);
-        self.is_asked.store(true, Ordering::Relaxed);
-    }
-
-    /// Answers the question if it is asked.
-    pub(super) fn answer(&self, has_delivered: impl FnOnce() -> bool) {
-        if self.is_asked.load(Ordering::Relaxed) {
-            self.is_asked.store(false, Ordering::Relaxed);
-            self.has_delivered.store(has_delivered(), Ordering::Relaxed);
-        }
-    }
-
-    /// The answer since the last question; `false` if there is none.
-    pub(super) fn has_delivered(&self) -> bool {
-        self.has_delivered.load(Ordering::Relaxed)
-    }
-}
 
 /// The timer of a connection that has sent GOAWAY.
 pub(super) struct Closing {

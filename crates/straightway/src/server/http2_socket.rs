@@ -1,67 +1,173 @@
-//! The socket of an HTTP/2 connection, whose first bytes may have been read already.
+//! The socket of an HTTP/2 connection, which gathers frames into large writes.
+//!
+//! h2 writes and flushes each DATA frame alone, and most clients allow only 16 KiB in one. So its flushes are ignored here. The
+//! connection's task sends what was gathered whenever h2 has nothing more to write.
+use std::cell::Cell;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use bytes::{Buf as _, Bytes};
 use hyper::rt::{Read, ReadBufCursor, Write};
+use parking_lot::Mutex;
+use straightway_buffer::{Reason, count_copied};
 
-use super::http2_closing::Probe;
-use super::socket::Socket;
-use super::transport::Transport;
+use super::transport::COPY_STEP_BYTES;
 
-/// Gives the `early` bytes first, and then those of the connection.
-pub(super) struct Http2Socket<T: Transport> {
-    pub(super) early: Bytes,
-    pub(super) io: Socket<T>,
-    pub(super) probe: Arc<Probe>,
+/// Most bytes that are gathered: two pieces of a body with the headers of their frames, rounded up to whole TLS records.
+const MAX_BYTES: usize = 144 * 1024;
+
+thread_local! {
+    /// The buffer for the next connection that writes. A connection keeps one only while its client is behind.
+    static SPARE: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
-impl<T: Transport> Read for Http2Socket<T> {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        mut buffer: ReadBufCursor<'_>,
-    ) -> Poll<io::Result<()>> {
-        if self.early.is_empty() {
-            return Pin::new(&mut self.io).poll_read(cx, buffer);
+/// A socket, and the frames that it has not taken yet.
+pub(super) struct Gathering<S> {
+    pub(super) socket: S,
+    frames: Vec<u8>,
+    /// Bytes of `frames` that were sent.
+    sent: usize,
+}
+
+impl<S: Write + Unpin> Gathering<S> {
+    pub(super) fn new(socket: S) -> Self {
+        Self { socket, frames: Vec::new(), sent: 0 }
+    }
+
+    /// Sends all frames, and flushes the socket.
+    pub(super) fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_send(cx))?;
+        Pin::new(&mut self.socket).poll_flush(cx)
+    }
+
+    fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while self.sent < self.frames.len() {
+            match ready!(Pin::new(&mut self.socket).poll_write(cx, &self.frames[self.sent..]))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                sent => self.sent += sent,
+            }
         }
-        let taken = self.early.len().min(buffer.remaining());
-        buffer.put_slice(&self.early[..taken]);
-        self.early.advance(taken);
-        Poll::Ready(Ok(()))
-    }
-}
-
-impl<T: Transport> Write for Http2Socket<T> {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.io).poll_write(cx, bytes)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(Pin::new(&mut self.io).poll_flush(cx))?;
-        self.probe.answer(|| self.io.has_delivered());
+        if self.frames.capacity() > 0 {
+            count_copied(self.sent, Reason::Encrypt);
+            self.sent = 0;
+            self.frames.clear();
+            SPARE.set(std::mem::take(&mut self.frames));
+        }
         Poll::Ready(Ok(()))
     }
 
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_shutdown(cx)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.io.is_write_vectored()
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
+    fn poll_gather(
+        &mut self,
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.io).poll_write_vectored(cx, slices)
+        if self.frames.len() == MAX_BYTES {
+            ready!(self.poll_send(cx))?;
+        }
+        if self.frames.capacity() == 0 {
+            self.frames = SPARE.take();
+            self.frames.reserve_exact(MAX_BYTES);
+        }
+        let before = self.frames.len();
+        for slice in slices {
+            let taken = slice.len().min(MAX_BYTES - self.frames.len());
+            for step in slice[..taken].chunks(COPY_STEP_BYTES) {
+                self.frames.extend_from_slice(step);
+            }
+        }
+        Poll::Ready(Ok(self.frames.len() - before))
+    }
+}
+
+/// The handle that h2 gets. Only the connection's task takes the lock.
+pub(super) struct Http2Socket<'a, S>(pub(super) &'a Mutex<Gathering<S>>);
+
+impl<S: Read + Unpin> Read for Http2Socket<'_, S> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: ReadBufCursor<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0.lock().socket).poll_read(cx, buffer)
+    }
+}
+
+impl<S: Write + Unpin> Write for Http2Socket<'_, S> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(cx, &[IoSlice::new(bytes)])
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let mut gathering = self.0.lock();
+        ready!(gathering.poll_flush(cx))?;
+        Pin::new(&mut gathering.socket).poll_shutdown(cx)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.0.lock().poll_gather(cx, slices)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+
+    use hyper_util::rt::TokioIo;
+    use straightway_testing::random_bytes;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
+
+    use super::*;
+
+    const FRAME_BYTES: usize = 9 + 16_384;
+
+    #[tokio::test]
+    async fn frames_leave_together_when_the_task_flushes() {
+        let (near, mut far) = duplex(1 << 20);
+        let gathering = Mutex::new(Gathering::new(TokioIo::new(near)));
+        let mut socket = TokioIo::new(Http2Socket(&gathering));
+        let frames = random_bytes(1, 8 * FRAME_BYTES);
+        for frame in frames.chunks(FRAME_BYTES) {
+            socket.write_all(frame).await.expect("gathered");
+            socket.flush().await.expect("ignored");
+        }
+        assert!(gathering.lock().frames == frames, "nothing was sent yet");
+        poll_fn(|cx| gathering.lock().poll_flush(cx)).await.expect("sent");
+        assert_eq!(gathering.lock().frames.capacity(), 0, "an idle connection has no buffer");
+        let mut got = vec![0; frames.len()];
+        far.read_exact(&mut got).await.expect("all of them");
+        assert!(got == frames);
+    }
+
+    #[tokio::test]
+    async fn a_slow_client_binds_one_buffer_and_gets_all_before_the_end() {
+        let (near, mut far) = duplex(1000);
+        let gathering = Mutex::new(Gathering::new(TokioIo::new(near)));
+        let mut socket = TokioIo::new(Http2Socket(&gathering));
+        let (frames, mut got) = (random_bytes(2, 30 * FRAME_BYTES), Vec::new());
+        let writing = async {
+            for frame in frames.chunks(FRAME_BYTES) {
+                socket.write_all(frame).await?;
+                assert!(gathering.lock().frames.capacity() <= MAX_BYTES);
+            }
+            socket.shutdown().await
+        };
+        tokio::try_join!(writing, far.read_to_end(&mut got)).expect("no error");
+        assert!(got == frames);
     }
 }

@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
+use bytes::{Buf as _, Bytes};
 use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_util::rt::TokioIo;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -50,12 +51,37 @@ pub(crate) struct Socket<T: Transport> {
     pace: Option<Pace>,
     /// Bytes that were taken from hyper and not sent yet, if there are any.
     backlog: Option<Box<Backlog>>,
+    /// Bytes that were received and given back. They are read before any others.
+    early: Bytes,
 }
 
 impl<T: Transport> Socket<T> {
     pub(crate) fn new(transport: T, exchange: Arc<Exchange>) -> Self {
         let pace = Pace::of(&exchange);
-        Self { io: TokioIo::new(transport), exchange, reading: None, pace, backlog: None }
+        Self {
+            io: TokioIo::new(transport),
+            exchange,
+            reading: None,
+            pace,
+            backlog: None,
+            early: Bytes::new(),
+        }
+    }
+
+    /// Takes back bytes that a reader has not used.
+    pub(super) fn unread(&mut self, bytes: &[u8]) {
+        // A copy, because a slice would keep all of the reader's buffer.
+        self.early = [bytes, &self.early].concat().into();
+    }
+
+    #[cold]
+    fn read_early(&mut self, mut buffer: ReadBufCursor<'_>) {
+        let taken = self.early.len().min(buffer.remaining());
+        buffer.put_slice(&self.early[..taken]);
+        self.early.advance(taken);
+        if self.early.is_empty() {
+            self.early = Bytes::new();
+        }
     }
 
     /// Whether the kernel's send queue is empty, except for a few KiB. A socket with the smallest send buffer is writable only then.
@@ -324,7 +350,12 @@ impl<T: Transport> Read for Socket<T> {
         buffer: ReadBufCursor<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        let result = Pin::new(&mut this.io).poll_read(cx, buffer);
+        let result = if this.early.is_empty() {
+            Pin::new(&mut this.io).poll_read(cx, buffer)
+        } else {
+            this.read_early(buffer);
+            Poll::Ready(Ok(()))
+        };
         if let Poll::Ready(Ok(())) = result {
             this.exchange.received();
         }

@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use tokio::net::TcpStream;
 use tokio::runtime;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
@@ -194,7 +193,7 @@ async fn drive(pool: &Arc<Pool>, stream: TcpStream, exchange: Arc<Exchange>) {
     match tokio::time::timeout(pool.node.limits().header_timeout, handshake).await {
         Ok(Ok(stream)) if stream.get_ref().1.alpn_protocol() == Some(tls::HTTP2) => {
             let io = Socket::new(stream, exchange.clone());
-            Box::pin(http2::serve(pool, io, Bytes::new(), exchange)).await;
+            Box::pin(http2::serve(pool, io, exchange)).await;
         }
         Ok(Ok(stream)) => {
             connection::serve(pool, stream, exchange).await;
