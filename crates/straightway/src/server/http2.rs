@@ -108,7 +108,7 @@ impl Drop for Stream {
 /// Answers requests until the client or a time limit ends the connection, or the node drains.
 pub(super) async fn serve<T: Transport>(
     pool: &Arc<Pool>,
-    io: Socket<T>,
+    mut io: Socket<T>,
     exchange: Arc<Exchange>,
 ) -> Option<Cut> {
     let connection = Arc::new(Connection {
@@ -116,6 +116,7 @@ pub(super) async fn serve<T: Transport>(
         exchange: exchange.clone(),
         open: AtomicUsize::new(0),
     });
+    io.is_http2 = true;
     let (unsent, io) = (Unsent::default(), Mutex::new(Gathering::new(io)));
     let mut handshake = Builder::new()
         .max_concurrent_streams(MAX_STREAMS)
@@ -136,6 +137,9 @@ pub(super) async fn serve<T: Transport>(
             serving.graceful_shutdown();
         }
         while let Some((request, reply)) = ready!(serving.poll_accept(cx)?) {
+            if !request.method().is_safe() && !request.body().is_end_stream() {
+                io.lock().socket.acknowledge();
+            }
             Stream::begin(&connection).spawn(request, reply, unsent.clone());
         }
         Poll::Ready(Ok::<(), h2::Error>(()))

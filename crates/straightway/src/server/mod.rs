@@ -2,6 +2,7 @@
 //!
 //! One thread accepts and hands connections out in turn; each network thread runs its own event loop. *Knows:* TCP, TLS,
 //! hyper. *Does not know:* what a request means; that is [`crate::http`].
+mod ack;
 mod backlog;
 mod connection;
 pub(crate) mod drain;

@@ -31,6 +31,7 @@ use straightway_cache::{ReadPath, Sending};
 use tokio::io::{Interest, ReadBuf};
 use tokio::net::TcpStream;
 
+use super::ack::Ack;
 use super::backlog::Backlog;
 use super::pace::{self, Pace};
 use super::transport::{Transport, in_steps};
@@ -53,6 +54,9 @@ pub(crate) struct Socket<T: Transport> {
     backlog: Option<Box<Backlog>>,
     /// Bytes that were received and given back. They are read before any others.
     early: Bytes,
+    ack: Ack,
+    /// Whether the connection speaks HTTP/2, which reads all the time.
+    pub(super) is_http2: bool,
 }
 
 impl<T: Transport> Socket<T> {
@@ -65,6 +69,15 @@ impl<T: Transport> Socket<T> {
             pace,
             backlog: None,
             early: Bytes::new(),
+            ack: Ack::Sent,
+            is_http2: false,
+        }
+    }
+
+    /// Acknowledges the received bytes now, because the client may wait for that before it sends more.
+    pub(super) fn acknowledge(&mut self) {
+        if self.ack == Ack::Delayed {
+            self.ack.hurry(self.io.inner().tcp());
         }
     }
 
@@ -256,6 +269,7 @@ impl<T: Transport> Write for Socket<T> {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
+        this.ack = Ack::Sent;
         if (this.backlog.is_some() || this.exchange.is_asked_to_unpin())
             && let Some(taken) = ready!(this.poll_take(cx, slices))?
         {
@@ -357,7 +371,10 @@ impl<T: Transport> Read for Socket<T> {
             Poll::Ready(Ok(()))
         };
         if let Poll::Ready(Ok(())) = result {
+            this.ack.received();
             this.exchange.received();
+        } else if result.is_pending() && !this.is_http2 {
+            this.ack.starved(this.exchange.phase(), this.io.inner().tcp());
         }
         result
     }

@@ -8,6 +8,7 @@ mod cache_file;
 mod cache_size;
 mod command_line;
 mod configuration;
+mod connections;
 mod documents;
 mod examples;
 mod feed_many;

@@ -1,0 +1,47 @@
+//! Acknowledges the beginning of a request at once, if the rest of it is missing.
+//!
+//! The kernel delays an acknowledgement by 40 ms, hoping to send it with the answer. A client with Nagle's algorithm holds a short body
+//! back until its head is acknowledged. Both would wait for each other. Requests that arrive whole cause no system call here.
+use tokio::net::TcpStream;
+
+use crate::http::exchange::Phase;
+
+/// Whether the kernel may be delaying an acknowledgement.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Ack {
+    /// Nothing was received since the last write, which acknowledged all bytes.
+    Sent,
+    /// Bytes were received since then.
+    Delayed,
+    /// The kernel delays none until the next write.
+    Quick,
+}
+
+impl Ack {
+    pub(super) fn received(&mut self) {
+        if *self == Self::Sent {
+            *self = Self::Delayed;
+        }
+    }
+
+    /// Notes that a read of HTTP/1 has found no bytes. While a request is open, hyper reads only if part of it is missing.
+    pub(super) fn starved(&mut self, phase: Phase, tcp: &TcpStream) {
+        if *self == Self::Delayed
+            && matches!(phase, Phase::Head | Phase::Handling | Phase::Receiving)
+        {
+            self.hurry(tcp);
+        }
+    }
+
+    /// Sends a delayed acknowledgement now. Only Linux has a way to do so.
+    #[cold]
+    pub(super) fn hurry(&mut self, tcp: &TcpStream) {
+        *self = Self::Quick;
+        #[cfg(any(target_os = "linux", target_os = "android"))]
+        if let Err(error) = tcp.set_quickack(true) {
+            tracing::debug!(%error, "an acknowledgement stays delayed");
+        }
+        #[cfg(not(any(target_os = "linux", target_os = "android")))]
+        let _ = tcp;
+    }
+}
