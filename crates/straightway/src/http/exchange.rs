@@ -23,6 +23,7 @@ use straightway_cache::{Object, ReadPath};
 
 use super::client::Client;
 use super::interim::Interim;
+use super::parking::{PAUSE, Parking};
 use super::presence::Presence;
 use crate::access_log::Record;
 use crate::counters::{Cut, Shard, bump};
@@ -122,6 +123,7 @@ pub(crate) struct Exchange {
     /// Interim responses of an origin that are not sent yet.
     pub(crate) interim: Interim,
     pub(crate) presence: Presence,
+    pub(crate) parking: Parking,
     /// The origin's side of the tunnel that the connection becomes after the current answer.
     tunnel: Mutex<Option<OnUpgrade>>,
     cut: AtomicU8,
@@ -167,6 +169,7 @@ impl Exchange {
             route: ServedNote::default(),
             interim: Interim::default(),
             presence: Presence::default(),
+            parking: Parking::default(),
             tunnel: Mutex::new(None),
             cut: AtomicU8::new(NOT_CUT),
             waker: Mutex::new(None),
@@ -265,9 +268,22 @@ impl Exchange {
 
     /// Whether the client has only just connected and has not sent a whole request yet.
     pub(crate) fn is_new(&self) -> bool {
+        !self.had_request() && self.time_in_phase() < NEW
+    }
+
+    fn time_in_phase(&self) -> Duration {
         let now_ms = self.clock_ms.load(Ordering::Relaxed);
-        let age_ms = now_ms.saturating_sub(self.since_ms.load(Ordering::Relaxed));
-        !self.had_request() && u128::from(age_ms) < NEW.as_millis()
+        Duration::from_millis(now_ms.saturating_sub(self.since_ms.load(Ordering::Relaxed)))
+    }
+
+    /// Whether the connection should give up its buffers now.
+    pub(crate) fn is_to_be_parked(&self) -> bool {
+        self.parking.is_due() && self.phase() == Phase::Idle
+    }
+
+    /// Notes that a parked connection takes buffers again, and whether it may keep them between requests.
+    pub(crate) fn unparked(&self, may_keep: bool) {
+        self.parking.set_busy(may_keep && self.had_request() && self.time_in_phase() < PAUSE);
     }
 
     /// Request extensions that forward an origin's interim responses to the client of this request.
@@ -529,6 +545,10 @@ impl Exchange {
             // Its task closes it.
             Phase::Head if self.node.is_draining() && lasts(since_ms, NEW) => return self.wake(),
             Phase::Idle | Phase::Waiting if lasts(since_ms, limits.idle_timeout) => Cut::Idle,
+            // Its task parks it.
+            Phase::Idle if lasts(since_ms, PAUSE) && self.parking.set_busy(false) => {
+                return self.wake();
+            }
             Phase::Receiving if lasts(since_ms, limits.send_timeout) => Cut::Stalled,
             Phase::Lingering if lasts(since_ms, LINGER) => Cut::Idle,
             Phase::Tunnelling if lasts(since_ms, IDLE_TUNNEL) => Cut::Idle,

@@ -27,6 +27,7 @@ pub mod key;
 mod object;
 mod object_body;
 mod object_headers;
+mod parking;
 mod plan;
 mod presence;
 pub mod problem;

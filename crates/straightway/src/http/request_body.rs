@@ -1,5 +1,6 @@
 //! The body of a request on the data listener, which ends normally only if the client has completed it.
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
@@ -11,14 +12,24 @@ use hyper::body::Incoming;
 use thiserror::Error;
 use tokio::sync::oneshot;
 
+use super::exchange::Exchange;
+
 /// The body of a request.
 #[derive(Debug, Default)]
 pub(crate) enum RequestBody {
     #[default]
     Empty,
-    Http1(Incoming),
-    /// Boxed, so that requests of HTTP/1 do not carry its state.
+    /// Both are boxed, so that requests without a body do not carry their state.
+    Http1(Box<Http1Body>),
     Http2(Box<Http2Body>),
+}
+
+/// The body of an HTTP/1 request, which reports its end to the connection.
+#[derive(Debug)]
+pub(crate) struct Http1Body {
+    incoming: Incoming,
+    exchange: Arc<Exchange>,
+    number: u64,
 }
 
 /// The content of an HTTP/2 stream. Only `END_STREAM` completes it: a reset is an error, whatever its code (RFC 9113 §8.1).
@@ -45,6 +56,16 @@ pub(crate) enum BrokeOff {
 }
 
 impl RequestBody {
+    /// The body of an HTTP/1 request whose head was just parsed.
+    pub(crate) fn of_connection(incoming: Incoming, exchange: &Arc<Exchange>) -> Self {
+        if incoming.is_end_stream() {
+            exchange.parking.no_body();
+            return Self::Empty;
+        }
+        let number = exchange.parking.body_began();
+        Self::Http1(Box::new(Http1Body { incoming, exchange: exchange.clone(), number }))
+    }
+
     /// The body of an HTTP/2 request. If the client waits for `100 Continue`, the receiver is notified once a handler reads the body.
     pub(crate) fn of_stream(
         stream: RecvStream,
@@ -77,12 +98,6 @@ impl RequestBody {
     }
 }
 
-impl From<Incoming> for RequestBody {
-    fn from(incoming: Incoming) -> Self {
-        if incoming.is_end_stream() { Self::Empty } else { Self::Http1(incoming) }
-    }
-}
-
 impl Body for RequestBody {
     type Data = Bytes;
     type Error = BrokeOff;
@@ -93,7 +108,7 @@ impl Body for RequestBody {
     ) -> Poll<Option<Result<Frame<Bytes>, BrokeOff>>> {
         match self.get_mut() {
             Self::Empty => Poll::Ready(None),
-            Self::Http1(body) => Pin::new(body).poll_frame(cx).map_err(BrokeOff::from),
+            Self::Http1(body) => body.poll_frame(cx).map_err(BrokeOff::from),
             Self::Http2(body) => body.poll_frame(cx).map_err(BrokeOff::from),
         }
     }
@@ -101,7 +116,7 @@ impl Body for RequestBody {
     fn is_end_stream(&self) -> bool {
         match self {
             Self::Empty => true,
-            Self::Http1(body) => body.is_end_stream(),
+            Self::Http1(body) => body.incoming.is_end_stream(),
             Self::Http2(body) => body.ahead.is_none() && body.stream.is_end_stream(),
         }
     }
@@ -109,9 +124,19 @@ impl Body for RequestBody {
     fn size_hint(&self) -> SizeHint {
         match self {
             Self::Empty => SizeHint::with_exact(0),
-            Self::Http1(body) => body.size_hint(),
+            Self::Http1(body) => body.incoming.size_hint(),
             Self::Http2(body) => body.remaining.map(SizeHint::with_exact).unwrap_or_default(),
         }
+    }
+}
+
+impl Http1Body {
+    fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
+        let frame = ready!(Pin::new(&mut self.incoming).poll_frame(cx)?);
+        if frame.is_none() || self.incoming.is_end_stream() {
+            self.exchange.parking.body_ended(self.number);
+        }
+        Poll::Ready(frame.map(Ok))
     }
 }
 

@@ -22,12 +22,12 @@ use crate::boxed;
 /// Answers one request. Errors become answers, so that this never fails.
 ///
 /// Not an `async fn`, which would copy the request once more. For the same reason the handlers of hits borrow it.
+#[expect(clippy::manual_async_fn, reason = "see above")]
 pub(crate) fn handle(
     exchange: &Arc<Exchange>,
-    request: Request<impl Into<RequestBody>>,
+    mut parts: Parts,
+    mut body: RequestBody,
 ) -> impl Future<Output = Result<Response<Body>, Infallible>> {
-    let (mut parts, body) = request.into_parts();
-    let mut body = body.into();
     async move {
         // Disabled unless this level is enabled with `STRAIGHTWAY_LOG=straightway=debug`.
         let span = tracing::debug_span!(

@@ -7,7 +7,6 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
 
-use bytes::Bytes;
 use http::header::{CONNECTION, UPGRADE};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, Version};
@@ -15,7 +14,7 @@ use hyper::rt::{Read, Write};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use straightway_caching::structured::members;
-use tokio::io::{AsyncWriteExt as _, copy_bidirectional};
+use tokio::io::copy_bidirectional;
 
 use super::body::Body;
 use super::exchange::{Exchange, Phase};
@@ -54,18 +53,15 @@ pub(super) fn open(exchange: &Arc<Exchange>, response: &mut Response<Body>) {
     }
 }
 
-/// Copies between the client and the origin until both have finished, a time limit has passed or the node drains. `early` came from
-/// the client before its socket was given up.
+/// Copies between the client and the origin until both have finished, a time limit has passed or the node drains.
 pub(crate) async fn run(
     exchange: &Exchange,
     client: impl Read + Write + Unpin,
-    early: Bytes,
     origin: OnUpgrade,
 ) -> Option<Cut> {
     exchange.enter(Phase::Tunnelling);
     let mut copying = pin!(async {
         let mut origin = TokioIo::new(origin.await.map_err(std::io::Error::other)?);
-        origin.write_all(&early).await?;
         copy_bidirectional(&mut TokioIo::new(client), &mut origin).await
     });
     let cut = poll_fn(|cx| {

@@ -2,8 +2,11 @@
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::Poll;
 
+use http::Request;
+use hyper::body::Incoming;
 use hyper::server::conn::http1::{Builder, Parts};
 use hyper::service::service_fn;
 
@@ -11,8 +14,8 @@ use super::http2;
 use super::pool::Pool;
 use super::socket::Socket;
 use super::transport::Transport;
-use crate::counters::Cut;
 use crate::http::exchange::Exchange;
+use crate::http::request_body::RequestBody;
 use crate::http::{route, tunnel};
 
 /// Largest read and write buffer of a connection in bytes. Bounds the memory that one client can bind; a body on its way
@@ -20,6 +23,8 @@ use crate::http::{route, tunnel};
 const MAX_BUFFER_BYTES: usize = 128 * 1024;
 /// Largest request head in bytes; a longer one is answered with 431. Room for a key of 2 KiB, percent-encoded.
 const MAX_HEAD_BYTES: usize = 16 * 1024;
+/// Most connections of a network thread that keep their buffers between requests. The others pass buffers on through the allocator.
+const MAX_BUSY_CONNECTIONS: usize = 512;
 
 /// The settings of hyper for data connections.
 pub(super) fn builder() -> Builder {
@@ -38,60 +43,89 @@ pub(super) fn builder() -> Builder {
     builder
 }
 
-/// Answers requests until the client or a time limit ends the connection, or the node drains.
-pub(super) async fn serve<T: Transport>(
+/// Answers requests until the client or a time limit ends the connection, or the node drains. A new or
+/// [parked](Exchange::is_to_be_parked) connection is only its socket.
+pub(super) async fn serve<T: Transport>(pool: &Arc<Pool>, transport: T, exchange: &Arc<Exchange>) {
+    // The task's waker stays the same for its whole life.
+    poll_fn(|cx| {
+        exchange.register(cx.waker());
+        Poll::Ready(())
+    })
+    .await;
+    let mut parked = Some(Socket::new(transport, exchange.clone()));
+    while let Some(mut socket) = parked {
+        poll_fn(|cx| {
+            let is_needed =
+                exchange.cut().is_some() || is_to_drain(exchange) || socket.has_work(cx);
+            if is_needed { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
+        exchange.unparked(pool.unparked.fetch_add(1, Ordering::Relaxed) < MAX_BUSY_CONNECTIONS);
+        parked = Box::pin(answer(pool, socket, exchange)).await;
+        pool.unparked.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// Whether the node drains, and the connection is to end. A new one gets an answer to its first request.
+fn is_to_drain(exchange: &Exchange) -> bool {
+    exchange.node().is_draining() && !exchange.is_new()
+}
+
+/// Why hyper is not needed any more.
+enum End {
+    Cut,
+    Closed,
+    Parked,
+    /// The client knows that the node speaks HTTP/2 (RFC 9113 §3.3).
+    Http2,
+}
+
+/// Answers requests, and returns the socket if the connection is parked. `None`: it has ended.
+async fn answer<T: Transport>(
     pool: &Arc<Pool>,
-    transport: T,
-    exchange: Arc<Exchange>,
-) -> Option<Cut> {
-    let service = service_fn(|request| route::handle(&exchange, request));
-    let mut connection =
-        pool.http.serve_connection(Socket::new(transport, exchange.clone()), service);
-    let mut registered = false;
+    socket: Socket<T>,
+    exchange: &Arc<Exchange>,
+) -> Option<Socket<T>> {
+    let service = service_fn(|request: Request<Incoming>| {
+        let (parts, body) = request.into_parts();
+        route::handle(exchange, parts, RequestBody::of_connection(body, exchange))
+    });
+    let mut connection = pool.http.serve_connection(socket, service);
     let mut draining = false;
-    let mut is_http2 = false;
-    let cut = poll_fn(|cx| {
-        if !registered {
-            // The task's waker stays the same for its whole life.
-            exchange.register(cx.waker());
-            registered = true;
-        }
-        if let Some(cut) = exchange.cut() {
-            return Poll::Ready(Some(cut));
+    let end = poll_fn(|cx| {
+        if exchange.cut().is_some() {
+            return Poll::Ready(End::Cut);
         }
         let mut progress = Pin::new(&mut connection).poll(cx);
-        if progress.is_pending() && !draining && exchange.node().is_draining() && !exchange.is_new()
-        {
+        if progress.is_pending() && !draining && is_to_drain(exchange) {
             draining = true;
-            // Only now, because a request that has arrived by now gets an answer. So does the first request of a new connection.
+            // Only now, because a request that has arrived by now gets an answer.
             Pin::new(&mut connection).graceful_shutdown();
             progress = Pin::new(&mut connection).poll(cx);
         }
         match progress {
-            Poll::Ready(result) => {
-                if let Err(error) = result {
-                    // The client knows that the node speaks HTTP/2 (RFC 9113 §3.3).
-                    is_http2 = error.is_parse_version_h2() && pool.speaks_http2();
-                    tracing::debug!(%error, "a connection ended early");
-                }
-                Poll::Ready(None)
+            Poll::Ready(Ok(())) => Poll::Ready(End::Closed),
+            Poll::Ready(Err(error)) => {
+                tracing::debug!(%error, "a connection ended early");
+                let is_http2 = error.is_parse_version_h2() && pool.speaks_http2();
+                Poll::Ready(if is_http2 { End::Http2 } else { End::Closed })
             }
+            Poll::Pending if exchange.is_to_be_parked() && !draining => Poll::Ready(End::Parked),
             Poll::Pending => Poll::Pending,
         }
     })
     .await;
-    if is_http2 {
+    let socket = {
         let Parts { mut io, read_buf, .. } = connection.into_parts();
         io.unread(&read_buf);
-        // Boxed, so that other connections do not carry its state.
-        return Box::pin(http2::serve(pool, io, exchange.clone())).await;
-    }
-    match exchange.take_tunnel() {
-        Some(origin) if cut.is_none() => {
-            let Parts { io, read_buf, .. } = connection.into_parts();
-            // Boxed: other connections do not carry its state.
-            Box::pin(tunnel::run(&exchange, io, read_buf, origin)).await
-        }
-        _ => cut,
-    }
+        io
+    };
+    // Both are boxed, so that other connections do not carry their state.
+    match (end, exchange.take_tunnel()) {
+        (End::Parked, _) => return Some(socket),
+        (End::Http2, _) => Box::pin(http2::serve(pool, socket, exchange.clone())).await,
+        (End::Closed, Some(origin)) => Box::pin(tunnel::run(exchange, socket, origin)).await,
+        (End::Closed | End::Cut, _) => None,
+    };
+    None
 }

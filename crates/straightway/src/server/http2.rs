@@ -199,7 +199,7 @@ async fn answer(
     let is_head = request.method() == Method::HEAD;
     let (parts, stream) = request.into_parts();
     let (body, mut is_wanted) = RequestBody::of_stream(stream, &parts.headers);
-    let mut handling = pin!(route::handle(exchange, Request::from_parts(parts, body)));
+    let mut handling = pin!(route::handle(exchange, parts, body));
     let response = poll_fn(|cx| {
         if let Poll::Ready(Ok(response)) = handling.as_mut().poll(cx) {
             return Poll::Ready(Ok(response));

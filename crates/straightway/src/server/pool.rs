@@ -1,7 +1,7 @@
 //! The open connections of a network thread.
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use hyper::server::conn::http1::Builder;
 use parking_lot::Mutex;
@@ -20,6 +20,8 @@ pub(super) struct Pool {
     pub(super) http: Builder,
     pub(super) clock_ms: Arc<AtomicU64>,
     pub(super) open: Mutex<HashMap<u64, Arc<Exchange>>>,
+    /// The number of connections that began as HTTP/1 and are not parked.
+    pub(super) unparked: AtomicUsize,
     next_id: AtomicU64,
     emptied: tokio::sync::Notify,
 }
@@ -39,6 +41,7 @@ impl Pool {
             http,
             clock_ms,
             open: Mutex::new(HashMap::new()),
+            unparked: AtomicUsize::new(0),
             next_id: AtomicU64::new(0),
             emptied: tokio::sync::Notify::new(),
         }

@@ -74,6 +74,15 @@ impl<T: Transport> Socket<T> {
         }
     }
 
+    /// Whether there may be anything to read or to flush. If not, the task is woken when bytes arrive.
+    pub(super) fn has_work(&mut self, cx: &mut Context<'_>) -> bool {
+        let transport = self.io.inner();
+        !self.early.is_empty()
+            || transport.has_unread()
+            || transport.has_unsent()
+            || transport.tcp().poll_read_ready(cx).is_ready()
+    }
+
     /// Acknowledges the received bytes now, because the client may wait for that before it sends more.
     pub(super) fn acknowledge(&mut self) {
         if self.ack == Ack::Delayed {
@@ -270,6 +279,7 @@ impl<T: Transport> Write for Socket<T> {
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         this.ack = Ack::Sent;
+        this.exchange.parking.set_starved(false);
         if (this.backlog.is_some() || this.exchange.is_asked_to_unpin())
             && let Some(taken) = ready!(this.poll_take(cx, slices))?
         {
@@ -370,6 +380,7 @@ impl<T: Transport> Read for Socket<T> {
             this.read_early(buffer);
             Poll::Ready(Ok(()))
         };
+        this.exchange.parking.set_starved(result.is_pending());
         if let Poll::Ready(Ok(())) = result {
             this.ack.received();
             this.exchange.received();

@@ -25,6 +25,9 @@ pub(crate) trait Transport: AsyncRead + AsyncWrite + Unpin {
 
     /// Whether TLS records wait for room in the socket.
     fn has_unsent(&self) -> bool;
+
+    /// Whether a read has a result even if the socket is empty.
+    fn has_unread(&self) -> bool;
 }
 
 impl Transport for TcpStream {
@@ -39,9 +42,14 @@ impl Transport for TcpStream {
     fn has_unsent(&self) -> bool {
         false
     }
+
+    fn has_unread(&self) -> bool {
+        false
+    }
 }
 
-impl Transport for TlsStream<TcpStream> {
+/// Boxed, so that plain connections do not carry its state.
+impl Transport for Box<TlsStream<TcpStream>> {
     fn bare(&self) -> Option<&TcpStream> {
         None
     }
@@ -52,6 +60,10 @@ impl Transport for TlsStream<TcpStream> {
 
     fn has_unsent(&self) -> bool {
         self.get_ref().1.wants_write()
+    }
+
+    fn has_unread(&self) -> bool {
+        !self.get_ref().1.wants_read()
     }
 }
 

@@ -10,6 +10,7 @@ use tokio::net::TcpStream;
 use tokio::runtime;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
 
 use super::pool::{Pool, Registration};
 use super::socket::Socket;
@@ -184,24 +185,31 @@ fn adopt(pool: &Arc<Pool>, accepted: Accepted) {
 async fn drive(pool: &Arc<Pool>, stream: TcpStream, exchange: Arc<Exchange>) {
     let Some(stream) = proxy_protocol::admit(stream, &exchange).await else { return };
     let Some(acceptor) = pool.tls.as_ref().filter(|_| exchange.is_encrypted()) else {
-        connection::serve(pool, stream, exchange).await;
-        return;
+        return connection::serve(pool, stream, &exchange).await;
     };
-    let handshake =
+    // Boxed, so that the task does not keep the handshake's state.
+    let Some(stream) = Box::pin(handshake(acceptor, stream, &exchange)).await else { return };
+    if stream.get_ref().1.alpn_protocol() == Some(tls::HTTP2) {
+        Box::pin(http2::serve(pool, Socket::new(stream, exchange.clone()), exchange)).await;
+    } else {
+        connection::serve(pool, stream, &exchange).await;
+    }
+}
+
+/// `None`: the handshake has failed.
+async fn handshake(
+    acceptor: &TlsAcceptor,
+    stream: TcpStream,
+    exchange: &Exchange,
+) -> Option<Box<TlsStream<TcpStream>>> {
+    let accepting =
         acceptor.accept_with(stream, |tls| tls.set_buffer_limit(Some(MAX_ENCRYPTED_BYTES)));
     // The handshake has the same time limit as a request head. It needs its own timer, because the sweep does not see it.
-    match tokio::time::timeout(pool.node.limits().header_timeout, handshake).await {
-        Ok(Ok(stream)) if stream.get_ref().1.alpn_protocol() == Some(tls::HTTP2) => {
-            let io = Socket::new(stream, exchange.clone());
-            Box::pin(http2::serve(pool, io, exchange)).await;
-        }
-        Ok(Ok(stream)) => {
-            connection::serve(pool, stream, exchange).await;
-        }
-        Ok(Err(error)) => {
-            bump(&exchange.counters().tls_failures, 1);
-            tracing::debug!(%error, "a TLS handshake failed");
-        }
-        Err(_) => bump(&exchange.counters().tls_failures, 1),
+    match tokio::time::timeout(exchange.node().limits().header_timeout, accepting).await {
+        Ok(Ok(stream)) => return Some(Box::new(stream)),
+        Ok(Err(error)) => tracing::debug!(%error, "a TLS handshake failed"),
+        Err(_) => {}
     }
+    bump(&exchange.counters().tls_failures, 1);
+    None
 }

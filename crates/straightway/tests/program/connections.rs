@@ -55,3 +55,31 @@ fn the_head_of_an_upload_is_acknowledged_at_once_and_hits_pay_nothing_for_it() {
     node.kill();
     tracer.wait().unwrap();
 }
+
+#[test]
+fn an_idle_connection_takes_less_than_6_kib() {
+    let (node, _dir) = start();
+    assert_eq!(node.client().put("/k", b"stored").unwrap(), 201);
+    let connect = |_| {
+        let stream = TcpStream::connect(node.data).unwrap();
+        assert!(ask(&stream, b"HEAD /k HTTP/1.1\r\nhost: t\r\n\r\n").contains("200"));
+        stream
+    };
+    let _first: Vec<_> = (0..50).map(connect).collect();
+    let before = node.anonymous_bytes();
+    let idle: Vec<_> = (0..800).map(connect).collect();
+    let each = node.anonymous_bytes().saturating_sub(before) / 800;
+    assert!(each < 6 * 1024, "{each} bytes");
+    for stream in &idle {
+        assert!(ask(stream, b"HEAD /other HTTP/1.1\r\nhost: t\r\n\r\n").contains("404"));
+    }
+}
+
+#[test]
+fn the_beginning_of_a_pipelined_request_outlasts_the_buffers() {
+    let (node, _dir) = start();
+    assert_eq!(node.client().put("/k", b"stored").unwrap(), 201);
+    let stream = TcpStream::connect(node.data).unwrap();
+    assert!(ask(&stream, b"HEAD /other HTTP/1.1\r\nhost: t\r\n\r\nHEAD /k HT").contains("404"));
+    assert!(ask(&stream, b"TP/1.1\r\nhost: t\r\n\r\n").contains("200"));
+}
