@@ -12,6 +12,7 @@ use super::body::Body;
 use super::described::{Described, bad_request};
 use super::digest::Announced;
 use super::exchange::{Exchange, Phase};
+use super::hashing::Hashing;
 use super::problem::Problem;
 use super::request_body::RequestBody;
 use super::{etag, key, protocols};
@@ -73,14 +74,15 @@ async fn take_in(
     storing: &mut Storing<'_>,
     announced: &Announced,
 ) -> Result<[u8; 32], Problem> {
-    let mut hasher = announced.hasher();
+    let mut hashing = Hashing::new(announced.hasher());
+    let stopped = |_| Problem::busy("the node is stopping; send the request again");
     loop {
         exchange.enter(Phase::Receiving);
         let frame = upload.body.frame().await;
         exchange.enter(Phase::Handling);
         let Some(frame) = frame else {
             upload.ended = true;
-            return announced.verify(hasher).ok_or_else(|| {
+            return announced.verify(hashing.finish().await.map_err(stopped)?).ok_or_else(|| {
                 bad_request("the body does not have the announced digest; nothing was stored")
             });
         };
@@ -94,8 +96,8 @@ async fn take_in(
         // Trailers say nothing that is stored.
         let Ok(chunk) = frame.into_data() else { continue };
         bump(&exchange.counters().received_bytes, chunk.len() as u64);
-        hasher.update(&chunk);
         storing.write(&chunk).await?;
+        hashing.update(chunk).await.map_err(stopped)?;
     }
 }
 
