@@ -3,7 +3,7 @@
 //! Bodies below [`ZeroCopyConfig::mmap_threshold`] are read by `pread` into a pooled buffer, and larger ones are served
 //! from the mapping. In adaptive mode this is only the first choice. Each size class (a power of two) keeps a moving
 //! average of the cost of each way, sometimes tries the others, and uses the cheapest. Bodies at or above the threshold
-//! never use `pread`, because callers rely on them not being copied.
+//! never use `pread`, because callers rely on them not being copied. From 256 KiB on, they use `sendfile` wherever it is allowed.
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use crate::stats::ZeroCopyStats;
@@ -121,21 +121,24 @@ impl ZeroCopyManager {
         self.adaptive.store(config.adaptive, Ordering::Relaxed);
     }
 
-    /// The way for a body of `len` bytes to a peer on another machine.
+    /// The way for a body of `len` bytes.
     pub fn choose(&self, len: u64) -> ReadPath {
-        self.choose_for(len, false)
+        self.choose_by(self.config(), len)
     }
 
-    /// The way for a body of `len` bytes. `local`: the peer is on this machine.
-    ///
-    /// Over loopback, the receiver copies directly from the sender's pages. So `sendfile` moves the cost to the
-    /// receiver, where it is higher, on the same machine. Once costs were measured, local peers are served from the
-    /// mapping. [`Object::way_to_send`](crate::Object::way_to_send) also heeds whether memory is short.
-    pub fn choose_for(&self, len: u64, local: bool) -> ReadPath {
-        self.choose_by(self.config(), len, local)
+    /// As [`Self::choose`]. Whether the peer is on this machine makes no difference.
+    /// [`Object::way_to_send`](crate::Object::way_to_send) also heeds whether memory is short.
+    pub fn choose_for(&self, len: u64, _local: bool) -> ReadPath {
+        self.choose(len)
     }
 
-    pub(crate) fn choose_by(&self, config: ZeroCopyConfig, len: u64, local: bool) -> ReadPath {
+    /// Whether `len` mapped bytes leave by `sendfile` if measured costs do not count.
+    pub(crate) fn prefers_sendfile(&self, len: u64) -> bool {
+        let config = self.config();
+        self.sendfile_safe && config.enable_sendfile && len >= config.mmap_threshold as u64
+    }
+
+    pub(crate) fn choose_by(&self, config: ZeroCopyConfig, len: u64) -> ReadPath {
         if !self.mapped {
             return ReadPath::Pread;
         }
@@ -146,8 +149,8 @@ impl ZeroCopyManager {
             (true, true) => ReadPath::Sendfile,
             (true, false) => ReadPath::Mapped,
         };
-        let chosen = if config.adaptive {
-            self.class(len).choose(opening, [!above, true, sendfile && !local])
+        let chosen = if config.adaptive && !(opening == ReadPath::Sendfile && len >= LONG_BYTES) {
+            self.class(len).choose(opening, [!above, true, sendfile])
         } else {
             opening
         };
@@ -230,6 +233,8 @@ impl ZeroCopyManager {
     }
 }
 
+/// From this length on, copying a body costs far more than the second system call of `sendfile`, so no other way is tried.
+const LONG_BYTES: u64 = 256 * 1024;
 /// Classes 0..=47: bodies up to 2^47 bytes.
 const SIZE_CLASSES: usize = 48;
 /// Number of transfers by the first choice before another way is tried.
@@ -339,6 +344,17 @@ mod tests {
         assert_eq!(mapped_cheap[ReadPath::Pread as usize], 0, "no copy at or above the threshold");
         let sendfile_cheap = run(|path| if path == ReadPath::Sendfile { 5_000 } else { 20_000 });
         assert!(sendfile_cheap[ReadPath::Sendfile as usize] > 9_000, "{sendfile_cheap:?}");
+    }
+
+    #[test]
+    fn local_peers_get_sendfile_and_long_bodies_nothing_else() {
+        let m = manager(true, true);
+        m.observe(ReadPath::Sendfile, 100_000, 1000);
+        m.observe(ReadPath::Mapped, 100_000, 2000);
+        let by_reference = (0..1000).filter(|_| m.choose_for(100_000, true) == ReadPath::Sendfile);
+        assert!(by_reference.count() > 950);
+        m.observe(ReadPath::Mapped, LONG_BYTES, 1);
+        assert!((0..1000).all(|_| m.choose_for(LONG_BYTES, true) == ReadPath::Sendfile));
     }
 
     #[test]

@@ -22,16 +22,16 @@ impl Object {
             && len < reads.zero_copy.config().mmap_threshold as u64
     }
 
-    /// The way to send `len` bytes of the body. `local`: the peer is on this machine.
+    /// The way to send `len` bytes of the body. Whether the peer is on this machine makes no difference.
     ///
-    /// As [`ZeroCopyManager::choose_for`](crate::ZeroCopyManager::choose_for), except that measured costs do not count while memory is
+    /// As [`ZeroCopyManager::choose`](crate::ZeroCopyManager::choose), except that measured costs do not count while memory is
     /// short. The system may drop a page at any time while `writev` copies from the mapping, and the sender then waits for the disk.
     /// `sendfile` only takes references to the pages, which leaves much less time for that.
-    pub fn way_to_send(&self, len: u64, local: bool) -> ReadPath {
+    pub fn way_to_send(&self, len: u64, _local: bool) -> ReadPath {
         let zero_copy = &self.0.reads.zero_copy;
         let mut config = zero_copy.config();
         config.adaptive &= !self.is_memory_short();
-        zero_copy.choose_by(config, len, local)
+        zero_copy.choose_by(config, len)
     }
 
     pub(super) fn is_memory_short(&self) -> bool {

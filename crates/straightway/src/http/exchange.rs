@@ -228,11 +228,6 @@ impl Exchange {
         self.client.is_https().unwrap_or(self.encrypted)
     }
 
-    /// Whether the bytes go to this machine.
-    pub(crate) fn is_local(&self) -> bool {
-        self.client.peer().is_some_and(|peer| peer.ip().to_canonical().is_loopback())
-    }
-
     pub(crate) fn phase(&self) -> Phase {
         Phase::of(self.phase.load(Ordering::Relaxed))
     }

@@ -270,7 +270,7 @@ fn way_out(exchange: &Exchange, object: &Object, len: u64) -> Option<(ReadPath, 
     if exchange.copies() || object.is_better_copied() {
         return None;
     }
-    match object.way_to_send(len, exchange.is_local()) {
+    match object.way_to_send(len, false) {
         ReadPath::Pread => None,
         way => Some((way, object.slices()?)),
     }
