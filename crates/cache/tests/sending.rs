@@ -9,7 +9,7 @@ use std::sync::mpsc;
 use std::time::Instant;
 
 use straightway_buffer::Reason;
-use straightway_cache::{IoMode, RawDiskCache, ReadPath, ZeroCopyConfig, ZeroCopyManager};
+use straightway_cache::{IoMode, RawDiskCache, ReadPath, Sending, ZeroCopyConfig, ZeroCopyManager};
 use straightway_testing::{drop_pages, flip_on_disk};
 use support::{KIB, MIB, PATIENCE, Scratch, body, nothing_is_pinned, socket_pair};
 
@@ -110,6 +110,36 @@ fn a_runtime_ends_while_a_peer_does_not_read() {
         ended.send(()).expect("awaited");
     });
     end.recv_timeout(PATIENCE).expect("the runtime ends");
+}
+
+/// `ReadPath::Pread` stands for the slices of a stored range, for which the caller chooses no way.
+#[tokio::test]
+async fn a_whole_part_leaves_in_one_call_unless_memory_is_short() {
+    let scratch = Scratch::new();
+    let cache = scratch.cache(256 * MIB).await;
+    if !cache.info().sendfile {
+        return println!("SKIP sendfile was not found safe on this file system");
+    }
+    cache.store("object", body(1, 2 * MIB)).await.expect("stored");
+    let object = cache.open("object").await.expect("opened").expect("a hit");
+    let part = object.slice(object.window_at(0)).expect("mapped");
+    let (reader, writer) = socket_pair();
+    let received = std::thread::spawn(move || to_the_end(reader));
+    let send = |way| {
+        let sending = cache.send_verified(None, writer.as_fd(), &[IoSlice::new(&part)], way);
+        let Ok(Sending::Sent(bytes)) = sending else { panic!("{sending:?}") };
+        bytes
+    };
+    assert_eq!([send(ReadPath::Sendfile), send(ReadPath::Pread)], [part.len(); 2]);
+    assert_eq!(cache.zero_copy_stats().await.sendfile_bytes, part.len() as u64);
+    drop_pages(&scratch.path());
+    object.prepare(object.window_at(0)).await.expect("sound");
+    assert_eq!(send(ReadPath::Sendfile), 256 * KIB);
+    drop(writer);
+    let bytes = body(1, 2 * MIB).slice(..part.len());
+    assert!(
+        received.join().expect("ended") == [&bytes[..], &bytes[..], &bytes[..256 * KIB]].concat()
+    );
 }
 
 /// Objects that were verified earlier, and whose pages the system has dropped since.

@@ -16,6 +16,9 @@ use crate::zero_copy::{FileRange, ReadPath, ZeroCopyManager};
 
 /// Limit on the bytes of the file that one call sends. Callers check before each call that they are in memory.
 pub(crate) const PART_BYTES: usize = 256 * 1024;
+/// The same limit for `sendfile` while memory is not short, which covers a whole part of a body. Otherwise the system may drop pages
+/// between the check and their turn in a long call.
+const WHOLE_PART_BYTES: usize = 2 << 20;
 /// Limit on the slices that one call sends.
 const MOST_SLICES: usize = 16;
 
@@ -41,6 +44,8 @@ impl RawDiskCache {
     /// Sends slices in order to a socket, without waiting for it or for the disk; may send less. Mapped bytes leave only from verified
     /// pages. Others are verified by their object: `object`, or one that was [lent](Object::lend).
     ///
+    /// With [`ReadPath::Pread`], the caller has chosen no way for mapped bytes. Long ones then leave by `sendfile`, and are counted here.
+    ///
     /// # Errors
     /// As for [`Self::try_send`].
     #[doc(hidden)]
@@ -51,18 +56,31 @@ impl RawDiskCache {
         slices: &[IoSlice<'_>],
         way: ReadPath,
     ) -> io::Result<Sending> {
-        let Some((index, part)) = self.first_mapped(slices) else {
+        let Some((index, whole)) = self.first_mapped_within(slices, WHOLE_PART_BYTES) else {
             return send_slices(socket, slices, false).map(Sending::Sent);
         };
         let reads = &self.engine().reads;
+        let is_counted = way == ReadPath::Pread && reads.zero_copy.prefers_sendfile(whole.len);
+        let way = if is_counted { ReadPath::Sendfile } else { way };
+        let part = if way == ReadPath::Sendfile && !reads.is_memory_short() {
+            whole
+        } else {
+            FileRange { len: whole.len.min(PART_BYTES as u64), ..whole }
+        };
         let is_verified = match object {
             Some(object) => object.is_sendable(part),
             None => reads.joined.resolve(part).is_some_and(|part| reads.is_sendable(part)),
         };
-        if is_verified {
-            return self.send_watched(socket, slices, (index, part), way).map(Sending::Sent);
+        if !is_verified {
+            let sending = self.send_later(object.cloned(), socket, slices, way);
+            return Ok(Sending::FromDisk(Box::pin(sending)));
         }
-        Ok(Sending::FromDisk(Box::pin(self.send_later(object.cloned(), socket, slices, way))))
+        let sent = self.send_watched(socket, slices, (index, part), way)?;
+        if is_counted {
+            let before: usize = slices[..index].iter().map(|slice| slice.len()).sum();
+            reads.zero_copy.record(way, sent.saturating_sub(before) as u64);
+        }
+        Ok(Sending::Sent(sent))
     }
 
     /// The part of the cache file that [`Self::try_send`] would send next of these slices. `None`: no slice lies in the
@@ -178,11 +196,19 @@ impl RawDiskCache {
 
     /// The first slice that lies in the mapping, and its part that is sent next.
     pub(crate) fn first_mapped(&self, slices: &[IoSlice<'_>]) -> Option<(usize, FileRange)> {
+        self.first_mapped_within(slices, PART_BYTES)
+    }
+
+    fn first_mapped_within(
+        &self,
+        slices: &[IoSlice<'_>],
+        most_bytes: usize,
+    ) -> Option<(usize, FileRange)> {
         let mut found = slices.iter().enumerate();
         let (index, range) = found.find_map(|(index, slice)| Some((index, self.locate(slice)?)))?;
         // A body in parts may go on elsewhere in the file.
         let len = self.engine().reads.joined.resolve(range).map_or(range.len, |place| place.len);
-        Some((index, FileRange { len: len.min(PART_BYTES as u64), ..range }))
+        Some((index, FileRange { len: len.min(most_bytes as u64), ..range }))
     }
 }
 

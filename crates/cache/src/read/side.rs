@@ -53,6 +53,11 @@ impl ReadSide {
         self.disk.mapped_file().is_some_and(CacheFile::tracks_pages)
     }
 
+    /// Whether the system has lately dropped pages that were in use.
+    pub(crate) fn is_memory_short(&self) -> bool {
+        self.pressure.is_on(|| self.up_ms(Instant::now()))
+    }
+
     /// Milliseconds from the opening of the cache to `then`.
     pub(crate) fn up_ms(&self, then: Instant) -> u64 {
         u64::try_from(then.saturating_duration_since(self.opened).as_millis()).unwrap_or(u64::MAX)

@@ -29,8 +29,6 @@ use crate::upstream::{OriginBody, OriginError};
 
 /// Bytes that are copied at a time where they have to be.
 const COPY_BYTES: u64 = 64 * 1024;
-/// Bytes of the mapping that are sent at a time.  Few, because the fallback cannot replace those that are queued.
-const MAPPED_BYTES: u64 = 256 * 1024;
 /// Equal bytes that show two responses to be the same, although they have no validator and their fields differ.
 const MIN_COMPARED_BYTES: u64 = 1024;
 /// Slices of other clients that a reader passes over before its response begins, in search of one that confirms the version.
@@ -480,7 +478,7 @@ async fn read_object(
     takes_mapped: bool,
 ) -> Result<Bytes, CacheError> {
     let start = wanted.start;
-    let window = start..wanted.end.min(object.window_at(start).end).min(start + MAPPED_BYTES);
+    let window = start..wanted.end.min(object.window_at(start).end);
     if takes_mapped
         && object.is_ready(window.clone())
         && let Some(bytes) = object.slice(window)

@@ -143,7 +143,7 @@ impl<T: Transport> Socket<T> {
         is_gone
     }
 
-    /// Sends slices, at most 256 KiB of the cache file at a time. Pages that are not in memory are read and sent by a thread
+    /// Sends slices, at most one part of a stored body at a time. Pages that are not in memory are read and sent by a thread
     /// that may block, while this one serves other connections.
     fn poll_send(
         &mut self,

@@ -160,6 +160,21 @@ fn every_form_of_range_is_answered_for_every_kind_of_file() {
 }
 
 #[test]
+fn stored_slices_leave_by_sendfile() {
+    let origin = Origin::start();
+    let node = large_node(&origin);
+    let file = File::new(1, 4 * SLICE, &[FRESH, TAG]);
+    file.serve(&origin, "/file");
+    let range = format!("{SLICE}-{}", 3 * SLICE - 1);
+    let sent = || node.admin("/api/stats")["zero_copy"]["sendfile_bytes"].as_u64().unwrap();
+    wait_until("a hit", || is_hit(&file.check(&node, "/file", &range, &[])));
+    let before = sent();
+    file.check(&node, "/file", &range, &[]);
+    // A short rest that a full socket has left of a part is copied by the kernel.
+    assert!(sent() - before > SLICE as u64);
+}
+
+#[test]
 fn if_range_decides_between_a_range_and_the_whole_file() {
     let origin = Origin::start();
     let node = Front::start(&origin);
