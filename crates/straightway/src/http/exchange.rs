@@ -343,6 +343,16 @@ impl Exchange {
         }
     }
 
+    /// The length of the latest body, or 0 if it is unknown.
+    pub(crate) fn body_len(&self) -> u64 {
+        self.body_len.load(Ordering::Relaxed)
+    }
+
+    /// Whether more of the current body is certain to follow the bytes that were sent.
+    pub(crate) fn has_more_to_send(&self) -> bool {
+        self.phase() == Phase::Handling && self.sent.load(Ordering::Relaxed) < self.body_len()
+    }
+
     /// Whether [`Self::sent`] needs the cost of sending.
     pub(crate) fn is_measured(&self) -> bool {
         self.measured.load(Ordering::Relaxed)

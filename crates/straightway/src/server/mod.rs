@@ -5,6 +5,7 @@
 mod ack;
 mod backlog;
 mod connection;
+mod cork;
 pub(crate) mod drain;
 mod http2;
 mod http2_closing;

@@ -33,6 +33,7 @@ use tokio::net::TcpStream;
 
 use super::ack::Ack;
 use super::backlog::Backlog;
+use super::cork::Cork;
 use super::pace::{self, Pace};
 use super::transport::{Transport, in_steps};
 use crate::counters::{Cut, bump};
@@ -55,6 +56,7 @@ pub(crate) struct Socket<T: Transport> {
     /// Bytes that were received and given back. They are read before any others.
     early: Bytes,
     ack: Ack,
+    cork: Cork,
     /// Whether the connection speaks HTTP/2, which reads all the time.
     pub(super) is_http2: bool,
 }
@@ -70,6 +72,7 @@ impl<T: Transport> Socket<T> {
             backlog: None,
             early: Bytes::new(),
             ack: Ack::Sent,
+            cork: Cork::default(),
             is_http2: false,
         }
     }
@@ -224,8 +227,10 @@ impl<T: Transport> Socket<T> {
         self.poll_backlog(cx).map_ok(|()| None)
     }
 
-    /// Counts body bytes that hyper copied, and refuses mapped ones where they would be read by encryption.
-    fn inspect(&self, slices: &[IoSlice<'_>]) -> io::Result<()> {
+    /// Counts body bytes that hyper copied, and refuses mapped ones where they would be read by encryption. Returns whether a long
+    /// slice is mapped.
+    fn inspect(&self, slices: &[IoSlice<'_>]) -> io::Result<bool> {
+        let mut has_mapped = false;
         let counters = self.exchange.counters();
         for slice in slices.iter().filter(|slice| slice.len() > LONGEST_FRAMING_BYTES) {
             let mapped = self.exchange.node().storage.locate(slice).is_some();
@@ -236,8 +241,9 @@ impl<T: Transport> Socket<T> {
             if !mapped && self.exchange.way().is_some_and(|way| way != ReadPath::Pread) {
                 bump(&counters.flattened_bytes, slice.len() as u64);
             }
+            has_mapped |= mapped;
         }
-        Ok(())
+        Ok(has_mapped)
     }
 }
 
@@ -294,7 +300,8 @@ impl<T: Transport> Write for Socket<T> {
             }
             _ => slices,
         };
-        this.inspect(slices)?;
+        let is_mapped = this.inspect(slices)? && this.pace.is_none();
+        this.cork.before_send(this.io.inner().tcp(), is_mapped, this.exchange.body_len());
         let started = this.exchange.is_measured().then(Instant::now);
         let result = this.poll_send(cx, slices);
         let cost_ns = started
@@ -338,6 +345,9 @@ impl<T: Transport> Write for Socket<T> {
         if this.poll_records(cx)?.is_pending() {
             this.exchange.refused();
             return Poll::Pending;
+        }
+        if this.cork.is_on() && !this.exchange.has_more_to_send() {
+            this.cork.release(this.io.inner().tcp());
         }
         this.exchange.flushed();
         Poll::Ready(Ok(()))

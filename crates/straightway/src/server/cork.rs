@@ -1,0 +1,39 @@
+//! Has the kernel send only full segments of a long stored body (`TCP_CORK`).
+//!
+//! Otherwise a short segment leaves at the end of each `sendfile`, and whenever an acknowledgement arrives during one.
+use tokio::net::TcpStream;
+
+/// For shorter bodies, the two system calls cost more than they save.
+const LONG_BYTES: u64 = 1 << 20;
+
+/// Whether a socket is corked. The kernel holds a short segment back for at most 200 ms.
+#[derive(Debug, Default)]
+pub(super) struct Cork(bool);
+
+impl Cork {
+    /// Corks for the mapped bytes of a long body. Other bytes may be the last ones for a while, so they leave at once.
+    pub(super) fn before_send(&mut self, tcp: &TcpStream, is_mapped: bool, body_len: u64) {
+        self.set(tcp, is_mapped && body_len >= LONG_BYTES);
+    }
+
+    pub(super) fn is_on(&self) -> bool {
+        self.0
+    }
+
+    /// Sends the bytes that were held back.
+    pub(super) fn release(&mut self, tcp: &TcpStream) {
+        self.set(tcp, false);
+    }
+
+    fn set(&mut self, tcp: &TcpStream, is_on: bool) {
+        if std::mem::replace(&mut self.0, is_on) == is_on {
+            return;
+        }
+        #[cfg(any(target_os = "linux", target_os = "android"))]
+        if let Err(error) = rustix::net::sockopt::set_tcp_cork(tcp, is_on) {
+            tracing::debug!(%error, "TCP_CORK could not be set");
+        }
+        #[cfg(not(any(target_os = "linux", target_os = "android")))]
+        let _ = tcp;
+    }
+}
