@@ -18,8 +18,10 @@ use crate::device::send;
 use crate::device::verified::VerifiedPages;
 use crate::device::watch::DiskWatch;
 use crate::error::CacheError;
+use crate::format::units::FOLIO_BYTES;
 use crate::sys::joined::Joined;
 use crate::sys::mapping::{MappedSlice, Mapping};
+use crate::sys::page_map::table_span;
 use crate::zero_copy::FileRange;
 
 /// A fixed number of persistent bytes. Calls block. Short reads and writes are errors.
@@ -295,6 +297,27 @@ impl CacheFile {
             std::num::NonZeroU64::new(len),
             Advice::WillNeed,
         );
+    }
+
+    /// Brings `wanted` into memory by reading the whole folio at `start`, which contains it. Blocks. Returns whether that worked.
+    ///
+    /// A write to any byte of the folio drops all of it.
+    pub(crate) fn read_folio(&self, start: u64, wanted: FileRange) -> bool {
+        let (Some(verified), Some(direct)) = (&self.verified, &self.direct) else { return false };
+        if table_span() as u64 != FOLIO_BYTES {
+            return false;
+        }
+        let _watched = self.watch.begin();
+        let folio = offsets(FileRange { offset: start, len: FOLIO_BYTES });
+        verified.between_checks(&self.buffered, &folio, || {
+            // Another reader may have been first.
+            self.is_resident(wanted)
+                // The system marks the folio, so that its first reader starts to read the next one. That is skipped if the reader
+                // takes only its first byte, through another descriptor than the one that has read it.
+                || Mapping::read_folio(direct, start).is_ok()
+                    && self.buffered.read_exact_at(&mut [0], start).is_ok()
+                    && self.is_resident(wanted)
+        })
     }
 
     /// Allows or forbids [`Self::sendfile`], which is forbidden until the probe allows it.

@@ -97,24 +97,47 @@ impl VerifiedPages {
         range: &Range<usize>,
         check: impl FnOnce() -> Result<(), E>,
     ) -> Result<(), E> {
+        self.with_tables(file, range, |tables| {
+            for (number, table) in tables {
+                self.clear_dropped(*number, table);
+            }
+            // Before the check, so that a page that is dropped during it has no entry afterwards.
+            self.witness.populate(range.start, range.len());
+            let checked = check();
+            for (number, table) in tables {
+                for (word, bits) in self.bits(*number, range) {
+                    match checked {
+                        Ok(()) => table.words[word].fetch_or(bits, Ordering::AcqRel),
+                        Err(_) => table.words[word].fetch_and(!bits, Ordering::AcqRel),
+                    };
+                }
+            }
+            checked
+        })
+    }
+
+    /// Calls `read`, which brings a large folio into memory, while no check is under way there. Such a folio gets all its entries at
+    /// once, so it must not replace a dropped one between [`Self::clear_dropped`] and the making of entries.
+    pub(crate) fn between_checks<T>(
+        &self,
+        file: &File,
+        folio: &Range<usize>,
+        read: impl FnOnce() -> T,
+    ) -> T {
+        self.with_tables(file, folio, |_| read())
+    }
+
+    /// Calls `work` with the tables that a range touches, each with its number and locked for checking.
+    fn with_tables<T>(
+        &self,
+        file: &File,
+        range: &Range<usize>,
+        work: impl FnOnce(&[(usize, Arc<Table>)]) -> T,
+    ) -> T {
         let tables: Vec<_> =
             self.numbers(range).map(|number| (number, self.table(file, number))).collect();
         let _checking: Vec<_> = tables.iter().map(|(_, table)| table.checking.lock()).collect();
-        for (number, table) in &tables {
-            self.clear_dropped(*number, table);
-        }
-        // Before the check, so that a page that is dropped during it has no entry afterwards.
-        self.witness.populate(range.start, range.len());
-        let checked = check();
-        for (number, table) in &tables {
-            for (word, bits) in self.bits(*number, range) {
-                match checked {
-                    Ok(()) => table.words[word].fetch_or(bits, Ordering::AcqRel),
-                    Err(_) => table.words[word].fetch_and(!bits, Ordering::AcqRel),
-                };
-            }
-        }
-        checked
+        work(&tables)
     }
 
     /// Lets the pages of a range count as not used yet.
@@ -153,16 +176,23 @@ impl VerifiedPages {
             }
         };
         let writers = self.writers.count();
-        let is_scanned = self.scan(&self.covered(number), |address, present| {
-            if !present {
-                let first = address % self.span / WORD_BYTES;
-                clear(&table.words[first..first + page_bytes() / WORD_BYTES]);
-            }
-        });
+        let covered = self.covered(number);
+        let is_scanned = self.is_full(&covered)
+            || self.scan(&covered, |address, present| {
+                if !present {
+                    let first = address % self.span / WORD_BYTES;
+                    clear(&table.words[first..first + page_bytes() / WORD_BYTES]);
+                }
+            });
         if !is_scanned || table.writers.load(Ordering::Acquire) != writers {
             clear(&table.words);
             table.writers.store(writers, Ordering::Release);
         }
+    }
+
+    /// Whether one cheap call shows that all pages of a range have an entry, as those of a large folio do.
+    fn is_full(&self, range: &Range<usize>) -> bool {
+        self.witness.get(range).and_then(|mapped| self.page_map.has_all(mapped)) == Some(true)
     }
 
     /// As [`PageMap::scan`]. Returns whether the system answered.
@@ -191,8 +221,10 @@ impl VerifiedPages {
     /// page table until its mapping ends.
     fn sweep(&self, file: &File) {
         let Some(number) = self.order.lock().pop_front() else { return };
-        let mut has_pages = false;
-        self.scan(&self.covered(number), |_, present| has_pages |= present);
+        let mut has_pages = self.is_full(&self.covered(number));
+        if !has_pages {
+            self.scan(&self.covered(number), |_, present| has_pages |= present);
+        }
         let mut tables = self.tables.write();
         let is_in_use = tables.get(&number).is_some_and(|table| Arc::strong_count(table) > 1);
         if is_in_use || (has_pages && tables.len() < self.max_tables) {

@@ -4,6 +4,7 @@
 //! superblock A | superblock B | probe scratch 64 KiB | journal, copy 1 | journal, copy 2 | checkpoint A | checkpoint B | regions
 //! ```
 use crate::format::location::MAX_FILE_BYTES;
+use crate::format::units::FOLIO_BYTES;
 use crate::format::{BLOCK_BYTES, FormatError};
 
 /// Offsets and sizes, all in bytes unless they say otherwise; every offset is a multiple of 4096.
@@ -75,7 +76,14 @@ impl Layout {
                 .min(EASY_ENTRIES)
                 .max(slots(size, USUAL_MEAN_BYTES).unwrap_or(u64::from(u32::MAX))),
         };
-        Self::with_sizes(size, block_size, entries, Sizes::of(size))
+        Self::with_sizes(size, block_size, entries, Sizes::of(size)).map(Self::aligned_to_folios)
+    }
+
+    /// Moves the regions so that no folio lies in two of them, unless that costs a region.
+    fn aligned_to_folios(self) -> Self {
+        let data_offset = self.data_offset.next_multiple_of(FOLIO_BYTES);
+        let fits = self.region_size >= FOLIO_BYTES && data_offset + self.capacity() <= self.size;
+        if fits { Self { data_offset, ..self } } else { self }
     }
 
     /// The plan of format version 2, whose files did not say where things are.
@@ -278,6 +286,7 @@ mod tests {
     fn the_default_cache_gives_nearly_all_of_itself_to_data() {
         let layout = Layout::plan(1 << 30, 4096, None).expect("plans");
         assert_eq!(layout.region_size, 4 << 20);
+        assert!(layout.data_offset.is_multiple_of(FOLIO_BYTES), "{layout:?}");
         assert!(layout.capacity() >= (1 << 30) * 93 / 100, "{layout:?}");
         assert!(layout.max_entries() >= 1_600_000, "{layout:?}");
         Layout::plan(1 << 20, 4096, None).expect("the smallest");

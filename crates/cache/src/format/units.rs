@@ -6,6 +6,8 @@ pub(crate) const UNIT_BYTES: u64 = 64;
 pub(crate) const BLOCK_BYTES: u64 = BLOCK as u64;
 /// The same alignment, as a length in memory.
 pub(crate) const BLOCK: usize = super::BLOCK_BYTES;
+/// Large bodies are read into the page cache in aligned pieces of this many bytes: a huge page, where pages have 4 KiB.
+pub(crate) const FOLIO_BYTES: u64 = 2 << 20;
 /// A checksum covers this many bytes of body.
 pub(crate) const CHUNK_BYTES: usize = 64 * 1024;
 

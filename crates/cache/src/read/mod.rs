@@ -6,6 +6,7 @@
 //! parts, hold      a body in parts; each part is read like an object of its own
 //! inline           a body in one extent
 //! verify           the one way from the disk to a reader
+//! folios           when the disk is read in large folios
 //! lent             the object behind a mapped slice
 //! side             what all readers share
 //! object, header   the handle, and the description behind it
@@ -13,6 +14,7 @@
 //! ```
 mod body;
 mod find;
+mod folios;
 pub(crate) mod follow;
 mod header;
 pub(crate) mod hold;

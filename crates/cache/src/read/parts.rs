@@ -9,7 +9,7 @@ use straightway_buffer::Reason;
 use crate::error::CacheError;
 use crate::format::location::Location;
 use crate::format::part::Divided;
-use crate::format::units::{BLOCK_BYTES, UNIT_BYTES};
+use crate::format::units::{BLOCK_BYTES, UNIT_BYTES, large_extent_len};
 use crate::meta::Version;
 use crate::observe::Removal;
 use crate::read::Object;
@@ -65,17 +65,29 @@ impl Object {
     }
 
     async fn part(&self, part: u64) -> Result<Object, CacheError> {
-        let (location, version) = self.place(part)?;
-        let known = self.reads().catalog.descriptions.find(version);
-        let description = if known.is_some() { known } else { self.reads().load(version).await? };
-        self.part_of(description.ok_or_else(|| self.spoiled(self.corrupt()))?, location)
+        if let Some(description) = self.known_part(part) {
+            return self.part_of(description, self.place(part)?.0);
+        }
+        let object = self.clone();
+        let job = self.reads().disk.blocking.run(move || object.part_blocking(part));
+        job.await.ok_or(CacheError::Closed)?
     }
 
     /// The part, with a description that other readers share.
     fn part_blocking(&self, part: u64) -> Result<Object, CacheError> {
+        let (location, _) = self.place(part)?;
+        if let Some(description) = self.known_part(part) {
+            return self.part_of(description, location);
+        }
+        if let Some(divided) = self.divided() {
+            let body = divided.range(part, self.len());
+            let (offset, len) =
+                (location.unit() * UNIT_BYTES, large_extent_len(body.end - body.start));
+            self.reads().read_folios_of_part(FileRange { offset, len }, self.len());
+        }
         let found = self.unshared_part(part)?;
         let shared = self.reads().catalog.descriptions.share(found.description().clone());
-        self.part_of(shared, found.location())
+        self.part_of(shared, location)
     }
 
     /// The part, for a walk that must not displace the descriptions in demand. Blocks.

@@ -1,5 +1,6 @@
 //! [`ReadSide`], what readers share.
 use std::any::Any;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
@@ -24,6 +25,8 @@ pub(crate) struct ReadSide {
     pub(super) lent: Mutex<Vec<Weak<dyn Any + Send + Sync>>>,
     pub(super) kept: Kept,
     pub(super) pressure: Pressure,
+    /// Where the last part lies whose header was read from the disk: see `folios.rs`.
+    pub(super) last_cold_part: AtomicU64,
     /// Objects of up to this many bytes are verified whole when they are opened.
     pub(super) verify_ahead: u64,
     /// When the cache was opened.
@@ -38,8 +41,19 @@ impl ReadSide {
         verify_ahead: u64,
         opened: Instant,
     ) -> Self {
-        let (joined, lent, kept, pressure) = Default::default();
-        Self { disk, catalog, zero_copy, joined, lent, kept, pressure, verify_ahead, opened }
+        let (joined, lent, kept, pressure, last_cold_part) = Default::default();
+        Self {
+            disk,
+            catalog,
+            zero_copy,
+            joined,
+            lent,
+            kept,
+            pressure,
+            last_cold_part,
+            verify_ahead,
+            opened,
+        }
     }
 
     /// Whether a range of the file lies in verified pages. Always true without a mapping, because its bytes are then copied, and

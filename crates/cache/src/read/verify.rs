@@ -11,6 +11,7 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
+use super::folios::LONG_BODY_BYTES;
 use super::object::Pinned;
 use crate::error::CacheError;
 use crate::format::crc32c;
@@ -184,6 +185,11 @@ impl Pinned {
     fn read_ahead(&self, from: u64, end: u64) {
         let Some(file) = self.reads.disk.device.file() else { return };
         let end = end.min(from + 2 * WINDOW_BYTES);
+        if self.description.meta.len >= LONG_BODY_BYTES
+            && self.reads.read_folios(self.place(&(from..end)))
+        {
+            return;
+        }
         for at in (from..end).step_by(READ_AHEAD_BYTES) {
             let len = (end - at).min(READ_AHEAD_BYTES as u64);
             file.will_need(self.description.body + at, len);

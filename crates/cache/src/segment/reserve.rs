@@ -3,8 +3,9 @@
 //! Lock order: the lock of [`Demand`] is taken before that of [`Space`]. `Space` is a leaf: nothing is locked, awaited or read from
 //! the device while it is held.
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
@@ -20,6 +21,8 @@ pub(crate) struct Segments {
     pub(crate) pins: PinTable,
     pub(crate) space: Mutex<Space>,
     pub(crate) demand: Demand,
+    /// The number of reservations that may still be written, by the first region of their segment. Grows only under the lock of `space`.
+    writers: Box<[AtomicU32]>,
     /// Regions in the data area.
     regions: u32,
 }
@@ -118,7 +121,15 @@ impl Segments {
     /// The segments of a data area of `regions` regions.
     pub(crate) fn new(map: SpaceMap, pins: PinTable, regions: u32) -> Arc<Self> {
         let space = Mutex::new(Space { map, opens: Vec::new() });
-        Arc::new(Self { pins, space, demand: Demand::default(), regions })
+        let writers = (0..regions).map(|_| AtomicU32::new(0)).collect();
+        Arc::new(Self { pins, space, demand: Demand::default(), writers, regions })
+    }
+
+    /// Whether a range of the file lies in one segment of large extents, and is not written again before that segment is freed.
+    pub(crate) fn is_settled(&self, range: &Range<u64>) -> bool {
+        let space = self.space.lock();
+        let leader = space.map.filled_segment(range);
+        leader.is_some_and(|leader| self.writers[leader as usize].load(Ordering::Acquire) == 0)
     }
 
     /// Reserves and pins space if some is free.
@@ -171,6 +182,7 @@ impl Segments {
             space.map.shrink(&reservation, 0);
             return None;
         }
+        self.writers[reservation.leader as usize].fetch_add(1, Ordering::Relaxed);
         drop(space);
         let pinned = PinnedForWriting { segments: self.clone(), leader: reservation.leader };
         Some(Held { pinned: Arc::new(pinned), reservation })
@@ -233,6 +245,7 @@ impl Drop for Lane {
 
 impl Drop for PinnedForWriting {
     fn drop(&mut self) {
+        self.segments.writers[self.leader as usize].fetch_sub(1, Ordering::Release);
         self.segments.unpin(self.leader);
     }
 }

@@ -395,6 +395,13 @@ impl SpaceMap {
             .filter(|segment| Location::seq_low(segment.seq) == location.seq_bits())
     }
 
+    /// The segment of large extents that contains a whole range of the file, if no part of the range can be reserved any more.
+    pub(crate) fn filled_segment(&self, range: &Range<u64>) -> Option<u32> {
+        let segment = self.segment(self.owner_at(range.start)?)?;
+        let end = if segment.open { segment.cursor } else { self.segment_end(segment) };
+        (!segment.kind.is_small() && range.end <= end).then_some(segment.first)
+    }
+
     pub(crate) fn segments(&self) -> impl Iterator<Item = &Segment> {
         self.segments.values()
     }

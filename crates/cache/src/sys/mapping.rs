@@ -49,6 +49,26 @@ impl Mapping {
         Ok(Self { map, advice: Advice::Random })
     }
 
+    /// Reads the huge page of a file that begins at `offset` into the page cache, as one folio. Blocks.
+    ///
+    /// Linux 5.18 and later do that if the file system has large folios, a huge page is free, and none of the bytes is in memory yet.
+    /// Otherwise they read small pages. Older ones read the first page alone, or fail.
+    #[cfg(target_os = "linux")]
+    pub(crate) fn read_folio(file: &File, offset: u64) -> io::Result<()> {
+        // SAFETY: as in `new`. No slice of this mapping is made.
+        let map = unsafe { MmapOptions::new().offset(offset).len(table_span()).map(file)? };
+        // Without this, the next huge page is read too.
+        map.advise(Advice::Random)?;
+        map.advise(Advice::HugePage)?;
+        map.advise_range(Advice::PopulateRead, 0, 1)
+    }
+
+    /// Not implemented for this system.
+    #[cfg(not(target_os = "linux"))]
+    pub(crate) fn read_folio(_file: &File, _offset: u64) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.map.len()
     }

@@ -1,0 +1,148 @@
+//! Decides when bodies are read into large folios of the page cache, and not into pages of 4 KiB.
+//!
+//! The system reads, maps, checks and sends a folio of 2 MiB at little more than the cost of one page. But it also keeps and drops it
+//! as a whole. So small pages remain for scattered small objects, for space that is still being written, and while memory is short.
+use std::sync::atomic::Ordering;
+
+use super::side::ReadSide;
+use crate::format::units::FOLIO_BYTES;
+use crate::zero_copy::FileRange;
+
+/// A body of this length is worth the bytes of its neighbours that its folios bring along.
+pub(super) const LONG_BODY_BYTES: u64 = FOLIO_BYTES / 4;
+/// Shorter bodies are read in folios if the previous cold one lay within this distance, because clients that ask for objects in the
+/// order of storing will want the neighbours too.
+const NEAR_BYTES: u64 = FOLIO_BYTES;
+
+impl ReadSide {
+    /// Reads the folios of a part whose header is not known yet, if that pays. Blocks. It comes before the read of the header, because
+    /// one small page keeps the system from making a folio there.
+    pub(super) fn read_folios_of_part(&self, extent: FileRange, body_len: u64) {
+        let previous = self.last_cold_part.swap(extent.offset, Ordering::Relaxed);
+        let is_near = (1..=NEAR_BYTES).contains(&previous.abs_diff(extent.offset));
+        if body_len >= LONG_BODY_BYTES || is_near {
+            self.read_folios(extent);
+        }
+    }
+
+    /// Reads the folios that a pinned range of the file touches, where that is allowed. Blocks. Returns whether the whole range is
+    /// known to be in memory then.
+    pub(super) fn read_folios(&self, range: FileRange) -> bool {
+        let Some(file) = self.disk.mapped_file().filter(|_| !self.is_memory_short()) else {
+            return false;
+        };
+        let (mut at, end, mut has_all) = (range.offset, range.offset + range.len, true);
+        while at < end {
+            let start = at / FOLIO_BYTES * FOLIO_BYTES;
+            let folio = start..start + FOLIO_BYTES;
+            let wanted = FileRange { offset: at, len: end.min(folio.end) - at };
+            // A later write would drop the folio under its readers, which also looks like short memory.
+            has_all &= file.is_resident(wanted)
+                || self.catalog.segments.is_settled(&folio) && file.read_folio(start, wanted);
+            at = folio.end;
+        }
+        has_all
+    }
+}
+
+#[cfg(test)]
+#[cfg(all(target_os = "linux", not(miri), not(loom)))]
+mod tests {
+    use std::time::Instant;
+
+    use straightway_testing::{flip_on_disk, random_bytes, wait_until};
+    use tempfile::TempDir;
+
+    use super::*;
+    use crate::segment::space::Kind;
+    use crate::{CacheError, Object, RawDiskCache};
+
+    const MIB: usize = 1 << 20;
+
+    /// A cache with regions of two folios, in which objects of these lengths lie side by side. Their keys count from 0.
+    async fn cache_with(lengths: &[usize]) -> Option<(TempDir, RawDiskCache)> {
+        let dir = tempfile::tempdir().expect("a folder");
+        let builder = RawDiskCache::builder(dir.path().join("cache")).size(1 << 30);
+        let cache = builder.verify_ahead(0).open().await.expect("opens");
+        if !cache.info().sendfile {
+            println!("SKIP sendfile is not safe in the folder for temporary files");
+            return None;
+        }
+        for (key, len) in (0..).zip(lengths) {
+            cache.store(&key.to_string(), random_bytes(key, *len).into()).await.expect("stored");
+        }
+        Some((dir, cache))
+    }
+
+    /// Reads the first byte of an object. Also returns the folio in which it lies.
+    async fn begin(cache: &RawDiskCache, key: usize) -> (Object, FileRange) {
+        let object = cache.open(&key.to_string()).await.expect("opened").expect("a hit");
+        object.prepare(0..1).await.expect("sound");
+        let first = cache.locate(&object.slice(0..1).expect("mapped")).expect("in the file");
+        (object, FileRange { offset: first.offset / FOLIO_BYTES * FOLIO_BYTES, len: FOLIO_BYTES })
+    }
+
+    fn is_resident(cache: &RawDiskCache, range: FileRange) -> bool {
+        cache.engine().disk.mapped_file().expect("mapped").is_resident(range)
+    }
+
+    fn wait_until_settled(cache: &RawDiskCache) {
+        let (start, segments) =
+            (cache.engine().disk.layout.data_offset, &cache.engine().catalog.segments);
+        wait_until("the writers are done", || {
+            let mut folios = (0..8).map(|number| start + number * FOLIO_BYTES);
+            folios.any(|at| segments.is_settled(&(at..at + FOLIO_BYTES)))
+        });
+    }
+
+    #[tokio::test]
+    async fn a_long_body_is_read_in_folios_whose_other_bytes_are_not_verified_by_that() {
+        let Some((dir, cache)) = cache_with(&[3 * MIB]).await else { return };
+        wait_until_settled(&cache);
+        let (object, folio) = begin(&cache, 0).await;
+        wait_until("the whole folio is read", || is_resident(&cache, folio));
+        let second = object.window_at(object.window_at(0).end);
+        assert!(!object.is_ready(second.clone()));
+        let place = cache.locate(&object.slice(second.clone()).expect("mapped")).expect("a place");
+        object.prepare(second.clone()).await.expect("sound");
+
+        let _writer = flip_on_disk(&dir.path().join("cache"), place.offset);
+        cache.engine().reads.read_folios(folio);
+        object.prepare(0..1).await.expect("sound");
+        assert!(!object.is_ready(second.clone()), "the folio came back for a neighbour");
+        assert!(matches!(object.prepare(second).await, Err(CacheError::Corrupt { .. })));
+    }
+
+    #[tokio::test]
+    async fn short_bodies_are_read_in_folios_only_in_the_order_of_storing() {
+        let Some((_dir, cache)) = cache_with(&[200_000; 24]).await else { return };
+        wait_until_settled(&cache);
+        let (_, folio) = begin(&cache, 9).await;
+        assert!(!is_resident(&cache, folio));
+        let (_, folio) = begin(&cache, 12).await;
+        wait_until("the whole folio is read", || is_resident(&cache, folio));
+    }
+
+    #[tokio::test]
+    async fn no_folio_is_read_while_memory_is_short() {
+        let Some((_dir, cache)) = cache_with(&[3 * MIB]).await else { return };
+        wait_until_settled(&cache);
+        let reads = &cache.engine().reads;
+        reads.pressure.note_dropped(reads.up_ms(Instant::now()));
+        let (_, folio) = begin(&cache, 0).await;
+        assert!(!is_resident(&cache, folio));
+    }
+
+    #[tokio::test]
+    async fn no_folio_is_read_where_a_write_may_follow() {
+        let Some((_dir, cache)) = cache_with(&[MIB]).await else { return };
+        let (_, folio) = begin(&cache, 0).await;
+        assert!(!is_resident(&cache, folio));
+        let segments = &cache.engine().catalog.segments;
+        let is_settled = || segments.is_settled(&(folio.offset..folio.offset + folio.len));
+        let unwritten = segments.try_reserve(Kind::LargeProbation, FOLIO_BYTES, 4096);
+        assert!(unwritten.is_some() && !is_settled());
+        drop(unwritten);
+        wait_until("the writers are done", is_settled);
+    }
+}
