@@ -4,6 +4,7 @@
 //! find, known      a key or an earlier handle -> a pinned object, or a miss
 //! body, slices     its bytes, wherever they lie
 //! parts, hold      a body in parts; each part is read like an object of its own
+//! ahead            a long body in runs, ahead of its reader
 //! inline           a body in one extent
 //! verify           the one way from the disk to a reader
 //! folios           when the disk is read in large folios
@@ -12,6 +13,7 @@
 //! object, header   the handle, and the description behind it
 //! pin, kept        pins without an object; copies of small objects while memory is short
 //! ```
+mod ahead;
 mod body;
 mod find;
 mod folios;

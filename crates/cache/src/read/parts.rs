@@ -150,33 +150,18 @@ impl Object {
         self.place_of_piece(part, &wanted)
     }
 
-    /// Brings a range into memory, verified, part by part.
+    /// Brings a range into memory, verified.
     pub(crate) async fn prepare_parts(
         &self,
         divided: Divided,
         range: Range<u64>,
     ) -> Result<(), CacheError> {
-        for (part, wanted) in self.pieces(divided, &range) {
-            if self.is_part_verified(part) && self.is_part_sendable(part, &wanted) {
-                continue;
-            }
-            let part = self.part(part).await?;
-            part.prepare_inline(wanted).await.map_err(|error| self.spoiled(error))?;
-        }
-        Ok(())
+        self.prepare_runs(range, |run| self.are_parts_ready(divided, run)).await
     }
 
     /// Verifies the parts that were not verified since the cache was opened.
     pub(crate) async fn verify_parts(&self, divided: Divided) -> Result<(), CacheError> {
-        for (part, _) in self.pieces(divided, &(0..self.len())) {
-            if self.is_part_verified(part) {
-                continue;
-            }
-            let found = self.part(part).await?;
-            found.verify_inline().await.map_err(|error| self.spoiled(error))?;
-            self.verified(part).into_iter().for_each(|noted| noted.store(true, Ordering::Release));
-        }
-        Ok(())
+        self.prepare_runs(0..self.len(), |run| self.are_parts_verified(divided, run)).await
     }
 
     /// Copies a range into a buffer. If it touches several parts, a thread that may block copies them.
@@ -212,8 +197,13 @@ impl Object {
         range: &Range<u64>,
     ) -> Result<(), CacheError> {
         for (part, wanted) in self.pieces(divided, range) {
-            let part = self.part_blocking(part)?;
-            part.prepare_inline_blocking(&wanted).map_err(|error| self.spoiled(error))?;
+            let found = self.part_blocking(part)?;
+            found.prepare_inline_blocking(&wanted).map_err(|error| self.spoiled(error))?;
+            if let Some(noted) = self.verified(part)
+                && found.description().is_verified_whole()
+            {
+                noted.store(true, Ordering::Release);
+            }
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! The body of a stored object: slices of the mapping if the socket can send these, otherwise copies.
 //!
 //! A long body is sent in windows. Each window is verified before it is handed on, while the body can still go on from another
-//! source. Meanwhile the next one is verified in the background. The cache checks again right before each send. A window that fails
+//! source. Meanwhile the next ones are verified in the background. The cache checks again right before each send. A window that fails
 //! its checksum, or whose space is needed, ends the body. So a reader gets the right bytes or too few, but never wrong ones.
 use std::collections::VecDeque;
 use std::error::Error;
@@ -82,8 +82,8 @@ pub struct ObjectBody {
     pub(super) remaining: u64,
     /// The window in preparation: always the next one to go out.
     job: Option<Job>,
-    /// Whether the job was started ahead of need, so that its result may be old.
-    is_ahead: bool,
+    /// The offset up to which the cache was asked to read ahead.
+    ahead: u64,
 }
 
 impl fmt::Debug for ObjectBody {
@@ -115,7 +115,7 @@ impl ObjectBody {
             rest: VecDeque::new(),
             remaining,
             job: None,
-            is_ahead: false,
+            ahead: 0,
         }
     }
 
@@ -127,16 +127,7 @@ impl ObjectBody {
         pieces: VecDeque<Piece>,
     ) -> Self {
         let remaining = pieces.iter().map(Piece::len).sum();
-        Self {
-            exchange,
-            object,
-            mapped,
-            span: 0..0,
-            rest: pieces,
-            remaining,
-            job: None,
-            is_ahead: false,
-        }
+        Self { exchange, object, mapped, span: 0..0, rest: pieces, remaining, job: None, ahead: 0 }
     }
 
     pub(super) fn poll_piece(
@@ -166,7 +157,7 @@ impl ObjectBody {
         };
         self.span.start = window.end;
         self.remaining -= window.end - window.start;
-        self.look_ahead(cx);
+        self.look_ahead();
         Poll::Ready(Some(Ok(bytes)))
     }
 
@@ -176,24 +167,20 @@ impl ObjectBody {
         cx: &mut Context<'_>,
         window: &Range<u64>,
     ) -> Poll<Result<Bytes, CacheError>> {
-        loop {
-            if self.job.is_none()
-                && let Some(bytes) = self.mapped_window(window)
-            {
-                if self.object.is_ready(window.clone()) {
-                    return Poll::Ready(Ok(bytes));
-                }
-                self.exchange.note_cold();
+        if self.job.is_none()
+            && let Some(bytes) = self.mapped_window(window)
+        {
+            if self.object.is_ready(window.clone()) {
+                return Poll::Ready(Ok(bytes));
             }
-            let mut job = self.job.take().unwrap_or_else(|| self.start(window.clone()));
-            let Poll::Ready(result) = job.as_mut().poll(cx) else {
-                self.job = Some(job);
-                return Poll::Pending;
-            };
-            if !std::mem::take(&mut self.is_ahead) || result.is_err() {
-                return Poll::Ready(result);
-            }
+            self.exchange.note_cold();
         }
+        let mut job = self.job.take().unwrap_or_else(|| self.start(window.clone()));
+        let result = job.as_mut().poll(cx);
+        if result.is_pending() {
+            self.job = Some(job);
+        }
+        result
     }
 
     fn start(&self, window: Range<u64>) -> Job {
@@ -209,32 +196,11 @@ impl ObjectBody {
         self.mapped.as_ref()?.slice(window.clone())
     }
 
-    /// Starts to warm the next window while this one is being sent, unless it is warm. A verified window is checked only if
-    /// part of this body had to be read from the disk, because the check takes a system call.
-    fn look_ahead(&mut self, cx: &mut Context<'_>) {
-        if self.span.is_empty() {
-            return;
-        }
-        let next = self.window(&self.span);
-        if self.mapped.is_none() {
-            // After the first piece of a window: the rest of it and the start of the next.
-            if next.start % WINDOW_BYTES == COPY_BYTES {
-                self.object.prefetch(next.start..self.span.end.min(next.start + WINDOW_BYTES));
-            }
-        } else if !self.object.is_verified(next.clone())
-            || (self.exchange.is_cold() && !self.object.is_ready(next.clone()))
-        {
-            let mut job = self.start(next.clone());
-            // Polled once so that the work starts; the waker it leaves behind wakes this body's own connection.
-            if let Poll::Ready(result) = job.as_mut().poll(cx) {
-                job = Box::pin(std::future::ready(result));
-            }
-            (self.job, self.is_ahead) = (Some(job), true);
-            let after = next.end..self.span.end;
-            if !after.is_empty() {
-                self.object.prefetch(self.window(&after));
-            }
-        }
+    /// Has the next windows read and verified while this one is being sent.
+    fn look_ahead(&mut self) {
+        // A copy does not tell whether it came from the disk.
+        let is_cold = self.mapped.is_none() || self.exchange.is_cold();
+        self.ahead = self.object.read_ahead(&self.span, self.ahead, is_cold);
     }
 
     /// The first part of a span, ending where the cache ends what it verifies together, or at a multiple of what is copied at

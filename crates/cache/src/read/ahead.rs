@@ -1,0 +1,97 @@
+//! Reads a long body from the disk in runs of windows, ahead of its reader.
+//!
+//! One job reads and verifies a run, so threads switch once for several windows. Two runs are under way at a time, so the disk works
+//! while the processor verifies.
+use std::ops::Range;
+
+use super::object::Object;
+use crate::error::CacheError;
+use crate::state::description::WINDOW_BYTES;
+
+/// Windows in a run. While memory is short it has one, because the system may drop pages again before their turn.
+const RUN_WINDOWS: u64 = 4;
+
+impl Object {
+    /// Starts to read the next runs of `rest`, which the caller is going to send, and returns at once. The result is where they end.
+    /// Pass it as `until` to the next call, and 0 to the first one.
+    ///
+    /// Runs that were verified before are skipped unless `is_cold`, because asking for their pages takes a system call.
+    #[doc(hidden)]
+    pub fn read_ahead(&self, rest: &Range<u64>, until: u64, is_cold: bool) -> u64 {
+        let mut until = if (rest.start..=rest.end).contains(&until) { until } else { rest.start };
+        let end = rest.end.min(self.len()).min(rest.start + self.run_windows() * WINDOW_BYTES);
+        while until < end {
+            let run = self.first_run(&(until..rest.end));
+            until = run.end;
+            if is_cold || !self.is_verified(run.clone()) {
+                self.prefetch(run);
+            }
+        }
+        until
+    }
+
+    /// Reads and verifies the runs of a range, except those for which `is_done`.
+    pub(super) async fn prepare_runs(
+        &self,
+        mut range: Range<u64>,
+        is_done: impl Fn(&Range<u64>) -> bool,
+    ) -> Result<(), CacheError> {
+        let mut under_way = None;
+        while !range.is_empty() {
+            let run = self.first_run(&range);
+            range.start = run.end;
+            if is_done(&run) {
+                continue;
+            }
+            let object = self.clone();
+            let job = self.reads().disk.blocking.run(move || object.prepare_blocking(&run));
+            if let Some(previous) = under_way.replace(job) {
+                previous.await.ok_or(CacheError::Closed)??;
+            }
+        }
+        match under_way {
+            Some(last) => last.await.ok_or(CacheError::Closed)?,
+            None => Ok(()),
+        }
+    }
+
+    fn first_run(&self, range: &Range<u64>) -> Range<u64> {
+        let end = (0..self.run_windows()).fold(range.start, |at, _| self.window_at(at).end);
+        range.start..end.min(range.end)
+    }
+
+    fn run_windows(&self) -> u64 {
+        if self.is_memory_short() { 1 } else { RUN_WINDOWS }
+    }
+}
+
+#[cfg(test)]
+#[cfg(not(any(miri, loom)))]
+mod tests {
+    use std::time::Instant;
+
+    use straightway_testing::wait_until;
+
+    use crate::RawDiskCache;
+
+    #[tokio::test]
+    async fn reading_ahead_is_bounded_and_verifies_each_window_once() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let builder = RawDiskCache::builder(dir.path().join("cache")).size(256 << 20);
+        let cache = builder.verify_ahead(0).open().await.expect("opens");
+        cache.store("k", vec![7; 20 << 20].into()).await.expect("stored");
+        let object = cache.open("k").await.expect("looked up").expect("found");
+        let (len, window) = (object.len(), object.window_at(0).end);
+
+        let until = object.read_ahead(&(0..len), 0, true);
+        assert!((4 << 20..8 << 20).contains(&until), "{until}");
+        assert_eq!(object.read_ahead(&(1..len), until, true), until);
+        object.prepare(0..window).await.expect("sound");
+        wait_until("the runs are verified", || object.is_verified(0..until));
+        assert!(!object.is_verified(until..until + 1));
+        assert_eq!(cache.zero_copy_stats().await.cold_reads, until / window);
+
+        cache.engine().reads.pressure.note_dropped(cache.engine().reads.up_ms(Instant::now()));
+        assert!(object.read_ahead(&(until..len), until, true) <= until + (2 << 20));
+    }
+}
