@@ -210,3 +210,54 @@ impl Transfer {
         }
     }
 }
+
+#[cfg(test)]
+#[cfg(all(target_os = "linux", not(miri), not(loom)))]
+mod tests {
+    use std::io::Read;
+    use std::os::unix::net::UnixStream;
+
+    use straightway_buffer::Reason;
+    use straightway_testing::{flip_on_disk, random_bytes};
+
+    use super::*;
+
+    async fn send(cache: &RawDiskCache) -> (Result<Option<u64>, CacheError>, Vec<u8>) {
+        let (mut reader, writer) = UnixStream::pair().expect("two sockets");
+        let received = std::thread::spawn(move || {
+            let mut bytes = Vec::new();
+            reader.read_to_end(&mut bytes).map(|_| bytes)
+        });
+        let sent = cache.sendfile_to_socket("k", writer).await;
+        (sent, received.join().expect("ended").expect("read"))
+    }
+
+    #[tokio::test]
+    async fn without_a_page_map_every_body_is_copied_and_later_damage_is_found() {
+        crate::sys::page_map::IS_MISSING.set(true);
+        for len in [300, 100_000, 1_500_000] {
+            let dir = tempfile::tempdir().expect("a folder");
+            let (path, body) = (dir.path().join("cache"), random_bytes(1, len));
+            let opened =
+                crate::open::open(RawDiskCache::builder(&path).size(16 << 20), |file| file);
+            let cache = RawDiskCache::start(opened.expect("opens")).expect("starts");
+            cache.store("k", body.clone().into()).await.expect("stored");
+            let object = cache.open("k").await.expect("looked up").expect("found");
+            let last = object.len() - 1..object.len();
+            object.prepare(last.clone()).await.expect("sound");
+            assert!(!object.is_ready(last.clone()), "{len}");
+            assert!((0..200).all(|_| object.way_to_send(object.len(), false) == ReadPath::Pread));
+            assert!(send(&cache).await.1 == body, "{len}");
+            let stats = cache.zero_copy_stats().await;
+            assert_eq!((stats.bytes_copied, stats.bytes_served), (object.len(), object.len()));
+
+            let place = cache.locate(&object.slice(last.clone()).expect("mapped"));
+            let _writer = flip_on_disk(&path, place.expect("in the file").offset);
+            let (sent, received) = send(&cache).await;
+            assert!(matches!(sent, Err(CacheError::Corrupt { .. })), "{len} {sent:?}");
+            assert!(received.len() < len && body.starts_with(&received), "{len}");
+            let read = object.read(last, Reason::SmallRead).await;
+            assert!(matches!(read, Err(CacheError::Corrupt { .. })), "{len} {read:?}");
+        }
+    }
+}

@@ -37,6 +37,12 @@ struct ScanRequest {
     return_mask: u64,
 }
 
+#[cfg(test)]
+thread_local! {
+    /// Lets a test open a cache as on a system without a page map.
+    pub(crate) static IS_MISSING: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
+}
+
 /// The page map of this process.
 #[derive(Debug)]
 pub(crate) struct PageMap(File);
@@ -44,6 +50,10 @@ pub(crate) struct PageMap(File);
 impl PageMap {
     /// Fails on other systems, without `/proc`, and in a process that is not dumpable.
     pub(crate) fn open() -> io::Result<Self> {
+        #[cfg(test)]
+        if IS_MISSING.get() {
+            return Err(io::ErrorKind::NotFound.into());
+        }
         File::open("/proc/self/pagemap").map(Self)
     }
 
