@@ -14,7 +14,7 @@ use super::http2;
 use super::pool::Pool;
 use super::socket::Socket;
 use super::transport::Transport;
-use crate::http::exchange::Exchange;
+use crate::http::exchange::{Exchange, Phase};
 use crate::http::request_body::RequestBody;
 use crate::http::{route, tunnel};
 
@@ -109,6 +109,12 @@ async fn answer<T: Transport>(
                 tracing::debug!(%error, "a connection ended early");
                 let is_http2 = error.is_parse_version_h2() && pool.speaks_http2();
                 Poll::Ready(if is_http2 { End::Http2 } else { End::Closed })
+            }
+            // After parking, hyper takes the connection for a new one, and would wait for the rest of a head.
+            Poll::Pending
+                if draining && exchange.had_request() && exchange.phase() == Phase::Head =>
+            {
+                Poll::Ready(End::Closed)
             }
             Poll::Pending if exchange.is_to_be_parked() && !draining => Poll::Ready(End::Parked),
             Poll::Pending => Poll::Pending,

@@ -309,6 +309,10 @@ impl<T: Transport> Write for Socket<T> {
         match &result {
             Poll::Ready(Ok(bytes)) => {
                 this.exchange.sent(*bytes, cost_ns);
+                if this.is_http2 {
+                    // Its flushes are rare, and progress must keep the connection open.
+                    this.exchange.flushed();
+                }
                 if this.pace.is_some() {
                     pace::count(&this.exchange, *bytes);
                 }
@@ -343,6 +347,8 @@ impl<T: Transport> Write for Socket<T> {
             }
         }
         if this.poll_records(cx)?.is_pending() {
+            // A connection that parked now would take its buffers back at once, without ever yielding.
+            this.exchange.parking.set_starved(false);
             this.exchange.refused();
             return Poll::Pending;
         }
