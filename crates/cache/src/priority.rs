@@ -27,6 +27,15 @@ pub fn run_promptly() -> io::Result<()> {
     Ok(())
 }
 
+/// Undoes [`run_promptly`] for a thread that has inherited it, so that threads that answer requests can take the processor from it.
+#[doc(hidden)]
+pub fn run_in_long_slices() {
+    #[cfg(target_os = "linux")]
+    if let Err(error) = crate::sys::schedule::set_share(LONGER, 0) {
+        tracing::debug!(%error, "a thread keeps its short time slice");
+    }
+}
+
 /// Lets other threads run before the calling one, which reads and writes the disk: mapping and copying pages takes processor time
 /// that answers from memory would wait for.
 pub(crate) fn run_after_others() {

@@ -8,7 +8,7 @@ use tokio::task::{JoinError, JoinHandle, spawn_blocking};
 use super::digest::BodyHasher;
 
 /// Bytes that another thread hashes at a time. An upload holds at most two batches.
-const BATCH_BYTES: usize = 512 * 1024;
+const BATCH_BYTES: usize = 256 * 1024;
 /// Most chunks in a batch, because each may keep a whole read buffer.
 const BATCH_CHUNKS: usize = 32;
 /// The beginning of a body that is hashed where it arrives. For a short body, two thread switches would take longer.

@@ -49,7 +49,10 @@ impl Worker {
         tls: Option<TlsAcceptor>,
         stop: watch::Receiver<Stop>,
     ) -> io::Result<Self> {
-        let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
+        let runtime = runtime::Builder::new_current_thread()
+            .on_thread_start(straightway_cache::run_in_long_slices)
+            .enable_all()
+            .build()?;
         let (queue, incoming) = mpsc::channel(QUEUED_CONNECTIONS);
         let (finished, done) = oneshot::channel();
         // Starts at 1: 0 means "never" where times are kept.
