@@ -72,7 +72,7 @@ impl Proxy {
         let mut decision = self.decide(request, &found);
         if let Decision::Serve(grant, result) = &decision {
             if result.served == Served::Hit {
-                hot::note(request, found.variants.as_ref(), grant);
+                hot::note(self, request, found.variants.as_ref(), grant);
             }
             if let Ok(response) = respond(self, request, grant, *result).await {
                 return Ok(response);

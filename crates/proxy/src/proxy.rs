@@ -167,6 +167,11 @@ impl Proxy {
         self.members.as_ref().filter(|_| !request.client.is_member && !signs_in(&request.headers))
     }
 
+    /// The number of network threads.
+    pub(crate) fn threads(&self) -> usize {
+        self.clients.len().max(1)
+    }
+
     fn client_for(&self, request: &ProxyRequest) -> &OriginClient {
         &self.clients[request.client.worker % self.clients.len()]
     }

@@ -3,6 +3,8 @@
 //! Most hits are for few responses. For these, a thread remembers which stored response a host and a target led to, and the fields to
 //! send with it. So such a hit makes no key and reads no attributes. Each hit still checks two things: whether the key still leads to the
 //! response, and whether that is fresh.
+mod table;
+
 use std::cell::RefCell;
 use std::ops::Range;
 use std::sync::{Arc, Weak};
@@ -11,7 +13,6 @@ use http::header::{
     CONTENT_LENGTH, CONTENT_RANGE, FORWARDED, HOST, HeaderMap, LOCATION, SET_COOKIE, VARY,
 };
 use http::request::Parts;
-use http::uri::PathAndQuery;
 use http::{HeaderName, HeaderValue, Method, StatusCode, Uri};
 use straightway_cache::{Known, Object};
 use straightway_caching::structured::members;
@@ -19,6 +20,7 @@ use straightway_caching::{
     Answer, CACHE_STATUS, CacheStatus, Lookup, RequestHead, Stored, Timestamp,
 };
 
+use self::table::Table;
 use crate::peers::Peers;
 use crate::proxy::Proxy;
 use crate::ranges::content_range;
@@ -30,14 +32,14 @@ use crate::store::responses::now;
 use crate::store::stored_response::StoredResponse;
 use crate::store::variants::Variants;
 
-/// Responses that a thread remembers; a power of two.
-const SLOTS: usize = 1024;
-/// Longest head and target of a response that is remembered, in bytes. So all of them take at most 4 MiB and the descriptions that
-/// the cache made of them.
-const MAX_BYTES: usize = 4096;
+/// Memory for the responses that the network threads remember, in bytes. They share it equally, but each gets [`MIN_THREAD_BYTES`].
+const ALL_THREADS_BYTES: usize = 32 << 20;
+const MIN_THREAD_BYTES: usize = 2 << 20;
+/// Longest head and target of a response that is remembered, in bytes.
+const MAX_TEXT_BYTES: usize = 4096;
 
 thread_local! {
-    static HOT: RefCell<Box<[Option<Box<Hot>>]>> = RefCell::new((0..SLOTS).map(|_| None).collect());
+    static HOT: RefCell<Option<Table<Hot>>> = const { RefCell::new(None) };
 }
 
 /// The answer to a request from a response that the thread remembers.
@@ -70,7 +72,7 @@ struct Hot {
     /// Weak, so that a reload frees it.
     route: Weak<Route>,
     host: HeaderValue,
-    target: PathAndQuery,
+    target: Box<str>,
     known: Known,
     /// The list of variants that leads to it.
     list: Option<Known>,
@@ -89,17 +91,12 @@ impl Proxy {
     /// [`Self::get`], which finds the same response and remembers it.
     pub fn find_hot(&self, request: &Parts, is_https: bool) -> Option<HotHit> {
         let Parts { method, uri, headers, .. } = request;
-        let (host, target) = (headers.get(HOST)?, uri.path_and_query()?);
-        let slot = slot_of(host, target);
-        HOT.with_borrow_mut(|slots| {
-            let fits = |slot: &usize| {
-                slots[*slot].as_ref().is_some_and(|hot| {
-                    hot.target == *target && hot.host == *host && hot.is_for(headers, is_https)
-                })
-            };
+        let (host, target) = (headers.get(HOST)?, uri.path_and_query()?.as_str());
+        HOT.with_borrow_mut(|table| {
             // Before all other checks, because every request for an object of the node comes this far.
-            let slot = [slot, slot ^ 1].into_iter().find(fits)?;
-            let (hot, kind) = (slots[slot].as_mut()?, Kind::of(method, uri, headers)?);
+            let fits = |hot: &Hot| hot.is_for(host, target, headers, is_https);
+            let hot = table.as_mut()?.find(hash_of(host, target), fits)?;
+            let kind = Kind::of(method, uri, headers)?;
             // A response that is found while the member is current cannot be covered by an earlier acknowledged purge.
             let is_current = self.members.as_ref().is_none_or(Peers::is_surely_current);
             let now = now();
@@ -114,6 +111,7 @@ impl Proxy {
 
 /// Remembers a fresh response that was granted to a request, for [`Proxy::find_hot`].
 pub(crate) fn note(
+    proxy: &Proxy,
     request: &ProxyRequest,
     variants: Option<&(Arc<Variants>, Known)>,
     grant: &Grant,
@@ -127,55 +125,55 @@ pub(crate) fn note(
         return;
     }
     let head = grant.head();
-    let (host, target) = (&request.original.host, &request.original.path_and_query);
-    let names = head.headers().get_all(VARY).iter().flat_map(|line| members(line.as_bytes()));
-    // Copies, because the originals are slices of the connection's read buffer.
-    let copy = |value: &HeaderValue| HeaderValue::from_bytes(value.as_bytes()).ok();
-    let varied: Box<[_]> = names
-        .filter_map(|name| HeaderName::from_bytes(name).ok())
-        .map(|name| (name.clone(), request.headers.get(name).and_then(copy)))
-        .collect();
+    let (host, target) = (&request.original.host, request.original.path_and_query.as_str());
+    let varied = if head.varies() { varied(head, &request.headers) } else { Box::default() };
     // With several `Vary` fields, a newer variant may fit another request better.
     let is_the_only_fit = variants.is_none_or(|(variants, _)| variants.sets.len() == 1);
     let is_personal = varied.iter().any(|(name, _)| name == FORWARDED || name == "x-forwarded-for")
-        || [SET_COOKIE, LOCATION].iter().any(|name| head.headers().contains_key(name));
+        || head.headers().keys().any(|name| name == SET_COOKIE || name == LOCATION);
     let values: usize =
         varied.iter().filter_map(|(_, value)| value.as_ref()).map(HeaderValue::len).sum();
-    let bytes = object.attributes().len() + target.as_str().len() + values;
+    let text = object.attributes().len() + host.len() + target.len() + values;
     if !is_the_only_fit
         || is_personal
         || object.is_empty()
         || head.status() != StatusCode::OK
         || head.freshness().must_validate()
-        || bytes > MAX_BYTES
+        || text > MAX_TEXT_BYTES
     {
         return;
     }
-    // A copy, because the original is a slice of the connection's read buffer, and keeps all of it.
-    let Ok(copy) = PathAndQuery::try_from(target.as_str()) else { return };
-    let hot = Hot {
+    let is_https = request.client.is_https;
+    let make = || Hot {
         routes: request.route.routes,
         route: Arc::downgrade(&request.route),
         host: host.clone(),
-        target: copy,
+        target: target.into(),
         known: object.known(),
         list: variants.map(|(_, list)| list.clone()),
-        is_https: request.client.is_https,
+        is_https,
         varied,
         head: head.clone(),
         fields: HeaderMap::new(),
         valid_ms: 0..0,
     };
-    let slot = slot_of(host, target);
-    HOT.with_borrow_mut(|slots| {
-        // Another variant, or another response with this slot, keeps a place beside it.
-        let is_replaced =
-            |was: &Hot| was.target == hot.target && was.is_for(&request.headers, hot.is_https);
-        if slots[slot].as_deref().is_some_and(|was| !is_replaced(was)) {
-            slots[slot ^ 1] = slots[slot].take();
-        }
-        slots[slot] = Some(Box::new(hot));
+    let share = || (ALL_THREADS_BYTES / proxy.threads()).max(MIN_THREAD_BYTES);
+    HOT.with_borrow_mut(|table| {
+        let table = table.get_or_insert_with(|| Table::new(share()));
+        let fits = |hot: &Hot| hot.is_for(host, target, &request.headers, is_https);
+        table.replace(hash_of(host, target), fits, weight(head, object, text), make);
     });
+}
+
+/// The fields of a request that the `Vary` of a response names.
+fn varied(head: &Stored, request: &HeaderMap) -> Box<[(HeaderName, Option<HeaderValue>)]> {
+    let names = head.headers().get_all(VARY).iter().flat_map(|line| members(line.as_bytes()));
+    // Copies, because the originals are slices of the connection's read buffer.
+    let copy = |value: &HeaderValue| HeaderValue::from_bytes(value.as_bytes()).ok();
+    names
+        .filter_map(|name| HeaderName::from_bytes(name).ok())
+        .map(|name| (name.clone(), request.get(name).and_then(copy)))
+        .collect()
 }
 
 impl Kind {
@@ -264,8 +262,16 @@ impl Hot {
     }
 
     /// Whether the rules of sharing would see the same request as the one to which they granted the response.
-    fn is_for(&self, request: &HeaderMap, is_https: bool) -> bool {
-        self.is_https == is_https
+    fn is_for(
+        &self,
+        host: &HeaderValue,
+        target: &str,
+        request: &HeaderMap,
+        is_https: bool,
+    ) -> bool {
+        *self.target == *target
+            && self.host == *host
+            && self.is_https == is_https
             && self.varied.iter().all(|(name, value)| request.get(name) == value.as_ref())
     }
 
@@ -296,17 +302,31 @@ impl Hot {
     }
 }
 
+/// An estimate of the memory that a remembered response keeps, in bytes. `text` is the length of its head and target.
+fn weight(head: &Stored, object: &Object, text: usize) -> u32 {
+    /// An entry of a `HeaderMap`.
+    const FIELD_BYTES: usize = 112;
+    /// The cache's description of an object, without its texts and parts.
+    const DESCRIPTION_BYTES: usize = 512;
+    // Those of the head, and the fields to send, whose map doubles when `Age` is added.
+    let fields = head.headers().capacity() + 2 * head.headers().len() + 2;
+    let fixed = size_of::<Hot>() + size_of::<Stored>() + DESCRIPTION_BYTES;
+    let bytes = fixed + fields * FIELD_BYTES + text + object.meta().key.len();
+    // The description lists the parts, with at most 64 bytes for each MiB.
+    u32::try_from(bytes as u64 + (object.len() >> 14)).unwrap_or(u32::MAX)
+}
+
 /// Not keyed: targets that collide only push each other out, and are then found the long way.
-fn slot_of(host: &HeaderValue, target: &PathAndQuery) -> usize {
+fn hash_of(host: &HeaderValue, target: &str) -> u64 {
     let mut hash = 0_u64;
     let mut add =
         |word: u64| hash = (hash.rotate_left(5) ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    for text in [host.as_bytes(), target.as_str().as_bytes()] {
+    for text in [host.as_bytes(), target.as_bytes()] {
         let (words, rest) = text.as_chunks::<8>();
         for word in words {
             add(u64::from_le_bytes(*word));
         }
         add(rest.iter().fold(1, |word, byte| word << 8 | u64::from(*byte)));
     }
-    usize::try_from(hash >> 32).unwrap_or_default() & (SLOTS - 1)
+    hash
 }

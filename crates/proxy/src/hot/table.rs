@@ -1,0 +1,161 @@
+//! [`Table`]: a set-associative cache with a limit on the bytes of its values.
+
+/// Slots in which the values with one hash can lie.
+const WAYS: usize = 8;
+/// Bytes of the limit for each slot. Values are several times as large, so a set is hardly ever full before the table is.
+const BYTES_FOR_SLOT: usize = 1024;
+/// A table without room admits one of this many values. The hot ones come again soon, and a scan does not pay for a value each time.
+const ADMIT_EVERY: usize = 8;
+
+/// Values by a hash, which need not be keyed: values that collide only push each other out.
+pub(super) struct Table<T> {
+    /// A power of two of sets.
+    slots: Box<[Option<Slot<T>>]>,
+    max_bytes: usize,
+    bytes: usize,
+    /// The slot at which the search for a victim goes on (CLOCK).
+    hand: usize,
+    /// Values that have found no room.
+    crowded: usize,
+}
+
+struct Slot<T> {
+    hash: u16,
+    /// Whether it was found since the hand passed it.
+    is_used: bool,
+    bytes: u32,
+    value: Box<T>,
+}
+
+impl<T> Table<T> {
+    pub(super) fn new(max_bytes: usize) -> Self {
+        let len = 1 << (max_bytes / BYTES_FOR_SLOT).max(WAYS).ilog2();
+        let slots = (0..len).map(|_| None).collect();
+        Self { slots, max_bytes, bytes: 0, hand: 0, crowded: 0 }
+    }
+
+    /// The first value with this hash that `fits`.
+    pub(super) fn find(&mut self, hash: u64, fits: impl Fn(&T) -> bool) -> Option<&mut T> {
+        let at = self.position(hash, fits)?;
+        let slot = self.slots[at].as_mut()?;
+        slot.is_used = true;
+        Some(&mut slot.value)
+    }
+
+    /// Removes the value that [`Self::find`] would return, and adds the one that `make` returns if it is admitted.
+    pub(super) fn replace(
+        &mut self,
+        hash: u64,
+        fits: impl Fn(&T) -> bool,
+        bytes: u32,
+        make: impl FnOnce() -> T,
+    ) {
+        if let Some(at) = self.position(hash, fits) {
+            self.remove(at);
+        }
+        let Some(room) = self.max_bytes.checked_sub(bytes as usize) else { return };
+        let first = self.first_of_set(hash);
+        let free = (first..first + WAYS).find(|at| self.slots[*at].is_none());
+        if free.is_none() || self.bytes > room {
+            self.crowded = self.crowded.wrapping_add(1);
+            if !self.crowded.is_multiple_of(ADMIT_EVERY) {
+                return;
+            }
+        }
+        let at = free.unwrap_or(first + self.crowded / ADMIT_EVERY % WAYS);
+        self.remove(at);
+        while self.bytes > room {
+            self.advance_hand();
+        }
+        self.bytes += bytes as usize;
+        let value = Box::new(make());
+        self.slots[at] = Some(Slot { hash: short(hash), is_used: false, bytes, value });
+    }
+
+    fn position(&self, hash: u64, fits: impl Fn(&T) -> bool) -> Option<usize> {
+        let first = self.first_of_set(hash);
+        let is_it = |slot: &Slot<T>| slot.hash == short(hash) && fits(&slot.value);
+        let set = &self.slots[first..first + WAYS];
+        Some(first + set.iter().position(|slot| slot.as_ref().is_some_and(is_it))?)
+    }
+
+    fn first_of_set(&self, hash: u64) -> usize {
+        ((hash >> 32) as usize).wrapping_mul(WAYS) & (self.slots.len() - 1)
+    }
+
+    /// Evicts the next value, unless it was used since the last round.
+    fn advance_hand(&mut self) {
+        self.hand = (self.hand + 1) & (self.slots.len() - 1);
+        match &mut self.slots[self.hand] {
+            Some(slot) if slot.is_used => slot.is_used = false,
+            _ => self.remove(self.hand),
+        }
+    }
+
+    fn remove(&mut self, at: usize) {
+        if let Some(slot) = self.slots[at].take() {
+            self.bytes -= slot.bytes as usize;
+        }
+    }
+}
+
+/// The bits of a hash that tell the values of a set apart.
+fn short(hash: u64) -> u16 {
+    (hash >> 48) as u16
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BYTES: u32 = 4096;
+
+    /// Whether the table has the number. If not, it is offered.
+    fn ask(table: &mut Table<u64>, number: u64) -> bool {
+        let (hash, fits) = (number.wrapping_mul(0x9e37_79b9_7f4a_7c15), |own: &u64| *own == number);
+        let is_found = table.find(hash, fits).is_some();
+        if !is_found {
+            table.replace(hash, fits, BYTES, || number);
+        }
+        is_found
+    }
+
+    #[test]
+    fn as_many_values_stay_as_the_bytes_allow() {
+        let mut table = Table::new(100 * BYTES as usize);
+        assert!((0..100).all(|number| !ask(&mut table, number)));
+        assert!((0..100).all(|number| ask(&mut table, number)));
+        for number in 100..10_000 {
+            ask(&mut table, number);
+            assert_eq!(table.slots.iter().flatten().count(), 100);
+        }
+        table.replace(0, |_| false, 101 * BYTES, || 0);
+        assert_eq!(table.bytes, 100 * BYTES as usize, "a value above the limit evicts nothing");
+    }
+
+    #[test]
+    fn hot_values_enter_a_full_table_and_outlast_a_scan() {
+        let mut table = Table::new(100 * BYTES as usize);
+        let mut scan = 1000..;
+        for round in 0..400 {
+            let found = (0..20).filter(|number| round >= 10 && ask(&mut table, *number)).count();
+            assert!(round < 200 || found == 20, "{found} in round {round}");
+            for number in scan.by_ref().take(41) {
+                ask(&mut table, number);
+            }
+        }
+    }
+
+    #[test]
+    fn values_with_one_hash_share_a_set_and_a_newer_one_replaces_its_own() {
+        let mut table = Table::new(1 << 20);
+        for number in 0..100 {
+            table.replace(7, |own| *own == number, BYTES, || number);
+        }
+        assert_eq!(table.bytes, WAYS * BYTES as usize);
+        let first = *table.find(7, |_| true).expect("a value");
+        table.replace(7, |own| *own == first, BYTES, || 1000);
+        assert_eq!(table.find(7, |own| *own == first || *own == 1000), Some(&mut 1000));
+        assert_eq!(table.bytes, WAYS * BYTES as usize);
+    }
+}
