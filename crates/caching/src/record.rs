@@ -3,7 +3,7 @@
 //! The first [`FIXED_BYTES`] hold the values derived from the fields, so that no directive or date is parsed again. The fields
 //! follow, those of the response first. All numbers are little-endian.
 use bytes::{Buf, Bytes};
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 
 use crate::freshness::Freshness;
 use crate::selecting::{Selecting, are_named};
@@ -94,7 +94,9 @@ impl Stored {
             immutable: has(IMMUTABLE),
         };
         let fields = bytes.get_u32_le();
-        let mut headers = HeaderMap::new();
+        // A damaged count reserves no more than the bytes can hold.
+        let room = usize::try_from(fields).ok()?.min(bytes.len() / 8);
+        let mut headers = HeaderMap::try_with_capacity(room).ok()?;
         for _ in 0..fields {
             let (name, value) = read_field(&mut bytes)?;
             headers.try_append(name, value?).ok()?;
@@ -137,19 +139,31 @@ fn write_field(to: &mut Vec<u8>, name: &HeaderName, value: Option<&HeaderValue>)
 }
 
 fn read_field(bytes: &mut Bytes) -> Option<(HeaderName, Option<HeaderValue>)> {
-    if bytes.len() < 8 {
-        return None;
-    }
-    let (name_len, value_len) = (bytes.get_u32_le(), bytes.get_u32_le());
-    let mut take = |len| {
-        let len = usize::try_from(len).ok()?;
-        (len <= bytes.len()).then(|| bytes.split_to(len))
-    };
-    let name = HeaderName::from_bytes(&take(name_len)?).ok()?;
+    let (name_len, rest) = bytes.split_first_chunk()?;
+    let (value_len, rest) = rest.split_first_chunk()?;
+    let (name, rest) = rest.split_at_checked(u32::from_le_bytes(*name_len).try_into().ok()?)?;
+    let (name, value_len) = (read_name(name)?, u32::from_le_bytes(*value_len));
+    bytes.advance(bytes.len() - rest.len());
     if value_len == NONE {
         return Some((name, None));
     }
-    Some((name, Some(HeaderValue::from_maybe_shared(take(value_len)?).ok()?)))
+    let len = usize::try_from(value_len).ok().filter(|len| *len <= bytes.len())?;
+    Some((name, Some(HeaderValue::from_maybe_shared(bytes.split_to(len)).ok()?)))
+}
+
+/// The usual names are compared as a whole, which costs a fifth of parsing them byte by byte.
+fn read_name(name: &[u8]) -> Option<HeaderName> {
+    Some(match name {
+        _ if name == b"accept-ranges" => header::ACCEPT_RANGES,
+        _ if name == b"cache-control" => header::CACHE_CONTROL,
+        _ if name == b"content-length" => header::CONTENT_LENGTH,
+        _ if name == b"content-type" => header::CONTENT_TYPE,
+        _ if name == b"date" => header::DATE,
+        _ if name == b"etag" => header::ETAG,
+        _ if name == b"last-modified" => header::LAST_MODIFIED,
+        _ if name == b"server" => header::SERVER,
+        _ => HeaderName::from_bytes(name).ok()?,
+    })
 }
 
 #[cfg(test)]

@@ -41,6 +41,9 @@ fn names(response: &HeaderMap) -> Option<Vec<HeaderName>> {
 /// Whether these are the fields that `Vary` names.
 pub(crate) fn are_named(selecting: &Selecting, response: &HeaderMap) -> bool {
     let selecting = selecting.as_ref();
+    if response.keys().all(|name| name != VARY) {
+        return selecting.is_some_and(|fields| fields.is_empty());
+    }
     selecting.map(|fields| fields.iter().map(|(name, _)| name.clone()).collect()) == names(response)
 }
 

@@ -290,14 +290,18 @@ pub(crate) fn no_body() -> RequestBody {
 fn is_signed(headers: &HeaderMap, query: Option<&str>) -> bool {
     const SCHEMES: [&str; 6] = ["AWS", "GOOG", "OSS", "SharedKey", "Signature", "HMAC"];
     const PARAMETERS: [&str; 2] = ["X-Amz-Signature=", "X-Goog-Signature="];
-    const SIGNATURE: HeaderName = HeaderName::from_static("signature");
     let begins = |text: &[u8], starts: &[&str]| {
         starts.iter().any(|start| {
             text.get(..start.len()).is_some_and(|text| text.eq_ignore_ascii_case(start.as_bytes()))
         })
     };
-    headers.contains_key(SIGNATURE)
-        || headers.get(AUTHORIZATION).is_some_and(|value| begins(value.as_bytes(), &SCHEMES))
+    // One pass over the names is cheaper than a search for each.
+    let signs = |name: &HeaderName| match name.as_str() {
+        "signature" => true,
+        "authorization" => begins(headers[name].as_bytes(), &SCHEMES),
+        _ => false,
+    };
+    headers.keys().any(signs)
         || query
             .is_some_and(|query| query.split('&').any(|one| begins(one.as_bytes(), &PARAMETERS)))
 }

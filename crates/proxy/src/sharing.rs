@@ -114,7 +114,7 @@ impl Grant {
     /// Turns stored fields into those for this client.
     pub(crate) fn personalize(&self, fields: &mut HeaderMap, request: &ProxyRequest, is_new: bool) {
         // Earlier versions stored the cookies of `public` responses.
-        if !request.policy().keep_set_cookie {
+        if !request.policy().keep_set_cookie && fields.keys().any(|name| name == SET_COOKIE) {
             fields.remove(SET_COOKIE);
         }
         let Some(own) = &self.own else { return };
