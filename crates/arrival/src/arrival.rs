@@ -357,15 +357,16 @@ impl Reader {
             return self.poll_next(cx);
         }
         let unstored = progress.unstored;
+        let piece = progress.piece_at(self.at);
         if let Some(reader) = progress.readers.get_mut(&self.id) {
             reader.at = self.at;
             reader.is_overtaken = false;
-            reader.waker = Some(cx.waker().clone());
+            reader.waker = piece.is_none().then(|| cx.waker().clone());
         }
         if unstored {
             arrival.taken.notify_one();
         }
-        match (progress.piece_at(self.at), progress.end) {
+        match (piece, progress.end) {
             (Some(piece), _) => {
                 drop(progress);
                 Poll::Ready(self.take(piece))

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
+use futures_util::FutureExt as _;
 use straightway_arrival::{Arrival, Publisher, Sink, Unfilled, Upstream, fill};
 use straightway_buffer::{AppendBuffer, BufferError, BufferTier};
 use straightway_cache::CacheError;
@@ -77,7 +78,12 @@ impl BodyWriter {
     /// Receives a whole body in a task of its own, and lets the followers read it. `is_for_client`: a client's request caused it.
     pub(crate) fn start(self, response: OriginResponse, is_for_client: bool) {
         self.guard.publish(FetchState::Arriving(self.shared.clone()));
-        tokio::spawn(boxed::in_place(|| self.run(response, 0, is_for_client)));
+        let is_short = self.shared.len.is_some_and(|len| len <= UNIT_BYTES);
+        let mut run = boxed::in_place(|| self.run(response, 0, is_for_client));
+        // A short body mostly comes with its head. If it is taken at once, the client gets both in one write.
+        if !is_short || run.as_mut().now_or_never().is_none() {
+            tokio::spawn(run);
+        }
     }
 
     /// As [`Self::start`], for the slice at this offset.
