@@ -60,7 +60,21 @@ pub fn format(time: Timestamp) -> String {
     let weekday = &name(&WEEKDAYS, (days + 4) % 7)[..3];
     let month = name(&MONTHS, month - 1);
     let (hour, minute, second) = (second / 3600, second / 60 % 60, second % 60);
-    format!("{weekday}, {day:02} {month} {year:04} {hour:02}:{minute:02}:{second:02} GMT")
+    // Without `format!`, which would take 2 % of a miss whose response has no `Date`.
+    let mut text = String::with_capacity(FIXDATE_BYTES);
+    let push = |text: &mut String, number: u64, after: &str| {
+        text.extend([number / 10, number].map(|rest| char::from(b'0' + (rest % 10) as u8)));
+        text.push_str(after);
+    };
+    text.extend([weekday, ", "]);
+    push(&mut text, day, " ");
+    text.extend([month, " "]);
+    for (number, after) in
+        [(year / 100, ""), (year, " "), (hour, ":"), (minute, ":"), (second, " GMT")]
+    {
+        push(&mut text, number, after);
+    }
+    text
 }
 
 fn name(names: &[&'static str], index: u64) -> &'static str {

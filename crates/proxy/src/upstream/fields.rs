@@ -1,6 +1,7 @@
 //! The fields of a request on its way to an origin.
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
+use bytes::Bytes;
 use http::header::{CACHE_CONTROL, EXPIRES, FORWARDED, VIA};
 use http::uri::Scheme;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
@@ -100,36 +101,62 @@ pub(super) fn change_response(status: StatusCode, headers: &mut HeaderMap, chang
 
 /// Tells the origin about the client, after [`remove_unreliable`].
 pub(crate) fn forward(headers: &mut HeaderMap, from: &ForwardedFor) {
+    // The other fields are slices of `Forwarded`, so that all of them take one allocation.
     let mut all = String::with_capacity(128);
-    let mut tell = |name: HeaderName, value: &str| {
-        if let Ok(value) = HeaderValue::from_str(value) {
-            headers.insert(name, value);
-        }
+    let mut push = |before: &str, value: &str, after: &str| {
+        let start = all.len() + before.len();
+        all.extend([before, value, after]);
+        start..start + value.len()
     };
-    if let Some(peer) = from.peer.map(|peer| peer.to_canonical()) {
-        let address = peer.to_string();
-        tell(X_FORWARDED_FOR, &address);
-        all.extend(match peer {
-            IpAddr::V4(_) => ["for=", &address, ";"],
-            IpAddr::V6(_) => ["for=\"[", &address, "]\";"],
-        });
-    }
+    let peer = from.peer.map(|peer| match peer.to_canonical() {
+        IpAddr::V4(peer) => push("for=", &dotted(peer), ";"),
+        IpAddr::V6(peer) => push("for=\"[", &peer.to_string(), "]\";"),
+    });
     // Quotes and the like would end the value early.
     let is_host = |host: &&str| {
         host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._:[]".contains(&byte))
     };
-    if let Some(host) = from.host.as_ref().and_then(|host| host.to_str().ok()).filter(is_host) {
-        tell(X_FORWARDED_HOST, host);
-        all.extend(["host=\"", host, "\";"]);
+    let host = from.host.as_ref().and_then(|host| host.to_str().ok()).filter(is_host);
+    let host = host.map(|host| push("host=\"", host, "\";"));
+    let scheme = push("proto=", from.scheme.as_str(), "");
+    let all = Bytes::from(all);
+    for (name, range) in [
+        (X_FORWARDED_FOR, peer),
+        (X_FORWARDED_HOST, host),
+        (X_FORWARDED_PROTO, Some(scheme)),
+        (FORWARDED, Some(0..all.len())),
+    ] {
+        if let Some(Ok(value)) = range.map(|range| HeaderValue::from_maybe_shared(all.slice(range)))
+        {
+            headers.insert(name, value);
+        }
     }
-    tell(X_FORWARDED_PROTO, from.scheme.as_str());
-    all.extend(["proto=", from.scheme.as_str()]);
-    tell(FORWARDED, &all);
+}
+
+/// As `to_string`, in a fifth of the time.
+fn dotted(address: Ipv4Addr) -> String {
+    let mut text = String::with_capacity(16);
+    for octet in address.octets() {
+        for power in [100, 10, 1].into_iter().filter(|power| octet.max(1) >= *power) {
+            text.push(char::from(b'0' + octet / power % 10));
+        }
+        text.push('.');
+    }
+    text.pop();
+    text
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_address_is_written_as_by_the_standard_library() {
+        for octet in 0..=255 {
+            let address = Ipv4Addr::new(octet, 0, 255 - octet, octet);
+            assert_eq!(dotted(address), address.to_string());
+        }
+    }
 
     fn fields(lines: &str) -> HeaderMap {
         let parse = |line: &str| {
