@@ -3,7 +3,7 @@
 //! The newest bytes are kept in memory and shared by reference. A reader that falls behind them reads what the store has already, and goes
 //! on with the stored body as soon as there is one. So no reader slows the others or the upstream.
 //! If the body cannot be stored, its bytes are kept until the slowest reader has taken them, or another one has overtaken it.
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
@@ -51,7 +51,7 @@ struct Progress {
     unstored: bool,
     /// The bytes that the store has so far.
     written: Option<Arc<dyn Written>>,
-    readers: HashMap<u64, Waiting>,
+    readers: BTreeMap<u64, Waiting>,
     next_reader: u64,
 }
 

@@ -38,8 +38,7 @@ const BURST_BYTES: u64 = 256 * 1024;
 pub(crate) struct BodyWriter {
     shared: Arc<SharedBody>,
     publisher: Publisher,
-    /// Boxed, because each enclosing future would otherwise reserve space for it.
-    writer: Box<TimedWriter>,
+    writer: TimedWriter,
     guard: LeaderGuard,
     fallback: Fallback,
     /// Held until the body is stored.
@@ -68,7 +67,7 @@ impl BodyWriter {
             store,
             own_key,
         ));
-        Self { shared, publisher, writer: Box::new(writer), guard, fallback, memory }
+        Self { shared, publisher, writer, guard, fallback, memory }
     }
 
     pub(crate) fn shared(&self) -> &Arc<SharedBody> {
@@ -254,7 +253,7 @@ impl Upstream<Received> for Transfer {
 
 /// The cache, as long as it takes the body.
 struct Storing<'a> {
-    writer: Option<Box<TimedWriter>>,
+    writer: Option<TimedWriter>,
     /// Bytes that it may still take.
     left: u64,
     guard: &'a LeaderGuard,

@@ -351,10 +351,11 @@ impl Fetch {
         &mut self,
         head: Stored,
         len: Option<u64>,
-        response: OriginResponse,
+        mut response: OriginResponse,
     ) -> Result<Step, Box<OriginResponse>> {
         let Some(writer) = self.begin_body(head, len).await else { return Err(Box::new(response)) };
-        let (shared, fields) = (writer.shared().clone(), response.head.headers.clone());
+        let (shared, fields) =
+            (writer.shared().clone(), std::mem::take(&mut response.head.headers));
         let first_bytes = shared.reader(0, None);
         let status = self.status(response.head.status).stored();
         writer.start(response, self.is_for_client);

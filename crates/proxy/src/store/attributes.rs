@@ -92,11 +92,13 @@ pub(crate) fn decode(mut bytes: Bytes) -> Option<Described> {
 }
 
 pub(crate) fn of_response(head: &Stored, slices: Option<Slices>) -> Bytes {
-    let mut bytes = vec![if slices.is_some() { SLICES } else { RESPONSE }];
+    let head = head.to_bytes();
+    let mut bytes = Vec::with_capacity(1 + slices.map_or(0, |_| 16) + head.len());
+    bytes.push(if slices.is_some() { SLICES } else { RESPONSE });
     if let Some(Slices { number, len }) = slices {
         bytes.put_u64_le(number);
         bytes.put_u64_le(len);
     }
-    bytes.extend(head.to_bytes());
+    bytes.extend(head);
     bytes.into()
 }

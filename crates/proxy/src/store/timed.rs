@@ -119,7 +119,8 @@ impl TimedCache {
 /// An [`ObjectWriter`] whose methods fail with [`CacheError::Stalled`] if the disk does not answer.
 #[derive(Debug)]
 pub struct TimedWriter {
-    writer: ObjectWriter,
+    /// Boxed, because it is moved often, and each enclosing future would reserve space for it.
+    writer: Box<ObjectWriter>,
     watch: DiskWatch,
     timeout: Duration,
 }
@@ -134,7 +135,7 @@ impl TimedWriter {
         if watch.is_stalled(timeout) {
             return Err(CacheError::Stalled);
         }
-        let writer = watch.limit(timeout, begin).await?;
+        let writer = Box::new(watch.limit(timeout, begin).await?);
         Ok(Self { writer, watch: watch.clone(), timeout })
     }
 

@@ -47,7 +47,8 @@ pub(super) struct Pool {
     /// The node's entry in `Via`.
     pub(super) via: HeaderValue,
     pub(super) counters: OriginCounters,
-    servers: Mutex<HashMap<(Scheme, Authority), Arc<Server>>>,
+    /// Without TLS and with it, by the text of the authority, because `Authority` is hashed byte by byte.
+    servers: Mutex<[HashMap<String, Arc<Server>>; 2]>,
 }
 
 /// One server and the connections to it.
@@ -147,33 +148,35 @@ impl Pool {
     /// See [`super::OriginClient::prepare`].
     pub(super) fn prepare(&self, routes: &[RouteSettings], tls: &Arc<ClientConfig>) {
         *self.tls.lock() = tls.clone();
-        let is_named = |scheme: &Scheme, authority: &Authority| {
+        let is_named = |authority: &str| {
             routes.iter().flat_map(|route| &route.origins).any(|origin| {
-                matches!(origin, OriginAddress::Server { scheme: own, authority: named, .. }
-                    if own == scheme && named == authority)
+                matches!(origin, OriginAddress::Server { scheme, authority: named, .. }
+                    if *scheme != Scheme::HTTPS && named == authority)
             })
         };
+        let [plain, encrypted] = &mut *self.servers.lock();
+        plain.retain(|authority, _| is_named(authority));
         // A server with TLS and its connections depend on the certificates that were trusted before.
-        self.servers.lock().retain(|(scheme, authority), _| {
-            *scheme != Scheme::HTTPS && is_named(scheme, authority)
-        });
+        encrypted.clear();
     }
 
     pub(super) fn server(&self, scheme: &Scheme, authority: &Authority) -> Arc<Server> {
-        let mut servers = self.servers.lock();
-        let server = servers.entry((scheme.clone(), authority.clone())).or_insert_with(|| {
-            let address = Address::new(scheme, authority, &self.tls.lock());
-            Arc::new(Server {
-                counter: self.counters.of(&address.to_string()),
-                address,
-                slots: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
-                turns: Semaphore::new(MAX_STARTING),
-                idle: Mutex::default(),
-                skipped_until: Mutex::default(),
-                crowded: Mutex::default(),
-            })
+        let servers = &mut self.servers.lock()[usize::from(*scheme == Scheme::HTTPS)];
+        if let Some(server) = servers.get(authority.as_str()) {
+            return server.clone();
+        }
+        let address = Address::new(scheme, authority, &self.tls.lock());
+        let server = Arc::new(Server {
+            counter: self.counters.of(&address.to_string()),
+            address,
+            slots: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
+            turns: Semaphore::new(MAX_STARTING),
+            idle: Mutex::default(),
+            skipped_until: Mutex::default(),
+            crowded: Mutex::default(),
         });
-        server.clone()
+        servers.insert(authority.to_string(), server.clone());
+        server
     }
 }
 
