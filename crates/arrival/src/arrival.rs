@@ -53,6 +53,8 @@ struct Progress {
     written: Option<Arc<dyn Written>>,
     readers: BTreeMap<u64, Waiting>,
     next_reader: u64,
+    /// The number of [`Kept`] handles.
+    keepers: usize,
 }
 
 /// How the body ended.
@@ -94,6 +96,20 @@ impl Progress {
     /// Whether a body that is not stored has to wait for a reader at this place.
     fn waits_for(&self, at: u64) -> bool {
         self.arrived.saturating_sub(at.max(self.start())) >= RECENT_BYTES
+    }
+
+    /// Drops the bytes that readers can get from the store.
+    fn trim(&mut self) {
+        if self.unstored || self.keepers > 0 {
+            return;
+        }
+        if self.stored && self.arrived - self.start() > COPY_BYTES {
+            // Readers go on with the stored body.
+            self.recent.clear();
+        }
+        while self.arrived - self.start() > RECENT_BYTES && self.recent.len() > 1 {
+            self.recent.pop_front();
+        }
     }
 
     fn wakers(&mut self) -> Vec<Waker> {
@@ -149,17 +165,19 @@ impl Arrival {
         Reader { arrival: self.clone(), id, at: start, end, stays: false, copying: None }
     }
 
+    /// Keeps all bytes in memory that are here or will arrive, for a reader that comes later. The caller limits their number.
+    pub fn keep(self: &Arc<Self>) -> Kept {
+        self.progress.lock().keepers += 1;
+        Kept(self.clone())
+    }
+
     /// Passes the next bytes to the readers.
     pub(crate) fn publish(&self, piece: Bytes) {
         let mut progress = self.progress.lock();
         let at = progress.arrived;
         progress.arrived += piece.len() as u64;
         progress.recent.push_back((at, piece));
-        if !progress.unstored {
-            while progress.arrived - progress.start() > RECENT_BYTES && progress.recent.len() > 1 {
-                progress.recent.pop_front();
-            }
-        }
+        progress.trim();
         wake(progress);
     }
 
@@ -208,12 +226,29 @@ impl Arrival {
     pub(crate) fn stored(&self) {
         let mut progress = self.progress.lock();
         progress.stored = true;
-        if progress.arrived - progress.start() > COPY_BYTES {
-            // Readers go on with the stored body.
-            progress.recent.clear();
-        }
+        progress.trim();
         wake(progress);
         self.settled.notify_waiters();
+    }
+}
+
+/// Keeps the bytes of a body in memory until it is dropped, also after the body is stored. It holds back neither upstream nor readers.
+#[derive(Debug)]
+pub struct Kept(Arc<Arrival>);
+
+impl Kept {
+    /// Whether the body is complete, and all of it is in memory.
+    pub fn is_whole(&self) -> bool {
+        let progress = self.0.progress.lock();
+        progress.end == Some(End::Whole) && progress.start() == 0
+    }
+}
+
+impl Drop for Kept {
+    fn drop(&mut self) {
+        let mut progress = self.0.progress.lock();
+        progress.keepers -= 1;
+        progress.trim();
     }
 }
 

@@ -214,3 +214,23 @@ async fn readers_learn_that_a_body_broke_off_or_is_elsewhere() {
         assert!(!reader.arrival().is_stored().await);
     }
 }
+
+#[tokio::test]
+async fn kept_bytes_stay_in_memory_after_the_store_until_they_are_released() {
+    let (sender, upstream) = mpsc::channel(12);
+    let publisher = Publisher::default();
+    let kept = publisher.arrival().keep();
+    for number in 0..12 {
+        sender.send(Ok(chunk(number))).await.expect("queued");
+    }
+    drop(sender);
+    assert!(!kept.is_whole());
+    let store = Memory::with_room(usize::MAX);
+    fill(&publisher, &mut Scripted::<false>(upstream), store.clone()).await.expect("stored");
+    assert!(kept.is_whole());
+    let (found, end) = read(&mut publisher.arrival().reader(0, None), usize::MAX).await;
+    assert!(found == *store.bytes.lock() && matches!(end, Some(Next::End)));
+    drop(kept);
+    let mut late = publisher.arrival().reader(11 * CHUNK as u64, None);
+    assert!(matches!(read(&mut late, 1).await.1, Some(Next::Elsewhere)));
+}

@@ -3,12 +3,13 @@
 //! The key of the response leads to its head alone. Each slice is an object with a key of its own, and a safe validator ensures that
 //! all of them belong to one version.
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use http::StatusCode;
 use http::header::ACCEPT_RANGES;
+use straightway_arrival::Kept;
 use straightway_cache::Object;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
@@ -44,6 +45,45 @@ pub(crate) enum SliceSource {
     Origin,
 }
 
+/// The slices that were fetched ahead for one reader. They stay in memory until it has passed them, so it reads none back from the disk.
+#[derive(Default)]
+pub(crate) struct ReadAhead {
+    current: Option<Arc<OnceLock<KeptSlice>>>,
+    /// Filled by a task in the background, if the slice has to be fetched and there is memory for it.
+    next: Option<Arc<OnceLock<KeptSlice>>>,
+}
+
+struct KeptSlice {
+    offset: u64,
+    body: Arc<SharedBody>,
+    bytes: Kept,
+    _memory: OwnedSemaphorePermit,
+}
+
+impl ReadAhead {
+    /// Has the next slice fetched, unless it is stored.
+    fn fetch(&mut self, next: Wanted) {
+        let place = Arc::downgrade(self.next.insert(Arc::default()));
+        next.proxy.clone().background.spawn(async move {
+            if let Some((Slice::Arriving(body), _)) = next.open().await
+                && let Some(place) = place.upgrade()
+                && let Some(memory) =
+                    next.proxy.memory.take_ahead(next.bytes.end - next.bytes.start)
+            {
+                let (offset, bytes) = (next.bytes.start, body.keep());
+                place.get_or_init(|| KeptSlice { offset, body, bytes, _memory: memory });
+            }
+        });
+    }
+
+    /// Moves on to the slice at this offset, and releases the previous one. Returns it if all of it is in memory.
+    fn advance(&mut self, offset: u64) -> Option<Slice> {
+        self.current = self.next.take();
+        let kept = self.current.as_ref()?.get()?;
+        (kept.offset == offset && kept.bytes.is_whole()).then(|| Slice::Arriving(kept.body.clone()))
+    }
+}
+
 /// One slice of a response, for one client.
 struct Wanted {
     proxy: Arc<Proxy>,
@@ -62,12 +102,13 @@ pub(crate) async fn open_at(
     request: &Arc<ProxyRequest>,
     entry: &StoredResponse,
     range: &Range<u64>,
+    ahead: &mut ReadAhead,
 ) -> Option<(Slice, u64, SliceSource)> {
     let wanted = Wanted::at(proxy, request, entry, range.start)?;
     let (slice, source) = wanted.open().await?;
+    let slice = ahead.advance(wanted.bytes.start).unwrap_or(slice);
     if wanted.bytes.end < range.end {
-        let next = Wanted::at(proxy, request, entry, wanted.bytes.end)?;
-        proxy.background.spawn(async move { drop(next.open().await) });
+        ahead.fetch(Wanted::at(proxy, request, entry, wanted.bytes.end)?);
     }
     Some((slice, wanted.bytes.start, source))
 }

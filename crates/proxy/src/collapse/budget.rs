@@ -11,6 +11,10 @@ pub(crate) const UNIT_BYTES: u64 = 64 * 1024;
 /// Units for a long response: its last MiB, and the bytes that are being written to the device.
 const MOST_UNITS: u32 = 48;
 
+/// Memory for slices that were fetched ahead and wait for their readers, in the same units: 64 MiB. It is apart from the rest, so that
+/// clients that stop reading keep no response from being stored.
+const AHEAD_UNITS: usize = 1024;
+
 /// Bytes of complete bodies that may wait for the device before new responses wait too. Their clients have gone on to the next request,
 /// so nothing else slows them to the pace of the device, and each byte would pass through newly allocated memory.
 const MAX_BACKLOG_BYTES: u64 = 16 << 20;
@@ -25,6 +29,7 @@ const PAUSE: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(crate) struct MemoryBudget {
     units: Arc<Semaphore>,
+    ahead_units: Arc<Semaphore>,
     backlog_bytes: watch::Sender<u64>,
     max_wait: Duration,
     waited_in_vain: Mutex<Option<Instant>>,
@@ -50,6 +55,7 @@ impl Default for MemoryBudget {
     fn default() -> Self {
         Self {
             units: Arc::new(Semaphore::new(ALL_UNITS)),
+            ahead_units: Arc::new(Semaphore::new(AHEAD_UNITS)),
             backlog_bytes: watch::Sender::new(0),
             max_wait: MAX_WAIT,
             waited_in_vain: Mutex::default(),
@@ -76,6 +82,12 @@ impl MemoryBudget {
     /// send more, and must not use up the budget.
     pub(crate) async fn take_first(&self, len: Option<u64>) -> Option<OwnedSemaphorePermit> {
         self.take(len.or(Some(UNIT_BYTES - 1))).await
+    }
+
+    /// Memory to keep a whole slice of this length for its reader. `None`: the reader gets it from the disk.
+    pub(crate) fn take_ahead(&self, len: u64) -> Option<OwnedSemaphorePermit> {
+        let units = len.div_ceil(UNIT_BYTES).try_into().ok()?;
+        self.ahead_units.clone().try_acquire_many_owned(units).ok()
     }
 
     /// Counts a complete body of this length as waiting for the device, until the result is dropped.
@@ -161,6 +173,13 @@ mod tests {
         let mut next = std::pin::pin!(next);
         assert!(matches!(futures_util::poll!(&mut next), std::task::Poll::Ready(None)));
         drop(taken);
+    }
+
+    #[test]
+    fn slices_that_wait_for_their_readers_have_a_limit_of_their_own() {
+        let budget = MemoryBudget::default();
+        let kept: Vec<_> = std::iter::from_fn(|| budget.take_ahead(8 << 20)).collect();
+        assert_eq!((kept.len(), budget.units.available_permits()), (8, ALL_UNITS));
     }
 
     #[tokio::test]

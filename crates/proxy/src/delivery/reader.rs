@@ -21,7 +21,7 @@ use crate::fallback::{Continuation, Fallback};
 use crate::proxy::Proxy;
 use crate::request::ProxyRequest;
 use crate::sharing::CachedBody;
-use crate::slice::{self, Slice, SliceSource};
+use crate::slice::{self, ReadAhead, Slice, SliceSource};
 use crate::store::stored_response::StoredResponse;
 use crate::store::timed::DISK_TIMEOUT;
 use crate::transfer::shared_body::SharedBody;
@@ -47,6 +47,7 @@ pub(crate) struct Reader {
     /// The body in the cache or in flight. `None`: only the origin has the rest.
     cached: Option<CachedBody>,
     source: Source,
+    ahead: ReadAhead,
     /// The offset of the client's first byte.
     start: u64,
     /// The bytes that are still to be read. Ends with [`u64::MAX`] if the length is unknown.
@@ -116,6 +117,7 @@ impl Reader {
             fallback: None,
             cached: None,
             source: Source::None,
+            ahead: ReadAhead::default(),
             start,
             rest,
             checksum: None,
@@ -265,7 +267,7 @@ impl Reader {
                 self.checksum = Box::pin(self.checksum_of_stored()).await;
             }
             // The object is unpinned and the shared transfer goes on, however long the origin takes.
-            (self.source, self.cached) = (Source::None, None);
+            (self.source, self.cached, self.ahead) = (Source::None, None, ReadAhead::default());
             tracing::debug!(
                 key = self.request.key(),
                 at = self.rest.start,
@@ -331,7 +333,8 @@ impl Reader {
                 (Slice::Stored(entry.object.clone()), 0, SliceSource::Cache)
             }
             CachedBody::Stored(entry) => {
-                slice::open_at(&self.proxy, &self.request, entry, &self.rest).await?
+                slice::open_at(&self.proxy, &self.request, entry, &self.rest, &mut self.ahead)
+                    .await?
             }
         };
         self.source = match slice {

@@ -2,7 +2,7 @@
 use std::sync::Arc;
 
 use http::header::ETAG;
-use straightway_arrival::{Arrival, Reader};
+use straightway_arrival::{Arrival, Kept, Reader};
 use straightway_cache::{CacheError, Object};
 use straightway_caching::Stored;
 use tokio::sync::{Notify, OnceCell};
@@ -55,6 +55,11 @@ impl SharedBody {
     /// A reader of this range of the body; the end is left out if it is not known yet.
     pub(crate) fn reader(&self, start: u64, end: Option<u64>) -> Reader {
         self.arrival.reader(start, end)
+    }
+
+    /// See [`Arrival::keep`].
+    pub(crate) fn keep(&self) -> Kept {
+        self.arrival.keep()
     }
 
     pub(crate) fn arrived(&self) -> u64 {

@@ -1,5 +1,7 @@
 //! Ranges of large responses: only the pieces that they touch are fetched, once each, and never of two versions.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test stops at the first surprise")]
+use straightway_testing::wait_until;
+
 use crate::failures::assert_problem;
 use crate::origins::{Asked, Front, Origin, Reply, is_hit};
 use crate::process::Answer;
@@ -172,4 +174,28 @@ fn a_purge_cuts_off_no_client_that_reads_a_piece() {
     let rest = slow.rest();
     assert!(rest.is_ok_and(|rest| rest == body[1000..PIECE]), "the client is cut off");
     assert_eq!(origin.asked("/a").len(), 1);
+}
+
+#[test]
+fn a_slice_that_was_fetched_ahead_is_not_read_back_from_the_cache() {
+    let origin = Origin::start();
+    let body = pattern(1, 3 * PIECE);
+    let slice = |start: usize| {
+        Reply::part(body[start..start + PIECE].to_vec())
+            .with(format!("content-range: bytes {start}-{}/{}", start + PIECE - 1, body.len()))
+            .with("cache-control: max-age=3600")
+            .with("etag: \"v1\"")
+    };
+    let (first, hold) = slice(0).held_at(PIECE - 5);
+    origin.answers("/a", [first, slice(PIECE)]);
+    let node = start(&origin);
+    let client = node.open("GET", "/a", &[&range(PIECE - 10, PIECE + 10)]);
+    let stats = || node.admin("/api/stats");
+    wait_until("the head and the second slice are stored", || stats()["cache"]["objects"] == 2);
+    hold.release();
+    assert!(client.rest().unwrap() == body[PIECE - 10..2 * PIECE], "other bytes");
+    let read = &stats()["zero_copy"];
+    let bytes = read["mmap_bytes"].as_u64().unwrap() + read["bytes_copied"].as_u64().unwrap();
+    assert!(bytes < MIB as u64, "{read}");
+    assert_eq!(origin.asked("/a").len(), 2);
 }
