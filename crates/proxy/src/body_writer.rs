@@ -1,6 +1,6 @@
 //! Receives the body of a response and passes it on to the cache and to its readers.
 //!
-//! The body is read into the cache's own buffers. Readers get each read as a slice of its buffer, and the cache gets each full buffer.
+//! The body is read into buffers that suit the device. Readers get each read as a slice of its buffer, and the cache gets each full buffer.
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::{Buf as _, Bytes};
 use futures_util::FutureExt as _;
 use straightway_arrival::{Arrival, Publisher, Sink, Unfilled, Upstream, fill};
-use straightway_buffer::{AppendBuffer, BufferError, BufferTier};
+use straightway_buffer::{AppendBuffer, BufferError};
 use straightway_cache::CacheError;
 
 use thiserror::Error;
@@ -191,9 +191,7 @@ impl Transfer {
                 if at > 0 && at.is_multiple_of(BURST_BYTES) {
                     tokio::task::yield_now().await;
                 }
-                let tier = left.and_then(|left| BufferTier::for_size(left.try_into().ok()?));
-                let buffer = proxy.store.buffers().acquire_tier(tier.unwrap_or(BufferTier::Large));
-                none.insert(buffer.map_err(no_buffer)?.into())
+                none.insert(proxy.buffers.acquire(left).map_err(no_buffer)?.into())
             }
         };
         let from = buffer.len();

@@ -24,6 +24,7 @@ mod peers;
 mod plan;
 mod proxy;
 pub mod ranges;
+mod receive_buffers;
 mod relay;
 mod request;
 mod respond;
