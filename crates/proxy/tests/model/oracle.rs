@@ -366,7 +366,7 @@ impl Case<'_> {
         self.failures() > MAX_FAILURES
             || is_unlucky
             || is_broken && (!can_resume || is_generated)
-            || is_gone && (is_broken || is_in_parts && is_recent)
+            || is_gone && (is_broken || self.history.lacked_space || is_in_parts && is_recent)
     }
 }
 
