@@ -33,7 +33,7 @@ pub type Copying = Pin<Box<dyn Future<Output = Option<Bytes>> + Send>>;
 #[derive(Debug, Default)]
 pub struct Arrival {
     progress: Mutex<Progress>,
-    /// Notified when a reader has taken bytes of a body that cannot be stored.
+    /// Notified when a reader has taken bytes of a body that cannot be stored, or has left.
     taken: Notify,
     /// Notified when the outcome of the store is known.
     settled: Notify,
@@ -137,6 +137,13 @@ impl Arrival {
     /// Whether any reader exists.
     pub fn has_readers(&self) -> bool {
         !self.progress.lock().readers.is_empty()
+    }
+
+    /// Waits until no reader exists. For the writer, once the body has ended.
+    pub async fn readers_gone(&self) {
+        while self.has_readers() {
+            self.taken.notified().await;
+        }
     }
 
     /// Whether the store has the body, once that is known.

@@ -73,7 +73,7 @@ pub use observe::{Observer, Removal};
 pub use priority::{run_in_long_slices, run_promptly};
 pub use program::lock_program;
 pub use purge::Purged;
-pub use read::follow::Following;
+pub use read::follow::{Following, PinnedParts};
 pub use read::{Known, Object, Slices};
 pub use scope::Purge;
 pub use stats::{CacheStats, ZeroCopyStats};

@@ -9,10 +9,11 @@ use bytes::{Buf as _, Bytes};
 use futures_util::FutureExt as _;
 use straightway_arrival::{Arrival, Publisher, Sink, Unfilled, Upstream, fill};
 use straightway_buffer::{AppendBuffer, BufferError};
-use straightway_cache::CacheError;
+use straightway_cache::{CacheError, Following};
 
 use thiserror::Error;
 use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::timeout;
 
 use crate::boxed;
 use crate::collapse::budget::UNIT_BYTES;
@@ -38,6 +39,7 @@ const BURST_BYTES: u64 = 256 * 1024;
 pub(crate) struct BodyWriter {
     shared: Arc<SharedBody>,
     publisher: Publisher,
+    following: Following,
     writer: TimedWriter,
     guard: LeaderGuard,
     fallback: Fallback,
@@ -57,7 +59,9 @@ impl BodyWriter {
         // No client waits for the end of the store.
         writer.share_writes();
         let publisher = Publisher::default();
-        publisher.read_along(Some(Arc::new(writer.follow())));
+        let in_cache = writer.follow();
+        let following = in_cache.following.clone();
+        publisher.read_along(Some(Arc::new(in_cache)));
         let (arrival, store) = (publisher.arrival().clone(), fallback.proxy.store.clone());
         let shared = Arc::new(SharedBody::new(
             fallback.head.clone(),
@@ -67,7 +71,7 @@ impl BodyWriter {
             store,
             own_key,
         ));
-        Self { shared, publisher, writer, guard, fallback, memory }
+        Self { shared, publisher, following, writer, guard, fallback, memory }
     }
 
     pub(crate) fn shared(&self) -> &Arc<SharedBody> {
@@ -94,7 +98,7 @@ impl BodyWriter {
     }
 
     async fn run(self, response: OriginResponse, offset: u64, is_for_client: bool) {
-        let Self { shared, publisher, writer, guard, fallback, mut memory } = self;
+        let Self { shared, publisher, following, writer, guard, fallback, mut memory } = self;
         let (proxy, request) = (fallback.proxy.clone(), fallback.request.clone());
         let mut left = proxy.max_object(&request);
         if shared.len.is_none() && !response.body.has_certain_end() {
@@ -132,6 +136,19 @@ impl BodyWriter {
                 }
                 tracing::debug!(key, %error, "a response is not stored");
             }
+        }
+        if shared.arrived() > UNIT_BYTES && publisher.arrival().has_readers() {
+            tokio::spawn(keep_readable(&following, publisher.arrival().clone()));
+        }
+    }
+}
+
+/// Pins an ended body for the readers that are behind. After a purge its space is the first to be reused, and the origin then usually has
+/// other bytes. The pins are taken at the call.
+fn keep_readable(following: &Following, arrival: Arc<Arrival>) -> impl Future<Output = ()> + use<> {
+    let pinned = following.pin_parts();
+    async move {
+        while timeout(READER_CHECK, arrival.readers_gone()).await.is_err() && !pinned.is_revoked() {
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Reading a body while it is being written.
 use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::Bytes;
 use straightway_buffer::Reason;
@@ -8,6 +9,7 @@ use crate::error::CacheError;
 use crate::format::location::Location;
 use crate::meta::Version;
 use crate::read::Object;
+use crate::read::object::OVERDUE;
 use crate::read::pin::Unpin;
 use crate::read::side::ReadSide;
 use crate::state::progress::{Progress, Written};
@@ -21,6 +23,30 @@ use crate::state::progress::{Progress, Written};
 pub struct Following {
     reads: Arc<ReadSide>,
     progress: Arc<Progress>,
+}
+
+/// Pins on the segments of a [`Following`]. Its bytes stay readable, even if the object is removed or never stored.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct PinnedParts {
+    reads: Arc<ReadSide>,
+    leaders: Vec<u32>,
+    since: Instant,
+}
+
+impl PinnedParts {
+    /// Whether a store needs the space and these pins are overdue. Drop them then.
+    pub fn is_revoked(&self) -> bool {
+        self.reads.catalog.segments.demand.is_pressed() && self.since.elapsed() > OVERDUE
+    }
+}
+
+impl Drop for PinnedParts {
+    fn drop(&mut self) {
+        for leader in &self.leaders {
+            self.reads.catalog.segments.unpin(*leader);
+        }
+    }
 }
 
 impl Following {
@@ -58,6 +84,21 @@ impl Following {
         let Some((part, from, to)) = self.progress.part_at(at).await? else { return Ok(None) };
         let range = from..to.min(from.saturating_add(most as u64));
         self.open(part).await?.read(range, Reason::SmallRead).await.map(Some)
+    }
+
+    /// Pins the parts that are written so far.
+    #[doc(hidden)]
+    pub fn pin_parts(&self) -> PinnedParts {
+        let mut leaders = Vec::new();
+        self.progress.change_parts(|part| {
+            let Some((location, seq, pin)) = self.pin(*part) else { return };
+            // The index forgets where a moved part lies once its object is removed.
+            (part.location, part.seq) = (location, seq);
+            if leaders.last() != Some(&pin.leader) {
+                leaders.push(pin.keep().1);
+            }
+        });
+        PinnedParts { reads: self.reads.clone(), leaders, since: Instant::now() }
     }
 
     /// A part as an object, so that it is read and verified like any other.

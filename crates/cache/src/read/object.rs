@@ -38,7 +38,7 @@ pub(super) struct Pinned {
 }
 
 /// If stores find no space, pins that are older than this are revoked.
-const OVERDUE: Duration = Duration::from_secs(10);
+pub(super) const OVERDUE: Duration = Duration::from_secs(10);
 
 impl Drop for Pinned {
     fn drop(&mut self) {

@@ -18,7 +18,7 @@ impl<S: AsRef<[u8]>, P> AsRef<[u8]> for MappedBody<S, P> {
 /// Releases a pin when it is dropped, unless [`Self::keep`] passed the pin on.
 pub(crate) struct Unpin<'a> {
     reads: &'a Arc<ReadSide>,
-    leader: u32,
+    pub(super) leader: u32,
 }
 
 impl<'a> Unpin<'a> {

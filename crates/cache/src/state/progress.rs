@@ -87,8 +87,7 @@ impl Progress {
         }
     }
 
-    #[cfg(test)]
-    pub(crate) fn change_parts(&self, change: impl Fn(&mut Written)) {
+    pub(crate) fn change_parts(&self, mut change: impl FnMut(&mut Written)) {
         self.state.lock().parts.iter_mut().for_each(|(part, _)| change(part));
     }
 

@@ -7,7 +7,7 @@ use straightway_cache::{DiskWatch, Following};
 /// Reads an object from the cache while it is being stored.
 #[derive(Debug, Clone)]
 pub struct InCache {
-    pub(super) following: Following,
+    pub(crate) following: Following,
     pub(super) watch: DiskWatch,
     pub(super) timeout: Duration,
 }

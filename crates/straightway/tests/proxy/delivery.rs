@@ -142,6 +142,25 @@ fn a_body_that_is_damaged_after_its_first_read_goes_on_from_the_origin() {
     }
 }
 
+#[test]
+fn a_client_that_is_behind_a_miss_outlasts_a_purge_and_the_reuse_of_space() {
+    let origin = Origin::start();
+    let node = Front::start_with(&origin, |settings, _| settings.size = 128 << 20);
+    let old = File::new(12, LARGE, &[FRESH, TAG]);
+    serve_after(&origin, "/a", old.whole(), &File::new(13, MIB, &[FRESH, "etag: \"2\""]));
+    let behind = node.open("GET", "/a", &[]);
+    wait_until("the response is stored", || {
+        is_hit(&node.request("HEAD", "/a", &["cache-control: only-if-cached"]))
+    });
+    assert_eq!(node.request("PURGE", "/a", &[]).status, 200);
+    let other = File::new(14, 8 * MIB, &[FRESH, TAG]);
+    for target in (0..20).map(|number| format!("/{number}")) {
+        other.serve(&origin, &target);
+        assert!(node.get(&target, &[]).body == other.body, "other bytes");
+    }
+    assert!(behind.rest().unwrap() == old.body, "other bytes");
+}
+
 /// Takes ten seconds, after which pins are overdue.
 #[test]
 fn readers_that_stop_give_up_their_space_and_go_on_from_the_origin() {
