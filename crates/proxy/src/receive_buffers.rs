@@ -14,7 +14,8 @@ pub(crate) struct ReceiveBuffers {
 
 impl ReceiveBuffers {
     pub(crate) fn new(of_cache: LargeBufferPool) -> Self {
-        let config = PoolConfig { name: "receive", ..PoolConfig::default() };
+        let config =
+            PoolConfig { name: "receive", max_bytes_held: 4 << 20, ..PoolConfig::default() };
         Self { of_cache, long: LargeBufferPool::with_tiers(config, [LONG_BYTES; 3]) }
     }
 

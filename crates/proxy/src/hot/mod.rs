@@ -33,8 +33,8 @@ use crate::store::stored_response::StoredResponse;
 use crate::store::variants::Variants;
 
 /// Memory for the responses that the network threads remember, in bytes. They share it equally, but each gets [`MIN_THREAD_BYTES`].
-const ALL_THREADS_BYTES: usize = 32 << 20;
-const MIN_THREAD_BYTES: usize = 2 << 20;
+const ALL_THREADS_BYTES: usize = 24 << 20;
+const MIN_THREAD_BYTES: usize = 256 << 10;
 /// Longest head and target of a response that is remembered, in bytes.
 const MAX_TEXT_BYTES: usize = 4096;
 
