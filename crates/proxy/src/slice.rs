@@ -105,8 +105,10 @@ pub(crate) async fn open_at(
     ahead: &mut ReadAhead,
 ) -> Option<(Slice, u64, SliceSource)> {
     let wanted = Wanted::at(proxy, request, entry, range.start)?;
-    let (slice, source) = wanted.open().await?;
-    let slice = ahead.advance(wanted.bytes.start).unwrap_or(slice);
+    let (slice, source) = match ahead.advance(wanted.bytes.start) {
+        Some(slice) => (slice, SliceSource::Cache),
+        None => wanted.open().await?,
+    };
     if wanted.bytes.end < range.end {
         ahead.fetch(Wanted::at(proxy, request, entry, wanted.bytes.end)?);
     }

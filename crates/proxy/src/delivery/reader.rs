@@ -322,6 +322,7 @@ impl Reader {
         };
         self.rest.end = self.rest.end.min(fallback.complete_len().unwrap_or(u64::MAX));
         (self.source, self.cached) = (Source::Origin { body, unread, owner: None }, None);
+        self.ahead = ReadAhead::default();
         Ok(())
     }
 
