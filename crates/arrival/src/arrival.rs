@@ -139,6 +139,12 @@ impl Arrival {
         !self.progress.lock().readers.is_empty()
     }
 
+    /// Whether a reader may need bytes that are no longer in memory.
+    pub fn has_lagging_readers(&self) -> bool {
+        let progress = self.progress.lock();
+        progress.readers.values().any(|reader| reader.at < progress.start())
+    }
+
     /// Waits until no reader exists. For the writer, once the body has ended.
     pub async fn readers_gone(&self) {
         while self.has_readers() {

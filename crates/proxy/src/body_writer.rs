@@ -116,11 +116,12 @@ impl BodyWriter {
         let mut upstream =
             Transfer { fallback, len: shared.len, body, owner, offset, skip: 0, buffer: None };
         let filled = tokio::select! {
-            biased;
-            filled = fill(&publisher, &mut upstream, sink) => filled,
-            () = shared.superseded() => return,
-            () = unread(publisher.arrival()), if is_for_client && shared.len.is_none() => return,
-        };
+                   biased;
+                   filled = fill(&publisher, &mut upstream, sink) => filled,
+                   () = shared.superseded() => return,
+        () = keep_refused_readable(&following, publisher.arrival()), if shared.len.is_none() => return,
+                   () = unread(publisher.arrival()), if is_for_client && shared.len.is_none() => return,
+               };
         let key = request.key();
         match filled {
             Ok(()) => {}
@@ -137,7 +138,7 @@ impl BodyWriter {
                 tracing::debug!(key, %error, "a response is not stored");
             }
         }
-        if shared.arrived() > UNIT_BYTES && publisher.arrival().has_readers() {
+        if publisher.arrival().has_lagging_readers() {
             tokio::spawn(keep_readable(&following, publisher.arrival().clone()));
         }
     }
@@ -151,6 +152,17 @@ fn keep_readable(following: &Following, arrival: Arc<Arrival>) -> impl Future<Ou
         while timeout(READER_CHECK, arrival.readers_gone()).await.is_err() && !pinned.is_revoked() {
         }
     }
+}
+
+/// Likewise for the written part of a body that outgrows the cache, while its transfer goes on. Never returns.
+async fn keep_refused_readable(following: &Following, arrival: &Arrival) {
+    if !arrival.is_stored().await {
+        let pinned = following.pin_parts();
+        while arrival.has_lagging_readers() && !pinned.is_revoked() {
+            Box::pin(tokio::time::sleep(READER_CHECK)).await;
+        }
+    }
+    std::future::pending::<()>().await;
 }
 
 /// Returns once an unfinished body has had no reader at two checks in a row.
