@@ -33,6 +33,10 @@ const MAY_SKIP: &[(&str, &str)] = &[
     ),
     ("SKIP ratchet system: ", "without them, the node takes other ways than those of the baseline"),
     ("SKIP soak memory limit: ", "needs the right to make a cgroup"),
+    (
+        "SKIP this system reads no whole folios",
+        "needs Linux 5.18, pages of 4 KiB and transparent huge pages",
+    ),
     ("SKIP the system counts no reads", "some systems do not tell what a thread read"),
     ("SKIP this system does not say which pages", "some systems do not tell it"),
 ];

@@ -133,7 +133,8 @@ async fn a_whole_part_leaves_in_one_call_unless_memory_is_short() {
     assert_eq!([send(ReadPath::Sendfile), send(ReadPath::Pread)], [part.len(); 2]);
     assert_eq!(cache.zero_copy_stats().await.sendfile_bytes, part.len() as u64);
     drop_pages(&scratch.path());
-    object.prepare(object.window_at(0)).await.expect("sound");
+    // All of it, because the pages that the socket still holds were not dropped.
+    object.prepare(0..object.len()).await.expect("sound");
     assert_eq!(send(ReadPath::Sendfile), 256 * KIB);
     drop(writer);
     let bytes = body(1, 2 * MIB).slice(..part.len());

@@ -68,6 +68,11 @@ mod tests {
             println!("SKIP sendfile is not safe in the folder for temporary files");
             return None;
         }
+        let probe = FileRange { offset: 512 << 20, len: FOLIO_BYTES };
+        if !cache.engine().disk.mapped_file().expect("mapped").read_folio(probe.offset, probe) {
+            println!("SKIP this system reads no whole folios");
+            return None;
+        }
         for (key, len) in (0..).zip(lengths) {
             cache.store(&key.to_string(), random_bytes(key, *len).into()).await.expect("stored");
         }
