@@ -78,7 +78,9 @@ impl RawDiskCache {
         let sent = self.send_watched(socket, slices, (index, part), way)?;
         if is_counted {
             let before: usize = slices[..index].iter().map(|slice| slice.len()).sum();
-            reads.zero_copy.record(way, sent.saturating_sub(before) as u64);
+            if sent > before {
+                reads.zero_copy.record(way, (sent - before) as u64);
+            }
         }
         Ok(Sending::Sent(sent))
     }

@@ -1,6 +1,7 @@
 //! Has the kernel send only full segments of a long stored body (`TCP_CORK`).
 //!
-//! Otherwise a short segment leaves at the end of each `sendfile`, and whenever an acknowledgement arrives during one.
+//! Otherwise a short segment leaves at the end of each `sendfile`, and whenever an acknowledgement arrives during one. While a response
+//! waits for its next slice, the kernel holds the last short segment back for at most 200 ms.
 use tokio::net::TcpStream;
 
 /// For shorter bodies, the two system calls cost more than they save.

@@ -45,7 +45,7 @@ pub const CACHE_FILE: &[Stat<Presence>] = stats! {
 pub const ZERO_COPY: &[Stat<ZeroCopyStats>] = stats! {
     Counter mmap_reads "" "Reads answered by a slice of the mapping." |s| s.mmap_reads;
     Counter mmap_bytes "bytes" "Bytes of those reads." |s| s.mmap_bytes;
-    Counter sendfile_transfers "" "Transfers by sendfile." |s| s.sendfile_transfers;
+    Counter sendfile_transfers "" "Transfers by sendfile: responses, and calls that send a slice." |s| s.sendfile_transfers;
     Counter sendfile_bytes "bytes" "Bytes of those transfers." |s| s.sendfile_bytes;
     Counter mmap_skipped "" "Reads that did not use the mapping because the object is below the threshold." |s| s.mmap_skipped;
     Counter writev_transfers "" "Transfers by writev out of the mapping." |s| s.writev_transfers;
