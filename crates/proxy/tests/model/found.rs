@@ -5,6 +5,10 @@ use crate::scenario::{
 };
 
 pub(crate) fn scenarios() -> Vec<(&'static str, Scenario)> {
+    [of_sharing_and_ranges(), without_safe_validator()].concat()
+}
+
+fn of_sharing_and_ranges() -> Vec<(&'static str, Scenario)> {
     let chunked = Resource { framing: Framing::Chunked, ..Resource::PLAIN };
     let capped = Resource { ranges: Ranges::Capped, ..Resource::PLAIN };
     let private = Resource { caching: Caching::Private, ..chunked };
@@ -43,34 +47,7 @@ pub(crate) fn scenarios() -> Vec<(&'static str, Scenario)> {
     for (step, turns) in outdated.steps.iter_mut().zip([6, 4, 0, 0]) {
         step.1 = Then::Turns(turns);
     }
-    let unsafe_tag = Resource { len: 2_000_000, validator: Validator::Weak, ..chunked };
-    let paused = Step::Start(Client { pace: Pace::PausesAt(8192), ..Client::PLAIN });
-    let faults = [[Fault::HoldHead].as_slice(), &[Fault::Refuse(503); 4]].concat();
-    let busy = scenario(unsafe_tag, &faults, &[paused, whole]);
-    let changed = scenario(unsafe_tag, &[Fault::HoldHead], &[paused, whole, Step::Change]);
-    let short_ranges = Resource { ranges: Ranges::Capped, framing: Framing::Length, ..unsafe_tag };
-    let steps = [paused, start(Wants::Range(1000, 1_999_999))];
-    let beyond =
-        Scenario { store: Store::Full, ..scenario(short_ranges, &[Fault::HoldHead], &steps) };
-    let unnamed =
-        Resource { caching: Caching::Expired, validator: Validator::None, ..Resource::PLAIN };
-    let plain = Resource {
-        len: 12_000,
-        validator: Validator::None,
-        ranges: Ranges::Ignored,
-        ..Resource::PLAIN
-    };
-    let steps = [start(Wants::Range(11_000, 11_500)), Step::Change];
-    let anew = scenario(plain, &[Fault::Stall(4)], &steps);
     vec![
-        ("a body without a validator stalls before the client's range, and changes", anew),
-        ("a client is held back on an unstored body, and the origin is busy for a while", busy),
-        ("the same, but the origin has other bytes", changed),
-        ("the same, but the origin shortens the client's range to less than it has read", beyond),
-        (
-            "a HEAD without a validator meets a changed body of the same length",
-            scenario(unnamed, &[], &[whole, Step::Change, start(Wants::Head), whole]),
-        ),
         ("a client joins a first slice after the file has changed", outdated),
         ("the third fetch that a client waits for loses its connection", third),
         ("a signed request joins a first slice, and needs the next one", short),
@@ -116,6 +93,42 @@ pub(crate) fn scenarios() -> Vec<(&'static str, Scenario)> {
                 &[],
                 &[start(Wants::From(0))],
             ),
+        ),
+    ]
+}
+
+/// Scenarios in which a body without a safe validator has to be resumed.
+fn without_safe_validator() -> Vec<(&'static str, Scenario)> {
+    let chunked = Resource { framing: Framing::Chunked, ..Resource::PLAIN };
+    let start = |wants| Step::Start(Client { wants, ..Client::PLAIN });
+    let whole = start(Wants::Whole);
+    let unsafe_tag = Resource { len: 2_000_000, validator: Validator::Weak, ..chunked };
+    let paused = Step::Start(Client { pace: Pace::PausesAt(8192), ..Client::PLAIN });
+    let faults = [[Fault::HoldHead].as_slice(), &[Fault::Refuse(503); 4]].concat();
+    let busy = scenario(unsafe_tag, &faults, &[paused, whole]);
+    let changed = scenario(unsafe_tag, &[Fault::HoldHead], &[paused, whole, Step::Change]);
+    let short_ranges = Resource { ranges: Ranges::Capped, framing: Framing::Length, ..unsafe_tag };
+    let steps = [paused, start(Wants::Range(1000, 1_999_999))];
+    let beyond =
+        Scenario { store: Store::Full, ..scenario(short_ranges, &[Fault::HoldHead], &steps) };
+    let unnamed =
+        Resource { caching: Caching::Expired, validator: Validator::None, ..Resource::PLAIN };
+    let plain = Resource {
+        len: 12_000,
+        validator: Validator::None,
+        ranges: Ranges::Ignored,
+        ..Resource::PLAIN
+    };
+    let steps = [start(Wants::Range(11_000, 11_500)), Step::Change];
+    let anew = scenario(plain, &[Fault::Stall(4)], &steps);
+    vec![
+        ("a body without a validator stalls before the client's range, and changes", anew),
+        ("a client is held back on an unstored body, and the origin is busy for a while", busy),
+        ("the same, but the origin has other bytes", changed),
+        ("the same, but the origin shortens the client's range to less than it has read", beyond),
+        (
+            "a HEAD without a validator meets a changed body of the same length",
+            scenario(unnamed, &[], &[whole, Step::Change, start(Wants::Head), whole]),
         ),
     ]
 }
