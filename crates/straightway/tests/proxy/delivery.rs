@@ -45,6 +45,21 @@ fn a_body_that_breaks_off_goes_on_from_the_origin() {
 }
 
 #[test]
+fn a_head_without_a_validator_gets_a_new_body_only_if_its_fields_are_the_same() {
+    let origin = Origin::start();
+    let node = Front::start(&origin);
+    let old = File::new(15, 100_000, &[FRESH, "vary: X-Kind", "x-version: 1"]);
+    let new = File::new(16, 100_000, &[FRESH, "vary: X-Kind", "x-version: 2"]);
+    for (target, later, is_whole) in [("/same", &old, true), ("/changed", &new, false)] {
+        let (first, hold) = old.whole().held_at(0);
+        serve_after(&origin, target, first.cut_at(0), later);
+        let response = node.open("GET", target, &["x-kind: a"]);
+        hold.release();
+        assert_eq!(response.rest().ok().map(|body| body == old.body), is_whole.then_some(true));
+    }
+}
+
+#[test]
 fn a_body_goes_on_after_a_brief_outage_even_without_ranges() {
     let origin = Origin::start();
     let file = File::new(2, MIB, &[FRESH, TAG]);
