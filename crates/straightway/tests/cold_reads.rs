@@ -119,9 +119,12 @@ async fn small_objects_in_use_are_read_once_while_memory_is_short() {
         assert_eq!(client.put(key, "", &pattern(seed, 10_000)).await.status, 201);
         assert_eq!(client.head(key, "").await.status, 200);
     }
-    drop_pages(&node);
+    // A fast disk can answer a read that does not wait, and the node then sees no dropped page.
+    for _ in 0..10 {
+        drop_pages(&node);
+        assert!(client.get("hot", "").await.body == pattern(1, 10_000));
+    }
     let part = "range: bytes=5000-5999\r\n";
-    assert!(client.get("hot", "").await.body == pattern(1, 10_000));
     // The system reads the program's own pages when they are first run: not while reads are counted.
     for headers in ["", "", part] {
         assert!(matches!(client.get("first", headers).await.status, 200 | 206));
