@@ -1,5 +1,6 @@
 //! Answers the calls of other members (`peers/methods.rs`).
 use bytes::Bytes;
+use straightway_buffer::{Reason, count_copied};
 
 use crate::catalogue::Command;
 use crate::error::ClusterError;
@@ -51,6 +52,9 @@ async fn answer(
                 let reason = "the command has another member's number".to_owned();
                 return Err(ClusterError::Refused { reason });
             }
+            // The log keeps it, and a slice would keep all of QUIC's receive buffer in memory.
+            count_copied(payload.len(), Reason::Gather);
+            let payload = Bytes::copy_from_slice(&payload);
             leader.ask_driver(|answer| Input::Propose(payload, answer)).await.map(done)
         }
         READ => leader.ask_driver(Input::Read).await.map(encode_index),
