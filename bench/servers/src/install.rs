@@ -4,12 +4,17 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 fn has(program: &str) -> bool {
-    Command::new("which").arg(program).stdout(Stdio::null()).status().is_ok_and(|status| status.success())
+    Command::new("which")
+        .arg(program)
+        .stdout(Stdio::null())
+        .status()
+        .is_ok_and(|status| status.success())
 }
 
 /// Installs the packages whose program is missing, each given as program and package.
 pub fn packages(packages: &[(&str, &str)]) {
-    let missing: Vec<&str> = packages.iter().filter(|(program, _)| !has(program)).map(|(_, package)| *package).collect();
+    let missing: Vec<&str> =
+        packages.iter().filter(|(program, _)| !has(program)).map(|(_, package)| *package).collect();
     if missing.is_empty() {
         return;
     }
@@ -20,8 +25,11 @@ pub fn packages(packages: &[(&str, &str)]) {
         fs::write(policy, "#!/bin/sh\nexit 101\n").expect("root");
         Command::new("chmod").args(["+x", "/usr/sbin/policy-rc.d"]).status().expect("chmod");
     }
-    let apt = |args: &[&str]| Command::new("apt-get").args(args).status().is_ok_and(|status| status.success());
-    let installed = apt(&["update", "-q"]) && apt(&[&["install", "-y", "-q"][..], &missing].concat());
+    let apt = |args: &[&str]| {
+        Command::new("apt-get").args(args).status().is_ok_and(|status| status.success())
+    };
+    let installed =
+        apt(&["update", "-q"]) && apt(&[&["install", "-y", "-q"][..], &missing].concat());
     if ours {
         fs::remove_file(policy).expect("removed");
     }

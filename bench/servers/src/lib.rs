@@ -6,7 +6,9 @@ use tempfile::TempDir;
 
 /// The node that is measured: the release build, unless `STRAIGHTWAY` names another binary.
 pub fn straightway() -> String {
-    std::env::var("STRAIGHTWAY").unwrap_or_else(|_| concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/release/straightway").into())
+    std::env::var("STRAIGHTWAY").unwrap_or_else(|_| {
+        concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/release/straightway").into()
+    })
 }
 
 /// An empty folder on the disk of the repository. The system's folder for temporary files may be in memory.

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 /// Starts a node, and waits until it is ready.
 pub fn ready(node: &mut Command) -> Child {
     let mut child = node.stdout(Stdio::piped()).spawn().expect("cargo build --release first");
-    let mut lines = BufReader::new(child.stdout.take().expect("piped")).lines().map_while(Result::ok);
+    let mut lines =
+        BufReader::new(child.stdout.take().expect("piped")).lines().map_while(Result::ok);
     assert!(lines.any(|line| line == "READY"), "the node did not start: {node:?}");
     std::thread::spawn(move || lines.for_each(drop));
     child
@@ -37,7 +38,9 @@ pub fn tree(root: u32) -> Vec<u32> {
     let mut all = vec![root];
     let mut next = 0;
     while next < all.len() {
-        for thread in fs::read_dir(format!("/proc/{}/task", all[next])).into_iter().flatten().flatten() {
+        for thread in
+            fs::read_dir(format!("/proc/{}/task", all[next])).into_iter().flatten().flatten()
+        {
             let children = fs::read_to_string(thread.path().join("children")).unwrap_or_default();
             all.extend(children.split_whitespace().filter_map(|pid| pid.parse::<u32>().ok()));
         }

@@ -24,8 +24,11 @@ impl Node {
     }
 
     fn anonymous_mib(&self) -> u64 {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.0.id())).expect("it runs");
-        let kib = status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.split_whitespace().next()?.parse::<u64>().ok());
+        let status =
+            std::fs::read_to_string(format!("/proc/{}/status", self.0.id())).expect("it runs");
+        let kib = status.lines().find_map(|line| {
+            line.strip_prefix("RssAnon:")?.split_whitespace().next()?.parse::<u64>().ok()
+        });
         kib.expect("Linux reports it") / 1024
     }
 }
@@ -45,19 +48,30 @@ fn main() {
             scope.spawn(move || store((client..objects).step_by(CLIENTS), objects / GROUP));
         }
     });
-    println!("{objects} objects, {} MiB of anonymous memory\n\n| step | objects | ms |\n|---|---|---|", node.anonymous_mib());
+    println!(
+        "{objects} objects, {} MiB of anonymous memory\n\n| step | objects | ms |\n|---|---|---|",
+        node.anonymous_mib()
+    );
     drop(node);
     let started = Instant::now();
     let _node = Node::start(folder.path());
     println!("| start | | {} |", started.elapsed().as_millis());
     for command in ["ls folder-1/", "purge --prefix folder-2/", "purge --tag tag-3"] {
         let started = Instant::now();
-        let output = Command::new(straightway()).args(["--url", ADDRESS]).args(command.split(' ')).output().expect("it starts");
+        let output = Command::new(straightway())
+            .args(["--url", ADDRESS])
+            .args(command.split(' '))
+            .output()
+            .expect("it starts");
         let took = started.elapsed();
         assert!(output.status.success(), "{command}: {output:?}");
         let text = String::from_utf8_lossy(&output.stdout);
         let purged = text.split_once(" objects purged").and_then(|(count, _)| count.parse().ok());
-        println!("| `{command}` | {} | {} |", purged.unwrap_or_else(|| text.matches("folder-").count()), took.as_millis());
+        println!(
+            "| `{command}` | {} | {} |",
+            purged.unwrap_or_else(|| text.matches("folder-").count()),
+            took.as_millis()
+        );
     }
 }
 
@@ -67,7 +81,9 @@ fn store(numbers: impl Iterator<Item = usize>, groups: usize) {
     let mut lines = BufReader::new(&stream).lines().map(|line| line.expect("an answer"));
     for number in numbers {
         let group = number % groups;
-        let request = format!("PUT /folder-{group}/{number} HTTP/1.1\r\nhost: node\r\ncache-tag: tag-{group}\r\ncontent-length: 300\r\n\r\n{number:0300}");
+        let request = format!(
+            "PUT /folder-{group}/{number} HTTP/1.1\r\nhost: node\r\ncache-tag: tag-{group}\r\ncontent-length: 300\r\n\r\n{number:0300}"
+        );
         (&stream).write_all(request.as_bytes()).expect("sent");
         assert_eq!(lines.next().as_deref(), Some("HTTP/1.1 201 Created"));
         lines.find(String::is_empty);

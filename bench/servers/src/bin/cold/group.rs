@@ -15,7 +15,8 @@ impl Group {
     pub fn new(memory: u64, read_bps: u64, on: &Path) -> Result<Self, String> {
         let device = device_of(on)?;
         let name = format!("straightway-bench-{}", std::process::id());
-        let v2 = fs::read_to_string("/sys/fs/cgroup/cgroup.controllers").is_ok_and(|all| all.contains("memory") && all.contains("io"));
+        let v2 = fs::read_to_string("/sys/fs/cgroup/cgroup.controllers")
+            .is_ok_and(|all| all.contains("memory") && all.contains("io"));
         let mut group = Self { folders: Vec::new() };
         if v2 {
             // At the top, because a group that has processes, as ours, may have none with limits below it.
@@ -37,7 +38,8 @@ impl Group {
     }
 
     fn make(&mut self, folder: PathBuf) -> Result<PathBuf, String> {
-        fs::create_dir(&folder).map_err(|error| format!("{} cannot be made: {error}", folder.display()))?;
+        fs::create_dir(&folder)
+            .map_err(|error| format!("{} cannot be made: {error}", folder.display()))?;
         self.folders.push(folder.clone());
         Ok(folder)
     }
@@ -55,7 +57,8 @@ impl Drop for Group {
 
 /// The group that this program is in: what is below it keeps all limits that were set for us.
 fn own(controller: &str) -> Result<PathBuf, String> {
-    let groups = fs::read_to_string("/proc/self/cgroup").map_err(|error| format!("no control groups: {error}"))?;
+    let groups = fs::read_to_string("/proc/self/cgroup")
+        .map_err(|error| format!("no control groups: {error}"))?;
     let path = groups.lines().find_map(|line| {
         let mut fields = line.splitn(3, ':').skip(1);
         fields.next()?.split(',').any(|name| name == controller).then(|| fields.next())?
@@ -69,12 +72,16 @@ fn device_of(path: &Path) -> Result<String, String> {
     let number = fs::metadata(path).map_err(|error| format!("{}: {error}", path.display()))?.dev();
     let (major, minor) = (number >> 8 & 0xfff, number & 0xff | number >> 12 & 0xf_ff00);
     let entry = PathBuf::from(format!("/sys/dev/block/{major}:{minor}"));
-    let entry = entry.canonicalize().map_err(|_| format!("{} lies on no block device", path.display()))?;
-    let disk = if entry.join("partition").exists() { entry.parent().unwrap_or(&entry) } else { &entry };
-    let found = fs::read_to_string(disk.join("dev")).map_err(|error| format!("{}: {error}", disk.display()))?;
+    let entry =
+        entry.canonicalize().map_err(|_| format!("{} lies on no block device", path.display()))?;
+    let disk =
+        if entry.join("partition").exists() { entry.parent().unwrap_or(&entry) } else { &entry };
+    let found = fs::read_to_string(disk.join("dev"))
+        .map_err(|error| format!("{}: {error}", disk.display()))?;
     Ok(found.trim().to_owned())
 }
 
 fn write(path: &Path, value: &str) -> Result<(), String> {
-    fs::write(path, value).map_err(|error: io::Error| format!("{} does not take {value:?}: {error}", path.display()))
+    fs::write(path, value)
+        .map_err(|error: io::Error| format!("{} does not take {value:?}: {error}", path.display()))
 }

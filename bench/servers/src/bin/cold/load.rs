@@ -40,15 +40,24 @@ pub fn run(port: u16, objects: Objects, cold: bool, seconds: u64) -> Seen {
             let (stop, cold_bytes, shares) = (&stop, &cold_bytes, &shares);
             scope.spawn(move || ask_for_cold(port, client, shares, stop, cold_bytes));
         }
-        let hot: Vec<_> =
-            (0..HOT_CLIENTS).map(|client| scope.spawn(move || ask_for_hot(port, client, objects.hot, Duration::from_secs(seconds)))).collect();
+        let hot: Vec<_> = (0..HOT_CLIENTS)
+            .map(|client| {
+                scope.spawn(move || {
+                    ask_for_hot(port, client, objects.hot, Duration::from_secs(seconds))
+                })
+            })
+            .collect();
         let waits = hot.into_iter().flat_map(|client| client.join().expect("a client")).collect();
         stop.store(true, Ordering::Relaxed);
         waits
     });
     waits.sort_unstable();
-    let at = |share: f64| waits.get((waits.len() as f64 * share) as usize).map_or(f64::NAN, |ns| *ns as f64 / 1000.0);
-    let cold_mib_s = cold_bytes.load(Ordering::Relaxed) as f64 / f64::from(1 << 20) / started.elapsed().as_secs_f64();
+    let at = |share: f64| {
+        waits.get((waits.len() as f64 * share) as usize).map_or(f64::NAN, |ns| *ns as f64 / 1000.0)
+    };
+    let cold_mib_s = cold_bytes.load(Ordering::Relaxed) as f64
+        / f64::from(1 << 20)
+        / started.elapsed().as_secs_f64();
     let after = ticks();
     let stolen_percent = 100.0 * (after.0 - before.0) / (after.1 - before.1);
     Seen { p50_us: at(0.5), p99_us: at(0.99), cold_mib_s, stolen_percent }
@@ -57,7 +66,12 @@ pub fn run(port: u16, objects: Objects, cold: bool, seconds: u64) -> Seen {
 /// The stolen ticks of all processors so far, and all their ticks.
 fn ticks() -> (f64, f64) {
     let stat = std::fs::read_to_string("/proc/stat").expect("Linux");
-    let ticks: Vec<f64> = stat.split_whitespace().skip(1).take(8).map(|ticks| ticks.parse().expect("a number")).collect();
+    let ticks: Vec<f64> = stat
+        .split_whitespace()
+        .skip(1)
+        .take(8)
+        .map(|ticks| ticks.parse().expect("a number"))
+        .collect();
     (ticks[7], ticks.iter().sum())
 }
 
@@ -87,7 +101,10 @@ fn ask_for_hot(port: u16, client: u64, objects: u64, time: Duration) -> Vec<u64>
 /// arrived waits for them, and that would count as the server's latency.
 fn run_before_others() {
     let thread = rustix::thread::gettid().as_raw_nonzero().to_string();
-    let done = Command::new("chrt").args(["--fifo", "--pid", "1", &thread]).status().expect("chrt, from util-linux");
+    let done = Command::new("chrt")
+        .args(["--fifo", "--pid", "1", &thread])
+        .status()
+        .expect("chrt, from util-linux");
     assert!(done.success(), "chrt gave thread {thread} no priority: this needs root");
 }
 
@@ -106,7 +123,12 @@ fn ask_for_cold(port: u16, client: u64, shares: &[f64], stop: &AtomicBool, bytes
 fn zipf(objects: u64) -> Vec<f64> {
     let mut sum = 0.0;
     let weight = |object: u64| (((object * 7919) % objects + 1) as f64).powf(-ZIPF);
-    let sums: Vec<f64> = (0..objects).map(|object| { sum += weight(object); sum }).collect();
+    let sums: Vec<f64> = (0..objects)
+        .map(|object| {
+            sum += weight(object);
+            sum
+        })
+        .collect();
     sums.into_iter().map(|upto| upto / sum).collect()
 }
 
@@ -137,7 +159,10 @@ impl Connection {
 
     /// Stores an object.
     pub fn put(&mut self, target: &str, body: &[u8]) -> io::Result<()> {
-        let head = format!("PUT {target} HTTP/1.1\r\nhost: bench\r\ncontent-length: {}\r\n\r\n", body.len());
+        let head = format!(
+            "PUT {target} HTTP/1.1\r\nhost: bench\r\ncontent-length: {}\r\n\r\n",
+            body.len()
+        );
         self.stream.write_all(head.as_bytes())?;
         self.stream.write_all(body)?;
         self.answer().map(drop)
@@ -145,7 +170,8 @@ impl Connection {
 
     /// Fetches an object and gives its length; anything but a whole 200 is an error.
     pub fn get(&mut self, target: &str) -> io::Result<usize> {
-        self.stream.write_all(format!("GET {target} HTTP/1.1\r\nhost: bench\r\n\r\n").as_bytes())?;
+        self.stream
+            .write_all(format!("GET {target} HTTP/1.1\r\nhost: bench\r\n\r\n").as_bytes())?;
         self.answer()
     }
 
@@ -156,13 +182,18 @@ impl Connection {
                 0 => return Err(io::ErrorKind::UnexpectedEof.into()),
                 read => filled += read,
             }
-            if let Some(end) = self.buffer[..filled].windows(4).position(|four| four == b"\r\n\r\n") {
+            if let Some(end) = self.buffer[..filled].windows(4).position(|four| four == b"\r\n\r\n")
+            {
                 break end + 4;
             }
         };
         let head = String::from_utf8_lossy(&self.buffer[..end]).to_ascii_lowercase();
-        let length = head.lines().find_map(|line| line.strip_prefix("content-length:")?.trim().parse::<usize>().ok());
-        let (true, Some(length)) = (head.starts_with("http/1.1 20"), length) else { return Err(io::Error::other(head)) };
+        let length = head
+            .lines()
+            .find_map(|line| line.strip_prefix("content-length:")?.trim().parse::<usize>().ok());
+        let (true, Some(length)) = (head.starts_with("http/1.1 20"), length) else {
+            return Err(io::Error::other(head));
+        };
         let mut left = length - (filled - end);
         while left > 0 {
             let room = left.min(self.buffer.len());

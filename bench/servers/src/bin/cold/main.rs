@@ -33,7 +33,8 @@ struct Options {
 
 impl Options {
     fn parse() -> Self {
-        let mut options = Self { memory_mib: 256, disk_mib: 30, seconds: 10, rounds: 3, only: Vec::new() };
+        let mut options =
+            Self { memory_mib: 256, disk_mib: 30, seconds: 10, rounds: 3, only: Vec::new() };
         let mut args = std::env::args().skip(1);
         while let Some(flag) = args.next() {
             let value = args.next().expect("a value");
@@ -50,7 +51,9 @@ impl Options {
     }
 
     fn servers(&self) -> impl Iterator<Item = &'static str> + '_ {
-        NAMES.into_iter().filter(|name| self.only.is_empty() || self.only.iter().any(|only| name.starts_with(only.as_str())))
+        NAMES.into_iter().filter(|name| {
+            self.only.is_empty() || self.only.iter().any(|only| name.starts_with(only.as_str()))
+        })
     }
 }
 
@@ -67,8 +70,17 @@ fn main() {
         install::packages(&[("nginx", "nginx-light"), ("varnishd", "varnish")]);
     }
     // The servers have the other core.
-    drop(Command::new("taskset").args(["-a", "-p", "-c", "1", &std::process::id().to_string()]).stdout(Stdio::null()).status());
-    let objects = Objects { hot: HOT, cold: (options.memory_mib << 20) * 4 / COLD_BYTES as u64, cold_bytes: COLD_BYTES };
+    drop(
+        Command::new("taskset")
+            .args(["-a", "-p", "-c", "1", &std::process::id().to_string()])
+            .stdout(Stdio::null())
+            .status(),
+    );
+    let objects = Objects {
+        hot: HOT,
+        cold: (options.memory_mib << 20) * 4 / COLD_BYTES as u64,
+        cold_bytes: COLD_BYTES,
+    };
     for (seed, name) in names(objects).enumerate() {
         let len = if name.starts_with("hot") { HOT_BYTES } else { COLD_BYTES };
         fs::write(root.path().join("www").join(name), body(seed as u64, len)).expect("written");
@@ -86,7 +98,11 @@ fn main() {
             let beside = load::run(server.port, objects, true, options.seconds);
             eprintln!(
                 "round {round} {name}: p99 {:.0} us alone, {:.0} us beside {:.0} MiB/s of cold objects; the host took {:.1} and {:.1} %",
-                alone.p99_us, beside.p99_us, beside.cold_mib_s, alone.stolen_percent, beside.stolen_percent
+                alone.p99_us,
+                beside.p99_us,
+                beside.cold_mib_s,
+                alone.stolen_percent,
+                beside.stolen_percent
             );
             results.entry(name).or_default().push((alone, beside));
             drop(server);
@@ -118,7 +134,9 @@ fn body(seed: u64, len: usize) -> Vec<u8> {
 }
 
 fn report(results: &BTreeMap<&str, Vec<(Seen, Seen)>>) {
-    println!("| server | hot alone: p50, p99 us | beside cold reads: p50, p99 us | p99 times | cold MiB/s |");
+    println!(
+        "| server | hot alone: p50, p99 us | beside cold reads: p50, p99 us | p99 times | cold MiB/s |"
+    );
     println!("|---|---|---|---|---|");
     for (name, rounds) in results {
         let median = |read: fn(&(Seen, Seen)) -> f64| {

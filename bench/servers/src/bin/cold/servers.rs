@@ -11,7 +11,12 @@ use crate::group::Group;
 use crate::load::{Connection, Objects};
 
 pub const OURS: &str = "straightway";
-pub const NAMES: [&str; 4] = [OURS, "nginx aio threads, sendfile on", "nginx aio threads, sendfile off", "varnish file storage"];
+pub const NAMES: [&str; 4] = [
+    OURS,
+    "nginx aio threads, sendfile on",
+    "nginx aio threads, sendfile off",
+    "varnish file storage",
+];
 
 /// A running server; stopped when dropped.
 pub struct Server {
@@ -44,9 +49,17 @@ impl Server {
         drop(fs::remove_file(root.join("bench.cache")));
         let size = (objects.cold * objects.cold_bytes as u64 * 3 / 2).max(64 << 20);
         let mut node = inside(Some(group), &binary);
-        node.args(["serve", "--listen", "127.0.0.1:18201", "--admin", "127.0.0.1:18202", "--workers", "1"])
-            .args(["--size", &size.to_string(), "--cache"])
-            .arg(root.join("bench.cache"));
+        node.args([
+            "serve",
+            "--listen",
+            "127.0.0.1:18201",
+            "--admin",
+            "127.0.0.1:18202",
+            "--workers",
+            "1",
+        ])
+        .args(["--size", &size.to_string(), "--cache"])
+        .arg(root.join("bench.cache"));
         let child = processes::ready(&mut node);
         let server = Self { children: vec![child], port: 18_201 };
         let mut connection = Connection::open(server.port);
@@ -74,9 +87,24 @@ impl Server {
         origin.wait();
         let vcl = include_str!("../../../engines/varnish/default.vcl").replace("ORIGIN", "18204");
         fs::write(root.join("default.vcl"), vcl).expect("written");
-        let storage = format!("file,{},{}", root.join("varnish.storage").display(), objects.cold * objects.cold_bytes as u64 * 3 / 2);
+        let storage = format!(
+            "file,{},{}",
+            root.join("varnish.storage").display(),
+            objects.cold * objects.cold_bytes as u64 * 3 / 2
+        );
         let child = inside(Some(group), "varnishd")
-            .args(["-F", "-a", "127.0.0.1:18203", "-s", &storage, "-p", "thread_pools=1", "-p", "thread_pool_min=40", "-n"])
+            .args([
+                "-F",
+                "-a",
+                "127.0.0.1:18203",
+                "-s",
+                &storage,
+                "-p",
+                "thread_pools=1",
+                "-p",
+                "thread_pool_min=40",
+                "-n",
+            ])
             .arg(root.join("varnish"))
             .arg("-f")
             .arg(root.join("default.vcl"))
@@ -91,7 +119,11 @@ impl Server {
     fn wait(&self) {
         let started = Instant::now();
         while TcpStream::connect(("127.0.0.1", self.port)).is_err() {
-            assert!(started.elapsed() < Duration::from_secs(20), "no server listens on {}", self.port);
+            assert!(
+                started.elapsed() < Duration::from_secs(20),
+                "no server listens on {}",
+                self.port
+            );
             std::thread::sleep(Duration::from_millis(50));
         }
     }
@@ -103,7 +135,9 @@ impl Drop for Server {
             // Asked, so that each ends its own workers.
             drop(Command::new("kill").args(["-TERM", &child.id().to_string()]).status());
             let asked = Instant::now();
-            while asked.elapsed() < Duration::from_secs(30) && !matches!(child.try_wait(), Ok(Some(_))) {
+            while asked.elapsed() < Duration::from_secs(30)
+                && !matches!(child.try_wait(), Ok(Some(_)))
+            {
                 std::thread::sleep(Duration::from_millis(20));
             }
             drop((child.kill(), child.wait()));
@@ -113,13 +147,19 @@ impl Drop for Server {
 
 /// All objects, the hot ones last: they are in memory when it begins.
 pub fn names(objects: Objects) -> impl Iterator<Item = String> {
-    (0..objects.cold).map(|n| format!("cold-{n}")).chain((0..objects.hot).map(|n| format!("hot-{n}")))
+    (0..objects.cold)
+        .map(|n| format!("cold-{n}"))
+        .chain((0..objects.hot).map(|n| format!("hot-{n}")))
 }
 
 /// A program on core 0, which joins the group before it starts.
 fn inside(group: Option<&Group>, program: &str) -> Command {
     let mut command = Command::new("sh");
-    let doors: String = group.into_iter().flat_map(Group::doors).map(|door| format!("echo $$ > {} && ", door.display())).collect();
+    let doors: String = group
+        .into_iter()
+        .flat_map(Group::doors)
+        .map(|door| format!("echo $$ > {} && ", door.display()))
+        .collect();
     command.args(["-c", &format!("{doors}exec taskset -c 0 \"$@\""), "sh", program]);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     command

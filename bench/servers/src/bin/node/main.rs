@@ -46,6 +46,8 @@ fn main() -> ExitCode {
 }
 
 fn run(options: Options) -> io::Result<()> {
+    // First, so that an interrupted installation puts the system's policy for services back.
+    sys::catch_interrupts();
     install::packages(&[
         ("nginx", "nginx-light"),
         ("varnishd", "varnish"),
@@ -54,7 +56,6 @@ fn run(options: Options) -> io::Result<()> {
         ("ip", "iproute2"),
         ("openssl", "openssl"),
     ]);
-    sys::catch_interrupts();
     let began = Instant::now();
     let mut report = Report::new(&options);
     let rig = Rig::new(options)?;

@@ -69,12 +69,7 @@ impl Field {
                     pass(rig, again, requests, connections)
                 })?);
             }
-            check(
-                rig,
-                again,
-                requests,
-                requests.objects.min(if requests.size < MIB { 256 } else { 2 }),
-            )?;
+            check(rig, again, requests, if titles.len() == 1 { requests.objects } else { 2 })?;
             Ok(samples)
         })?;
         for (index, title) in titles.iter().enumerate() {
