@@ -41,6 +41,7 @@ pub struct ZeroCopyConfig {
     /// Whether `sendfile` may be used (default true).
     pub enable_sendfile: bool,
     /// Whether the way is chosen for each size class from measured costs, starting with the threshold (default true).
+    /// From 256 KiB on, `sendfile` is used wherever it is allowed.
     pub adaptive: bool,
 }
 

@@ -49,7 +49,7 @@ options! {
         /// Allow sending with sendfile: yes or no [default: yes]
         #[arg(env = "STRAIGHTWAY_SENDFILE", value_name = "BOOL")]
         sendfile: Option<String>, Live => node.zero_copy.enable_sendfile = yes_or_no(text)?,
-        /// Choose between the ways to send by their measured costs: yes or no [default: yes]
+        /// Choose between the ways to send bodies below 256 KiB by their measured costs: yes or no [default: yes]
         #[arg(env = "STRAIGHTWAY_ADAPTIVE", value_name = "BOOL")]
         adaptive: Option<String>, Live => node.zero_copy.adaptive = yes_or_no(text)?,
         /// Verify objects up to this size completely before sending their first byte [default: 64MiB]
