@@ -116,12 +116,12 @@ impl BodyWriter {
         let mut upstream =
             Transfer { fallback, len: shared.len, body, owner, offset, skip: 0, buffer: None };
         let filled = tokio::select! {
-                   biased;
-                   filled = fill(&publisher, &mut upstream, sink) => filled,
-                   () = shared.superseded() => return,
-        () = keep_refused_readable(&following, publisher.arrival()), if shared.len.is_none() => return,
-                   () = unread(publisher.arrival()), if is_for_client && shared.len.is_none() => return,
-               };
+            biased;
+            filled = fill(&publisher, &mut upstream, sink) => filled,
+            () = shared.superseded() => return,
+            () = keep_refused_readable(&following, publisher.arrival()), if shared.len.is_none() => return,
+            () = unread(publisher.arrival()), if is_for_client && shared.len.is_none() => return,
+        };
         let key = request.key();
         match filled {
             Ok(()) => {}
