@@ -53,7 +53,7 @@ struct Progress {
     written: Option<Arc<dyn Written>>,
     readers: BTreeMap<u64, Waiting>,
     next_reader: u64,
-    /// The number of [`Kept`] handles.
+    /// The number of [`KeptBytes`] handles.
     keepers: usize,
 }
 
@@ -179,9 +179,9 @@ impl Arrival {
     }
 
     /// Keeps all bytes in memory that are here or will arrive, for a reader that comes later. The caller limits their number.
-    pub fn keep(self: &Arc<Self>) -> Kept {
+    pub fn keep(self: &Arc<Self>) -> KeptBytes {
         self.progress.lock().keepers += 1;
-        Kept(self.clone())
+        KeptBytes(self.clone())
     }
 
     /// Passes the next bytes to the readers.
@@ -247,9 +247,9 @@ impl Arrival {
 
 /// Keeps the bytes of a body in memory until it is dropped, also after the body is stored. It holds back neither upstream nor readers.
 #[derive(Debug)]
-pub struct Kept(Arc<Arrival>);
+pub struct KeptBytes(Arc<Arrival>);
 
-impl Kept {
+impl KeptBytes {
     /// Whether the body is complete, and all of it is in memory.
     pub fn is_whole(&self) -> bool {
         let progress = self.0.progress.lock();
@@ -257,7 +257,7 @@ impl Kept {
     }
 }
 
-impl Drop for Kept {
+impl Drop for KeptBytes {
     fn drop(&mut self) {
         let mut progress = self.0.progress.lock();
         progress.keepers -= 1;

@@ -15,5 +15,5 @@
 mod arrival;
 mod fill;
 
-pub use arrival::{Arrival, Copying, Kept, Next, Publisher, Reader, Written};
+pub use arrival::{Arrival, Copying, KeptBytes, Next, Publisher, Reader, Written};
 pub use fill::{Sink, Unfilled, Upstream, fill};

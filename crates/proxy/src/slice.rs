@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use http::StatusCode;
 use http::header::ACCEPT_RANGES;
-use straightway_arrival::Kept;
+use straightway_arrival::KeptBytes;
 use straightway_cache::Object;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
@@ -56,7 +56,7 @@ pub(crate) struct ReadAhead {
 struct KeptSlice {
     offset: u64,
     body: Arc<SharedBody>,
-    bytes: Kept,
+    bytes: KeptBytes,
     _memory: OwnedSemaphorePermit,
 }
 

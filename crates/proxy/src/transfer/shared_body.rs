@@ -2,7 +2,7 @@
 use std::sync::Arc;
 
 use http::header::ETAG;
-use straightway_arrival::{Arrival, Kept, Reader};
+use straightway_arrival::{Arrival, KeptBytes, Reader};
 use straightway_cache::{CacheError, Object};
 use straightway_caching::Stored;
 use tokio::sync::{Notify, OnceCell};
@@ -58,7 +58,7 @@ impl SharedBody {
     }
 
     /// See [`Arrival::keep`].
-    pub(crate) fn keep(&self) -> Kept {
+    pub(crate) fn keep(&self) -> KeptBytes {
         self.arrival.keep()
     }
 
