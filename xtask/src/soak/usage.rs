@@ -12,6 +12,8 @@ const SAMPLES: u32 = 240;
 const PRINTED: usize = 20;
 /// Pools, tables and the history of events fill during the first minutes of a process.
 const WARM_AFTER: Duration = Duration::from_mins(10);
+/// The anonymous memory that the README promises for a node with a cache of up to 1 GiB.
+const MAX_MIB: u64 = 150;
 
 /// Anonymous memory in MiB, open descriptors, threads.
 type Sample = [u64; 3];
@@ -29,6 +31,13 @@ pub(super) fn watch(deployment: &Deployment, report: &Report) {
             report.say(format_args!("{:7} {}", node.name, values.join(", ")));
         }
         samples.push(sample);
+    }
+    let peak = samples.iter().map(|[memory, ..]| *memory).max().unwrap_or_default();
+    let line = format!("{:7} {peak} {} at its peak", node.name, NAMES[0]);
+    if peak < MAX_MIB {
+        report.say(line);
+    } else {
+        report.violation("too much memory", line);
     }
     let slack = [if report.duration < WARM_AFTER { 64 } else { 8 }, 24, 2];
     for (column, name) in NAMES.iter().enumerate() {
