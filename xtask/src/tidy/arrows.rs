@@ -13,6 +13,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("straightway-cache", &["straightway-buffer"]),
     ("straightway-caching", &[]),
     ("straightway-codec", &["straightway-buffer"]),
+    ("straightway-mirrors", &[]),
     ("straightway-packet", &["straightway-buffer"]),
     ("straightway-wire", &["straightway-buffer"]),
     (
@@ -27,6 +28,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "straightway-cache",
             "straightway-caching",
             "straightway-cluster",
+            "straightway-mirrors",
         ],
     ),
     (TESTING, &[]),
@@ -39,6 +41,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "straightway-caching",
             "straightway-cluster",
             "straightway-codec",
+            "straightway-mirrors",
             "straightway-packet",
             "straightway-proxy",
             "straightway-wire",

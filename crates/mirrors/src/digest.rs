@@ -1,0 +1,132 @@
+//! The digests that services promise for their files.
+use std::fmt;
+use std::str::FromStr;
+
+use data_encoding::{BASE64, HEXLOWER, HEXLOWER_PERMISSIVE};
+use sha2::Digest as _;
+
+/// A hash function.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Algorithm {
+    /// SHA-256.
+    Sha256,
+    /// SHA-512.
+    Sha512,
+    /// SHA-1.
+    Sha1,
+    /// SHA-1 of `blob LENGTH\0` and the bytes, by which git names a file.
+    GitSha1,
+    /// BLAKE2b with 256 bits.
+    Blake2b256,
+}
+
+/// Each algorithm with its name and the bytes of its digests.
+const ALGORITHMS: [(Algorithm, &str, usize); 5] = [
+    (Algorithm::Sha256, "sha256", 32),
+    (Algorithm::Sha512, "sha512", 64),
+    (Algorithm::Sha1, "sha1", 20),
+    (Algorithm::GitSha1, "git-sha1", 20),
+    (Algorithm::Blake2b256, "blake2b-256", 32),
+];
+
+/// A digest. Its text is `sha256:HEX`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Digest {
+    algorithm: Algorithm,
+    bytes: Box<[u8]>,
+}
+
+impl Digest {
+    /// `None`: these are not the digits of such a digest.
+    pub fn from_hex(algorithm: Algorithm, digits: &str) -> Option<Self> {
+        Self::new(algorithm, HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).ok()?)
+    }
+
+    pub(crate) fn from_base64(algorithm: Algorithm, text: &str) -> Option<Self> {
+        Self::new(algorithm, BASE64.decode(text.as_bytes()).ok()?)
+    }
+
+    fn new(algorithm: Algorithm, bytes: Vec<u8>) -> Option<Self> {
+        let fits = ALGORITHMS.iter().any(|(own, _, len)| *own == algorithm && *len == bytes.len());
+        fits.then(|| Self { algorithm, bytes: bytes.into() })
+    }
+
+    /// Its hash function.
+    pub fn algorithm(&self) -> Algorithm {
+        self.algorithm
+    }
+
+    /// Its digits, in lower case.
+    pub fn hex(&self) -> String {
+        HEXLOWER.encode(&self.bytes)
+    }
+
+    /// Begins to check a body of `len` bytes. `None`: the algorithm needs the length, which is not known.
+    pub fn hasher(&self, len: Option<u64>) -> Option<Hasher> {
+        let state = match self.algorithm {
+            Algorithm::Sha256 => State::Sha256(sha2::Sha256::new()),
+            Algorithm::Sha512 => State::Sha512(sha2::Sha512::new()),
+            Algorithm::Sha1 => State::Sha1(sha1::Sha1::new()),
+            Algorithm::GitSha1 => {
+                State::Sha1(sha1::Sha1::new_with_prefix(format!("blob {}\0", len?)))
+            }
+            Algorithm::Blake2b256 => State::Blake2b256(blake2::Blake2b256::new()),
+        };
+        Some(Hasher { promised: self.clone(), state })
+    }
+}
+
+impl fmt::Display for Digest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let known = ALGORITHMS.iter().find(|(own, ..)| *own == self.algorithm);
+        write!(f, "{}:{}", known.map_or("", |(_, name, _)| name), self.hex())
+    }
+}
+
+impl FromStr for Digest {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        let (name, digits) = text.split_once(':').ok_or(())?;
+        let (algorithm, ..) = ALGORITHMS.iter().find(|(_, own, _)| *own == name).ok_or(())?;
+        Self::from_hex(*algorithm, digits).ok_or(())
+    }
+}
+
+/// Checks bytes against a [`Digest`].
+#[derive(Debug, Clone)]
+pub struct Hasher {
+    promised: Digest,
+    state: State,
+}
+
+#[derive(Debug, Clone)]
+enum State {
+    Sha256(sha2::Sha256),
+    Sha512(sha2::Sha512),
+    Sha1(sha1::Sha1),
+    Blake2b256(blake2::Blake2b256),
+}
+
+impl Hasher {
+    /// Takes the next bytes.
+    pub fn update(&mut self, bytes: &[u8]) {
+        match &mut self.state {
+            State::Sha256(state) => state.update(bytes),
+            State::Sha512(state) => state.update(bytes),
+            State::Sha1(state) => state.update(bytes),
+            State::Blake2b256(state) => state.update(bytes),
+        }
+    }
+
+    /// Whether the bytes so far have the promised digest.
+    pub fn matches(&self) -> bool {
+        let promised = &*self.promised.bytes;
+        match self.state.clone() {
+            State::Sha256(state) => state.finalize()[..] == *promised,
+            State::Sha512(state) => state.finalize()[..] == *promised,
+            State::Sha1(state) => state.finalize()[..] == *promised,
+            State::Blake2b256(state) => state.finalize()[..] == *promised,
+        }
+    }
+}

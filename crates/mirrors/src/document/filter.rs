@@ -1,0 +1,102 @@
+//! [`DocumentFilter`]: decodes and rewrites a document, and refuses one that is too long.
+use std::io::{self, Write as _};
+
+use flate2::write::MultiGzDecoder;
+use thiserror::Error;
+
+use super::rewrite::Rewriter;
+
+/// Longest document in bytes, before and after each step.
+const MAX_BYTES: u64 = 1 << 30;
+/// The same for one that is rewritten. The longest known ones have 40 MB.
+const MAX_REWRITTEN_BYTES: u64 = 256 << 20;
+/// Beyond this many bytes, a document may be at most [`MAX_GROWTH`] times as long as it was on the wire. Real ones reach 30.
+const FREE_BYTES: u64 = 64 << 20;
+const MAX_GROWTH: u64 = 200;
+/// Bytes that one step takes. The decoder also gives at most that many.
+const STEP_BYTES: usize = 32 * 1024;
+
+/// Why a document is refused.
+#[derive(Debug, Error)]
+pub enum DocumentError {
+    /// It is longer than this many bytes, or never ends.
+    #[error("the document is longer than {} MiB", .0 >> 20)]
+    TooLong(u64),
+    /// It grows more than any real document.
+    #[error("the document grows to more than {MAX_GROWTH} times its size")]
+    TooCompressed,
+    /// It is not valid gzip.
+    #[error("the document cannot be decompressed: {0}")]
+    Undecodable(#[from] io::Error),
+}
+
+/// Turns the bytes of the origin into those to store.
+#[derive(Debug)]
+pub struct DocumentFilter {
+    decoder: Option<Box<MultiGzDecoder<Vec<u8>>>>,
+    rewriter: Option<Rewriter>,
+    taken: u64,
+    decoded: u64,
+    given: u64,
+}
+
+impl DocumentFilter {
+    /// A filter for one document.
+    pub fn new(is_gzip: bool, rewriter: Option<Rewriter>) -> Self {
+        let decoder = is_gzip.then(|| Box::new(MultiGzDecoder::new(Vec::new())));
+        Self { decoder, rewriter, taken: 0, decoded: 0, given: 0 }
+    }
+
+    /// Takes the first bytes of `input` and returns their number. Appends the result to `out`, which may be nothing yet.
+    pub fn step(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<usize, DocumentError> {
+        let input = &input[..input.len().min(STEP_BYTES)];
+        let Some(decoder) = &mut self.decoder else {
+            return self.pass(input.len(), input, out).map(|()| input.len());
+        };
+        let taken = decoder.write(input)?;
+        if taken == 0 && !input.is_empty() {
+            return Err(io::Error::other("it has bytes after its end").into());
+        }
+        let decoded = std::mem::take(decoder.get_mut());
+        self.pass(taken, &decoded, out).map(|()| taken)
+    }
+
+    /// Appends the rest, after the last byte of the origin.
+    pub fn finish(mut self, out: &mut Vec<u8>) -> Result<(), DocumentError> {
+        // An empty body may be labelled as compressed.
+        if let Some(decoder) = self.decoder.take().filter(|_| self.taken > 0) {
+            self.pass(0, &decoder.finish()?, out)?;
+        }
+        if let Some(rewriter) = self.rewriter {
+            rewriter.finish(out);
+        }
+        Ok(())
+    }
+
+    fn pass(
+        &mut self,
+        taken: usize,
+        decoded: &[u8],
+        out: &mut Vec<u8>,
+    ) -> Result<(), DocumentError> {
+        let before = out.len();
+        let limit = if let Some(rewriter) = &mut self.rewriter {
+            rewriter.push(decoded, out);
+            MAX_REWRITTEN_BYTES
+        } else {
+            out.extend_from_slice(decoded);
+            MAX_BYTES
+        };
+        self.taken += taken as u64;
+        self.decoded += decoded.len() as u64;
+        self.given += (out.len() - before) as u64;
+        let longest = self.taken.max(self.decoded).max(self.given);
+        if longest > limit {
+            Err(DocumentError::TooLong(limit))
+        } else if longest > FREE_BYTES.max(self.taken * MAX_GROWTH) {
+            Err(DocumentError::TooCompressed)
+        } else {
+            Ok(())
+        }
+    }
+}

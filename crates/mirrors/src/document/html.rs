@@ -1,0 +1,136 @@
+//! Finds the tags in a stream of HTML, and their attributes.
+use std::borrow::Cow;
+use std::ops::Range;
+
+/// Longest tag in bytes. A longer one counts as text.
+const MAX_TAG_BYTES: usize = 16 * 1024;
+
+/// A part of a page.
+pub(crate) enum Piece<'a> {
+    /// A whole tag, with its angle brackets.
+    Tag(&'a [u8]),
+    Text(&'a [u8]),
+}
+
+/// The place in a page.
+#[derive(Debug, Default)]
+pub(crate) struct Tags {
+    /// The tag so far. Empty between tags.
+    held: Vec<u8>,
+    /// The quote that ends the current value.
+    quote: Option<u8>,
+    /// Whether a value may begin here. Elsewhere a quote is only a character, as in a comment.
+    is_after_equals: bool,
+}
+
+impl Tags {
+    pub(crate) fn push(&mut self, mut bytes: &[u8], mut take: impl FnMut(Piece<'_>)) {
+        while !bytes.is_empty() {
+            if self.held.is_empty() {
+                let (text, rest) =
+                    bytes.split_at(memchr::memchr(b'<', bytes).unwrap_or(bytes.len()));
+                take(Piece::Text(text));
+                bytes = rest;
+            }
+            let most = bytes.len().min(MAX_TAG_BYTES - self.held.len());
+            let end = bytes[..most].iter().position(|byte| self.ends_tag(*byte));
+            let (own, rest) = bytes.split_at(end.map_or(most, |end| end + 1));
+            self.held.extend_from_slice(own);
+            if end.is_some() || self.held.len() == MAX_TAG_BYTES {
+                take(if end.is_some() { Piece::Tag(&self.held) } else { Piece::Text(&self.held) });
+                self.held.clear();
+                (self.quote, self.is_after_equals) = (None, false);
+            }
+            bytes = rest;
+        }
+    }
+
+    pub(super) fn into_held(self) -> Vec<u8> {
+        self.held
+    }
+
+    fn ends_tag(&mut self, byte: u8) -> bool {
+        if let Some(quote) = self.quote {
+            self.quote = (byte != quote).then_some(quote);
+            return false;
+        }
+        if self.is_after_equals && matches!(byte, b'"' | b'\'') {
+            self.quote = Some(byte);
+        }
+        self.is_after_equals = byte == b'=' || self.is_after_equals && byte.is_ascii_whitespace();
+        byte == b'>'
+    }
+}
+
+/// The value of an attribute of a tag, without its escapes.
+pub(crate) fn attribute<'a>(tag: &'a [u8], name: &str) -> Option<Cow<'a, str>> {
+    value_of(&tag[find(tag, name)?])
+}
+
+/// Appends a tag with another value for one attribute, if `map` has one.
+pub(super) fn map_attribute(
+    tag: &[u8],
+    name: &str,
+    map: &dyn Fn(&str) -> Option<String>,
+    out: &mut Vec<u8>,
+) {
+    let mapped = find(tag, name).and_then(|at| Some((map(&value_of(&tag[at.clone()])?)?, at)));
+    let Some((new, at)) = mapped else { return out.extend_from_slice(tag) };
+    let escaped = new.replace('&', "&amp;").replace('"', "&quot;");
+    for part in [&tag[..at.start], b"\"", escaped.as_bytes(), b"\"", &tag[at.end..]] {
+        out.extend_from_slice(part);
+    }
+}
+
+/// Where the value of an attribute stands, with its quotes.
+fn find(tag: &[u8], name: &str) -> Option<Range<usize>> {
+    let until = |from: usize, ends: &dyn Fn(u8) -> bool| {
+        tag[from..].iter().position(|byte| ends(*byte)).map(|len| from + len)
+    };
+    let is_gap = |byte: u8| byte.is_ascii_whitespace() || byte == b'>';
+    let after_space = |from| until(from, &|byte| !byte.is_ascii_whitespace());
+    let mut at = until(0, &is_gap)?;
+    loop {
+        let start = after_space(at).filter(|start| tag[*start] != b'>')?;
+        let end = until(start + 1, &|byte| is_gap(byte) || byte == b'=')?;
+        at = after_space(end)?;
+        if tag[at] != b'=' {
+            continue;
+        }
+        let value = after_space(at + 1)?;
+        at = match tag[value] {
+            quote @ (b'"' | b'\'') => until(value + 1, &|byte| byte == quote)? + 1,
+            _ => until(value, &is_gap)?,
+        };
+        if tag[start..end].eq_ignore_ascii_case(name.as_bytes()) {
+            return Some(value..at);
+        }
+    }
+}
+
+fn value_of(typed: &[u8]) -> Option<Cow<'_, str>> {
+    let ([b'"' | b'\'', bare @ .., _] | bare) = typed;
+    let text = std::str::from_utf8(bare).ok()?;
+    if !text.contains('&') {
+        return Some(text.into());
+    }
+    let mut parts = text.split('&');
+    let mut plain = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let escape = part.split_once(';').and_then(|(name, rest)| Some((character(name)?, rest)));
+        let (first, rest) = escape.unwrap_or(('&', part));
+        plain.push(first);
+        plain.push_str(rest);
+    }
+    Some(plain.into())
+}
+
+/// The character that `&NAME;` stands for.
+fn character(name: &str) -> Option<char> {
+    let Some(number) = name.strip_prefix('#') else {
+        let named = [("amp", '&'), ("quot", '"'), ("apos", '\''), ("lt", '<'), ("gt", '>')];
+        return named.into_iter().find(|(own, _)| *own == name).map(|(_, character)| character);
+    };
+    let (digits, radix) = number.strip_prefix(['x', 'X']).map_or((number, 10), |hex| (hex, 16));
+    char::from_u32(u32::from_str_radix(digits, radix).ok()?)
+}

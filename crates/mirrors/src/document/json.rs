@@ -1,0 +1,126 @@
+//! Finds the members with one name in a stream of JSON. Text inside other strings is never taken for one.
+
+/// Longest value that is changed, in bytes.
+const MAX_VALUE_BYTES: usize = 8 * 1024;
+
+/// What happens to the members.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Change {
+    /// A string value is mapped.
+    Value,
+    /// They get this name.
+    Name(&'static str),
+}
+
+/// The place in a document.
+#[derive(Debug)]
+pub(super) struct Members {
+    name: &'static str,
+    change: Change,
+    state: State,
+    /// The string so far, with its quotes, while it may have to be changed.
+    held: Vec<u8>,
+    /// Whether the last byte began an escape in a string.
+    is_escaped: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum State {
+    BetweenStrings,
+    /// In a string that is short enough to be the name.
+    InName,
+    /// After the name. Only a colon shows that it is no value.
+    BeforeColon,
+    BeforeValue,
+    InValue,
+    /// In a string that stays as it is.
+    InOther,
+}
+
+impl Members {
+    pub(super) fn new(name: &'static str, change: Change) -> Self {
+        Self { name, change, state: State::BetweenStrings, held: Vec::new(), is_escaped: false }
+    }
+
+    pub(super) fn push(
+        &mut self,
+        mut bytes: &[u8],
+        map: &dyn Fn(&str) -> Option<String>,
+        out: &mut Vec<u8>,
+    ) {
+        loop {
+            let plain = match self.state {
+                State::BetweenStrings => memchr::memchr(b'"', bytes),
+                State::InOther if !self.is_escaped => memchr::memchr2(b'"', b'\\', bytes),
+                _ => Some(0),
+            };
+            let (plain, rest) = bytes.split_at(plain.unwrap_or(bytes.len()));
+            out.extend_from_slice(plain);
+            let Some((byte, rest)) = rest.split_first() else { return };
+            self.take(*byte, map, out);
+            bytes = rest;
+        }
+    }
+
+    pub(super) fn into_held(self) -> Vec<u8> {
+        self.held
+    }
+
+    fn take(&mut self, byte: u8, map: &dyn Fn(&str) -> Option<String>, out: &mut Vec<u8>) {
+        match (self.state, byte) {
+            (State::InName | State::InValue | State::InOther, _) => self.in_string(byte, map, out),
+            // Dropped, because any amount of it would have to be held.
+            (State::BeforeColon, _) if byte.is_ascii_whitespace() => {}
+            (State::BeforeColon, b':') => {
+                if let Change::Name(new) = self.change {
+                    self.held = format!("\"{new}\"").into_bytes();
+                }
+                out.append(&mut self.held);
+                out.push(byte);
+                self.state = match self.change {
+                    Change::Value => State::BeforeValue,
+                    Change::Name(_) => State::BetweenStrings,
+                };
+            }
+            (State::BeforeValue, _) if byte.is_ascii_whitespace() => out.push(byte),
+            (before, b'"') => {
+                out.append(&mut self.held);
+                self.held.push(byte);
+                self.state =
+                    if before == State::BeforeValue { State::InValue } else { State::InName };
+            }
+            _ => {
+                out.append(&mut self.held);
+                out.push(byte);
+                self.state = State::BetweenStrings;
+            }
+        }
+    }
+
+    fn in_string(&mut self, byte: u8, map: &dyn Fn(&str) -> Option<String>, out: &mut Vec<u8>) {
+        let is_end = byte == b'"' && !self.is_escaped;
+        self.is_escaped = byte == b'\\' && !self.is_escaped;
+        self.held.push(byte);
+        self.state = match self.state {
+            State::InName if is_end && self.holds_name() => State::BeforeColon,
+            State::InValue if is_end => {
+                let link = serde_json::from_slice::<String>(&self.held).ok();
+                if let Some(new) = link.and_then(|link| map(&link)) {
+                    self.held = serde_json::Value::String(new).to_string().into_bytes();
+                }
+                State::BetweenStrings
+            }
+            _ if is_end => State::BetweenStrings,
+            State::InName if self.held.len() <= self.name.len() + 1 => State::InName,
+            State::InValue if self.held.len() <= MAX_VALUE_BYTES => State::InValue,
+            _ => State::InOther,
+        };
+        if matches!(self.state, State::BetweenStrings | State::InOther) {
+            out.append(&mut self.held);
+        }
+    }
+
+    fn holds_name(&self) -> bool {
+        self.held[1..self.held.len() - 1] == *self.name.as_bytes()
+    }
+}

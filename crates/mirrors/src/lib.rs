@@ -1,0 +1,26 @@
+#![doc = include_str!("../README.md")]
+//!
+//! # How it works
+//!
+//! ```text
+//!   path --> Preset::locate --> Place --> Preset::classify --> Resource --> class, digest, rewriting
+//!                                                                 |
+//!                                                                 +--> Preset::lookups --> what the index says about a file
+//! ```
+//! A new preset is one file in `presets/` and an entry in [`PRESETS`]. Most need only [`Preset::about`], [`Preset::client_setting`] and
+//! [`Preset::classify`].
+#![forbid(unsafe_code)]
+
+mod digest;
+mod document;
+mod lookup;
+mod preset;
+mod presets;
+mod resource;
+
+pub use digest::{Algorithm, Digest, Hasher};
+pub use document::{DocumentError, DocumentFilter, LinkMap, Rewrite, Rewriter};
+pub use lookup::{Entry, Lookup, Search};
+pub use preset::{About, Client, Origin, Place, Preset, Service};
+pub use presets::{PRESETS, named};
+pub use resource::{Class, Form, Resource};

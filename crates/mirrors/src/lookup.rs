@@ -1,0 +1,114 @@
+//! Searches in a service's index for the link and the digest of a file.
+use crate::digest::Digest;
+use crate::resource::Resource;
+
+/// Longest document or line that is parsed as a whole, in bytes. Nothing is found in a longer one.
+const MAX_RECORD_BYTES: usize = 4 << 20;
+
+/// A document that may describe a file.
+pub struct Lookup {
+    /// Its path below the mirror's.
+    pub path: String,
+    /// The form in which it is read.
+    pub resource: Resource,
+    /// Finds the file in it.
+    pub search: Box<dyn Search>,
+}
+
+/// What an index says about a file.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Entry {
+    /// The link to it, as the document has it.
+    pub link: Option<String>,
+    /// Its digest.
+    pub digest: Option<Digest>,
+}
+
+/// A search in a document of any length, in bounded memory.
+pub trait Search: Send {
+    /// Takes the next bytes.
+    fn feed(&mut self, bytes: &[u8]);
+
+    /// Adds to what earlier lookups have found. `false`: the document does not describe the file.
+    fn finish(self: Box<Self>, entry: &mut Entry) -> bool;
+}
+
+/// Parses a short document as a whole.
+pub(crate) fn in_document(
+    parse: impl FnOnce(&[u8], &Entry) -> Option<Entry> + Send + 'static,
+) -> Box<dyn Search> {
+    Box::new(InDocument { parse, bytes: Record::default() })
+}
+
+/// Parses each line of a document, until one describes the file.
+pub(crate) fn in_lines(parse: impl Fn(&[u8]) -> Option<Entry> + Send + 'static) -> Box<dyn Search> {
+    Box::new(InLines { parse, line: Record::default(), found: None })
+}
+
+impl Entry {
+    /// Takes what another lookup has found, and returns whether there is any.
+    pub(crate) fn add(&mut self, found: Option<Self>) -> bool {
+        let Some(Self { link, digest }) = found else { return false };
+        self.link = link.or(self.link.take());
+        self.digest = digest.or(self.digest.take());
+        true
+    }
+}
+
+#[derive(Default)]
+struct Record {
+    bytes: Vec<u8>,
+    is_too_long: bool,
+}
+
+impl Record {
+    fn push(&mut self, bytes: &[u8]) {
+        self.is_too_long |= self.bytes.len() + bytes.len() > MAX_RECORD_BYTES;
+        if !self.is_too_long {
+            self.bytes.extend_from_slice(bytes);
+        }
+    }
+
+    fn take(&mut self) -> Option<Vec<u8>> {
+        let Self { bytes, is_too_long } = std::mem::take(self);
+        (!is_too_long).then_some(bytes)
+    }
+}
+
+struct InDocument<P> {
+    parse: P,
+    bytes: Record,
+}
+
+impl<P: FnOnce(&[u8], &Entry) -> Option<Entry> + Send> Search for InDocument<P> {
+    fn feed(&mut self, bytes: &[u8]) {
+        self.bytes.push(bytes);
+    }
+
+    fn finish(mut self: Box<Self>, entry: &mut Entry) -> bool {
+        let found = self.bytes.take().and_then(|bytes| (self.parse)(&bytes, entry));
+        entry.add(found)
+    }
+}
+
+struct InLines<P> {
+    parse: P,
+    line: Record,
+    found: Option<Entry>,
+}
+
+impl<P: Fn(&[u8]) -> Option<Entry> + Send> Search for InLines<P> {
+    fn feed(&mut self, mut bytes: &[u8]) {
+        while self.found.is_none() {
+            let Some(end) = memchr::memchr(b'\n', bytes) else { return self.line.push(bytes) };
+            self.line.push(&bytes[..end]);
+            self.found = self.line.take().and_then(|line| (self.parse)(&line));
+            bytes = &bytes[end + 1..];
+        }
+    }
+
+    fn finish(mut self: Box<Self>, entry: &mut Entry) -> bool {
+        self.feed(b"\n");
+        entry.add(self.found)
+    }
+}

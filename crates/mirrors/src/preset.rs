@@ -1,0 +1,216 @@
+//! [`Preset`]: all that the node knows about one kind of service.
+use std::fmt;
+
+use http::{HeaderMap, HeaderValue, Method, Response};
+use percent_encoding::percent_decode_str;
+
+use crate::digest::Digest;
+use crate::lookup::Lookup;
+use crate::resource::Resource;
+
+/// The facts about a preset.
+#[derive(Debug)]
+pub struct About {
+    /// Its name in `--mirror`.
+    pub name: &'static str,
+    /// The path of its route unless the operator names one. It begins and ends with a slash.
+    pub path: &'static str,
+    /// Whether clients cannot use another path.
+    pub has_fixed_path: bool,
+    /// Where the service is.
+    pub service: Service,
+    /// Whether files of several GiB are usual.
+    pub has_large_files: bool,
+    /// Headers of the origin that clients need, also if they come with a redirect.
+    pub kept_headers: &'static [&'static str],
+}
+
+/// Where a service is.
+#[derive(Debug)]
+pub enum Service {
+    /// There is one public service.
+    Public {
+        /// Its URL.
+        origin: &'static str,
+        /// Further hosts that clients may name, unless the operator has given an origin.
+        hosts: &'static [&'static str],
+    },
+    /// The operator gives the URL.
+    Given {
+        /// Where the operator finds the URL that clients use today, such as a command that prints it.
+        found_by: &'static str,
+    },
+}
+
+impl About {
+    /// The facts about a package registry, with the usual values.
+    pub(crate) const fn registry(
+        name: &'static str,
+        path: &'static str,
+        found_by: &'static str,
+    ) -> Self {
+        Self {
+            name,
+            path,
+            has_fixed_path: false,
+            service: Service::Given { found_by },
+            has_large_files: false,
+            kept_headers: &[],
+        }
+    }
+}
+
+/// The origin of a mirror, as the operator wrote it.
+#[derive(Debug, Clone, Copy)]
+pub struct Origin<'a> {
+    /// Its host, with the port unless that is the scheme's.
+    pub host: &'a str,
+    /// Its path, which may be empty.
+    pub path: &'a str,
+}
+
+/// What a request asks for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Place {
+    /// The host that the client names in place of the origin, in lower case.
+    pub host: Option<String>,
+    /// The path below [`Preset::base`], or below [`Preset::base_of_others`] on another host. It does not begin with a slash.
+    pub path: String,
+    /// The query for the service.
+    pub query: Option<String>,
+}
+
+/// A client's request, as far as the node may answer it itself.
+#[derive(Debug, Clone, Copy)]
+pub struct Client<'a> {
+    /// The method.
+    pub method: &'a Method,
+    /// The path below the mirror's.
+    pub path: &'a str,
+    /// The path and the query, as the client sent them.
+    pub target: &'a str,
+    /// Its `Authorization`, unless that is the node's own token.
+    pub authorization: Option<&'a HeaderValue>,
+    /// Whether it has shown a token of the node.
+    pub has_node_token: bool,
+    /// The scheme and host by which it reaches the node, such as `http://cache:8080`.
+    pub node: &'a str,
+}
+
+/// One kind of service. All paths are percent-encoded as the client sent them.
+pub trait Preset: fmt::Debug + Sync {
+    /// The facts about it.
+    fn about(&self) -> &'static About;
+
+    /// The line that makes a client use the mirror at `url`, which does not end with a slash.
+    fn client_setting(&self, url: &str) -> String;
+
+    /// What a path stands for, given the client's `Accept`. `None`: requests for it are passed on, and nothing is stored.
+    fn classify(&self, path: &str, accept: &str) -> Option<Resource>;
+
+    /// The origin's path that takes the place of the mirror's. It ends with a slash.
+    fn base(&self, origin_path: &str) -> String {
+        folder(origin_path)
+    }
+
+    /// As [`Self::base`], on another host.
+    fn base_of_others(&self) -> &'static str {
+        "/"
+    }
+
+    /// Reads a path below the mirror's. `-/HOST/PATH` names another host.
+    fn locate(&self, path: &str, query: Option<&str>, _origin: Origin<'_>) -> Place {
+        Place::of(path, query)
+    }
+
+    /// The path below the mirror's for a path on another host; the reverse of [`Self::locate`].
+    fn path_on(&self, host: &str, path: &str) -> String {
+        format!("-/{host}/{path}")
+    }
+
+    /// The documents that describe a file, in the order in which they are read until one has the link. `wanted` is the whole path of
+    /// the file at the node, as rewritten links have it.
+    fn lookups(&self, _path: &str, _wanted: &str) -> Vec<Lookup> {
+        Vec::new()
+    }
+
+    /// The digest in the headers of a response or redirect of the origin itself.
+    fn promised_digest(&self, _headers: &HeaderMap) -> Option<Digest> {
+        None
+    }
+
+    /// A path that leads to the blob with this digest even after `path` has changed.
+    fn lasting_path(&self, _path: &str, _digest: &Digest) -> Option<String> {
+        None
+    }
+
+    /// The answer to a request that the origin is not asked for.
+    fn answer(&self, _client: &Client<'_>) -> Option<Response<String>> {
+        None
+    }
+
+    /// The answer to a request that names a host which the mirror does not serve. `None`: the node's usual error.
+    fn unknown_host(&self, _host: &str) -> Option<Response<String>> {
+        None
+    }
+
+    /// The client's `Authorization` for the origin.
+    fn credentials(&self, client: &Client<'_>) -> Option<HeaderValue> {
+        client.authorization.cloned()
+    }
+
+    /// Changes the head of a response for a client. Returns a body that takes the place of that of an error.
+    fn finish(&self, _client: &Client<'_>, _head: &mut Response<()>) -> Option<String> {
+        None
+    }
+}
+
+/// Presets are equal if they are the same one.
+impl PartialEq for dyn Preset {
+    fn eq(&self, other: &Self) -> bool {
+        self.about().name == other.about().name
+    }
+}
+
+impl Eq for dyn Preset {}
+
+impl Place {
+    pub(crate) fn of(path: &str, query: Option<&str>) -> Self {
+        let named = path.strip_prefix("-/").and_then(|rest| rest.split_once('/'));
+        let named = named.and_then(|(host, path)| Some((host_in(host)?, path)));
+        let (host, path) = named.map_or((None, path), |(host, path)| (Some(host), path));
+        Self { host, path: path.to_owned(), query: query.map(str::to_owned) }
+    }
+}
+
+/// The host that a segment of a path names. A dot or a port tells it from a folder, such as npm's `/-/npm/`.
+pub(crate) fn host_in(segment: &str) -> Option<String> {
+    // pip sends the colon as `%3A`.
+    let host = percent_decode_str(segment).decode_utf8().ok()?.to_ascii_lowercase();
+    (host.contains(['.', ':']) || host == "localhost").then_some(host)
+}
+
+/// A path with one slash at its end.
+pub(crate) fn folder(path: &str) -> String {
+    format!("{}/", path.trim_end_matches('/'))
+}
+
+/// The last segment of a path.
+pub(crate) fn file_name(path: &str) -> &str {
+    path.rsplit('/').next().unwrap_or(path)
+}
+
+/// A percent-encoded text as it is meant.
+pub(crate) fn decoded(text: &str) -> std::borrow::Cow<'_, str> {
+    percent_decode_str(text).decode_utf8_lossy()
+}
+
+/// The value of a header as text.
+pub(crate) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    headers.get(name)?.to_str().ok()
+}
+
+/// Whether a text consists of this many hexadecimal digits.
+pub(crate) fn is_hex(text: &str, digits: usize) -> bool {
+    text.len() == digits && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+}

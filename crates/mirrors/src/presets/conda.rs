@@ -1,0 +1,26 @@
+//! conda channels. No digest is checked, because the index that has them is too large to search for each package.
+use crate::preset::{About, Preset, file_name};
+use crate::resource::Resource;
+
+#[derive(Debug)]
+pub(super) struct Conda;
+
+impl Preset for Conda {
+    fn about(&self) -> &'static About {
+        const { &About::registry("conda", "/conda/", "`conda config --show channel_alias` prints it") }
+    }
+
+    fn client_setting(&self, url: &str) -> String {
+        format!("CONDA_CHANNEL_ALIAS={url}")
+    }
+
+    fn classify(&self, path: &str, _accept: &str) -> Option<Resource> {
+        let name = file_name(path);
+        Some(match name.rsplit_once('.')? {
+            (_, "conda") => Resource::package(),
+            (stem, "bz2") if stem.rsplit('.').next() == Some("tar") => Resource::package(),
+            (_, "json") => Resource::index(None),
+            _ => Resource::changing_file(),
+        })
+    }
+}

@@ -1,0 +1,123 @@
+//! Sparse registries of cargo.
+//!
+//! The node's `config.json` sends downloads to a path of its own. The origin's says where they really are.
+use serde::Deserialize;
+
+use crate::digest::{Algorithm, Digest};
+use crate::document::Rewrite;
+use crate::lookup::{Entry, Lookup, in_document, in_lines};
+use crate::preset::{About, Preset, decoded};
+use crate::resource::Resource;
+
+const CONFIG: &str = "config.json";
+/// cargo appends `/NAME/VERSION/download`.
+const DOWNLOADS: &str = "-/crates";
+
+#[derive(Debug)]
+pub(super) struct Crates;
+
+#[derive(Deserialize)]
+struct Config {
+    dl: String,
+}
+
+/// A line of an index file.
+#[derive(Deserialize)]
+struct Release {
+    vers: String,
+    cksum: String,
+}
+
+impl Preset for Crates {
+    fn about(&self) -> &'static About {
+        const {
+            &About::registry(
+                "crates",
+                "/crates/",
+                "`cargo fetch -vv` with CARGO_HTTP_DEBUG=true and CARGO_LOG=network=debug shows it; leave out sparse+",
+            )
+        }
+    }
+
+    fn client_setting(&self, url: &str) -> String {
+        format!(
+            "in .cargo/config.toml: source = {{ crates-io.replace-with = \"straightway\", straightway.registry = \"sparse+{url}/\" }}"
+        )
+    }
+
+    fn classify(&self, path: &str, _accept: &str) -> Option<Resource> {
+        if path == CONFIG {
+            Some(Resource::index(Some(Rewrite::Fixed("dl", DOWNLOADS))))
+        } else if download(path).is_some() {
+            Some(Resource { is_located_by_index: true, ..Resource::package() })
+        } else {
+            let name = path.rsplit('/').next().filter(|name| is_name(name))?;
+            (path == index_path(name)).then(|| Resource::index(None))
+        }
+    }
+
+    fn lookups(&self, path: &str, _wanted: &str) -> Vec<Lookup> {
+        let Some((name, version)) = download(path) else { return Vec::new() };
+        let (wanted, index) = (version.clone(), index_path(&name));
+        let checksum = in_lines(move |line| {
+            memchr::memmem::find(line, wanted.as_bytes())?;
+            let release: Release = serde_json::from_slice(line).ok()?;
+            let digest = Digest::from_hex(Algorithm::Sha256, &release.cksum);
+            (release.vers == wanted).then_some(Entry { link: None, digest })
+        });
+        let link = in_document(move |bytes, found| {
+            let Config { dl } = serde_json::from_slice(bytes).ok()?;
+            Some(Entry {
+                link: Some(link(&dl, &name, &version, found.digest.as_ref()?)),
+                digest: None,
+            })
+        });
+        vec![
+            Lookup { path: index, resource: Resource::index(None), search: checksum },
+            Lookup { path: CONFIG.to_owned(), resource: Resource::index(None), search: link },
+        ]
+    }
+}
+
+/// The name and the version in the path of a download.
+fn download(path: &str) -> Option<(String, String)> {
+    let rest = path.strip_prefix(DOWNLOADS)?.strip_prefix('/')?.strip_suffix("/download")?;
+    let (name, version) = rest.split_once('/')?;
+    let version = decoded(version);
+    let is_version = version.starts_with(|first: char| first.is_ascii_digit())
+        && version.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".+-".contains(&byte));
+    (is_name(name) && is_version).then(|| (name.to_owned(), version.into_owned()))
+}
+
+fn is_name(text: &str) -> bool {
+    !text.is_empty()
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+}
+
+/// The folders of a name in the index.
+fn prefix(name: &str) -> String {
+    match name.len() {
+        len @ ..=2 => len.to_string(),
+        3 => format!("3/{}", &name[..1]),
+        _ => format!("{}/{}", &name[..2], &name[2..4]),
+    }
+}
+
+fn index_path(name: &str) -> String {
+    format!("{}/{name}", prefix(name)).to_ascii_lowercase()
+}
+
+/// Fills in the markers of `dl`, as cargo does.
+fn link(template: &str, name: &str, version: &str, digest: &Digest) -> String {
+    let markers = [
+        ("{crate}", name.to_owned()),
+        ("{version}", version.to_owned()),
+        ("{prefix}", prefix(name)),
+        ("{lowerprefix}", prefix(name).to_ascii_lowercase()),
+        ("{sha256-checksum}", digest.hex()),
+    ];
+    if !markers.iter().any(|(marker, _)| template.contains(marker)) {
+        return format!("{}/{name}/{version}/download", template.trim_end_matches('/'));
+    }
+    markers.iter().fold(template.to_owned(), |link, (marker, value)| link.replace(marker, value))
+}

@@ -1,0 +1,100 @@
+//! The Hugging Face hub: models, datasets and spaces.
+//!
+//! Clients that learn of Xet, the hub's storage, fetch their bytes from there and past the node. So its traces are removed.
+use http::header::{CONTENT_LENGTH, CONTENT_RANGE, LINK};
+use http::{HeaderMap, Response};
+
+use crate::digest::{Algorithm, Digest};
+use crate::document::Rewrite;
+use crate::preset::{About, Client, Origin, Place, Preset, Service, header, is_hex};
+use crate::resource::{Class, Form, Resource};
+
+/// The Python client refuses to fetch a longer file without Xet.
+const MAX_BYTES_WITHOUT_XET: u64 = 50_000_000_000;
+/// With it, a client skips the `HEAD` that would tell it to do without Xet.
+const HIDE_XET: Rewrite = Rewrite::Rename("xetHash", "unusedHash");
+
+#[derive(Debug)]
+pub(super) struct HuggingFace;
+
+impl Preset for HuggingFace {
+    fn about(&self) -> &'static About {
+        &About {
+            name: "huggingface",
+            path: "/huggingface/",
+            has_fixed_path: false,
+            service: Service::Public { origin: "https://huggingface.co", hosts: &[] },
+            has_large_files: true,
+            kept_headers: &[
+                "x-repo-commit",
+                "x-linked-etag",
+                "x-linked-size",
+                "x-error-code",
+                "x-error-message",
+                "x-xet-hash",
+            ],
+        }
+    }
+
+    fn client_setting(&self, url: &str) -> String {
+        format!("HF_ENDPOINT={url}")
+    }
+
+    fn locate(&self, path: &str, query: Option<&str>, _origin: Origin<'_>) -> Place {
+        // `?download=true` only changes how browsers treat the file.
+        Place::of(path, query.filter(|_| revision_of_file(path).is_none()))
+    }
+
+    fn classify(&self, path: &str, _accept: &str) -> Option<Resource> {
+        if let Some(revision) = revision_of_file(path) {
+            let class = if is_hex(revision, 40) { Class::Immutable } else { Class::Revalidate };
+            return Some(Resource::new(class, Form::Blob));
+        }
+        let segments: Vec<_> = path.split('/').collect();
+        let ["api", "models" | "datasets" | "spaces", rest @ ..] = &segments[..] else {
+            return None;
+        };
+        // Only what describes content: other endpoints hand out tokens or settings, which `credentials_file` must not open to all.
+        let is_listing = match rest {
+            [_] | [_, _] => true,
+            [_, _, action, ..] if matches!(*action, "revision" | "tree" | "refs" | "commits") => {
+                true
+            }
+            [_, action, ..] => matches!(*action, "revision" | "tree"),
+            [] => false,
+        };
+        let has_secret = rest.iter().any(|one| one.starts_with("xet-") && one.ends_with("-token"))
+            || matches!(rest, [_, "jwt" | "secrets" | "settings" | "variables"]);
+        (is_listing && !has_secret).then(|| Resource::index(Some(HIDE_XET)))
+    }
+
+    fn promised_digest(&self, headers: &HeaderMap) -> Option<Digest> {
+        let tag = header(headers, "x-linked-etag").or_else(|| header(headers, "etag"))?;
+        let digits = tag.trim_start_matches("W/").trim_matches('"');
+        Digest::from_hex(Algorithm::Sha256, digits)
+            .or_else(|| Digest::from_hex(Algorithm::GitSha1, digits))
+    }
+
+    fn finish(&self, client: &Client<'_>, head: &mut Response<()>) -> Option<String> {
+        let headers = head.headers_mut();
+        let len = header(headers, "x-linked-size")
+            .or_else(|| header(headers, CONTENT_RANGE.as_str())?.rsplit('/').next())
+            .or_else(|| header(headers, CONTENT_LENGTH.as_str()));
+        let needs_xet = len.and_then(|len| len.parse().ok()) > Some(MAX_BYTES_WITHOUT_XET);
+        if revision_of_file(client.path).is_some() && !needs_xet {
+            headers.remove("x-xet-hash");
+            headers.remove(LINK);
+        }
+        None
+    }
+}
+
+/// The revision in `[datasets/][OWNER/]NAME/resolve/REVISION/FILE`.
+fn revision_of_file(path: &str) -> Option<&str> {
+    let repository = ["datasets/", "spaces/"].iter().find_map(|kind| path.strip_prefix(kind));
+    match repository.unwrap_or(path).split('/').collect::<Vec<_>>()[..] {
+        ["api", ..] | [.., ""] => None,
+        [_, _, "resolve", revision, _, ..] | [_, "resolve", revision, _, ..] => Some(revision),
+        _ => None,
+    }
+}

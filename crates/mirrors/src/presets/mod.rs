@@ -1,0 +1,32 @@
+//! The presets, one file each.
+mod apt;
+mod conda;
+mod crates;
+mod docker;
+mod github;
+mod go;
+mod huggingface;
+mod maven;
+mod npm;
+mod pypi;
+
+use crate::preset::Preset;
+
+/// All presets, in the order in which messages list them.
+pub static PRESETS: [&dyn Preset; 10] = [
+    &huggingface::HuggingFace,
+    &docker::Docker,
+    &github::GitHub,
+    &pypi::PyPi,
+    &npm::Npm,
+    &crates::Crates,
+    &go::Go,
+    &maven::Maven,
+    &conda::Conda,
+    &apt::Apt,
+];
+
+/// The preset with this name, in any case.
+pub fn named(name: &str) -> Option<&'static dyn Preset> {
+    PRESETS.into_iter().find(|preset| preset.about().name.eq_ignore_ascii_case(name))
+}

@@ -1,0 +1,86 @@
+//! npm registries.
+use serde::Deserialize;
+
+use crate::digest::{Algorithm, Digest};
+use crate::document::Rewrite;
+use crate::lookup::{Entry, Lookup, in_document};
+use crate::preset::{About, Preset, decoded, file_name};
+use crate::resource::Resource;
+
+const FULL: &str = "application/json";
+const SHORT_TYPE: &str = "application/vnd.npm.install-v1+json";
+const SHORT: &str = "application/vnd.npm.install-v1+json; q=1.0, application/json; q=0.8, */*";
+
+#[derive(Debug)]
+pub(super) struct Npm;
+
+/// The document of one version.
+#[derive(Deserialize)]
+struct Version {
+    dist: Dist,
+}
+
+#[derive(Deserialize)]
+struct Dist {
+    tarball: Option<String>,
+    integrity: Option<String>,
+    shasum: Option<String>,
+}
+
+impl Preset for Npm {
+    fn about(&self) -> &'static About {
+        const { &About::registry("npm", "/npm/", "`npm config get registry` prints it") }
+    }
+
+    fn client_setting(&self, url: &str) -> String {
+        format!("npm_config_registry={url}/")
+    }
+
+    fn classify(&self, path: &str, accept: &str) -> Option<Resource> {
+        let path = decoded(path);
+        if tarball(&path).is_some() {
+            return Some(Resource::package());
+        }
+        let segments = path.split('/').count() - usize::from(path.starts_with('@'));
+        let is_document = matches!(segments, 1 | 2)
+            && path.split('/').all(|segment| !matches!(segment, "" | "-"));
+        is_document.then(|| document(if accept.contains(SHORT_TYPE) { SHORT } else { FULL }))
+    }
+
+    fn lookups(&self, path: &str, _wanted: &str) -> Vec<Lookup> {
+        let Some((name, version)) = tarball(&decoded(path)) else { return Vec::new() };
+        let search = in_document(|bytes, _| {
+            let Version { dist } = serde_json::from_slice(bytes).ok()?;
+            let mut hashes = dist.integrity.as_deref().unwrap_or_default().split_whitespace();
+            let digest = hashes
+                .find_map(|hash| {
+                    Digest::from_base64(Algorithm::Sha512, hash.strip_prefix("sha512-")?)
+                })
+                .or_else(|| Digest::from_hex(Algorithm::Sha1, dist.shasum.as_deref()?));
+            Some(Entry { link: dist.tarball, digest })
+        });
+        let path = format!("{}/{version}", name.replace('/', "%2f"));
+        vec![Lookup { path, resource: document(FULL), search }]
+    }
+}
+
+fn document(accept: &'static str) -> Resource {
+    Resource { accept, ..Resource::index(Some(Rewrite::Urls("tarball"))) }
+}
+
+/// The package and the version of `…/[@SCOPE/]NAME/-/NAME-VERSION.tgz`.
+fn tarball(path: &str) -> Option<(String, String)> {
+    let (before, file) = path.rsplit_once("/-/")?;
+    let mut segments = before.rsplit('/');
+    let bare = segments.next()?;
+    let version = file_name(file).strip_suffix(".tgz")?.strip_prefix(bare)?.strip_prefix('-')?;
+    let name = match segments.next() {
+        Some(scope) if scope.starts_with('@') => format!("{scope}/{bare}"),
+        _ => bare.to_owned(),
+    };
+    // Both become part of a path.
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"@/-_.+~!*'()".contains(&byte);
+    (version.starts_with(|first: char| first.is_ascii_digit())
+        && name.bytes().chain(version.bytes()).all(is_plain))
+    .then(|| (name, version.to_owned()))
+}
