@@ -69,6 +69,7 @@ pub use message::{RequestHead, ResponseHead};
 pub use parts::{ContentRange, missing};
 pub use policy::Policy;
 pub use reconcile::Outcome;
+pub use reference::resolve_reference;
 pub use refusal::NotStored;
 pub use sharing::Occasion;
 pub use stored::Stored;

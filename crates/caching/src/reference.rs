@@ -4,26 +4,40 @@ use http::uri::PathAndQuery;
 
 /// Resolves a reference such as `../b?x`. `None`: it cannot be resolved, or leads to another origin (RFC 9110 §4.3.1).
 pub(crate) fn resolve_same_origin(target: &Uri, reference: &[u8]) -> Option<Uri> {
+    let resolved = resolve_reference(target, reference)?;
+    if resolved.authority().is_some() && !is_same_origin(target, &resolved) {
+        return None;
+    }
+    with_path(target, path_and_query(&resolved))
+}
+
+/// Resolves a reference to any origin, and drops its fragment. Only dot segments and spaces are changed, so signatures stay valid.
+#[doc(hidden)]
+pub fn resolve_reference(target: &Uri, reference: &[u8]) -> Option<Uri> {
     let text = std::str::from_utf8(reference).ok()?.trim();
-    let text = text.split('#').next()?;
-    let path = if has_scheme(text) {
-        let uri: Uri = text.parse().ok()?;
-        is_same_origin(target, &uri).then(|| path_and_query(&uri).to_owned())?
-    } else if text.starts_with("//") {
-        let uri: Uri = format!("{}:{text}", target.scheme_str()?).parse().ok()?;
-        is_same_origin(target, &uri).then(|| path_and_query(&uri).to_owned())?
-    } else if text.is_empty() {
+    let text = text.split('#').next()?.replace(' ', "%20");
+    if has_scheme(&text) || text.starts_with("//") {
+        let url = if has_scheme(&text) { text } else { format!("{}:{text}", target.scheme_str()?) };
+        let url = url.parse::<Uri>().ok().filter(|url| url.scheme().is_some())?;
+        let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
+        return with_path(&url, &format!("{}{query}", url.path()));
+    }
+    let path = if text.is_empty() {
         path_and_query(target).to_owned()
     } else if text.starts_with('?') {
         format!("{}{text}", target.path())
     } else if text.starts_with('/') {
-        text.to_owned()
+        text
     } else {
         let folder = target.path().rfind('/').map_or("/", |end| &target.path()[..=end]);
         format!("{folder}{text}")
     };
-    let mut parts = target.clone().into_parts();
-    parts.path_and_query = Some(without_dots(&path).try_into().ok()?);
+    with_path(target, &path)
+}
+
+fn with_path(uri: &Uri, path_and_query: &str) -> Option<Uri> {
+    let mut parts = uri.clone().into_parts();
+    parts.path_and_query = Some(without_dots(path_and_query).try_into().ok()?);
     Uri::from_parts(parts).ok()
 }
 

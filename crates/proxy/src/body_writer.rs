@@ -10,7 +10,7 @@ use futures_util::FutureExt as _;
 use straightway_arrival::{Arrival, Publisher, Sink, Unfilled, Upstream, fill};
 use straightway_buffer::{AppendBuffer, BufferError};
 use straightway_cache::{CacheError, Following};
-
+use straightway_mirrors::Hasher;
 use thiserror::Error;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
@@ -82,7 +82,7 @@ impl BodyWriter {
     pub(crate) fn start(self, response: OriginResponse, is_for_client: bool) {
         self.guard.publish(FetchState::Arriving(self.shared.clone()));
         let is_short = self.shared.len.is_some_and(|len| len <= UNIT_BYTES);
-        let mut run = boxed::in_place(|| self.run(response, 0, is_for_client));
+        let mut run = boxed::in_place(|| self.run(response, None, is_for_client));
         // A short body mostly comes with its head. If it is taken at once, the client gets both in one write.
         if !is_short || run.as_mut().now_or_never().is_none() {
             tokio::spawn(run);
@@ -93,11 +93,11 @@ impl BodyWriter {
     pub(crate) fn start_slice(self, response: OriginResponse, offset: u64) -> Arc<SharedBody> {
         let shared = self.shared.clone();
         self.guard.publish(FetchState::Arriving(shared.clone()));
-        tokio::spawn(boxed::in_place(|| self.run(response, offset, false)));
+        tokio::spawn(boxed::in_place(|| self.run(response, Some(offset), false)));
         shared
     }
 
-    async fn run(self, response: OriginResponse, offset: u64, is_for_client: bool) {
+    async fn run(self, response: OriginResponse, slice_at: Option<u64>, is_for_client: bool) {
         let Self { shared, publisher, following, writer, guard, fallback, mut memory } = self;
         let (proxy, request) = (fallback.proxy.clone(), fallback.request.clone());
         let mut left = proxy.max_object(&request);
@@ -113,8 +113,10 @@ impl BodyWriter {
             last: Bytes::new(),
         };
         let (body, owner) = (BodyReader::new(response.body), response.owner);
+        let (len, offset) = (shared.len, slice_at.unwrap_or(0));
+        let hasher = request.hasher(shared.head.headers(), len).filter(|_| slice_at.is_none());
         let mut upstream =
-            Transfer { fallback, len: shared.len, body, owner, offset, skip: 0, buffer: None };
+            Transfer { fallback, len, body, owner, offset, skip: 0, buffer: None, hasher };
         let filled = tokio::select! {
             biased;
             filled = fill(&publisher, &mut upstream, sink) => filled,
@@ -126,6 +128,12 @@ impl BodyWriter {
         match filled {
             Ok(()) => {}
             Err(Unfilled::Upstream(error)) => {
+                if matches!(error, OriginError::WrongDigest | OriginError::Refused(_)) {
+                    shared.refuse();
+                }
+                if matches!(error, OriginError::Refused(_)) {
+                    tracing::warn!(url = request.logged_url(), "{error}");
+                }
                 tracing::debug!(key, %error, "a response is incomplete");
             }
             Err(Unfilled::Store(error)) => {
@@ -204,9 +212,27 @@ struct Transfer {
     skip: u64,
     /// The buffer that is partly filled.
     buffer: Option<AppendBuffer>,
+    /// Of the bytes so far, if they are a whole body with a promised digest.
+    hasher: Option<Box<Hasher>>,
 }
 
 impl Transfer {
+    /// Hashes the bytes from `at` on. The last ones are only passed on if the digest is right.
+    fn verified(
+        &mut self,
+        received: Option<Received>,
+        at: u64,
+    ) -> Result<Option<Received>, OriginError> {
+        let Some(hasher) = &mut self.hasher else { return Ok(received) };
+        let new = received.as_ref().map_or(&[][..], |received| &received.buffer[received.from..]);
+        hasher.update(new);
+        let is_end = received.is_none() || self.len == Some(at + new.len() as u64);
+        if self.hasher.take_if(|_| is_end).is_some_and(|hasher| !hasher.matches()) {
+            return Err(self.fallback.proxy.note_wrong_digest(&self.fallback.request));
+        }
+        Ok(received)
+    }
+
     /// Reads into the current buffer or a new one. `at` bytes of the body have been read.
     async fn read(&mut self, at: u64) -> Result<Option<Received>, OriginError> {
         let left = self.len.map(|len| len - at);
@@ -260,10 +286,10 @@ impl Upstream<Received> for Transfer {
                     OriginError::Broken("it sent a shorter range than it was asked for".into())
                 }
                 Err(error) => error,
-                done => return done,
+                Ok(received) => return self.verified(received, at),
             };
             tracing::debug!(key = self.fallback.request.key(), %error, at, "a response broke off");
-            if !self.fallback.head.has_safe_validator() {
+            if error.is_final() || !self.fallback.head.has_safe_validator() {
                 return Err(error);
             }
             let missing = self.offset + at..self.len.map_or(u64::MAX, |len| self.offset + len);

@@ -15,8 +15,8 @@ use straightway_caching::{ContentRange, Stored};
 use crate::collapse::hints::Hint;
 use crate::proxy::{OriginResponse, Proxy, Via};
 use crate::ranges::range_field;
-use crate::request::{CONDITIONS, ProxyRequest, no_body};
-use crate::upstream::{OriginBody, OriginError};
+use crate::request::{CONDITIONS, ProxyRequest};
+use crate::upstream::{OriginBody, OriginError, no_body};
 
 /// Most times that a body is resumed at the same offset.
 const MAX_ATTEMPTS: u32 = 3;
@@ -124,6 +124,7 @@ impl Fallback {
                         OriginError::Broken(format!("it answers {}", response.head.status).into())
                     }
                     Err(error @ OriginError::TimedOut) => return Err(error),
+                    Err(error) if error.is_final() => return Err(error),
                     Err(error) => error,
                 };
                 tokio::time::sleep(Duration::from_millis(pauses.next().ok_or(error)?)).await;

@@ -19,7 +19,7 @@ use crate::fallback::Fallback;
 use crate::heat::SMALL_BYTES;
 use crate::plan::Plan;
 use crate::proxy::{OriginResponse, Proxy, Via};
-use crate::request::{ProxyRequest, no_body};
+use crate::request::ProxyRequest;
 use crate::respond::respond;
 use crate::response::{CacheResult, ProxyResponse};
 use crate::served::Served;
@@ -27,7 +27,7 @@ use crate::sharing::{CachedResponse, Grant};
 use crate::slice;
 use crate::store::responses::now;
 use crate::store::stored_response::StoredResponse;
-use crate::upstream::OriginError;
+use crate::upstream::{OriginError, no_body};
 
 /// A request to the origin.
 pub(crate) struct Fetch {
@@ -225,7 +225,7 @@ impl Fetch {
                 self.pass(response)
             }
             _ => {
-                if status.as_u16() >= 400 {
+                if status.as_u16() >= 400 && request.mirrored.is_none() {
                     self.note_unshared(status);
                 }
                 self.pass(response)
@@ -302,6 +302,10 @@ impl Fetch {
         let is_too_long = len.map_or(limit == 0, |len| len > limit);
         if storable.is_ok() && !is_too_long {
             self.proxy.hints.forget(request.key(), self.hit_for_pass());
+        } else if let Some(len) = len.filter(|_| storable.is_ok())
+            && request.route.settings.max_object.is_none_or(|own| len <= own)
+        {
+            self.proxy.too_large.note(request.logged_url(), len, limit);
         }
         let is_left_to_owner = self.owner == Owner::Relays
             && status.is_success()
@@ -338,7 +342,10 @@ impl Fetch {
             }
             refused => {
                 tracing::debug!(key = request.key(), reason = ?refused.err(), is_too_long, "a response is not stored");
-                self.note_unshared(status);
+                // A mirror can store the next response, unless it is as long.
+                if is_too_long || request.mirrored.is_none() {
+                    self.note_unshared(status);
+                }
                 response
             }
         };

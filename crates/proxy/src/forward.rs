@@ -25,6 +25,9 @@ impl Proxy {
         body: RequestBody,
         extensions: Extensions,
     ) -> Result<ProxyResponse, ProxyError> {
+        if let Some(response) = self.answer_for_mirror(request) {
+            return Ok(response);
+        }
         let forwarding =
             Box::pin(self.clone().send_and_invalidate(request.clone(), body, extensions));
         Detachable::new(forwarding, |forwarding| {
@@ -48,7 +51,7 @@ impl Proxy {
         response.head.extensions.insert(HadBody);
         let purges = purges + self.invalidate_after(&request, &response).await;
         let is_read = matches!(request.method, Method::GET | Method::HEAD);
-        if is_read || !request.route.settings.cache {
+        if is_read || !request.route.settings.cache || request.preset().is_some() {
             return Ok(ProxyResponse::passed(
                 &self,
                 &request,

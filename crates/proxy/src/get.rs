@@ -65,6 +65,9 @@ impl Proxy {
         request: &Arc<ProxyRequest>,
         extensions: impl FnOnce() -> Extensions,
     ) -> Answer {
+        if let (Some(preset), None) = (request.preset(), &request.mirrored) {
+            return self.get_mirrored(request, preset, true).await;
+        }
         if !request.route.settings.cache {
             return Box::pin(self.pass(request, Forward::Bypass, extensions())).await;
         }
@@ -84,7 +87,10 @@ impl Proxy {
             }
             decision = self.decide(request, &found);
         }
-        let (proxy, request, deadline) = (self.clone(), request.clone(), Instant::now() + MAX_WAIT);
+        // A mirror has no long polls, and a client that gave up waiting would fetch a large file once more.
+        let settings = &request.route.settings;
+        let max_wait = if settings.mirror.is_some() { settings.response_timeout } else { MAX_WAIT };
+        let (proxy, request, deadline) = (self.clone(), request.clone(), Instant::now() + max_wait);
         let miss = Miss {
             proxy,
             request,
@@ -200,7 +206,9 @@ impl Miss {
     ) -> Option<Answer> {
         let (proxy, request) = (self.proxy.clone(), self.request.clone());
         // After a wait in vain there may be further followers, to whom a 304 for this client's condition would be of no use.
-        let plan = Plan::new(&proxy, &request, stale.as_ref(), self.waits > 0 && !self.is_alone);
+        // A mirror needs the body for the next outage.
+        let for_others = self.waits > 0 && !self.is_alone || request.mirrored.is_some();
+        let plan = Plan::new(&proxy, &request, stale.as_ref(), for_others);
         let is_first_try = self.waits == 0 && self.owner == Owner::Supplies;
         if is_first_try && stale.is_none() && plan.is_shareable() && proxy.should_relay(&request) {
             if let Some(answer) = self.relay(found, why).await {

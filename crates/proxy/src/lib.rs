@@ -19,6 +19,8 @@ pub mod hex;
 mod hot;
 mod lookup;
 pub mod media_type;
+mod mirror;
+mod mirrored;
 mod pass;
 mod peers;
 mod plan;
@@ -33,7 +35,9 @@ pub mod route;
 mod served;
 mod sharing;
 mod slice;
+mod slice_check;
 mod store;
+mod too_large;
 mod transfer;
 mod upstream;
 

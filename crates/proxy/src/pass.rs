@@ -6,12 +6,26 @@ use straightway_caching::Forward;
 
 use crate::error::ProxyError;
 use crate::proxy::{Proxy, Via};
-use crate::request::{ProxyRequest, no_body};
+use crate::request::ProxyRequest;
 use crate::response::{CacheResult, ProxyResponse};
+use crate::upstream::no_body;
 
 impl Proxy {
     /// Answers `GET` or `HEAD` from the origin alone, also in a cluster.
     pub async fn pass(
+        self: &Arc<Self>,
+        request: &Arc<ProxyRequest>,
+        why: Forward,
+        extensions: Extensions,
+    ) -> Result<ProxyResponse, ProxyError> {
+        match (request.preset(), &request.mirrored) {
+            (Some(preset), None) => self.get_mirrored(request, preset, false).await,
+            _ => self.pass_on(request, why, extensions).await,
+        }
+    }
+
+    /// As [`Self::pass`], without the steps of a mirror.
+    pub(crate) async fn pass_on(
         self: &Arc<Self>,
         request: &Arc<ProxyRequest>,
         why: Forward,

@@ -1,5 +1,6 @@
 //! [`Proxy`]: the state that all requests behind routes share, and the one way by which they reach an origin.
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use http::{HeaderName, HeaderValue, Request, response};
@@ -9,7 +10,7 @@ use straightway_cluster::Cluster;
 
 use crate::background::Background;
 use crate::collapse::budget::MemoryBudget;
-use crate::collapse::hints::Hints;
+use crate::collapse::hints::{Hint, Hints};
 use crate::collapse::in_flight::InFlightTable;
 use crate::heat::Heat;
 use crate::peers::Peers;
@@ -17,8 +18,11 @@ use crate::receive_buffers::ReceiveBuffers;
 use crate::request::ProxyRequest;
 use crate::route::{RouteSettings, Routes};
 use crate::store::responses::{ResponseStore, now};
+use crate::too_large::TooLarge;
 use crate::upstream::counters::OriginStats;
-use crate::upstream::{OriginBody, OriginClient, OriginError, RequestBody, SignedIn, signs_in};
+use crate::upstream::{
+    OriginBody, OriginClient, OriginError, RequestBody, SignedIn, Tokens, signs_in,
+};
 
 /// The origins of a node, and their stored responses.
 #[derive(Debug)]
@@ -36,6 +40,9 @@ pub struct Proxy {
     /// The cluster that this node is a member of.
     pub(crate) members: Option<Peers>,
     pub(crate) heat: Heat,
+    pub(crate) tokens: Tokens,
+    pub(crate) too_large: TooLarge,
+    wrong_digests: AtomicU64,
 }
 
 /// Where a request goes first.
@@ -115,6 +122,9 @@ impl Proxy {
             memory: MemoryBudget::default(),
             background: Background::default(),
             members: cluster.map(Peers::new),
+            tokens: Tokens::default(),
+            too_large: TooLarge::default(),
+            wrong_digests: AtomicU64::new(0),
         }
     }
 
@@ -133,7 +143,7 @@ impl Proxy {
 
     /// Sends `outgoing` on behalf of `request`.
     pub(crate) async fn send(
-        &self,
+        self: &Arc<Self>,
         request: &ProxyRequest,
         outgoing: Request<RequestBody>,
         via: Via,
@@ -145,7 +155,10 @@ impl Proxy {
             return Ok(response);
         }
         let requested = now();
-        let response = self.client_for(request).send(&request.route, outgoing).await?;
+        let response = match request.preset().zip(request.mirrored.as_deref()) {
+            Some(mirror) => self.ask_service(request, mirror, outgoing.into_parts().0).await?,
+            None => self.client_for(request).send(&request.route, outgoing).await?,
+        };
         Ok(OriginResponse::new(request, response, requested, None))
     }
 
@@ -175,7 +188,7 @@ impl Proxy {
         self.clients.len().max(1)
     }
 
-    fn client_for(&self, request: &ProxyRequest) -> &OriginClient {
+    pub(crate) fn client_for(&self, request: &ProxyRequest) -> &OriginClient {
         &self.clients[request.client.worker % self.clients.len()]
     }
 
@@ -189,7 +202,7 @@ impl Proxy {
         let replaced = async {
             match self.members.as_ref().zip(owner) {
                 Some((members, owner)) => {
-                    Box::pin(members.owner_replaced(request.key(), owner)).await;
+                    Box::pin(members.owner_replaced(request.placement(), owner)).await;
                 }
                 None => std::future::pending().await,
             }
@@ -204,6 +217,24 @@ impl Proxy {
     /// The length of the largest body that is stored for a request, whole or in slices.
     pub(crate) fn max_object(&self, request: &ProxyRequest) -> u64 {
         request.route.settings.max_object.unwrap_or(u64::MAX).min(self.store.max_object())
+    }
+
+    /// Logs and counts that the body for a request does not have its digest.
+    pub(crate) fn note_wrong_digest(&self, request: &ProxyRequest) -> OriginError {
+        tracing::error!(
+            url = request.logged_url(),
+            "a file does not have the digest that the origin promises; it is not stored, and its downloads are cut"
+        );
+        self.wrong_digests.fetch_add(1, Ordering::Relaxed);
+        if let Some(mirrored) = &request.mirrored {
+            self.hints.note(&mirrored.located.target.key, Hint::WrongDigest);
+        }
+        OriginError::WrongDigest
+    }
+
+    /// The number of bodies that did not have the digest which their origin promised.
+    pub fn wrong_digests(&self) -> u64 {
+        self.wrong_digests.load(Ordering::Relaxed)
     }
 
     /// Adds the counters of each origin.
@@ -268,7 +299,7 @@ async fn ask_owner(
     request: &ProxyRequest,
     mut outgoing: Request<RequestBody>,
 ) -> Option<(http::Response<OriginBody>, u64)> {
-    let key = request.key();
+    let key = request.placement();
     let (owner, way) = members.owner(key, &request.route.settings)?;
     members.mark(owner, outgoing.headers_mut());
     let client = client.to_members();

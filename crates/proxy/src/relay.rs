@@ -13,8 +13,9 @@ use crate::error::ProxyError;
 use crate::fetch::{Fetch, Owner};
 use crate::plan::Plan;
 use crate::proxy::Proxy;
-use crate::request::{ProxyRequest, no_body};
+use crate::request::ProxyRequest;
 use crate::response::ProxyResponse;
+use crate::upstream::no_body;
 
 impl Proxy {
     /// Counts a request for a response that is not stored here, and returns whether to relay it.
@@ -22,7 +23,8 @@ impl Proxy {
         let range = request.range();
         // A multipart body could not be resumed if the owner fails.
         let is_multipart = range.is_some_and(|range| range.as_bytes().contains(&b','));
-        self.members_for(request).is_some_and(|members| members.has_other_owner(request.key()))
+        self.members_for(request)
+            .is_some_and(|members| members.has_other_owner(request.placement()))
             && request.method == Method::GET
             && !is_multipart
             && !self.heat.note_request(request.key(), range.is_none())

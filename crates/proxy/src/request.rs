@@ -8,12 +8,13 @@ use http::header::{
 };
 use http::uri::{PathAndQuery, Scheme};
 use http::{HeaderName, HeaderValue, Method, Request, Uri};
-use http_body_util::{BodyExt as _, Empty};
 use straightway_caching::{Policy, RequestDirectives, RequestHead, ResponseHead, Stored};
+use straightway_mirrors::{Hasher, Preset};
 
 use crate::cookies::Cookies;
-use crate::route::{OriginAddress, Route, Target};
-use crate::upstream::{ForwardedFor, RequestBody, fields};
+use crate::mirrored::{self, Mirrored, Step};
+use crate::route::{OriginAddress, Route, Target, has_host_characters};
+use crate::upstream::{ForwardedFor, RequestBody, fields, no_body};
 
 /// The fields that make a request conditional.
 pub(crate) static CONDITIONS: [HeaderName; 4] =
@@ -37,6 +38,8 @@ pub struct ProxyRequest {
     pub(crate) is_signed: bool,
     /// Those of all responses that this request has caused.
     pub(crate) cookies: Cookies,
+    /// Set if a mirror makes the request on behalf of a client.
+    pub(crate) mirrored: Option<Box<Mirrored>>,
     /// Made on first use, because most hits do not need them.
     upstream: OnceLock<UpstreamFields>,
 }
@@ -109,6 +112,7 @@ impl ProxyRequest {
             client,
             is_signed,
             cookies: Cookies::default(),
+            mirrored: None,
             upstream: OnceLock::new(),
         }
     }
@@ -124,18 +128,83 @@ impl ProxyRequest {
         let is_kept =
             |name: &HeaderName| HARMLESS.contains(&name.as_str()) || selecting.contains_key(name);
         let kept = self.headers.iter().filter(|(name, _)| is_kept(name));
+        self.derived(Method::GET, kept.map(|(name, value)| (name.clone(), value.clone())).collect())
+    }
+
+    /// The request for one step of a mirror, for the same client. `at` is the path of the resource at this node.
+    pub(crate) fn for_mirror(
+        &self,
+        at: PathAndQuery,
+        target: Target,
+        mirrored: Mirrored,
+        method: Method,
+        headers: HeaderMap,
+    ) -> Self {
+        let original = OriginalTarget { path_and_query: at, host: self.original.host.clone() };
+        Self {
+            target,
+            original,
+            mirrored: Some(Box::new(mirrored)),
+            ..self.derived(method, headers)
+        }
+    }
+
+    fn derived(&self, method: Method, headers: HeaderMap) -> Self {
         Self {
             route: self.route.clone(),
             target: self.target.clone(),
             original: self.original.clone(),
-            method: Method::GET,
+            method,
             uri: self.uri.clone(),
-            headers: kept.map(|(name, value)| (name.clone(), value.clone())).collect(),
+            headers,
             client: self.client.clone(),
             is_signed: false,
             cookies: Cookies::default(),
+            mirrored: self.mirrored.clone(),
             upstream: OnceLock::new(),
         }
+    }
+
+    /// The preset of its route, if that is a mirror.
+    pub(crate) fn preset(&self) -> Option<&'static dyn Preset> {
+        self.route.settings.mirror.as_ref().map(|mirror| mirror.preset)
+    }
+
+    /// Whether a mirror asks for a body that several names may share.
+    pub(crate) fn is_for_shared_body(&self) -> bool {
+        self.mirrored.as_ref().is_some_and(|own| matches!(own.step, Step::Body(_)))
+    }
+
+    /// The key by which a member of a cluster owns the response. Members hash the rest of a mirror's keys each with its own secret.
+    pub(crate) fn placement(&self) -> &str {
+        match &self.mirrored {
+            Some(own) if self.key().starts_with(&own.located.target.key) => &own.located.target.key,
+            _ => self.key(),
+        }
+    }
+
+    /// The URL for the log: without the query, which may hold a signature.
+    pub(crate) fn logged_url(&self) -> &str {
+        let url = self.mirrored.as_ref().map_or(self.key(), |own| &own.located.target.key);
+        url.split('?').next().unwrap_or(url)
+    }
+
+    /// The scheme and host by which the client reaches the node.
+    pub(crate) fn node_url(&self) -> String {
+        let host = self
+            .original
+            .host
+            .to_str()
+            .ok()
+            .filter(|host| !host.is_empty() && has_host_characters(host));
+        format!("{}://{}", self.scheme(), host.unwrap_or("localhost").to_ascii_lowercase())
+    }
+
+    /// Begins to check the whole body of a response with these fields. `None`: no mirror has been promised a digest for it.
+    pub(crate) fn hasher(&self, fields: &HeaderMap, len: Option<u64>) -> Option<Box<Hasher>> {
+        // The digest in a name is that of another response's body.
+        self.mirrored.as_ref().filter(|own| !matches!(own.step, Step::Name))?;
+        mirrored::hasher(fields, len)
     }
 
     pub(crate) fn policy(&self) -> &Policy {
@@ -208,17 +277,14 @@ impl ProxyRequest {
             let settings = &self.route.settings;
             let mut forwarded = self.headers.clone();
             forwarded.insert(HOST, self.target.host.clone());
-            // A folder has the same files for all clients.
-            if settings.origins.iter().any(|origin| matches!(origin, OriginAddress::Server { .. }))
+            // A folder has the same files for all clients. A registry would make its links by these fields.
+            if settings.mirror.is_none()
+                && settings
+                    .origins
+                    .iter()
+                    .any(|origin| matches!(origin, OriginAddress::Server { .. }))
             {
-                let host = &self.original.host;
-                let is_told = !self.method.is_safe() || fields::is_host_in_key(host, settings);
-                let from = ForwardedFor {
-                    peer: self.client.address,
-                    scheme: self.scheme(),
-                    host: (is_told && !host.is_empty()).then(|| host.clone()),
-                };
-                fields::forward(&mut forwarded, &from);
+                self.tell_of_client(&mut forwarded);
             }
             let changed = self.changes_fields().then(|| {
                 let mut changed = forwarded.clone();
@@ -227,6 +293,17 @@ impl ProxyRequest {
             });
             UpstreamFields { forwarded, changed }
         })
+    }
+
+    fn tell_of_client(&self, fields: &mut HeaderMap) {
+        let host = &self.original.host;
+        let is_told = !self.method.is_safe() || fields::is_host_in_key(host, &self.route.settings);
+        let from = ForwardedFor {
+            peer: self.client.address,
+            scheme: self.scheme(),
+            host: (is_told && !host.is_empty()).then(|| host.clone()),
+        };
+        fields::forward(fields, &from);
     }
 
     /// Whether a response that shows the client's host may be stored for others. The origin learns the host with every unsafe method.
@@ -274,16 +351,15 @@ impl ProxyRequest {
         *copy.uri_mut() = Uri::from(self.original.path_and_query.clone());
         *copy.extensions_mut() = request.extensions().clone();
         copy.headers_mut().insert(HOST, self.original.host.clone());
+        if let Some(mirrored) = &self.mirrored {
+            self.tell_of_client(copy.headers_mut());
+            mirrored.tell_member(copy.headers_mut());
+        }
         if let Some(token) = &self.client.token {
             copy.headers_mut().insert(AUTHORIZATION, token.clone());
         }
         copy
     }
-}
-
-/// A body without bytes.
-pub(crate) fn no_body() -> RequestBody {
-    Empty::new().map_err(|never| match never {}).boxed_unsync()
 }
 
 /// Whether a request has a signature of an object store, or one of RFC 9421.

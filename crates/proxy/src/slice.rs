@@ -20,6 +20,7 @@ use crate::collapse::in_flight::{Collapse, FetchState, LeaderGuard};
 use crate::fallback::Fallback;
 use crate::proxy::{OriginResponse, Proxy, Via};
 use crate::request::ProxyRequest;
+use crate::slice_check::check_if_complete;
 use crate::store::stored_response::StoredResponse;
 use crate::transfer::shared_body::SharedBody;
 
@@ -190,7 +191,10 @@ pub(crate) async fn take_over(
     // The bytes that have arrived are fetched a second time.
     let pays = range.end - range.start >= proxy.store.slice_len() && body.arrived() < body.len? / 4;
     let has_ranges = body.head.headers().get(ACCEPT_RANGES).is_some_and(|unit| unit == "bytes");
-    let is_open = !request.is_signed && !proxy.hints.has(request.key(), Hint::KeepRange);
+    // The readers of a transfer rely on its check of the digest, which slices would end.
+    let is_open = !request.is_signed
+        && !proxy.hints.has(request.key(), Hint::KeepRange)
+        && request.hasher(body.head.headers(), body.len).is_none();
     if !(pays && has_ranges && is_open && body.head.has_safe_validator()) {
         return body.successor().cloned();
     }
@@ -321,7 +325,19 @@ impl Wanted {
         };
         let writer =
             BodyWriter::new(guard, self.fallback(), Some(len), (writer, self.key.clone()), memory);
-        Some(writer.start_slice(response, self.bytes.start))
+        let body = writer.start_slice(response, self.bytes.start);
+        if self.request.hasher(self.entry.head.headers(), Some(self.entry.len())).is_some() {
+            let (proxy, request, entry) =
+                (self.proxy.clone(), self.request.clone(), self.entry.clone());
+            let (body, next) = (body.clone(), self.bytes.end);
+            self.proxy.background.spawn(async move {
+                if body.is_stored().await {
+                    drop(body);
+                    check_if_complete(&proxy, &request, &entry, next).await;
+                }
+            });
+        }
+        Some(body)
     }
 
     fn fallback(&self) -> Fallback {

@@ -313,6 +313,14 @@ impl RawDiskCache {
         catalog.may_hold(catalog.hash(key))
     }
 
+    /// Random bytes that stay the same as long as the cache file exists.
+    #[doc(hidden)]
+    pub fn secret(&self) -> [u8; 16] {
+        // No key holds a NUL, so these hashes tell nothing about those of keys.
+        let [low, high] = ["\0low", "\0high"].map(|name| self.engine().catalog.hash(name));
+        (u128::from(high) << 64 | u128::from(low)).to_le_bytes()
+    }
+
     /// Whether a live object has this key. Not counted as a hit.
     pub async fn contains(&self, key: &str) -> Result<bool, CacheError> {
         Ok(self.0.engine.reads.peek(key).await?.is_some())

@@ -142,7 +142,9 @@ impl Preset for Docker {
         let (status, headers) = (head.status(), head.headers_mut());
         headers.insert("docker-distribution-api-version", HeaderValue::from_static("registry/2.0"));
         let mut set = |name, text: &str| {
-            headers.extend(HeaderValue::from_str(text).map(|value| (name, value)));
+            if let Ok(value) = HeaderValue::from_str(text) {
+                headers.insert(name, value);
+            }
         };
         if status == StatusCode::UNAUTHORIZED {
             let realm =

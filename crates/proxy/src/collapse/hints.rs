@@ -20,6 +20,8 @@ pub(crate) enum Hint {
     KeepRange,
     /// The origin fails on the conditions that revalidate a response.
     NoConditions,
+    /// A body did not have its digest, so a client may hold wrong first bytes.
+    WrongDigest,
 }
 
 /// The hints, by a keyed hash. A collision costs an origin some requests, and changes no response.

@@ -15,6 +15,7 @@ use straightway_arrival::{Next, Reader as SharedReader};
 use straightway_buffer::Reason;
 use straightway_cache::{CacheError, Object};
 use straightway_caching::{ContentRange, Stored, Times};
+use straightway_mirrors::Hasher;
 use tokio::time::{Instant, timeout};
 
 use crate::fallback::{Continuation, Fallback};
@@ -22,6 +23,7 @@ use crate::proxy::Proxy;
 use crate::request::ProxyRequest;
 use crate::sharing::CachedBody;
 use crate::slice::{self, ReadAhead, Slice, SliceSource};
+use crate::slice_check;
 use crate::store::stored_response::StoredResponse;
 use crate::store::timed::DISK_TIMEOUT;
 use crate::transfer::shared_body::SharedBody;
@@ -56,6 +58,17 @@ pub(crate) struct Reader {
     checksum: Option<Box<Digest>>,
     /// Whether the client got its first bytes straight from the cache, and a checksum of them would be needed to resume.
     lacks_checksum: bool,
+    verifier: Verifier,
+}
+
+/// Who checks the digest of a body that the reader delivers whole.
+enum Verifier {
+    /// No digest is promised, or the reader has only a range.
+    Nobody,
+    /// The shared transfer, or whoever stored the body. A reader that has to leave them hashes the origin's body from its start.
+    Source,
+    /// The reader, which has hashed all bytes so far.
+    Reader(Box<Hasher>),
 }
 
 /// Where the next bytes come from. `base` is the offset of the source's first byte in the whole body.
@@ -105,8 +118,11 @@ impl Reader {
             CachedBody::Stored(entry) => Some(entry.len()),
             CachedBody::Arriving(body) => body.len,
         };
+        let is_verified =
+            range == (0..len.unwrap_or(u64::MAX)) && request.hasher(head.headers(), len).is_some();
+        let verifier = if is_verified { Verifier::Source } else { Verifier::Nobody };
         let fallback = Some(Fallback::new(proxy, request, head, len));
-        Self { fallback, cached: Some(body), ..Self::of(proxy, request, range) }
+        Self { fallback, cached: Some(body), verifier, ..Self::of(proxy, request, range) }
     }
 
     fn of(proxy: &Arc<Proxy>, request: &Arc<ProxyRequest>, rest: Range<u64>) -> Self {
@@ -122,6 +138,7 @@ impl Reader {
             rest,
             checksum: None,
             lacks_checksum: false,
+            verifier: Verifier::Nobody,
         }
     }
 
@@ -142,6 +159,11 @@ impl Reader {
         let end =
             own_len.map(|len| start.saturating_add(len)).or(part.map(|part| part.bytes().end));
         let mut reader = Self::of(proxy, request, start..end.unwrap_or(u64::MAX));
+        if part.is_none_or(|part| part.is_complete())
+            && let Some(hasher) = request.hasher(&head.headers, end)
+        {
+            reader.verifier = Verifier::Reader(hasher);
+        }
         let is_file = request.method == Method::GET
             && (head.status == StatusCode::OK || part.is_some())
             && head.extensions.get::<crate::proxy::HadBody>().is_none()
@@ -193,7 +215,14 @@ impl Reader {
 
     /// Lets the reader go on with a new response of the origin that begins with the same bytes. The client must have no others.
     pub(crate) fn keep_checksum(&mut self) {
-        if self.fallback.as_ref().is_some_and(|fallback| !fallback.head.has_safe_validator()) {
+        // A validator does not tell whether the bytes that a transfer has not verified yet are right.
+        let is_unverified = matches!(
+            (&self.verifier, &self.cached),
+            (Verifier::Source, Some(CachedBody::Arriving(_)))
+        );
+        if is_unverified
+            || self.fallback.as_ref().is_some_and(|fallback| !fallback.head.has_safe_validator())
+        {
             self.checksum = Some(new_checksum());
         }
     }
@@ -205,6 +234,17 @@ impl Reader {
         else {
             return Some(SliceSource::Cache);
         };
+        if matches!(self.verifier, Verifier::Source)
+            && !Box::pin(slice_check::is_verified(&self.proxy, entry)).await
+        {
+            let hasher = self.request.hasher(entry.head.headers(), Some(entry.len()));
+            self.verifier = hasher.map_or(Verifier::Nobody, Verifier::Reader);
+            // For later readers, in case that the check after the last slice did not come to its end.
+            let (proxy, request, entry) = (self.proxy.clone(), self.request.clone(), entry.clone());
+            self.proxy.background.spawn(async move {
+                slice_check::check_if_complete(&proxy, &request, &entry, 0).await;
+            });
+        }
         let missing = slice::first_missing(&self.proxy, entry, &self.rest).await;
         let later = match missing {
             Some(_) if self.request.directives().only_if_cached => return None,
@@ -252,10 +292,17 @@ impl Reader {
                     if let Some(checksum) = &mut self.checksum {
                         checksum.update(&bytes);
                     }
+                    if let Verifier::Reader(hasher) = &mut self.verifier {
+                        hasher.update(&bytes);
+                        if self.rest.is_empty() {
+                            Box::pin(self.verify()).await?;
+                        }
+                    }
                     return Ok(Some(bytes));
                 }
                 Step::Again => continue,
                 Step::End if self.rest.end == u64::MAX => break,
+                Step::Lost(Some(error)) if error.is_final() => return Err(error),
                 // The end of a slice, or of a range that the origin has shortened.
                 Step::End => {
                     self.source = Source::None;
@@ -277,7 +324,25 @@ impl Reader {
             // Boxed, as are all rare steps, so that each response does not carry their state.
             Box::pin(self.resume(true)).await.map_err(|error| lost.unwrap_or(error))?;
         }
+        if matches!(self.verifier, Verifier::Reader(_)) {
+            Box::pin(self.verify()).await?;
+        }
         Ok(None)
+    }
+
+    /// After the last byte: fails if the reader has hashed a body that does not have its digest.
+    async fn verify(&mut self) -> Result<(), OriginError> {
+        let Verifier::Reader(hasher) = std::mem::replace(&mut self.verifier, Verifier::Nobody)
+        else {
+            return Ok(());
+        };
+        if hasher.matches() {
+            return Ok(());
+        }
+        if let Some(CachedBody::Stored(entry)) = &self.cached {
+            self.proxy.store.remove_sliced(entry).await;
+        }
+        Err(self.proxy.note_wrong_digest(&self.request))
     }
 
     /// Reads the bytes that the client has from the cache again, for their checksum. `None`: they cannot be read either.
@@ -296,12 +361,14 @@ impl Reader {
     /// Goes on from the origin. The current source is kept until the origin has reached the same byte of the same version.
     async fn resume(&mut self, is_patient: bool) -> Result<(), OriginError> {
         let fallback = self.fallback.as_mut().ok_or(OriginError::Replaced)?;
+        let rehashes = matches!(self.verifier, Verifier::Source);
         let from = match (fallback.head.has_safe_validator(), &self.checksum) {
+            _ if rehashes => self.start,
             (true, _) => self.rest.start,
             (false, Some(_)) => self.start,
             (false, None) => return Err(OriginError::Replaced),
         };
-        let (body, unread) = loop {
+        let (body, unread, hasher) = loop {
             let Continuation { mut body, start, has_same_head, .. } =
                 fallback.resume(from..self.rest.end, self.rest.start, is_patient).await?;
             // The client has the old head, which must not get the body of another version.
@@ -309,17 +376,24 @@ impl Reader {
                 return Err(OriginError::Replaced);
             }
             // The fallback limits the attempts at one offset.
-            let Some((unread, skipped)) = skip(&mut body, start, from..self.rest.start).await
+            let hasher = self.request.hasher(fallback.head.headers(), fallback.complete_len());
+            let mut hasher = hasher.filter(|_| rehashes);
+            let Some((unread, skipped)) =
+                skip(&mut body, start, from..self.rest.start, hasher.as_deref_mut()).await
             else {
                 continue;
             };
+            // Without a checksum, the client's bytes came from a body that was verified.
             if from < self.rest.start
-                && self.checksum.as_ref().is_none_or(|own| own.finalize() != skipped)
+                && self.checksum.as_ref().is_some_and(|own| own.finalize() != skipped)
             {
                 return Err(OriginError::Replaced);
             }
-            break (body, unread);
+            break (body, unread, hasher);
         };
+        if let Some(hasher) = hasher {
+            self.verifier = Verifier::Reader(hasher);
+        }
         self.rest.end = self.rest.end.min(fallback.complete_len().unwrap_or(u64::MAX));
         (self.source, self.cached) = (Source::Origin { body, unread, owner: None }, None);
         self.ahead = ReadAhead::default();
@@ -334,8 +408,13 @@ impl Reader {
                 (Slice::Stored(entry.object.clone()), 0, SliceSource::Cache)
             }
             CachedBody::Stored(entry) => {
-                slice::open_at(&self.proxy, &self.request, entry, &self.rest, &mut self.ahead)
-                    .await?
+                let opened =
+                    slice::open_at(&self.proxy, &self.request, entry, &self.rest, &mut self.ahead)
+                        .await?;
+                // A slice that was fetched again since the check is not covered by it.
+                let is_checked = !matches!(self.verifier, Verifier::Source)
+                    || matches!(&opened.0, Slice::Stored(slice) if slice_check::covers(entry, slice));
+                is_checked.then_some(opened)?
             }
         };
         self.source = match slice {
@@ -365,7 +444,9 @@ impl Reader {
                     return Step::End;
                 }
                 // A checksum would read the mapping on this thread, which must not wait for the disk.
-                let takes_mapped = self.request.client.takes_mapped && self.checksum.is_none();
+                let takes_mapped = self.request.client.takes_mapped
+                    && self.checksum.is_none()
+                    && !matches!(self.verifier, Verifier::Reader(_));
                 let read = || read_object(object, wanted, takes_mapped);
                 let read = if *stays {
                     Box::pin(read()).await
@@ -403,10 +484,18 @@ impl Reader {
                 if matches!(next, Next::End) {
                     return Step::End;
                 }
+                if body.is_refused() {
+                    return Step::Lost(Some(OriginError::Refused(
+                        "the shared transfer was ended".into(),
+                    )));
+                }
                 if let Some(sliced) = body.successor() {
                     (self.source, self.cached) =
                         (Source::None, Some(CachedBody::Stored(sliced.clone())));
                 } else if let Some(object) = Box::pin(body.object()).await {
+                    if matches!(self.verifier, Verifier::Source) {
+                        self.checksum = None;
+                    }
                     self.source = Source::Object { object, base: *base, stays: false };
                 } else if std::mem::replace(stays, true) || !reader.stay() {
                     return Step::Lost(None);
@@ -444,8 +533,13 @@ fn new_checksum() -> Box<Digest> {
 }
 
 /// Reads a body that begins at offset `at` up to the end of `known`. Returns the bytes that were read beyond it, and the checksum of
-/// `known`. `None`: the body ends before.
-async fn skip(body: &mut OriginBody, mut at: u64, known: Range<u64>) -> Option<(Bytes, u64)> {
+/// `known`, which `hasher` gets too. `None`: the body ends before.
+async fn skip(
+    body: &mut OriginBody,
+    mut at: u64,
+    known: Range<u64>,
+    mut hasher: Option<&mut Hasher>,
+) -> Option<(Bytes, u64)> {
     let (mut checksum, mut bytes) = (new_checksum(), Bytes::new());
     while at < known.end {
         bytes = body.frame().await?.ok()?.into_data().unwrap_or_default();
@@ -454,6 +548,9 @@ async fn skip(body: &mut OriginBody, mut at: u64, known: Range<u64>) -> Option<(
         };
         let (start, end) = (within(known.start), within(known.end));
         checksum.update(&bytes[start..end]);
+        if let Some(hasher) = &mut hasher {
+            hasher.update(&bytes[start..end]);
+        }
         bytes.advance(end);
         at += end as u64;
     }

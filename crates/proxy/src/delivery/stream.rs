@@ -21,6 +21,11 @@ impl Delivery {
         Self { bytes: Box::pin(read(reader)), len }
     }
 
+    /// Bytes that the node has made.
+    pub(crate) fn of(bytes: Bytes) -> Self {
+        Self { len: Some(bytes.len() as u64), bytes: Box::pin(stream::iter([Ok(bytes)])) }
+    }
+
     /// Several ranges, each after its framing. `len` counts all bytes.
     pub(crate) fn multipart(parts: Vec<(Bytes, Reader)>, end: Bytes, len: u64) -> Self {
         let framing = |bytes| stream::iter([Ok(bytes)]);

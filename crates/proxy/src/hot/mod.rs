@@ -120,6 +120,7 @@ pub(crate) fn note(
         return;
     };
     if request.client.is_member
+        || request.mirrored.is_some()
         || Kind::of(&request.method, &request.uri, &request.headers).is_none()
     {
         return;

@@ -1,7 +1,8 @@
 //! Names of hosts: those of the node, and those that a route is for.
+use std::fmt;
 use std::str::FromStr;
 
-use http::uri::Authority;
+use http::uri::{Authority, Scheme};
 
 /// A host name without a port, in lower case.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,6 +32,35 @@ pub enum HostPattern {
     Exact(String),
     /// All hosts whose names end with this text, which begins with a dot.
     Below(String),
+}
+
+/// An entry of `allow_hosts`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AllowedHost {
+    /// `None`: that of the route's origin.
+    pub(super) scheme: Option<Scheme>,
+    pub(super) host: HostPattern,
+    /// `None`: that of the scheme.
+    pub(super) port: Option<u16>,
+}
+
+impl fmt::Display for AllowedHost {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(scheme) = &self.scheme {
+            write!(f, "{scheme}://")?;
+        }
+        self.host.fmt(f)?;
+        self.port.map_or(Ok(()), |port| write!(f, ":{port}"))
+    }
+}
+
+impl fmt::Display for HostPattern {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Exact(name) => f.write_str(name),
+            Self::Below(end) => write!(f, "*{end}"),
+        }
+    }
 }
 
 /// Whether a text holds only what hosts consist of, a port included. URLs allow more, such as `$`, which no host has.

@@ -1,6 +1,7 @@
 //! Maps a `Location` that names an origin back to the route.
 use http::uri::{Authority, Scheme};
 use http::{HeaderValue, Uri};
+use straightway_caching::resolve_reference;
 
 use super::{OriginAddress, Route, Target, query};
 
@@ -17,6 +18,10 @@ impl Route {
     ) -> Option<HeaderValue> {
         let text = location.to_str().ok().filter(|_| self.settings.rewrite_location)?;
         let (url, fragment) = text.split_at(text.find('#').unwrap_or(text.len()));
+        if self.settings.mirror.is_some() {
+            let url = resolve_reference(&sent.key.parse().ok()?, url.as_bytes())?;
+            return format!("{}{fragment}", self.path_for(&url)?).try_into().ok();
+        }
         let url: Uri = url.parse().ok()?;
         let (scheme, named) = (url.scheme()?, url.authority()?);
         let names = |host: &[u8]| is_same_host(named, host, scheme);

@@ -3,8 +3,10 @@
 //! A path is matched byte for byte as the client sent it. Origins decode and resolve paths, each in its own manner
 //! ([`reading`]), so `/public/%2e%2e/private` may mean another route's `/private`. Such a request goes to no route.
 mod address;
+mod allow;
 mod hosts;
 mod location;
+mod mirror;
 mod protocol;
 mod query;
 pub mod reading;
@@ -23,9 +25,13 @@ use sha2::{Digest as _, Sha256};
 use thiserror::Error;
 
 use crate::hex;
-pub use hosts::{HostPattern, ServedHost, has_host_characters};
+pub(crate) use allow::Reach;
+pub use hosts::{AllowedHost, HostPattern, ServedHost, has_host_characters};
+pub(crate) use mirror::{Located, Routed};
 pub use protocol::Protocol;
-pub use settings::{FieldChanges, HostHeader, OriginAddress, QueryRule, RouteSettings};
+pub use settings::{
+    FieldChanges, HostHeader, MirrorSettings, OriginAddress, QueryRule, RouteSettings,
+};
 
 /// Bytes of a folder's path that are percent-encoded in a URL.
 const IN_FOLDER: &AsciiSet = &CONTROLS
@@ -110,6 +116,11 @@ impl Routes {
         let longest_path = all.iter().map(|route| route.settings.path.len()).max().unwrap_or(0);
         let by_path = longest_path > 0 || all.iter().any(|route| route.moves_paths());
         Self { all, number, longest_path, by_path }
+    }
+
+    /// Whether one of them is a mirror.
+    pub fn has_mirror(&self) -> bool {
+        self.all.iter().any(|route| route.settings.mirror.is_some())
     }
 
     /// How many lead to an origin.

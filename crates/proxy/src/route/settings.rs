@@ -5,13 +5,15 @@ use std::time::Duration;
 use http::uri::{Authority, Scheme};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use straightway_caching::Policy;
+use straightway_mirrors::Preset;
 
-use super::hosts::HostPattern;
+use super::hosts::{AllowedHost, HostPattern};
 use super::protocol::Protocol;
 
 /// Requests that are answered by an origin, and from what is stored of its responses; or from the node's own objects.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
+#[expect(clippy::struct_excessive_bools, reason = "independent switches")]
 pub struct RouteSettings {
     /// The host that a request must name. `None`: any.
     pub host: Option<HostPattern>,
@@ -47,6 +49,32 @@ pub struct RouteSettings {
     pub response_timeout: Duration,
     /// How long an origin may send nothing in the middle of a body.
     pub stall_timeout: Duration,
+    /// The preset by which the route mirrors a service.
+    #[doc(hidden)]
+    pub mirror: Option<MirrorSettings>,
+    /// Whether the node follows redirects, and stores the result under the first URL.
+    #[doc(hidden)]
+    pub follow_redirects: bool,
+    /// Further hosts that redirects, links and token services may name.
+    #[doc(hidden)]
+    pub allow_hosts: Vec<AllowedHost>,
+    /// The `Authorization` for clients that bring none.
+    #[doc(hidden)]
+    pub credentials: Option<HeaderValue>,
+    /// Whether no origin is asked.
+    #[doc(hidden)]
+    pub offline: bool,
+}
+
+/// What makes a route a mirror.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MirrorSettings {
+    /// The kind of the service.
+    pub preset: &'static dyn Preset,
+    /// The path of the first origin, as the operator wrote it.
+    pub(super) origin_path: String,
+    /// Whether the origin is the preset's public service.
+    pub(super) is_public: bool,
 }
 
 /// The address of an origin.
@@ -165,7 +193,10 @@ impl RouteSettings {
     /// Whether responses to requests of one route are served to clients of the other one, although the routes change requests
     /// differently: the key of a response holds what its origin is asked for, but no header except the host.
     pub fn mixes_with(&self, other: &Self) -> bool {
-        if self.request_headers == other.request_headers || !self.cache || !other.cache {
+        let asks_alike = self.request_headers == other.request_headers
+            && self.credentials == other.credentials
+            && self.mirror == other.mirror;
+        if asks_alike || !self.cache || !other.cache {
             return false;
         }
         let (Some((origin, path)), Some((other_origin, other_path))) =
@@ -237,6 +268,11 @@ impl RouteSettings {
             connect_timeout: Duration::from_secs(5),
             response_timeout: Duration::from_mins(1),
             stall_timeout: Duration::from_secs(30),
+            mirror: None,
+            follow_redirects: false,
+            allow_hosts: Vec::new(),
+            credentials: None,
+            offline: false,
         }
     }
 }

@@ -10,6 +10,7 @@ use tokio::time::timeout;
 
 use super::marker::PurgeMarker;
 use super::responses::ResponseStore;
+use super::stored_response::StoredResponse;
 use super::timed::DISK_TIMEOUT;
 
 /// How the keys of all responses begin.
@@ -107,6 +108,14 @@ impl ResponseStore {
         let removed = self.cache.start_purge(Purge::Key(key.to_owned())).await;
         let hidden = |error: &_| tracing::debug!(key, %error, "an outdated response is hidden until it can be removed");
         removed.inspect_err(hidden).is_ok()
+    }
+
+    /// Removes a response and its slices.
+    pub(crate) async fn remove_sliced(&self, entry: &StoredResponse) {
+        self.remove(&entry.object.meta().key).await;
+        if let Err(error) = self.cache.discard(&entry.slice_keys(0).collect::<Vec<_>>()).await {
+            tracing::debug!(%error, "the slices of a removed response stay until they are evicted");
+        }
     }
 
     /// Removes the variants and slices of a key that no request finds any more, and counts them. Those that stay are evicted in time.

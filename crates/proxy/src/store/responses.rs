@@ -214,6 +214,11 @@ impl ResponseStore {
         Ok(writer)
     }
 
+    /// Random bytes that last as long as the stored responses.
+    pub(crate) fn secret(&self) -> [u8; 16] {
+        self.cache.secret()
+    }
+
     /// The buffers that the cache writes to the device without a copy.
     pub(crate) fn buffers(&self) -> &LargeBufferPool {
         self.cache.buffers()

@@ -1,4 +1,5 @@
 //! Stored responses as they are found in the cache.
+use std::iter::successors;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -46,6 +47,12 @@ impl StoredResponse {
         let index = offset / slices.len;
         let key = format!("{}#{:016x}.{index:x}", self.object.meta().key, slices.number);
         Some((key, slices.range(index, self.len())))
+    }
+
+    /// The keys of the slices from the one that holds this offset to the last.
+    pub(crate) fn slice_keys(&self, offset: u64) -> impl Iterator<Item = String> {
+        let slices = successors(self.slice_at(offset), |(_, bytes)| self.slice_at(bytes.end));
+        slices.map(|(key, _)| key)
     }
 
     /// Length of the body in bytes.

@@ -103,6 +103,10 @@ impl TimedCache {
         self.cache.may_hold(key)
     }
 
+    pub(super) fn secret(&self) -> [u8; 16] {
+        self.cache.secret()
+    }
+
     pub(super) fn buffers(&self) -> &LargeBufferPool {
         self.cache.buffers()
     }

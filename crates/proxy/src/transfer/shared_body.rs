@@ -1,5 +1,6 @@
 //! A body on its way from the origin to the cache, as its readers see it.
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use http::header::ETAG;
 use straightway_arrival::{Arrival, KeptBytes, Reader};
@@ -28,6 +29,7 @@ pub(crate) struct SharedBody {
     /// The same response in slices, which has taken the place of this transfer.
     successor: OnceCell<StoredResponse>,
     superseded: Notify,
+    is_refused: AtomicBool,
 }
 
 impl SharedBody {
@@ -49,6 +51,7 @@ impl SharedBody {
             own_key,
             successor: OnceCell::new(),
             superseded: Notify::new(),
+            is_refused: AtomicBool::new(false),
         }
     }
 
@@ -79,6 +82,16 @@ impl SharedBody {
     /// Whether it is known if the body is in the cache. Later requests look there.
     pub(crate) fn is_settled(&self) -> bool {
         self.arrival.outcome().is_some()
+    }
+
+    /// Notes that the origin has sent wrong or too many bytes, before the readers learn that the body is broken.
+    pub(crate) fn refuse(&self) {
+        self.is_refused.store(true, Ordering::Release);
+    }
+
+    /// Whether the bytes so far are not worth completing from the origin.
+    pub(crate) fn is_refused(&self) -> bool {
+        self.is_refused.load(Ordering::Acquire)
     }
 
     pub(crate) fn is_outdated(&self) -> bool {

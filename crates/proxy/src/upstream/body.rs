@@ -8,10 +8,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
+use straightway_mirrors::DocumentFilter;
 use tokio::time::{Instant, Sleep};
 
 use super::connection::Taken;
 use super::error::OriginError;
+use super::filtered::Filtered;
 use super::folder::FileBody;
 use super::pool::Lease;
 use crate::upstream::counters::OriginCounter;
@@ -31,6 +33,8 @@ pub struct OriginBody {
 pub(super) enum Source {
     Server(ServerBody),
     Folder(FileBody),
+    Filtered(Box<Filtered<OriginBody>>),
+    Empty,
 }
 
 /// A body that comes from a connection.
@@ -70,11 +74,22 @@ impl OriginBody {
         Self { source, counter }
     }
 
+    /// A body without bytes.
+    pub(crate) fn empty() -> Self {
+        Self::new(Source::Empty, Arc::default())
+    }
+
+    /// The same body after a filter. The origin's counter counts the bytes before it.
+    pub(crate) fn filtered(self, filter: DocumentFilter) -> Self {
+        Self::new(Source::Filtered(Box::new(Filtered::new(self, filter))), Arc::default())
+    }
+
     /// Whether the end of the body can be distinguished from a broken connection.
     pub fn has_certain_end(&self) -> bool {
         match &self.source {
             Source::Server(body) => body.has_certain_end,
-            Source::Folder(_) => true,
+            Source::Filtered(filtered) => filtered.body.has_certain_end(),
+            Source::Folder(_) | Source::Empty => true,
         }
     }
 
@@ -194,6 +209,10 @@ impl Body for OriginBody {
                 let frame = ready!(Pin::new(body).poll_frame(cx));
                 frame.map(|frame| frame.map_err(|error| OriginError::Broken(error.into())))
             }
+            Source::Filtered(body) => {
+                ready!(body.poll_next(cx)).transpose().map(|bytes| bytes.map(Frame::data))
+            }
+            Source::Empty => None,
         };
         match &frame {
             Some(Ok(frame)) => this.counter.received(frame.data_ref().map_or(0, Bytes::len)),
@@ -211,6 +230,8 @@ impl Body for OriginBody {
         match &self.source {
             Source::Server(body) => body.incoming.is_end_stream(),
             Source::Folder(body) => body.is_end_stream(),
+            Source::Filtered(_) => false,
+            Source::Empty => true,
         }
     }
 
@@ -218,6 +239,8 @@ impl Body for OriginBody {
         match &self.source {
             Source::Server(body) => body.incoming.size_hint(),
             Source::Folder(body) => body.size_hint(),
+            Source::Filtered(_) => SizeHint::default(),
+            Source::Empty => SizeHint::with_exact(0),
         }
     }
 }

@@ -1,4 +1,5 @@
 //! Why an origin gave no response, or not all of it.
+use http::Uri;
 use thiserror::Error;
 
 use crate::upstream::counters::OriginFault;
@@ -31,16 +32,57 @@ pub enum OriginError {
     /// The request has already passed this node, so the origin leads back to it. The answer to it is 508.
     #[error("the origin sends requests back to this node; check the addresses of the routes")]
     Loop,
+    /// The node runs with `--offline`.
+    #[error("nothing usable is stored, and the node is offline; start it without --offline")]
+    Offline,
+    /// The origin names this server, which the route may not ask.
+    #[error(
+        "the origin leads to {0}, which is not a public https server; add it to allow_hosts if the node may ask it"
+    )]
+    Forbidden(String),
+    /// The client names this host, which the mirror does not ask for this path. The answer to it is 404.
+    #[error(
+        "the origin's index does not link to this file on {0}; add the host to allow_hosts if the node may ask it"
+    )]
+    NotLinked(String),
+    /// The body is not the one that the origin has promised.
+    #[error("the file does not have the digest that the origin promises")]
+    WrongDigest,
+    /// The response is beyond a limit, or makes no sense.
+    #[error("the response of the origin is refused: {0}")]
+    Refused(Cause),
 }
 
 impl OriginError {
+    /// The error for a URL that the route may not ask. It names the server alone, because the rest may be signed.
+    pub(super) fn forbidden(url: &Uri) -> Self {
+        let host = url.authority().and_then(|host| host.as_str().rsplit('@').next());
+        Self::Forbidden(format!(
+            "{}://{}",
+            url.scheme_str().unwrap_or("http"),
+            host.unwrap_or_default()
+        ))
+    }
+
+    /// Whether another request would end in the same way.
+    pub(crate) fn is_final(&self) -> bool {
+        matches!(
+            self,
+            Self::Offline
+                | Self::Forbidden(_)
+                | Self::NotLinked(_)
+                | Self::WrongDigest
+                | Self::Refused(_)
+        )
+    }
+
     /// The kind under which the error is counted. `None`: the origin did not cause it.
     pub(super) fn fault(&self) -> Option<OriginFault> {
         match self {
             Self::Unreachable(_) => Some(OriginFault::Unreachable),
             Self::TimedOut => Some(OriginFault::TimedOut),
             Self::Broken(_) => Some(OriginFault::Broken),
-            Self::Crowded | Self::Replaced | Self::Request(_) | Self::Loop => None,
+            _ => None,
         }
     }
 }

@@ -85,7 +85,7 @@ pub(super) fn add_via(headers: &mut HeaderMap, own_via: &HeaderValue) -> Result<
 }
 
 /// Applies a route's `response_headers`. A lifetime among them is for successes and redirects, not for an error of the moment.
-pub(super) fn change_response(status: StatusCode, headers: &mut HeaderMap, changes: &FieldChanges) {
+pub(crate) fn change_response(status: StatusCode, headers: &mut HeaderMap, changes: &FieldChanges) {
     if status.as_u16() < 400 || changes.set.is_empty() {
         return changes.apply(headers);
     }

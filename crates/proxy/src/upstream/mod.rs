@@ -8,7 +8,9 @@ mod connection;
 pub(crate) mod counters;
 mod error;
 pub(crate) mod fields;
+mod filtered;
 mod folder;
+mod follow;
 mod framing;
 mod login;
 mod pool;
@@ -17,6 +19,7 @@ mod server;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod tokens;
 mod upload;
 
 use std::sync::Arc;
@@ -28,11 +31,15 @@ use rustls::ClientConfig;
 pub use body::OriginBody;
 pub use error::OriginError;
 pub(crate) use fields::ForwardedFor;
+use follow::AskedUrl;
+pub(crate) use follow::{Followed, as_head, ask_for_first_byte, drain};
 pub use login::Handshake;
 pub(crate) use login::signs_in;
 pub(crate) use reader::BodyReader;
 pub use tls::tls_config;
+pub(crate) use tokens::{TokenRequest, Tokens};
 pub use upload::RequestBody;
+pub(crate) use upload::no_body;
 
 use crate::route::Route;
 use crate::route::{OriginAddress, RouteSettings};
@@ -105,6 +112,9 @@ impl OriginClient {
         route: &Route,
         mut request: Request<RequestBody>,
     ) -> Result<Response<OriginBody>, OriginError> {
+        if route.settings.offline {
+            return Err(OriginError::Offline);
+        }
         fields::add_via(request.headers_mut(), &self.pool.via)?;
         route.settings.request_headers.apply(request.headers_mut());
         *request.version_mut() = Version::HTTP_11;
@@ -145,6 +155,10 @@ impl OriginClient {
                 let Failure { error, is_final } = match answer {
                     Ok(mut response) => {
                         counter.answered(response.status(), began.elapsed());
+                        if route.settings.follow_redirects || route.settings.mirror.is_some() {
+                            let url = origin.url_of(&outgoing.head.uri);
+                            response.extensions_mut().insert(AskedUrl(url.unwrap_or_default()));
+                        }
                         fields::change_response(
                             response.status(),
                             response.headers_mut(),

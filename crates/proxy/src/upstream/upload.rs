@@ -7,12 +7,18 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt as _, Empty};
 use parking_lot::Mutex;
 
 use super::error::Cause;
 
 /// The body of a request to an origin.
 pub type RequestBody = UnsyncBoxBody<Bytes, Cause>;
+
+/// A body without bytes.
+pub(crate) fn no_body() -> RequestBody {
+    Empty::new().map_err(|never| match never {}).boxed_unsync()
+}
 
 /// The body of a request, or none.
 #[derive(Debug, Default)]

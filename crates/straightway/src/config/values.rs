@@ -7,7 +7,7 @@ use http::HeaderValue;
 use http::uri::Authority;
 
 use super::encoding;
-use super::settings::{HostHeader, Secret, has_host_characters};
+use super::settings::{HostHeader, OriginAddress, RouteSettings, Secret, has_host_characters};
 use super::units::{clean, size};
 
 /// Reads where to listen: `127.0.0.1:8080`, `[::1]:8080`, `localhost:8080`, or `:8080` for all addresses of the machine.
@@ -100,6 +100,19 @@ pub(super) fn token(path: &Path) -> Result<Secret, String> {
         }
         token => Ok(Secret::new(token)),
     }
+}
+
+/// The route of the preset with this name. Without `origins`, it asks the preset's public service.
+pub(super) fn mirror_route(
+    name: &str,
+    origins: Vec<OriginAddress>,
+) -> Result<RouteSettings, String> {
+    let preset = straightway_mirrors::named(name).ok_or_else(|| {
+        let names: Vec<_> =
+            straightway_mirrors::PRESETS.iter().map(|preset| preset.about().name).collect();
+        format!("{name:?} is no kind of mirror; write one of {}", names.join(", "))
+    })?;
+    RouteSettings::for_mirror(preset, origins)
 }
 
 #[cfg(test)]

@@ -49,7 +49,7 @@ pub(super) async fn answer(
     }
     let is_read = matches!(parts.method, Method::GET | Method::HEAD);
     if parts.method.as_str() == "PURGE" {
-        let key = route.target(host_of(&parts.uri, &parts.headers), &parts.uri).key;
+        let key = route.key(host_of(&parts.uri, &parts.headers), &parts.uri);
         return Box::pin(purge::answer_key(exchange, &parts.headers, parts.uri.path(), key)).await;
     }
     if let Err(problem) = is_supported(&parts) {

@@ -44,6 +44,22 @@ pub(super) async fn answer_key(
 /// Purges on this node, or on all members of its cluster, and returns the answer for the client. If the key has no object, the
 /// resolved key is purged ([`key::resolved`]).
 pub(crate) async fn purge(node: &NodeState, what: Purge) -> Result<serde_json::Value, Problem> {
+    let has_mirror = node.proxied().is_some_and(|origins| origins.routes.load().has_mirror());
+    let below = match &what {
+        // A mirror keeps the names and the other forms of a URL under keys that continue it.
+        Purge::Key(key) if has_mirror && is_url(key) => Some(Purge::Prefix(format!("{key}#"))),
+        _ => None,
+    };
+    let mut purged = purge_exactly(node, what).await?;
+    if let Some(below) = below {
+        let more = purge_exactly(node, below).await?;
+        purged.objects += more.objects;
+        purged.complete &= more.complete;
+    }
+    Ok(document(purged))
+}
+
+async fn purge_exactly(node: &NodeState, what: Purge) -> Result<Purged, Problem> {
     let varied = match node.proxied() {
         Some(origins) => origins.before_purge(&what).await,
         None => false,
@@ -71,7 +87,7 @@ pub(crate) async fn purge(node: &NodeState, what: Purge) -> Result<serde_json::V
         let is_own_key = matches!(&what, Purge::Key(key) if !is_url(key));
         purged.complete &= node.cluster().is_none() || is_own_key;
     }
-    Ok(document(purged))
+    Ok(purged)
 }
 
 fn document(purged: Purged) -> serde_json::Value {

@@ -1,4 +1,6 @@
 //! Reads the `[[route]]` tables of the configuration file.
+mod mirror;
+
 use std::ops::Range;
 use std::time::Duration;
 
@@ -12,7 +14,7 @@ use super::findings::Findings;
 use super::{keys, kind, note_missing, text, yes_or_no};
 use crate::config::settings::{FieldChanges, QueryRule, RouteSettings};
 use crate::config::units::{duration, size};
-use crate::config::values::host_header;
+use crate::config::values::{host_header, mirror_route};
 
 type Value<'a> = Spanned<DeValue<'a>>;
 
@@ -26,6 +28,16 @@ const KEYS: &[(&str, Reader)] = &[
     }),
     ("path", |route, value, found| assign(&mut route.path, value, found, path)),
     ("origin", origins),
+    // Read before all others, because it sets their defaults.
+    ("mirror", |_, _, _| {}),
+    ("allow_hosts", |route, value, found| {
+        for (host, at) in texts(value, found) {
+            match host.parse() {
+                Ok(host) => route.allow_hosts.push(host),
+                Err(message) => found.wrong(&at, message),
+            }
+        }
+    }),
     ("web", |route, value, found| {
         assign(&mut route.web, value, found, |text| yes_or_no(text).map(Some));
     }),
@@ -117,8 +129,21 @@ pub(super) fn read(
     found: &mut Findings<'_>,
 ) -> RouteSettings {
     let mut route = RouteSettings::new(Vec::new());
+    if let Some(name) = table.get("mirror") {
+        if let Some(value) = table.get("origin") {
+            origins(&mut route, value, found);
+        }
+        // After a faulty origin, a missing one would be a second finding for the same fault.
+        if !route.origins.is_empty() || !table.contains_key("origin") {
+            let given = std::mem::take(&mut route.origins);
+            assign(&mut route, name, found, |name| mirror_route(name, given.clone()));
+        }
+    }
     for (key, value) in table {
         let name: &str = key.get_ref();
+        if name == "origin" && table.contains_key("mirror") {
+            continue;
+        }
         if let Some((_, read)) = KEYS.iter().find(|(key, _)| *key == name) {
             read(&mut route, value, found);
         } else if node_keys.contains(&name) {
@@ -132,6 +157,7 @@ pub(super) fn read(
         }
     }
     note_kind(table, at, found);
+    mirror::check(&mut route, table, found);
     if !route.cache {
         note_storing_keys(table, found);
     }
@@ -143,7 +169,7 @@ pub(super) fn read(
 
 /// Notes a route without `origin`, `web` and `protocol`, and keys that do not fit the kind of the route.
 fn note_kind(table: &DeTable<'_>, at: &Range<usize>, found: &mut Findings<'_>) {
-    let has_origin = table.contains_key("origin");
+    let has_origin = table.contains_key("origin") || table.contains_key("mirror");
     if !has_origin && !table.contains_key("web") && !table.contains_key("protocol") {
         found.wrong(
             at,

@@ -85,7 +85,8 @@ fn failed(exchange: &Exchange, error: &ProxyError) -> Problem {
     tracing::debug!(%error, "a request behind a route failed");
     let status = match error {
         ProxyError::Origin(origin) => match **origin {
-            OriginError::TimedOut => StatusCode::GATEWAY_TIMEOUT,
+            OriginError::TimedOut | OriginError::Offline => StatusCode::GATEWAY_TIMEOUT,
+            OriginError::NotLinked(_) => StatusCode::NOT_FOUND,
             OriginError::Loop => StatusCode::LOOP_DETECTED,
             OriginError::Request(_) => StatusCode::BAD_REQUEST,
             OriginError::Crowded => return Problem::busy(error.to_string()),

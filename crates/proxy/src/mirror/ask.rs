@@ -1,0 +1,318 @@
+//! Asks a mirror's service, and answers the cache as a well-behaved origin would.
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use http::header::{
+    ACCEPT_ENCODING, ACCEPT_RANGES, AUTHORIZATION, CACHE_CONTROL, CONTENT_LENGTH, ETAG, HOST,
+    IF_NONE_MATCH, IF_RANGE, LAST_MODIFIED, RANGE,
+};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, request};
+use http_body::Body as _;
+use percent_encoding::percent_decode_str;
+use straightway_caching::resolve_reference;
+use straightway_mirrors::{Digest, Form, Preset};
+
+use super::index::{self, Unread};
+use super::{document, fields};
+use crate::mirrored::{DIGEST, LENGTH, Mirrored, Step, set};
+use crate::proxy::Proxy;
+use crate::request::{CONDITIONS, ProxyRequest};
+use crate::route::{Located, Target};
+use crate::upstream::fields::change_response;
+use crate::upstream::{
+    Followed, OriginBody, OriginClient, OriginError, TokenRequest, as_head, ask_for_first_byte,
+    drain, no_body,
+};
+
+type Answer = Result<Response<OriginBody>, OriginError>;
+
+/// One request of the cache.
+struct Ask<'a> {
+    proxy: &'a Arc<Proxy>,
+    client: &'a OriginClient,
+    request: &'a ProxyRequest,
+    mirrored: &'a Mirrored,
+    preset: &'static dyn Preset,
+}
+
+/// Where a request goes.
+enum Destination {
+    /// To the route's origins.
+    Origin(Target),
+    Url(Uri),
+}
+
+impl Proxy {
+    /// Sends the request of a mirror's step. Boxed, because the index of the service comes from [`Self::get`].
+    pub(crate) fn ask_service<'a>(
+        self: &'a Arc<Self>,
+        request: &'a ProxyRequest,
+        (preset, mirrored): (&'static dyn Preset, &'a Mirrored),
+        request::Parts { method, headers, .. }: request::Parts,
+    ) -> BoxFuture<'a, Answer> {
+        Box::pin(async move {
+            let ask =
+                Ask { proxy: self, client: self.client_for(request), request, mirrored, preset };
+            let mut response = match ask.run(method, headers).await {
+                Ok(response) => response,
+                Err(Unread::Status(status)) => bare(status),
+                Err(Unread::Error(error)) => return Err(error),
+            };
+            // The rules of caching serve a stale response only for some errors, and a mirror for all.
+            if response.status().is_server_error()
+                && !matches!(response.status().as_u16(), 502..=504)
+            {
+                *response.status_mut() = StatusCode::BAD_GATEWAY;
+            }
+            let changes = &request.route.settings.response_headers;
+            change_response(response.status(), response.headers_mut(), changes);
+            Ok(response)
+        })
+    }
+}
+
+impl Ask<'_> {
+    async fn run(
+        &self,
+        method: Method,
+        mut sent: HeaderMap,
+    ) -> Result<Response<OriginBody>, Unread> {
+        let (step, resource) = (&self.mirrored.step, &self.mirrored.located.resource);
+        let asked_tag = sent.get(IF_NONE_MATCH).cloned();
+        if matches!(step, Step::Body(name) if asked_tag.as_ref() == Some(&name.etag)) {
+            let mut response = bare(StatusCode::NOT_MODIFIED);
+            *response.headers_mut() = asked_tag.map(|tag| (ETAG, tag)).into_iter().collect();
+            return Ok(response);
+        }
+        self.prepare(&mut sent);
+        let destination = self.destination().await?;
+        let followed = match step {
+            Step::Name => self.probe(&destination, sent).await,
+            _ => self.send(&destination, &method, sent).await,
+        };
+        let followed = followed.map_err(Unread::Error)?;
+        let mut kept = fields::kept(&self.request.route, self.preset, self.mirrored, &followed);
+        let is_file = !matches!(resource.form, Form::Document(_));
+        if is_file && followed.response.status().is_success() && method == Method::GET {
+            self.identify(&followed, &mut kept).await?;
+        }
+        let Followed { mut response, url, .. } = followed;
+        *response.headers_mut() = kept;
+        match (step, resource.form) {
+            (_, Form::Document(rewrite)) => {
+                document::receive(self.request, rewrite, asked_tag, url, response)
+                    .map_err(Unread::Error)
+            }
+            (Step::Name, _) => Ok(as_name(response)),
+            _ => self.check_empty(&method, response).map_err(Unread::Error),
+        }
+    }
+
+    fn prepare(&self, sent: &mut HeaderMap) {
+        // The directives are the node's own, for other members.
+        sent.remove(CACHE_CONTROL);
+        sent.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
+        if matches!(self.mirrored.located.resource.form, Form::Document(_)) {
+            return document::prepare(sent);
+        }
+        let is_other_version = match &self.mirrored.step {
+            Step::Whole => return,
+            Step::Name => true,
+            // The origin does not know a tag that is made from the digest, and its response is compared with the name anyway.
+            Step::Body(name) => sent.get(IF_RANGE).is_some_and(|tag| tag != name.etag),
+        };
+        for name in CONDITIONS.iter().chain([&IF_RANGE]).chain(is_other_version.then_some(&RANGE)) {
+            sent.remove(name);
+        }
+    }
+
+    async fn destination(&self) -> Result<Destination, Unread> {
+        let (route, located) = (&self.request.route, &*self.mirrored.located);
+        if located.resource.is_located_by_index {
+            let link = self.entry().await?.link.as_ref();
+            let root = located.root.parse().unwrap_or_default();
+            let url = link.and_then(|link| resolve_reference(&root, link.as_bytes()));
+            return url.map(Destination::Url).ok_or(Unread::Status(StatusCode::NOT_FOUND));
+        }
+        if located.needs_link && !self.is_linked().await? {
+            let host = located.place.host.clone().unwrap_or_default();
+            return Err(Unread::Error(OriginError::NotLinked(host)));
+        }
+        let lasting = match &self.mirrored.step {
+            Step::Body(name) => name.digest.as_ref(),
+            _ => None,
+        };
+        let lasting =
+            lasting.and_then(|digest| self.preset.lasting_path(&located.place.path, digest));
+        let moved = lasting.and_then(|path| route.moved(located, path));
+        let Located { elsewhere, target, .. } = moved.as_ref().unwrap_or(located);
+        Ok(elsewhere.clone().map_or_else(|| Destination::Origin(target.clone()), Destination::Url))
+    }
+
+    async fn entry(&self) -> Result<&straightway_mirrors::Entry, Unread> {
+        index::entry(self.proxy, self.request, self.mirrored, self.preset).await
+    }
+
+    /// Whether the origin's index links to the path that the client has asked for.
+    async fn is_linked(&self) -> Result<bool, Unread> {
+        let Some(link) = &self.entry().await?.link else { return Ok(false) };
+        let path = link.strip_prefix(&self.request.node_url()).unwrap_or(link);
+        let (path, asked) = (path.split('?').next(), self.request.original.path_and_query.path());
+        Ok(percent_decode_str(path.unwrap_or_default()).eq(percent_decode_str(asked)))
+    }
+
+    /// Asks for the head alone.
+    async fn probe(
+        &self,
+        destination: &Destination,
+        mut sent: HeaderMap,
+    ) -> Result<Followed, OriginError> {
+        let followed = self.send(destination, &Method::HEAD, sent.clone()).await?;
+        let status = followed.response.status();
+        if !matches!(status, StatusCode::METHOD_NOT_ALLOWED | StatusCode::NOT_IMPLEMENTED) {
+            return Ok(followed);
+        }
+        ask_for_first_byte(&mut sent);
+        let followed = self.send(destination, &Method::GET, sent).await?;
+        Ok(Followed { response: as_head(followed.response).await, ..followed })
+    }
+
+    /// Logs in if the service wants that, and follows its redirects.
+    async fn send(
+        &self,
+        destination: &Destination,
+        method: &Method,
+        mut sent: HeaderMap,
+    ) -> Result<Followed, OriginError> {
+        let (route, located) = (&self.request.route, &self.mirrored.located);
+        let is_for_origin = match destination {
+            Destination::Origin(_) => true,
+            Destination::Url(url) => route.is_origin(url),
+        };
+        let credentials =
+            self.mirrored.credentials.as_ref().or(route.settings.credentials.as_ref());
+        let credentials = credentials.filter(|_| is_for_origin);
+        let login = located.resource.scope.as_deref().map(|scope| TokenRequest {
+            registry: &located.root,
+            scope,
+            credentials,
+        });
+        let first = login
+            .as_ref()
+            .map_or_else(|| credentials.cloned(), |login| self.proxy.tokens.find(login));
+        sent.extend(first.map(|value| (AUTHORIZATION, value)));
+        let mut response = self.send_once(destination, method, sent.clone()).await?;
+        if let Some(login) = login.filter(|_| response.status() == StatusCode::UNAUTHORIZED) {
+            let (challenge, body) = response.into_parts();
+            drain(body).await;
+            response = match self
+                .proxy
+                .tokens
+                .renew(self.client, route, &login, &challenge.headers)
+                .await?
+            {
+                Ok(value) => {
+                    sent.insert(AUTHORIZATION, value);
+                    self.send_once(destination, method, sent.clone()).await?
+                }
+                Err(status) => bare(status),
+            };
+        }
+        self.client.follow(route, method, sent, response).await
+    }
+
+    async fn send_once(
+        &self,
+        destination: &Destination,
+        method: &Method,
+        mut sent: HeaderMap,
+    ) -> Answer {
+        let route = &self.request.route;
+        match destination {
+            Destination::Url(url) => {
+                self.client.send_to(route, url, method.clone(), sent, true).await
+            }
+            Destination::Origin(target) => {
+                sent.insert(HOST, target.host.clone());
+                let mut request = Request::new(no_body());
+                (*request.method_mut(), *request.headers_mut()) = (method.clone(), sent);
+                *request.uri_mut() = target.path_and_query.clone().into();
+                self.client.send(route, request).await
+            }
+        }
+    }
+
+    /// Adds the digest of a file to its fields. Fails with 409 if the file is not the one that its name stands for.
+    async fn identify(&self, followed: &Followed, kept: &mut HeaderMap) -> Result<(), Unread> {
+        let in_path = self.mirrored.located.resource.digest.clone();
+        let promised = in_path
+            .or_else(|| followed.own_fields().find_map(|own| self.preset.promised_digest(own)));
+        if let Step::Body(name) = &self.mirrored.step {
+            let is_other = match (&name.digest, promised) {
+                (Some(named), Some(promised)) => {
+                    named.algorithm() == promised.algorithm() && *named != promised
+                }
+                (Some(_), None) => false,
+                (None, _) => kept.get(ETAG) != Some(&name.etag),
+            };
+            kept.insert(ETAG, name.etag.clone());
+            name.describe(kept);
+            return if is_other { Err(Unread::Status(StatusCode::CONFLICT)) } else { Ok(()) };
+        }
+        let digest = match promised {
+            Some(digest) => Some(digest),
+            None => match self.entry().await {
+                Ok(entry) => entry.digest.clone(),
+                // The client may not read the index, so it is promised nothing.
+                Err(Unread::Status(StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)) => None,
+                // The file is delivered, but only stored once it can be verified.
+                Err(_) => {
+                    fields::set_lifetime(kept, None);
+                    None
+                }
+            },
+        };
+        if let Some(digest) = digest {
+            self.describe(&digest, kept);
+        }
+        Ok(())
+    }
+
+    fn describe(&self, digest: &Digest, kept: &mut HeaderMap) {
+        set(kept, DIGEST, digest.to_string());
+        if matches!(self.mirrored.step, Step::Name) {
+            set(kept, ETAG, format!("\"{}\"", digest.hex()));
+        }
+    }
+
+    /// An empty body has no last byte that could be withheld.
+    fn check_empty(&self, method: &Method, response: Response<OriginBody>) -> Answer {
+        let is_empty = method == Method::GET && response.body().size_hint().exact() == Some(0);
+        let hasher = is_empty.then(|| self.request.hasher(response.headers(), Some(0))).flatten();
+        if hasher.is_some_and(|hasher| !hasher.matches()) {
+            return Err(self.proxy.note_wrong_digest(self.request));
+        }
+        Ok(response)
+    }
+}
+
+/// Turns the answer to a probe into a response without bytes.
+fn as_name(mut response: Response<OriginBody>) -> Response<OriginBody> {
+    let is_found = response.status() == StatusCode::OK;
+    let fields = response.headers_mut();
+    let len = fields.insert(CONTENT_LENGTH, 0.into());
+    fields.remove(LAST_MODIFIED);
+    if is_found {
+        fields.extend(len.map(|len| (LENGTH, len)));
+        fields.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
+    }
+    response.map(|_| OriginBody::empty())
+}
+
+/// A response with nothing but a status, which is not stored.
+fn bare(status: StatusCode) -> Response<OriginBody> {
+    let mut response = Response::new(OriginBody::empty());
+    *response.status_mut() = status;
+    fields::set_lifetime(response.headers_mut(), None);
+    response
+}

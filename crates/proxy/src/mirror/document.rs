@@ -1,0 +1,84 @@
+//! Decodes and rewrites a document as it arrives from the origin.
+use std::sync::Arc;
+
+use http::header::{
+    ACCEPT_ENCODING, ACCEPT_RANGES, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, ETAG,
+    IF_NONE_MATCH,
+};
+use http::{HeaderMap, HeaderValue, Response, StatusCode, Uri};
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode, percent_encode};
+use straightway_caching::resolve_reference;
+use straightway_mirrors::{DocumentFilter, LinkMap, Rewrite, Rewriter};
+
+use crate::request::ProxyRequest;
+use crate::route::Route;
+use crate::upstream::{OriginBody, OriginError};
+
+/// Bytes of the origin's `ETag` that are percent-encoded in the node's.
+const IN_TAG: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%').add(b',').add(b'\\');
+
+/// Changes the fields of a request for a document.
+pub(super) fn prepare(fields: &mut HeaderMap) {
+    fields.insert(ACCEPT_ENCODING, HeaderValue::from_static("gzip"));
+    if let Some(tag) = fields.remove(IF_NONE_MATCH).and_then(|own| origins_tag(&own)) {
+        fields.insert(IF_NONE_MATCH, tag);
+    }
+}
+
+/// The response as it is stored. `url` is where it came from, and `asked_tag` the `If-None-Match` before [`prepare`].
+pub(super) fn receive(
+    request: &ProxyRequest,
+    rewrite: Option<Rewrite>,
+    asked_tag: Option<HeaderValue>,
+    url: Uri,
+    response: Response<OriginBody>,
+) -> Result<Response<OriginBody>, OriginError> {
+    let (mut head, body) = response.into_parts();
+    let fields = &mut head.headers;
+    fields.remove(ACCEPT_RANGES);
+    let tag = fields.remove(ETAG).and_then(|tag| own_tag(&tag));
+    // Some servers mark the tag of a compressed body as weak, but not the same tag in a 304.
+    let tag = if head.status == StatusCode::NOT_MODIFIED { asked_tag } else { tag };
+    fields.extend(tag.map(|tag| (ETAG, tag)));
+    let coding =
+        fields.remove(CONTENT_ENCODING).map(|coding| coding.as_bytes().to_ascii_lowercase());
+    let is_gzip = match coding.as_deref() {
+        None | Some(b"identity") => false,
+        Some(b"gzip" | b"x-gzip") => true,
+        Some(_) => {
+            return Err(OriginError::Refused("it has a coding that was not asked for".into()));
+        }
+    };
+    let rewriter = rewrite.filter(|_| head.status == StatusCode::OK).map(|rewrite| {
+        let content_type = fields.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
+        Rewriter::new(rewrite, content_type.unwrap_or_default(), link_map(request, rewrite, url))
+    });
+    if !is_gzip && rewriter.is_none() {
+        return Ok(Response::from_parts(head, body));
+    }
+    fields.remove(CONTENT_LENGTH);
+    Ok(Response::from_parts(head, body.filtered(DocumentFilter::new(is_gzip, rewriter))))
+}
+
+fn link_map(request: &ProxyRequest, rewrite: Rewrite, url: Uri) -> LinkMap {
+    let route: Arc<Route> = request.route.clone();
+    let node = if rewrite.names_node() { request.node_url() } else { String::new() };
+    if let Rewrite::Fixed(_, path) = rewrite {
+        return Box::new(move |_| Some(format!("{node}{}{path}", route.settings.path)));
+    }
+    Box::new(move |link| {
+        let fragment = link.find('#').map_or("", |at| &link[at..]);
+        let path = route.path_for(&resolve_reference(&url, link.as_bytes())?)?;
+        Some(format!("{node}{path}{fragment}"))
+    })
+}
+
+/// The tag for a body that the node has changed. It is weak, and holds the origin's.
+fn own_tag(of_origin: &HeaderValue) -> Option<HeaderValue> {
+    format!("W/\"{}\"", percent_encode(of_origin.as_bytes(), IN_TAG)).try_into().ok()
+}
+
+fn origins_tag(own: &HeaderValue) -> Option<HeaderValue> {
+    let encoded = own.as_bytes().strip_prefix(b"W/\"")?.strip_suffix(b"\"")?;
+    HeaderValue::from_bytes(&percent_decode(encoded).collect::<Vec<_>>()).ok()
+}

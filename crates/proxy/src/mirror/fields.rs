@@ -1,0 +1,111 @@
+//! The head of a service's response, as a mirror stores it.
+use std::time::Duration;
+
+use http::header::{CACHE_CONTROL, CONTENT_TYPE, LINK};
+use http::{HeaderMap, StatusCode};
+use straightway_caching::{Policy, ResponseDirectives, resolve_reference};
+use straightway_mirrors::{Class, Preset};
+
+use super::keys::only;
+use crate::mirrored::{Mirrored, Step, set};
+use crate::route::Route;
+use crate::upstream::Followed;
+
+/// The fields that are kept of the last response. All others describe a server or a session.
+const OF_CONTENT: [&str; 9] = [
+    "accept-ranges",
+    "content-disposition",
+    "content-encoding",
+    "content-length",
+    "content-range",
+    "content-type",
+    "etag",
+    "last-modified",
+    "retry-after",
+];
+/// The fields that are kept of the origin's own messages, besides those of the preset.
+const OF_ORIGIN: [&str; 3] = ["cache-tag", "link", "www-authenticate"];
+/// The fields of a body that names share. They tell nothing about the name that fetched it.
+const OF_SHARED_BODY: [&str; 6] =
+    ["accept-ranges", "content-encoding", "content-length", "content-range", "etag", "retry-after"];
+/// The lifetime of what never changes.
+const FOREVER: Duration = Duration::from_hours(10 * 365 * 24);
+
+/// The fields to keep, with the lifetime that the class gives them.
+pub(super) fn kept(
+    route: &Route,
+    preset: &dyn Preset,
+    mirrored: &Mirrored,
+    followed: &Followed,
+) -> HeaderMap {
+    let (status, last) = (followed.response.status(), followed.response.headers());
+    let is_shared = matches!(mirrored.step, Step::Body(_)) && status.as_u16() < 400;
+    let mut fields = only(last, if is_shared { &OF_SHARED_BODY } else { &OF_CONTENT });
+    if !is_shared {
+        let own: Vec<_> = followed.own_fields().collect();
+        let of_preset = preset.about().kept_headers;
+        fields.extend(only(last, of_preset));
+        // The first message has the last word.
+        for message in own.into_iter().rev() {
+            fields.extend(only(message, &[&OF_ORIGIN, of_preset].concat()));
+        }
+        map_links(&mut fields, |link| {
+            route.path_for(&resolve_reference(&followed.url, link.as_bytes())?)
+        });
+    }
+    set_lifetime(&mut fields, lifetime(&route.settings.policy, mirrored, followed));
+    fields
+}
+
+/// `None`: the response is not stored.
+pub(super) fn set_lifetime(fields: &mut HeaderMap, lifetime: Option<Duration>) {
+    let directives = match lifetime {
+        Some(FOREVER) => format!("max-age={}, immutable", FOREVER.as_secs()),
+        Some(lifetime) => format!("max-age={}", lifetime.as_secs()),
+        None => "no-store".to_owned(),
+    };
+    set(fields, CACHE_CONTROL, directives);
+}
+
+fn lifetime(policy: &Policy, mirrored: &Mirrored, followed: &Followed) -> Option<Duration> {
+    let (response, is_body) = (&followed.response, matches!(mirrored.step, Step::Body(_)));
+    match response.status() {
+        StatusCode::OK | StatusCode::PARTIAL_CONTENT | StatusCode::NOT_MODIFIED => {}
+        StatusCode::NOT_FOUND | StatusCode::GONE if !is_body => return policy.not_found_lifetime,
+        _ => return None,
+    }
+    // The login page of a proxy must not stay for ever in the place of a package.
+    let is_page = !followed.redirects.is_empty()
+        && response
+            .headers()
+            .get(CONTENT_TYPE)
+            .is_some_and(|own| own.as_bytes().starts_with(b"text/html"));
+    let stated = || {
+        let directives = ResponseDirectives::of(followed.own_fields().next()?, &[]);
+        directives.s_maxage.or(directives.max_age).filter(|stated| !stated.is_zero())
+    };
+    match mirrored.located.resource.class {
+        _ if is_body => Some(FOREVER),
+        // So that lost access ends.
+        _ if mirrored.is_personal() => policy.default_lifetime,
+        Class::Immutable if is_page => policy.default_lifetime,
+        Class::Immutable => Some(FOREVER),
+        Class::Revalidate => stated().or(policy.default_lifetime),
+    }
+}
+
+/// Maps the targets in `Link`. Those that `map` has nothing for stay.
+pub(super) fn map_links(fields: &mut HeaderMap, map: impl Fn(&str) -> Option<String>) {
+    let http::header::Entry::Occupied(mut lines) = fields.entry(LINK) else { return };
+    for line in lines.iter_mut() {
+        let Ok(text) = line.to_str() else { continue };
+        let parts = text.split('<').enumerate().map(|(index, part)| {
+            let target = part.split_once('>').filter(|_| index > 0);
+            let mapped = target.and_then(|(link, rest)| Some(format!("{}>{rest}", map(link)?)));
+            mapped.unwrap_or_else(|| part.to_owned())
+        });
+        if let Ok(mapped) = parts.collect::<Vec<_>>().join("<").try_into() {
+            *line = mapped;
+        }
+    }
+}

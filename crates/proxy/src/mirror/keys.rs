@@ -1,0 +1,105 @@
+//! The keys of a mirror's responses, and the requests that have them.
+//!
+//! | response | key |
+//! |---|---|
+//! | for everybody, and the same for all | `URL` |
+//! | for one set of credentials, one `Accept` or one rewriting | `URL#HASH` |
+//! | a name | `URL#name`, `URL#name-HASH` |
+//! | a blob | `ORIGIN/#sha256:HEX` |
+//! | another body behind names | `URL#body-HASH` |
+use http::header::ACCEPT;
+use http::uri::PathAndQuery;
+use http::{HeaderMap, HeaderValue, Method};
+use sha2::{Digest as _, Sha256};
+use straightway_mirrors::{Algorithm, Form, Resource, Rewrite};
+
+use crate::hex;
+use crate::mirrored::{Mirrored, Step};
+use crate::proxy::Proxy;
+use crate::request::ProxyRequest;
+use crate::route::Target;
+
+/// The fields of a client that the origin gets with every request.
+const PASSED_ON: [&str; 2] = ["user-agent", "via"];
+
+/// The request for one step, on behalf of `client`. `at` is the path of the resource at this node. `fields` are its range, conditions
+/// and directives.
+pub(super) fn request(
+    proxy: &Proxy,
+    client: &ProxyRequest,
+    at: PathAndQuery,
+    mirrored: Mirrored,
+    method: Method,
+    mut fields: HeaderMap,
+) -> ProxyRequest {
+    fields.extend(only(&client.headers, &PASSED_ON));
+    fields.insert(ACCEPT, HeaderValue::from_static(mirrored.located.resource.accept));
+    let target = Target { key: key(proxy, client, &mirrored), ..mirrored.located.target.clone() };
+    client.for_mirror(at, target, mirrored, method, fields)
+}
+
+/// The fields with these names.
+pub(super) fn only(fields: &HeaderMap, names: &[&str]) -> HeaderMap {
+    let named = fields.iter().filter(|(name, _)| names.contains(&name.as_str()));
+    named.map(|(name, value)| (name.clone(), value.clone())).collect()
+}
+
+fn key(proxy: &Proxy, client: &ProxyRequest, mirrored: &Mirrored) -> String {
+    let (url, resource) = (&mirrored.located.target.key, &mirrored.located.resource);
+    match &mirrored.step {
+        Step::Body(name) => match &name.digest {
+            Some(digest)
+                if resource.form == Form::Blob && digest.algorithm() == Algorithm::Sha256 =>
+            {
+                format!("{}#{digest}", mirrored.located.root)
+            }
+            _ => format!("{url}#body-{}", hash(proxy, &[name.etag.as_bytes()])),
+        },
+        Step::Name => match reader(client, mirrored) {
+            Some(reader) => format!("{url}#name-{}", hash(proxy, &[&reader])),
+            None => format!("{url}#name"),
+        },
+        Step::Whole => match reader(client, mirrored) {
+            None if has_one_form(resource) => url.clone(),
+            reader => {
+                let links =
+                    resource.rewrite().map(|rewrite| links(client, rewrite)).unwrap_or_default();
+                let parts =
+                    [&reader.unwrap_or_default()[..], resource.accept.as_bytes(), links.as_bytes()];
+                format!("{url}#{}", hash(proxy, &parts))
+            }
+        },
+    }
+}
+
+/// Whom the origin sees. The route stands for its own credentials, so that a new password keeps what is stored.
+fn reader(client: &ProxyRequest, mirrored: &Mirrored) -> Option<Vec<u8>> {
+    let settings = &client.route.settings;
+    if let Some(credentials) = &mirrored.credentials {
+        return Some([b"client ", credentials.as_bytes()].concat());
+    }
+    let host = settings.host.as_ref().map(ToString::to_string).unwrap_or_default();
+    settings.credentials.as_ref().map(|_| format!("route {host}{}", settings.path).into_bytes())
+}
+
+/// All that the links of a rewritten document depend on.
+fn links(client: &ProxyRequest, rewrite: Rewrite) -> String {
+    let settings = &client.route.settings;
+    let node = if rewrite.names_node() { client.node_url() } else { String::new() };
+    let hosts = settings.allow_hosts.iter().map(ToString::to_string);
+    [node, settings.path.clone()].into_iter().chain(hosts).collect::<Vec<_>>().join(" ")
+}
+
+fn has_one_form(resource: &Resource) -> bool {
+    resource.rewrite().is_none() && resource.accept == Resource::ANY
+}
+
+/// Keyed, because whoever may list keys must not be able to test guesses of a password.
+fn hash(proxy: &Proxy, parts: &[&[u8]]) -> String {
+    let mut hasher = Sha256::new_with_prefix(proxy.store.secret());
+    for part in parts {
+        hasher.update((part.len() as u64).to_le_bytes());
+        hasher.update(part);
+    }
+    hex::encode(&hasher.finalize()[..16])
+}

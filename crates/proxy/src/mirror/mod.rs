@@ -1,0 +1,16 @@
+//! Mirrors: routes that know their service from a preset.
+//!
+//! A mirror stands on both sides of the cache. [`visit`] turns a client's request into one or two plain requests of the cache, and
+//! [`ask`] answers their misses as a well-behaved origin would: without redirects, logins or compression, and with a stated lifetime. So
+//! collapsing, slices, stale responses and the cluster work as for any route.
+//!
+//! ```text
+//!   client --> visit --> Proxy::get (name) --+--> cache --> ask --> login --> origin --> redirects
+//!                 +----> Proxy::get (body) --+               +----> index (Proxy::get)
+//! ```
+mod ask;
+mod document;
+mod fields;
+mod index;
+mod keys;
+mod visit;

@@ -1,0 +1,374 @@
+//! A client's request to a mirror: finds the name and the body, and makes the client's response from both.
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use http::header::{
+    ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONTENT_LENGTH, IF_MATCH, LINK, RANGE, VARY,
+};
+use http::{Extensions, HeaderMap, HeaderValue, Method, Response, StatusCode};
+use straightway_caching::{CACHE_STATUS, Forward};
+use straightway_mirrors::{Class, Client, Form, Preset};
+
+use super::fields::map_links;
+use super::keys::{self, only};
+use crate::collapse::hints::Hint;
+use crate::delivery::stream::Delivery;
+use crate::error::ProxyError;
+use crate::mirrored::{DIGEST, LENGTH, Mirrored, Name, Step, VERIFIED};
+use crate::proxy::Proxy;
+use crate::request::ProxyRequest;
+use crate::response::{CacheResult, ProxyBody, ProxyResponse};
+use crate::route::{Located, Routed};
+use crate::served::Served;
+use crate::upstream::OriginError;
+
+/// How long a client waits for a silent origin while an earlier answer is stored. Some clients give up after ten seconds.
+const PATIENCE: Duration = Duration::from_secs(4);
+/// The fields by which a client chooses bytes. A shared body has no date that would mean anything for one of its names.
+const BY_TAG: [&str; 3] = ["range", "if-range", "if-none-match"];
+const BY_DATE: [&str; 3] = ["if-match", "if-modified-since", "if-unmodified-since"];
+/// The fields of a client's response that come from the body, and not from the name.
+const OF_BODY: [&str; 3] = ["content-encoding", "content-length", "content-range"];
+
+type Answer = Result<ProxyResponse, ProxyError>;
+
+/// A request for a resource that the mirror caches.
+struct Visit<'a> {
+    proxy: &'a Arc<Proxy>,
+    client: &'a ProxyRequest,
+    /// With the client's credentials, and any step.
+    own: Mirrored,
+    /// `false`: stored bodies cannot be read.
+    reads_cache: bool,
+}
+
+impl Proxy {
+    /// Answers a client's `GET` or `HEAD` behind a mirror. Boxed, because it asks [`Self::get`] in turn.
+    pub(crate) fn get_mirrored<'a>(
+        self: &'a Arc<Self>,
+        request: &'a Arc<ProxyRequest>,
+        preset: &'static dyn Preset,
+        reads_cache: bool,
+    ) -> BoxFuture<'a, Answer> {
+        Box::pin(async move {
+            if let Some(response) = self.answer_for_mirror(request) {
+                return Ok(response);
+            }
+            let node = request.node_url();
+            let client = as_client(request, &node);
+            let accept = request.headers.get(ACCEPT).and_then(|accept| accept.to_str().ok());
+            let mut located = match request.route.locate(&request.uri, accept.unwrap_or_default()) {
+                Routed::Cached(located) => *located,
+                Routed::Passed => {
+                    let passed = self.pass_on(request, Forward::Bypass, Extensions::new()).await?;
+                    return Ok(finish(request, preset, passed));
+                }
+                Routed::Refused(host) => {
+                    let answer = preset.unknown_host(&host).ok_or(OriginError::NotLinked(host))?;
+                    return Ok(own_answer(request, preset, answer));
+                }
+            };
+            let of_member =
+                request.client.is_member.then(|| Step::of_member(&request.headers, &mut located));
+            let is_at_origin =
+                located.elsewhere.as_ref().is_none_or(|url| request.route.is_origin(url));
+            // The index that has to link to a file may need them too.
+            let credentials =
+                preset.credentials(&client).filter(|_| is_at_origin || located.needs_link);
+            let visit = Visit::new(self, request, located, credentials, reads_cache);
+            match of_member.flatten() {
+                Some(step) => visit.for_member(step).await,
+                None => Ok(finish(request, preset, visit.run().await?)),
+            }
+        })
+    }
+
+    /// The response to a request that a mirror answers without its origin.
+    #[expect(
+        clippy::unused_self,
+        reason = "the steps of a request find it here without an import of this folder"
+    )]
+    pub(crate) fn answer_for_mirror(&self, request: &ProxyRequest) -> Option<ProxyResponse> {
+        let preset = request.preset()?;
+        let answer = preset.answer(&as_client(request, &request.node_url()))?;
+        Some(own_answer(request, preset, answer))
+    }
+}
+
+impl<'a> Visit<'a> {
+    fn new(
+        proxy: &'a Arc<Proxy>,
+        client: &'a ProxyRequest,
+        located: Located,
+        mut credentials: Option<HeaderValue>,
+        reads_cache: bool,
+    ) -> Self {
+        if let Some(credentials) = &mut credentials {
+            credentials.set_sensitive(true);
+        }
+        let own = Mirrored {
+            located: Arc::new(located),
+            step: Step::Whole,
+            credentials,
+            listed: Arc::default(),
+        };
+        Self { proxy, client, own, reads_cache }
+    }
+
+    /// Answers one step for another member, which makes the client's response itself.
+    async fn for_member(&self, step: Step) -> Answer {
+        let mut fields = self.selection(&step);
+        fields.extend(only(&self.client.headers, &["cache-control"]));
+        let mirrored = Mirrored { step, ..self.own.clone() };
+        self.get(&self.request_with(mirrored, fields)).await
+    }
+
+    async fn run(&self) -> Answer {
+        let (step, first) = self.first().await?;
+        let mut response = match step {
+            Step::Name => self.by_name(first).await?,
+            _ => first,
+        };
+        let fields = response.head.headers_mut();
+        if matches!(self.own.located.resource.form, Form::Document(_)) {
+            fields.append(VARY, HeaderValue::from_static("accept, authorization"));
+        }
+        // For the caches between the node and the client.
+        if self.own.credentials.is_some() {
+            fields.append(CACHE_CONTROL, HeaderValue::from_static("private"));
+        }
+        Ok(response)
+    }
+
+    /// The response to the first step. What was fetched without credentials serves everybody, if it cannot change or the origin fails.
+    async fn first(&self) -> Result<(Step, ProxyResponse), ProxyError> {
+        let resource = &self.own.located.resource;
+        let for_all = if resource.form == Form::Blob { Step::Name } else { Step::Whole };
+        if self.own.credentials.is_none() {
+            return Ok((for_all.clone(), self.get_in_time(for_all).await?));
+        }
+        let anonymous = Mirrored { step: for_all.clone(), credentials: None, ..self.own.clone() };
+        if resource.class == Class::Immutable
+            && let Some(response) = self.stored(anonymous.clone(), false).await
+            && !matches!(response.head.status(), StatusCode::NOT_FOUND | StatusCode::GONE)
+        {
+            return Ok((for_all, response));
+        }
+        let own = if matches!(resource.form, Form::Document(_)) { Step::Whole } else { Step::Name };
+        let answer = self.get_in_time(own.clone()).await;
+        if answer.as_ref().map_or(true, |response| is_outage(response.head.status()))
+            && let Some(response) = self.stored(anonymous, true).await
+        {
+            return Ok((for_all, response));
+        }
+        Ok((own, answer?))
+    }
+
+    /// Gets the body that a name stands for.
+    async fn by_name(&self, mut named: ProxyResponse) -> Answer {
+        let mut is_confirmed = false;
+        loop {
+            if named.head.status() != StatusCode::OK {
+                return Ok(named);
+            }
+            if self.client.method == Method::HEAD {
+                let fields = named.head.headers_mut();
+                fields.remove(CONTENT_LENGTH);
+                let len = fields.remove(LENGTH);
+                fields.extend(len.map(|len| (CONTENT_LENGTH, len)));
+                return Ok(named);
+            }
+            let Some(name) = Name::of(named.head.headers()) else {
+                return self.get_in_time(Step::Whole).await;
+            };
+            if !self.expects(&name) {
+                *named.head.status_mut() = StatusCode::PRECONDITION_FAILED;
+                return Ok(named);
+            }
+            let body = self.get(&self.request(Step::Body(name), None)).await?;
+            // The origin has another version than the name says, or refuses it.
+            let is_outdated = matches!(body.head.status().as_u16(), 401 | 403 | 404 | 409 | 410);
+            if !is_outdated {
+                return Ok(joined(named, body));
+            }
+            if std::mem::replace(&mut is_confirmed, true) {
+                let is_changing = body.head.status() == StatusCode::CONFLICT;
+                return if is_changing { Err(OriginError::Replaced.into()) } else { Ok(body) };
+            }
+            named = self.get(&self.request(Step::Name, Some("no-cache"))).await?;
+        }
+    }
+
+    fn expects(&self, name: &Name) -> bool {
+        let lines = self.client.headers.get_all(IF_MATCH);
+        let mut tags =
+            lines.iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b',')).peekable();
+        tags.peek().is_none()
+            || tags.any(|tag| [b"*", name.etag.as_bytes()].contains(&tag.trim_ascii()))
+    }
+
+    /// As [`Self::get`], but takes the stored response if the origin is silent. The revalidation then goes on without the client.
+    async fn get_in_time(&self, step: Step) -> Answer {
+        let request = self.request(step.clone(), None);
+        let mut getting = Box::pin(get(self.proxy.clone(), request, self.reads_cache));
+        if let Ok(answer) = tokio::time::timeout(PATIENCE, getting.as_mut()).await {
+            return answer;
+        }
+        let Some(stored) = self.stored(Mirrored { step, ..self.own.clone() }, true).await else {
+            return getting.await;
+        };
+        self.proxy.background.spawn(async move { drop(getting.await) });
+        Ok(stored)
+    }
+
+    /// The response for a step, if it needs no origin.
+    async fn stored(&self, mirrored: Mirrored, may_be_stale: bool) -> Option<ProxyResponse> {
+        let seconds =
+            self.client.policy().stale_if_error.as_secs().min(i32::MAX.unsigned_abs().into());
+        let stale = if may_be_stale { format!(", max-stale={seconds}") } else { String::new() };
+        let mut fields = self.selection(&mirrored.step);
+        fields.insert(CACHE_CONTROL, format!("only-if-cached{stale}").try_into().ok()?);
+        let mut response = self.get(&self.request_with(mirrored, fields)).await.ok()?;
+        if may_be_stale && response.result.served == Served::Hit {
+            response.result.served = Served::Stale;
+        }
+        // Another member says with 504 that it has none.
+        (!is_outage(response.head.status())).then_some(response)
+    }
+
+    async fn get(&self, request: &Arc<ProxyRequest>) -> Answer {
+        get(self.proxy.clone(), request.clone(), self.reads_cache).await
+    }
+
+    fn request(&self, step: Step, directive: Option<&'static str>) -> Arc<ProxyRequest> {
+        let mut fields = self.selection(&step);
+        fields.extend(
+            directive.map(|directive| (CACHE_CONTROL, HeaderValue::from_static(directive))),
+        );
+        self.request_with(Mirrored { step, ..self.own.clone() }, fields)
+    }
+
+    fn request_with(&self, mirrored: Mirrored, fields: HeaderMap) -> Arc<ProxyRequest> {
+        // A name is stored as the response to a `GET`.
+        let is_name = matches!(mirrored.step, Step::Name);
+        let method = if is_name { Method::GET } else { self.client.method.clone() };
+        let at = self.client.original.path_and_query.clone();
+        Arc::new(keys::request(self.proxy, self.client, at, mirrored, method, fields))
+    }
+
+    /// The client's range and conditions, as far as they apply to a step.
+    fn selection(&self, step: &Step) -> HeaderMap {
+        let (located, sent) = (&self.own.located, &self.client.headers);
+        let mut fields = match step {
+            Step::Name => return HeaderMap::new(),
+            Step::Body(_) => only(sent, &BY_TAG),
+            Step::Whole => only(sent, [BY_TAG, BY_DATE].as_flattened()),
+        };
+        // A client that was cut off for a wrong digest must not complete its wrong bytes, so it gets the whole file.
+        let resumes_wrong_bytes = fields.get(RANGE).is_some_and(|range| {
+            range.as_bytes().ends_with(b"-")
+                && range != "bytes=0-"
+                && self.proxy.hints.has(&located.target.key, Hint::WrongDigest)
+        });
+        if resumes_wrong_bytes || matches!(located.resource.form, Form::Document(_)) {
+            fields.remove(RANGE);
+        }
+        fields
+    }
+}
+
+async fn get(proxy: Arc<Proxy>, request: Arc<ProxyRequest>, reads_cache: bool) -> Answer {
+    let is_name = request.mirrored.as_ref().is_some_and(|own| matches!(own.step, Step::Name));
+    if !reads_cache && !is_name {
+        return proxy.pass_on(&request, Forward::Miss, Extensions::new()).await;
+    }
+    let response = proxy.get(&request, Extensions::new).await?;
+    // The rules of caching keep the stored response after a 401, so the next outage would restore the access.
+    if response.head.status() == StatusCode::UNAUTHORIZED && !request.is_for_shared_body() {
+        proxy.invalidate_stale(&request).await;
+    }
+    Ok(response)
+}
+
+fn is_outage(status: StatusCode) -> bool {
+    status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS
+}
+
+/// The body's status and bytes with the name's fields.
+fn joined(named: ProxyResponse, mut body: ProxyResponse) -> ProxyResponse {
+    let status = body.head.status();
+    if !status.is_success() && !matches!(status.as_u16(), 304 | 416) {
+        return body;
+    }
+    let mut fields = named.head.into_parts().0.headers;
+    for name in OF_BODY {
+        fields.remove(name);
+    }
+    fields.extend(only(body.head.headers(), &OF_BODY));
+    if named.result.served == Served::Stale && body.result.served == Served::Hit {
+        body.result = named.result;
+    } else {
+        fields.extend(only(body.head.headers(), &[CACHE_STATUS.as_str()]));
+    }
+    if named.result.served.waits_for_origin() && body.result.served == Served::Hit {
+        body.result.served = Served::Revalidated;
+    }
+    *body.head.headers_mut() = fields;
+    body
+}
+
+fn as_client<'a>(request: &'a ProxyRequest, node: &'a str) -> Client<'a> {
+    let target = &request.original.path_and_query;
+    Client {
+        method: &request.method,
+        path: target.path().strip_prefix(&request.route.settings.path).unwrap_or_default(),
+        target: target.as_str(),
+        authorization: request.headers.get(AUTHORIZATION),
+        has_node_token: request.client.token.is_some(),
+        node,
+    }
+}
+
+fn own_answer(
+    request: &ProxyRequest,
+    preset: &dyn Preset,
+    answer: Response<String>,
+) -> ProxyResponse {
+    let (head, text) = answer.into_parts();
+    let (head, result) = (Response::from_parts(head, ()), CacheResult::bypass(Forward::Bypass));
+    let mut response = ProxyResponse::new(request, head, ProxyBody::Empty, result);
+    set_body(request, &mut response, text);
+    finish(request, preset, response)
+}
+
+/// The last changes to a response for a client.
+fn finish(
+    request: &ProxyRequest,
+    preset: &dyn Preset,
+    mut response: ProxyResponse,
+) -> ProxyResponse {
+    let (fields, node) = (response.head.headers_mut(), request.node_url());
+    for name in [DIGEST, LENGTH, VERIFIED] {
+        fields.remove(name);
+    }
+    // Some clients do not resolve relative links.
+    if fields.contains_key(LINK) {
+        let own = &request.route.settings.path;
+        map_links(fields, |link| link.starts_with(own).then(|| format!("{node}{link}")));
+    }
+    let has_body = !matches!(response.body, ProxyBody::Empty);
+    if let Some(text) =
+        preset.finish(&as_client(request, &node), &mut response.head).filter(|_| !has_body)
+    {
+        set_body(request, &mut response, text);
+    }
+    response
+}
+
+fn set_body(request: &ProxyRequest, response: &mut ProxyResponse, text: String) {
+    response.head.headers_mut().insert(CONTENT_LENGTH, text.len().into());
+    if request.method != Method::HEAD {
+        response.body = ProxyBody::Stream(Delivery::of(text.into()));
+    }
+}

@@ -1,0 +1,127 @@
+//! What a request of a mirror carries besides its fields, and the fields in which the node describes files to itself.
+use std::sync::Arc;
+
+use http::header::{AUTHORIZATION, ETAG};
+use http::{HeaderMap, HeaderName, HeaderValue};
+use straightway_mirrors::{Digest, Entry, Form, Hasher};
+use tokio::sync::OnceCell;
+
+use crate::route::Located;
+
+/// The digest that the origin promises for the body.
+pub(crate) const DIGEST: HeaderName = HeaderName::from_static("straightway-digest");
+/// The length of the body that a name stands for.
+pub(crate) const LENGTH: HeaderName = HeaderName::from_static("straightway-length");
+/// On the head of a sliced body: the slices that were stored until this time, in milliseconds, have the promised digest together.
+pub(crate) const VERIFIED: HeaderName = HeaderName::from_static("straightway-verified");
+/// In a request to another member: the [`Step`].
+const STEP: HeaderName = HeaderName::from_static("straightway-step");
+/// In such a request: the `ETag` of the [`Name`].
+const VERSION: HeaderName = HeaderName::from_static("straightway-version");
+
+/// One request that a mirror makes of the cache, on behalf of a client.
+#[derive(Debug, Clone)]
+pub(crate) struct Mirrored {
+    pub(crate) located: Arc<Located>,
+    pub(crate) step: Step,
+    /// The client's `Authorization`. It is not among the fields: the key holds it instead, or a name has shown the right to read.
+    pub(crate) credentials: Option<HeaderValue>,
+    /// What the origin's index says about the file, once that was needed.
+    pub(crate) listed: Arc<OnceCell<Entry>>,
+}
+
+/// What is asked for.
+#[derive(Debug, Clone)]
+pub(crate) enum Step {
+    /// The head with its body.
+    Whole,
+    /// The head alone, which says that these credentials may read a certain body.
+    Name,
+    /// That body, which other names may share.
+    Body(Name),
+}
+
+/// Identifies a body. Only the origin's answer to a client's own credentials makes one, so a digest is no password.
+#[derive(Debug, Clone)]
+pub(crate) struct Name {
+    /// A strong one. It is made from the digest, if there is one.
+    pub(crate) etag: HeaderValue,
+    pub(crate) digest: Option<Digest>,
+    pub(crate) len: Option<u64>,
+}
+
+impl Name {
+    /// The name in the response to [`Step::Name`]. `None`: nothing identifies the body, so it cannot be shared.
+    pub(crate) fn of(fields: &HeaderMap) -> Option<Self> {
+        Self::with(fields.get(ETAG).filter(|tag| tag.as_bytes().starts_with(b"\""))?, fields)
+    }
+
+    fn with(etag: &HeaderValue, fields: &HeaderMap) -> Option<Self> {
+        let etag = HeaderValue::from_bytes(etag.as_bytes()).ok()?;
+        Some(Self { etag, digest: parsed(fields, &DIGEST), len: parsed(fields, &LENGTH) })
+    }
+
+    /// Adds the fields with its digest and length.
+    pub(crate) fn describe(&self, fields: &mut HeaderMap) {
+        if let Some(digest) = &self.digest {
+            set(fields, DIGEST, digest.to_string());
+        }
+        fields.extend(self.len.map(|len| (LENGTH, len.into())));
+    }
+}
+
+impl Mirrored {
+    /// Whether the response is for these credentials alone.
+    pub(crate) fn is_personal(&self) -> bool {
+        self.credentials.is_some() && !matches!(self.step, Step::Body(_))
+    }
+
+    /// Tells another member what is asked for.
+    pub(crate) fn tell_member(&self, fields: &mut HeaderMap) {
+        let step = match &self.step {
+            Step::Whole if self.located.resource.form == Form::Document(None) => "unchanged",
+            Step::Whole => "whole",
+            Step::Name => "name",
+            Step::Body(name) => {
+                fields.insert(VERSION, name.etag.clone());
+                name.describe(fields);
+                "body"
+            }
+        };
+        fields.insert(STEP, HeaderValue::from_static(step));
+        fields.extend(self.credentials.clone().map(|credentials| (AUTHORIZATION, credentials)));
+    }
+}
+
+impl Step {
+    /// What another member has asked for. It may want a document without its rewriting.
+    pub(crate) fn of_member(fields: &HeaderMap, located: &mut Located) -> Option<Self> {
+        match fields.get(STEP)?.as_bytes() {
+            b"unchanged" => {
+                located.resource.form = Form::Document(None);
+                Some(Self::Whole)
+            }
+            b"whole" => Some(Self::Whole),
+            b"name" => Some(Self::Name),
+            b"body" => Name::with(fields.get(VERSION)?, fields).map(Self::Body),
+            _ => None,
+        }
+    }
+}
+
+/// Begins to check the whole body of a mirror's response with these fields. `None`: no digest is promised.
+pub(crate) fn hasher(fields: &HeaderMap, len: Option<u64>) -> Option<Box<Hasher>> {
+    parsed::<Digest>(fields, &DIGEST)?.hasher(len.or_else(|| parsed(fields, &LENGTH))).map(Box::new)
+}
+
+/// Replaces a field by a text that the node has made.
+pub(crate) fn set(fields: &mut HeaderMap, name: HeaderName, text: String) {
+    if let Ok(value) = text.try_into() {
+        fields.insert(name, value);
+    }
+}
+
+/// The value of a field.
+pub(crate) fn parsed<T: std::str::FromStr>(fields: &HeaderMap, name: &HeaderName) -> Option<T> {
+    fields.get(name)?.to_str().ok()?.parse().ok()
+}

@@ -1,0 +1,211 @@
+//! The paths of a mirror: which URL a client's path stands for, and which path stands for a link.
+use std::time::Duration;
+
+use http::uri::{Authority, Scheme};
+use http::{HeaderValue, Uri};
+use percent_encoding::percent_decode_str;
+use straightway_mirrors::{Origin, Place, Preset, Resource, Service};
+
+use super::allow::Reach;
+use super::settings::{HostHeader, MirrorSettings, OriginAddress, RouteSettings};
+use super::{Route, Target, has_host_characters, shorten, without_default_port};
+
+/// How long a mirror uses a response that may change and names no lifetime, and a 404.
+const DEFAULT_TTL: Duration = Duration::from_mins(1);
+
+/// What a mirror does with a path.
+pub(crate) enum Routed {
+    Cached(Box<Located>),
+    /// It goes to the origin unchanged.
+    Passed,
+    /// It names this host, which the mirror does not ask for it.
+    Refused(String),
+}
+
+/// A resource of a mirror, and where it is.
+#[derive(Debug, Clone)]
+pub(crate) struct Located {
+    pub(crate) resource: Resource,
+    pub(crate) place: Place,
+    /// Its key is the URL. Those of the stored responses may continue with `#`.
+    pub(crate) target: Target,
+    /// How the URLs of the service begin. Its blobs are stored below that.
+    pub(crate) root: String,
+    /// The URL, if it is on a host that the client has named.
+    pub(crate) elsewhere: Option<Uri>,
+    /// Whether that host is only asked for files that the origin's index links to.
+    pub(crate) needs_link: bool,
+}
+
+impl RouteSettings {
+    /// A mirror with its defaults. Without `origins`, it asks the preset's public service.
+    ///
+    /// # Errors
+    /// A message for the operator, if the preset has no public service or an origin is a folder.
+    #[doc(hidden)]
+    pub fn for_mirror(
+        preset: &'static dyn Preset,
+        mut origins: Vec<OriginAddress>,
+    ) -> Result<Self, String> {
+        let (about, is_public) = (preset.about(), origins.is_empty());
+        match about.service {
+            Service::Public { origin, .. } if is_public => origins.push(origin.parse()?),
+            Service::Given { found_by } if is_public => {
+                let name = about.name;
+                return Err(format!(
+                    "the mirror {name} has no built-in address; give the URL that your clients use today, as in --mirror {name}=URL or origin = \"URL\": {found_by}"
+                ));
+            }
+            _ => {}
+        }
+        let mut typed_paths = Vec::new();
+        for origin in &mut origins {
+            let OriginAddress::Server { path, .. } = origin else {
+                return Err("the origin of a mirror is a server; write its URL".into());
+            };
+            let typed = path.take().unwrap_or_default();
+            *path = Some(preset.base(&typed));
+            typed_paths.push(typed);
+        }
+        let origin_path = typed_paths.into_iter().next().unwrap_or_default();
+        let mut route = Self::new(origins);
+        about.path.clone_into(&mut route.path);
+        route.mirror = Some(MirrorSettings { preset, origin_path, is_public });
+        route.policy.default_lifetime = Some(DEFAULT_TTL);
+        route.policy.not_found_lifetime = Some(DEFAULT_TTL);
+        route.policy.stale_if_error = Duration::MAX;
+        // Only the node itself asks for a validation, because the directives of clients are dropped.
+        route.policy.client_validation_interval = Duration::ZERO;
+        Ok(route)
+    }
+}
+
+impl Route {
+    /// The key that a purge of this target names. In a mirror, keys that continue with `#` belong to it too.
+    pub fn key(&self, host: &str, uri: &Uri) -> String {
+        match self.locate(uri, "") {
+            Routed::Cached(located) => located.target.key,
+            Routed::Passed | Routed::Refused(_) => self.target(host, uri).key,
+        }
+    }
+
+    /// What the target of a `GET` stands for, given the client's `Accept`.
+    pub(crate) fn locate(&self, uri: &Uri, accept: &str) -> Routed {
+        let (Some(mirror), Some(OriginAddress::Server { authority, .. })) =
+            (&self.settings.mirror, self.settings.origins.first())
+        else {
+            return Routed::Passed;
+        };
+        let path = uri.path().strip_prefix(&self.settings.path).unwrap_or_default();
+        let origin = Origin { host: authority.as_str(), path: &mirror.origin_path };
+        let place = mirror.preset.locate(path, uri.query(), origin);
+        let resource =
+            mirror.preset.classify(&place.path, accept).filter(|_| is_plain(&place.path));
+        let host = place.host.clone();
+        match (resource.and_then(|resource| self.located(mirror, place, resource)), host) {
+            (Some(located), _) => Routed::Cached(Box::new(located)),
+            (None, Some(host)) => Routed::Refused(host),
+            (None, None) => Routed::Passed,
+        }
+    }
+
+    /// The same place with another path.
+    pub(crate) fn moved(&self, located: &Located, path: String) -> Option<Located> {
+        let place = Place { path, ..located.place.clone() };
+        self.located(self.settings.mirror.as_ref()?, place, located.resource.clone())
+    }
+
+    fn located(
+        &self,
+        mirror: &MirrorSettings,
+        place: Place,
+        resource: Resource,
+    ) -> Option<Located> {
+        let query = place.query.as_ref().map(|query| format!("?{query}")).unwrap_or_default();
+        let Some(host) = &place.host else {
+            let uri = format!("{}{}{query}", self.settings.path, place.path).parse().ok()?;
+            let root = format!("{}{}", self.key_start, self.places.first()?.base);
+            let target = self.target("", &uri);
+            return Some(Located {
+                resource,
+                place,
+                target,
+                root,
+                elsewhere: None,
+                needs_link: false,
+            });
+        };
+        let authority: Authority = host.parse().ok().filter(|_| has_host_characters(host))?;
+        let scheme = self.scheme_of(&authority);
+        let host = without_default_port(host, scheme.as_str());
+        let root = format!("{scheme}://{host}{}", mirror.preset.base_of_others());
+        let mut key = format!("{root}{}{query}", place.path);
+        let url: Uri = key.parse().ok()?;
+        self.settings.reach(&url)?;
+        let is_of_preset = matches!(mirror.preset.about().service,
+            Service::Public { hosts, .. } if mirror.is_public && hosts.contains(&host));
+        let needs_link = !is_of_preset
+            && self.settings.allowed_scheme(&authority).is_none()
+            && self.below_origin(&url).is_none();
+        if needs_link && mirror.preset.lookups(&place.path, "").is_empty() {
+            return None;
+        }
+        shorten(&mut key);
+        let (path_and_query, host) = (url.path_and_query()?.clone(), host.try_into().ok()?);
+        let target = Target { path_and_query, host, key };
+        Some(Located { resource, place, target, root, elsewhere: Some(url), needs_link })
+    }
+
+    /// The path and query at this node for a URL that the origin has named. `None`: the mirror would not serve it.
+    pub(crate) fn path_for(&self, url: &Uri) -> Option<String> {
+        let preset = self.settings.mirror.as_ref()?.preset;
+        let own = &self.settings.path;
+        if let Some(rest) = self.below_origin(url) {
+            // Two slashes would begin a host.
+            return Some(format!("{own}{rest}")).filter(|path| !path.starts_with("//"));
+        }
+        let (scheme, authority) = (url.scheme()?, url.authority()?);
+        let rest = url.path_and_query()?.as_str().strip_prefix(preset.base_of_others())?;
+        let host = without_default_port(authority.as_str(), scheme.as_str()).to_ascii_lowercase();
+        let path = format!("{own}{}", preset.path_on(&host, rest));
+        let Routed::Cached(located) = self.locate(&path.parse().ok()?, "") else { return None };
+        let is_same =
+            self.origin_scheme(authority).is_some() || located.elsewhere?.scheme() == Some(scheme);
+        is_same.then_some(path)
+    }
+
+    /// What follows the path of an origin in a URL. The scheme does not count, because a server behind a proxy may not know its own.
+    fn below_origin<'a>(&self, url: &'a Uri) -> Option<&'a str> {
+        let (scheme, target) = (url.scheme()?, url.path_and_query()?.as_str());
+        let named = without_default_port(url.authority()?.as_str(), scheme.as_str());
+        let is_named = |host: &HeaderValue| host.as_bytes().eq_ignore_ascii_case(named.as_bytes());
+        let is_sent =
+            matches!(&self.settings.host_header, HostHeader::Fixed(host) if is_named(host));
+        let mut places = self.places.iter().filter(|place| is_sent || is_named(&place.host));
+        places.find_map(|place| target.strip_prefix(place.base.as_str()))
+    }
+
+    /// Whether a URL is on the server of an origin, for which credentials are meant.
+    pub(crate) fn is_origin(&self, url: &Uri) -> bool {
+        self.settings.reach(url) == Some(Reach::Origin)
+    }
+
+    fn origin_scheme(&self, authority: &Authority) -> Option<Scheme> {
+        let is_at =
+            |scheme: &Scheme| self.settings.origins.iter().any(|one| one.is_at(scheme, authority));
+        [Scheme::HTTPS, Scheme::HTTP].into_iter().find(is_at)
+    }
+
+    /// The scheme for a host that a path names.
+    fn scheme_of(&self, authority: &Authority) -> Scheme {
+        let named =
+            self.origin_scheme(authority).or_else(|| self.settings.allowed_scheme(authority));
+        named.unwrap_or(Scheme::HTTPS)
+    }
+}
+
+/// Whether no server resolves the path to one that a preset would judge otherwise.
+fn is_plain(path: &str) -> bool {
+    let decoded = percent_decode_str(path).decode_utf8_lossy();
+    decoded.split(['/', '\\', ';']).all(|segment| !matches!(segment, "." | ".."))
+}

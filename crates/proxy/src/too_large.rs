@@ -1,0 +1,34 @@
+//! The warning for a response that the cache is too small for.
+use std::collections::HashSet;
+use std::hash::{BuildHasher as _, RandomState};
+
+use parking_lot::Mutex;
+
+/// Most responses that the log names.
+const MAX_WARNINGS: usize = 1024;
+/// By default, the largest object is this part of the cache.
+const SIZE_PER_OBJECT: u64 = 4;
+
+/// The responses that the log has named, by a hash of their keys.
+#[derive(Debug, Default)]
+pub(crate) struct TooLarge {
+    hasher: RandomState,
+    named: Mutex<HashSet<u64>>,
+}
+
+impl TooLarge {
+    /// Says once that a response of `len` bytes is not stored, because objects may have `limit` bytes.
+    pub(crate) fn note(&self, url: &str, len: u64, limit: u64) {
+        let mut named = self.named.lock();
+        if named.len() < MAX_WARNINGS && named.insert(self.hasher.hash_one(url)) {
+            drop(named);
+            tracing::warn!(
+                url,
+                "a file of {} MiB is delivered but not stored, because the cache takes objects of up to {} MiB; --size {}GiB would hold it",
+                len.div_ceil(1 << 20),
+                limit >> 20,
+                len.saturating_mul(SIZE_PER_OBJECT).div_ceil(1 << 30),
+            );
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! The body of a document, as a mirror stores it.
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use bytes::{Buf as _, Bytes};
+use http_body::Body;
+use straightway_mirrors::DocumentFilter;
+
+use super::error::OriginError;
+
+/// A body that passes a [`DocumentFilter`].
+#[derive(Debug)]
+pub(super) struct Filtered<B> {
+    pub(super) body: B,
+    /// `None` after the end.
+    filter: Option<DocumentFilter>,
+    unread: Bytes,
+}
+
+impl<B: Body<Data = Bytes, Error = OriginError> + Unpin> Filtered<B> {
+    pub(super) fn new(body: B, filter: DocumentFilter) -> Self {
+        Self { body, filter: Some(filter), unread: Bytes::new() }
+    }
+
+    /// The next bytes. They are few, however much the input grows.
+    pub(super) fn poll_next(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Option<Bytes>, OriginError>> {
+        let refused = |error| OriginError::Refused(Box::new(error));
+        let mut out = Vec::new();
+        while let Some(filter) = self.filter.as_mut().filter(|_| out.is_empty()) {
+            if !self.unread.is_empty() {
+                let taken = filter.step(&self.unread, &mut out).map_err(refused)?;
+                self.unread.advance(taken);
+            } else if let Some(frame) = ready!(Pin::new(&mut self.body).poll_frame(cx)) {
+                self.unread = frame?.into_data().unwrap_or_default();
+            } else if let Some(filter) = self.filter.take() {
+                filter.finish(&mut out).map_err(refused)?;
+            }
+        }
+        Poll::Ready(Ok((!out.is_empty()).then(|| out.into())))
+    }
+}

@@ -1,0 +1,196 @@
+//! Requests to URLs that an origin names, and the following of its redirects.
+use std::time::{Duration, Instant};
+
+use http::header::{CONTENT_LENGTH, CONTENT_RANGE, HOST, IF_RANGE, LOCATION, RANGE};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri};
+use http_body_util::{BodyExt as _, Limited};
+use straightway_caching::resolve_reference;
+
+use super::server::Outgoing;
+use super::upload::no_body;
+use super::{OriginBody, OriginClient, OriginError, fields};
+use crate::route::{Reach, Route};
+
+const MAX_REDIRECTS: usize = 10;
+/// The body of a redirect is read so that its connection can be used again, unless it is longer or slower than this.
+const MAX_DRAINED_BYTES: usize = 16 * 1024;
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(100);
+/// The only fields that follow a redirect to another server.
+const HARMLESS: [&str; 11] = [
+    "accept",
+    "accept-encoding",
+    "accept-language",
+    "if-match",
+    "if-modified-since",
+    "if-none-match",
+    "if-range",
+    "if-unmodified-since",
+    "range",
+    "user-agent",
+    "via",
+];
+
+/// The extension of a response with the URL that was asked for. Only routes that follow redirects have it.
+#[derive(Debug, Clone)]
+pub(crate) struct AskedUrl(pub(crate) Uri);
+
+/// The response at the end of all redirects.
+#[derive(Debug)]
+pub(crate) struct Followed {
+    pub(crate) response: Response<OriginBody>,
+    /// Its URL, which may be signed. It must not be stored or logged.
+    pub(crate) url: Uri,
+    /// The fields of the first server's redirects, in their order.
+    pub(crate) redirects: Vec<HeaderMap>,
+    /// Whether a redirect has led to another server.
+    pub(crate) has_left: bool,
+}
+
+impl Followed {
+    /// The fields of all messages of the first server.
+    pub(crate) fn own_fields(&self) -> impl Iterator<Item = &HeaderMap> {
+        self.redirects.iter().chain((!self.has_left).then(|| self.response.headers()))
+    }
+}
+
+impl OriginClient {
+    /// Sends a `GET` or `HEAD` to a URL, if the route may ask its server. `is_for_origin`: an origin gets the route's own fields and
+    /// credentials with it.
+    pub(crate) async fn send_to(
+        &self,
+        route: &Route,
+        url: &Uri,
+        method: Method,
+        mut headers: HeaderMap,
+        is_for_origin: bool,
+    ) -> Result<Response<OriginBody>, OriginError> {
+        let settings = &route.settings;
+        let (Some(reach), Some(scheme), Some(authority), Some(target)) =
+            (settings.reach(url), url.scheme(), url.authority(), url.path_and_query())
+        else {
+            return Err(OriginError::forbidden(url));
+        };
+        if settings.offline {
+            return Err(OriginError::Offline);
+        }
+        fields::add_via(&mut headers, &self.pool.via)?;
+        if is_for_origin && reach == Reach::Origin {
+            settings.request_headers.apply(&mut headers);
+        }
+        headers.remove(HOST);
+        headers.extend(HeaderValue::from_str(authority.as_str()).map(|host| (HOST, host)));
+        let mut request = Request::new(no_body());
+        (*request.method_mut(), *request.uri_mut()) = (method, target.clone().into());
+        *request.headers_mut() = headers;
+        let (server, began) = (self.pool.server(scheme, authority), Instant::now());
+        match Outgoing::new(request).ask(&server, settings).await {
+            Ok(mut response) => {
+                server.counter.answered(response.status(), began.elapsed());
+                response.extensions_mut().insert(AskedUrl(url.clone()));
+                Ok(response.map(|body| OriginBody::new(body, server.counter.clone())))
+            }
+            Err(failure) => {
+                if let Some(fault) = failure.error.fault() {
+                    server.counter.failed(fault);
+                }
+                Err(failure.error)
+            }
+        }
+    }
+
+    /// Follows the redirects that begin with `response`, the answer to a `GET` or `HEAD` with these fields.
+    ///
+    /// Credentials stay with the first server: once a redirect has left it, not even one that leads back gets them.
+    pub(crate) async fn follow(
+        &self,
+        route: &Route,
+        method: &Method,
+        mut headers: HeaderMap,
+        mut response: Response<OriginBody>,
+    ) -> Result<Followed, OriginError> {
+        let mut url =
+            response.extensions_mut().remove().map(|AskedUrl(url)| url).unwrap_or_default();
+        let (mut redirects, mut has_left) = (Vec::new(), false);
+        for _ in 0..=MAX_REDIRECTS {
+            let Some(next) = redirect(&url, &response)? else {
+                if has_left && method == Method::HEAD {
+                    response = as_head(response).await;
+                }
+                return Ok(Followed { response, url, redirects, has_left });
+            };
+            let (head, body) = response.into_parts();
+            drain(body).await;
+            if !has_left {
+                redirects.push(head.headers);
+                has_left = !is_same_server(&url, &next);
+            }
+            let (mut method, mut sent) = (method.clone(), headers.clone());
+            if has_left {
+                let kept = headers.iter().filter(|(name, _)| HARMLESS.contains(&name.as_str()));
+                headers = kept.map(|(name, value)| (name.clone(), value.clone())).collect();
+                sent = headers.clone();
+                // Signatures are often for `GET` only.
+                if method == Method::HEAD {
+                    method = Method::GET;
+                    ask_for_first_byte(&mut sent);
+                }
+            }
+            url = next;
+            response = self.send_to(route, &url, method, sent, !has_left).await?;
+        }
+        Err(OriginError::Refused(format!("it redirects more than {MAX_REDIRECTS} times").into()))
+    }
+}
+
+/// Makes the fields of a `GET` that stands in for a `HEAD`.
+pub(crate) fn ask_for_first_byte(headers: &mut HeaderMap) {
+    headers.remove(IF_RANGE);
+    headers.insert(RANGE, HeaderValue::from_static("bytes=0-0"));
+}
+
+/// Turns the response to [`ask_for_first_byte`] into that to a `HEAD`.
+pub(crate) async fn as_head(response: Response<OriginBody>) -> Response<OriginBody> {
+    let (mut head, body) = response.into_parts();
+    // An empty file has no first byte.
+    if matches!(head.status, StatusCode::PARTIAL_CONTENT | StatusCode::RANGE_NOT_SATISFIABLE) {
+        let range = head.headers.remove(CONTENT_RANGE);
+        let len =
+            range.and_then(|range| range.to_str().ok()?.rsplit('/').next()?.parse::<u64>().ok());
+        let len = len.or((head.status == StatusCode::RANGE_NOT_SATISFIABLE).then_some(0));
+        head.status = StatusCode::OK;
+        head.headers.remove(CONTENT_LENGTH);
+        head.headers.extend(len.map(|len| (CONTENT_LENGTH, len.into())));
+    }
+    drain(body).await;
+    Response::from_parts(head, OriginBody::empty())
+}
+
+/// Reads a body that is of no use, if that keeps its connection at little cost.
+pub(crate) async fn drain(body: OriginBody) {
+    drop(
+        tokio::time::timeout(DRAIN_TIMEOUT, Limited::new(body, MAX_DRAINED_BYTES).collect()).await,
+    );
+}
+
+/// Where a response redirects to.
+fn redirect(url: &Uri, response: &Response<OriginBody>) -> Result<Option<Uri>, OriginError> {
+    let is_redirect = matches!(response.status().as_u16(), 301..=303 | 307 | 308);
+    let Some(location) =
+        response.headers().get(LOCATION).filter(|_| is_redirect && url.host().is_some())
+    else {
+        return Ok(None);
+    };
+    let next = resolve_reference(url, location.as_bytes());
+    next.map(Some)
+        .ok_or_else(|| OriginError::Refused("it redirects to something that is no URL".into()))
+}
+
+fn is_same_server(one: &Uri, other: &Uri) -> bool {
+    let port = |url: &Uri| {
+        url.port_u16().unwrap_or(if url.scheme_str() == Some("https") { 443 } else { 80 })
+    };
+    let hosts = one.host().zip(other.host());
+    one.scheme() == other.scheme()
+        && port(one) == port(other)
+        && hosts.is_some_and(|(one, other)| one.eq_ignore_ascii_case(other))
+}

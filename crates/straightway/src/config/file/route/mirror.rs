@@ -1,0 +1,34 @@
+//! The rules for the keys of a route that is a mirror.
+use toml::de::DeTable;
+
+use crate::config::file::findings::Findings;
+use crate::config::settings::{HostHeader, RouteSettings};
+
+/// Keys whose work the preset does.
+const DECIDED_BY_PRESET: &[&str] =
+    &["cache", "query", "ignore_query", "keep_set_cookie", "match_language"];
+
+/// Notes the keys that do not fit a mirror, and completes its path.
+pub(super) fn check(route: &mut RouteSettings, table: &DeTable<'_>, found: &mut Findings<'_>) {
+    let Some(about) = route.mirror.as_ref().map(|mirror| mirror.preset.about()) else { return };
+    if !route.path.ends_with('/') {
+        route.path.push('/');
+    }
+    for (key, value) in table {
+        let name: &str = key.get_ref();
+        if DECIDED_BY_PRESET.contains(&name) {
+            found.wrong(
+                &key.span(),
+                format!("the preset of a mirror decides on {name}; leave it out"),
+            );
+        } else if name == "path" && about.has_fixed_path && route.path != about.path {
+            let message = format!(
+                "clients ask a {} mirror only at {}; leave the path out, and tell several of them apart by host",
+                about.name, about.path
+            );
+            found.wrong(&value.span(), message);
+        } else if name == "host_header" && route.host_header == HostHeader::Client {
+            found.wrong(&value.span(), "a mirror asks its origin under one name for all clients; write that name, or leave it out");
+        }
+    }
+}
