@@ -307,9 +307,11 @@ impl Fetch {
         {
             self.proxy.too_large.note(request.logged_url(), len, limit);
         }
+        // A copy of a personal response would outlast a refusal that only the owner has seen.
         let is_left_to_owner = self.owner == Owner::Relays
             && status.is_success()
-            && len.is_none_or(|len| len > SMALL_BYTES);
+            && len.is_none_or(|len| len > SMALL_BYTES)
+            || response.owner.is_some() && request.is_personal();
         let response = match storable {
             Ok(_) if is_left_to_owner && !is_too_long => response,
             // Without a length, the client's range cannot be cut from it.
@@ -508,7 +510,11 @@ impl Fetch {
 
     /// Lets the stale response stand in for an origin that has failed, if that is allowed.
     fn serve_stale(&self, how: Failure, error: Option<&Arc<OriginError>>) -> Option<Step> {
-        let grant = Grant::on_error(self.stale.as_ref()?, &self.request, how)?;
+        let stale = self
+            .stale
+            .as_ref()
+            .filter(|_| !error.is_some_and(|error| self.request.is_refused_by(error)));
+        let grant = Grant::on_error(stale?, &self.request, how)?;
         self.publish(FetchState::Failed(how, error.cloned()));
         let result = CacheResult::origin_error(grant.head(), now());
         Some(Step::cached(grant, result, None))

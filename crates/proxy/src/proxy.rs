@@ -13,6 +13,7 @@ use crate::collapse::budget::MemoryBudget;
 use crate::collapse::hints::{Hint, Hints};
 use crate::collapse::in_flight::InFlightTable;
 use crate::heat::Heat;
+use crate::mirrored::VERIFIED;
 use crate::peers::Peers;
 use crate::receive_buffers::ReceiveBuffers;
 use crate::request::ProxyRequest;
@@ -77,6 +78,10 @@ impl OriginResponse {
     ) -> Self {
         let (mut head, body) = response.into_parts();
         remove_hop_by_hop(&mut head.headers);
+        if owner.is_some() && request.mirrored.is_some() {
+            // It speaks of the other member's slices.
+            head.headers.remove(VERIFIED);
+        }
         request.cookies.note(&head.headers);
         Self { head, body, times: Times::new(requested, now()), owner }
     }

@@ -14,7 +14,7 @@ use straightway_mirrors::{Hasher, Preset};
 use crate::cookies::Cookies;
 use crate::mirrored::{self, Mirrored, Step};
 use crate::route::{OriginAddress, Route, Target, has_host_characters};
-use crate::upstream::{ForwardedFor, RequestBody, fields, no_body};
+use crate::upstream::{ForwardedFor, OriginError, RequestBody, fields, no_body};
 
 /// The fields that make a request conditional.
 pub(crate) static CONDITIONS: [HeaderName; 4] =
@@ -173,6 +173,16 @@ impl ProxyRequest {
     /// Whether a mirror asks for a body that several names may share.
     pub(crate) fn is_for_shared_body(&self) -> bool {
         self.mirrored.as_ref().is_some_and(|own| matches!(own.step, Step::Body(_)))
+    }
+
+    /// Whether a mirror asks for a response that is for one client's credentials alone.
+    pub(crate) fn is_personal(&self) -> bool {
+        self.mirrored.as_ref().is_some_and(|own| own.is_personal())
+    }
+
+    /// Whether an error may be a service's way to end a client's access: it no longer lists the file, or redirects to a login.
+    pub(crate) fn is_refused_by(&self, error: &OriginError) -> bool {
+        matches!(error, OriginError::NotLinked(_) | OriginError::Forbidden(_)) && self.is_personal()
     }
 
     /// The key by which a member of a cluster owns the response. Members hash the rest of a mirror's keys each with its own secret.

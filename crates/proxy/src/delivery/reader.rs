@@ -159,7 +159,7 @@ impl Reader {
         let end =
             own_len.map(|len| start.saturating_add(len)).or(part.map(|part| part.bytes().end));
         let mut reader = Self::of(proxy, request, start..end.unwrap_or(u64::MAX));
-        if part.is_none_or(|part| part.is_complete())
+        if part.map_or(head.status == StatusCode::OK, |part| part.is_complete())
             && let Some(hasher) = request.hasher(&head.headers, end)
         {
             reader.verifier = Verifier::Reader(hasher);

@@ -6,15 +6,17 @@ use http::header::{
     ACCEPT_ENCODING, ACCEPT_RANGES, AUTHORIZATION, CACHE_CONTROL, CONTENT_LENGTH, ETAG, HOST,
     IF_NONE_MATCH, IF_RANGE, LAST_MODIFIED, RANGE,
 };
-use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, request};
+use http::{
+    Extensions, HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, request,
+};
 use http_body::Body as _;
 use percent_encoding::percent_decode_str;
 use straightway_caching::resolve_reference;
-use straightway_mirrors::{Digest, Form, Preset};
+use straightway_mirrors::{Form, Preset};
 
 use super::index::{self, Unread};
-use super::{document, fields};
-use crate::mirrored::{DIGEST, LENGTH, Mirrored, Step, set};
+use super::{document, fields, keys};
+use crate::mirrored::{DIGEST, LENGTH, Mirrored, Name, Step, set};
 use crate::proxy::Proxy;
 use crate::request::{CONDITIONS, ProxyRequest};
 use crate::route::{Located, Target};
@@ -95,6 +97,9 @@ impl Ask<'_> {
         let is_file = !matches!(resource.form, Form::Document(_));
         if is_file && followed.response.status().is_success() && method == Method::GET {
             self.identify(&followed, &mut kept).await?;
+        }
+        if matches!(step, Step::Name) && followed.response.status() == StatusCode::OK {
+            self.fetch_moved(&kept, asked_tag.as_ref()).await?;
         }
         let Followed { mut response, url, .. } = followed;
         *response.headers_mut() = kept;
@@ -244,9 +249,14 @@ impl Ask<'_> {
 
     /// Adds the digest of a file to its fields. Fails with 409 if the file is not the one that its name stands for.
     async fn identify(&self, followed: &Followed, kept: &mut HeaderMap) -> Result<(), Unread> {
-        let in_path = self.mirrored.located.resource.digest.clone();
-        let promised = in_path
-            .or_else(|| followed.own_fields().find_map(|own| self.preset.promised_digest(own)));
+        let stated = followed.own_fields().find_map(|own| self.preset.promised_digest(own));
+        let is_name = matches!(self.mirrored.step, Step::Name);
+        // A login page shows no right to a shared body. Without a tag, the client gets a response of its own.
+        if is_name && stated.is_none() && fields::is_page(followed) {
+            kept.remove(ETAG);
+            return Ok(());
+        }
+        let promised = self.mirrored.located.resource.digest.clone().or(stated);
         if let Step::Body(name) = &self.mirrored.step {
             let is_other = match (&name.digest, promised) {
                 (Some(named), Some(promised)) => {
@@ -268,21 +278,44 @@ impl Ask<'_> {
                 // The file is delivered, but only stored once it can be verified.
                 Err(_) => {
                     fields::set_lifetime(kept, None);
+                    if is_name {
+                        kept.remove(ETAG);
+                    }
                     None
                 }
             },
         };
         if let Some(digest) = digest {
-            self.describe(&digest, kept);
+            set(kept, DIGEST, digest.to_string());
+            if is_name {
+                set(kept, ETAG, format!("\"{}\"", digest.hex()));
+            }
         }
         Ok(())
     }
 
-    fn describe(&self, digest: &Digest, kept: &mut HeaderMap) {
-        set(kept, DIGEST, digest.to_string());
-        if matches!(self.mirrored.step, Step::Name) {
-            set(kept, ETAG, format!("\"{}\"", digest.hex()));
-        }
+    /// Fetches the new body of a tag before its name takes the place of the former one. A registry that throttles still answers probes,
+    /// and the former version is better than none.
+    async fn fetch_moved(
+        &self,
+        kept: &HeaderMap,
+        former: Option<&HeaderValue>,
+    ) -> Result<(), Unread> {
+        let path = &self.mirrored.located.place.path;
+        let moved = Name::of(kept).filter(|name| {
+            former.is_some_and(|former| former != name.etag)
+                && name
+                    .digest
+                    .as_ref()
+                    .is_some_and(|digest| self.preset.lasting_path(path, digest).is_some())
+        });
+        let Some(name) = moved else { return Ok(()) };
+        let body = Mirrored { step: Step::Body(name), ..self.mirrored.clone() };
+        let at = self.request.original.path_and_query.clone();
+        let request =
+            keys::request(self.proxy, self.request, at, body, Method::GET, HeaderMap::new());
+        let status = self.proxy.get(&Arc::new(request), Extensions::new).await?.head.status();
+        if fields::is_outage(status) { Err(Unread::Status(status)) } else { Ok(()) }
     }
 
     /// An empty body has no last byte that could be withheld.

@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use http::header::{
     ACCEPT_ENCODING, ACCEPT_RANGES, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, ETAG,
-    IF_NONE_MATCH,
+    IF_NONE_MATCH, IF_RANGE, RANGE,
 };
 use http::{HeaderMap, HeaderValue, Response, StatusCode, Uri};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode, percent_encode};
@@ -20,6 +20,9 @@ const IN_TAG: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%').add(b',').add(
 /// Changes the fields of a request for a document.
 pub(super) fn prepare(fields: &mut HeaderMap) {
     fields.insert(ACCEPT_ENCODING, HeaderValue::from_static("gzip"));
+    // A transfer that resumes counts the bytes after the filter, which the origin does not know.
+    fields.remove(RANGE);
+    fields.remove(IF_RANGE);
     if let Some(tag) = fields.remove(IF_NONE_MATCH).and_then(|own| origins_tag(&own)) {
         fields.insert(IF_NONE_MATCH, tag);
     }

@@ -1,7 +1,7 @@
 //! The head of a service's response, as a mirror stores it.
 use std::time::Duration;
 
-use http::header::{CACHE_CONTROL, CONTENT_TYPE, LINK};
+use http::header::{CACHE_CONTROL, CONTENT_RANGE, CONTENT_TYPE, LINK};
 use http::{HeaderMap, StatusCode};
 use straightway_caching::{Policy, ResponseDirectives, resolve_reference};
 use straightway_mirrors::{Class, Preset};
@@ -41,6 +41,9 @@ pub(super) fn kept(
     let (status, last) = (followed.response.status(), followed.response.headers());
     let is_shared = matches!(mirrored.step, Step::Body(_)) && status.as_u16() < 400;
     let mut fields = only(last, if is_shared { &OF_SHARED_BODY } else { &OF_CONTENT });
+    if is_multipart(status, last) {
+        fields.extend(only(last, &["content-type"]));
+    }
     if !is_shared {
         let own: Vec<_> = followed.own_fields().collect();
         let of_preset = preset.about().kept_headers;
@@ -74,12 +77,7 @@ fn lifetime(policy: &Policy, mirrored: &Mirrored, followed: &Followed) -> Option
         StatusCode::NOT_FOUND | StatusCode::GONE if !is_body => return policy.not_found_lifetime,
         _ => return None,
     }
-    // The login page of a proxy must not stay for ever in the place of a package.
-    let is_page = !followed.redirects.is_empty()
-        && response
-            .headers()
-            .get(CONTENT_TYPE)
-            .is_some_and(|own| own.as_bytes().starts_with(b"text/html"));
+    let is_page = is_page(followed) && !followed.redirects.is_empty();
     let stated = || {
         let directives = ResponseDirectives::of(followed.own_fields().next()?, &[]);
         directives.s_maxage.or(directives.max_age).filter(|stated| !stated.is_zero())
@@ -88,10 +86,27 @@ fn lifetime(policy: &Policy, mirrored: &Mirrored, followed: &Followed) -> Option
         _ if is_body => Some(FOREVER),
         // So that lost access ends.
         _ if mirrored.is_personal() => policy.default_lifetime,
+        // A login page must not stay for ever in the place of a package.
         Class::Immutable if is_page => policy.default_lifetime,
         Class::Immutable => Some(FOREVER),
         Class::Revalidate => stated().or(policy.default_lifetime),
     }
+}
+
+/// Whether the response is a web page, as a login in front of the service sends it for any path.
+pub(super) fn is_page(followed: &Followed) -> bool {
+    let content_type = followed.response.headers().get(CONTENT_TYPE);
+    content_type.is_some_and(|own| own.as_bytes().to_ascii_lowercase().starts_with(b"text/html"))
+}
+
+/// Whether the body has several ranges, so that its `Content-Type` holds their boundary.
+pub(super) fn is_multipart(status: StatusCode, fields: &HeaderMap) -> bool {
+    status == StatusCode::PARTIAL_CONTENT && !fields.contains_key(CONTENT_RANGE)
+}
+
+/// Whether a status says that the service fails or throttles.
+pub(super) fn is_outage(status: StatusCode) -> bool {
+    status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS
 }
 
 /// Maps the targets in `Link`. Those that `map` has nothing for stay.

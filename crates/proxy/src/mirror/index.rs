@@ -2,17 +2,21 @@
 use std::sync::Arc;
 
 use futures_util::StreamExt as _;
+use http::header::{AGE, CACHE_CONTROL};
 use http::uri::PathAndQuery;
-use http::{Extensions, HeaderMap, Method, StatusCode};
+use http::{Extensions, HeaderValue, Method, StatusCode};
 use straightway_caching::Forward;
 use straightway_mirrors::{Entry, Lookup, Preset};
 
+use super::fields::is_outage;
 use super::keys;
+use crate::collapse::hints::Hint;
 use crate::error::ProxyError;
 use crate::mirrored::{Mirrored, Step};
 use crate::proxy::Proxy;
 use crate::request::ProxyRequest;
 use crate::route::{Located, Routed};
+use crate::served::Served;
 use crate::upstream::OriginError;
 
 /// Why the index cannot be read now.
@@ -38,17 +42,21 @@ pub(super) async fn entry<'a>(
     let lookups =
         || preset.lookups(&mirrored.located.place.path, request.original.path_and_query.path());
     let search = || async {
+        // After a wrong digest, the stored document may be what is wrong.
+        let is_doubted = proxy.hints.has(&mirrored.located.target.key, Hint::WrongDigest);
         let (mut entry, mut refusal) = (Entry::default(), None);
-        for (lookup, again) in lookups().into_iter().zip(lookups()) {
-            let mut read = search(proxy, request, mirrored, lookup, &mut entry, true).await;
-            // The file may be newer than the stored document.
-            if matches!(read, Ok(Searched::NotInStored)) {
-                read = search(proxy, request, mirrored, again, &mut entry, false).await;
+        for number in 0..lookups().len() {
+            let mut next = Some(if is_doubted { Source::Confirmed } else { Source::Stored });
+            while let Some((source, lookup)) = next.zip(lookups().into_iter().nth(number)) {
+                next = search(proxy, request, mirrored, lookup, &mut entry, source)
+                    .await
+                    .unwrap_or_else(|unread| {
+                        refusal.get_or_insert(unread);
+                        None
+                    });
             }
-            match read {
-                Ok(_) if entry.link.is_some() => return Ok(entry),
-                Ok(_) => {}
-                Err(unread) => drop(refusal.get_or_insert(unread)),
+            if entry.link.is_some() {
+                return Ok(entry);
             }
         }
         refusal.map_or(Ok(entry), Err)
@@ -56,25 +64,31 @@ pub(super) async fn entry<'a>(
     mirrored.listed.get_or_try_init(search).await
 }
 
-enum Searched {
-    Done,
-    NotInStored,
+/// Where a document is read.
+#[derive(Clone, Copy, PartialEq)]
+enum Source {
+    Stored,
+    /// The stored one, after a revalidation.
+    Confirmed,
+    /// The origin's, because the stored one has no validator.
+    Fetched,
 }
 
+/// Adds to `entry`. Returns where to search next, if the file may be newer than this document.
 async fn search(
     proxy: &Arc<Proxy>,
     client: &ProxyRequest,
     mirrored: &Mirrored,
     Lookup { path, resource, mut search }: Lookup,
     entry: &mut Entry,
-    reads_cache: bool,
-) -> Result<Searched, Unread> {
+    source: Source,
+) -> Result<Option<Source>, Unread> {
     let route = &client.route;
     let Ok(at) = format!("{}{path}", route.settings.path).parse::<PathAndQuery>() else {
-        return Ok(Searched::Done);
+        return Ok(None);
     };
     let Routed::Cached(located) = route.locate(&at.clone().into(), resource.accept) else {
-        return Ok(Searched::Done);
+        return Ok(None);
     };
     let document = Mirrored {
         located: Arc::new(Located { resource, ..*located }),
@@ -82,18 +96,26 @@ async fn search(
         credentials: mirrored.credentials.clone(),
         listed: Arc::default(),
     };
-    let mut request = keys::request(proxy, client, at, document, Method::GET, HeaderMap::new());
+    let no_cache = (source == Source::Confirmed)
+        .then(|| (CACHE_CONTROL, HeaderValue::from_static("no-cache")));
+    let mut request =
+        keys::request(proxy, client, at, document, Method::GET, no_cache.into_iter().collect());
     // This thread reads the bytes, and must not touch the mapping.
     request.client.takes_mapped = false;
     let request = Arc::new(request);
-    let response = if reads_cache {
-        proxy.get(&request, Extensions::new).await?
-    } else {
+    let response = if source == Source::Fetched {
         proxy.pass_on(&request, Forward::Miss, Extensions::new()).await?
+    } else {
+        proxy.get(&request, Extensions::new).await?
     };
     let (status, was_stored) = (response.head.status(), !response.result.served.waits_for_origin());
-    if status.is_server_error() || matches!(status.as_u16(), 401 | 403 | 429) {
+    if is_outage(status) || matches!(status.as_u16(), 401 | 403) {
         return Err(Unread::Status(status));
+    }
+    // Another member does not say where its response comes from.
+    let was_stored = was_stored || response.head.headers().contains_key(AGE);
+    if source == Source::Confirmed && response.result.served == Served::Hit {
+        return Ok(Some(Source::Fetched));
     }
     if let Some(mut body) = response.body.into_delivery().filter(|_| status == StatusCode::OK) {
         while let Some(bytes) = body.next().await {
@@ -103,5 +125,5 @@ async fn search(
         }
     }
     let is_found = status == StatusCode::OK && search.finish(entry);
-    Ok(if was_stored && !is_found { Searched::NotInStored } else { Searched::Done })
+    Ok((was_stored && !is_found && source == Source::Stored).then_some(Source::Confirmed))
 }

@@ -3,11 +3,11 @@
 //! | response | key |
 //! |---|---|
 //! | for everybody, and the same for all | `URL` |
-//! | for one set of credentials, one `Accept` or one rewriting | `URL#HASH` |
+//! | for one set of credentials, one `Accept`, one rewriting, or on another host | `URL#HASH` |
 //! | a name | `URL#name`, `URL#name-HASH` |
 //! | a blob | `ORIGIN/#sha256:HEX` |
 //! | another body behind names | `URL#body-HASH` |
-use http::header::ACCEPT;
+use http::header::{ACCEPT, USER_AGENT};
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue, Method};
 use sha2::{Digest as _, Sha256};
@@ -18,9 +18,7 @@ use crate::mirrored::{Mirrored, Step};
 use crate::proxy::Proxy;
 use crate::request::ProxyRequest;
 use crate::route::Target;
-
-/// The fields of a client that the origin gets with every request.
-const PASSED_ON: [&str; 2] = ["user-agent", "via"];
+use crate::upstream::OWN_AGENT;
 
 /// The request for one step, on behalf of `client`. `at` is the path of the resource at this node. `fields` are its range, conditions
 /// and directives.
@@ -32,7 +30,9 @@ pub(super) fn request(
     method: Method,
     mut fields: HeaderMap,
 ) -> ProxyRequest {
-    fields.extend(only(&client.headers, &PASSED_ON));
+    fields.extend(only(&client.headers, &["via"]));
+    // Not the client's: with one that the origin refuses, it could have the responses of all others removed.
+    fields.insert(USER_AGENT, OWN_AGENT);
     fields.insert(ACCEPT, HeaderValue::from_static(mirrored.located.resource.accept));
     let target = Target { key: key(proxy, client, &mirrored), ..mirrored.located.target.clone() };
     client.for_mirror(at, target, mirrored, method, fields)
@@ -72,14 +72,21 @@ fn key(proxy: &Proxy, client: &ProxyRequest, mirrored: &Mirrored) -> String {
     }
 }
 
-/// Whom the origin sees. The route stands for its own credentials, so that a new password keeps what is stored.
+/// Whom the origin sees. The route stands for its own credentials, so that a new password keeps what is stored. It also counts for a
+/// host that the client has named, whose URLs another route may have stored for its own clients.
 fn reader(client: &ProxyRequest, mirrored: &Mirrored) -> Option<Vec<u8>> {
     let settings = &client.route.settings;
-    if let Some(credentials) = &mirrored.credentials {
-        return Some([b"client ", credentials.as_bytes()].concat());
+    let route_counts = mirrored.located.elsewhere.is_some()
+        || settings.credentials.is_some()
+        || !settings.request_headers.set.is_empty();
+    let route = route_counts.then(|| {
+        let host = settings.host.as_ref().map(ToString::to_string).unwrap_or_default();
+        format!("{host}{}", settings.path).into_bytes()
+    });
+    match &mirrored.credentials {
+        Some(own) => Some([&route.unwrap_or_default(), own.as_bytes()].join(&b'\n')),
+        None => route,
     }
-    let host = settings.host.as_ref().map(ToString::to_string).unwrap_or_default();
-    settings.credentials.as_ref().map(|_| format!("route {host}{}", settings.path).into_bytes())
 }
 
 /// All that the links of a rewritten document depend on.

@@ -10,7 +10,7 @@ use http::{Extensions, HeaderMap, HeaderValue, Method, Response, StatusCode};
 use straightway_caching::{CACHE_STATUS, Forward};
 use straightway_mirrors::{Class, Client, Form, Preset};
 
-use super::fields::map_links;
+use super::fields::{is_multipart, is_outage, map_links};
 use super::keys::{self, only};
 use crate::collapse::hints::Hint;
 use crate::delivery::stream::Delivery;
@@ -283,16 +283,21 @@ async fn get(proxy: Arc<Proxy>, request: Arc<ProxyRequest>, reads_cache: bool) -
     if !reads_cache && !is_name {
         return proxy.pass_on(&request, Forward::Miss, Extensions::new()).await;
     }
-    let response = proxy.get(&request, Extensions::new).await?;
-    // The rules of caching keep the stored response after a 401, so the next outage would restore the access.
-    if response.head.status() == StatusCode::UNAUTHORIZED && !request.is_for_shared_body() {
+    let answer = proxy.get(&request, Extensions::new).await;
+    // The rules of caching keep the stored response after these, so the next outage would restore the access.
+    let is_refused = match &answer {
+        Ok(response) => {
+            response.head.status() == StatusCode::UNAUTHORIZED && !request.is_for_shared_body()
+        }
+        Err(ProxyError::Origin(error) | ProxyError::Unconfirmed(error)) => {
+            request.is_refused_by(error)
+        }
+        Err(ProxyError::NotStored) => false,
+    };
+    if is_refused {
         proxy.invalidate_stale(&request).await;
     }
-    Ok(response)
-}
-
-fn is_outage(status: StatusCode) -> bool {
-    status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS
+    answer
 }
 
 /// The body's status and bytes with the name's fields.
@@ -306,6 +311,9 @@ fn joined(named: ProxyResponse, mut body: ProxyResponse) -> ProxyResponse {
         fields.remove(name);
     }
     fields.extend(only(body.head.headers(), &OF_BODY));
+    if is_multipart(status, &fields) {
+        fields.extend(only(body.head.headers(), &["content-type"]));
+    }
     if named.result.served == Served::Stale && body.result.served == Served::Hit {
         body.result = named.result;
     } else {

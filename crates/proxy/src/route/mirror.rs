@@ -144,10 +144,12 @@ impl Route {
         self.settings.reach(&url)?;
         let is_of_preset = matches!(mirror.preset.about().service,
             Service::Public { hosts, .. } if mirror.is_public && hosts.contains(&host));
-        let needs_link = !is_of_preset
-            && self.settings.allowed_scheme(&authority).is_none()
-            && self.below_origin(&url).is_none();
-        if needs_link && mirror.preset.lookups(&place.path, "").is_empty() {
+        let is_named = is_of_preset || self.settings.allowed_scheme(&authority).is_some();
+        // The route's credentials must not open other paths of the origin's server to clients.
+        let needs_link = self.below_origin(&url).is_none() && (!is_named || self.is_origin(&url));
+        if resource.is_located_by_index
+            || needs_link && mirror.preset.lookups(&place.path, "").is_empty()
+        {
             return None;
         }
         shorten(&mut key);

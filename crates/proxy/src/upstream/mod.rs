@@ -37,7 +37,7 @@ pub use login::Handshake;
 pub(crate) use login::signs_in;
 pub(crate) use reader::BodyReader;
 pub use tls::tls_config;
-pub(crate) use tokens::{TokenRequest, Tokens};
+pub(crate) use tokens::{OWN_AGENT, TokenRequest, Tokens};
 pub use upload::RequestBody;
 pub(crate) use upload::no_body;
 

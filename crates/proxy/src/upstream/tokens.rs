@@ -15,6 +15,9 @@ use tokio::time::{Instant, timeout};
 use super::{OriginClient, OriginError};
 use crate::route::Route;
 
+/// The `User-Agent` of the requests that a mirror makes.
+pub(crate) const OWN_AGENT: HeaderValue =
+    HeaderValue::from_static(concat!("straightway/", env!("CARGO_PKG_VERSION")));
 /// Tokens that are kept. All are forgotten when there are more.
 const MAX_TOKENS: usize = 1024;
 /// Longest answer of a token service, in bytes.
@@ -112,12 +115,15 @@ async fn ask(
     url: &Uri,
     credentials: Option<&HeaderValue>,
 ) -> Result<Result<(HeaderValue, Duration), StatusCode>, OriginError> {
-    let mut fields = HeaderMap::from_iter([(USER_AGENT, HeaderValue::from_static("straightway"))]);
+    let mut fields = HeaderMap::from_iter([(USER_AGENT, OWN_AGENT)]);
     fields.extend(credentials.map(|credentials| (AUTHORIZATION, credentials.clone())));
     let response = client.send_to(route, url, Method::GET, fields, false).await?;
     let status = response.status();
-    if status.is_server_error() || matches!(status.as_u16(), 401 | 403 | 429) {
-        return Ok(Err(status));
+    match status.as_u16() {
+        403 | 429 | 500.. => return Ok(Err(status)),
+        408 => return Err(OriginError::TimedOut),
+        400.. => return Ok(Err(StatusCode::UNAUTHORIZED)),
+        _ => {}
     }
     let body = Limited::new(response.into_body(), MAX_ANSWER_BYTES).collect();
     let body =
