@@ -407,14 +407,21 @@ impl<T: Transport> Read for Socket<T> {
     }
 }
 
+impl<T: Transport> Socket<T> {
+    /// Has the connection end with a reset.
+    pub(super) fn reset(&self) {
+        if let Err(error) = sockopt::set_socket_linger(self.io.inner().tcp(), Some(Duration::ZERO))
+        {
+            tracing::debug!(%error, "a connection could not be reset");
+        }
+    }
+}
+
 impl<T: Transport> Drop for Socket<T> {
     fn drop(&mut self) {
         // A client that does not read leaves megabytes in the kernel; a reset gives them back at once.
-        if matches!(self.exchange.cut(), Some(Cut::Stalled | Cut::Revoked))
-            && let Err(error) =
-                sockopt::set_socket_linger(self.io.inner().tcp(), Some(Duration::ZERO))
-        {
-            tracing::debug!(%error, "a stuck connection could not be reset");
+        if matches!(self.exchange.cut(), Some(Cut::Stalled | Cut::Revoked)) {
+            self.reset();
         }
     }
 }
