@@ -13,7 +13,9 @@ const MAX_REWRITTEN_BYTES: u64 = 256 << 20;
 /// Beyond this many bytes, a document may be at most [`MAX_GROWTH`] times as long as it was on the wire. Real ones reach 30.
 const FREE_BYTES: u64 = 64 << 20;
 const MAX_GROWTH: u64 = 200;
-/// Bytes that one step takes. The decoder also gives at most that many.
+/// Bytes on the wire beyond twice the decoded ones. The longest header of gzip has 192 KiB; more are empty blocks or members.
+const MAX_PADDING_BYTES: u64 = 256 << 10;
+/// Bytes that one step takes. The decoder gives at most a few times that many.
 const STEP_BYTES: usize = 32 * 1024;
 
 /// Why a document is refused.
@@ -95,6 +97,8 @@ impl DocumentFilter {
             Err(DocumentError::TooLong(limit))
         } else if longest > FREE_BYTES.max(self.taken * MAX_GROWTH) {
             Err(DocumentError::TooCompressed)
+        } else if self.taken > 2 * self.decoded + MAX_PADDING_BYTES {
+            Err(io::Error::other("it goes on without any content").into())
         } else {
             Ok(())
         }

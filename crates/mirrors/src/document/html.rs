@@ -74,7 +74,10 @@ pub(super) fn map_attribute(
     map: &dyn Fn(&str) -> Option<String>,
     out: &mut Vec<u8>,
 ) {
-    let mapped = find(tag, name).and_then(|at| Some((map(&value_of(&tag[at.clone()])?)?, at)));
+    let mapped = find(tag, name).and_then(|at| {
+        let old = value_of(&tag[at.clone()])?;
+        Some((map(&old).filter(|new| *new != old)?, at))
+    });
     let Some((new, at)) = mapped else { return out.extend_from_slice(tag) };
     let escaped = new.replace('&', "&amp;").replace('"', "&quot;");
     for part in [&tag[..at.start], b"\"", escaped.as_bytes(), b"\"", &tag[at.end..]] {

@@ -9,7 +9,8 @@ use super::json::{Change, Members};
 pub enum Rewrite {
     /// These members, or the `href` attributes of an HTML page, become paths at the node.
     Paths(&'static str),
-    /// These members become absolute URLs of the node, for clients that resolve no others.
+    /// These members become absolute URLs of the node, for clients that resolve no others. Values that do not begin like a URL or
+    /// with a slash stay, because a dependency or a script may have the same name.
     Urls(&'static str),
     /// These members become the absolute URL of the second text, a path below the mirror's.
     Fixed(&'static str, &'static str),
@@ -51,6 +52,10 @@ impl Rewriter {
             }
             Rewrite::Rename(name, new) => Syntax::Json(Members::new(name, Change::Name(new))),
         };
+        let map: LinkMap = match rewrite {
+            Rewrite::Urls(_) => Box::new(move |value| is_link(value).then(|| map(value))?),
+            _ => map,
+        };
         Self { syntax, map }
     }
 
@@ -72,6 +77,12 @@ impl Rewriter {
             Syntax::Html(tags) => tags.into_held(),
         });
     }
+}
+
+fn is_link(value: &str) -> bool {
+    let begins_with =
+        |start: &str| value.get(..start.len()).is_some_and(|own| own.eq_ignore_ascii_case(start));
+    ["https://", "http://", "/"].into_iter().any(begins_with)
 }
 
 impl fmt::Debug for Rewriter {
