@@ -1,5 +1,5 @@
 //! conda channels. No digest is checked, because the index that has them is too large to search for each package.
-use crate::preset::{About, Preset, file_name};
+use crate::preset::{About, Preset, file_name, is_hex};
 use crate::resource::Resource;
 
 #[derive(Debug)]
@@ -15,7 +15,15 @@ impl Preset for Conda {
     }
 
     fn classify(&self, path: &str, _accept: &str) -> Option<Resource> {
+        // `t/TOKEN/CHANNEL/…` has a secret, which must not become part of a key.
+        if path.starts_with("t/") && path.split('/').count() > 3 {
+            return None;
+        }
         let name = file_name(path);
+        // A shard of the index is named by its hash.
+        if name.strip_suffix(".msgpack.zst").is_some_and(|stem| is_hex(stem, 64)) {
+            return Some(Resource::package());
+        }
         Some(match name.rsplit_once('.')? {
             (_, "conda") => Resource::package(),
             (stem, "bz2") if stem.rsplit('.').next() == Some("tar") => Resource::package(),

@@ -12,6 +12,9 @@ use crate::resource::Resource;
 const CONFIG: &str = "config.json";
 /// cargo appends `/NAME/VERSION/download`.
 const DOWNLOADS: &str = "-/crates";
+/// Longest name or version, and longest `dl`, in bytes. The length of a link grows with their product.
+const MAX_WORD_BYTES: usize = 256;
+const MAX_TEMPLATE_BYTES: usize = 2048;
 
 #[derive(Debug)]
 pub(super) struct Crates;
@@ -67,6 +70,7 @@ impl Preset for Crates {
         });
         let link = in_document(move |bytes, found| {
             let Config { dl } = serde_json::from_slice(bytes).ok()?;
+            let dl = Some(dl).filter(|dl| dl.len() <= MAX_TEMPLATE_BYTES)?;
             Some(Entry {
                 link: Some(link(&dl, &name, &version, found.digest.as_ref()?)),
                 digest: None,
@@ -84,13 +88,14 @@ fn download(path: &str) -> Option<(String, String)> {
     let rest = path.strip_prefix(DOWNLOADS)?.strip_prefix('/')?.strip_suffix("/download")?;
     let (name, version) = rest.split_once('/')?;
     let version = decoded(version);
-    let is_version = version.starts_with(|first: char| first.is_ascii_digit())
+    let is_version = version.len() <= MAX_WORD_BYTES
+        && version.starts_with(|first: char| first.is_ascii_digit())
         && version.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".+-".contains(&byte));
     (is_name(name) && is_version).then(|| (name.to_owned(), version.into_owned()))
 }
 
 fn is_name(text: &str) -> bool {
-    !text.is_empty()
+    (1..=MAX_WORD_BYTES).contains(&text.len())
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
 }
 

@@ -97,7 +97,10 @@ impl Preset for Docker {
     }
 
     fn promised_digest(&self, headers: &HeaderMap) -> Option<Digest> {
-        digest_in(header(headers, "docker-content-digest")?)
+        // The digest of a signed manifest of schema 1 leaves out the signatures.
+        let is_signed =
+            header(headers, "content-type").is_some_and(|own| own.contains("+prettyjws"));
+        digest_in(header(headers, "docker-content-digest")?).filter(|_| !is_signed)
     }
 
     fn lasting_path(&self, path: &str, digest: &Digest) -> Option<String> {

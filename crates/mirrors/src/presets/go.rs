@@ -17,8 +17,11 @@ impl Preset for Go {
     fn classify(&self, path: &str, _accept: &str) -> Option<Resource> {
         let path = decoded(path);
         if let Some(rest) = path.strip_prefix("sumdb/") {
-            let is_full_tile = rest.split('/').nth(1) == Some("tile") && !rest.contains(".p/");
-            return Some(if is_full_tile { Resource::package() } else { Resource::index(None) });
+            return match rest.split('/').nth(1)? {
+                "tile" if !rest.contains(".p/") => Some(Resource::package()),
+                "tile" | "supported" | "latest" | "lookup" => Some(Resource::index(None)),
+                _ => None,
+            };
         }
         let Some((_, name)) = path.split_once("/@v/") else {
             return path.ends_with("/@latest").then(|| Resource::index(None));
@@ -35,7 +38,14 @@ impl Preset for Go {
 
 /// Whether this is a whole version such as `v1.2.3-pre`, and not a branch or a prefix such as `v1.2`, whose meaning changes.
 fn is_canonical(version: &str) -> bool {
-    let core = version.strip_prefix('v').and_then(|rest| rest.split(['-', '+']).next());
-    let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+    // A tag with other build metadata, or with a leading zero, is resolved like a branch.
+    let version = Some(version.strip_suffix("+incompatible").unwrap_or(version));
+    let core = version
+        .filter(|version| !version.contains('+'))
+        .and_then(|version| version.strip_prefix('v')?.split('-').next());
+    let is_number = |text: &str| {
+        matches!(text.as_bytes(), b"0" | [b'1'..=b'9', ..])
+            && text.bytes().all(|byte| byte.is_ascii_digit())
+    };
     core.is_some_and(|core| core.split('.').count() == 3 && core.split('.').all(is_number))
 }

@@ -6,13 +6,28 @@ use http::{HeaderMap, Response};
 
 use crate::digest::{Algorithm, Digest};
 use crate::document::Rewrite;
-use crate::preset::{About, Client, Origin, Place, Preset, Service, header, is_hex};
+use crate::preset::{About, Client, Origin, Place, Preset, Service, decoded, header, is_hex};
 use crate::resource::{Class, Form, Resource};
 
 /// The Python client refuses to fetch a longer file without Xet.
 const MAX_BYTES_WITHOUT_XET: u64 = 50_000_000_000;
 /// With it, a client skips the `HEAD` that would tell it to do without Xet.
 const HIDE_XET: Rewrite = Rewrite::Rename("xetHash", "unusedHash");
+/// Endpoints of a repository that do not describe its content. Their paths can look like those of a repository without an owner.
+const NOT_CONTENT: [&str; 12] = [
+    "auth-check",
+    "discussions",
+    "jwt",
+    "lfs-files",
+    "likers",
+    "logs",
+    "resource-group",
+    "scan",
+    "secrets",
+    "settings",
+    "user-access-request",
+    "variables",
+];
 
 #[derive(Debug)]
 pub(super) struct HuggingFace;
@@ -51,21 +66,25 @@ impl Preset for HuggingFace {
             return Some(Resource::new(class, Form::Blob));
         }
         let segments: Vec<_> = path.split('/').collect();
-        let ["api", "models" | "datasets" | "spaces", rest @ ..] = &segments[..] else {
+        let ["api", kind @ ("models" | "datasets" | "spaces"), rest @ ..] = &segments[..] else {
             return None;
         };
         // Only what describes content: other endpoints hand out tokens or settings, which `credentials_file` must not open to all.
-        let is_listing = match rest {
-            [_] | [_, _] => true,
-            [_, _, action, ..] if matches!(*action, "revision" | "tree" | "refs" | "commits") => {
-                true
+        let is_listing = match *rest {
+            [owner, name, "revision" | "tree" | "refs" | "commits", ..] => {
+                is_name(owner) && is_repository(name)
             }
-            [_, action, ..] => matches!(*action, "revision" | "tree"),
-            [] => false,
+            [owner, name] => is_name(owner) && is_repository(name),
+            // Only old models and datasets have no owner.
+            _ if *kind == "spaces" => false,
+            [name] => is_name(name),
+            // The same path is an endpoint of a repository that is called `tree`.
+            [name, "revision" | "tree", revision, ..] => {
+                is_name(name) && !is_endpoint(&decoded(revision))
+            }
+            _ => false,
         };
-        let has_secret = rest.iter().any(|one| one.starts_with("xet-") && one.ends_with("-token"))
-            || matches!(rest, [_, "jwt" | "secrets" | "settings" | "variables"]);
-        (is_listing && !has_secret).then(|| Resource::index(Some(HIDE_XET)))
+        is_listing.then(|| Resource::index(Some(HIDE_XET)))
     }
 
     fn promised_digest(&self, headers: &HeaderMap) -> Option<Digest> {
@@ -89,11 +108,29 @@ impl Preset for HuggingFace {
     }
 }
 
+/// Whether this is the name of an owner or a repository. It has no escapes, behind which an endpoint could hide.
+fn is_name(text: &str) -> bool {
+    !text.is_empty()
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+}
+
+fn is_repository(text: &str) -> bool {
+    is_name(text) && !is_endpoint(text)
+}
+
+/// The hub's router may ignore case.
+fn is_endpoint(text: &str) -> bool {
+    let text = text.to_ascii_lowercase();
+    let first = text.split('/').next().unwrap_or_default();
+    NOT_CONTENT.contains(&first) || first.starts_with("xet-") && first.ends_with("-token")
+}
+
 /// The revision in `[datasets/][OWNER/]NAME/resolve/REVISION/FILE`.
 fn revision_of_file(path: &str) -> Option<&str> {
     let repository = ["datasets/", "spaces/"].iter().find_map(|kind| path.strip_prefix(kind));
     match repository.unwrap_or(path).split('/').collect::<Vec<_>>()[..] {
-        ["api", ..] | [.., ""] => None,
+        [.., ""] => None,
+        [first, ..] if !is_name(first) || first.eq_ignore_ascii_case("api") => None,
         [_, _, "resolve", revision, _, ..] | [_, "resolve", revision, _, ..] => Some(revision),
         _ => None,
     }

@@ -3,7 +3,7 @@ use http::HeaderMap;
 
 use crate::digest::{Algorithm, Digest};
 use crate::lookup::{Entry, Lookup, in_document};
-use crate::preset::{About, Preset, file_name, header};
+use crate::preset::{About, Preset, decoded, file_name, header};
 use crate::resource::Resource;
 
 /// Extensions of the files that accompany an artifact, and have no checksum of their own.
@@ -33,6 +33,10 @@ impl Preset for Maven {
     }
 
     fn classify(&self, path: &str, _accept: &str) -> Option<Resource> {
+        // As a document it is not verified: repositories regenerate it, and its checksum lags behind.
+        if file_name(path) == "maven-metadata.xml" {
+            return Some(Resource::index(None));
+        }
         file_name(path).contains('.').then(|| {
             if is_released(path) { Resource::package() } else { Resource::changing_file() }
         })
@@ -59,12 +63,14 @@ impl Preset for Maven {
     }
 }
 
-/// Whether a path is `GROUP/ARTIFACT/VERSION/ARTIFACT-VERSION…` of a version that is no snapshot.
+/// Whether a path is `GROUP/ARTIFACT/VERSION/ARTIFACT-VERSION…` of a version that is no snapshot, and no alias such as `[RELEASE]`.
 fn is_released(path: &str) -> bool {
+    let path = decoded(path).to_ascii_lowercase();
     let mut segments = path.rsplit('/');
     let (Some(name), Some(version)) = (segments.next(), segments.next()) else { return false };
-    !version.is_empty()
-        && !version.ends_with("SNAPSHOT")
+    !matches!(version, "" | "latest" | "release")
+        && !version.ends_with("snapshot")
+        && !version.contains('[')
         && !name.starts_with("maven-metadata")
-        && name.contains(version)
+        && name.contains(&format!("-{version}"))
 }

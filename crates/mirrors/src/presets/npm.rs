@@ -4,7 +4,7 @@ use serde::Deserialize;
 use crate::digest::{Algorithm, Digest};
 use crate::document::Rewrite;
 use crate::lookup::{Entry, Lookup, in_document};
-use crate::preset::{About, Preset, decoded, file_name};
+use crate::preset::{About, Origin, Place, Preset, decoded, file_name, is_hex};
 use crate::resource::Resource;
 
 const FULL: &str = "application/json";
@@ -36,13 +36,22 @@ impl Preset for Npm {
         format!("npm_config_registry={url}/")
     }
 
+    fn locate(&self, path: &str, query: Option<&str>, _origin: Origin<'_>) -> Place {
+        // `npm deprecate` and the like send this document back, so it must be current and not rewritten. The empty path is passed on.
+        let is_for_change =
+            query.is_some_and(|query| query.split('&').any(|one| one == "write=true"));
+        Place::of(if is_for_change { "" } else { path }, query)
+    }
+
     fn classify(&self, path: &str, accept: &str) -> Option<Resource> {
         let path = decoded(path);
-        if tarball(&path).is_some() {
+        if tarball(&path).is_some() || is_named_by_hash(&path) {
             return Some(Resource::package());
         }
         let segments = path.split('/').count() - usize::from(path.starts_with('@'));
+        // No package begins like CouchDB's `_session` and `_users`.
         let is_document = matches!(segments, 1 | 2)
+            && !path.starts_with(['_', '.'])
             && path.split('/').all(|segment| !matches!(segment, "" | "-"));
         is_document.then(|| document(if accept.contains(SHORT_TYPE) { SHORT } else { FULL }))
     }
@@ -66,6 +75,12 @@ impl Preset for Npm {
 
 fn document(accept: &'static str) -> Resource {
     Resource { accept, ..Resource::index(Some(Rewrite::Urls("tarball"))) }
+}
+
+/// Whether this is `download/@SCOPE/NAME/VERSION/HASH`, as GitHub names its tarballs.
+fn is_named_by_hash(path: &str) -> bool {
+    matches!(path.split('/').collect::<Vec<_>>()[..],
+        ["download", scope, _, _, hash] if scope.starts_with('@') && (is_hex(hash, 40) || is_hex(hash, 64)))
 }
 
 /// The package and the version of `…/[@SCOPE/]NAME/-/NAME-VERSION.tgz`.

@@ -48,26 +48,33 @@ impl Preset for PyPi {
 
     fn classify(&self, path: &str, accept: &str) -> Option<Resource> {
         match path.split('/').collect::<Vec<_>>()[..] {
-            ["simple" | "+simple", _] | [.., ""] => {
-                Some(page(if accept.contains(JSON_TYPE) { JSON } else { HTML }))
-            }
-            ["pypi", _, "json"] | ["pypi", _, _, "json"] => Some(page("application/json")),
             [.., "packages", first, second, rest, name] if is_archive(name) => {
                 let digest =
                     Digest::from_hex(Algorithm::Blake2b256, &[first, second, rest].concat());
                 Some(Resource { digest, ..Resource::package() })
             }
-            [.., name] => is_archive(name.trim_end_matches(METADATA)).then(Resource::package),
-            [] => None,
+            [.., name] if is_archive(name.trim_end_matches(METADATA)) => Some(Resource::package()),
+            // Not any folder, because `credentials_file` would open the server's other pages to all.
+            [""] | [_, ""] | [.., "simple" | "+simple", _] | [.., "simple" | "+simple", _, ""] => {
+                Some(page(if accept.contains(JSON_TYPE) { JSON } else { HTML }))
+            }
+            // The clients of this API do not resolve links.
+            ["pypi", _, "json"] | ["pypi", _, _, "json"] => Some(Resource {
+                accept: "application/json",
+                ..Resource::index(Some(Rewrite::Urls("url")))
+            }),
+            _ => None,
         }
     }
 
     fn lookups(&self, path: &str, wanted: &str) -> Vec<Lookup> {
-        let Some(project) = project(&decoded(file_name(path))) else { return Vec::new() };
+        let projects = projects(&decoded(file_name(path)));
         // Some indexes have their pages at the top.
-        let pages = [format!("simple/{project}/"), format!("{project}/")];
+        let pages = ["simple/", ""]
+            .into_iter()
+            .flat_map(|folder| projects.iter().map(move |project| format!("{folder}{project}/")));
         let search = || Box::new(InPage::new(wanted));
-        pages.map(|path| Lookup { path, resource: page(HTML), search: search() }).into()
+        pages.map(|path| Lookup { path, resource: page(HTML), search: search() }).collect()
     }
 }
 
@@ -85,18 +92,25 @@ fn is_archive(name: &str) -> bool {
     ARCHIVES.iter().any(|end| name.ends_with(end))
 }
 
-/// The normal name of the project that a file belongs to.
-fn project(file: &str) -> Option<String> {
-    let file = Some(file.trim_end_matches(METADATA)).filter(|file| is_archive(file))?;
+/// The normal names of the projects that a file may belong to.
+fn projects(file: &str) -> Vec<String> {
+    let file = file.trim_end_matches(METADATA);
     let mut dashes = file.match_indices('-').map(|(at, _)| at);
-    // Only the names of old source archives have dashes of their own.
-    let end = if matches!(file.rsplit('.').next(), Some("whl" | "egg")) {
-        dashes.next()?
+    let is_before_digit =
+        |at: &usize| file[at + 1..].starts_with(|first: char| first.is_ascii_digit());
+    let ends = if !is_archive(file) {
+        [None, None]
+    } else if matches!(file.rsplit('.').next(), Some("whl" | "egg")) {
+        [dashes.next(), None]
     } else {
-        dashes.rfind(|at| file[at + 1..].starts_with(|first: char| first.is_ascii_digit()))?
+        // Old source archives may have dashes in the name, as in `a-2to3-1.0`, or in the version, as in `a-1.0-1`.
+        [dashes.rfind(is_before_digit), dashes.find(is_before_digit)]
     };
-    let words: Vec<_> =
-        file[..end].split(['-', '_', '.']).filter(|word| !word.is_empty()).collect();
+    ends.into_iter().filter_map(|end| normal_name(&file[..end?])).collect()
+}
+
+fn normal_name(name: &str) -> Option<String> {
+    let words: Vec<_> = name.split(['-', '_', '.']).filter(|word| !word.is_empty()).collect();
     let is_plain = words.iter().all(|word| word.bytes().all(|byte| byte.is_ascii_alphanumeric()));
     (is_plain && !words.is_empty()).then(|| words.join("-").to_ascii_lowercase())
 }
@@ -135,7 +149,9 @@ impl Search for InPage {
             } else {
                 (path.to_owned(), href.split_once('#').map(|(_, hash)| hash.to_owned()))
             };
-            let digest = hash.and_then(|hash| hash.replacen('=', ":", 1).parse().ok());
+            let digest = hash.and_then(|hash| {
+                hash.split('&').find_map(|one| one.replacen('=', ":", 1).parse().ok())
+            });
             Some(Entry { link: Some(link), digest })
         };
         tags.push(bytes, |piece| {
