@@ -1,0 +1,9 @@
+//! The presets, digests and documents, through the crate's interface.
+#![allow(clippy::unwrap_used, reason = "a helper that fails is a failed test")]
+
+mod digests;
+mod filter;
+mod hubs;
+mod registries;
+mod rewriter;
+mod table;

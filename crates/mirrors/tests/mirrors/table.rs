@@ -1,0 +1,93 @@
+//! Short forms of what presets say, for tables.
+use http::{HeaderMap, HeaderName};
+use straightway_mirrors::{Class, Entry, Form, Origin, Preset, Resource, named};
+
+pub(crate) const SHA1: &str = "a9993e364706816aba3e25717850c26c9cd0d89d";
+pub(crate) const SHA256: &str = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
+
+pub(crate) type Kind = Option<(Class, &'static str)>;
+pub(crate) const PASSED: Kind = None;
+pub(crate) const PACKAGE: Kind = Some((Class::Immutable, "file"));
+pub(crate) const CHANGING_FILE: Kind = Some((Class::Revalidate, "file"));
+pub(crate) const BLOB: Kind = Some((Class::Immutable, "blob"));
+pub(crate) const CHANGING_BLOB: Kind = Some((Class::Revalidate, "blob"));
+pub(crate) const INDEX: Kind = Some((Class::Revalidate, "document"));
+
+pub(crate) fn preset(name: &str) -> &'static dyn Preset {
+    named(name).unwrap()
+}
+
+/// Puts digits in the place of `{40}` and `{64}`.
+pub(crate) fn filled(text: &str) -> String {
+    text.replace("{40}", SHA1).replace("{64}", SHA256)
+}
+
+pub(crate) fn resource(name: &str, path: &str, accept: &str) -> Resource {
+    preset(name).classify(&filled(path), accept).unwrap()
+}
+
+#[track_caller]
+pub(crate) fn assert_kind(name: &str, expected: Kind, paths: &[&str]) {
+    for path in paths {
+        let kind = preset(name).classify(&filled(path), "").map(|resource| match resource.form {
+            Form::File => (resource.class, "file"),
+            Form::Blob => (resource.class, "blob"),
+            Form::Document(_) => (resource.class, "document"),
+        });
+        assert_eq!(kind, expected, "{name}: {path}");
+    }
+}
+
+/// The place of a target as `[HOST ]PATH[?QUERY]`. `origin` is `HOST/PATH`.
+pub(crate) fn located(name: &str, origin: &str, target: &str) -> String {
+    let (host, path) = origin.split_at(origin.find('/').unwrap_or(origin.len()));
+    let (own, query) =
+        target.split_once('?').map_or((target, None), |(own, query)| (own, Some(query)));
+    let place = preset(name).locate(own, query, Origin { host, path });
+    let host = place.host.map(|host| host + " ").unwrap_or_default();
+    let query = place.query.map(|query| format!("?{query}")).unwrap_or_default();
+    format!("{host}{}{query}", place.path)
+}
+
+pub(crate) fn headers(lines: &[(&'static str, &str)]) -> HeaderMap {
+    lines
+        .iter()
+        .map(|(name, value)| (HeaderName::from_static(name), filled(value).parse().unwrap()))
+        .collect()
+}
+
+#[track_caller]
+pub(crate) fn assert_promise(name: &str, lines: &[(&'static str, &str)], expected: Option<&str>) {
+    let promised = preset(name).promised_digest(&headers(lines));
+    assert_eq!(promised.map(|digest| digest.to_string()), expected.map(filled), "{lines:?}");
+}
+
+pub(crate) fn lookup_paths(name: &str, path: &str) -> Vec<String> {
+    preset(name).lookups(path, "").into_iter().map(|lookup| lookup.path).collect()
+}
+
+/// Reads the documents in the order of the lookups, whole and in short pieces.
+#[track_caller]
+pub(crate) fn assert_found(
+    name: &str,
+    path: &str,
+    documents: &[&str],
+    link: Option<&str>,
+    digest: Option<&str>,
+) {
+    let expected = Entry {
+        link: link.map(filled),
+        digest: digest.map(|digest| filled(digest).parse().unwrap()),
+    };
+    for step in [usize::MAX, 7, 1] {
+        let mut entry = Entry::default();
+        let lookups = preset(name).lookups(path, &format!("/{name}/{path}"));
+        for (mut lookup, document) in lookups.into_iter().zip(documents) {
+            for piece in filled(document).as_bytes().chunks(step) {
+                lookup.search.feed(piece);
+            }
+            lookup.search.finish(&mut entry);
+        }
+        assert_eq!(entry, expected, "{path} in pieces of {step}");
+    }
+}
