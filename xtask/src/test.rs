@@ -381,6 +381,8 @@ const FUZZ: &[&str] = &[
     "wire",
     "cache_file",
     "stored",
+    "document",
+    "presets",
 ];
 const FUZZ_SECONDS: u32 = 4;
 

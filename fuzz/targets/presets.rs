@@ -1,0 +1,65 @@
+//! Paths and headers of a hostile client, and documents of a hostile origin: no preset panics, and no search depends on the split.
+//!
+//! The input has a line with the target, a line with the value of all headers, and the document.
+#![no_main]
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Response};
+use libfuzzer_sys::fuzz_target;
+use straightway_mirrors::{Client, Entry, Origin, PRESETS, Preset};
+
+const HEADERS: [&str; 5] =
+    ["etag", "docker-content-digest", "x-checksum-sha1", "content-range", "content-length"];
+const ORIGINS: [Origin<'_>; 2] = [
+    Origin { host: "registry-1.docker.io", path: "" },
+    Origin { host: "index.example", path: "/a/+simple/" },
+];
+
+fn search(preset: &dyn Preset, path: &str, document: &[u8], step: usize) -> Entry {
+    let mut entry = Entry::default();
+    for mut lookup in preset.lookups(path, &format!("/{path}")) {
+        document.chunks(step).for_each(|piece| lookup.search.feed(piece));
+        lookup.search.finish(&mut entry);
+    }
+    entry
+}
+
+fuzz_target!(|data: &[u8]| {
+    let mut lines = data.splitn(3, |byte| *byte == b'\n');
+    let target = String::from_utf8_lossy(lines.next().unwrap_or_default());
+    let value = lines.next().and_then(|line| HeaderValue::from_bytes(line).ok());
+    let document = lines.next().unwrap_or_default();
+    let (path, query) =
+        target.split_once('?').map_or((&*target, None), |(path, query)| (path, Some(query)));
+    let headers: HeaderMap = HEADERS
+        .into_iter()
+        .filter_map(|name| Some((HeaderName::from_static(name), value.clone()?)))
+        .collect();
+    let client = Client {
+        method: &Method::GET,
+        path,
+        target: &target,
+        authorization: value.as_ref(),
+        has_node_token: false,
+        node: "http://node",
+    };
+    for preset in PRESETS {
+        for origin in ORIGINS {
+            let path = preset.locate(path, query, origin).path;
+            let scope = preset.classify(&path, "").and_then(|resource| resource.scope);
+            // A path must not widen what the node's token allows.
+            assert!(scope.is_none_or(|scope| scope.split([':', ',', ' ', '&']).count() == 3));
+            assert_eq!(
+                search(preset, &path, document, 3),
+                search(preset, &path, document, usize::MAX)
+            );
+        }
+        if let Some(digest) = preset.promised_digest(&headers) {
+            preset.lasting_path(path, &digest);
+            assert_eq!(digest.to_string().parse(), Ok(digest));
+        }
+        preset.answer(&client);
+        preset.credentials(&client);
+        let mut head = Response::new(());
+        *head.headers_mut() = headers.clone();
+        preset.finish(&client, &mut head);
+    }
+});
