@@ -499,6 +499,7 @@ fn assemble(
     let reads =
         ReadSide::new(disk.clone(), catalog.clone(), zero_copy, builder.verify_ahead, started);
     let committer = Arc::new(committer);
+    let largest_possible = layout.capacity() / 8 * 7;
     let writes = WriteSide {
         disk: disk.clone(),
         catalog: catalog.clone(),
@@ -508,7 +509,8 @@ fn assemble(
         budget: Budget::new(&layout),
         parts_placed: 0.into(),
         ttl: builder.ttl,
-        max_object: builder.max_object.unwrap_or(layout.size / 4).min(layout.capacity() / 8 * 7),
+        max_object: builder.max_object.unwrap_or(layout.size / 4).min(largest_possible),
+        largest_possible,
         pin_wait: builder.pin_wait,
     };
     let keys = Arc::new(KeyIndex::new(recovered.stored));

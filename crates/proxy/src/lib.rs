@@ -57,4 +57,6 @@ pub use store::timed::{DISK_TIMEOUT, TimedWriter};
 pub use upstream::counters::{
     ORIGIN_BOUNDS_US, OriginCounter, OriginCounters, OriginFault, OriginStats,
 };
-pub use upstream::{Handshake, OriginBody, OriginClient, OriginError, RequestBody, tls_config};
+pub use upstream::{
+    Handshake, OriginBody, OriginClient, OriginError, RequestBody, route_tls, tls_config,
+};

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use http::{HeaderName, HeaderValue, Request, response};
+use http_body::Body as _;
 use straightway_cache::Purge;
 use straightway_caching::{Stored, Times, Timestamp, remove_hop_by_hop};
 use straightway_cluster::Cluster;
@@ -22,7 +23,8 @@ use crate::store::responses::{ResponseStore, now};
 use crate::too_large::TooLarge;
 use crate::upstream::counters::OriginStats;
 use crate::upstream::{
-    OriginBody, OriginClient, OriginError, RequestBody, SignedIn, Tokens, signs_in,
+    OriginBody, OriginClient, OriginError, RequestBody, SignedIn, Tokens, fields,
+    keep_refusal_private, make_immutable, signs_in,
 };
 
 /// The origins of a node, and their stored responses.
@@ -116,6 +118,7 @@ impl Proxy {
         clients: Vec<OriginClient>,
         cluster: Option<Cluster>,
     ) -> Self {
+        warn_of_limits(&routes, &store);
         Self {
             routes: ArcSwap::from_pointee(routes),
             clients: clients.into(),
@@ -138,7 +141,9 @@ impl Proxy {
         for client in &self.clients {
             client.prepare(&routes, tls);
         }
-        self.routes.store(Arc::new(Routes::new(routes)));
+        let routes = Routes::new(routes);
+        warn_of_limits(&routes, &self.store);
+        self.routes.store(Arc::new(routes));
     }
 
     /// The header for a response to another member of the cluster. Must be called before the response is looked up.
@@ -162,9 +167,40 @@ impl Proxy {
         let requested = now();
         let response = match request.preset().zip(request.mirrored.as_deref()) {
             Some(mirror) => self.ask_service(request, mirror, outgoing.into_parts().0).await?,
+            None if request.route.settings.changes_caching() => {
+                Box::pin(self.send_and_change(request, outgoing)).await?
+            }
             None => self.client_for(request).send(&request.route, outgoing).await?,
         };
         Ok(OriginResponse::new(request, response, requested, None))
+    }
+
+    /// Asks the origin of a route with `follow_redirects`, `immutable` or `unkeyed_query`.
+    async fn send_and_change(
+        &self,
+        request: &ProxyRequest,
+        outgoing: Request<RequestBody>,
+    ) -> Result<http::Response<OriginBody>, OriginError> {
+        let (client, route) = (self.client_for(request), &*request.route);
+        if !fields::only_reads(outgoing.method(), outgoing.headers())
+            || !outgoing.body().is_end_stream()
+        {
+            return client.send(route, outgoing).await;
+        }
+        let mut response = if route.settings.follow_redirects {
+            let had_credentials = request.head().has_credentials();
+            client.send_and_follow(route, outgoing, had_credentials, now()).await?
+        } else {
+            client.send(route, outgoing).await?
+        };
+        let (status, headers) = (response.status(), response.headers_mut());
+        if route.settings.immutable {
+            make_immutable(request.policy(), &request.as_get(), status, headers, now());
+        }
+        if !route.settings.unkeyed_query.is_empty() {
+            keep_refusal_private(request.policy(), status, headers);
+        }
+        Ok(response)
     }
 
     /// Sends a copy of `outgoing` to the member that owns the response. `None`: this node has to ask the origin.
@@ -221,7 +257,10 @@ impl Proxy {
 
     /// The length of the largest body that is stored for a request, whole or in slices.
     pub(crate) fn max_object(&self, request: &ProxyRequest) -> u64 {
-        request.route.settings.max_object.unwrap_or(u64::MAX).min(self.store.max_object())
+        match request.route.settings.max_object {
+            Some(own) => own.min(self.store.largest_possible()),
+            None => self.store.max_object(),
+        }
     }
 
     /// Logs and counts that the body for a request does not have its digest.
@@ -294,6 +333,17 @@ impl Proxy {
     /// Removes the stored responses for a request, which the origin no longer sends.
     pub(crate) async fn invalidate_stale(&self, request: &ProxyRequest) {
         Box::pin(self.store.remove(request.key())).await;
+    }
+}
+
+fn warn_of_limits(routes: &Routes, store: &ResponseStore) {
+    let (wanted, possible) = (routes.largest_max_object(), store.largest_possible());
+    if wanted > possible {
+        tracing::warn!(
+            "max_object of a route is {} MiB, but the cache can hold objects of at most {} MiB; lower it, or raise --size",
+            wanted.div_ceil(1 << 20),
+            possible >> 20,
+        );
     }
 }
 

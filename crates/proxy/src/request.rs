@@ -90,8 +90,13 @@ impl ProxyRequest {
         client: ClientInfo,
     ) -> Self {
         let target = route.target(host, &uri);
-        let is_signed = is_signed(&headers, target.path_and_query.query());
+        let is_keyed = route.settings.unkeyed_query.is_empty();
+        let query = target.path_and_query.query().filter(|query| is_keyed || signs_fields(query));
+        let is_signed = is_signed(&headers, query);
         fields::remove_unreliable(&mut headers, is_signed);
+        if route.settings.immutable && !is_signed && fields::only_reads(&method, &headers) {
+            fields::remove_directives(&mut headers);
+        }
         let original = OriginalTarget {
             path_and_query: uri.path_and_query().cloned().unwrap_or(PathAndQuery::from_static("/")),
             host: HeaderValue::from_str(host).unwrap_or(HeaderValue::from_static("")),
@@ -226,6 +231,11 @@ impl ProxyRequest {
         self.client_head().sent_as(self.sent())
     }
 
+    /// As [`Self::head`], with the method `GET`.
+    pub(crate) fn as_get(&self) -> RequestHead<'_> {
+        RequestHead::new(&Method::GET, &self.uri, &self.headers).sent_as(self.sent())
+    }
+
     /// The request as the client sent it, for its own directives, conditions and range.
     pub(crate) fn client_head(&self) -> RequestHead<'_> {
         RequestHead::new(&self.method, &self.uri, &self.headers)
@@ -264,10 +274,9 @@ impl ProxyRequest {
 
     /// Whether a whole response with this head could be stored if the origin sent it to a `GET` with the fields of this request.
     pub(crate) fn may_store(&self, head: &Stored) -> bool {
-        let as_get = RequestHead::new(&Method::GET, &self.uri, &self.headers).sent_as(self.sent());
         let whole = ResponseHead { status: head.status(), headers: head.headers() };
         let at = head.times().requested;
-        self.policy().store(&as_get, &whole, at, at).is_ok()
+        self.policy().store(&self.as_get(), &whole, at, at).is_ok()
     }
 
     /// The fields that the origin gets.
@@ -370,6 +379,13 @@ impl ProxyRequest {
         }
         copy
     }
+}
+
+/// Whether the signature in a query covers other fields than `Host`. If not, it holds for every range and condition.
+fn signs_fields(query: &str) -> bool {
+    query.split('&').filter_map(|one| one.split_once('=')).any(|(name, fields)| {
+        name.to_ascii_lowercase().ends_with("-signedheaders") && fields != "host"
+    })
 }
 
 /// Whether a request has a signature of an object store, or one of RFC 9421.

@@ -172,11 +172,30 @@ impl RawDiskCache {
         len: Option<u64>,
         options: StoreOptions,
     ) -> Result<ObjectWriter, CacheError> {
+        self.writer_up_to(self.0.engine.writes.max_object, key, len, options).await
+    }
+
+    /// The length of the largest object that the cache could hold, whatever its `max_object` is.
+    #[doc(hidden)]
+    pub fn largest_possible(&self) -> u64 {
+        self.0.engine.writes.largest_possible
+    }
+
+    /// As [`Self::writer`], with `limit` in place of `max_object`, up to [`Self::largest_possible`].
+    #[doc(hidden)]
+    pub async fn writer_up_to(
+        &self,
+        limit: u64,
+        key: &str,
+        len: Option<u64>,
+        options: StoreOptions,
+    ) -> Result<ObjectWriter, CacheError> {
         check_key(key)?;
         if self.engine().catalog.rules.has_overdue() {
             Box::pin(overdue::settle_for(&self.engine().purging, key, &options.tags)).await?;
         }
-        ObjectWriter::new(self.0.engine.writes.clone(), key, len, options)
+        let limit = limit.min(self.largest_possible());
+        ObjectWriter::new(self.0.engine.writes.clone(), key, len, limit, options)
     }
 
     /// The object's bytes, copied to the heap by `pread`.

@@ -70,6 +70,8 @@ pub struct ObjectWriter {
     key: String,
     hash: u64,
     announced: Option<u64>,
+    /// Greatest length of the body.
+    limit: u64,
     options: StoreOptions,
     annex: Annex,
     upload: Upload,
@@ -87,11 +89,12 @@ impl ObjectWriter {
         writes: Arc<WriteSide>,
         key: &str,
         announced: Option<u64>,
+        limit: u64,
         options: StoreOptions,
     ) -> Result<Self, CacheError> {
         check_options(&options)?;
         if let Some(len) = announced {
-            check_len(len, writes.max_object)?;
+            check_len(len, limit)?;
             writes.check_budget(len)?;
         }
         let hash = writes.catalog.hash(key);
@@ -102,6 +105,7 @@ impl ObjectWriter {
             key: key.to_owned(),
             hash,
             announced,
+            limit,
             options,
             annex: Annex::default(),
             written: 0,
@@ -271,7 +275,7 @@ impl ObjectWriter {
         match self.announced {
             Some(expected) if total > expected => Err(self.mismatch(expected, total)),
             Some(_) => Ok(()),
-            None => check_len(total, self.writes.max_object),
+            None => check_len(total, self.limit),
         }
     }
 

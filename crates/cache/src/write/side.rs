@@ -30,6 +30,8 @@ pub(crate) struct WriteSide {
     /// The lifetime of objects without one of their own; zero: no limit.
     pub(crate) ttl: Duration,
     pub(crate) max_object: u64,
+    /// The greatest value that `max_object` could have.
+    pub(crate) largest_possible: u64,
     /// How long a writer waits for space.
     pub(crate) pin_wait: Duration,
 }

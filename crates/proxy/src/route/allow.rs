@@ -127,3 +127,56 @@ fn is_public_v4(address: Ipv4Addr) -> bool {
         || address.is_link_local()
         || address.is_documentation())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_addresses_of_the_internet_are_public() {
+        let public = "1.1.1.1 100.128.0.1 172.32.0.1 223.1.1.1 2606:4700::1 ::ffff:1.1.1.1 64:ff9b::101:101 2002:101:101::";
+        let others = "0.0.0.0 0.1.2.3 10.0.0.1 100.64.0.1 127.0.0.2 169.254.1.1 172.16.0.1 192.0.0.8 192.0.2.1 192.168.1.1 198.19.0.1 \
+                      224.0.0.1 255.255.255.255 :: ::1 ::127.0.0.1 ::ffff:10.0.0.1 64:ff9b::7f00:1 64:ff9b:1::1 2002:a00:1:: 2001::1 \
+                      2001:db8::1 fc00::1 fe80::1 fec0::1 ff02::1";
+        for (addresses, expected) in [(public, true), (others, false)] {
+            for address in addresses.split(' ') {
+                assert_eq!(is_public(address.parse().expect(address)), expected, "{address}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_route_reaches_its_origins_named_hosts_and_public_https() {
+        let mut route = RouteSettings::new(vec!["http://origin:81".parse().expect("an origin")]);
+        let allowed = ["files.example", "https://*.cdn.example", "10.0.0.5:9000", "[::1]"];
+        route.allow_hosts = allowed.map(|host| host.parse().expect(host)).into();
+        for (url, expected) in [
+            ("http://ORIGIN:81/a", Some(Reach::Origin)),
+            ("http://origin/a", None),
+            ("https://origin:81/a", Some(Reach::Public)),
+            ("http://files.example.:80/a", Some(Reach::Named)),
+            ("http://files.example:81/a", None),
+            ("https://a.cdn.example/a", Some(Reach::Named)),
+            ("http://a.cdn.example/a", None),
+            ("http://10.0.0.5:9000/a", Some(Reach::Named)),
+            ("http://[::1]/a", Some(Reach::Named)),
+            ("https://10.0.0.5/a", None),
+            ("https://[::1]/a", None),
+            ("https://me@other.example/a", None),
+            ("ftp://other.example/a", None),
+            ("/a", None),
+        ] {
+            assert_eq!(route.reach(&url.parse().expect(url)), expected, "{url}");
+        }
+    }
+
+    #[test]
+    fn allowed_hosts_are_printed_as_they_are_read() {
+        for text in ["a.example", "*.a.example:81", "https://[::1]:444", "http://10.0.0.5"] {
+            assert_eq!(text.parse::<AllowedHost>().expect(text).to_string(), text);
+        }
+        for bad in ["", "*", "ftp://a", "a:x", "a:99999", "a/b", "me@a"] {
+            assert!(bad.parse::<AllowedHost>().is_err(), "{bad}");
+        }
+    }
+}

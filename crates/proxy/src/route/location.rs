@@ -56,7 +56,7 @@ impl Route {
         let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
         // The origin would not get the parameters that the route drops, and would redirect again.
         let mut kept = String::new();
-        query::push(&mut kept, url.query(), &self.settings.query);
+        query::push(&mut kept, url.query(), &self.settings.query, &self.settings.unkeyed_query);
         format!("{guard}{path}{query}{fragment}")
             .try_into()
             .ok()

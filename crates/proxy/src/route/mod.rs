@@ -7,12 +7,14 @@ mod allow;
 mod hosts;
 mod location;
 mod mirror;
+mod pattern;
 mod protocol;
 mod query;
 pub mod reading;
 mod settings;
 #[cfg(test)]
 mod tests;
+mod transport;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,13 +27,15 @@ use sha2::{Digest as _, Sha256};
 use thiserror::Error;
 
 use crate::hex;
-pub(crate) use allow::Reach;
+pub(crate) use allow::{Reach, is_public};
 pub use hosts::{AllowedHost, HostPattern, ServedHost, has_host_characters};
 pub(crate) use mirror::{Located, Routed};
+pub use pattern::PathPattern;
 pub use protocol::Protocol;
 pub use settings::{
-    FieldChanges, HostHeader, MirrorSettings, OriginAddress, QueryRule, RouteSettings,
+    FieldChanges, HostHeader, MirrorSettings, NextOrigin, OriginAddress, QueryRule, RouteSettings,
 };
+pub use transport::{NoProxy, OutgoingProxy, RouteTls};
 
 /// Bytes of a folder's path that are percent-encoded in a URL.
 const IN_FOLDER: &AsciiSet = &CONTROLS
@@ -54,7 +58,7 @@ pub struct Routes {
     all: Vec<Arc<Route>>,
     /// Identifies this set of routes in the threads' caches ([`hot`](crate::hot)).
     pub(crate) number: u64,
-    /// Length of the longest path of a route.
+    /// How many bytes of a path can decide on its route.
     longest_path: usize,
     /// Whether it matters how an origin resolves a path: a route has a path, or an origin has one.
     by_path: bool,
@@ -113,7 +117,11 @@ impl Routes {
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let numbered = |one| Arc::new(Route { routes: number, ..Route::new(one) });
         let all: Vec<Arc<Route>> = settings.into_iter().map(numbered).collect();
-        let longest_path = all.iter().map(|route| route.settings.path.len()).max().unwrap_or(0);
+        let deciding = |route: &Arc<Route>| match route.settings.pattern {
+            Some(_) => usize::MAX,
+            None => route.settings.path.len(),
+        };
+        let longest_path = all.iter().map(deciding).max().unwrap_or(0);
         let by_path = longest_path > 0 || all.iter().any(|route| route.moves_paths());
         Self { all, number, longest_path, by_path }
     }
@@ -121,6 +129,11 @@ impl Routes {
     /// Whether one of them is a mirror.
     pub fn has_mirror(&self) -> bool {
         self.all.iter().any(|route| route.settings.mirror.is_some())
+    }
+
+    /// The largest `max_object` that one of them has, or 0.
+    pub(crate) fn largest_max_object(&self) -> u64 {
+        self.all.iter().filter_map(|route| route.settings.max_object).max().unwrap_or(0)
     }
 
     /// How many lead to an origin.
@@ -143,7 +156,10 @@ impl Routes {
         }
         let agrees = reading::all(path).enumerate().all(|(manner, read)| {
             let fits = |route: &&Arc<Route>| {
-                route.settings.is_for(host) && read.path.starts_with(&route.readings[manner])
+                let prefix = &route.readings[manner];
+                route.settings.is_for(host)
+                    && read.path.starts_with(prefix)
+                    && route.settings.fits_pattern(&read.path, prefix.len())
             };
             self.all.iter().find(fits).map(Arc::as_ptr) == literal.map(Arc::as_ptr)
         });
@@ -201,7 +217,7 @@ impl Route {
         }
         let start = key.len();
         push_moved(&mut key, path, &self.settings.path, base);
-        query::push(&mut key, query, &self.settings.query);
+        query::push(&mut key, query, &self.settings.query, &self.settings.unkeyed_query);
         let path_and_query = match own {
             Some(own) if own.as_str() == &key[start..] => own.clone(),
             // A path of nearly 64 KiB may become too long for the type. No origin takes it, and no object has such a key.
@@ -220,6 +236,9 @@ impl Route {
                 self.places.first().map_or_else(no_host, |place| place.host.clone())
             }
         };
+        if !self.settings.unkeyed_query.is_empty() {
+            query::remove_unkeyed(&mut key, start, &self.settings.unkeyed_query);
+        }
         shorten(&mut key);
         Target { path_and_query, host, key }
     }

@@ -3,10 +3,10 @@ use percent_encoding::percent_decode_str;
 
 use super::settings::QueryRule;
 
-/// Appends the parts of a query that its rule keeps, with the question mark. They stay unchanged and in their order.
-pub(super) fn push(out: &mut String, query: Option<&str>, rule: &QueryRule) {
+/// Appends the parts of a query that its rule keeps or that are `unkeyed`, with the question mark. They stay unchanged and in their order.
+pub(super) fn push(out: &mut String, query: Option<&str>, rule: &QueryRule, unkeyed: &[String]) {
     let Some(query) = query else { return };
-    let is_kept = |parameter: &&str| match rule {
+    let is_kept = |parameter: &str| match rule {
         QueryRule::All => true,
         QueryRule::Ignore => false,
         QueryRule::Only(names) => names.iter().any(|name| is_named(parameter, name)),
@@ -17,12 +17,31 @@ pub(super) fn push(out: &mut String, query: Option<&str>, rule: &QueryRule) {
         out.push_str(query);
         return;
     }
+    join(out, query.split('&').filter(|one| is_kept(one) || is_unkeyed(one, unkeyed)));
+}
+
+/// Takes parameters out of a key whose path begins at `start`.
+pub(super) fn remove_unkeyed(key: &mut String, start: usize, unkeyed: &[String]) {
+    let Some(mark) = key[start..].find('?') else { return };
+    let query = key.split_off(start + mark);
+    join(key, query[1..].split('&').filter(|one| !is_unkeyed(one, unkeyed)));
+}
+
+fn join<'a>(out: &mut String, parameters: impl Iterator<Item = &'a str>) {
     let mut separator = '?';
-    for parameter in query.split('&').filter(|parameter| !parameter.is_empty()).filter(is_kept) {
+    for parameter in parameters.filter(|parameter| !parameter.is_empty()) {
         out.push(separator);
         out.push_str(parameter);
         separator = '&';
     }
+}
+
+fn is_unkeyed(parameter: &str, unkeyed: &[String]) -> bool {
+    let typed = parameter.split('=').next().unwrap_or_default();
+    unkeyed.iter().any(|name| match name.strip_suffix('*') {
+        Some(start) => percent_decode_str(typed).take(start.len()).eq(start.bytes()),
+        None => is_named(parameter, name),
+    })
 }
 
 /// Whether a parameter as it stands in a query has this name, which is written plainly.
@@ -52,11 +71,27 @@ mod tests {
             (QueryRule::Without(names()), "v", ""),
         ] {
             let mut out = String::new();
-            push(&mut out, Some(query), &rule);
+            push(&mut out, Some(query), &rule, &[]);
             assert_eq!(out, expected, "{rule:?} {query}");
         }
         let mut out = String::new();
-        push(&mut out, None, &QueryRule::All);
+        push(&mut out, None, &QueryRule::All, &[]);
         assert_eq!(out, "");
+    }
+
+    #[test]
+    fn unkeyed_parameters_are_sent_and_left_out_of_the_key() {
+        for (rule, name, query, sent, key) in [
+            (QueryRule::All, "sig", "sig=%2f&&sigs=1", "?sig=%2f&&sigs=1", "?sigs=1"),
+            (QueryRule::All, "X-*", "X-A=1&v=X-&%58-B", "?X-A=1&v=X-&%58-B", "?v=X-"),
+            (QueryRule::All, "*", "a=1&b", "?a=1&b", ""),
+            (QueryRule::Only(vec!["v".into()]), "sig", "a=1&sig=2&v=3", "?sig=2&v=3", "?v=3"),
+        ] {
+            let (mut out, unkeyed) = (String::new(), [name.to_owned()]);
+            push(&mut out, Some(query), &rule, &unkeyed);
+            assert_eq!(out, sent);
+            remove_unkeyed(&mut out, 0, &unkeyed);
+            assert_eq!(out, key);
+        }
     }
 }

@@ -1,14 +1,17 @@
 //! Routes: which requests go to which origins, and how long the responses are used.
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::uri::{Authority, Scheme};
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use straightway_caching::Policy;
 use straightway_mirrors::Preset;
 
 use super::hosts::{AllowedHost, HostPattern};
+use super::pattern::PathPattern;
 use super::protocol::Protocol;
+use super::transport::{NoProxy, OutgoingProxy, RouteTls};
 
 /// Requests that are answered by an origin, and from what is stored of its responses; or from the node's own objects.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,7 +44,7 @@ pub struct RouteSettings {
     pub request_headers: FieldChanges,
     /// Changes to the fields of responses, made as they arrive: the rules of caching read the changed fields.
     pub response_headers: FieldChanges,
-    /// Larger responses are passed on without being stored. `None`: the largest object of the cache.
+    /// Larger responses are passed on without being stored. `None`: the limit of the node.
     pub max_object: Option<u64>,
     /// How long a connection to an origin may take.
     pub connect_timeout: Duration,
@@ -64,6 +67,47 @@ pub struct RouteSettings {
     /// Whether no origin is asked.
     #[doc(hidden)]
     pub offline: bool,
+    /// What the path must be like behind [`Self::path`], which then is empty or ends with a slash.
+    #[doc(hidden)]
+    pub pattern: Option<PathPattern>,
+    /// Whether successful responses are never asked for again.
+    #[doc(hidden)]
+    pub immutable: bool,
+    /// Parameters that are sent but left out of the key. A name may end with `*`.
+    #[doc(hidden)]
+    pub unkeyed_query: Vec<String>,
+    /// `None`: the TLS settings of the node.
+    #[doc(hidden)]
+    pub tls: Option<Arc<RouteTls>>,
+    /// The proxy through which servers are reached.
+    #[doc(hidden)]
+    pub proxy: Option<Arc<OutgoingProxy>>,
+    /// The servers that are reached without it. `None`: as the node's settings say.
+    #[doc(hidden)]
+    pub no_proxy: Option<Vec<NoProxy>>,
+    /// The answers after which the next origin is asked.
+    #[doc(hidden)]
+    pub next_origin: NextOrigin,
+}
+
+/// The answers after which the next origin of a route is asked.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct NextOrigin {
+    /// 5xx and 429.
+    pub after_failure: bool,
+    /// 404 and 410.
+    pub after_not_found: bool,
+}
+
+impl NextOrigin {
+    pub(crate) fn follows(self, status: StatusCode) -> bool {
+        match status.as_u16() {
+            429 | 500..=599 => self.after_failure,
+            404 | 410 => self.after_not_found,
+            _ => false,
+        }
+    }
 }
 
 /// What makes a route a mirror.
@@ -176,7 +220,27 @@ impl RouteSettings {
 
     /// Whether the route is for requests to this host with this path.
     pub fn takes(&self, host: &str, path: &str) -> bool {
-        path.starts_with(&self.path) && self.is_for(host)
+        path.starts_with(&self.path)
+            && self.is_for(host)
+            && self.fits_pattern(path.as_bytes(), self.path.len())
+    }
+
+    /// Whether a path fits the pattern, if there is one, behind the `prefix` bytes that are the route's path.
+    pub(super) fn fits_pattern(&self, path: &[u8], prefix: usize) -> bool {
+        let Some(pattern) = &self.pattern else { return true };
+        path.starts_with(b"/") && path.get(prefix.max(1)..).is_some_and(|rest| pattern.fits(rest))
+    }
+
+    /// Whether the node changes the cache directives of responses by other keys than `response_headers`.
+    pub(crate) fn changes_caching(&self) -> bool {
+        (self.follow_redirects || self.immutable || !self.unkeyed_query.is_empty())
+            && self.mirror.is_none()
+    }
+
+    /// The proxy through which a host is reached.
+    pub(crate) fn proxy_for(&self, authority: &Authority) -> Option<&Arc<OutgoingProxy>> {
+        let is_direct = || self.no_proxy.iter().flatten().any(|one| one.fits(authority.host()));
+        self.proxy.as_ref().filter(|_| !is_direct())
     }
 
     /// Whether the route takes all requests that the other one is for.
@@ -187,15 +251,25 @@ impl RouteSettings {
             (Some(HostPattern::Below(own)), Some(HostPattern::Below(end))) => end.ends_with(own),
             (Some(_), _) => false,
         };
-        has_hosts && other.path.starts_with(&self.path)
+        let is_at_top = other.pattern.is_some() && other.path.is_empty();
+        let others = if is_at_top { "/" } else { &other.path };
+        let has_pattern = self.pattern.as_ref().is_none_or(|own| {
+            let is_deeper = others.len() > self.path.len().max(1);
+            other.pattern.as_ref().is_some_and(|other| own.covers(other, is_deeper))
+        });
+        has_hosts && others.starts_with(&self.path) && has_pattern
     }
 
     /// Whether responses to requests of one route are served to clients of the other one, although the routes change requests
     /// differently: the key of a response holds what its origin is asked for, but no header except the host.
     pub fn mixes_with(&self, other: &Self) -> bool {
+        // The keys of mirrors tell their credentials apart.
+        let are_mirrors = self.mirror.is_some() && other.mirror.is_some();
+        let identity = |route: &Self| route.tls.as_ref().and_then(|tls| tls.identity.clone());
         let asks_alike = self.request_headers == other.request_headers
-            && self.credentials == other.credentials
-            && self.mirror == other.mirror;
+            && identity(self) == identity(other)
+            && (are_mirrors
+                || self.credentials == other.credentials && self.mirror == other.mirror);
         if asks_alike || !self.cache || !other.cache {
             return false;
         }
@@ -218,8 +292,8 @@ impl RouteSettings {
         // Of requests for the same host and path, the first route takes all.
         let keeps_path = |route: &Self, path: &str| path == route.path.trim_end_matches('/');
         let is_apart = (self.host == other.host || self.asks_as_client() && other.asks_as_client())
-            && keeps_path(self, path)
-            && keeps_path(other, other_path);
+            && (keeps_path(self, path) && keeps_path(other, other_path)
+                || self.path == other.path && path == other_path);
         share_hosts && !is_apart
     }
 
@@ -273,6 +347,13 @@ impl RouteSettings {
             allow_hosts: Vec::new(),
             credentials: None,
             offline: false,
+            pattern: None,
+            immutable: false,
+            unkeyed_query: Vec::new(),
+            tls: None,
+            proxy: None,
+            no_proxy: None,
+            next_origin: NextOrigin { after_failure: true, after_not_found: false },
         }
     }
 }

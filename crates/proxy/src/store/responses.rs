@@ -170,7 +170,12 @@ impl ResponseStore {
         }
     }
 
-    /// The length of the largest object of the cache.
+    /// The length of the largest object that a route may ask for.
+    pub(crate) fn largest_possible(&self) -> u64 {
+        self.cache.largest_possible()
+    }
+
+    /// The length of the largest object, unless its route has a limit of its own.
     pub(crate) fn max_object(&self) -> u64 {
         self.max_object
     }

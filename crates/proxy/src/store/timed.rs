@@ -38,7 +38,9 @@ impl TimedCache {
         len: Option<u64>,
         options: StoreOptions,
     ) -> Result<TimedWriter, CacheError> {
-        TimedWriter::begin(&self.watch, DISK_TIMEOUT, || self.cache.writer(key, len, options)).await
+        // The proxy keeps to the limit of each route itself.
+        let begin = || self.cache.writer_up_to(u64::MAX, key, len, options);
+        TimedWriter::begin(&self.watch, DISK_TIMEOUT, begin).await
     }
 
     pub(super) async fn renew(
@@ -113,6 +115,10 @@ impl TimedCache {
 
     pub(super) fn capacity(&self) -> u64 {
         self.cache.info().capacity
+    }
+
+    pub(super) fn largest_possible(&self) -> u64 {
+        self.cache.largest_possible()
     }
 
     pub(super) fn hurry(&self) {

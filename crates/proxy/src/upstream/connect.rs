@@ -7,15 +7,22 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use http::header::PROXY_AUTHORIZATION;
 use http::uri::{Authority, Scheme};
+use http::{Uri, request};
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 
 use super::connection::{Sender, speak};
-use super::error::Cause;
+use super::error::OriginError;
+use super::tunnel;
+use crate::route::{OutgoingProxy, Reach, RouteSettings, is_public};
 
+/// How long the node tries to resolve a name that the outgoing proxy resolves anyway. Behind one, no name server may answer.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Delay before the next address is tried in parallel with the current one (RFC 8305 §5).
 const HEAD_START: Duration = Duration::from_millis(250);
 
@@ -24,16 +31,37 @@ const HEAD_START: Duration = Duration::from_millis(250);
 pub(super) struct Address {
     host: String,
     port: u16,
+    authority: Authority,
     tls: Option<Arc<ClientConfig>>,
+    /// `None`: the host.
+    tls_name: Option<ServerName<'static>>,
+    proxy: Option<Arc<OutgoingProxy>>,
+    must_be_public: bool,
 }
 
 impl Address {
-    pub(super) fn new(scheme: &Scheme, authority: &Authority, tls: &Arc<ClientConfig>) -> Self {
+    /// The server as this route reaches it. `tls` is for routes without TLS settings of their own.
+    pub(super) fn new(
+        scheme: &Scheme,
+        authority: &Authority,
+        settings: &RouteSettings,
+        reach: Reach,
+        tls: &Arc<ClientConfig>,
+    ) -> Self {
         let is_encrypted = *scheme == Scheme::HTTPS;
+        let (tls, tls_name) = match &settings.tls {
+            Some(own) if reach == Reach::Origin => (&own.for_origins, own.name.clone()),
+            Some(own) => (&own.for_others, None),
+            None => (tls, None),
+        };
         Self {
             host: authority.host().trim_matches(['[', ']']).to_owned(),
             port: authority.port_u16().unwrap_or(if is_encrypted { 443 } else { 80 }),
+            authority: authority.clone(),
             tls: is_encrypted.then(|| tls.clone()),
+            tls_name,
+            proxy: settings.proxy_for(authority).cloned(),
+            must_be_public: reach == Reach::Public,
         }
     }
 
@@ -41,23 +69,92 @@ impl Address {
         self.tls.is_some()
     }
 
-    /// Opens a connection. It lives in a task on the current event loop until its sender is dropped or the server closes it.
-    pub(super) async fn open(&self) -> Result<Sender, Cause> {
-        let stream = self.connect().await?;
-        // Without this a small request waits for the server's delayed acknowledgement.
-        stream.set_nodelay(true)?;
-        let Some(tls) = &self.tls else { return speak(Box::new(stream)) };
-        let name = ServerName::try_from(self.host.clone())?;
-        let stream = TlsConnector::from(tls.clone()).connect(name, stream).await?;
-        speak(Box::new(stream))
+    /// The outgoing proxy, if it reads the requests. With TLS it only carries their bytes.
+    pub(super) fn forwarding_proxy(&self) -> Option<&OutgoingProxy> {
+        self.proxy.as_deref().filter(|_| !self.is_encrypted())
     }
 
-    /// Connects to the first address of the host that answers. Each one gets a head start before the next one is tried as well, so
-    /// that a host with one dead address is reached quickly.
-    async fn connect(&self) -> io::Result<TcpStream> {
-        let addresses = tokio::net::lookup_host((self.host.as_str(), self.port)).await?;
-        first_to_answer(addresses).await
+    /// Makes a request fit for the [forwarding proxy](Self::forwarding_proxy), if there is one (RFC 9112 §3.2.2).
+    pub(super) fn address_to_proxy(&self, head: &mut request::Parts) -> Result<(), OriginError> {
+        let Some(proxy) = self.forwarding_proxy() else { return Ok(()) };
+        let target = head.uri.path_and_query().map(http::uri::PathAndQuery::as_str);
+        let target = target.filter(|target| target.starts_with('/')).unwrap_or_default();
+        head.uri = Uri::try_from(format!("http://{}{target}", self.authority))
+            .map_err(|error| OriginError::Request(error.into()))?;
+        if let Some(value) = &proxy.authorization {
+            head.headers.insert(PROXY_AUTHORIZATION, value.clone());
+        }
+        Ok(())
     }
+
+    /// Opens a connection. It lives in a task on the current event loop until its sender is dropped or the server closes it.
+    pub(super) async fn open(&self) -> Result<Sender, OriginError> {
+        let addresses = self.resolve().await?.into_iter();
+        let mut stream = first_to_answer(addresses).await.map_err(|error| self.failed(error))?;
+        // Without this a small request waits for the server's delayed acknowledgement.
+        stream.set_nodelay(true).map_err(OriginError::unreachable)?;
+        let Some(tls) = &self.tls else {
+            return speak(Box::new(stream), Instant::now()).map_err(OriginError::Unreachable);
+        };
+        if let Some(proxy) = &self.proxy {
+            let server = format!("{}:{}", self.authority.host(), self.port);
+            tunnel::open(&mut stream, proxy, &server).await?;
+        }
+        let name = self.tls_name.clone().map_or_else(|| self.host.clone().try_into(), Ok);
+        let name = name.map_err(OriginError::unreachable)?;
+        let stream = TlsConnector::from(tls.clone()).connect(name, stream).await;
+        let stream = stream.map_err(OriginError::unreachable)?;
+        speak(Box::new(stream), Instant::now()).map_err(OriginError::Unreachable)
+    }
+
+    /// The addresses that may be connected to: those of the proxy, or else of the server.
+    async fn resolve(&self) -> Result<Vec<SocketAddr>, OriginError> {
+        let forbidden = || OriginError::Forbidden(format!("https://{}", self.authority));
+        if let Some(proxy) = &self.proxy {
+            if self.must_be_public && !self.seems_public().await {
+                return Err(forbidden());
+            }
+            let found = lookup_host((proxy.host.as_str(), proxy.port)).await;
+            return Ok(found.map_err(|error| self.failed(error))?.collect());
+        }
+        let found = lookup_host((self.host.as_str(), self.port)).await;
+        let mut found: Vec<_> = found.map_err(OriginError::unreachable)?.collect();
+        if self.must_be_public {
+            found.retain(|address| is_public(address.ip()));
+            if found.is_empty() {
+                return Err(forbidden());
+            }
+        }
+        Ok(found)
+    }
+
+    /// Whether nothing says that the host is private. The proxy chooses the address, so one private address is too many.
+    async fn seems_public(&self) -> bool {
+        if is_local_name(&self.host) {
+            return false;
+        }
+        let found = lookup_host((self.host.as_str(), self.port));
+        let found = tokio::time::timeout(CHECK_TIMEOUT, found).await;
+        found.into_iter().flatten().flatten().all(|address| is_public(address.ip()))
+    }
+
+    fn failed(&self, error: io::Error) -> OriginError {
+        match &self.proxy {
+            Some(proxy) => {
+                OriginError::unreachable(format!("the outgoing proxy {proxy:?}: {error}"))
+            }
+            None => OriginError::unreachable(error),
+        }
+    }
+}
+
+/// Whether a name has a meaning only on one machine or in one network.
+fn is_local_name(host: &str) -> bool {
+    let is_local = |last: &str| {
+        ["localhost", "local", "internal"].iter().any(|name| last.eq_ignore_ascii_case(name))
+    };
+    let last_label = host.trim_end_matches('.').rsplit_once('.').map(|(_, last)| last);
+    !host.contains(':') && last_label.is_none_or(is_local)
 }
 
 impl fmt::Display for Address {
@@ -71,6 +168,8 @@ impl fmt::Display for Address {
     }
 }
 
+/// Connects to the first address that answers. Each one gets a head start before the next one is tried as well, so that a host with
+/// one dead address is reached quickly.
 async fn first_to_answer(addresses: impl Iterator<Item = SocketAddr>) -> io::Result<TcpStream> {
     let mut waiting = addresses.map(TcpStream::connect).peekable();
     let mut trying = FuturesUnordered::new();
@@ -90,6 +189,21 @@ async fn first_to_answer(addresses: impl Iterator<Item = SocketAddr>) -> io::Res
             Some(Ok(stream)) => return Ok(stream),
             Some(Err(error)) => failure = error,
             None => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_without_a_public_domain_are_local() {
+        for host in ["localhost", "LocalHost.", "a.localhost", "wiki", "wiki.", "a.b.internal"] {
+            assert!(is_local_name(host), "{host}");
+        }
+        for host in ["cdn.example", "localhost.example.", "2606:4700::1"] {
+            assert!(!is_local_name(host), "{host}");
         }
     }
 }

@@ -15,6 +15,7 @@ use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::task::AbortHandle;
+use tokio::time::Instant;
 
 use super::error::Cause;
 use super::upload::Upload;
@@ -59,6 +60,8 @@ pub(super) struct Sender {
     connection: Weak<Mutex<Option<Connection>>>,
     /// The task that the connection lives in.
     task: AbortHandle,
+    /// When the socket was connected.
+    pub(super) opened: Instant,
 }
 
 impl Deref for Sender {
@@ -197,7 +200,7 @@ impl AsyncWrite for Socket {
 }
 
 /// Speaks HTTP on a connection. It lives in a task on the current event loop until its sender is dropped or the server closes it.
-pub(super) fn speak(io: Box<dyn Io>) -> Result<Sender, Cause> {
+pub(super) fn speak(io: Box<dyn Io>, opened: Instant) -> Result<Sender, Cause> {
     let ending = Arc::new(Ending::default());
     let io =
         Socket { io, ending: ending.clone(), is_closed: false, is_flushed: true, refused: None };
@@ -222,7 +225,7 @@ pub(super) fn speak(io: Box<dyn Io>) -> Result<Sender, Cause> {
     });
     // hyper calls a connection ready only after it has been polled, and the next request may come before the task has run.
     (&mut running).now_or_never().transpose()?;
-    Ok(Sender { requests, ending, connection, task: spawn(running) })
+    Ok(Sender { requests, ending, connection, task: spawn(running), opened })
 }
 
 fn spawn(connection: impl Future<Output = hyper::Result<()>> + Send + 'static) -> AbortHandle {

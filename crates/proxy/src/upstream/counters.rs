@@ -66,12 +66,21 @@ pub struct OriginCounter {
 impl OriginCounters {
     /// The counter of an origin, which is known by its scheme, host and port. Callers should keep it for many requests.
     pub fn of(&self, origin: &str) -> Arc<OriginCounter> {
+        self.among(MAX_ORIGINS, origin)
+    }
+
+    /// As [`Self::of`], for a server that no route names. Such servers leave half of the counters to origins.
+    pub(super) fn of_other(&self, server: &str) -> Arc<OriginCounter> {
+        self.among(MAX_ORIGINS / 2, server)
+    }
+
+    fn among(&self, most: usize, origin: &str) -> Arc<OriginCounter> {
         let mut known = self.0.lock();
         let find = |origin: &str| known.iter().find(|counter| counter.origin == origin).cloned();
         if let Some(counter) = find(origin) {
             return counter;
         }
-        let is_full = known.len() >= MAX_ORIGINS;
+        let is_full = known.len() >= most;
         if let Some(counter) = find(OTHERS).filter(|_| is_full) {
             return counter;
         }

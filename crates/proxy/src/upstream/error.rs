@@ -1,5 +1,5 @@
 //! Why an origin gave no response, or not all of it.
-use http::Uri;
+use http::{StatusCode, Uri};
 use thiserror::Error;
 
 use crate::upstream::counters::OriginFault;
@@ -51,9 +51,18 @@ pub enum OriginError {
     /// The response is beyond a limit, or makes no sense.
     #[error("the response of the origin is refused: {0}")]
     Refused(Cause),
+    /// The outgoing proxy does not pass the request on.
+    #[error(
+        "the outgoing proxy refuses the request with {0}; check the settings proxy and no_proxy"
+    )]
+    ProxyRefused(StatusCode),
 }
 
 impl OriginError {
+    pub(super) fn unreachable(cause: impl Into<Cause>) -> Self {
+        Self::Unreachable(cause.into())
+    }
+
     /// The error for a URL that the route may not ask. It names the server alone, because the rest may be signed.
     pub(super) fn forbidden(url: &Uri) -> Self {
         let host = url.authority().and_then(|host| host.as_str().rsplit('@').next());
@@ -79,7 +88,7 @@ impl OriginError {
     /// The kind under which the error is counted. `None`: the origin did not cause it.
     pub(super) fn fault(&self) -> Option<OriginFault> {
         match self {
-            Self::Unreachable(_) => Some(OriginFault::Unreachable),
+            Self::Unreachable(_) | Self::ProxyRefused(_) => Some(OriginFault::Unreachable),
             Self::TimedOut => Some(OriginFault::TimedOut),
             Self::Broken(_) => Some(OriginFault::Broken),
             _ => None,

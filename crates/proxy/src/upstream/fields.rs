@@ -2,11 +2,11 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use bytes::Bytes;
-use http::header::{CACHE_CONTROL, EXPIRES, FORWARDED, VIA};
+use http::header::{AUTHORIZATION, CACHE_CONTROL, EXPIRES, FORWARDED, PRAGMA, UPGRADE, VIA};
 use http::uri::Scheme;
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 
-use straightway_caching::ResponseDirectives;
+use straightway_caching::{RequestDirectives, ResponseDirectives};
 
 use super::error::OriginError;
 use crate::route::{FieldChanges, HostHeader, HostPattern, RouteSettings};
@@ -82,6 +82,33 @@ pub(super) fn add_via(headers: &mut HeaderMap, own_via: &HeaderValue) -> Result<
     }
     headers.append(VIA, own_via.clone());
     Ok(())
+}
+
+/// Applies a route's `request_headers`, and then its credentials to a request that has none and only reads. Mirrors add theirs
+/// themselves.
+pub(super) fn change_request(method: &Method, headers: &mut HeaderMap, settings: &RouteSettings) {
+    settings.request_headers.apply(headers);
+    if let Some(credentials) = &settings.credentials
+        && settings.mirror.is_none()
+        && only_reads(method, headers)
+    {
+        headers.entry(AUTHORIZATION).or_insert_with(|| credentials.clone());
+    }
+}
+
+/// Whether a request is a `GET` or `HEAD` that opens no WebSocket.
+pub(crate) fn only_reads(method: &Method, headers: &HeaderMap) -> bool {
+    matches!(*method, Method::GET | Method::HEAD) && !headers.contains_key(UPGRADE)
+}
+
+/// Removes the directives by which a client would have a response fetched again, or not stored.
+pub(crate) fn remove_directives(headers: &mut HeaderMap) {
+    headers.remove(PRAGMA);
+    if RequestDirectives::of(headers).only_if_cached {
+        headers.insert(CACHE_CONTROL, HeaderValue::from_static("only-if-cached"));
+    } else {
+        headers.remove(CACHE_CONTROL);
+    }
 }
 
 /// Applies a route's `response_headers`. A lifetime among them is for successes and redirects, not for an error of the moment.

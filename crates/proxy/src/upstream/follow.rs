@@ -2,14 +2,16 @@
 use std::time::{Duration, Instant};
 
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE, HOST, IF_RANGE, LOCATION, RANGE};
+use http::uri::Authority;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt as _, Limited};
-use straightway_caching::resolve_reference;
+use straightway_caching::{Timestamp, resolve_reference};
 
+use super::lifetime::Redirects;
 use super::server::Outgoing;
 use super::upload::no_body;
-use super::{OriginBody, OriginClient, OriginError, fields};
-use crate::route::{Reach, Route};
+use super::{OriginBody, OriginClient, OriginError, RequestBody, SignedIn, fields};
+use crate::route::{FieldChanges, HostHeader, OriginAddress, Reach, Route, RouteSettings};
 
 const MAX_REDIRECTS: usize = 10;
 /// The body of a redirect is read so that its connection can be used again, unless it is longer or slower than this.
@@ -68,21 +70,28 @@ impl OriginClient {
         let (Some(reach), Some(scheme), Some(authority), Some(target)) =
             (settings.reach(url), url.scheme(), url.authority(), url.path_and_query())
         else {
-            return Err(OriginError::forbidden(url));
+            let error = OriginError::forbidden(url);
+            self.pool.note_forbidden(&error);
+            return Err(error);
         };
         if settings.offline {
             return Err(OriginError::Offline);
         }
         fields::add_via(&mut headers, &self.pool.via)?;
+        let mut host = None;
         if is_for_origin && reach == Reach::Origin {
-            settings.request_headers.apply(&mut headers);
+            host = sent_host(settings, &headers).cloned();
+            fields::change_request(&method, &mut headers, settings);
         }
-        headers.remove(HOST);
-        headers.extend(HeaderValue::from_str(authority.as_str()).map(|host| (HOST, host)));
+        if let Some(host) = host.or_else(|| HeaderValue::from_str(authority.as_str()).ok()) {
+            headers.insert(HOST, host);
+        }
         let mut request = Request::new(no_body());
         (*request.method_mut(), *request.uri_mut()) = (method, target.clone().into());
         *request.headers_mut() = headers;
-        let (server, began) = (self.pool.server(scheme, authority), Instant::now());
+        let authority = as_in_settings(settings, url).unwrap_or(authority);
+        let (server, began) =
+            (self.pool.server(scheme, authority, settings, reach), Instant::now());
         match Outgoing::new(request).ask(&server, settings).await {
             Ok(mut response) => {
                 server.counter.answered(response.status(), began.elapsed());
@@ -93,9 +102,40 @@ impl OriginClient {
                 if let Some(fault) = failure.error.fault() {
                     server.counter.failed(fault);
                 }
+                if matches!(failure.error, OriginError::Forbidden(_)) {
+                    self.pool.note_forbidden(&failure.error);
+                }
                 Err(failure.error)
             }
         }
+    }
+
+    /// As [`Self::send`] for a `GET` or `HEAD` without a body, and follows redirects. The result has the fields with which it may be
+    /// stored under the first URL. `had_credentials`: the origin gets credentials of the client.
+    pub(crate) async fn send_and_follow(
+        &self,
+        route: &Route,
+        request: Request<RequestBody>,
+        had_credentials: bool,
+        now: Timestamp,
+    ) -> Result<Response<OriginBody>, OriginError> {
+        let (method, headers) = (request.method().clone(), request.headers().clone());
+        let first = self.ask_origins(route, request, &FieldChanges::default()).await?;
+        let signed_in = first.extensions().get::<SignedIn>().copied();
+        let Followed { mut response, redirects, has_left, .. } =
+            self.follow(route, &method, headers, first).await?;
+        if let Some(signed_in) = signed_in {
+            response.extensions_mut().insert(signed_in);
+        }
+        let (status, settings) = (response.status(), &route.settings);
+        if !redirects.is_empty() {
+            // Otherwise `Connection` could name the fields that carry the limits.
+            straightway_caching::remove_hop_by_hop(response.headers_mut());
+            let redirects = Redirects { fields: &redirects, has_left, had_credentials };
+            redirects.limit(&settings.policy, status, response.headers_mut(), now);
+        }
+        fields::change_response(status, response.headers_mut(), &settings.response_headers);
+        Ok(response)
     }
 
     /// Follows the redirects that begin with `response`, the answer to a `GET` or `HEAD` with these fields.
@@ -112,7 +152,7 @@ impl OriginClient {
             response.extensions_mut().remove().map(|AskedUrl(url)| url).unwrap_or_default();
         let (mut redirects, mut has_left) = (Vec::new(), false);
         for _ in 0..=MAX_REDIRECTS {
-            let Some(next) = redirect(&url, &response)? else {
+            let Some(mut next) = redirect(&url, &response)? else {
                 if has_left && method == Method::HEAD {
                     response = as_head(response).await;
                 }
@@ -122,6 +162,7 @@ impl OriginClient {
             drain(body).await;
             if !has_left {
                 redirects.push(head.headers);
+                next = at_origin(&route.settings, &headers, &url, &next).unwrap_or(next);
                 has_left = !is_same_server(&url, &next);
             }
             let (mut method, mut sent) = (method.clone(), headers.clone());
@@ -170,6 +211,38 @@ pub(crate) async fn drain(body: OriginBody) {
     drop(
         tokio::time::timeout(DRAIN_TIMEOUT, Limited::new(body, MAX_DRAINED_BYTES).collect()).await,
     );
+}
+
+/// The `Host` that origins are sent, unless it is that of their URL.
+fn sent_host<'a>(settings: &'a RouteSettings, headers: &'a HeaderMap) -> Option<&'a HeaderValue> {
+    match &settings.host_header {
+        HostHeader::Origin => None,
+        HostHeader::Client => headers.get(HOST),
+        HostHeader::Fixed(host) => Some(host),
+    }
+}
+
+/// The authority of the origin that a URL names. The pool knows an origin by this spelling alone.
+fn as_in_settings<'a>(settings: &'a RouteSettings, url: &Uri) -> Option<&'a Authority> {
+    let (scheme, named) = (url.scheme()?, url.authority()?);
+    match settings.origins.iter().find(|origin| origin.is_at(scheme, named))? {
+        OriginAddress::Server { authority, .. } => Some(authority),
+        OriginAddress::Folder(_) => None,
+    }
+}
+
+/// The URL at the origin that was asked for `url`, if its redirect names the `Host` that it was sent.
+fn at_origin(settings: &RouteSettings, headers: &HeaderMap, url: &Uri, next: &Uri) -> Option<Uri> {
+    let (host, scheme) = (sent_host(settings, headers)?.to_str().ok()?, next.scheme_str()?);
+    let authority = as_in_settings(settings, url)?;
+    // Applications take the scheme from `X-Forwarded-Proto`.
+    let is_told = headers.get(fields::X_FORWARDED_PROTO).is_some_and(|told| told == scheme);
+    let named = format!("{scheme}://{host}/").parse().ok()?;
+    if !is_same_server(&named, next) || !is_told && url.scheme() != next.scheme() {
+        return None;
+    }
+    let at = Uri::builder().scheme(url.scheme()?.clone()).authority(authority.clone());
+    at.path_and_query(next.path_and_query()?.clone()).build().ok()
 }
 
 /// Where a response redirects to.

@@ -12,6 +12,7 @@ mod filtered;
 mod folder;
 mod follow;
 mod framing;
+mod lifetime;
 mod login;
 mod pool;
 mod reader;
@@ -20,6 +21,7 @@ mod server;
 mod tests;
 mod tls;
 mod tokens;
+mod tunnel;
 mod upload;
 
 use std::sync::Arc;
@@ -33,16 +35,17 @@ pub use error::OriginError;
 pub(crate) use fields::ForwardedFor;
 use follow::AskedUrl;
 pub(crate) use follow::{Followed, as_head, ask_for_first_byte, drain};
+pub(crate) use lifetime::{keep_refusal_private, make_immutable};
 pub use login::Handshake;
 pub(crate) use login::signs_in;
 pub(crate) use reader::BodyReader;
-pub use tls::tls_config;
+pub use tls::{route_tls, tls_config};
 pub(crate) use tokens::{OWN_AGENT, TokenRequest, Tokens};
 pub use upload::RequestBody;
 pub(crate) use upload::no_body;
 
 use crate::route::Route;
-use crate::route::{OriginAddress, RouteSettings};
+use crate::route::{FieldChanges, OriginAddress, Reach, RouteSettings};
 use crate::upstream::counters::OriginCounters;
 use body::Source;
 use pool::Pool;
@@ -103,40 +106,54 @@ impl OriginClient {
     /// out to be closed.
     ///
     /// An origin that cannot be reached is skipped for a few seconds, unless that holds for all of them. A request that may have
-    /// reached an origin is sent to another one only if it has no body and its method is safe.
+    /// reached an origin is sent to another one only if it has no body and its method is safe. The same holds after an answer
+    /// that `next_origin` names. The last such answer is returned if no origin has a better one.
     ///
     /// # Cancel safety
     /// Dropping the future closes the connection.
-    pub async fn send(
+    pub fn send<'a>(
+        &'a self,
+        route: &'a Route,
+        request: Request<RequestBody>,
+    ) -> impl Future<Output = Result<Response<OriginBody>, OriginError>> + 'a {
+        self.ask_origins(route, request, &route.settings.response_headers)
+    }
+
+    /// As [`Self::send`], with these changes to the response.
+    async fn ask_origins(
         &self,
         route: &Route,
-        mut request: Request<RequestBody>,
+        request: Request<RequestBody>,
+        changes: &FieldChanges,
     ) -> Result<Response<OriginBody>, OriginError> {
         if route.settings.offline {
             return Err(OriginError::Offline);
         }
-        fields::add_via(request.headers_mut(), &self.pool.via)?;
-        route.settings.request_headers.apply(request.headers_mut());
-        *request.version_mut() = Version::HTTP_11;
         let mut outgoing = Outgoing::new(request);
+        let head = &mut outgoing.head;
+        fields::add_via(&mut head.headers, &self.pool.via)?;
+        fields::change_request(&head.method, &mut head.headers, &route.settings);
+        head.version = Version::HTTP_11;
         let first = (outgoing.head.uri.path_and_query().cloned(), outgoing.host().cloned());
         let origins = &route.settings.origins;
         let mut tried = Vec::new();
         let mut last = OriginError::Unreachable("the route has no origin".into());
+        let mut passed_over: Option<Box<Response<OriginBody>>> = None;
         for skips in [true, false] {
             for (index, origin) in origins.iter().enumerate() {
                 if tried.contains(&index) {
                     continue;
                 }
                 // The first origin is the one that the request was made for.
-                let is_made_for = index == 0 && tried.is_empty();
+                let is_made_for = index == 0 && skips;
                 if let ((Some(path), Some(host)), false) = (&first, is_made_for) {
                     outgoing.address(route.path_at(index, path), route.host_at(index, host));
                 }
                 let began = Instant::now();
                 let (counter, answer) = match origin {
                     OriginAddress::Server { scheme, authority, .. } => {
-                        let server = self.pool.server(scheme, authority);
+                        let server =
+                            self.pool.server(scheme, authority, &route.settings, Reach::Origin);
                         if skips && server.is_skipped() {
                             continue;
                         }
@@ -159,12 +176,18 @@ impl OriginClient {
                             let url = origin.url_of(&outgoing.head.uri);
                             response.extensions_mut().insert(AskedUrl(url.unwrap_or_default()));
                         }
-                        fields::change_response(
-                            response.status(),
-                            response.headers_mut(),
-                            &route.settings.response_headers,
-                        );
-                        return Ok(response.map(|body| OriginBody::new(body, counter)));
+                        let status = response.status();
+                        fields::change_response(status, response.headers_mut(), changes);
+                        let response = response.map(|body| OriginBody::new(body, counter));
+                        if origins.len() == 1
+                            || !outgoing.is_repeatable
+                            || !route.settings.next_origin.follows(status)
+                        {
+                            return Ok(response);
+                        }
+                        passed_over = Some(Box::new(response));
+                        tried.push(index);
+                        continue;
                     }
                     Err(failure) => failure,
                 };
@@ -172,10 +195,14 @@ impl OriginClient {
                     counter.failed(fault);
                 }
                 if is_final {
-                    return Err(error);
+                    return passed_over.map(|response| *response).ok_or(error);
                 }
                 last = error;
                 tried.push(index);
+            }
+            // With an answer at hand, no client waits for an origin that could not be reached a moment ago.
+            if let Some(response) = passed_over {
+                return Ok(*response);
             }
         }
         Err(last)

@@ -16,7 +16,7 @@ use super::connection::{Sender, Taken, speak};
 use super::error::OriginError;
 use super::fields::own_via;
 use super::login::Handshake;
-use crate::route::{OriginAddress, RouteSettings};
+use crate::route::{OriginAddress, Reach, RouteSettings};
 use crate::upstream::counters::{OriginCounter, OriginCounters};
 
 /// Connections to one server that are in use at the same time. Further requests wait. A test has fewer, because a process may open
@@ -31,30 +31,40 @@ const START: Duration = Duration::from_secs(1);
 const MAX_IDLE: usize = 32;
 /// How long a connection is kept without a request.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(1);
+/// Greatest age at which a connection gets another request. A busy one would otherwise never follow a change in DNS.
+const MAX_AGE: Duration = Duration::from_mins(5);
+/// Servers in [`Pool::others`], unless more are in use.
+const MAX_OTHERS: usize = 128;
 /// How long a connection counts as surely open after its last response. No common server closes one earlier.
 const SURELY_OPEN: Duration = Duration::from_secs(1);
 /// How long a server is skipped after it could not be reached.
 const PAUSE: Duration = Duration::from_secs(5);
-/// Minimum interval between log messages that all connections to a server are in use.
-const CROWDED_EVERY: Duration = Duration::from_mins(1);
+/// Minimum interval between log messages that all connections to a server are in use, or that a server is forbidden.
+const WARN_EVERY: Duration = Duration::from_mins(1);
 /// How long a connection may need after a response to send the rest of the request.
 const REST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The servers that were asked. There are at most as many as the routes name.
+/// The servers that were asked.
 #[derive(Debug)]
 pub(super) struct Pool {
     tls: Mutex<Arc<ClientConfig>>,
     /// The node's entry in `Via`.
     pub(super) via: HeaderValue,
     pub(super) counters: OriginCounters,
-    /// Without TLS and with it, by the text of the authority, because `Authority` is hashed byte by byte.
+    /// Origins that are reached directly and with the TLS settings of the node. Without TLS and with it, by the text of the authority, because `Authority` is hashed byte by byte.
     servers: Mutex<[HashMap<String, Arc<Server>>; 2]>,
+    /// All other servers by [`Server::key`], each with the time of its last request.
+    others: Mutex<HashMap<String, (Arc<Server>, Instant)>>,
+    /// When the log last named a forbidden server.
+    forbidden: Mutex<Option<Instant>>,
 }
 
 /// One server and the connections to it.
 #[derive(Debug)]
 pub(super) struct Server {
-    address: Address,
+    pub(super) address: Address,
+    /// The address and all else that decides who may use a connection: why it may be asked, the TLS settings and the proxy.
+    key: String,
     pub(super) counter: Arc<OriginCounter>,
     slots: Arc<Semaphore>,
     turns: Semaphore,
@@ -142,7 +152,14 @@ impl Pool {
 
     fn with(tls: Arc<ClientConfig>, via: HeaderValue) -> Self {
         let tls = Mutex::new(tls);
-        Self { tls, via, counters: OriginCounters::default(), servers: Mutex::default() }
+        Self {
+            tls,
+            via,
+            counters: OriginCounters::default(),
+            servers: Mutex::default(),
+            others: Mutex::default(),
+            forbidden: Mutex::default(),
+        }
     }
 
     /// See [`super::OriginClient::prepare`].
@@ -158,29 +175,85 @@ impl Pool {
         plain.retain(|authority, _| is_named(authority));
         // A server with TLS and its connections depend on the certificates that were trusted before.
         encrypted.clear();
+        self.others.lock().clear();
     }
 
-    pub(super) fn server(&self, scheme: &Scheme, authority: &Authority) -> Arc<Server> {
+    /// The server as this route reaches it.
+    pub(super) fn server(
+        &self,
+        scheme: &Scheme,
+        authority: &Authority,
+        settings: &RouteSettings,
+        reach: Reach,
+    ) -> Arc<Server> {
+        if reach != Reach::Origin || settings.tls.is_some() || settings.proxy.is_some() {
+            return self.other(scheme, authority, settings, reach);
+        }
         let servers = &mut self.servers.lock()[usize::from(*scheme == Scheme::HTTPS)];
         if let Some(server) = servers.get(authority.as_str()) {
             return server.clone();
         }
-        let address = Address::new(scheme, authority, &self.tls.lock());
-        let server = Arc::new(Server {
-            counter: self.counters.of(&address.to_string()),
+        let address = Address::new(scheme, authority, settings, reach, &self.tls.lock());
+        let key = address.to_string();
+        let server = Server::new(self.counters.of(&key), address, key);
+        servers.insert(authority.to_string(), server.clone());
+        server
+    }
+
+    fn other(
+        &self,
+        scheme: &Scheme,
+        authority: &Authority,
+        settings: &RouteSettings,
+        reach: Reach,
+    ) -> Arc<Server> {
+        let tls = settings.tls.as_ref().map_or("", |tls| &tls.fingerprint);
+        let proxy = settings.proxy_for(authority).map_or("", |proxy| &proxy.fingerprint);
+        let key = format!("{scheme}://{authority} {reach:?} {tls} {proxy}");
+        let mut others = self.others.lock();
+        if let Some((server, used)) = others.get_mut(&key) {
+            *used = Instant::now();
+            return server.clone();
+        }
+        while others.len() >= MAX_OTHERS {
+            let idle = others.values().filter(|(server, _)| Arc::strong_count(server) == 1);
+            let Some((oldest, _)) = idle.min_by_key(|(_, used)| *used).cloned() else { break };
+            others.remove(&oldest.key);
+        }
+        let address = Address::new(scheme, authority, settings, reach, &self.tls.lock());
+        let counter = match reach {
+            Reach::Origin => self.counters.of(&address.to_string()),
+            Reach::Named | Reach::Public => self.counters.of_other(&address.to_string()),
+        };
+        let server = Server::new(counter, address, key.clone());
+        others.insert(key, (server.clone(), Instant::now()));
+        server
+    }
+
+    /// Logs that an origin leads to a server which its route may not ask.
+    pub(super) fn note_forbidden(&self, error: &OriginError) {
+        let mut noted = self.forbidden.lock();
+        if noted.is_none_or(|noted| noted.elapsed() >= WARN_EVERY) {
+            *noted = Some(Instant::now());
+            tracing::warn!("{error}");
+        }
+    }
+}
+
+impl Server {
+    fn new(counter: Arc<OriginCounter>, address: Address, key: String) -> Arc<Self> {
+        Arc::new(Self {
             address,
+            key,
+            counter,
             slots: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
             turns: Semaphore::new(MAX_STARTING),
             idle: Mutex::default(),
             skipped_until: Mutex::default(),
             crowded: Mutex::default(),
-        });
-        servers.insert(authority.to_string(), server.clone());
-        server
+        })
     }
-}
 
-impl Server {
     /// Whether the server could not be reached a moment ago. Once the pause is over, one request finds out whether the server is
     /// back, and the others skip it for as long.
     pub(super) fn is_skipped(&self) -> bool {
@@ -222,7 +295,7 @@ impl Server {
 
     fn note_crowd(&self) {
         let mut crowded = self.crowded.lock();
-        if crowded.is_none_or(|noted| noted.elapsed() >= CROWDED_EVERY) {
+        if crowded.is_none_or(|noted| noted.elapsed() >= WARN_EVERY) {
             *crowded = Some(Instant::now());
             tracing::warn!(
                 origin = %self.address,
@@ -234,7 +307,7 @@ impl Server {
     fn keep(self: &Arc<Self>, sender: Sender, next_user: NextUser) {
         match next_user {
             NextUser::Any => {}
-            NextUser::Client(handshake) => return handshake.keep(self.address.to_string(), sender),
+            NextUser::Client(handshake) => return handshake.keep(self.key.clone(), sender),
             NextUser::None => return,
         }
         let mut idle = self.idle.lock();
@@ -277,7 +350,7 @@ impl Slot {
         handshake: Option<&Handshake>,
         limit: Duration,
     ) -> Result<Lease, OriginError> {
-        let own = handshake.and_then(|handshake| handshake.take(&self.server.address.to_string()));
+        let own = handshake.and_then(|handshake| handshake.take(&self.server.key));
         if let Some(sender) = own.or_else(|| self.kept(reuse)) {
             return Ok(self.lease(sender, true));
         }
@@ -291,7 +364,8 @@ impl Slot {
                 drop(skipped_until);
                 return Ok(self.lease(sender, false));
             }
-            Ok(Err(cause)) => OriginError::Unreachable(cause),
+            Ok(Err(error @ OriginError::Forbidden(_))) => return Err(error),
+            Ok(Err(error)) => error,
             Err(_) => OriginError::TimedOut,
         };
         if skipped_until.is_none() {
@@ -320,8 +394,9 @@ impl Slot {
             Reuse::Never => return None,
         };
         let mut idle = self.server.idle.lock();
-        while let Some(kept) = idle.connections.pop_if(|kept| kept.since.elapsed() < oldest) {
-            if kept.sender.is_ready() {
+        let now = Instant::now();
+        while let Some(kept) = idle.connections.pop_if(|kept| now - kept.since < oldest) {
+            if kept.sender.is_ready() && now - kept.sender.opened < MAX_AGE {
                 return Some(kept.sender);
             }
         }
@@ -330,15 +405,15 @@ impl Slot {
 }
 
 impl Lease {
-    pub(super) fn is_encrypted(&self) -> bool {
-        self.slot.server.address.is_encrypted()
+    pub(super) fn address(&self) -> &Address {
+        &self.slot.server.address
     }
 
     /// As [`Self::give_back`], for a socket that was taken from hyper.
     pub(super) fn give_back_taken(self, socket: Taken) {
         if !self.is_last
             && socket.is_flushed
-            && let Ok(sender) = speak(socket.io)
+            && let Ok(sender) = speak(socket.io, self.sender.opened)
         {
             self.slot.server.keep(sender, self.next_user);
         }
@@ -368,5 +443,31 @@ impl Lease {
 async fn close_old(server: Weak<Server>) {
     while let Some(oldest) = server.upgrade().and_then(|server| server.close_old()) {
         tokio::time::sleep_until(oldest + IDLE_TIMEOUT).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::upstream::tls::tls_config;
+
+    #[test]
+    fn servers_that_no_route_names_are_apart_and_bounded() {
+        let pool = Pool::new(tls_config(&[], false).expect("TLS settings"));
+        let settings = RouteSettings::new(Vec::new());
+        let server = |host: &str, reach| {
+            pool.server(&Scheme::HTTPS, &host.parse().expect("a host"), &settings, reach)
+        };
+        let busy = server("a.example", Reach::Public);
+        for reach in [Reach::Origin, Reach::Named] {
+            assert!(!Arc::ptr_eq(&busy, &server("a.example", reach)));
+        }
+        for number in 0..3 * MAX_OTHERS {
+            server(&format!("{number}.example"), Reach::Public);
+        }
+        assert_eq!(pool.others.lock().len(), MAX_OTHERS);
+        assert!(Arc::ptr_eq(&busy, &server("a.example", Reach::Public)));
+        let (one, other) = (server("b.example", Reach::Origin), server("c.example", Reach::Origin));
+        assert!(!Arc::ptr_eq(&one.counter, &other.counter), "origins keep their own counters");
     }
 }

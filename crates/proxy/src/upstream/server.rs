@@ -24,7 +24,7 @@ pub(super) struct Outgoing {
     /// `None` once a server may have seen the request, unless it may see it twice.
     body: Option<Upload>,
     /// Whether a server may see the request twice: it changes nothing there, and it has no body.
-    is_repeatable: bool,
+    pub(super) is_repeatable: bool,
 }
 
 /// Why a server gave no response.
@@ -78,6 +78,13 @@ impl Outgoing {
             let answer = turn.until(pin!(self.send(&mut lease, settings))).await;
             let error = match answer {
                 Ok(mut response) => {
+                    let status = response.status();
+                    if status == StatusCode::PROXY_AUTHENTICATION_REQUIRED
+                        && server.address.forwarding_proxy().is_some()
+                    {
+                        let error = OriginError::ProxyRefused(status);
+                        return Err(Failure { error, is_final: !self.is_repeatable });
+                    }
                     server.note_answer();
                     if signs_in {
                         response.extensions_mut().insert(SignedIn);
@@ -120,7 +127,11 @@ impl Outgoing {
         if self.head.headers.contains_key(UPGRADE) {
             lease.sender.allow_upgrade();
         }
-        let answer = lease.sender.try_send_request(Request::from_parts(self.head.clone(), body));
+        let answer = {
+            let mut head = self.head.clone();
+            lease.address().address_to_proxy(&mut head)?;
+            lease.sender.try_send_request(Request::from_parts(head, body))
+        };
         let limit = settings.response_timeout;
         let answer = match pace {
             None => tokio::time::timeout(limit, answer).await.map_err(|_| OriginError::TimedOut)?,
@@ -177,7 +188,7 @@ fn receive(
         || chunks == Chunks::Used
         || incoming.size_hint().exact().is_some()
         // A connection that ends without a notice is an error there.
-        || lease.is_encrypted();
+        || lease.address().is_encrypted();
     let body = ServerBody::new(incoming, has_certain_end, lease, settings.stall_timeout);
     Ok(Response::from_parts(head, Source::Server(body)))
 }

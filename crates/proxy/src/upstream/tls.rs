@@ -3,17 +3,19 @@ use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::ring;
+use rustls::crypto::{CryptoProvider, ring};
 use rustls::server::ParsedCertificate;
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
 };
 use rustls_pki_types::pem::PemObject as _;
-use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls_platform_verifier::Verifier;
+use sha2::{Digest as _, Sha256};
 use thiserror::Error;
 
-use crate::route::{OriginAddress, RouteSettings};
+use crate::hex;
+use crate::route::{OriginAddress, RouteSettings, RouteTls};
 
 /// Why the certificates of origins cannot be checked.
 #[derive(Debug, Error)]
@@ -26,7 +28,8 @@ pub struct CertificatesError(#[source] rustls::Error);
 /// The TLS settings for the origins of these routes: the system's certificates or those in `SSL_CERT_FILE`, and HTTP/1.1.
 ///
 /// Members of a cluster ask each other for responses behind routes, with TLS if they are `encrypted_members`. The certificates are
-/// read only if they are needed for this or for an https origin, so other nodes start on a system that has none.
+/// read only if they are needed for this or for an https origin, so other nodes start on a system that has none. Routes that
+/// may be led to https servers use them if they are there.
 pub fn tls_config(
     routes: &[RouteSettings],
     encrypted_members: bool,
@@ -35,17 +38,64 @@ pub fn tls_config(
     let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
         .map_err(CertificatesError)?;
-    let has_encrypted_origin = routes.iter().flat_map(|route| &route.origins).any(
+    let has_encrypted_origin = routes.iter().filter(|route| route.tls.is_none()).flat_map(|route| &route.origins).any(
         |origin| matches!(origin, OriginAddress::Server { scheme, .. } if *scheme == http::uri::Scheme::HTTPS),
     );
-    let builder = if has_encrypted_origin || encrypted_members && !routes.is_empty() {
-        let system = Verifier::new(provider).map_err(CertificatesError)?;
-        let trust = Trust { system, named: named_certificates() };
+    let trust = if has_encrypted_origin || encrypted_members && !routes.is_empty() {
+        Some(Trust::new(&[], provider).map_err(CertificatesError)?)
+    } else if routes.iter().any(|route| route.follow_redirects || route.mirror.is_some()) {
+        let missing = |error: &rustls::Error| {
+            tracing::warn!(%error, "redirects to https servers will fail; install the package ca-certificates");
+        };
+        Trust::new(&[], provider).inspect_err(missing).ok()
+    } else {
+        None
+    };
+    let builder = if let Some(trust) = trust {
         builder.dangerous().with_custom_certificate_verifier(Arc::new(trust))
     } else {
         builder.with_root_certificates(RootCertStore::empty())
     };
     Ok(Arc::new(builder.with_no_client_auth()))
+}
+
+/// The TLS settings of a route: further trusted certificates, and for its origins a client certificate and a name.
+///
+/// # Errors
+/// A message for the operator.
+pub fn route_tls(
+    authorities: &[CertificateDer<'static>],
+    identity: Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>,
+    name: Option<ServerName<'static>>,
+) -> Result<RouteTls, String> {
+    let digest = |certificates: &[CertificateDer<'_>]| {
+        hex::encode(&certificates.iter().fold(Sha256::new(), Sha256::chain_update).finalize())
+    };
+    let provider = Arc::new(ring::default_provider());
+    let trust = Trust::new(authorities, provider.clone()).map_err(|error| {
+        format!("the trusted certificates cannot be read ({error}); check ca_file, or install the package ca-certificates")
+    })?;
+    let builder = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .map_err(|error| error.to_string())?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(trust));
+    let for_others = Arc::new(builder.clone().with_no_client_auth());
+    let shown = identity.as_ref().map(|(chain, _)| digest(chain));
+    let for_origins = match identity {
+        Some((chain, key)) => builder.with_client_auth_cert(chain, key).map_err(|error| {
+            format!("client_cert cannot be used with client_key ({error}); name the key of this certificate")
+        })?,
+        None => builder.with_no_client_auth(),
+    };
+    let fingerprint = format!("{} {shown:?} {name:?}", digest(authorities));
+    Ok(RouteTls {
+        for_origins: Arc::new(for_origins),
+        for_others,
+        name,
+        identity: shown,
+        fingerprint,
+    })
 }
 
 /// The certificates in `SSL_CERT_FILE`. The system's verifier reads the same file, and reports its faults.
@@ -62,6 +112,19 @@ fn named_certificates() -> Vec<CertificateDer<'static>> {
 struct Trust {
     system: Verifier,
     named: Vec<CertificateDer<'static>>,
+}
+
+impl Trust {
+    fn new(
+        further: &[CertificateDer<'static>],
+        provider: Arc<CryptoProvider>,
+    ) -> Result<Self, rustls::Error> {
+        let system = match further {
+            [] => Verifier::new(provider)?,
+            _ => Verifier::new_with_extra_roots(further.to_vec(), provider)?,
+        };
+        Ok(Self { system, named: [named_certificates().as_slice(), further].concat() })
+    }
 }
 
 /// Checks the dates and the host name of a certificate that needs no issuer.

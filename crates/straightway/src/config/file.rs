@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use percent_encoding::percent_decode_str;
 use serde::Deserialize as _;
 use serde::de::{DeserializeOwned, IntoDeserializer as _};
 use thiserror::Error;
@@ -14,7 +15,7 @@ use super::encoding;
 use super::options::{
     self, ConfigError, DEFAULT_FILE, MoreOptions, RouteOptions, ServeOptions, TokenOptions,
 };
-use super::settings::{OriginAddress, RouteSettings};
+use super::settings::{OriginAddress, PathPrefix, RouteSettings};
 use super::values::yes_or_no;
 
 mod findings;
@@ -197,6 +198,9 @@ impl ConfigFile {
                 found.belong(at, "private");
             }
         }
+        for (at, route) in &routes {
+            note_open_credentials(route.settings(), &more.private, at, found);
+        }
         let last = more.routes;
         let mut order: Vec<(Range<usize>, &RouteSettings)> =
             routes.iter().map(|(at, route)| (at.clone(), route.settings())).collect();
@@ -311,6 +315,21 @@ fn read_tables<T>(
     tables.into_iter()
 }
 
+/// Notes a route whose credentials serve clients without a token.
+fn note_open_credentials(
+    route: &RouteSettings,
+    private: &[PathPrefix],
+    at: &Range<usize>,
+    found: &mut Findings<'_>,
+) {
+    let path = if route.path.is_empty() { "/" } else { &route.path };
+    let decoded = percent_decode_str(path).decode_utf8_lossy();
+    if route.credentials.is_some() && !private.iter().any(|one| decoded.starts_with(one.as_str())) {
+        found.doubtful(at, format!("every client can read what credentials_file gives access to; to require a token, write private = {path:?} above the first [[route]]"));
+        found.belong(at, "private");
+    }
+}
+
 /// Notes routes that no request can reach, and those that share stored responses with an earlier route.
 fn note_doubts(routes: &[(Range<usize>, &RouteSettings)], found: &mut Findings<'_>) {
     let settings: Vec<&RouteSettings> = routes.iter().map(|(_, route)| *route).collect();
@@ -341,9 +360,19 @@ pub(crate) fn doubt(routes: &[&RouteSettings], name: impl Fn(usize) -> String) -
     } else {
         "set host_header = \"client\" in both"
     };
-    let name = name(first);
+    let (name, other) = (name(first), earlier[first]);
+    if last.mirror.is_some() != other.mirror.is_some() {
+        return Some(format!(
+            "this route and {name} share stored responses, although only one of them is a mirror; send one of them to another path of the origin"
+        ));
+    }
+    let what = if last.request_headers == other.request_headers {
+        "credentials"
+    } else {
+        "request_headers"
+    };
     Some(format!(
-        "this route and {name} share stored responses, although their request_headers differ; {advice}"
+        "this route and {name} share stored responses, although their {what} differ; {advice}"
     ))
 }
 

@@ -4,10 +4,12 @@
 //! compile until it has a group. A reload replaces [`Live`] and no other group.
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use straightway_cache::{IoMode, ZeroCopyConfig};
 use straightway_codec::OptimizerMode;
+use straightway_proxy::route::{NoProxy, OutgoingProxy};
 
 use super::settings::{
     AccessLog, ClientLimits, ClusterSettings, KeptHeaders, MoreSettings, Network, NodeSettings,
@@ -117,6 +119,19 @@ pub(crate) struct Limits {
     pub(crate) max_connections: usize,
 }
 
+/// Gives the node's `proxy` and `no_proxy` to the routes that have none of their own.
+fn through_proxy(
+    mut routes: Vec<RouteSettings>,
+    proxy: Option<&Arc<OutgoingProxy>>,
+    no_proxy: &[NoProxy],
+) -> Vec<RouteSettings> {
+    for route in &mut routes {
+        route.proxy = route.proxy.take().or_else(|| proxy.cloned());
+        route.no_proxy.get_or_insert_with(|| no_proxy.to_vec());
+    }
+    routes
+}
+
 impl Settings {
     /// Sorts the public settings into their groups.
     pub(crate) fn new(node: NodeSettings, more: MoreSettings) -> Self {
@@ -167,7 +182,10 @@ impl Settings {
             proxy_protocol,
             trust_proxy,
             client_limits,
+            proxy,
+            no_proxy,
         } = more;
+        let routes = through_proxy(routes, proxy.as_ref(), &no_proxy);
         let own_token = token.map(|secret| TokenSettings::new(secret, TokenAccess::Admin));
         let tokens = own_token.into_iter().chain(tokens).collect();
         // Only `--allow-origin` takes `*` for all pages.

@@ -24,6 +24,7 @@ pub(crate) fn of(options: &ServeOptions, more: &MoreOptions) -> Result<String, t
             None => (&*help, None),
         };
         let line = match (set.remove(&name), default) {
+            (Some(value), _) if name == "proxy" && !has_password(&value) => entry(&name, value)?,
             // Left out, a member would start outside its cluster without an error.
             (Some(_), _) if setting.is_hide_env_values_set() => {
                 format!(
@@ -54,13 +55,19 @@ fn entry(name: &str, value: Value) -> Result<String, toml::ser::Error> {
     toml::to_string(&one).map(|text| text.trim_end().to_owned())
 }
 
-/// Takes headers with credentials out of a value, and returns their names.
+fn has_password(url: &Value) -> bool {
+    url.as_str().is_some_and(|url| url.contains('@'))
+}
+
+/// Takes headers and URLs with credentials out of a value, and returns their names.
 fn hide_credentials(value: &mut Value) -> Vec<String> {
     match value {
         Value::Array(list) => list.iter_mut().flat_map(hide_credentials).collect(),
         Value::Table(table) => {
-            let is_secret = |name: &String, value: &Value| {
-                value.is_str() && is_credential(&name.to_ascii_lowercase())
+            let is_secret = |name: &String, value: &Value| match name.as_str() {
+                "credentials_file" => false,
+                "proxy" => has_password(value),
+                _ => value.is_str() && is_credential(&name.to_ascii_lowercase()),
             };
             let secret: Vec<String> = table
                 .iter()
@@ -99,6 +106,18 @@ mod tests {
         assert_eq!(file.findings, []);
         let (shown, default) = (file.options.settings(), ServeOptions::default().settings());
         assert_eq!(format!("{shown:?}"), format!("{default:?}"));
+    }
+
+    #[test]
+    fn a_proxy_is_shown_unless_it_has_a_password() {
+        for (user, shown) in [("", 2), ("me:s3cret@", 0)] {
+            let line = format!("proxy = 'http://{user}out:1'");
+            let file =
+                ConfigFile::from_text(&format!("{line}\n[[route]]\norigin = 'http://b'\n{line}"));
+            assert_eq!(file.findings, []);
+            let text = of(&file.options, &file.more).expect("a text");
+            assert!(text.matches("out:1").count() == shown && !text.contains("s3cret"), "{text}");
+        }
     }
 
     #[test]

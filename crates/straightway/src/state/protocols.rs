@@ -1,5 +1,6 @@
 //! Which protocols are switched on, by the beginning of an object's key.
 use percent_encoding::percent_decode_str;
+use straightway_proxy::route::PathPattern;
 
 use crate::config::groups::Routing;
 use crate::config::settings::Protocol;
@@ -8,7 +9,7 @@ use crate::config::settings::Protocol;
 #[derive(Debug)]
 pub(crate) struct Protocols {
     /// The first prefix that fits counts. The last one fits all keys.
-    manners: Vec<(String, Manner)>,
+    manners: Vec<(String, Option<PathPattern>, Manner)>,
 }
 
 /// The protocols that are switched on.
@@ -29,16 +30,24 @@ impl Protocols {
                 web: route.web.unwrap_or(all.web),
                 protocol: route.protocol.or(all.protocol),
             };
-            (percent_decode_str(path).decode_utf8_lossy().into_owned(), manner)
+            (
+                percent_decode_str(path).decode_utf8_lossy().into_owned(),
+                route.pattern.clone(),
+                manner,
+            )
         });
-        let manners: Vec<_> = own.chain([(String::new(), all)]).collect();
-        manners.iter().any(|(_, manner)| *manner != Manner::default()).then_some(Self { manners })
+        let manners: Vec<_> = own.chain([(String::new(), None, all)]).collect();
+        manners.iter().any(|(.., manner)| *manner != Manner::default()).then_some(Self { manners })
     }
 
     /// The protocols that are enabled for a key.
     pub(crate) fn of(&self, key: &str) -> Manner {
-        let fits = self.manners.iter().find(|(prefix, _)| key.starts_with(prefix));
-        fits.map(|(_, manner)| *manner).unwrap_or_default()
+        let fits = self.manners.iter().find(|(prefix, pattern, _)| {
+            key.strip_prefix(prefix).is_some_and(|rest| {
+                pattern.as_ref().is_none_or(|pattern| pattern.fits(rest.as_bytes()))
+            })
+        });
+        fits.map(|(.., manner)| *manner).unwrap_or_default()
     }
 }
 
@@ -61,5 +70,9 @@ mod tests {
         settings.web = true;
         assert_eq!(of(&settings, "n x/1"), Manner { web: true, ..nx }, "the rest is inherited");
         assert_eq!(of(&settings, ""), Manner { web: true, protocol: None });
+        let route = &mut settings.routes[0];
+        (route.path, route.pattern) = PathPattern::split("/a/*.tar").expect("a pattern");
+        assert_eq!(of(&settings, "a/1.tar").protocol, Some(Protocol::Nx));
+        assert_eq!(of(&settings, "a/1.zip").protocol, None);
     }
 }

@@ -23,7 +23,9 @@ mod process;
 mod purges;
 mod ranges;
 mod real_origins;
+mod redirects;
 mod requests;
+mod route_keys;
 mod rules;
 mod sharing;
 #[path = "../support/mod.rs"]

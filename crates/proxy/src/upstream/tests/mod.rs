@@ -6,3 +6,4 @@ mod mock;
 mod reader;
 mod responses;
 mod tls;
+mod transport;

@@ -1,12 +1,15 @@
 //! Reads the `[[route]]` tables of the configuration file.
 mod mirror;
+mod transport;
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::uri::PathAndQuery;
 use http::{HeaderName, HeaderValue};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
+use straightway_proxy::route::{NextOrigin, PathPattern};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -26,10 +29,18 @@ const KEYS: &[(&str, Reader)] = &[
     ("host", |route, value, found| {
         assign(&mut route.host, value, found, |text| text.parse().map(Some));
     }),
-    ("path", |route, value, found| assign(&mut route.path, value, found, path)),
+    ("path", |route, value, found| {
+        let mut read = (route.path.clone(), None);
+        assign(&mut read, value, found, pattern);
+        (route.path, route.pattern) = read;
+    }),
     ("origin", origins),
     // Read before all others, because it sets their defaults.
     ("mirror", |_, _, _| {}),
+    ("next_origin", next_origin),
+    ("follow_redirects", |route, value, found| {
+        assign(&mut route.follow_redirects, value, found, yes_or_no);
+    }),
     ("allow_hosts", |route, value, found| {
         for (host, at) in texts(value, found) {
             match host.parse() {
@@ -49,6 +60,12 @@ const KEYS: &[(&str, Reader)] = &[
         let lifetime = &mut route.policy.default_lifetime;
         assign(lifetime, value, found, |text| duration(text).map(Some));
     }),
+    ("immutable", |route, value, found| {
+        assign(&mut route.immutable, value, found, yes_or_no);
+        if route.immutable {
+            route.policy.client_validation_interval = Duration::MAX;
+        }
+    }),
     ("not_found_ttl", |route, value, found| {
         let lifetime = &mut route.policy.not_found_lifetime;
         assign(lifetime, value, found, |text| duration(text).map(Some));
@@ -67,6 +84,19 @@ const KEYS: &[(&str, Reader)] = &[
     }),
     ("query", query),
     ("ignore_query", |route, value, found| route.query = QueryRule::Without(names(value, found))),
+    ("unkeyed_query", unkeyed_query),
+    ("credentials_file", |route, value, found| {
+        assign(&mut route.credentials, value, found, transport::credentials);
+    }),
+    // Read together, after all others.
+    ("ca_file", |_, _, _| {}),
+    ("client_cert", |_, _, _| {}),
+    ("client_key", |_, _, _| {}),
+    ("tls_name", |_, _, _| {}),
+    ("proxy", |route, value, found| {
+        assign(&mut route.proxy, value, found, |text| text.parse().map(Arc::new).map(Some));
+    }),
+    ("no_proxy", no_proxy),
     ("request_headers", |route, value, found| route.request_headers = fields(value, true, found)),
     ("response_headers", |route, value, found| {
         route.response_headers = fields(value, false, found);
@@ -97,6 +127,8 @@ const OWN_KEYS: &[&str] = &["path", "web", "protocol"];
 /// Keys that only concern stored responses.
 const STORING_KEYS: &[&str] = &[
     "ttl",
+    "immutable",
+    "unkeyed_query",
     "not_found_ttl",
     "serve_stale",
     "stale_while_revalidate",
@@ -157,9 +189,12 @@ pub(super) fn read(
         }
     }
     note_kind(table, at, found);
+    transport::tls(&mut route, table, found);
     mirror::check(&mut route, table, found);
     if !route.cache {
         note_storing_keys(table, found);
+        // They would still change the fields of responses.
+        (route.immutable, route.unkeyed_query) = (false, Vec::new());
     }
     if let (Some(_), Some(both)) = (table.get("query"), table.get("ignore_query")) {
         found.wrong(&both.span(), "query and ignore_query exclude each other; keep one of them");
@@ -244,6 +279,47 @@ fn query(route: &mut RouteSettings, value: &Value<'_>, found: &mut Findings<'_>)
     });
 }
 
+fn unkeyed_query(route: &mut RouteSettings, value: &Value<'_>, found: &mut Findings<'_>) {
+    if !value.get_ref().is_array() {
+        return assign(&mut route.unkeyed_query, value, found, |text| {
+            let all = text.eq_ignore_ascii_case("all").then(|| vec!["*".to_owned()]);
+            all.ok_or_else(|| format!("write \"all\", or a list of parameters, such as [{text:?}]"))
+        });
+    }
+    for (name, at) in texts(value, found) {
+        if name.is_empty() || name.strip_suffix('*').unwrap_or(&name).contains('*') {
+            found.wrong(
+                &at,
+                "write the name of a parameter, or its beginning and a star, such as \"X-Amz-*\"",
+            );
+        }
+        route.unkeyed_query.push(name);
+    }
+}
+
+fn next_origin(route: &mut RouteSettings, value: &Value<'_>, found: &mut Findings<'_>) {
+    route.next_origin = NextOrigin::default();
+    for (name, at) in texts(value, found) {
+        match &*name.trim().to_ascii_lowercase() {
+            "5xx" => route.next_origin.after_failure = true,
+            "404" => route.next_origin.after_not_found = true,
+            _ => found.wrong(&at, "write \"5xx\" (which includes 429), \"404\" (which includes 410), a list of both, or []"),
+        }
+    }
+}
+
+fn no_proxy(route: &mut RouteSettings, value: &Value<'_>, found: &mut Findings<'_>) {
+    let entries = route.no_proxy.insert(Vec::new());
+    for (text, at) in texts(value, found) {
+        for entry in text.split(',').filter(|entry| !entry.trim().is_empty()) {
+            match entry.parse() {
+                Ok(entry) => entries.push(entry),
+                Err(message) => found.wrong(&at, message),
+            }
+        }
+    }
+}
+
 /// Sets a value from its text, or notes why it cannot be.
 pub(super) fn assign<T>(
     target: &mut T,
@@ -279,8 +355,15 @@ fn names(value: &Value<'_>, found: &mut Findings<'_>) -> Vec<String> {
     texts(value, found).into_iter().map(|(name, _)| name).collect()
 }
 
-/// Reads a prefix of paths, written as clients send them.
-fn path(text: &str) -> Result<String, String> {
+/// Reads a prefix of paths, or a pattern.
+fn pattern(text: &str) -> Result<(String, Option<PathPattern>), String> {
+    let is_last_segment = text.contains('*') && !text.starts_with('/');
+    check_path(&if is_last_segment { format!("/**/{text}") } else { text.to_owned() })?;
+    PathPattern::split(text)
+}
+
+/// Checks that a path is written as clients send it.
+fn check_path(text: &str) -> Result<(), String> {
     /// Characters that are percent-encoded in a path (the path percent-encode set of the URL standard).
     const ENCODED: &AsciiSet = &CONTROLS
         .add(b' ')
@@ -296,11 +379,6 @@ fn path(text: &str) -> Result<String, String> {
     if !text.starts_with('/') {
         return Err(format!(
             "{text:?} does not begin with a slash, as all paths do; write \"/{text}\""
-        ));
-    }
-    if let Some(prefix) = text.strip_suffix('*') {
-        return Err(format!(
-            "path is a prefix and takes no wildcard; write {prefix:?} without the star"
         ));
     }
     if text.contains(['?', '#']) {
@@ -327,7 +405,7 @@ fn path(text: &str) -> Result<String, String> {
             "{text:?} encodes letters or digits, which clients send as they are; write them so"
         ));
     }
-    Ok(text.to_owned())
+    Ok(())
 }
 
 fn patience(text: &str) -> Result<Duration, String> {

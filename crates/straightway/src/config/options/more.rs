@@ -1,4 +1,6 @@
 //! Options beside [`ServeOptions`](super::ServeOptions), whose fields are fixed. New settings are declared here.
+use std::sync::Arc;
+
 use http::Uri;
 
 use super::declare::{Effect, Setting, Typed, options, read};
@@ -21,6 +23,12 @@ options! {
         /// Host header that the server of --origin is sent: origin, client (which many logins need) or a name [default: origin]
         #[arg(env = "STRAIGHTWAY_HOST_HEADER", value_name = "HOST", display_order = 0)]
         host_header: Option<String>, Live => set_host_header(&mut more.routes, text)?,
+        /// HTTP proxy through which origins are reached, such as `http://proxy.example:3128`, for routes that name none
+        #[arg(env = "STRAIGHTWAY_PROXY", value_name = "URL", hide_env_values = true)]
+        proxy: Option<String>, Live => more.proxy = Some(Arc::new(clean(text).parse()?)),
+        /// Hosts that are reached without the proxy, such as localhost, .example.org or 10.0.0.0/8; repeatable or comma-separated
+        #[arg(env = "STRAIGHTWAY_NO_PROXY", value_name = "HOSTS", value_delimiter = ',')]
+        no_proxy: Vec<String>, Live => more.no_proxy.push(clean(text).parse()?),
         /// Further data listener, without TLS even if there is a certificate; repeatable or comma-separated
         #[arg(env = "STRAIGHTWAY_LISTEN_PLAIN", value_name = "ADDR", value_delimiter = ',')]
         listen_plain: Vec<String>, Restart => more.listen_plain.push(listener(text)?),

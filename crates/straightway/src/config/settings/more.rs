@@ -1,7 +1,9 @@
 //! Settings that are newer than [`NodeSettings`](super::NodeSettings), whose fields are fixed.
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use http::HeaderName;
+use straightway_proxy::route::{NoProxy, OutgoingProxy};
 
 use super::{
     ClientLimits, Network, PathPrefix, Protocol, ProxyPeers, RouteSettings, ServedHost,
@@ -48,6 +50,12 @@ pub struct MoreSettings {
     pub trust_proxy: Vec<Network>,
     /// Limits for each client.
     pub client_limits: ClientLimits,
+    /// The outgoing proxy of routes that name none.
+    #[doc(hidden)]
+    pub proxy: Option<Arc<OutgoingProxy>>,
+    /// The servers that are reached without a proxy, for routes that name none.
+    #[doc(hidden)]
+    pub no_proxy: Vec<NoProxy>,
 }
 
 /// Names of headers that may be kept with an object: none that carries a credential or belongs to one request.

@@ -5,8 +5,16 @@ use crate::config::file::findings::Findings;
 use crate::config::settings::{HostHeader, RouteSettings};
 
 /// Keys whose work the preset does.
-const DECIDED_BY_PRESET: &[&str] =
-    &["cache", "query", "ignore_query", "keep_set_cookie", "match_language"];
+const DECIDED_BY_PRESET: &[&str] = &[
+    "cache",
+    "query",
+    "ignore_query",
+    "keep_set_cookie",
+    "match_language",
+    "follow_redirects",
+    "immutable",
+    "unkeyed_query",
+];
 
 /// Notes the keys that do not fit a mirror, and completes its path.
 pub(super) fn check(route: &mut RouteSettings, table: &DeTable<'_>, found: &mut Findings<'_>) {
@@ -21,6 +29,9 @@ pub(super) fn check(route: &mut RouteSettings, table: &DeTable<'_>, found: &mut 
                 &key.span(),
                 format!("the preset of a mirror decides on {name}; leave it out"),
             );
+        } else if name == "path" && value.get_ref().as_str().is_some_and(|path| path.contains('*'))
+        {
+            found.wrong(&value.span(), "the path of a mirror is a prefix; write it without a star");
         } else if name == "path" && about.has_fixed_path && route.path != about.path {
             let message = format!(
                 "clients ask a {} mirror only at {}; leave the path out, and tell several of them apart by host",

@@ -78,7 +78,18 @@ fn each_fault_is_reported_with_its_position_and_a_correction() {
     for (line, place, words) in [
         ("host = \"http://a\"", "2:8", "*.example.org"),
         ("path = \"pool\"", "2:8", "\"/pool\""),
-        ("path = \"/a/*\"", "2:8", "\"/a/\" without the star"),
+        ("path = \"a/*\"", "2:8", "\"/**/a/*\""),
+        ("path = \"/a/***\"", "2:8", "three stars"),
+        ("unkeyed_query = \"sig\"", "2:17", "[\"sig\"]"),
+        ("unkeyed_query = [\"*sig\"]", "2:18", "X-Amz-*"),
+        ("next_origin = [\"403\"]", "2:16", "5xx"),
+        ("proxy = \"socks5://a\"", "2:9", "http://HOST:PORT"),
+        ("no_proxy = \"a, b:80\"", "2:12", "without a port"),
+        ("credentials_file = \"missing\"", "2:20", "cannot be read"),
+        ("ca_file = \"missing\"", "2:11", "missing cannot be used"),
+        ("tls_name = \"a:443\"", "2:12", "without scheme and port"),
+        ("mirror = \"npm\"\nimmutable = true", "3:1", "preset"),
+        ("mirror = \"npm\"\npath = \"/a/**\"", "3:8", "without a star"),
         ("path = \"/größe x\"", "2:8", "/gr%C3%B6%C3%9Fe%20x"),
         ("path = \"/a?b\"", "2:8", "leave out"),
         ("path = \"/a/../b\"", "2:8", "leads to"),
@@ -139,6 +150,22 @@ fn each_fault_is_reported_with_its_position_and_a_correction() {
         let said = said(text);
         assert!(said.len() == 1 && said[0].starts_with(&format!("{place}: ")), "{text}: {said:?}");
         assert!(said[0].contains(words), "{text}: {said:?}");
+    }
+}
+
+#[test]
+fn credentials_cause_a_warning_unless_their_path_is_private() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let file = dir.path().join("secret");
+    std::fs::write(&file, "s3cret\r\n").expect("written");
+    let route = format!(
+        "[[route]]\npath = '/a/*.deb'\norigin = 'http://a'\ncredentials_file = '{}'",
+        file.display()
+    );
+    for (private, warnings) in [("/", 0), ("/a/", 0), ("/a/b/", 1)] {
+        let file = ConfigFile::from_text(&format!("private = '{private}'\n{route}"));
+        assert_eq!(file.findings.len(), warnings, "{private}: {:?}", file.findings);
+        assert!(!format!("{file:?}").contains("s3cret"));
     }
 }
 

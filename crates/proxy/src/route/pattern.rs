@@ -1,0 +1,175 @@
+//! Patterns in the path of a route: `*` within a segment, `**` across segments.
+use std::fmt;
+
+/// Most characters and wildcards of a pattern. Each is one bit of the set of states, and one more bit stands for the end.
+const MAX_STEPS: usize = u128::BITS as usize - 1;
+
+/// The part of a pattern behind its literal folders.
+///
+/// All ways to match are followed at once, so a path costs one step for each of its bytes (the shift-and algorithm).
+#[derive(Clone, PartialEq, Eq)]
+pub struct PathPattern {
+    /// Begins with the slash that ends the literal folders.
+    text: String,
+    /// For each byte, the states that it leaves for the next one.
+    literals: Box<[u128; 256]>,
+    stars: u128,
+    double_stars: u128,
+    /// Each `**` that is a whole segment. It may stand for no segment, so the slash after it can be left out.
+    optional: u128,
+    end: u128,
+}
+
+impl PathPattern {
+    /// Divides the text of `path` into its literal prefix and the pattern for the rest, if it needs one.
+    ///
+    /// # Errors
+    /// A message for the operator.
+    pub fn split(text: &str) -> Result<(String, Option<Self>), String> {
+        let Some(star) = text.find('*') else { return Ok((text.to_owned(), None)) };
+        let (prefix, mut rest) = match text[..star].rfind('/') {
+            Some(slash) if text.starts_with('/') => (&text[..=slash], text[slash..].to_owned()),
+            _ if text.contains('/') => {
+                return Err(format!(
+                    "a pattern without a slash at its start fits only the last segment; write \"/**/{text}\""
+                ));
+            }
+            _ => ("", format!("/**/{text}")),
+        };
+        if rest.contains("***") {
+            return Err(
+                "three stars mean nothing; write * within a segment, or ** across segments".into(),
+            );
+        }
+        if rest.contains(['%', ';', '\\']) {
+            return Err(
+                "origins read %, ; and \\ in different ways, so a segment with a wildcard and later ones cannot hold them; write * in their place".into(),
+            );
+        }
+        while rest.contains("/**/**/") {
+            rest = rest.replace("/**/**/", "/**/");
+        }
+        let pattern = if rest == "/**" { None } else { Some(Self::new(rest)?) };
+        Ok((prefix.to_owned(), pattern))
+    }
+
+    fn new(text: String) -> Result<Self, String> {
+        let mut literals = Box::new([0; 256]);
+        let (mut stars, mut double_stars, mut optional) = (0, 0, 0);
+        let (bytes, mut at, mut steps) = (text.as_bytes(), 0, 0);
+        while let Some(&byte) = bytes.get(at) {
+            if steps == MAX_STEPS {
+                return Err(format!(
+                    "the pattern has more than {MAX_STEPS} characters; shorten it"
+                ));
+            }
+            let state = 1_u128 << steps;
+            if bytes[at..].starts_with(b"**") {
+                double_stars |= state;
+                if bytes[..at].ends_with(b"/") && bytes.get(at + 2) == Some(&b'/') {
+                    optional |= state;
+                }
+                at += 1;
+            } else if byte == b'*' {
+                stars |= state;
+            } else {
+                literals[usize::from(byte)] |= state;
+            }
+            (at, steps) = (at + 1, steps + 1);
+        }
+        Ok(Self { text, literals, stars, double_stars, optional, end: 1 << steps })
+    }
+
+    /// Whether it fits what follows the literal folders and their last slash.
+    pub fn fits(&self, rest: &[u8]) -> bool {
+        let step = |states: u128, byte: &u8| {
+            let entered = (states & self.literals[usize::from(*byte)]) << 1;
+            let staying = if *byte == b'/' { 0 } else { self.stars } | self.double_stars;
+            let states = entered | ((entered & self.optional) << 2) | (states & staying);
+            states | ((states & (self.stars | self.double_stars)) << 1)
+        };
+        b"/".iter().chain(rest).fold(1, step) & self.end != 0
+    }
+
+    /// Whether it surely fits all that the other one fits. `is_deeper`: the other one begins in a folder below.
+    pub(super) fn covers(&self, other: &Self, is_deeper: bool) -> bool {
+        match self.text.strip_prefix("/**").filter(|end| end.starts_with('/')) {
+            Some(end) => other.text.ends_with(end),
+            None => !is_deeper && self.text == other.text,
+        }
+    }
+}
+
+impl fmt::Debug for PathPattern {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.text.fmt(f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::route::{RouteSettings, Routes};
+
+    fn route(text: &str) -> RouteSettings {
+        let mut route = RouteSettings::new(vec!["http://origin".parse().expect("an origin")]);
+        (route.path, route.pattern) = PathPattern::split(text).expect("a pattern");
+        route
+    }
+
+    #[test]
+    fn one_star_stays_in_its_segment() {
+        for (pattern, prefix, fitting, others) in [
+            (
+                "*.deb",
+                "",
+                &["/a.deb", "/a/b/.deb", "/a.deb.deb"][..],
+                &["/a.deb/", "/a.debs", "*"][..],
+            ),
+            ("In*", "", &["/InRelease", "/a/In"], &["/aIn", "/In/a"]),
+            ("/dists/**", "/dists/", &["/dists/", "/dists/a/b"], &["/dists", "/a/dists/b"]),
+            ("/a/*", "/a/", &["/a/", "/a/b"], &["/a/b/", "/b/a"]),
+            ("/a/**/*.deb", "/a/", &["/a/x.deb", "/a/b/c/x.deb"], &["/x.deb", "/a/x.deb/y"]),
+            ("/a/**/**/b", "/a/", &["/a/b", "/a/x/y/b"], &["/a/xb", "/a/b/x"]),
+            ("/a/v*/b**c", "/a/", &["/a/v1/bc", "/a/v/b/x/c"], &["/a/v/1/bc", "/a/1/bc"]),
+        ] {
+            let route = route(pattern);
+            assert_eq!(route.path, prefix);
+            assert!(fitting.iter().all(|path| route.takes("", path)), "{pattern}");
+            assert!(!others.iter().any(|path| route.takes("", path)), "{pattern}");
+        }
+        for bad in ["a/*.deb", "*/a", "/***", "/*%2B", "/*;a", &"/*a".repeat(43)] {
+            assert!(PathPattern::split(bad).is_err(), "{bad}");
+        }
+        assert!(!route(&"/**a".repeat(40)).takes("", &("/a".repeat(30_000) + "b")));
+    }
+
+    #[test]
+    fn a_path_that_fits_in_only_some_readings_goes_to_no_route() {
+        let routes = Routes::new(vec![route("*.deb"), route("")]);
+        let is_package = |path| Some(routes.choose("", path).ok()??.settings.pattern.is_some());
+        for path in
+            ["/a%2Edeb", "/a.de%62", "/a.deb;x", "/Release;.deb", "/a.deb/x/..%2f..%2fb.deb;"]
+        {
+            assert_eq!(is_package(path), None, "{path}");
+        }
+        assert_eq!(is_package("/pool/g%2b%2b.deb"), Some(true));
+        assert_eq!(is_package("/x.deb/.."), Some(false));
+    }
+
+    #[test]
+    fn a_pattern_hides_only_routes_that_it_covers() {
+        for (earlier, later, expected) in [
+            ("*.deb", "", false),
+            ("*.deb", "/pool/", false),
+            ("*.deb", "*.rpm", false),
+            ("*.deb", "/pool/**/*.deb", true),
+            ("/pool/**", "/pool/*.deb", true),
+            ("/", "*.deb", true),
+            ("/*.deb", "/pool/*.deb", false),
+            ("/pool/*.deb", "/pool/*.deb", true),
+        ] {
+            assert_eq!(route(earlier).takes_all_of(&route(later)), expected, "{earlier} {later}");
+        }
+    }
+}

@@ -1,0 +1,291 @@
+//! What redirects, `immutable` and `unkeyed_query` make of a response's cache directives.
+//!
+//! The fields are changed as the response arrives, so the usual rules of caching decide on it, also in members and clients.
+use std::time::Duration;
+
+use http::header::{AGE, CACHE_CONTROL, EXPIRES, SET_COOKIE, VARY};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use straightway_caching::{
+    DirectiveScope, Freshness, Policy, RequestHead, ResponseDirectives, ResponseHead, Storable,
+    Stored, Times, Timestamp,
+};
+
+/// The lifetime of an immutable response: ten years.
+const FOR_GOOD: Duration = Duration::from_hours(10 * 365 * 24);
+
+/// The redirects of an origin that have led to a response.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Redirects<'a> {
+    pub(super) fields: &'a [HeaderMap],
+    /// Whether the response is that of another server.
+    pub(super) has_left: bool,
+    /// Whether the origin got credentials of the client.
+    pub(super) had_credentials: bool,
+}
+
+impl Redirects<'_> {
+    /// Makes the fields of the last response fit for the first URL: it is shared no wider and no longer than the redirects allow.
+    pub(super) fn limit(
+        self,
+        policy: &Policy,
+        status: StatusCode,
+        fields: &mut HeaderMap,
+        now: Timestamp,
+    ) {
+        if self.has_left {
+            fields.remove(SET_COOKIE);
+        }
+        let (mut cap, mut is_private, mut must_revalidate) = (Duration::MAX, false, false);
+        for redirect in self.fields {
+            for name in [SET_COOKIE, VARY] {
+                for value in redirect.get_all(&name) {
+                    fields.append(&name, value.clone());
+                }
+            }
+            let said = ResponseDirectives::of(redirect, &policy.targeted);
+            is_private |= said.private == DirectiveScope::Everything
+                || self.had_credentials && !said.public && said.s_maxage.is_none();
+            must_revalidate |= said.must_revalidate || said.proxy_revalidate;
+            cap = cap.min(lifetime_of_redirect(policy, redirect, &said, now));
+        }
+        if is_private {
+            return make_private(policy, fields);
+        }
+        // A 304 may leave out the fields by which the stored response would get a longer lifetime.
+        let is_renewal = status == StatusCode::NOT_MODIFIED;
+        let status = if is_success(status) { StatusCode::OK } else { status };
+        let own = freshness(policy, status, fields, now);
+        let left = (is_renewal || own.lifetime() > cap).then(|| time_left(&own, now).min(cap));
+        // The other server did not see the credentials, so it had no reason to say `public`.
+        let is_public = self.had_credentials && self.has_left && status == StatusCode::OK;
+        if left.is_none() && !is_public && !must_revalidate {
+            return;
+        }
+        if left.is_some() {
+            fields.remove(AGE);
+            fields.remove(EXPIRES);
+        }
+        edit(policy, fields, |said| {
+            said.public |= is_public && said.private != DirectiveScope::Everything;
+            // It also allows sharing in spite of `Authorization`, which only the redirects' `public` has allowed so far.
+            said.must_revalidate |= must_revalidate && (self.has_left || !self.had_credentials);
+            if let Some(left) = left {
+                said.max_age = Some(said.max_age.map_or(left, |own| own.min(left)));
+                said.s_maxage = said.s_maxage.map(|own| own.min(left));
+                (said.immutable, said.stale_while_revalidate) = (false, None);
+            }
+        });
+    }
+}
+
+/// How long a URL may be taken to lead to the same content. `no-cache` and `no-store` are about the signed URL, which is not stored.
+fn lifetime_of_redirect(
+    policy: &Policy,
+    fields: &HeaderMap,
+    said: &ResponseDirectives,
+    now: Timestamp,
+) -> Duration {
+    let is_stated =
+        said.s_maxage.or(said.max_age).is_some() || !said.targeted && fields.contains_key(EXPIRES);
+    if !is_stated || said.no_store || said.no_cache == DirectiveScope::Everything {
+        return policy.default_lifetime.unwrap_or_default();
+    }
+    time_left(&freshness(policy, StatusCode::FOUND, fields, now), now)
+}
+
+/// Gives a success a lifetime without end, unless it is for one client. `request` must be a `GET`, also for the response to a `HEAD`.
+pub(crate) fn make_immutable(
+    policy: &Policy,
+    request: &RequestHead<'_>,
+    status: StatusCode,
+    fields: &mut HeaderMap,
+    now: Timestamp,
+) {
+    let has_credentials = request.has_credentials();
+    if !is_success(status) || has_credentials && !is_for_all(policy, request, status, fields, now) {
+        return;
+    }
+    if ResponseDirectives::of(fields, &policy.targeted).private == DirectiveScope::Everything {
+        return;
+    }
+    fields.remove(AGE);
+    fields.remove(EXPIRES);
+    edit(policy, fields, |said| {
+        if said.no_cache == DirectiveScope::Everything {
+            said.no_cache = DirectiveScope::Nothing;
+        }
+        said.s_maxage = said.s_maxage.map(|_| FOR_GOOD);
+        (said.max_age, said.immutable, said.no_store) = (Some(FOR_GOOD), true, false);
+    });
+}
+
+/// Whether the response would answer other clients without the origin being asked for each of them.
+fn is_for_all(
+    policy: &Policy,
+    request: &RequestHead<'_>,
+    status: StatusCode,
+    headers: &HeaderMap,
+    now: Timestamp,
+) -> bool {
+    let stored = policy.store(request, &ResponseHead { status: StatusCode::OK, headers }, now, now);
+    // A 304 need not repeat what the stored response forbids.
+    status != StatusCode::NOT_MODIFIED
+        && matches!(stored, Ok(Storable::Whole(stored)) if !stored.is_never_fresh())
+}
+
+/// Keeps a response from all other clients, unless it is a success. It may be about a signature that is not in the key.
+pub(crate) fn keep_refusal_private(policy: &Policy, status: StatusCode, fields: &mut HeaderMap) {
+    if !is_success(status) {
+        make_private(policy, fields);
+    }
+}
+
+fn make_private(policy: &Policy, fields: &mut HeaderMap) {
+    edit(policy, fields, |said| {
+        (said.private, said.public, said.s_maxage) = (DirectiveScope::Everything, false, None);
+    });
+}
+
+fn is_success(status: StatusCode) -> bool {
+    matches!(status.as_u16(), 200 | 203 | 204 | 206 | 304)
+}
+
+fn freshness(policy: &Policy, status: StatusCode, fields: &HeaderMap, now: Timestamp) -> Freshness {
+    let times = Times::new(now, now);
+    *Stored::restore(policy, status, fields.clone(), &HeaderMap::new(), times).freshness()
+}
+
+fn time_left(freshness: &Freshness, now: Timestamp) -> Duration {
+    freshness.lifetime().saturating_sub(freshness.age(now))
+}
+
+/// Changes the directives in `Cache-Control`, and in each field that replaces it for the node.
+fn edit(policy: &Policy, fields: &mut HeaderMap, change: impl Fn(&mut ResponseDirectives)) {
+    let targeted = policy.targeted.iter().filter_map(|name| {
+        let said = ResponseDirectives::of(fields, std::slice::from_ref(name));
+        said.targeted.then(|| (name.clone(), said))
+    });
+    let all: Vec<_> =
+        targeted.chain([(CACHE_CONTROL, ResponseDirectives::of(fields, &[]))]).collect();
+    for (name, mut said) in all {
+        change(&mut said);
+        let mut lines = fields.get_all(&name).iter().filter_map(|line| line.to_str().ok());
+        let no_transform = lines.any(|line| line.to_ascii_lowercase().contains("no-transform"));
+        let value = HeaderValue::try_from(text(&said, no_transform));
+        fields.insert(name, value.unwrap_or(HeaderValue::from_static("private")));
+    }
+}
+
+fn text(said: &ResponseDirectives, no_transform: bool) -> String {
+    let scopes = [("private", &said.private), ("no-cache", &said.no_cache)];
+    let scopes = scopes.into_iter().filter_map(|(name, scope)| match scope {
+        DirectiveScope::Nothing => None,
+        DirectiveScope::Everything => Some(name.to_owned()),
+        DirectiveScope::Fields(names) => {
+            let names: Vec<_> = names.iter().map(HeaderName::as_str).collect();
+            Some(format!("{name}=\"{}\"", names.join(", ")))
+        }
+    });
+    let times = [
+        ("max-age", said.max_age),
+        ("s-maxage", said.s_maxage),
+        ("stale-while-revalidate", said.stale_while_revalidate),
+        ("stale-if-error", said.stale_if_error),
+    ];
+    let times =
+        times.into_iter().filter_map(|(name, time)| Some(format!("{name}={}", time?.as_secs())));
+    let flags = [
+        ("public", said.public),
+        ("no-store", said.no_store),
+        ("must-understand", said.must_understand),
+        ("must-revalidate", said.must_revalidate),
+        ("proxy-revalidate", said.proxy_revalidate),
+        ("immutable", said.immutable),
+        ("no-transform", no_transform),
+    ];
+    let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name.to_owned());
+    scopes.chain(times).chain(flags).collect::<Vec<_>>().join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: Timestamp = Timestamp::from_unix_ms(1_000_000);
+
+    /// Reads `name: value|name: value`. A value alone is that of `Cache-Control`.
+    fn fields(text: &str) -> HeaderMap {
+        let lines = text.split('|').filter(|line| !line.is_empty());
+        let pairs = lines.map(|line| line.split_once(": ").unwrap_or(("cache-control", line)));
+        pairs.map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap())).collect()
+    }
+
+    #[test]
+    fn redirects_limit_the_caching_of_their_result() {
+        let long = "max-age=900, public";
+        for (redirect, had_credentials, ttl, last, expected) in [
+            ("max-age=60", false, None, long, "max-age=60, public"),
+            ("max-age=60|age: 20", false, None, long, "max-age=40, public"),
+            ("max-age=60", false, None, "max-age=900|age: 890", "max-age=10"),
+            ("max-age=60", false, None, "max-age=5", "max-age=5"),
+            ("max-age=60", false, None, "s-maxage=900, immutable", "max-age=60, s-maxage=60"),
+            ("no-store", false, None, long, "max-age=0, public"),
+            ("", false, None, long, "max-age=0, public"),
+            ("no-cache", false, Some(30), long, "max-age=30, public"),
+            ("private, max-age=60", false, Some(30), long, "private, max-age=900"),
+            ("max-age=60", true, None, long, "private, max-age=900"),
+            ("s-maxage=60", true, None, "max-age=900", "max-age=60, public"),
+            ("public, max-age=60", true, None, "private", "private"),
+            ("max-age=60", false, None, "no-store, max-age=900", "max-age=60, no-store"),
+            (
+                "private",
+                false,
+                None,
+                "cdn-cache-control: public",
+                "private|cdn-cache-control: private",
+            ),
+            (
+                "vary: a|set-cookie: o=1",
+                false,
+                None,
+                "vary: b|set-cookie: c=1",
+                "vary: b|vary: a|set-cookie: o=1",
+            ),
+        ] {
+            let mut policy = Policy::default();
+            policy.default_lifetime = ttl.map(Duration::from_secs);
+            let mut result = fields(last);
+            let redirects =
+                Redirects { fields: &[fields(redirect)], has_left: true, had_credentials };
+            redirects.limit(&policy, StatusCode::OK, &mut result, NOW);
+            assert_eq!(result, fields(expected), "{redirect} -> {last}");
+        }
+    }
+
+    #[test]
+    fn only_successes_for_all_become_immutable() {
+        let immutable = "max-age=315360000, immutable";
+        for (asked, status, said, expected) in [
+            ("", 200, "no-store, no-cache|age: 5", immutable),
+            ("", 206, "", immutable),
+            ("", 200, "private", "private"),
+            ("", 404, "", ""),
+            ("", 302, "max-age=1", "max-age=1"),
+            ("cookie: a=1", 200, "etag: \"1\"", "etag: \"1\""),
+            ("cookie: a=1", 200, "max-age=5", immutable),
+            ("authorization: a", 200, "max-age=5", "max-age=5"),
+            (
+                "authorization: a",
+                200,
+                "public, no-cache|etag: \"1\"",
+                "public, no-cache|etag: \"1\"",
+            ),
+        ] {
+            let (uri, asked, mut result) = ("/a".parse().unwrap(), fields(asked), fields(said));
+            let request = RequestHead::new(&http::Method::GET, &uri, &asked);
+            let status = StatusCode::from_u16(status).unwrap();
+            make_immutable(&Policy::default(), &request, status, &mut result, NOW);
+            assert_eq!(result, fields(expected), "{asked:?} {status} {said}");
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! Asks an outgoing proxy for a tunnel to a server (RFC 9110 §9.3.6).
+use http::StatusCode;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+use super::error::OriginError;
+use crate::route::OutgoingProxy;
+
+/// Largest head of the proxy's answer in bytes.
+const MAX_HEAD_BYTES: usize = 16 * 1024;
+
+/// Turns a connection to the proxy into one to `server`, which is a host with its port.
+pub(super) async fn open(
+    stream: &mut TcpStream,
+    proxy: &OutgoingProxy,
+    server: &str,
+) -> Result<(), OriginError> {
+    let mut request = format!("CONNECT {server} HTTP/1.1\r\nhost: {server}\r\n").into_bytes();
+    if let Some(value) = &proxy.authorization {
+        request.extend([b"proxy-authorization: ", value.as_bytes(), b"\r\n"].concat());
+    }
+    request.extend(b"\r\n");
+    stream.write_all(&request).await.map_err(OriginError::unreachable)?;
+    // In TLS the client speaks first, so no byte of the server can follow the head.
+    let (mut head, mut len) = (vec![0; MAX_HEAD_BYTES], 0);
+    loop {
+        let read = stream.read(&mut head[len..]).await.map_err(OriginError::unreachable)?;
+        len += read;
+        let head = &head[..len];
+        match status(head) {
+            Some(status) if !status.is_success() => return Err(OriginError::ProxyRefused(status)),
+            Some(_) if head.ends_with(b"\n\r\n") || head.ends_with(b"\n\n") => return Ok(()),
+            _ if read == 0 => {
+                return Err(OriginError::unreachable("the outgoing proxy does not answer CONNECT"));
+            }
+            _ => {}
+        }
+    }
+}
+
+fn status(head: &[u8]) -> Option<StatusCode> {
+    StatusCode::from_bytes(head.strip_prefix(b"HTTP/1.")?.get(2..5)?).ok()
+}

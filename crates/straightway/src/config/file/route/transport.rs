@@ -1,0 +1,100 @@
+//! Reads the keys of a route that say how it connects and logs in.
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use http::HeaderValue;
+use http::uri::Scheme;
+use rustls_pki_types::ServerName;
+use straightway_proxy::route_tls;
+use toml::de::DeTable;
+
+use crate::config::file::findings::Findings;
+use crate::config::pem;
+use crate::config::settings::{OriginAddress, RouteSettings};
+use crate::config::values::{path, token};
+
+const TLS_KEYS: [&str; 4] = ["ca_file", "client_cert", "client_key", "tls_name"];
+
+/// Reads the file of `credentials_file` into the value of `Authorization`.
+pub(super) fn credentials(file: &str) -> Result<Option<HeaderValue>, String> {
+    let secret = token(&path(file))?;
+    let mut value = HeaderValue::try_from(authorization(secret.expose()))
+        .map_err(|_| format!("{file} holds characters that no header has; put a token in it"))?;
+    value.set_sensitive(true);
+    Ok(Some(value))
+}
+
+fn authorization(secret: &str) -> String {
+    let scheme = secret.split_once(' ').map(|(scheme, _)| scheme.to_ascii_lowercase());
+    match scheme.as_deref() {
+        Some("bearer" | "basic") => secret.to_owned(),
+        _ if secret.contains(':') => format!("Basic {}", STANDARD.encode(secret)),
+        _ => format!("Bearer {secret}"),
+    }
+}
+
+/// Reads the keys of TLS, which only make sense together.
+pub(super) fn tls(route: &mut RouteSettings, table: &DeTable<'_>, found: &mut Findings<'_>) {
+    let Some(first) = TLS_KEYS.iter().find_map(|key| table.get(*key)) else { return };
+    let faults = found.errors();
+    let certificates = |file: &str| {
+        pem::certificates(&path(file)).map_err(|error| format!("{file} cannot be used: {error}"))
+    };
+    let authorities = read(table, "ca_file", found, certificates);
+    let chain = read(table, "client_cert", found, certificates);
+    let key = read(table, "client_key", found, |file| {
+        pem::private_key(&path(file)).map_err(|error| format!("{file} cannot be used: {error}"))
+    });
+    let name = read(table, "tls_name", found, |name| {
+        ServerName::try_from(name.to_owned())
+            .map_err(|_| format!("{name:?} is no host name; write it without scheme and port"))
+    });
+    if let (Some(alone), None) | (None, Some(alone)) =
+        (table.get("client_cert"), table.get("client_key"))
+    {
+        found.wrong(&alone.span(), "client_cert and client_key need each other; add the other one");
+    }
+    if found.errors() > faults {
+        return;
+    }
+    let is_encrypted = |origin: &OriginAddress| matches!(origin, OriginAddress::Server { scheme, .. } if *scheme == Scheme::HTTPS);
+    if let Some(idle) = table.get("client_cert").or_else(|| table.get("tls_name"))
+        && !route.origins.iter().any(is_encrypted)
+    {
+        found
+            .doubtful(&idle.span(), "this has no effect, because no origin of the route has https");
+    }
+    match route_tls(&authorities.unwrap_or_default(), chain.zip(key), name) {
+        Ok(tls) => route.tls = Some(Arc::new(tls)),
+        Err(message) => found.wrong(&first.span(), message),
+    }
+}
+
+fn read<T>(
+    table: &DeTable<'_>,
+    key: &str,
+    found: &mut Findings<'_>,
+    read: impl Fn(&str) -> Result<T, String>,
+) -> Option<T> {
+    let value = table.get(key)?;
+    let text = value.get_ref().as_str().ok_or_else(|| "this takes text in quotes".to_owned());
+    text.and_then(|text| read(text.trim())).map_err(|why| found.wrong(&value.span(), why)).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn credentials_are_a_token_a_password_or_a_whole_value() {
+        for (secret, expected) in [
+            ("t0ken", "Bearer t0ken"),
+            ("me:a b", "Basic bWU6YSBi"),
+            ("bearer a:b", "bearer a:b"),
+            ("Basic bWU6YSBi", "Basic bWU6YSBi"),
+        ] {
+            assert_eq!(authorization(secret), expected);
+        }
+    }
+}
