@@ -20,6 +20,7 @@ const MAY_SKIP: &[(&str, &str)] = &[
         "SKIP autobahn ",
         "the suite is written for Python 2.7; the same cases are tests of the codec",
     ),
+    ("SKIP micromamba ", "Debian, PyPI and npm have no package of it"),
     ("SKIP miri ", "needs a nightly toolchain, which users need not have"),
     (
         "SKIP caching cases: ",

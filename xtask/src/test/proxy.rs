@@ -67,17 +67,29 @@ const CLIENTS: &[(&str, &str, &str)] = &[
     ("bazel", "bazel-bootstrap", "builds with a remote cache"),
     ("ccache", "ccache", "compiles with a remote cache"),
     ("curl", "curl", "uploads a repository"),
+    ("docker-registry", "docker-registry", "serves images behind a mirror"),
     ("git-lfs", "git-lfs", "stores large files"),
+    ("go", "golang-go", "fetches modules"),
     ("gradle", "gradle", "builds with a remote cache"),
     ("lftp", "lftp", "mirrors a folder"),
     ("mount.davfs", "davfs2", "mounts a node"),
     ("mvn", "maven", "stores and fetches packages"),
     ("nix", "nix-bin", "stores and fetches packages"),
-    ("npm", "npm", "installs packages, Nx and Turborepo among them"),
+    ("npm", "npm", "installs packages, Nx, Turborepo and Verdaccio among them"),
     ("pip3", "python3-pip", "installs packages"),
     ("promtool", "prometheus", "checks the metrics"),
     ("rclone", "rclone", "copies by WebDAV"),
+    ("skopeo", "skopeo", "pushes and pulls images"),
     ("wget", "wget", "mirrors a folder"),
+];
+
+/// Programs from the Python package index, and the requirement for each.
+const FROM_PYPI: &[(&str, &str)] = &[
+    ("devpi-server", "devpi-server>=6,<7"),
+    ("hf", "huggingface_hub>=1,<3"),
+    ("jupyter-server", "jupyter-server>=2,<3"),
+    ("pypi-server", "pypiserver>=2,<3"),
+    ("uv", "uv"),
 ];
 
 /// Where programs are installed that Debian does not have, or has too old.
@@ -94,18 +106,20 @@ pub(super) fn clients(tally: &mut Tally) {
     // Built from source, which takes minutes, where there is no package of it.
     let has_conda = super::is_installed("micromamba");
     let sccache = if has_conda { ("micromamba", &conda[..]) } else { ("cargo", &cargo[..]) };
-    for (program, (installer, arguments)) in
-        [("nx", ("npm", &npm[..])), ("turbo", ("npm", &npm[..])), ("sccache", sccache)]
+    let npm = ("npm", &npm[..]);
+    for (package, (installer, arguments)) in
+        [("nx", npm), ("turbo", npm), ("verdaccio@6", npm), ("sccache", sccache)]
     {
+        let program = package.split_once('@').map_or(package, |(program, _)| program);
         let is_there =
             FOLDERS.iter().any(|folder| Path::new(PLACE).join(folder).join(program).exists());
         if !is_there && !super::is_installed(program) && super::is_installed(installer) {
             println!("installing {program} in {PLACE} by {installer}");
             // The tests name the programs that are still missing.
-            succeeds(Command::new(installer).args(arguments).arg(program));
+            succeeds(Command::new(installer).args(arguments).arg(package));
         }
     }
-    install_jupyter();
+    install_from_pypi();
     let here = std::env::current_dir().unwrap_or_default().join(PLACE);
     let mut path = std::env::var("PATH").unwrap_or_default();
     for folder in FOLDERS {
@@ -116,17 +130,21 @@ pub(super) fn clients(tally: &mut Tally) {
     tally.tests("clients", &arguments, &[("PATH", &path)]);
 }
 
-/// Installs the application with a login in a virtual environment. The tests say so if it is still missing.
-fn install_jupyter() {
+/// Installs the missing ones of [`FROM_PYPI`] in a virtual environment. The tests name those that are still missing.
+fn install_from_pypi() {
     let environment = format!("{PLACE}/python");
-    if Path::new(&environment).join("bin/jupyter-server").exists() {
+    let programs = Path::new(&environment).join("bin");
+    let missing = FROM_PYPI.iter().filter(|(program, _)| !programs.join(program).exists());
+    let packages: Vec<&str> = missing.map(|(_, package)| *package).collect();
+    if packages.is_empty() {
         return;
     }
-    println!("installing jupyter-server in {environment} by pip3");
+    println!("installing {} in {environment} by pip3", packages.join(" "));
     // Without a pip of its own, because that would need the package python3-venv.
     if succeeds(Command::new("python3").args(["-m", "venv", "--without-pip", &environment])) {
-        let install = ["--python", &environment, "install", "-q", "jupyter-server>=2,<3"];
-        succeeds(Command::new("pip3").args(install));
+        succeeds(
+            Command::new("pip3").args(["--python", &environment, "install", "-q"]).args(packages),
+        );
     }
 }
 

@@ -10,11 +10,21 @@ use std::process::Command;
 use tempfile::TempDir;
 
 use crate::origins::Origin;
-use crate::package_managers::WHEEL;
 use crate::process::{Client, Node};
 
 /// As the recipes write it.
 const TOKEN: &str = "s3cret";
+
+/// Makes a wheel: pip takes no folder of files.
+const WHEEL: &str = "\
+import sys, zipfile
+with zipfile.ZipFile(sys.argv[1], 'w') as wheel:
+    info = 'demo-1.0.dist-info/'
+    wheel.writestr('demo.py', 'answer = 42\\n')
+    wheel.writestr(info + 'METADATA', 'Metadata-Version: 2.1\\nName: demo\\nVersion: 1.0\\n')
+    wheel.writestr(info + 'WHEEL', 'Wheel-Version: 1.0\\nRoot-Is-Purelib: true\\nTag: py3-none-any\\n')
+    wheel.writestr(info + 'RECORD', 'demo.py,,\\n' + ''.join(info + n + ',,\\n' for n in ('METADATA', 'WHEEL', 'RECORD')))
+";
 
 /// A node, and machines that use it.
 struct Site {
@@ -90,7 +100,7 @@ impl Site {
 }
 
 /// The first block of code in this language below a heading of the recipes.
-fn block(heading: &str, language: &str) -> String {
+pub(crate) fn block(heading: &str, language: &str) -> String {
     let text = include_str!("../../../../docs/recipes.md");
     let section =
         text.split(&format!("\n## {heading}\n")).nth(1).unwrap_or_else(|| panic!("{heading}"));

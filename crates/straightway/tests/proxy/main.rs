@@ -12,10 +12,10 @@ mod disks;
 mod failures;
 mod herd;
 mod hits;
+mod mirror_clients;
 mod mutations;
 mod once;
 mod origins;
-mod package_managers;
 mod pages;
 mod parts;
 #[path = "../process/mod.rs"]

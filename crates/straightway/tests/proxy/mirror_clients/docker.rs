@@ -1,0 +1,81 @@
+//! skopeo, with the registry of the project distribution.
+use super::site::{Mirror, Site};
+use crate::clients::are_there;
+
+const REGISTRY: &str = "
+cat >> config.yml <<END
+version: 0.1
+storage: { filesystem: { rootdirectory: $HOME/storage } }
+http: { addr: '127.0.0.1:$PORT' }
+END
+exec docker-registry serve config.yml
+";
+
+/// Lets only alice and bob in. The hash is bcrypt of `s3cret`.
+const HTPASSWD: &str = r#"
+printf '%s:$2b$04$abcdefghijklmnopqrstuuLZYjhNQAOdpbzt4WxWlUHjv1wsyH5DG\n' alice bob > htpasswd
+echo "auth: { htpasswd: { realm: test, path: $HOME/htpasswd } }" > config.yml
+"#;
+
+/// Defines `copy`. Even for root, skopeo then keeps in the home what it knows of blobs.
+const SKOPEO: &str = r#"
+touch registries.conf
+export CONTAINERS_REGISTRIES_CONF=$HOME/registries.conf _CONTAINERS_ROOTLESS_UID=1
+copy() { skopeo --insecure-policy copy --src-tls-verify=false --dest-tls-verify=false "$@"; }
+"#;
+
+const PUSH: &str = r#"
+cp "$PAYLOAD" .
+tar -czf layer.tar.gz payload.bin
+copy --dest-creds alice:s3cret tarball:layer.tar.gz docker://$SERVER/acme/demo:latest
+"#;
+
+/// The layer is the largest file.
+const PULL: &str = "
+copy $login docker://$NODE/acme/demo:latest dir:image
+tar -xzOf image/$(ls -S image | head -n 1) payload.bin > got
+";
+
+fn start<'a>(site: &'a Site, settings: &str) -> Mirror<'a> {
+    let server = site.real_server(&[settings, REGISTRY].concat());
+    site.fill(&server, &[SKOPEO, PUSH].concat());
+    site.mirror("docker", "", vec![server])
+}
+
+fn pull(login: &str) -> String {
+    format!("login={login}{SKOPEO}{PULL}")
+}
+
+#[test]
+#[ignore = "a step of its own: cargo xtask test --clients"]
+fn skopeo_pulls_from_a_registry() {
+    if !are_there(&["skopeo", "docker-registry"]) {
+        return;
+    }
+    start(&Site::new(), "").serves(&pull("--src-no-creds"));
+}
+
+#[test]
+#[ignore = "a step of its own: cargo xtask test --clients"]
+fn skopeo_pulls_from_a_private_registry_only_with_a_password() {
+    if !are_there(&["skopeo", "docker-registry"]) {
+        return;
+    }
+    let site = Site::new();
+    let mut mirror = start(&site, HTPASSWD);
+    let [alice, bob] = ["alice", "bob"].map(|user| pull(&format!("--src-creds={user}:s3cret")));
+    let strangers =
+        [("anonymous", pull("--src-no-creds")), ("mistaken", pull("--src-creds=alice:wrong"))];
+    mirror.downloads_once(&alice);
+    assert_eq!(mirror.downloads("bob", &bob), 0, "downloads for a second user");
+    for (machine, client) in &strangers {
+        let said = mirror.fetch(machine, client).err().unwrap_or_default();
+        assert!(said.contains("unauthorized: the registry"), "{machine} is not refused: {said}");
+    }
+    mirror.stop_servers();
+    assert_eq!(mirror.downloads("without-server", &alice), 0);
+    for (machine, client) in &strangers {
+        let machine = format!("{machine}-without-server");
+        assert!(mirror.fetch(&machine, client).is_err(), "{machine} got the image");
+    }
+}

@@ -1,0 +1,15 @@
+//! Real clients behind mirrors, in front of real servers where Debian, PyPI or npm has one.
+//!
+//! Each test makes a package that contains `payload.bin`, and has three machines with empty homes fetch it: the first from the server,
+//! the second from the node, and the third after the server has stopped. No server knows a public index.
+mod apt;
+mod conda;
+mod crates;
+mod docker;
+mod go;
+mod huggingface;
+mod maven;
+mod npm;
+mod pypi;
+mod server;
+mod site;

@@ -1,0 +1,42 @@
+//! npm, with Verdaccio.
+use super::site::Site;
+use crate::clients::are_there;
+
+const VERDACCIO: &str = "
+cat > config.yaml <<'END'
+storage: ./storage
+auth: { htpasswd: { file: ./htpasswd } }
+uplinks: {}
+packages: { '**': { access: $all, publish: $all } }
+web: { enable: false }
+END
+exec verdaccio --config ./config.yaml --listen 127.0.0.1:$PORT
+";
+
+/// npm publishes nothing without a token, although this server needs none.
+const PUBLISH: &str = r#"
+mkdir demo
+cp "$PAYLOAD" demo
+echo '{"name": "@acme/demo", "version": "1.0.0"}' > demo/package.json
+echo "//$SERVER/:_authToken=unused" > .npmrc
+npm publish --registry http://$SERVER/ --globalconfig none --no-update-notifier ./demo
+"#;
+
+const NPM: &str = "
+export npm_config_registry=http://$NODE/npm/
+echo '{}' > package.json
+npm install --globalconfig none --no-audit --no-fund --no-update-notifier --fetch-retries 0 @acme/demo
+cp node_modules/@acme/demo/payload.bin got
+";
+
+#[test]
+#[ignore = "a step of its own: cargo xtask test --clients"]
+fn npm_installs_from_verdaccio() {
+    if !are_there(&["npm", "verdaccio"]) {
+        return;
+    }
+    let site = Site::new();
+    let server = site.real_server(VERDACCIO);
+    site.fill(&server, PUBLISH);
+    site.mirror("npm", "", vec![server]).serves(NPM);
+}

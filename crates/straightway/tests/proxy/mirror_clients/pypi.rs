@@ -1,0 +1,90 @@
+//! pip and uv, with pypiserver and devpi.
+use super::site::Site;
+use crate::clients::are_there;
+
+const WHEEL: &str = r#"
+mkdir demo demo-1.0.dist-info
+cp "$PAYLOAD" demo
+printf 'Metadata-Version: 2.1\nName: demo\nVersion: 1.0\n' > demo-1.0.dist-info/METADATA
+printf 'Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n' > demo-1.0.dist-info/WHEEL
+printf '%s,,\n' demo/* demo-1.0.dist-info/* demo-1.0.dist-info/RECORD > demo-1.0.dist-info/RECORD
+python3 -m zipfile -c packages/demo-1.0-py3-none-any.whl demo demo-1.0.dist-info
+"#;
+
+const PYPISERVER: &str = "
+mkdir packages
+exec pypi-server run --host 127.0.0.1 --port $PORT --disable-fallback --hash-algo sha256 packages
+";
+
+const DEVPI: &str = "
+mkdir packages
+devpi-init --serverdir state --no-root-pypi --root-passwd s3cret
+exec devpi-server --serverdir state --host 127.0.0.1 --port $PORT --offline-mode
+";
+
+/// Makes a user, its index without bases, and a release.
+const UPLOAD_TO_DEVPI: &str = r#"
+ask() { curl -q --fail-with-body -sS -H 'Accept: application/json' "$@"; }
+ask -u root:s3cret -X PUT -H 'Content-Type: application/json' -d '{"password": "s3cret"}' http://$SERVER/acme
+ask -u acme:s3cret -X PUT -H 'Content-Type: application/json' -d '{"bases": []}' http://$SERVER/acme/dev
+ask -u acme:s3cret -F :action=file_upload -F name=demo -F version=1.0 -F content=@packages/demo-1.0-py3-none-any.whl \
+    http://$SERVER/acme/dev/
+"#;
+
+/// The null device is the one file that keeps pip from reading others.
+const PIP: &str = "
+export PIP_CONFIG_FILE=/dev/null PIP_INDEX_URL=http://$NODE/pypi/simple/
+pip3 install --disable-pip-version-check --no-cache-dir --retries 0 --target site demo
+cp site/demo/payload.bin got
+";
+
+const UV: &str = "
+export UV_DEFAULT_INDEX=http://$NODE/pypi/simple/ UV_HTTP_RETRIES=0
+uv pip install --no-config --no-cache --no-python-downloads --python python3 --target site demo
+cp site/demo/payload.bin got
+";
+
+fn with_pypiserver(program: &str, client: &str) {
+    if !are_there(&[program, "python3", "pypi-server"]) {
+        return;
+    }
+    let site = Site::new();
+    let server = site.real_server(PYPISERVER);
+    site.fill(&server, WHEEL);
+    site.mirror("pypi", "/simple/", vec![server]).serves(client);
+}
+
+fn with_devpi(program: &str, client: &str) {
+    if !are_there(&[program, "python3", "curl", "devpi-server"]) {
+        return;
+    }
+    let site = Site::new();
+    let server = site.real_server(DEVPI);
+    site.fill(&server, WHEEL);
+    site.fill(&server, UPLOAD_TO_DEVPI);
+    site.mirror("pypi", "/acme/dev/+simple/", vec![server]).serves(client);
+}
+
+#[test]
+#[ignore = "a step of its own: cargo xtask test --clients"]
+fn pip_installs_from_pypiserver() {
+    with_pypiserver("pip3", PIP);
+}
+
+#[test]
+#[ignore = "a step of its own: cargo xtask test --clients"]
+fn uv_installs_from_pypiserver() {
+    with_pypiserver("uv", UV);
+}
+
+#[test]
+#[ignore = "a step of its own: cargo xtask test --clients"]
+fn pip_installs_from_devpi() {
+    with_devpi("pip3", PIP);
+}
+
+#[test]
+#[ignore = "a step of its own: cargo xtask test --clients"]
+fn uv_installs_from_devpi() {
+    with_devpi("uv", UV);
+}

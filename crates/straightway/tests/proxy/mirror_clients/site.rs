@@ -1,0 +1,155 @@
+//! A node with one mirror, and machines that run shell scripts.
+//!
+//! | variable of a script | value |
+//! |---|---|
+//! | `PAYLOAD` | the file that the package must contain |
+//! | `PORT` | where a server must listen |
+//! | `SERVER`, `NODE` | host and port of the server for a script that fills it, and of the node for a client |
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use tempfile::TempDir;
+
+use super::server::Server;
+use crate::origins::Origin;
+use crate::process::{Node, body_of};
+
+/// Far more than all heads and indexes of a test, so that the bytes of a server count its downloads.
+const PAYLOAD_BYTES: usize = 1 << 20;
+
+/// The folders of a test.
+pub(super) struct Site {
+    pub(super) payload: Vec<u8>,
+    /// Receives the programs' requests to all other hosts.
+    outside: Origin,
+    dir: TempDir,
+}
+
+/// A node in front of servers.
+pub(super) struct Mirror<'a> {
+    site: &'a Site,
+    node: Node,
+    servers: Vec<Server>,
+}
+
+impl Site {
+    pub(super) fn new() -> Self {
+        let (dir, payload) = (tempfile::tempdir().unwrap(), body_of("payload", 1, PAYLOAD_BYTES));
+        fs::write(dir.path().join("payload.bin"), &payload).unwrap();
+        let site = Self { payload, outside: Origin::start(), dir };
+        fs::create_dir(site.server_home()).unwrap();
+        site
+    }
+
+    /// Serves the files that scripts leave in the server's home.
+    pub(super) fn static_server(&self) -> Server {
+        Server::of_folder(self.server_home())
+    }
+
+    /// Starts a server by a script that ends with `exec`.
+    pub(super) fn real_server(&self, script: &str) -> Server {
+        Server::spawn(self.shell(&self.server_home(), script), &self.dir.path().join("server.log"))
+    }
+
+    /// Runs the script that gives a server its package.
+    pub(super) fn fill(&self, server: &Server, script: &str) {
+        let mut shell = self.shell(&self.server_home(), script);
+        let filled = self.run(shell.env("SERVER", server.address().to_string()));
+        filled.unwrap_or_else(|said| panic!("the package was not made: {said}"));
+        server.take_sent_bytes();
+    }
+
+    /// Starts a mirror whose origin is `path` on the first server. It may ask the others too.
+    pub(super) fn mirror(&self, kind: &str, path: &str, servers: Vec<Server>) -> Mirror<'_> {
+        let origin = servers[0].url() + path;
+        let others: Vec<_> = servers[1..].iter().map(|one| one.address().to_string()).collect();
+        // Without a lifetime, each later client makes the node ask the server, or fail to.
+        let route = format!(
+            "[[route]]\nmirror = '{kind}'\norigin = '{origin}'\nallow_hosts = {others:?}\nttl = '0s'\nnot_found_ttl = '0s'"
+        );
+        self.route(&route, servers)
+    }
+
+    /// Starts a node with one `[[route]]` table.
+    pub(super) fn route(&self, table: &str, servers: Vec<Server>) -> Mirror<'_> {
+        let [config, cache, log] =
+            ["straightway.toml", "node.cache", "node.log"].map(|name| self.dir.path().join(name));
+        fs::write(&config, table).unwrap();
+        let arguments = ["--size", "64MiB", "--config", config.to_str().unwrap()];
+        Mirror { site: self, node: Node::start_logged(&cache, &arguments, &log), servers }
+    }
+
+    fn server_home(&self) -> PathBuf {
+        self.dir.path().join("server")
+    }
+
+    /// A shell that sees nothing of this machine's settings.
+    fn shell(&self, home: &Path, script: &str) -> Command {
+        let mut shell = Command::new("sh");
+        shell.args(["-euc", script]).current_dir(home).stdin(Stdio::null()).env_clear();
+        shell.env("HOME", home).env("XDG_RUNTIME_DIR", home).env("LC_ALL", "C.UTF-8");
+        // The programs of the toolchain itself come first, because they need no settings of rustup.
+        let toolchain = Path::new(env!("CARGO")).parent().unwrap();
+        shell.env("PATH", format!("{}:{}", toolchain.display(), std::env::var("PATH").unwrap()));
+        for name in ["http_proxy", "https_proxy", "HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY"] {
+            shell.env(name, self.outside.url());
+        }
+        shell.env("no_proxy", "127.0.0.1").env("NO_PROXY", "127.0.0.1");
+        shell.env("PAYLOAD", self.dir.path().join("payload.bin"));
+        shell
+    }
+
+    /// The error has what the script, the server and the node have said.
+    fn run(&self, shell: &mut Command) -> Result<(), String> {
+        let output = shell.output().unwrap();
+        if output.status.success() {
+            return Ok(());
+        }
+        let [server, node] = ["server.log", "node.log"]
+            .map(|name| fs::read_to_string(self.dir.path().join(name)).unwrap_or_default());
+        let said = [output.stdout, output.stderr].concat();
+        Err(format!(
+            "{}\n--- server\n{server}\n--- node\n{node}\n--- other hosts\n{:?}",
+            String::from_utf8_lossy(&said),
+            self.outside.lines()
+        ))
+    }
+}
+
+impl Mirror<'_> {
+    /// Has three machines run a script that leaves the payload in the file `got`. Only the first may cause a download.
+    pub(super) fn serves(&mut self, client: &str) {
+        self.downloads_once(client);
+        self.stop_servers();
+        assert_eq!(self.downloads("without-server", client), 0);
+    }
+
+    /// The first two machines of [`Self::serves`].
+    pub(super) fn downloads_once(&self, client: &str) {
+        assert_eq!(self.downloads("first", client), 1, "downloads for the first machine");
+        assert_eq!(self.downloads("second", client), 0, "downloads for the second machine");
+    }
+
+    pub(super) fn stop_servers(&mut self) {
+        self.servers.iter_mut().for_each(Server::stop);
+    }
+
+    /// Runs a client on a new machine, checks its bytes, and returns how often the servers have sent them.
+    pub(super) fn downloads(&self, machine: &str, client: &str) -> usize {
+        let got = self.fetch(machine, client).unwrap_or_else(|said| panic!("{machine}: {said}"));
+        assert!(got == self.site.payload, "{machine} got other bytes");
+        let sent_bytes: usize = self.servers.iter().map(Server::take_sent_bytes).sum();
+        let rest = sent_bytes % PAYLOAD_BYTES;
+        assert!(rest < PAYLOAD_BYTES / 8, "{machine} caused a part of a download: {rest} bytes");
+        sent_bytes / PAYLOAD_BYTES
+    }
+
+    /// Runs a client on a new machine. Returns the file `got`, or what was said about the failure.
+    pub(super) fn fetch(&self, machine: &str, client: &str) -> Result<Vec<u8>, String> {
+        let home = self.site.dir.path().join(machine);
+        fs::create_dir(&home).unwrap();
+        self.site.run(self.site.shell(&home, client).env("NODE", self.node.data.to_string()))?;
+        Ok(fs::read(home.join("got")).unwrap())
+    }
+}
