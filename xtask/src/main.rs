@@ -89,6 +89,8 @@ enum Bench {
     Cold,
     /// 1.5 million small objects: memory, restart, lists and purges
     Keys,
+    /// A model of 4 GiB behind a mirror: eight clients at once, a second pull, and the cost of verification
+    Mirror,
     /// Acquiring and releasing buffers, beside malloc, mimalloc and other pools
     Pool,
     /// Serialising, building and parsing packets, and their checksums, beside etherparse, smoltcp and pnet
@@ -172,6 +174,7 @@ fn bench(what: Bench, arguments: &[String]) -> bool {
         Bench::Node => &["node"],
         Bench::Cold => &["cold"],
         Bench::Keys => &["keys"],
+        Bench::Mirror => &["mirror"],
         Bench::Pool => &["pool"],
         Bench::Packet => &["packet"],
         Bench::Udp => &["udp"],
@@ -181,8 +184,8 @@ fn bench(what: Bench, arguments: &[String]) -> bool {
         Bench::Wire => &["wire"],
         Bench::Cluster => &["cluster"],
         Bench::All => &[
-            "lookup", "node", "cold", "keys", "pool", "packet", "udp", "codec", "feed", "log",
-            "wire", "cluster",
+            "lookup", "node", "cold", "keys", "mirror", "pool", "packet", "udp", "codec", "feed",
+            "log", "wire", "cluster",
         ],
     };
     if bins.contains(&"feed") {
@@ -194,7 +197,7 @@ fn bench(what: Bench, arguments: &[String]) -> bool {
         || build().is_ok_and(|status| status.success()))
         && bins.iter().all(|bin| {
             // These need none of the Rust libraries for comparison, which take long to build.
-            let is_server = ["node", "cold", "keys"].contains(bin);
+            let is_server = ["node", "cold", "keys", "mirror"].contains(bin);
             let manifest = if is_server { "bench/servers/Cargo.toml" } else { "bench/Cargo.toml" };
             let run = ["run", "--release", "--target-dir", "bench/target", "--manifest-path"];
             let run = run.into_iter().chain([manifest, "--bin", bin, "--"]);

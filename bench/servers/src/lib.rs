@@ -1,6 +1,7 @@
 //! Installs, starts and measures the servers of the benchmarks in `bin/`.
 pub mod install;
 pub mod processes;
+pub mod sys;
 
 use tempfile::TempDir;
 

@@ -49,6 +49,14 @@ pub fn tree(root: u32) -> Vec<u32> {
     all
 }
 
+/// The anonymous resident memory of a process, which leaves out the page cache.
+pub fn anonymous_kib(pid: u32) -> Option<u64> {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    status
+        .lines()
+        .find_map(|line| line.strip_prefix("RssAnon:")?.split_whitespace().next()?.parse().ok())
+}
+
 /// The middle value; the upper one of two.
 pub fn median(values: impl Iterator<Item = f64>) -> f64 {
     let mut values: Vec<f64> = values.collect();

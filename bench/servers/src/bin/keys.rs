@@ -24,12 +24,7 @@ impl Node {
     }
 
     fn anonymous_mib(&self) -> u64 {
-        let status =
-            std::fs::read_to_string(format!("/proc/{}/status", self.0.id())).expect("it runs");
-        let kib = status.lines().find_map(|line| {
-            line.strip_prefix("RssAnon:")?.split_whitespace().next()?.parse::<u64>().ok()
-        });
-        kib.expect("Linux reports it") / 1024
+        processes::anonymous_kib(self.0.id()).expect("Linux reports it") / 1024
     }
 }
 

@@ -14,7 +14,6 @@ mod relay;
 mod report;
 mod rig;
 mod server;
-mod sys;
 mod tls;
 
 use std::io;
@@ -22,7 +21,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Instant;
 
-use bench_servers::install;
+use bench_servers::{install, sys};
 use options::Options;
 use report::Report;
 use rig::Rig;

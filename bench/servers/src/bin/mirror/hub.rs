@@ -1,0 +1,111 @@
+//! A stand-in for the model hub, and for the storage to which it redirects.
+use std::io::{self, BufReader, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use crate::head::Head;
+use crate::model::Model;
+
+const COMMIT: &str = "0123456789abcdef0123456789abcdef01234567";
+/// The repository whose file has a digest.
+pub const VERIFIED: &str = "verified";
+/// A repository with the same file, and no digest.
+pub const UNVERIFIED: &str = "unverified";
+
+/// Serves until the program ends.
+pub struct Hub {
+    pub address: SocketAddr,
+    pub storage: SocketAddr,
+    transfers: Arc<AtomicU64>,
+}
+
+impl Hub {
+    pub fn start(model: &Arc<Model>) -> io::Result<Self> {
+        let transfers = Arc::<AtomicU64>::default();
+        let (own, counter) = (model.clone(), transfers.clone());
+        let storage = serve(move |request, socket| send_file(&own, &counter, request, socket))?;
+        let (digest, len) = (model.sha256(), model.len);
+        let address = serve(move |request, mut socket| {
+            let promise = match request.word(1) {
+                path if path == file_in(VERIFIED) => format!("X-Linked-ETag: \"{digest}\"\r\n"),
+                path if path == file_in(UNVERIFIED) => String::new(),
+                _ => {
+                    return socket.write_all(b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n");
+                }
+            };
+            let head = format!(
+                "HTTP/1.1 302 Found\r\nLocation: http://{storage}/model?Signature=1\r\nCache-Control: no-store\r\n\
+                 X-Repo-Commit: {COMMIT}\r\nX-Linked-Size: {len}\r\n{promise}Content-Length: 0\r\n\r\n"
+            );
+            socket.write_all(head.as_bytes())
+        })?;
+        Ok(Self { address, storage, transfers })
+    }
+
+    /// The responses with more than one byte that the storage has begun since the last call.
+    pub fn take_transfers(&self) -> u64 {
+        self.transfers.swap(0, Ordering::SeqCst)
+    }
+}
+
+/// The path of the model at the hub.
+pub fn file_in(repository: &str) -> String {
+    format!("/acme/{repository}/resolve/{COMMIT}/model.safetensors")
+}
+
+/// Answers on a free port, with a thread for each connection.
+fn serve(
+    answer: impl Fn(&Head, &TcpStream) -> io::Result<()> + Send + Sync + 'static,
+) -> io::Result<SocketAddr> {
+    let (listener, answer) = (TcpListener::bind("127.0.0.1:0")?, Arc::new(answer));
+    let address = listener.local_addr()?;
+    std::thread::spawn(move || {
+        for socket in listener.incoming().flatten() {
+            let answer = answer.clone();
+            // An error ends the connection, and the client of the node reports what follows from that.
+            std::thread::spawn(move || -> io::Result<()> {
+                socket.set_nodelay(true)?;
+                let mut reader = BufReader::new(&socket);
+                loop {
+                    answer(&Head::read(&mut reader)?, &socket)?;
+                }
+            });
+        }
+    });
+    Ok(address)
+}
+
+fn send_file(
+    model: &Model,
+    transfers: &AtomicU64,
+    request: &Head,
+    mut socket: &TcpStream,
+) -> io::Result<()> {
+    let (status, range) = match request.field("range").and_then(|range| part(range, model.len)) {
+        Some(range) => {
+            let (first, last, len) = (range.start, range.end - 1, model.len);
+            (format!("206 Partial Content\r\nContent-Range: bytes {first}-{last}/{len}"), range)
+        }
+        None => ("200 OK".to_owned(), 0..model.len),
+    };
+    let len = range.end - range.start;
+    let head = format!(
+        "HTTP/1.1 {status}\r\nContent-Length: {len}\r\nContent-Type: application/octet-stream\r\nETag: \"model\"\r\n\
+         Accept-Ranges: bytes\r\nCache-Control: max-age=86400\r\n\r\n"
+    );
+    socket.write_all(head.as_bytes())?;
+    if request.word(0) == "HEAD" {
+        return Ok(());
+    }
+    transfers.fetch_add(u64::from(len > 1), Ordering::SeqCst);
+    model.send(range, socket)
+}
+
+/// The bytes of `bytes=FIRST-[LAST]`.
+fn part(range: &str, len: u64) -> Option<Range<u64>> {
+    let (first, last) = range.strip_prefix("bytes=")?.split_once('-')?;
+    let end = if last.is_empty() { len } else { last.parse::<u64>().ok()?.min(len - 1) + 1 };
+    Some(first.parse().ok()?..end).filter(|range| !range.is_empty())
+}

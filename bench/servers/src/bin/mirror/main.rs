@@ -1,0 +1,182 @@
+//! A model behind a mirror: eight clients at once, a second pull, and the cost of verification.
+//!
+//! docs/benchmarks.md has the method and the goals.
+mod client;
+mod head;
+mod hub;
+mod model;
+mod node;
+mod options;
+
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use std::{io, thread};
+
+use bench_servers::processes::median;
+use bench_servers::sys;
+use client::{Body, Pulled};
+use hub::{Hub, UNVERIFIED, VERIFIED};
+use model::Model;
+use node::{Node, PLAIN, mirrored};
+use options::Options;
+
+const CLIENTS: usize = 8;
+/// The ratio up to which two hits cost the same. Differences below a tenth are noise.
+const SAME: f64 = 1.1;
+
+struct Rig {
+    options: Options,
+    model: Arc<Model>,
+    hub: Hub,
+}
+
+/// A line of the table.
+struct Row {
+    what: &'static str,
+    measured: String,
+    goal: String,
+    is_met: bool,
+}
+
+fn main() -> ExitCode {
+    match Options::parse(std::env::args().skip(1)).and_then(run) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("error: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn run(options: Options) -> io::Result<()> {
+    sys::catch_interrupts();
+    let model = Arc::new(Model::new(options.model_bytes)?);
+    let rig = Rig { hub: Hub::start(&model)?, model, options };
+    let node = Node::start(&rig.options, &rig.hub)?;
+    let mut rows = Vec::from(rig.herd(&node)?);
+    rows.extend(rig.second_pull(&node)?);
+    drop(node);
+    rows.push(rig.verification()?);
+    println!("\nA model of {} MiB, rounds: {}\n", rig.model.len >> 20, rig.options.rounds);
+    println!("| case | measured | goal | |\n|---|---|---|---|");
+    for Row { what, measured, goal, is_met } in rows {
+        println!(
+            "| {what} | {measured} | {goal} | {} |",
+            if is_met { "met" } else { "**missed**" }
+        );
+    }
+    Ok(())
+}
+
+impl Rig {
+    fn herd(&self, node: &Node) -> io::Result<[Row; 3]> {
+        let (path, mut peak_mib) = (mirrored(VERIFIED), 0_f64);
+        let pulls = thread::scope(|scope| {
+            let pull = || client::pull(node.address, &path, &self.model, Body::Discard);
+            let clients = [(); CLIENTS].map(|()| scope.spawn(pull));
+            while clients.iter().any(|client| !client.is_finished()) {
+                peak_mib = peak_mib.max(node.anonymous_mib()?);
+                thread::sleep(Duration::from_millis(10));
+            }
+            let pulls = clients.into_iter().map(|client| client.join().expect("no panic"));
+            pulls.collect::<io::Result<Vec<_>>>()
+        })?;
+        let slowest = |time: fn(&Pulled) -> f64| pulls.iter().map(time).fold(0.0, f64::max);
+        let (transfers, first_byte) = (self.hub.take_transfers(), slowest(|one| one.first_byte));
+        println!("{CLIENTS} clients have the model after {:.1} s", slowest(|one| one.last_byte));
+        Ok([
+            Row {
+                what: "eight clients: transfers at the origin",
+                measured: transfers.to_string(),
+                goal: "1".into(),
+                is_met: transfers == 1,
+            },
+            Row {
+                what: "eight clients: slowest first byte",
+                measured: format!("{first_byte:.3} s"),
+                goal: "under 1 s".into(),
+                is_met: first_byte < 1.0,
+            },
+            Row {
+                what: "eight clients: peak of anonymous memory",
+                measured: format!("{peak_mib:.0} MiB"),
+                goal: "under 200 MiB".into(),
+                is_met: peak_mib < 200.0,
+            },
+        ])
+    }
+
+    /// The node has the model behind its mirror already.
+    fn second_pull(&self, node: &Node) -> io::Result<[Row; 2]> {
+        let paths = [&mirrored(VERIFIED), PLAIN];
+        self.pull(node, PLAIN, Body::Discard, 1)?;
+        // The first hit reads the file from the disk, and checks its pages.
+        for path in paths {
+            self.pull(node, path, Body::Compare, 0)?;
+        }
+        // Hits are short, so they get more rounds.
+        let rounds = (0..3 * self.options.rounds).map(|round| {
+            in_turn(round, |which| {
+                let before = node.processor_seconds()?;
+                let wall = self.pull(node, paths[which], Body::Discard, 0)?;
+                Ok([node.processor_seconds()? - before, wall])
+            })
+        });
+        let rounds = rounds.collect::<io::Result<Vec<_>>>()?;
+        let row = |what, column: usize| {
+            let [mirror, plain] =
+                [0, 1].map(|which| median(rounds.iter().map(|round| round[which][column])));
+            let measured = format!("{:.2} ({mirror:.3} s / {plain:.3} s)", mirror / plain);
+            Row { what, measured, goal: format!("at most {SAME}"), is_met: mirror <= SAME * plain }
+        };
+        Ok([
+            row("second pull / plain hit: processor time of the node", 0),
+            row("second pull / plain hit: wall time", 1),
+        ])
+    }
+
+    fn verification(&self) -> io::Result<Row> {
+        let mut rounds = Vec::new();
+        for round in 0..self.options.rounds {
+            let [with, without] = in_turn(round, |which| {
+                let node = Node::start(&self.options, &self.hub)?;
+                self.pull(&node, &mirrored([VERIFIED, UNVERIFIED][which]), Body::Discard, 1)
+            })?;
+            let began = Instant::now();
+            std::hint::black_box(self.model.sha256());
+            let hash = began.elapsed().as_secs_f64();
+            println!(
+                "a miss: {with:.2} s verified, {without:.2} s without a digest; SHA-256: {hash:.2} s"
+            );
+            rounds.push([with, without, hash]);
+        }
+        let [with, without, hash] =
+            [0, 1, 2].map(|column| median(rounds.iter().map(|round| round[column])));
+        Ok(Row {
+            what: "miss with verification - miss without",
+            measured: format!("{:.2} s ({with:.2} s - {without:.2} s)", with - without),
+            goal: format!("at most {hash:.2} s, the time of SHA-256"),
+            is_met: with - without <= hash,
+        })
+    }
+
+    /// The seconds of one pull. It fails unless it causes this many transfers, because another case would be measured.
+    fn pull(&self, node: &Node, path: &str, body: Body, transfers: u64) -> io::Result<f64> {
+        let pulled = client::pull(node.address, path, &self.model, body)?;
+        match self.hub.take_transfers() {
+            counted if counted == transfers => Ok(pulled.last_byte),
+            counted => Err(io::Error::other(format!(
+                "{path} caused {counted} transfers at the origin in place of {transfers}"
+            ))),
+        }
+    }
+}
+
+/// Measures the cases 0 and 1. Each round begins with the other one.
+fn in_turn<T>(round: usize, measure: impl Fn(usize) -> io::Result<T>) -> io::Result<[T; 2]> {
+    let first = round % 2;
+    let mut results = [measure(first)?, measure(1 - first)?];
+    results.rotate_left(first);
+    Ok(results)
+}

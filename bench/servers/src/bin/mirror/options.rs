@@ -1,0 +1,39 @@
+//! The command line.
+use std::path::PathBuf;
+use std::{fs, io};
+
+const USAGE: &str = "usage: cargo xtask bench mirror [--binary PATH] [--size 4GiB] [--rounds N]";
+
+pub struct Options {
+    pub binary: PathBuf,
+    pub model_bytes: u64,
+    pub rounds: usize,
+}
+
+impl Options {
+    pub fn parse(mut arguments: impl Iterator<Item = String>) -> io::Result<Self> {
+        let wrong = |what: String| io::Error::other(format!("{what}\n{USAGE}"));
+        let binary = bench_servers::straightway().into();
+        let mut options = Self { binary, model_bytes: 4 << 30, rounds: 3 };
+        while let Some(argument) = arguments.next() {
+            let understood = arguments.next().and_then(|value| match argument.as_str() {
+                "--binary" => value.parse().ok().map(|path| options.binary = path),
+                "--size" => bytes(&value).map(|bytes| options.model_bytes = bytes),
+                "--rounds" => value.parse().ok().filter(|n| *n > 0).map(|n| options.rounds = n),
+                _ => None,
+            });
+            understood
+                .ok_or_else(|| wrong(format!("`{argument}` is unknown, or lacks a valid value")))?;
+        }
+        options.binary = fs::canonicalize(&options.binary)
+            .map_err(|error| wrong(format!("{}: {error}", options.binary.display())))?;
+        Ok(options)
+    }
+}
+
+/// Such as `64MiB` or `4GiB`.
+fn bytes(text: &str) -> Option<u64> {
+    let in_unit =
+        |(unit, shift)| Some(u64::from(text.strip_suffix(unit)?.parse::<u32>().ok()?) << shift);
+    [("MiB", 20), ("GiB", 30)].into_iter().find_map(in_unit).filter(|bytes| *bytes > 0)
+}
