@@ -13,6 +13,9 @@ use straightway_caching::{
 /// The lifetime of an immutable response: ten years.
 const FOR_GOOD: Duration = Duration::from_hours(10 * 365 * 24);
 
+/// The lifetime of a redirect that states none. With that of its result, `/latest` would stay the same for a year.
+const UNSTATED: Duration = Duration::from_mins(1);
+
 /// The redirects of an origin that have led to a response.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Redirects<'a> {
@@ -87,8 +90,11 @@ fn lifetime_of_redirect(
 ) -> Duration {
     let is_stated =
         said.s_maxage.or(said.max_age).is_some() || !said.targeted && fields.contains_key(EXPIRES);
-    if !is_stated || said.no_store || said.no_cache == DirectiveScope::Everything {
+    if said.no_store || said.no_cache == DirectiveScope::Everything {
         return policy.default_lifetime.unwrap_or_default();
+    }
+    if !is_stated {
+        return policy.default_lifetime.unwrap_or(UNSTATED);
     }
     time_left(&freshness(policy, StatusCode::FOUND, fields, now), now)
 }
@@ -230,7 +236,7 @@ mod tests {
             ("max-age=60", false, None, "max-age=5", "max-age=5"),
             ("max-age=60", false, None, "s-maxage=900, immutable", "max-age=60, s-maxage=60"),
             ("no-store", false, None, long, "max-age=0, public"),
-            ("", false, None, long, "max-age=0, public"),
+            ("", false, None, long, "max-age=60, public"),
             ("no-cache", false, Some(30), long, "max-age=30, public"),
             ("private, max-age=60", false, Some(30), long, "private, max-age=900"),
             ("max-age=60", true, None, long, "private, max-age=900"),
