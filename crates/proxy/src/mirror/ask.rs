@@ -277,7 +277,7 @@ impl Ask<'_> {
                 Err(Unread::Status(StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)) => None,
                 // The file is delivered, but only stored once it can be verified.
                 Err(_) => {
-                    fields::set_lifetime(kept, None);
+                    fields::forbid_storing(kept);
                     if is_name {
                         kept.remove(ETAG);
                     }
@@ -346,6 +346,6 @@ fn as_name(mut response: Response<OriginBody>) -> Response<OriginBody> {
 fn bare(status: StatusCode) -> Response<OriginBody> {
     let mut response = Response::new(OriginBody::empty());
     *response.status_mut() = status;
-    fields::set_lifetime(response.headers_mut(), None);
+    fields::forbid_storing(response.headers_mut());
     response
 }

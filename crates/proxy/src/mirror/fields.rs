@@ -2,7 +2,7 @@
 use std::time::Duration;
 
 use http::header::{CACHE_CONTROL, CONTENT_RANGE, CONTENT_TYPE, LINK};
-use http::{HeaderMap, StatusCode};
+use http::{HeaderMap, HeaderValue, StatusCode};
 use straightway_caching::{Policy, ResponseDirectives, resolve_reference};
 use straightway_mirrors::{Class, Preset};
 
@@ -31,6 +31,9 @@ const OF_SHARED_BODY: [&str; 6] =
 /// The lifetime of what never changes.
 const FOREVER: Duration = Duration::from_hours(10 * 365 * 24);
 
+/// A lifetime below this may be over before the response is here.
+const SHORT: Duration = Duration::from_secs(30);
+
 /// The fields to keep, with the lifetime that the class gives them.
 pub(super) fn kept(
     route: &Route,
@@ -56,16 +59,31 @@ pub(super) fn kept(
             route.path_for(&resolve_reference(&followed.url, link.as_bytes())?)
         });
     }
-    set_lifetime(&mut fields, lifetime(&route.settings.policy, mirrored, followed));
+    let policy = &route.settings.policy;
+    set_lifetime(&mut fields, policy, lifetime(policy, mirrored, followed));
     fields
 }
 
+/// Keeps a response from being stored.
+pub(super) fn forbid_storing(fields: &mut HeaderMap) {
+    fields.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+}
+
+/// How long a stale response may stand in for the origin, as the value of a directive.
+pub(super) fn stale_seconds(policy: &Policy) -> u64 {
+    policy.stale_if_error.as_secs().min(i32::MAX.unsigned_abs().into())
+}
+
 /// `None`: the response is not stored.
-pub(super) fn set_lifetime(fields: &mut HeaderMap, lifetime: Option<Duration>) {
+fn set_lifetime(fields: &mut HeaderMap, policy: &Policy, lifetime: Option<Duration>) {
     let directives = match lifetime {
         Some(FOREVER) => format!("max-age={}, immutable", FOREVER.as_secs()),
+        // Without a validator, it would be stale on arrival and count as useless, although it serves in an outage.
+        Some(lifetime) if lifetime < SHORT => {
+            format!("max-age={}, stale-if-error={}", lifetime.as_secs(), stale_seconds(policy))
+        }
         Some(lifetime) => format!("max-age={}", lifetime.as_secs()),
-        None => "no-store".to_owned(),
+        None => return forbid_storing(fields),
     };
     set(fields, CACHE_CONTROL, directives);
 }

@@ -10,7 +10,7 @@ use http::{Extensions, HeaderMap, HeaderValue, Method, Response, StatusCode};
 use straightway_caching::{CACHE_STATUS, Forward};
 use straightway_mirrors::{Class, Client, Form, Preset};
 
-use super::fields::{is_multipart, is_outage, map_links};
+use super::fields::{is_multipart, is_outage, map_links, stale_seconds};
 use super::keys::{self, only};
 use crate::collapse::hints::Hint;
 use crate::delivery::stream::Delivery;
@@ -224,8 +224,7 @@ impl<'a> Visit<'a> {
 
     /// The response for a step, if it needs no origin.
     async fn stored(&self, mirrored: Mirrored, may_be_stale: bool) -> Option<ProxyResponse> {
-        let seconds =
-            self.client.policy().stale_if_error.as_secs().min(i32::MAX.unsigned_abs().into());
+        let seconds = stale_seconds(self.client.policy());
         let stale = if may_be_stale { format!(", max-stale={seconds}") } else { String::new() };
         let mut fields = self.selection(&mirrored.step);
         fields.insert(CACHE_CONTROL, format!("only-if-cached{stale}").try_into().ok()?);
