@@ -363,11 +363,16 @@ mod tests {
         shard.add_served_to(&mut served);
         origins.add_to(&mut served.origins);
         let mut registry = Registry::with_prefix("straightway");
-        registry.register_collector(Box::new(Only(Routed { configured: 1, served })));
+        registry.register_collector(Box::new(Only(Routed {
+            configured: 1,
+            wrong_digests: 3,
+            served,
+        })));
         let mut text = String::new();
         encode(&mut text, &registry).expect("encoded");
         for line in [
             r#"straightway_http_requests_total{method="GET",status="502"} 1"#,
+            "straightway_route_wrong_digests_total 3",
             r#"straightway_route_requests_total{result="miss"} 1"#,
             r#"straightway_route_requests_total{result="hit"} 0"#,
             r#"straightway_route_sent_bytes_total{result="miss"} 1200"#,

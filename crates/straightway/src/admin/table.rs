@@ -220,7 +220,11 @@ impl Snapshot {
             info: node.storage.info().clone(),
             url: node.url.clone(),
             http: node.http_stats(),
-            routes: Routed { configured: node.routes(), served: node.served_stats() },
+            routes: Routed {
+                configured: node.routes(),
+                wrong_digests: node.proxied().map_or(0, |proxy| proxy.wrong_digests()),
+                served: node.served_stats(),
+            },
             feed: node.feed.stats(),
             encoding: encoding(node.feed.forms().encoder.optimizer()),
             cluster: node.cluster().map(Cluster::metrics),

@@ -10,6 +10,7 @@ use crate::served::Served;
 pub(in crate::admin) struct Routed {
     /// How many routes the node has.
     pub(in crate::admin) configured: usize,
+    pub(in crate::admin) wrong_digests: u64,
     pub(in crate::admin) served: ServedStats,
 }
 
@@ -19,6 +20,7 @@ pub(in crate::admin) type Result = (u64, u64);
 /// Group `routes`.
 pub(in crate::admin) const ROUTES: &[Stat<Routed>] = stats! {
     Gauge configured "" "Routes that the node has." |s| s.configured as u64;
+    Counter wrong_digests "" "Files of mirrors that did not have the digest that their origin promised, and were discarded." |s| s.wrong_digests;
 };
 
 /// By result: group `routes`, then the name, then the result.
