@@ -37,14 +37,14 @@ impl Preset for Crates {
             &About::registry(
                 "crates",
                 "/crates/",
-                "`cargo fetch -vv` with CARGO_HTTP_DEBUG=true and CARGO_LOG=network=debug shows it; leave out sparse+",
+                "it follows sparse+ in .cargo/config.toml, or for the default registry in the chapter Registry Index of the Cargo Book",
             )
         }
     }
 
     fn client_setting(&self, url: &str) -> String {
         format!(
-            "in .cargo/config.toml: source = {{ crates-io.replace-with = \"straightway\", straightway.registry = \"sparse+{url}/\" }}"
+            "at the top of .cargo/config.toml: source = {{ crates-io.replace-with = \"straightway\", straightway.registry = \"sparse+{url}/\" }}"
         )
     }
 

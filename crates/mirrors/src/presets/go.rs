@@ -7,7 +7,7 @@ pub(super) struct Go;
 
 impl Preset for Go {
     fn about(&self) -> &'static About {
-        const { &About::registry("go", "/go/", "`go env GOPROXY` prints it") }
+        const { &About::registry("go", "/go/", "it is the first URL that `go env GOPROXY` prints") }
     }
 
     fn client_setting(&self, url: &str) -> String {

@@ -20,7 +20,7 @@ impl Preset for Maven {
                 ..About::registry(
                     "maven",
                     "/maven/",
-                    "`mvn dependency:list-repositories` prints it",
+                    "`mvn dependency:list-repositories` prints it in a project",
                 )
             }
         }
@@ -28,7 +28,7 @@ impl Preset for Maven {
 
     fn client_setting(&self, url: &str) -> String {
         format!(
-            "in settings.xml: <mirror><id>straightway</id><mirrorOf>central</mirrorOf><url>{url}/</url></mirror>"
+            "in the <mirrors> of settings.xml: <mirror><id>straightway</id><mirrorOf>central</mirrorOf><url>{url}/</url></mirror>"
         )
     }
 

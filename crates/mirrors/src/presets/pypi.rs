@@ -32,7 +32,11 @@ impl Preset for PyPi {
     }
 
     fn client_setting(&self, url: &str) -> String {
-        format!("PIP_INDEX_URL={url}/simple/ UV_DEFAULT_INDEX={url}/simple/")
+        // pip ignores an index without TLS on another machine unless it is trusted.
+        let plain = url.strip_prefix("http://").and_then(|rest| rest.split('/').next());
+        let remote = plain.filter(|host| !host.starts_with("127.") && !host.starts_with("[::1]"));
+        let trust = remote.map(|host| format!(" PIP_TRUSTED_HOST={host}")).unwrap_or_default();
+        format!("PIP_INDEX_URL={url}/simple/ UV_DEFAULT_INDEX={url}/simple/{trust}")
     }
 
     fn base(&self, origin_path: &str) -> String {
