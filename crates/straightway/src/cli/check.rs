@@ -33,7 +33,7 @@ impl Check {
                 print_line(&format!("{path}:{}", harmless(&finding.to_string())))?;
             }
             if errors.is_empty() && !global.quiet {
-                let routes = match file.more.route.len() {
+                let routes = match file.more.route.len() + mirrors(&file) {
                     0 => "no routes".to_owned(),
                     1 => "1 route".to_owned(),
                     several => format!("{several} routes"),
@@ -43,4 +43,10 @@ impl Check {
         }
         if errors.is_empty() { Ok(()) } else { Err(Failure::Printed) }
     }
+}
+
+/// The number of routes that the key `mirror` makes.
+fn mirrors(file: &ConfigFile) -> usize {
+    let routes = file.more.settings().unwrap_or_default().routes;
+    routes.iter().skip(file.more.route.len()).filter(|route| route.mirror.is_some()).count()
 }

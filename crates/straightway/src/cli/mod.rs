@@ -9,6 +9,7 @@ mod global;
 mod listeners;
 mod manual;
 mod many;
+mod mirrors;
 mod objects;
 mod output;
 mod probe;
@@ -21,6 +22,7 @@ mod spans;
 mod stat;
 mod sync;
 mod typed_path;
+mod warm;
 mod watch;
 
 use std::error::Error;
@@ -55,6 +57,8 @@ enum Command {
     Sync(sync::Sync),
     /// Fetch an object, resume an interrupted download, and verify the digest
     Get(objects::Get),
+    /// Have the node fetch URLs, models and images, so that they are there for clients and offline
+    Warm(warm::Warm),
     /// List objects
     Ls(objects::Ls),
     /// Show an object's description, or without a key the node's statistics
@@ -90,6 +94,7 @@ pub fn main() -> ExitCode {
         Command::Put(put) => talk(put.run(&global)),
         Command::Sync(sync) => talk(sync.run(&global)),
         Command::Get(get) => talk(get.run(&global)),
+        Command::Warm(warm) => talk(warm.run(&global)),
         Command::Ls(ls) => talk(ls.run(&global)),
         Command::Stat(stat) => talk(stat.run(&global)),
         Command::Rm(rm) => talk(rm.run(&global)),

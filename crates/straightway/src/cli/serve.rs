@@ -7,6 +7,7 @@ use clap::Args;
 use tracing_subscriber::EnvFilter;
 
 use super::failure::Failure;
+use super::mirrors;
 use super::output::print_line;
 use super::several::TypedOptions;
 use super::typed_path::typed_path;
@@ -51,8 +52,12 @@ impl Serve {
         for doubt in &loaded.findings {
             tracing::warn!("{}:{doubt}", loaded.path.display());
         }
+        let routes = loaded.settings.live.routing.routes.clone();
+        if !sources.more.mirror.is_empty() {
+            warn_of_mirrors(&routes, loaded.more_options.route.len());
+        }
         if !sources.more.origin.is_empty() {
-            warn_of_origin(&loaded.settings.live.routing.routes);
+            warn_of_origin(&routes);
         }
         // If the file alone is the cause, its findings have the warning.
         if let Some(why) = loaded.more_options.idle_host_header()
@@ -64,9 +69,11 @@ impl Serve {
         let mut told = Ok(());
         let cache_file = loaded.settings.storage.path.clone();
         let size_before = file_len(&cache_file);
+        let has_max_object = loaded.settings.storage.max_object.is_some();
         let ended = runtime.block_on(node::run_from(loaded, sources, inherited, |ready| {
             let size = (size_before, file_len(&cache_file));
-            told = announce(ready, size);
+            mirrors::warn_of_small_cache(&routes, ready.cache.max_object, has_max_object);
+            told = announce(ready, size, &routes);
         }));
         tracing.end();
         // The node has ended. A thread that still waits for a file of the settings must not keep the process alive.
@@ -76,10 +83,31 @@ impl Serve {
     }
 }
 
+/// Logs the conflicts of the routes of `--mirror` with earlier ones. They follow the `tables` routes of the file.
+fn warn_of_mirrors(routes: &[RouteSettings], tables: usize) {
+    let all: Vec<&RouteSettings> = routes.iter().collect();
+    for (index, route) in routes.iter().enumerate().skip(tables) {
+        if let Some(mirror) = &route.mirror
+            && let Some(why) =
+                file::doubt(&all[..=index], |first| name_of(&routes[first], first < tables))
+        {
+            tracing::warn!("--mirror {}: {why}", mirror.preset.about().name);
+        }
+    }
+}
+
+/// How a warning names an earlier route.
+fn name_of(route: &RouteSettings, is_table: bool) -> String {
+    match route.mirror.as_ref().filter(|_| !is_table) {
+        Some(mirror) => format!("the mirror {}", mirror.preset.about().name),
+        None => "a [[route]] of the configuration file".to_owned(),
+    }
+}
+
 /// Logs warnings about the route that `--origin` adds after all others: a conflict with an earlier route, or a missing folder.
 fn warn_of_origin(routes: &[RouteSettings]) {
     let all: Vec<&RouteSettings> = routes.iter().collect();
-    let doubt = file::doubt(&all, |_| "a [[route]] of the configuration file".to_owned());
+    let doubt = file::doubt(&all, |first| name_of(&routes[first], false));
     let missing = all.last().map_or(&[][..], |last| &last.origins).iter().filter_map(file::missing);
     for why in doubt.into_iter().chain(missing) {
         tracing::warn!("--origin: {why}");
@@ -140,8 +168,9 @@ fn file_len(path: &Path) -> u64 {
     std::fs::metadata(path).map_or(0, |file| file.len())
 }
 
-/// Prints a line for each listener, the state of the cache, and READY as the last line. `size`: the length of the cache file before the start and now.
-fn announce(ready: &Ready, size: (u64, u64)) -> std::io::Result<()> {
+/// Prints a line for each listener, the state of the cache, the mirrors, and READY as the last line.
+/// `size`: the length of the cache file before the start and now.
+fn announce(ready: &Ready, size: (u64, u64), routes: &[RouteSettings]) -> std::io::Result<()> {
     let mut out = std::io::stdout().lock();
     let scheme = if ready.tls { "https" } else { "http" };
     for address in &ready.data {
@@ -191,6 +220,15 @@ fn announce(ready: &Ready, size: (u64, u64)) -> std::io::Result<()> {
         yes(cache.sendfile),
         ready.workers,
     )?;
+    let listener = ready.data.first().map(|address| (scheme, address));
+    if let Some((scheme, address)) = listener.or(ready.plain.first().map(|plain| ("http", plain))) {
+        for line in mirrors::lines(routes, scheme, *address) {
+            writeln!(out, "{line}")?;
+        }
+    }
+    if routes.iter().any(|route| route.offline) {
+        writeln!(out, "offline: no origin is asked, and only stored responses are served")?;
+    }
     writeln!(out, "READY")?;
     out.flush()
 }

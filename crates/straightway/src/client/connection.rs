@@ -260,6 +260,19 @@ impl Client {
         format!("/{}", utf8_percent_encode(key, PATH))
     }
 
+    /// The URL of a path at the node.
+    pub(crate) fn url_of(&self, path: &str) -> Option<Uri> {
+        format!("{}://{}{path}", self.base.scheme()?, self.base.authority()?).parse().ok()
+    }
+
+    /// The path and query of a URL, if that is at the node.
+    pub(crate) fn path_of(&self, url: &Uri) -> Option<String> {
+        let is_at_node = url.host()?.eq_ignore_ascii_case(self.base.host()?)
+            && port_of(url) == port_of(&self.base);
+        let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
+        is_at_node.then(|| format!("{}{query}", url.path()))
+    }
+
     /// Sends a request and waits for the head of its answer.
     pub async fn send(
         &self,
@@ -403,7 +416,7 @@ pub(super) async fn refused(method: Method, key: &str, reply: Reply) -> ClientEr
 
 /// The explanation in the body of a refusal: title and detail of a problem document, or the beginning of any other text. The
 /// title is left out if it only repeats the status.
-pub(super) fn detail_of(status: StatusCode, text: &str) -> String {
+pub(crate) fn detail_of(status: StatusCode, text: &str) -> String {
     let problem: Option<serde_json::Value> = serde_json::from_str(text).ok();
     let field = |name| {
         problem.as_ref().and_then(|problem| problem.get(name)).and_then(|text| text.as_str())

@@ -7,8 +7,8 @@ mod place;
 mod transfer;
 mod trust;
 
-pub(crate) use connection::admin_url_of;
 pub use connection::{Body, Client, ClientError, Reply};
+pub(crate) use connection::{admin_url_of, detail_of};
 pub use feed::FeedClient;
 pub use kept::{Answered, Kept};
 pub use message::{FeedMessage, FeedView};

@@ -204,15 +204,17 @@ impl ConfigFile {
         let last = more.routes;
         let mut order: Vec<(Range<usize>, &RouteSettings)> =
             routes.iter().map(|(at, route)| (at.clone(), route.settings())).collect();
-        if let Some(origin) = table.get("origin") {
-            for route in &last {
-                route.origins.iter().for_each(|one| note_missing(one, &origin.span(), found));
-                order.push((origin.span(), route));
-            }
+        for route in &last {
+            let key = if route.mirror.is_some() { "mirror" } else { "origin" };
+            let Some(at) = table.get(key).map(Spanned::span) else { continue };
+            route.origins.iter().for_each(|one| note_missing(one, &at, found));
+            order.push((at, route));
         }
         note_doubts(&order, found);
-        if let Some(origin) = table.get("origin") {
-            found.belong(&origin.span(), "origin");
+        for key in ["mirror", "origin"] {
+            if let Some(value) = table.get(key) {
+                found.belong(&value.span(), key);
+            }
         }
         self.more.route = routes.into_iter().map(|(_, route)| route).collect();
         self.more.token = tokens.into_iter().map(|(_, token)| token).collect();

@@ -173,6 +173,7 @@ impl Settings {
             keep_size,
             index_memory,
             routes,
+            offline,
             web,
             protocol,
             allow_origins,
@@ -218,7 +219,11 @@ impl Settings {
             live: Live {
                 access: Access { tokens, private, insecure },
                 pages,
-                routing: Routing { routes, web, protocol },
+                routing: Routing {
+                    routes: if offline { taken_offline(routes) } else { routes },
+                    web,
+                    protocol,
+                },
                 limits: Limits {
                     header_timeout,
                     idle_timeout,
@@ -241,6 +246,14 @@ impl Routing {
     }
 }
 
+fn taken_offline(mut routes: Vec<RouteSettings>) -> Vec<RouteSettings> {
+    for route in &mut routes {
+        route.offline = true;
+        route.policy.stale_if_error = Duration::MAX;
+    }
+    routes
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -261,6 +274,7 @@ mod tests {
         "off",
         "portable",
         "zstd",
+        "go=http://b",
     ];
 
     /// The live settings and all others, as text, of a member with an origin and a certificate. `None`: the change is refused.

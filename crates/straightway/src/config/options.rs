@@ -1,6 +1,7 @@
 //! All options of `serve`, as typed. clap parses flags and variables, and serde parses the file.
 mod declare;
 mod error;
+mod mirror;
 mod more;
 mod route;
 mod serve;

@@ -147,7 +147,7 @@ impl Reloader {
         if let (Some(held), Some(renewed)) = (&self.reader.certificate, renewed) {
             held.replace(renewed);
         }
-        if !pending.iter().any(|name| name == "route" || name == "origin") {
+        if !pending.iter().any(|name| matches!(&**name, "route" | "mirror" | "origin")) {
             node.set_routes(routing.routes, &tls);
         }
         node.set_limits(limits);
@@ -177,7 +177,7 @@ impl Reloader {
             "tls_cert" | "tls_key" => {
                 checked.live.certificate.is_some() != self.reader.certificate.is_some()
             }
-            "origin" => lacks_purges(),
+            "origin" | "mirror" => lacks_purges(),
             // Routes without origins only say how the node's own objects are answered.
             "route" | "host_header" => lacks_purges() && checked.live.routing.has_origins(),
             name => !options::is_live(name),

@@ -15,8 +15,11 @@ mod feed_many;
 mod kill_nine;
 mod listeners;
 mod many_files;
+mod mirrors;
 #[path = "../../../packet/tests/netns/mod.rs"]
 mod netns;
+#[path = "../proxy/origins/mod.rs"]
+mod origins;
 mod probe;
 #[path = "../process/mod.rs"]
 mod process;
@@ -24,6 +27,9 @@ mod reaching_nodes;
 mod reload;
 mod routes;
 mod samples;
+#[path = "../support/mod.rs"]
+mod support;
 mod under_stress;
 mod upgrade;
+mod warm;
 mod watching;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use http::Uri;
 
 use super::declare::{Effect, Setting, Typed, options, read};
+use super::mirror::add_mirror;
 use super::{ConfigError, RouteOptions, TokenOptions};
 use crate::config::settings::{
     HostHeader, MoreSettings, OriginAddress, RouteSettings, ServedHost, TokenAccess, TokenSettings,
@@ -29,6 +30,12 @@ options! {
         /// Hosts that are reached without the proxy, such as localhost, .example.org or 10.0.0.0/8; repeatable or comma-separated
         #[arg(env = "STRAIGHTWAY_NO_PROXY", value_name = "HOSTS", value_delimiter = ',')]
         no_proxy: Vec<String>, Live => more.no_proxy.push(clean(text).parse()?),
+        /// Be a mirror of huggingface, docker or github; with =URL also of pypi, npm, crates, go, maven, conda or apt; repeatable
+        #[arg(env = "STRAIGHTWAY_MIRROR", value_name = "KIND[=URL]", value_delimiter = ',', display_order = 0)]
+        mirror: Vec<String>, Live => add_mirror(&mut more.routes, text)?,
+        /// Ask no origin, and answer with the stored responses, however old they are
+        #[arg(env = "STRAIGHTWAY_OFFLINE", value_name = "BOOL", num_args = 0..=1, default_missing_value = "yes", display_order = 0)]
+        offline: Option<String>, Live => more.offline = yes_or_no(text)?,
         /// Further data listener, without TLS even if there is a certificate; repeatable or comma-separated
         #[arg(env = "STRAIGHTWAY_LISTEN_PLAIN", value_name = "ADDR", value_delimiter = ',')]
         listen_plain: Vec<String>, Restart => more.listen_plain.push(listener(text)?),
@@ -80,7 +87,7 @@ options! {
         log_format: Option<String>, Restart => more.json_log = choice(text, "format", &[("text", false), ("json", true)])?,
     }
     tables {
-        /// The `[[route]]` tables of the file, which go before `origin`. No flag sets them.
+        /// The `[[route]]` tables of the file, which go before `mirror` and `origin`. No flag sets them.
         route: RouteOptions,
         /// The `[[token]]` tables of the file. No flag sets them.
         token: TokenOptions,
@@ -124,7 +131,7 @@ fn add_origin(routes: &mut Vec<RouteSettings>, text: &str) -> Result<(), String>
     Ok(())
 }
 
-/// Sets the host header of the route that `origin` has made, if there is one. The `[[route]]` tables are added later.
+/// Sets the host header of the route that `origin` has made, if there is one. Mirrors and `[[route]]` tables are added later.
 fn set_host_header(routes: &mut [RouteSettings], text: &str) -> Result<(), String> {
     let host = host_header(clean(text))?;
     if let Some(route) = routes.first_mut() {

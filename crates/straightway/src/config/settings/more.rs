@@ -30,6 +30,8 @@ pub struct MoreSettings {
     pub index_memory: Option<u64>,
     /// Requests that go to origins, or to the node's own objects with answers of their own; the first route that fits counts.
     pub routes: Vec<RouteSettings>,
+    /// Whether no origin is asked. Stale responses are then served without a limit, unless their origin forbade that.
+    pub offline: bool,
     /// Whether the node's own objects are served as a web server does: with index pages, lists of folders, and types by file
     /// extension.
     pub web: bool,

@@ -1,0 +1,45 @@
+//! Why a file or a list cannot be warmed.
+use http::StatusCode;
+use thiserror::Error;
+
+use crate::client::ClientError;
+
+/// A failure of `warm`. Its paths have no query, because that may be signed.
+#[derive(Debug, Error)]
+pub(super) enum WarmError {
+    #[error(transparent)]
+    NoNode(ClientError),
+    #[error("{path} was not received whole")]
+    Broken {
+        path: String,
+        #[source]
+        source: ClientError,
+    },
+    #[error("{path}: {status}: {detail}")]
+    Refused { path: String, status: StatusCode, detail: String },
+    #[error("{path} {why}")]
+    Unusable { path: String, why: String },
+}
+
+impl WarmError {
+    pub(super) fn of_client(path: &str, source: ClientError) -> Self {
+        match source {
+            ClientError::Connect { .. } | ClientError::Tls { .. } => Self::NoNode(source),
+            source => Self::Broken { path: shown(path), source },
+        }
+    }
+
+    pub(super) fn unusable(path: &str, why: impl Into<String>) -> Self {
+        Self::Unusable { path: shown(path), why: why.into() }
+    }
+
+    /// Whether the service says that it has no such thing, or none for this client.
+    pub(super) fn is_absent(&self) -> bool {
+        matches!(self, Self::Refused { status, .. } if matches!(status.as_u16(), 401 | 403 | 404))
+    }
+}
+
+/// A path or URL without its query.
+pub(super) fn shown(path: &str) -> String {
+    path.split('?').next().unwrap_or_default().to_owned()
+}

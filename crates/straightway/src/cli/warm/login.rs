@@ -1,0 +1,47 @@
+//! The credentials for a hub and a registry. They have the form that the real clients send, because stored names depend on it.
+use std::path::Path;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use http::HeaderValue;
+
+use super::target::read_text;
+use crate::config::options::ConfigError;
+use crate::config::units::clean;
+
+const HUB_VARIABLE: &str = "HF_TOKEN";
+const REGISTRY_VARIABLE: &str = "STRAIGHTWAY_LOGIN";
+
+/// The `Authorization` for models.
+pub(super) fn for_hub() -> Result<Option<HeaderValue>, ConfigError> {
+    let token = variable(HUB_VARIABLE);
+    token.map(|token| header(HUB_VARIABLE, &format!("Bearer {token}"))).transpose()
+}
+
+/// The `Authorization` for images.
+pub(super) fn for_registry(file: Option<&Path>) -> Result<Option<HeaderValue>, ConfigError> {
+    let (key, text) = match (file, variable(REGISTRY_VARIABLE)) {
+        (Some(file), _) => ("--login-file", read_text("--login-file", file)?),
+        (None, Some(text)) => (REGISTRY_VARIABLE, text),
+        (None, None) => return Ok(None),
+    };
+    let login = text.trim();
+    if !login.contains(':') || login.contains(['\r', '\n']) {
+        return Err(ConfigError::Value { key, message: "write USER:PASSWORD on one line".into() });
+    }
+    header(key, &format!("Basic {}", STANDARD.encode(login))).map(Some)
+}
+
+fn variable(name: &str) -> Option<String> {
+    let value = std::env::var_os(name)?;
+    Some(clean(&value.to_string_lossy()).to_owned()).filter(|value| !value.is_empty())
+}
+
+fn header(key: &'static str, text: &str) -> Result<HeaderValue, ConfigError> {
+    let mut value = HeaderValue::from_str(text).map_err(|_| ConfigError::Value {
+        key,
+        message: "holds a line break or another control character; take it out".into(),
+    })?;
+    value.set_sensitive(true);
+    Ok(value)
+}
