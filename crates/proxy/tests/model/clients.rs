@@ -18,12 +18,18 @@ use crate::scenario::{Client, Condition, Pace, Resource, Vary, Wants};
 
 pub(crate) const HOST: &str = "model.example";
 
+/// The path that a client asks for, given the version at its start.
+pub(crate) type Paths = Box<dyn Fn(&Client, usize) -> Uri + Send + Sync>;
+
 /// The proxy of one scenario, as its clients reach it.
 pub(crate) struct Node {
     pub(crate) proxy: Arc<Proxy>,
     pub(crate) route: Arc<Route>,
     pub(crate) cache: RawDiskCache,
+    /// The path of the resource. A purge by prefix takes all in its folder.
     pub(crate) uri: Uri,
+    /// Without it, all clients ask for `uri`.
+    pub(crate) paths: Option<Paths>,
     pub(crate) resource: Resource,
     pub(crate) recorder: Arc<Recorder>,
     /// Each change resumes the paused clients. While it is true, none pauses.
@@ -31,6 +37,10 @@ pub(crate) struct Node {
 }
 
 impl Node {
+    pub(crate) fn uri_for(&self, client: &Client, version: usize) -> Uri {
+        self.paths.as_ref().map_or_else(|| self.uri.clone(), |paths| paths(client, version))
+    }
+
     /// Records a new client and returns its number.
     pub(crate) fn admit(&self, client: Client) -> usize {
         let History { visits, version, .. } = &mut *self.recorder.history.lock();
@@ -101,8 +111,9 @@ impl Node {
     }
 
     async fn download(&self, number: usize, client: Client) -> Result<State, ProxyError> {
+        let version = self.recorder.history.lock().visits[number].version;
         let ProxyResponse { head, body, result, .. } =
-            self.get(self.uri.clone(), number, client).await?;
+            self.get(self.uri_for(&client, version), number, client).await?;
         self.note(number, |visit| {
             (visit.status, visit.headers) = (head.status().as_u16(), head.headers().clone());
             (visit.served, visit.answered) = (result.served.name().to_owned(), self.recorder.now());

@@ -52,7 +52,7 @@ pub(crate) struct Exchange {
     /// The number of the client whose fields the request has.
     pub(crate) client: Option<usize>,
     pub(crate) user: User,
-    /// The method, the range and the conditions.
+    /// The method, the target, the range and the conditions.
     pub(crate) request: String,
     pub(crate) range: Option<String>,
     pub(crate) status: u16,

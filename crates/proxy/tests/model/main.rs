@@ -1,4 +1,4 @@
-//! A model test: generated origins, clients and trouble, with the origin as the oracle.
+//! A model test: generated origins, clients and trouble, with the origin as the oracle. [`mirror`] runs them behind a mirror.
 //!
 //! | variable | default | meaning |
 //! |---|---|---|
@@ -12,6 +12,7 @@ mod clients;
 mod content;
 mod found;
 mod history;
+mod mirror;
 mod oracle;
 mod origin;
 mod run;

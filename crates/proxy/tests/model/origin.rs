@@ -22,6 +22,26 @@ pub(crate) struct Origin {
     pub(crate) tag: String,
     /// Each change releases the held responses. While it is true, none is held.
     pub(crate) gate: watch::Sender<bool>,
+    /// Without one, every request is for the current version of the resource.
+    pub(crate) script: Option<Script>,
+}
+
+/// Says what a request is for, given the current version.
+pub(crate) type Script = Box<dyn Fn(&Request, usize) -> Scripted + Send + Sync>;
+
+/// The decision of a [`Script`]. Fields are lines with their ends.
+pub(crate) enum Scripted {
+    /// This version of the resource. `is_flipped`: with one wrong byte.
+    File {
+        version: usize,
+        fields: String,
+        is_flipped: bool,
+    },
+    Other {
+        status: u16,
+        fields: String,
+        body: String,
+    },
 }
 
 impl Origin {
@@ -59,7 +79,7 @@ impl Origin {
         let mut history = self.recorder.history.lock();
         let number = history.exchanges.len();
         let user = request.user();
-        let content =
+        let mut content =
             Content::new(resource, history.version, user, request.is_abroad(resource.vary));
         let is_hidden = resource.hides_users && user != User::Anonymous;
         let caching = if is_hidden { Caching::Private } else { resource.caching };
@@ -79,8 +99,29 @@ impl Origin {
             Fault::Disconnect => {}
             Fault::Refuse(status) => response.status = status,
             _ => {
-                response.select(resource, request, content, number);
-                response.describe(resource, caching, content, number);
+                let scripted = match &self.script {
+                    Some(script) => script(request, history.version),
+                    None => Scripted::File {
+                        version: history.version,
+                        fields: String::new(),
+                        is_flipped: false,
+                    },
+                };
+                match scripted {
+                    Scripted::File { version, fields, is_flipped } => {
+                        (content.version, response.fields) = (version, fields);
+                        response.select(resource, request, content, number);
+                        response.describe(resource, caching, content, number);
+                        let middle = response.body.len() / 2;
+                        if let Some(byte) = response.body.get_mut(middle).filter(|_| is_flipped) {
+                            *byte ^= 1;
+                        }
+                    }
+                    Scripted::Other { status, fields, body } => {
+                        (response.status, response.fields) = (status, fields);
+                        response.body = body.into_bytes();
+                    }
+                }
                 response.add("cache-tag", &self.tag);
                 response.add(&format!("x-for-{}", user as usize), number);
             }
@@ -91,7 +132,7 @@ impl Origin {
         history.exchanges.push(Exchange {
             client: request.field("x-client").and_then(|number| number.parse().ok()),
             user,
-            request: format!("{} {shown:?}", &request.line[..4]),
+            request: format!("{} {shown:?}", request.line.trim_end_matches(" HTTP/1.1\r\n")),
             range: request.field("range").map(str::to_owned),
             status: response.status,
             body_bytes: response.body.len(),
@@ -161,14 +202,17 @@ impl Origin {
     }
 }
 
-struct Request {
-    line: String,
+pub(crate) struct Request {
+    /// The port at which it arrived.
+    pub(crate) port: u16,
+    pub(crate) line: String,
     fields: Vec<(String, String)>,
 }
 
 impl Request {
     async fn read(stream: &mut BufReader<TcpStream>) -> io::Result<Option<Self>> {
-        let mut request = Self { line: String::new(), fields: Vec::new() };
+        let port = stream.get_ref().local_addr()?.port();
+        let mut request = Self { port, line: String::new(), fields: Vec::new() };
         stream.read_line(&mut request.line).await?;
         loop {
             let mut line = String::new();
@@ -180,11 +224,11 @@ impl Request {
         }
     }
 
-    fn field(&self, name: &str) -> Option<&str> {
+    pub(crate) fn field(&self, name: &str) -> Option<&str> {
         self.fields.iter().find(|(own, _)| own == name).map(|(_, value)| value.as_str())
     }
 
-    fn user(&self) -> User {
+    pub(crate) fn user(&self) -> User {
         let is_named =
             |user: &User| user.field().is_some_and(|(name, value)| self.field(name) == Some(value));
         User::ALL.into_iter().find(is_named).unwrap_or(User::Anonymous)

@@ -1,6 +1,7 @@
 //! Runs a scenario on a runtime of its own, whose clock moves only when the driver moves it.
 //!
 //! The cache has real threads, so two runs of a scenario can differ. The oracle holds for every order of events.
+use std::net::SocketAddr;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
@@ -14,11 +15,11 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, yield_now};
 
-use crate::clients::{HOST, Node};
+use crate::clients::{HOST, Node, Paths};
 use crate::history::{History, NEVER, PurgeCall, Recorder, State};
 use crate::oracle::may_be_held_back;
-use crate::origin::{ENDLESS, Origin};
-use crate::scenario::{Client, Fault, SMALL_OBJECT_BYTES, Scenario, Scope, Step, Store, Then};
+use crate::origin::{ENDLESS, Origin, Script};
+use crate::scenario::{Client, SMALL_OBJECT_BYTES, Scenario, Scope, Step, Store, Then};
 
 const CACHE_BYTES: u64 = 64 << 20;
 /// More responses of unknown length than the proxy has memory for.
@@ -42,6 +43,18 @@ pub(crate) struct Bench {
     _runtime: Runtime,
     _folder: TempDir,
 }
+
+/// What stands around the resource of a scenario.
+pub(crate) struct Stage {
+    pub(crate) route: RouteSettings,
+    /// The folder at the node below which all paths lie.
+    pub(crate) folder: String,
+    pub(crate) script: Option<Script>,
+    pub(crate) paths: Option<Paths>,
+}
+
+/// Makes the stage from the number of the run and the two addresses of the origin.
+type Staging<'a> = &'a (dyn Fn(u64, [SocketAddr; 2]) -> Stage + Sync);
 
 impl Bench {
     pub(crate) fn new() -> Self {
@@ -76,37 +89,52 @@ impl Bench {
         }
     }
 
+    /// Runs a scenario behind a plain route.
     pub(crate) fn run(&mut self, scenario: &Scenario) -> History {
-        self.runs += 1;
-        // The proxy keeps decoded heads for each thread, and assumes that a thread uses only one cache.
-        std::thread::scope(|scope| scope.spawn(|| self.run_here(scenario)).join()).expect("a run")
+        self.run_on(scenario, &|run, [address, _]| {
+            let origin = format!("http://{address}").parse().expect("an origin");
+            let mut route = RouteSettings::new(vec![origin]);
+            route.policy.default_lifetime = scenario.has_ttl.then_some(Duration::from_hours(1));
+            Stage { route, folder: format!("/{run}/"), script: None, paths: None }
+        })
     }
 
-    fn run_here(&self, scenario: &Scenario) -> History {
+    pub(crate) fn run_on(&mut self, scenario: &Scenario, staging: Staging<'_>) -> History {
+        self.runs += 1;
+        // The proxy keeps decoded heads for each thread, and assumes that a thread uses only one cache.
+        std::thread::scope(|scope| scope.spawn(|| self.run_here(scenario, staging)).join())
+            .expect("a run")
+    }
+
+    fn run_here(&self, scenario: &Scenario, staging: Staging<'_>) -> History {
         let runtime = Builder::new_current_thread().enable_all().start_paused(true).build();
         let runtime = runtime.expect("a runtime");
         // Tokio moves a paused clock whenever it is idle, unless a blocking task runs.
         let (running, ended) = mpsc::channel::<()>();
         runtime.spawn_blocking(move || ended.recv());
-        let history = runtime.block_on(async { self.driver(scenario).await.drive(scenario).await });
+        let history =
+            runtime.block_on(async { self.driver(scenario, staging).await.drive(scenario).await });
         drop(running);
         history
     }
 
-    async fn driver(&self, scenario: &Scenario) -> Driver {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a listener");
-        let address = format!("http://{}", listener.local_addr().expect("an address"));
+    async fn driver(&self, scenario: &Scenario, staging: Staging<'_>) -> Driver {
+        let bind = async || TcpListener::bind("127.0.0.1:0").await.expect("a listener");
+        let listeners = [bind().await, bind().await];
+        let addresses = listeners.each_ref().map(|one| one.local_addr().expect("an address"));
+        let Stage { mut route, folder, script, paths } = staging(self.runs, addresses);
         let recorder = Arc::new(Recorder::default());
         let origin = Arc::new(Origin {
             scenario: scenario.clone(),
             recorder: recorder.clone(),
             tag: format!("run-{}", self.runs),
             gate: watch::Sender::new(false),
+            script,
         });
-        tokio::spawn(origin.clone().listen(listener));
+        for listener in listeners {
+            tokio::spawn(origin.clone().listen(listener));
+        }
 
-        let mut route = RouteSettings::new(vec![address.parse().expect("an origin")]);
-        route.policy.default_lifetime = scenario.has_ttl.then_some(Duration::from_hours(1));
         route.max_object = (scenario.store == Store::LimitedByRoute).then_some(1000);
         // Longer than all waits of a scenario together, so that a held response does not time out.
         (route.response_timeout, route.stall_timeout) =
@@ -120,12 +148,13 @@ impl Bench {
         let clients = vec![OriginClient::new(self.tls.clone())];
         let store = ResponseStore::new(cache.clone());
         let proxy = Arc::new(Proxy::new(Routes::new(vec![route]), store, clients, None));
-        let path = format!("/{}/file", self.runs);
+        let path = format!("{folder}file");
         let route =
             proxy.routes.load().choose(HOST, &path).ok().flatten().expect("a route").clone();
         let (uri, resource) = (path.parse().expect("a path"), scenario.resource);
         let gate = watch::Sender::new(false);
-        let node = Node { proxy, route, cache, uri, resource, recorder: recorder.clone(), gate };
+        let node =
+            Node { proxy, route, cache, uri, paths, resource, recorder: recorder.clone(), gate };
         Driver { node: Arc::new(node), origin, recorder, last_client: None }
     }
 }
@@ -203,7 +232,10 @@ impl Driver {
     fn start_purge(&self, scope: Scope) {
         let key = self.node.route.target(HOST, &self.node.uri).key;
         let what = match scope {
-            Scope::Key => Purge::Key(key),
+            Scope::Key => {
+                let version = self.recorder.history.lock().version;
+                Purge::Key(self.node.route.key(HOST, &self.node.uri_for(&Client::PLAIN, version)))
+            }
             Scope::Prefix => Purge::Prefix(key.trim_end_matches("file").to_owned()),
             Scope::Tag => Purge::Tag(self.origin.tag.clone()),
             Scope::OtherTag => Purge::Tag("other".to_owned()),
@@ -274,9 +306,7 @@ impl Driver {
                 if history.stuck.is_some() || holds(&history) {
                     return;
                 }
-                history.exchanges.iter().any(|exchange| {
-                    !matches!(exchange.fault, Fault::None | Fault::Hold(_) | Fault::HoldHead)
-                })
+                history.exchanges.iter().any(|exchange| exchange.fault.is_failure())
             };
             let before = self.recorder.now();
             self.quiet().await;

@@ -315,6 +315,13 @@ impl User {
     }
 }
 
+impl Fault {
+    /// Whether the response is lost, and not only late.
+    pub(crate) fn is_failure(self) -> bool {
+        !matches!(self, Self::None | Self::Hold(_) | Self::HoldHead)
+    }
+}
+
 impl Validator {
     /// Whether it tells that two responses have the same bytes.
     pub(crate) fn is_safe(self) -> bool {
@@ -391,7 +398,7 @@ fn offset(random: &mut Random, len: usize) -> usize {
 }
 
 /// One of `rare` once in `n` times, and otherwise `usual`.
-fn sometimes<T: Copy>(random: &mut Random, n: u64, rare: &[T], usual: T) -> T {
+pub(crate) fn sometimes<T: Copy>(random: &mut Random, n: u64, rare: &[T], usual: T) -> T {
     if random.one_in(n) { random.one_of(rare) } else { usual }
 }
 

@@ -1,0 +1,154 @@
+//! The promises of a mirror. They hold for every order of events.
+use std::borrow::Cow;
+use std::time::Duration;
+
+use straightway_caching::ContentRange;
+
+use super::scenario::{Kind, Mirror};
+use super::service::{Log, SIGNED, bytes, index};
+use crate::clients::range;
+use crate::content::satisfiable;
+use crate::history::{History, State, Visit};
+use crate::oracle::Violation;
+use crate::scenario::{Condition, Fault, Scenario, Validator, Wants};
+
+/// After this time without an answer, a mirror takes its service for unreachable.
+const PATIENCE: Duration = Duration::from_secs(4);
+
+type Verdict = Result<(), &'static str>;
+
+pub(super) fn judge(
+    mirror: Mirror,
+    scenario: &Scenario,
+    history: &History,
+    log: &Log,
+) -> Result<(), Violation> {
+    let leak = log.has_leaked_credentials.then_some("credentials stay with the origin");
+    if let Some(rule) = history.stuck.or(leak) {
+        return Err(Violation { rule, client: None });
+    }
+    history.visits.iter().enumerate().try_for_each(|(number, visit)| {
+        let case = Case { mirror, scenario, history, log, visit };
+        case.judge().map_err(|rule| Violation { rule, client: Some(number) })
+    })
+}
+
+fn require(holds: bool, rule: &'static str) -> Verdict {
+    if holds { Ok(()) } else { Err(rule) }
+}
+
+/// One client of a run.
+struct Case<'a> {
+    mirror: Mirror,
+    scenario: &'a Scenario,
+    history: &'a History,
+    log: &'a Log,
+    visit: &'a Visit,
+}
+
+impl Case<'_> {
+    fn judge(&self) -> Verdict {
+        let visit = self.visit;
+        let is_internal = visit.headers.iter().any(|(name, value)| {
+            name.as_str().starts_with("straightway-")
+                || matches!(name.as_str(), "location" | "set-cookie")
+                || value.to_str().is_ok_and(|value| value.contains(SIGNED))
+        });
+        require(!is_internal, "no client gets a redirect, a cookie or a field of the node's own")?;
+        let is_served = matches!(visit.status, 200 | 206 | 304 | 416);
+        if self.must_be_served() {
+            let has_ended_well =
+                visit.state == State::Complete && is_served || visit.state == State::Left;
+            require(has_ended_well, "a client whose origin behaves gets its whole response")?;
+        }
+        if !is_served {
+            return Ok(());
+        }
+        require(
+            !self.mirror.is_private || self.log.admitted.contains(&visit.client.user),
+            "private content reaches only users that the origin has let read",
+        )?;
+        require(!self.has_lost_access(), "lost access ends")?;
+        let (first, last) = if visit.client.is_abroad {
+            (0, self.history.version)
+        } else {
+            (visit.version, visit.version)
+        };
+        let rule = if self.mirror.wants_index(&visit.client) {
+            "the links of an index lead to the node"
+        } else {
+            "a client gets the bytes that it has asked for, with the promised digest"
+        };
+        require((first..=last).any(|version| self.is_of(version)), rule)
+    }
+
+    fn has_failures(&self) -> bool {
+        self.history.exchanges.iter().any(|exchange| exchange.fault.is_failure())
+    }
+
+    fn must_be_served(&self) -> bool {
+        let (client, newest) = (&self.visit.client, self.history.version);
+        // The origin cannot continue a version that it has replaced.
+        let may_be_replaced = client.is_abroad && newest > 0;
+        self.mirror.lets_read(client.user, newest)
+            && !self.has_failures()
+            && !self.log.has_flipped
+            && !may_be_replaced
+            && self.scenario.resource.validator == Validator::Strong
+    }
+
+    /// Whether the node had to ask the origin for this client, which the origin refuses by now.
+    fn has_lost_access(&self) -> bool {
+        let (visit, history) = (self.visit, self.history);
+        let may_be_joined = |other: &Visit| {
+            other.version < visit.version
+                && (other.state != State::Complete || other.ended > visit.began)
+        };
+        self.mirror.always_asks
+            && !self.mirror.lets_read(visit.client.user, visit.version)
+            && history.elapsed < PATIENCE
+            && history.exchanges.iter().all(|exchange| exchange.fault == Fault::None)
+            && !history.visits.iter().any(may_be_joined)
+    }
+
+    /// Whether the response is a right one for this version.
+    fn is_of(&self, version: usize) -> bool {
+        let (visit, resource) = (self.visit, &self.scenario.resource);
+        let whole = if self.mirror.wants_index(&visit.client) {
+            Cow::Owned(index(resource, "/pypi/", version).into_bytes())
+        } else {
+            Cow::Borrowed(bytes(resource, version))
+        };
+        let asked = range(resource, &visit.client).map(|field| satisfiable(&field, whole.len()));
+        let part = visit.field("content-range").and_then(|it| ContentRange::parse(it.as_bytes()));
+        match (visit.status, asked, part) {
+            (304, ..) => visit.client.condition == Condition::IfNoneMatch(version),
+            (416, Some(asked), _) => asked.is_empty(),
+            (200, ..) if visit.client.wants == Wants::Head => {
+                visit.field("content-length").is_none_or(|len| len == whole.len().to_string())
+            }
+            (200, ..) => self.has(&whole, true),
+            (206, Some(asked), Some(part)) => {
+                let [start, end] = [part.bytes().start, part.bytes().end]
+                    .map(|at| usize::try_from(at).expect("an offset"));
+                part.complete_len() == whole.len() as u64
+                    && asked.first().is_some_and(|first| first.start == start)
+                    && self.has(&whole[start..end], part.is_complete())
+            }
+            _ => false,
+        }
+    }
+
+    /// Whether the client has these bytes, or their beginning if it has not come to the end.
+    fn has(&self, expected: &[u8], is_whole: bool) -> bool {
+        let (body, is_complete) = (&self.visit.body, self.visit.state == State::Complete);
+        // Only an index that can be read promises a digest.
+        let is_unpromised = self.mirror.kind == Kind::PyPi
+            && (self.has_failures() || self.history.exchanges.iter().any(|it| it.status == 401));
+        let may_be_wrong = self.log.has_flipped
+            && !self.mirror.wants_index(&self.visit.client)
+            && (!is_complete || !is_whole || is_unpromised);
+        (body.len() == expected.len() || !is_complete)
+            && (may_be_wrong || expected.starts_with(body))
+    }
+}

@@ -1,0 +1,80 @@
+//! What a scenario needs beyond a plain one to run behind a mirror.
+use straightway_testing::Random;
+
+use crate::scenario::{Client, Pace, Scenario, Step, Store, User, Validator, Vary, sometimes};
+
+/// Longest body. Each request for it costs a hash at the service.
+const MAX_BODY_BYTES: usize = 1_200_000;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Mirror {
+    pub(super) kind: Kind,
+    /// Whether the files lie on the second server, behind signatures that hold once.
+    pub(super) redirects: bool,
+    pub(super) is_private: bool,
+    /// Whether the route's `ttl` is zero.
+    pub(super) always_asks: bool,
+    /// One bit for each download, in their order: whether it has a wrong byte.
+    pub(super) flips: u64,
+}
+
+/// A preset for each way to a body.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum Kind {
+    /// Names, and bodies under their digest.
+    HuggingFace,
+    /// The digest is in a rewritten index.
+    PyPi,
+    /// The digest is in a header.
+    Maven,
+    /// No digest.
+    GitHub,
+}
+
+impl Mirror {
+    pub(super) fn generate(seed: u64) -> (Self, Scenario) {
+        let (mut scenario, random) = (Scenario::generate(seed), &mut Random::new(!seed));
+        let kind = random.one_of(&[Kind::HuggingFace, Kind::HuggingFace, Kind::PyPi, Kind::Maven]);
+        let kind = sometimes(random, 6, &[Kind::GitHub], kind);
+        let mirror = Self {
+            kind,
+            redirects: !random.one_in(4),
+            is_private: random.one_in(3),
+            always_asks: random.one_in(2),
+            flips: if kind != Kind::GitHub && random.one_in(3) { 1 + random.below(7) } else { 0 },
+        };
+        // A file of a registry has the same bytes for all, and its validators do not lie.
+        let resource = &mut scenario.resource;
+        (resource.vary, resource.is_personal) = (Vary::None, false);
+        resource.len = resource.len.min(MAX_BODY_BYTES);
+        if resource.validator == Validator::Weak {
+            resource.validator = Validator::Strong;
+        }
+        // The responses that take the memory have paths that a mirror does not store.
+        if scenario.store == Store::NoMemory {
+            scenario.store = Store::Full;
+        }
+        for (step, _) in &mut scenario.steps {
+            let Step::Start(client) = step else { continue };
+            if mirror.is_private {
+                let readers = [User::BearerA, User::BearerB];
+                let reader = random.one_of(&readers);
+                client.user = sometimes(random, 3, &[client.user, User::Signed], reader);
+            }
+            // Without a safe validator, a client that pauses may hold back the others, which the plain model judges.
+            if !resource.validator.is_safe() && matches!(client.pace, Pace::PausesAt(_)) {
+                client.pace = Pace::Fast;
+            }
+        }
+        (mirror, scenario)
+    }
+
+    /// Whether the service lets a user read while it has this version. The second reader loses access with the first change.
+    pub(super) fn lets_read(self, user: User, version: usize) -> bool {
+        !self.is_private || user == User::BearerA || user == User::BearerB && version == 0
+    }
+
+    pub(super) fn wants_index(self, client: &Client) -> bool {
+        self.kind == Kind::PyPi && client.is_abroad
+    }
+}
