@@ -13,6 +13,7 @@ mod import;
 mod linearize;
 mod load;
 mod members;
+mod mirrors;
 mod namespaces;
 mod nodes;
 mod objects;
@@ -23,5 +24,9 @@ mod process;
 mod protocols;
 mod relay;
 mod repair;
+#[path = "../proxy/origins/mod.rs"]
+mod scripted;
+#[path = "../support/mod.rs"]
+mod support;
 mod upgrade;
 mod watch;

@@ -13,6 +13,7 @@ mod failures;
 mod herd;
 mod hits;
 mod mirror_clients;
+mod mirrors;
 mod mutations;
 mod once;
 mod origins;

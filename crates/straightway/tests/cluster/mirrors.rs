@@ -1,0 +1,63 @@
+//! Three members that mirror a service: a file is fetched once for all of them, and private files stay private on each.
+use crate::nodes::Nodes;
+use crate::scripted::kinds::Kind;
+use crate::scripted::service::{ANN, BOB, EVE, Service};
+use crate::support::pattern;
+
+/// Three members with a mirror of each service.
+fn start(services: &[Service]) -> Nodes {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, services.iter().map(Service::route).collect::<String>()).unwrap();
+    let nodes = Nodes::start_with(3, &["--config", file.path().to_str().unwrap()]);
+    // A member without a lease trusts nothing that it has stored.
+    nodes.wait_for("all are ready", |nodes| (0..3).all(|at| nodes.ready(at) == Some(200)));
+    nodes
+}
+
+#[test]
+fn a_file_is_fetched_once_for_all_members() {
+    let body = pattern(1, 2 << 20);
+    let kinds = [Kind::HuggingFace, Kind::Docker, Kind::PyPi, Kind::Crates, Kind::Go];
+    let services = kinds.map(|kind| Service::start(kind, &body));
+    let nodes = start(&services);
+    for service in &services {
+        for at in [0, 1, 2, 0] {
+            let what = format!("{:?} at member {at}", service.kind);
+            let index = nodes.get(at, &service.index(), &[]);
+            let text = String::from_utf8_lossy(&index.body);
+            assert!(text.contains(&service.mention(0)), "{what}: {text}");
+            let file = nodes.get(at, &service.path(0), &[]);
+            assert!(file.status == 200 && file.body == body, "{what}: {:?}", file.headers);
+            let is_internal = |(name, _): &(String, String)| name.starts_with("straightway-");
+            assert!(!file.headers.iter().any(is_internal), "{what}: {:?}", file.headers);
+        }
+        assert_eq!(service.downloads(), ["whole"], "{:?}", service.kind);
+    }
+}
+
+#[test]
+fn a_private_file_is_fetched_once_for_all_users_and_no_member_gives_it_to_strangers() {
+    let body = pattern(1, 2 << 20);
+    let kinds = [Kind::HuggingFace, Kind::Docker, Kind::PyPiOneHost, Kind::Crates, Kind::Go];
+    let services = kinds.map(|kind| Service::private(kind, &body));
+    let nodes = start(&services);
+    for service in &services {
+        let (kind, path) = (service.kind, service.path(0));
+        for (at, user) in [(0, ANN), (1, BOB), (2, ANN), (0, BOB), (1, ANN), (2, BOB)] {
+            let file = nodes.get(at, &path, &[("authorization", user)]);
+            assert!(
+                file.status == 200 && file.body == body,
+                "{kind:?} at {at}: {:?}",
+                file.headers
+            );
+        }
+        // The fields by which members ask each other for a body mean nothing from a client.
+        let as_member = [("straightway-step", "body"), ("straightway-version", "\"1\"")];
+        for at in 0..3 {
+            for fields in [&[][..], &[("authorization", EVE)], &as_member] {
+                assert_eq!(nodes.get(at, &path, fields).status, 401, "{kind:?} at {at} {fields:?}");
+            }
+        }
+        assert_eq!(service.downloads(), ["whole"], "{kind:?}");
+    }
+}

@@ -1,0 +1,8 @@
+//! A node as the mirror of registries and hubs, in front of stand-ins for them.
+mod digests;
+mod documents;
+mod hosts;
+mod names;
+mod node;
+mod presets;
+mod private;

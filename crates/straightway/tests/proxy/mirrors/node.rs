@@ -1,0 +1,118 @@
+//! A process that mirrors services, and its clients.
+use std::io;
+
+use rustix::process::{Pid, Signal, kill_process};
+use tempfile::TempDir;
+
+use crate::origins::Incoming;
+use crate::origins::service::Service;
+use crate::process::{Answer, Client, Node};
+
+/// The length of most files: several buffers of a transfer.
+pub(super) const LEN: usize = 900 * 1024;
+/// The key of a route that makes all stale at once that may change.
+pub(super) const ALWAYS_ASKS: &str = "ttl = \"0s\"\n";
+
+pub(super) struct Mirror {
+    pub(super) node: Node,
+    flags: Vec<String>,
+    /// Removed after the node.
+    dir: TempDir,
+}
+
+impl Mirror {
+    pub(super) fn of(service: &Service) -> Self {
+        Self::with(service, "")
+    }
+
+    /// With further keys of the route.
+    pub(super) fn with(service: &Service, keys: &str) -> Self {
+        Self::start(&(service.route() + keys), &["--size", "64MiB"])
+    }
+
+    pub(super) fn start(routes: &str, flags: &[&str]) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("mirror.toml");
+        std::fs::write(&file, routes).unwrap();
+        let own = ["--config", file.to_str().unwrap(), "--io", "standard", "--workers", "2"];
+        let flags: Vec<_> = own.iter().chain(flags).map(ToString::to_string).collect();
+        Self { node: spawn(&dir, &flags), flags, dir }
+    }
+
+    pub(super) fn restart(&mut self) {
+        kill_process(Pid::from_child(&self.node.child), Signal::TERM).unwrap();
+        assert!(self.node.child.wait().unwrap().success());
+        self.node = spawn(&self.dir, &self.flags);
+    }
+
+    /// Returns when the head of the response is here.
+    pub(super) fn open(&self, target: &str, fields: &[&str]) -> Incoming {
+        Incoming::open(self.node.data, "GET", target, fields).unwrap()
+    }
+
+    /// An error if the response breaks off.
+    pub(super) fn try_get(&self, target: &str, fields: &[&str]) -> io::Result<Answer> {
+        Incoming::open(self.node.data, "GET", target, fields)?.whole()
+    }
+
+    pub(super) fn get(&self, target: &str, fields: &[&str]) -> Answer {
+        self.request("GET", target, fields)
+    }
+
+    pub(super) fn request(&self, method: &str, target: &str, fields: &[&str]) -> Answer {
+        let answer =
+            Incoming::open(self.node.data, method, target, fields).and_then(Incoming::whole);
+        answer.unwrap_or_else(|error| panic!("{method} {target} {fields:?}: {error}"))
+    }
+
+    /// The body of a response with 200.
+    #[track_caller]
+    pub(super) fn text(&self, target: &str, fields: &[&str]) -> String {
+        let answer = self.get(target, fields);
+        let text = String::from_utf8(answer.body).unwrap();
+        assert_eq!(answer.status, 200, "{target}: {text}");
+        text
+    }
+
+    /// Checks that a client gets exactly this file.
+    #[track_caller]
+    pub(super) fn check(&self, target: &str, fields: &[&str], body: &[u8]) -> Answer {
+        let answer = self.get(target, fields);
+        let (status, len, headers) = (answer.status, answer.body.len(), &answer.headers);
+        let is_right = status == 200 && answer.body == body;
+        assert!(is_right, "{target} {fields:?}: {status} with {len} bytes, {headers:?}");
+        answer
+    }
+
+    /// Checks that a download does not come to its end.
+    #[track_caller]
+    pub(super) fn check_cut(&self, target: &str) {
+        let answer = self.try_get(target, &[]).map(|answer| (answer.status, answer.headers));
+        assert!(answer.is_err(), "{target} ends well: {answer:?}");
+    }
+
+    /// The descriptions of all stored objects.
+    fn objects(&self) -> Vec<serde_json::Value> {
+        let page = Client::connect(self.node.admin).unwrap().get("/api/objects").unwrap();
+        let page: serde_json::Value = serde_json::from_slice(&page.body).unwrap();
+        page["objects"].as_array().unwrap().clone()
+    }
+
+    pub(super) fn keys(&self) -> Vec<String> {
+        self.objects().iter().map(|object| object["key"].as_str().unwrap().to_owned()).collect()
+    }
+
+    pub(super) fn log(&self) -> String {
+        std::fs::read_to_string(self.dir.path().join("log")).unwrap()
+    }
+}
+
+/// The field with these credentials.
+pub(super) fn login(user: &str) -> String {
+    format!("authorization: {user}")
+}
+
+fn spawn(dir: &TempDir, flags: &[String]) -> Node {
+    let flags: Vec<_> = flags.iter().map(String::as_str).collect();
+    Node::start_logged(&dir.path().join("mirror.cache"), &flags, &dir.path().join("log"))
+}
