@@ -11,7 +11,7 @@ impl Preset for Conda {
     }
 
     fn client_setting(&self, url: &str) -> String {
-        format!("CONDA_CHANNEL_ALIAS={url}")
+        format!("CONDA_CHANNEL_ALIAS={url} MAMBA_CHANNEL_ALIAS={url}")
     }
 
     fn classify(&self, path: &str, _accept: &str) -> Option<Resource> {
