@@ -61,11 +61,11 @@ pub(crate) struct Reader {
     verifier: Verifier,
 }
 
-/// Who checks the digest of a body that the reader delivers whole.
+/// What checks the digest of a body that the reader delivers whole.
 enum Verifier {
     /// No digest is promised, or the reader has only a range.
-    Nobody,
-    /// The shared transfer, or whoever stored the body. A reader that has to leave them hashes the origin's body from its start.
+    None,
+    /// The shared transfer, or the check of a stored body. A reader that has to leave them hashes the origin's body from its start.
     Source,
     /// The reader, which has hashed all bytes so far.
     Reader(Box<Hasher>),
@@ -120,7 +120,7 @@ impl Reader {
         };
         let is_verified =
             range == (0..len.unwrap_or(u64::MAX)) && request.hasher(head.headers(), len).is_some();
-        let verifier = if is_verified { Verifier::Source } else { Verifier::Nobody };
+        let verifier = if is_verified { Verifier::Source } else { Verifier::None };
         let fallback = Some(Fallback::new(proxy, request, head, len));
         Self { fallback, cached: Some(body), verifier, ..Self::of(proxy, request, range) }
     }
@@ -138,7 +138,7 @@ impl Reader {
             rest,
             checksum: None,
             lacks_checksum: false,
-            verifier: Verifier::Nobody,
+            verifier: Verifier::None,
         }
     }
 
@@ -238,7 +238,7 @@ impl Reader {
             && !Box::pin(slice_check::is_verified(&self.proxy, entry)).await
         {
             let hasher = self.request.hasher(entry.head.headers(), Some(entry.len()));
-            self.verifier = hasher.map_or(Verifier::Nobody, Verifier::Reader);
+            self.verifier = hasher.map_or(Verifier::None, Verifier::Reader);
             // For later readers, in case that the check after the last slice did not come to its end.
             let (proxy, request, entry) = (self.proxy.clone(), self.request.clone(), entry.clone());
             self.proxy.background.spawn(async move {
@@ -332,8 +332,7 @@ impl Reader {
 
     /// After the last byte: fails if the reader has hashed a body that does not have its digest.
     async fn verify(&mut self) -> Result<(), OriginError> {
-        let Verifier::Reader(hasher) = std::mem::replace(&mut self.verifier, Verifier::Nobody)
-        else {
+        let Verifier::Reader(hasher) = std::mem::replace(&mut self.verifier, Verifier::None) else {
             return Ok(());
         };
         if hasher.matches() {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use http::header::{
     ACCEPT_ENCODING, ACCEPT_RANGES, AUTHORIZATION, CACHE_CONTROL, CONTENT_LENGTH, ETAG, HOST,
-    IF_NONE_MATCH, IF_RANGE, LAST_MODIFIED, RANGE,
+    IF_NONE_MATCH, IF_RANGE, RANGE,
 };
 use http::{
     Extensions, HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, request,
@@ -94,8 +94,13 @@ impl Ask<'_> {
         };
         let followed = followed.map_err(Unread::Error)?;
         let mut kept = fields::kept(&self.request.route, self.preset, self.mirrored, &followed);
-        let is_file = !matches!(resource.form, Form::Document(_));
-        if is_file && followed.response.status().is_success() && method == Method::GET {
+        let has_body = match resource.form {
+            Form::Document(_) => false,
+            // Without credentials, the name of a plain file only answers a `HEAD`.
+            Form::File => !matches!(step, Step::Name) || self.mirrored.credentials.is_some(),
+            Form::Blob => true,
+        };
+        if has_body && followed.response.status().is_success() && method == Method::GET {
             self.identify(&followed, &mut kept).await?;
         }
         if matches!(step, Step::Name) && followed.response.status() == StatusCode::OK {
@@ -334,7 +339,6 @@ fn as_name(mut response: Response<OriginBody>) -> Response<OriginBody> {
     let is_found = response.status() == StatusCode::OK;
     let fields = response.headers_mut();
     let len = fields.insert(CONTENT_LENGTH, 0.into());
-    fields.remove(LAST_MODIFIED);
     if is_found {
         fields.extend(len.map(|len| (LENGTH, len)));
         fields.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));

@@ -101,7 +101,7 @@ fn has_one_form(resource: &Resource) -> bool {
     resource.rewrite().is_none() && resource.accept == Resource::ANY
 }
 
-/// Keyed, because whoever may list keys must not be able to test guesses of a password.
+/// Keyed, so that a list of keys does not help to guess a password.
 fn hash(proxy: &Proxy, parts: &[&[u8]]) -> String {
     let mut hasher = Sha256::new_with_prefix(proxy.store.secret());
     for part in parts {

@@ -145,17 +145,23 @@ impl<'a> Visit<'a> {
     async fn first(&self) -> Result<(Step, ProxyResponse), ProxyError> {
         let resource = &self.own.located.resource;
         let for_all = if resource.form == Form::Blob { Step::Name } else { Step::Whole };
-        if self.own.credentials.is_none() {
-            return Ok((for_all.clone(), self.get_in_time(for_all).await?));
-        }
+        let is_anonymous = self.own.credentials.is_none();
+        let own = match resource.form {
+            Form::Blob if is_anonymous => {
+                return Ok((Step::Name, self.get_in_time(Step::Name).await?));
+            }
+            Form::File if !is_anonymous || self.client.method == Method::HEAD => Step::Name,
+            Form::Blob => Step::Name,
+            _ if is_anonymous => return Ok((Step::Whole, self.get_in_time(Step::Whole).await?)),
+            _ => Step::Whole,
+        };
         let anonymous = Mirrored { step: for_all.clone(), credentials: None, ..self.own.clone() };
-        if resource.class == Class::Immutable
+        if (is_anonymous || resource.class == Class::Immutable)
             && let Some(response) = self.stored(anonymous.clone(), false).await
             && !matches!(response.head.status(), StatusCode::NOT_FOUND | StatusCode::GONE)
         {
             return Ok((for_all, response));
         }
-        let own = if matches!(resource.form, Form::Document(_)) { Step::Whole } else { Step::Name };
         let answer = self.get_in_time(own.clone()).await;
         if answer.as_ref().map_or(true, |response| is_outage(response.head.status()))
             && let Some(response) = self.stored(anonymous, true).await

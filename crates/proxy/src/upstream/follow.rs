@@ -40,7 +40,7 @@ pub(crate) struct AskedUrl(pub(crate) Uri);
 #[derive(Debug)]
 pub(crate) struct Followed {
     pub(crate) response: Response<OriginBody>,
-    /// Its URL, which may be signed. It must not be stored or logged.
+    /// Its URL. After a redirect it lacks the query, which may be a signature.
     pub(crate) url: Uri,
     /// The fields of the first server's redirects, in their order.
     pub(crate) redirects: Vec<HeaderMap>,
@@ -151,13 +151,17 @@ impl OriginClient {
         let mut url =
             response.extensions_mut().remove().map(|AskedUrl(url)| url).unwrap_or_default();
         let (mut redirects, mut has_left) = (Vec::new(), false);
-        for _ in 0..=MAX_REDIRECTS {
+        for followed in 0.. {
             let Some(mut next) = redirect(&url, &response)? else {
                 if has_left && method == Method::HEAD {
                     response = as_head(response).await;
                 }
+                let url = if redirects.is_empty() { url } else { without_query(&url) };
                 return Ok(Followed { response, url, redirects, has_left });
             };
+            if followed == MAX_REDIRECTS {
+                break;
+            }
             let (head, body) = response.into_parts();
             drain(body).await;
             if !has_left {
@@ -256,6 +260,10 @@ fn redirect(url: &Uri, response: &Response<OriginBody>) -> Result<Option<Uri>, O
     let next = resolve_reference(url, location.as_bytes());
     next.map(Some)
         .ok_or_else(|| OriginError::Refused("it redirects to something that is no URL".into()))
+}
+
+fn without_query(url: &Uri) -> Uri {
+    resolve_reference(url, url.path().as_bytes()).unwrap_or_default()
 }
 
 fn is_same_server(one: &Uri, other: &Uri) -> bool {
