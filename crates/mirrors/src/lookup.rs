@@ -4,6 +4,9 @@ use crate::resource::Resource;
 
 /// Longest document or line that is parsed as a whole, in bytes. Nothing is found in a longer one.
 const MAX_RECORD_BYTES: usize = 4 << 20;
+/// Bytes on each side of a text that [`around`] keeps, and the places that it tries.
+const CONTEXT_BYTES: usize = 8 * 1024;
+const MAX_ATTEMPTS: usize = 8;
 
 /// A document that may describe a file.
 pub struct Lookup {
@@ -43,6 +46,14 @@ pub(crate) fn in_document(
 /// Parses each line of a document, until one describes the file.
 pub(crate) fn in_lines(parse: impl Fn(&[u8]) -> Option<Entry> + Send + 'static) -> Box<dyn Search> {
     Box::new(InLines { parse, line: Record::default(), found: None })
+}
+
+/// Parses the bytes before and after the first places at which a text stands, until they describe the file.
+pub(crate) fn around(
+    text: String,
+    parse: impl Fn(&[u8], usize) -> Option<Entry> + Send + 'static,
+) -> Box<dyn Search> {
+    Box::new(Around { text, parse, window: Vec::new(), searched: 0, attempts: 0, found: None })
 }
 
 impl Entry {
@@ -109,6 +120,48 @@ impl<P: Fn(&[u8]) -> Option<Entry> + Send> Search for InLines<P> {
 
     fn finish(mut self: Box<Self>, entry: &mut Entry) -> bool {
         self.feed(b"\n");
+        entry.add(self.found)
+    }
+}
+
+struct Around<P> {
+    text: String,
+    /// Gets the window, and the offset of the text in it.
+    parse: P,
+    window: Vec<u8>,
+    /// The text begins at no offset of the window below this one that is still to be tried.
+    searched: usize,
+    attempts: usize,
+    found: Option<Entry>,
+}
+
+impl<P: Fn(&[u8], usize) -> Option<Entry>> Around<P> {
+    /// Tries the places below `end`, and drops the bytes that no later one needs.
+    fn search(&mut self, end: usize) {
+        let places = memchr::memmem::find_iter(&self.window[self.searched..], &self.text);
+        for at in places.map(|at| self.searched + at).take_while(|at| *at < end) {
+            if self.found.is_none() && self.attempts < MAX_ATTEMPTS {
+                self.attempts += 1;
+                let start = at.saturating_sub(CONTEXT_BYTES);
+                let context = &self.window[start..self.window.len().min(at + CONTEXT_BYTES)];
+                self.found = (self.parse)(context, at - start);
+            }
+        }
+        self.window.drain(..end.saturating_sub(CONTEXT_BYTES));
+        self.searched = end.min(CONTEXT_BYTES);
+    }
+}
+
+impl<P: Fn(&[u8], usize) -> Option<Entry> + Send> Search for Around<P> {
+    fn feed(&mut self, bytes: &[u8]) {
+        self.window.extend_from_slice(bytes);
+        if self.window.len() >= 4 * CONTEXT_BYTES {
+            self.search(self.window.len() - CONTEXT_BYTES);
+        }
+    }
+
+    fn finish(mut self: Box<Self>, entry: &mut Entry) -> bool {
+        self.search(self.window.len());
         entry.add(self.found)
     }
 }

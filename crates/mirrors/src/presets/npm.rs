@@ -3,10 +3,11 @@ use serde::Deserialize;
 
 use crate::digest::{Algorithm, Digest};
 use crate::document::Rewrite;
-use crate::lookup::{Entry, Lookup, in_document};
+use crate::lookup::{Entry, Lookup, around, in_document};
 use crate::preset::{About, Origin, Place, Preset, decoded, file_name, is_hex};
 use crate::resource::Resource;
 
+const DIST: &[u8] = b"\"dist\"";
 const FULL: &str = "application/json";
 const SHORT_TYPE: &str = "application/vnd.npm.install-v1+json";
 const SHORT: &str = "application/vnd.npm.install-v1+json; q=1.0, application/json; q=0.8, */*";
@@ -58,18 +59,37 @@ impl Preset for Npm {
 
     fn lookups(&self, path: &str, _wanted: &str) -> Vec<Lookup> {
         let Some((name, version)) = tarball(&decoded(path)) else { return Vec::new() };
-        let search = in_document(|bytes, _| {
-            let Version { dist } = serde_json::from_slice(bytes).ok()?;
-            let mut hashes = dist.integrity.as_deref().unwrap_or_default().split_whitespace();
-            let digest = hashes
-                .find_map(|hash| {
-                    Digest::from_base64(Algorithm::Sha512, hash.strip_prefix("sha512-")?)
-                })
-                .or_else(|| Digest::from_hex(Algorithm::Sha1, dist.shasum.as_deref()?));
-            Some(Entry { link: dist.tarball, digest })
+        let package = name.replace('/', "%2f");
+        let in_version = in_document(|bytes, _| {
+            Some(serde_json::from_slice::<Version>(bytes).ok()?.dist.into())
         });
-        let path = format!("{}/{version}", name.replace('/', "%2f"));
-        vec![Lookup { path, resource: document(FULL), search }]
+        // Some registries have no document for a version.
+        let file = format!("/{}-{version}.tgz", file_name(&name));
+        let in_package = around(file.clone(), move |bytes, at| {
+            let start = memchr::memmem::rfind(&bytes[..at], DIST)? + DIST.len();
+            let value = bytes[start..].trim_ascii_start().strip_prefix(b":")?;
+            let dist: Dist =
+                serde_json::Deserializer::from_slice(value).into_iter().next()?.ok()?;
+            dist.tarball.as_ref()?.contains(&file).then(|| dist.into())
+        });
+        vec![
+            Lookup {
+                path: format!("{package}/{version}"),
+                resource: document(FULL),
+                search: in_version,
+            },
+            Lookup { path: package, resource: document(SHORT), search: in_package },
+        ]
+    }
+}
+
+impl From<Dist> for Entry {
+    fn from(dist: Dist) -> Self {
+        let mut hashes = dist.integrity.as_deref().unwrap_or_default().split_whitespace();
+        let digest = hashes
+            .find_map(|hash| Digest::from_base64(Algorithm::Sha512, hash.strip_prefix("sha512-")?))
+            .or_else(|| Digest::from_hex(Algorithm::Sha1, dist.shasum.as_deref()?));
+        Self { link: dist.tarball, digest }
     }
 }
 

@@ -196,8 +196,27 @@ fn npm_passes_on_a_document_that_the_client_will_send_back() {
 }
 
 #[test]
+fn npm_finds_a_version_in_the_document_of_its_package() {
+    let version = |number: u32| {
+        let dist = format!(
+            r#"{{"shasum":"{number:040}","tarball":"http://node/npm/a/-/a-{number}.tgz"}}"#
+        );
+        let readme = if number == 3 { "see /a-700.tgz" } else { "" };
+        format!(r#""{number}":{{"readme":"{readme}","dist" : {dist}}}"#)
+    };
+    let versions: Vec<_> = (0..1000).map(version).collect();
+    let package = format!(r#"{{"versions":{{{}}}}}"#, versions.join(","));
+    for number in [0, 700, 999] {
+        let path = format!("a/-/a-{number}.tgz");
+        let (link, digest) = (format!("http://node/npm/{path}"), format!("sha1:{number:040}"));
+        assert_found("npm", &path, &["", &package], Some(&link), Some(&digest));
+    }
+    assert_found("npm", "a/-/a-1000.tgz", &["", &package], None, None);
+}
+
+#[test]
 fn npm_finds_the_digest_of_a_version() {
-    assert_eq!(lookup_paths("npm", "@s/a/-/a-1.0.0-rc.1.tgz"), ["@s%2fa/1.0.0-rc.1"]);
+    assert_eq!(lookup_paths("npm", "@s/a/-/a-1.0.0-rc.1.tgz"), ["@s%2fa/1.0.0-rc.1", "@s%2fa"]);
     assert!(lookup_paths("npm", "a/-/a-1%3Fb.tgz").is_empty());
     let integrity = data_encoding::BASE64.encode(&[0xab; 64]);
     let new = format!(
