@@ -463,7 +463,8 @@ impl Fetch {
         let is_comparable = self.plan.revalidates() || status != StatusCode::PARTIAL_CONTENT;
         let is_personal = self.request.head().has_credentials()
             && (!status.is_success() || self.request.method != Method::HEAD);
-        if !is_about_request && is_comparable && !is_personal && self.stale.take().is_some() {
+        let is_of_all = !is_about_request && !is_personal && !self.may_be_about_signature(status);
+        if is_of_all && is_comparable && self.stale.take().is_some() {
             self.proxy.invalidate_stale(&self.request).await;
         }
     }
@@ -528,9 +529,18 @@ impl Fetch {
 
     /// Keeps later requests from waiting for each other, unless the status is about this request's own range or conditions.
     fn note_unshared(&self, status: StatusCode) {
-        if !matches!(status.as_u16(), 304 | 412 | 416) && self.request.method == Method::GET {
+        if !matches!(status.as_u16(), 304 | 412 | 416)
+            && self.request.method == Method::GET
+            && !self.may_be_about_signature(status)
+        {
             self.proxy.hints.note(self.request.key(), self.hit_for_pass());
         }
+    }
+
+    /// Whether the origin may refuse a signature that is not in the key, and so tells nothing about other clients.
+    fn may_be_about_signature(&self, status: StatusCode) -> bool {
+        !self.request.route.settings.unkeyed_query.is_empty()
+            && !matches!(status.as_u16(), 200..300 | 404 | 410)
     }
 
     fn hit_for_pass(&self) -> Hint {

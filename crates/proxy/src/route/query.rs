@@ -37,6 +37,10 @@ fn join<'a>(out: &mut String, parameters: impl Iterator<Item = &'a str>) {
 }
 
 fn is_unkeyed(parameter: &str, unkeyed: &[String]) -> bool {
+    // Some servers also split at `;`, and would find a further parameter that chooses the response.
+    if parameter.split_once(';').is_some_and(|(_, rest)| rest.contains('=')) {
+        return false;
+    }
     let typed = parameter.split('=').next().unwrap_or_default();
     unkeyed.iter().any(|name| match name.strip_suffix('*') {
         Some(start) => percent_decode_str(typed).take(start.len()).eq(start.bytes()),

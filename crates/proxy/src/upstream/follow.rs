@@ -180,6 +180,13 @@ impl OriginClient {
                     ask_for_first_byte(&mut sent);
                 }
             }
+            let has_identity =
+                route.settings.tls.as_ref().is_some_and(|tls| tls.identity.is_some());
+            if has_identity && !route.is_origin(&url) && route.is_origin(&next) {
+                let why =
+                    "another server redirects back to the origin, which would get client_cert";
+                return Err(OriginError::Refused(why.into()));
+            }
             url = next;
             response = self.send_to(route, &url, method, sent, !has_left).await?;
         }

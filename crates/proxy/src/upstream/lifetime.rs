@@ -51,11 +51,22 @@ impl Redirects<'_> {
             must_revalidate |= said.must_revalidate || said.proxy_revalidate;
             cap = cap.min(lifetime_of_redirect(policy, redirect, &said, now));
         }
-        if is_private {
+        // A lifetime that is only guessed must not become a stated one, which all users would share.
+        let last = ResponseDirectives::of(fields, &policy.targeted);
+        let is_chosen = states_lifetime(fields, &last)
+            || policy.default_lifetime.is_some() && is_success(status);
+        if is_private || self.had_credentials && !self.has_left && !is_chosen {
             return make_private(policy, fields);
         }
         // A 304 may leave out the fields by which the stored response would get a longer lifetime.
         let is_renewal = status == StatusCode::NOT_MODIFIED;
+        // Without directives of its own, it keeps the stored ones, which have been limited.
+        if is_renewal
+            && !cap.is_zero()
+            && [CACHE_CONTROL, EXPIRES].iter().all(|name| !fields.contains_key(name))
+        {
+            return;
+        }
         let status = if is_success(status) { StatusCode::OK } else { status };
         let own = freshness(policy, status, fields, now);
         let left = (is_renewal || own.lifetime() > cap).then(|| time_left(&own, now).min(cap));
@@ -88,15 +99,17 @@ fn lifetime_of_redirect(
     said: &ResponseDirectives,
     now: Timestamp,
 ) -> Duration {
-    let is_stated =
-        said.s_maxage.or(said.max_age).is_some() || !said.targeted && fields.contains_key(EXPIRES);
     if said.no_store || said.no_cache == DirectiveScope::Everything {
         return policy.default_lifetime.unwrap_or_default();
     }
-    if !is_stated {
+    if !states_lifetime(fields, said) {
         return policy.default_lifetime.unwrap_or(UNSTATED);
     }
     time_left(&freshness(policy, StatusCode::FOUND, fields, now), now)
+}
+
+fn states_lifetime(fields: &HeaderMap, said: &ResponseDirectives) -> bool {
+    said.s_maxage.or(said.max_age).is_some() || !said.targeted && fields.contains_key(EXPIRES)
 }
 
 /// Gives a success a lifetime without end, unless it is for one client. `request` must be a `GET`, also for the response to a `HEAD`.

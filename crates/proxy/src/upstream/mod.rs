@@ -27,7 +27,7 @@ mod upload;
 use std::sync::Arc;
 use std::time::Instant;
 
-use http::{Request, Response, Version};
+use http::{Request, Response, StatusCode, Version};
 use rustls::ClientConfig;
 
 pub use body::OriginBody;
@@ -179,13 +179,21 @@ impl OriginClient {
                         let status = response.status();
                         fields::change_response(status, response.headers_mut(), changes);
                         let response = response.map(|body| OriginBody::new(body, counter));
-                        if origins.len() == 1
-                            || !outgoing.is_repeatable
-                            || !route.settings.next_origin.follows(status)
+                        let goes_on = origins.len() > 1
+                            && outgoing.is_repeatable
+                            && route.settings.next_origin.follows(status);
+                        // The origin that has failed may have what this one lacks.
+                        let is_missing = |status: StatusCode| matches!(status.as_u16(), 404 | 410);
+                        if !is_missing(status)
+                            || passed_over
+                                .as_ref()
+                                .is_none_or(|earlier| is_missing(earlier.status()))
                         {
-                            return Ok(response);
+                            if !goes_on {
+                                return Ok(response);
+                            }
+                            passed_over = Some(Box::new(response));
                         }
-                        passed_over = Some(Box::new(response));
                         tried.push(index);
                         continue;
                     }

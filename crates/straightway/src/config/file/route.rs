@@ -191,6 +191,7 @@ pub(super) fn read(
     note_kind(table, at, found);
     transport::tls(&mut route, table, found);
     mirror::check(&mut route, table, found);
+    note_idle_keys(&route, table, found);
     if !route.cache {
         note_storing_keys(table, found);
         // They would still change the fields of responses.
@@ -227,6 +228,22 @@ fn note_kind(table: &DeTable<'_>, at: &Range<usize>, found: &mut Findings<'_>) {
                 &key.span(),
                 format!("{name} needs an origin, which this route does not have; add one, or leave it out"),
             );
+        }
+    }
+}
+
+/// Notes the keys that have no effect without another one, or beside it.
+fn note_idle_keys(route: &RouteSettings, table: &DeTable<'_>, found: &mut Findings<'_>) {
+    let follows = route.follow_redirects || table.contains_key("mirror");
+    let logs_in =
+        route.request_headers.set.iter().any(|(name, _)| name == http::header::AUTHORIZATION);
+    for (key, is_idle, why) in [
+        ("allow_hosts", !follows, "without follow_redirects = true; add that"),
+        ("next_origin", route.origins.len() == 1, "with one origin; add another"),
+        ("credentials_file", logs_in, "beside authorization in request_headers; leave one out"),
+    ] {
+        if let Some(value) = table.get(key).filter(|_| is_idle && !route.origins.is_empty()) {
+            found.doubtful(&value.span(), format!("{key} has no effect {why}"));
         }
     }
 }
