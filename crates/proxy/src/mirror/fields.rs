@@ -95,7 +95,9 @@ fn lifetime(policy: &Policy, mirrored: &Mirrored, followed: &Followed) -> Option
         StatusCode::NOT_FOUND | StatusCode::GONE if !is_body => return policy.not_found_lifetime,
         _ => return None,
     }
-    let is_page = is_page(followed) && !followed.redirects.is_empty();
+    // A 304 does not say what it confirms.
+    let may_be_page = is_page(followed) || response.status() == StatusCode::NOT_MODIFIED;
+    let is_page = may_be_page && !followed.redirects.is_empty();
     let stated = || {
         let directives = ResponseDirectives::of(followed.own_fields().next()?, &[]);
         directives.s_maxage.or(directives.max_age).filter(|stated| !stated.is_zero())

@@ -28,6 +28,11 @@ pub(super) enum Unread {
 
 impl From<ProxyError> for Unread {
     fn from(error: ProxyError) -> Self {
+        if let ProxyError::Origin(own) | ProxyError::Unconfirmed(own) = &error
+            && let OriginError::Forbidden(server) = &**own
+        {
+            return Self::Error(OriginError::Forbidden(server.clone()));
+        }
         Self::Error(OriginError::Unreachable(error.into()))
     }
 }

@@ -158,13 +158,15 @@ impl<'a> Visit<'a> {
         let anonymous = Mirrored { step: for_all.clone(), credentials: None, ..self.own.clone() };
         if (is_anonymous || resource.class == Class::Immutable)
             && let Some(response) = self.stored(anonymous.clone(), false).await
-            && !matches!(response.head.status(), StatusCode::NOT_FOUND | StatusCode::GONE)
+            && !is_missing(&response)
         {
             return Ok((for_all, response));
         }
         let answer = self.get_in_time(own.clone()).await;
         if answer.as_ref().map_or(true, |response| is_outage(response.head.status()))
             && let Some(response) = self.stored(anonymous, true).await
+            // An index may hide a private package with 404, and the client would go on to a public one of that name.
+            && (resource.form == Form::Blob || is_anonymous || !is_missing(&response))
         {
             return Ok((for_all, response));
         }
@@ -306,6 +308,10 @@ async fn get(proxy: Arc<Proxy>, request: Arc<ProxyRequest>, reads_cache: bool) -
         proxy.invalidate_stale(&request).await;
     }
     answer
+}
+
+fn is_missing(response: &ProxyResponse) -> bool {
+    matches!(response.head.status(), StatusCode::NOT_FOUND | StatusCode::GONE)
 }
 
 /// The body's status and bytes with the name's fields.

@@ -283,7 +283,11 @@ impl Client {
     ) -> Result<Reply, ClientError> {
         if self.is_token_kept_back && self.token.is_some() && body.is_none() {
             let reply = self.send_once(method.clone(), path, headers.clone(), None, false).await?;
-            if reply.status != StatusCode::UNAUTHORIZED {
+            // After an origin's 401, a token that the node does not know would be passed on to that origin.
+            let mut challenges = reply.headers.get_all(http::header::WWW_AUTHENTICATE).iter();
+            let is_of_node =
+                challenges.any(|one| one.as_bytes().ends_with(b" realm=\"straightway\""));
+            if reply.status != StatusCode::UNAUTHORIZED || !is_of_node {
                 return Ok(reply);
             }
         }

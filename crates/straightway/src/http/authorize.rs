@@ -19,6 +19,13 @@ pub(crate) fn authorize(
         return Err(Problem::new(StatusCode::FORBIDDEN, detail));
     }
     judge(node, headers, act).map_err(|refused| match (refused, act) {
+        // Container tools would take the realm of a `Bearer` challenge for the URL of a token service.
+        (Refused::Unknown, Act::Read(path))
+            if path.starts_with("/v2/")
+                && node.proxied().is_some_and(|origins| origins.routes.load().has_mirror()) =>
+        {
+            Problem::basic_login()
+        }
         (Refused::Unknown, Act::Read(_) | Act::List(_)) => Problem::login(),
         (Refused::Unknown, _) => Problem::unauthorized(),
         (Refused::Limited, _) => {

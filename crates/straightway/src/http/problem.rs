@@ -66,6 +66,13 @@ impl Problem {
             .with(WWW_AUTHENTICATE, basic)
     }
 
+    /// As [`Self::login`], for clients that misread a `Bearer` challenge.
+    pub(crate) fn basic_login() -> Self {
+        let detail = "this path needs a token; log in with the token as the password of any user";
+        let challenge = HeaderValue::from_static("Basic realm=\"straightway\"");
+        Self::new(StatusCode::UNAUTHORIZED, detail).with(WWW_AUTHENTICATE, challenge)
+    }
+
     /// 405, with the allowed methods.
     pub fn method(allow: &'static str) -> Self {
         Self::new(StatusCode::METHOD_NOT_ALLOWED, format!("this resource answers {allow}"))
