@@ -13,6 +13,7 @@ mod import;
 mod linearize;
 mod load;
 mod members;
+mod mirror_refusals;
 mod mirrors;
 mod namespaces;
 mod nodes;

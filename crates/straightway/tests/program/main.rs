@@ -18,6 +18,7 @@ mod many_files;
 mod mirrors;
 #[path = "../../../packet/tests/netns/mod.rs"]
 mod netns;
+mod origin_logins;
 #[path = "../proxy/origins/mod.rs"]
 mod origins;
 mod probe;

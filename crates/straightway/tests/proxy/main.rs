@@ -3,6 +3,7 @@
 //! One binary for all of them, because each binary links the whole program.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test stops at the first surprise")]
 mod application;
+mod bystanders;
 mod client_addresses;
 mod clients;
 mod delivery;
@@ -12,6 +13,7 @@ mod disks;
 mod failures;
 mod herd;
 mod hits;
+mod http10;
 mod mirror_clients;
 mod mirrors;
 mod mutations;

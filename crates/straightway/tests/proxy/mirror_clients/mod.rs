@@ -10,6 +10,7 @@ mod go;
 mod huggingface;
 mod maven;
 mod npm;
+mod private_path;
 mod pypi;
 mod server;
 mod site;

@@ -4,5 +4,8 @@ mod documents;
 mod hosts;
 mod names;
 mod node;
+mod outages;
 mod presets;
 mod private;
+mod rights;
+mod transfers;

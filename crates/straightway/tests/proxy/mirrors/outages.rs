@@ -1,0 +1,49 @@
+//! What a mirror keeps for the time when its service fails or throttles.
+use straightway_testing::wait_until;
+
+use super::node::{ALWAYS_ASKS, Mirror};
+use crate::origins::Reply;
+use crate::origins::kinds::{Item, Kind, sha256};
+use crate::origins::service::Service;
+
+#[test]
+fn a_response_without_a_lifetime_or_a_validator_serves_in_an_outage() {
+    let service = Service::start(Kind::Go, b"zip");
+    service.origin.answers(service.kind.index(), [Reply::ok("v1.0.0"), Reply::status(503)]);
+    let mirror = Mirror::with(&service, ALWAYS_ASKS);
+    mirror.check(&service.index(), &[], b"v1.0.0");
+    wait_until("the list is stored", || !mirror.keys().is_empty());
+    mirror.check(&service.index(), &[], b"v1.0.0");
+}
+
+#[test]
+fn a_head_is_answered_in_an_outage_without_a_get_before() {
+    for kind in [Kind::Go, Kind::Maven, Kind::Apt] {
+        let service = Service::start(kind, b"file");
+        let mirror = Mirror::of(&service);
+        assert_eq!(mirror.request("HEAD", &service.path(0), &[]).status, 200, "{kind:?}");
+        wait_until("the head is stored", || !mirror.keys().is_empty());
+        service.state().outage = Some(503);
+        let head = mirror.request("HEAD", &service.path(0), &[]);
+        assert_eq!((head.status, head.header("content-length")), (200, Some("4")), "{kind:?}");
+    }
+}
+
+#[test]
+fn a_moved_tag_keeps_its_former_version_while_the_registry_throttles() {
+    let service = Service::start(Kind::Docker, b"old");
+    let (mirror, tag) = (Mirror::with(&service, ALWAYS_ASKS), service.index());
+    let old = mirror.text(&tag, &[]);
+    wait_until("the name and the body are stored", || mirror.keys().len() >= 2);
+    service.publish(b"new");
+    let Item::Document(new, _) = service.state().items[&tag].clone() else {
+        panic!("{tag} is no document");
+    };
+    let by_digest = tag.replace("latest", &format!("sha256:{}", sha256(&new)));
+    service.origin.answers(&by_digest, [Reply::status(429)]);
+    for _ in 0..2 {
+        assert_eq!(mirror.text(&tag, &[]), old);
+    }
+    service.origin.answers(&by_digest, [Reply::ok(new.clone())]);
+    mirror.check(&tag, &[], &new);
+}
