@@ -4,7 +4,8 @@ use http::uri::PathAndQuery;
 
 /// Resolves a reference such as `../b?x`. `None`: it cannot be resolved, or leads to another origin (RFC 9110 §4.3.1).
 pub(crate) fn resolve_same_origin(target: &Uri, reference: &[u8]) -> Option<Uri> {
-    let resolved = resolve_reference(target, reference)?;
+    let resolved =
+        resolve_reference(target, reference).filter(|_| !reference.trim_ascii().contains(&b' '))?;
     if resolved.authority().is_some() && !is_same_origin(target, &resolved) {
         return None;
     }

@@ -278,10 +278,7 @@ impl<'a> Visit<'a> {
                 && range != "bytes=0-"
                 && self.proxy.hints.has(&located.target.key, Hint::WrongDigest)
         });
-        // A multipart body has neither the media type of its name nor the digest of its file.
-        let has_several = fields.get(RANGE).is_some_and(|range| range.as_bytes().contains(&b','));
-        if resumes_wrong_bytes || has_several || matches!(located.resource.form, Form::Document(_))
-        {
+        if resumes_wrong_bytes || matches!(located.resource.form, Form::Document(_)) {
             fields.remove(RANGE);
         }
         fields

@@ -63,6 +63,7 @@ impl Redirects<'_> {
         // Without directives of its own, it keeps the stored ones, which have been limited.
         if is_renewal
             && !cap.is_zero()
+            && !last.targeted
             && [CACHE_CONTROL, EXPIRES].iter().all(|name| !fields.contains_key(name))
         {
             return;

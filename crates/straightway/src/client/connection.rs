@@ -287,7 +287,10 @@ impl Client {
             let mut challenges = reply.headers.get_all(http::header::WWW_AUTHENTICATE).iter();
             let is_of_node =
                 challenges.any(|one| one.as_bytes().ends_with(b" realm=\"straightway\""));
-            if reply.status != StatusCode::UNAUTHORIZED || !is_of_node {
+            if reply.status != StatusCode::UNAUTHORIZED
+                || !is_of_node
+                || reply.headers.contains_key("cache-status")
+            {
                 return Ok(reply);
             }
         }

@@ -79,3 +79,25 @@ fn skopeo_pulls_from_a_private_registry_only_with_a_password() {
         assert!(mirror.fetch(&machine, client).is_err(), "{machine} got the image");
     }
 }
+
+#[test]
+#[ignore = "a step of its own: cargo xtask test --clients"]
+fn skopeo_logs_in_with_the_token_of_the_node() {
+    if !are_there(&["skopeo", "docker-registry"]) {
+        return;
+    }
+    let (site, token) = (Site::new(), tempfile::NamedTempFile::new().unwrap());
+    std::fs::write(&token, "t0ken").unwrap();
+    let server = site.real_server(REGISTRY);
+    site.fill(&server, &[SKOPEO, PUSH].concat());
+    let (file, origin) = (token.path().display(), server.url());
+    let settings = format!(
+        "private = ['/v2/']\n[[token]]\nfile = '{file}'\naccess = 'read'\n[[route]]\nmirror = 'docker'\norigin = '{origin}'"
+    );
+    let mirror = site.route(&settings, vec![server]);
+    mirror.downloads_once(&pull("--src-creds=any:t0ken"));
+    for (machine, login) in [("anonymous", "--src-no-creds"), ("mistaken", "--src-creds=any:wrong")]
+    {
+        assert!(mirror.fetch(machine, &pull(login)).is_err(), "{machine} got the image");
+    }
+}

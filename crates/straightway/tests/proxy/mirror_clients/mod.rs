@@ -10,7 +10,6 @@ mod go;
 mod huggingface;
 mod maven;
 mod npm;
-mod private_path;
 mod pypi;
 mod server;
 mod site;

@@ -96,8 +96,11 @@ fn internal_fields_signatures_and_credentials_reach_neither_clients_nor_keys_nor
     for kind in [Kind::HuggingFace, Kind::Docker, Kind::Go, Kind::Npm] {
         let service = Service::start(kind, &body);
         let (mirror, user) = (Mirror::of(&service), login(ANN));
-        service.state().wrong_downloads = 1;
-        mirror.check_cut(&service.path(0));
+        // The log names the URL of a file with a wrong digest. Go promises none.
+        if !matches!(kind, Kind::Go) {
+            service.state().wrong_downloads = 1;
+            mirror.check_cut(&service.path(0));
+        }
         let mut seen = Vec::new();
         for fields in [&[user.as_str()][..], &[], &[], &["range: bytes=0-0"], &["if-none-match: *"]]
         {

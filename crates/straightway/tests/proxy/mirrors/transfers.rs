@@ -3,6 +3,7 @@ use super::node::{Mirror, login};
 use crate::origins::Reply;
 use crate::origins::kinds::Kind;
 use crate::origins::service::{ANN, SIGNED, Service};
+use crate::process::Answer;
 
 #[test]
 fn a_document_that_breaks_off_does_not_go_on_with_a_range_of_the_origin() {
@@ -27,20 +28,28 @@ fn a_document_that_breaks_off_does_not_go_on_with_a_range_of_the_origin() {
 }
 
 #[test]
-fn several_ranges_get_the_whole_file_from_an_origin_that_would_send_parts() {
+fn several_ranges_keep_their_boundary() {
     let service = Service::start(Kind::AptByHash, b"packages");
-    let path = service.path(0);
+    let (path, range) = (service.path(0), "range: bytes=0-1,4-5");
+    let multipart = |answer: Answer| {
+        let content_type = answer.header("content-type").unwrap_or_default();
+        let boundary = content_type.strip_prefix("multipart/byteranges; boundary=").unwrap();
+        let text = String::from_utf8_lossy(&answer.body).into_owned();
+        assert!(answer.status == 206 && text.contains(&format!("--{boundary}--")), "{text}");
+    };
     service.origin.decides(path.strip_prefix("/apt").unwrap(), |asked| {
         if asked.field("range").is_some_and(|range| range.contains(',')) {
             return Reply::part("--a--").with("content-type: multipart/byteranges; boundary=a");
         }
         Reply::ok("packages").with("etag: \"1\"")
     });
-    let range = "range: bytes=0-1,4-5";
-    for fields in [&[range][..], &[range, login(ANN).as_str()]] {
-        let mirror = Mirror::of(&service);
-        for _ in 0..2 {
-            mirror.check(&path, fields, b"packages");
+    // With `max_object`, the origin makes the parts. They must not be hashed as if they were the file.
+    for settings in ["", "max_object = \"1\""] {
+        for fields in [&[range][..], &[range, login(ANN).as_str()]] {
+            let mirror = Mirror::with(&service, settings);
+            for _ in 0..2 {
+                multipart(mirror.get(&path, fields));
+            }
         }
     }
 }

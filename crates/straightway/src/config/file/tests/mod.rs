@@ -82,7 +82,6 @@ fn each_fault_is_reported_with_its_position_and_a_correction() {
         ("path = \"/a/***\"", "2:8", "three stars"),
         ("unkeyed_query = \"sig\"", "2:17", "[\"sig\"]"),
         ("unkeyed_query = [\"*sig\"]", "2:18", "X-Amz-*"),
-        ("next_origin = [\"403\"]", "2:16", "5xx"),
         ("proxy = \"socks5://a\"", "2:9", "http://HOST:PORT"),
         ("no_proxy = \"a, b:80\"", "2:12", "without a port"),
         ("credentials_file = \"missing\"", "2:20", "cannot be read"),
@@ -120,6 +119,8 @@ fn each_fault_is_reported_with_its_position_and_a_correction() {
         assert!(said.len() == 1 && said[0].starts_with(&format!("{place}: ")), "{line}: {said:?}");
         assert!(said[0].contains(words), "{line}: {said:?}");
     }
+    let one = said("[[route]]\nnext_origin = [\"403\"]\norigin = [\"http://a\", \"http://b\"]\n");
+    assert!(one.len() == 1 && one[0].starts_with("2:16: ") && one[0].contains("5xx"), "{one:?}");
     for (text, place, words) in [
         ("[[route]]\n", "1:1", "no origin"),
         ("[[route]]\npath = \"/a/\"", "1:1", "no origin"),
