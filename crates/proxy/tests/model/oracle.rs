@@ -379,7 +379,12 @@ fn content_range(value: &str, len: usize) -> Option<Range<usize>> {
 }
 
 /// Checks a `multipart/byteranges` body.
-fn parts(mut body: &[u8], boundary: &str, bytes: &[u8], wanted: &[Range<usize>]) -> Verdict {
+pub(crate) fn parts(
+    mut body: &[u8],
+    boundary: &str,
+    bytes: &[u8],
+    wanted: &[Range<usize>],
+) -> Verdict {
     let mut sent = Vec::new();
     while let Some(end) = body.windows(4).position(|window| window == b"\r\n\r\n") {
         let head = String::from_utf8_lossy(&body[..end]).to_ascii_lowercase();

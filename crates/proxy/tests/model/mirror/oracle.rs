@@ -9,7 +9,7 @@ use super::service::{Log, SIGNED, bytes, index};
 use crate::clients::range;
 use crate::content::satisfiable;
 use crate::history::{History, State, Visit};
-use crate::oracle::Violation;
+use crate::oracle::{Violation, parts};
 use crate::scenario::{Condition, Fault, Scenario, Validator, Wants};
 
 /// After this time without an answer, a mirror takes its service for unreachable.
@@ -134,6 +134,16 @@ impl Case<'_> {
                 part.complete_len() == whole.len() as u64
                     && asked.first().is_some_and(|first| first.start == start)
                     && self.has(&whole[start..end], part.is_complete())
+            }
+            (206, Some(asked), None) => {
+                let boundary =
+                    visit.field("content-type").and_then(|it| it.split_once("boundary="));
+                // A range may be sent before its file is verified.
+                boundary.is_some_and(|(_, boundary)| {
+                    visit.state != State::Complete
+                        || self.log.has_flipped
+                        || parts(&visit.body, boundary, &whole, &asked).is_ok()
+                })
             }
             _ => false,
         }

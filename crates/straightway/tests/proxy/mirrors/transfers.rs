@@ -29,8 +29,9 @@ fn a_document_that_breaks_off_does_not_go_on_with_a_range_of_the_origin() {
 
 #[test]
 fn several_ranges_keep_their_boundary() {
-    let service = Service::start(Kind::AptByHash, b"packages");
-    let (path, range) = (service.path(0), "range: bytes=0-1,4-5");
+    const BODY: &[u8] = &[7; 4096];
+    let service = Service::start(Kind::AptByHash, BODY);
+    let (path, range) = (service.path(0), "range: bytes=0-1,4000-4001");
     let multipart = |answer: Answer| {
         let content_type = answer.header("content-type").unwrap_or_default();
         let boundary = content_type.strip_prefix("multipart/byteranges; boundary=").unwrap();
@@ -41,7 +42,7 @@ fn several_ranges_keep_their_boundary() {
         if asked.field("range").is_some_and(|range| range.contains(',')) {
             return Reply::part("--a--").with("content-type: multipart/byteranges; boundary=a");
         }
-        Reply::ok("packages").with("etag: \"1\"")
+        Reply::ok(BODY).with("etag: \"1\"")
     });
     // With `max_object`, the origin makes the parts. They must not be hashed as if they were the file.
     for settings in ["", "max_object = \"1\""] {
