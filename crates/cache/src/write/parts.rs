@@ -226,11 +226,12 @@ impl PartWriter {
         Ok(())
     }
 
-    /// Begins to write a part, once the previous one is written.
+    /// Begins to write a part, and waits for the previous one. In this order, the device has the next write when it ends one.
     async fn send(&mut self, pending: PendingPart, keep: Keep) -> Result<(), CacheError> {
-        self.settle().await?;
         let PendingPart { buffers, offset, part, body_bytes, .. } = pending;
-        self.under_way = Some((self.writes.disk.io.write(buffers, offset, keep), part, body_bytes));
+        let write = self.writes.disk.io.write(buffers, offset, keep);
+        self.settle().await?;
+        self.under_way = Some((write, part, body_bytes));
         Ok(())
     }
 
@@ -284,5 +285,68 @@ impl PartWriter {
         let part = Written { hash, location, seq: reservation.seq };
         let (offset, progress) = (reservation.offset, self.progress.clone());
         Ok((PendingPart { buffers, offset, part, body_bytes: meta.len, progress }, keep))
+    }
+}
+
+#[cfg(test)]
+#[cfg(not(any(miri, loom)))]
+mod tests {
+    use std::io::{self, IoSlice};
+
+    use parking_lot::{Condvar, Mutex};
+    use straightway_testing::{PATIENCE, random_bytes};
+
+    use super::*;
+    use crate::RawDiskCache;
+    use crate::device::file::Access;
+    use crate::device::{CacheFile, Device};
+
+    /// A file that writes no part before the second one has reached it.
+    struct Pairing {
+        file: CacheFile,
+        parts: Mutex<usize>,
+        arrived: Condvar,
+    }
+
+    impl Device for Pairing {
+        fn len(&self) -> u64 {
+            self.file.len()
+        }
+
+        fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+            self.file.read_at(buffer, offset)
+        }
+
+        fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<()> {
+            self.file.write_at(buffer, offset)
+        }
+
+        fn write_vectored_at(&self, buffers: &[IoSlice<'_>], offset: u64) -> io::Result<()> {
+            let mut parts = self.parts.lock();
+            *parts += 1;
+            self.arrived.notify_all();
+            if self.arrived.wait_while_for(&mut parts, |parts| *parts < 2, PATIENCE).timed_out() {
+                return Err(io::ErrorKind::TimedOut.into());
+            }
+            self.file.write_vectored_at(buffers, offset)
+        }
+
+        fn sync(&self) -> io::Result<()> {
+            self.file.sync()
+        }
+    }
+
+    #[tokio::test]
+    async fn the_device_gets_the_next_part_before_it_has_written_the_previous_one() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let path = dir.path().join("cache");
+        let builder = || RawDiskCache::builder(&path).size(64 << 20);
+        builder().open().await.expect("formatted").close().await.expect("closed");
+        let file = CacheFile::open_existing(&path, Access { portable: true }).expect("a file");
+        let device = Arc::new(Pairing { file, parts: Mutex::new(0), arrived: Condvar::new() });
+        let opened = crate::open::open_on(builder(), device).and_then(RawDiskCache::start);
+        let (cache, body) = (opened.expect("opens"), Bytes::from(random_bytes(1, 3 << 20)));
+        cache.store("k", body.clone()).await.expect("stored");
+        assert!(cache.lookup("k").await.expect("read") == Some(body));
     }
 }
