@@ -11,8 +11,8 @@ use crate::zero_copy::FileRange;
 /// A body of this length is worth the bytes of its neighbours that its folios bring along.
 pub(super) const LONG_BODY_BYTES: u64 = FOLIO_BYTES / 4;
 /// Shorter bodies are read in folios if the previous cold one lay within this distance, because clients that ask for objects in the
-/// order of storing will want the neighbours too.
-const NEAR_BYTES: u64 = FOLIO_BYTES;
+/// order of storing will want the neighbours too. Concurrent clients keep that order only roughly.
+const NEAR_BYTES: u64 = 4 * FOLIO_BYTES;
 
 impl ReadSide {
     /// Reads the folios of a part whose header is not known yet, if that pays. Blocks. It comes before the read of the header, because
@@ -120,12 +120,14 @@ mod tests {
 
     #[tokio::test]
     async fn short_bodies_are_read_in_folios_only_in_the_order_of_storing() {
-        let Some((_dir, cache)) = cache_with(&[200_000; 24]).await else { return };
+        let Some((_dir, cache)) = cache_with(&[200_000; 48]).await else { return };
         wait_until_settled(&cache);
         let (_, folio) = begin(&cache, 9).await;
         assert!(!is_resident(&cache, folio));
-        let (_, folio) = begin(&cache, 12).await;
-        wait_until("the whole folio is read", || is_resident(&cache, folio));
+        for key in [12, 27] {
+            let (_, folio) = begin(&cache, key).await;
+            wait_until("the whole folio is read", || is_resident(&cache, folio));
+        }
     }
 
     #[tokio::test]
