@@ -71,7 +71,7 @@ pub use list::iter::ObjectIter;
 pub use meta::{MAX_KEY_BYTES, ObjectMeta, Version};
 pub use observe::{Observer, Removal};
 pub use priority::{run_in_long_slices, run_promptly};
-pub use program::lock_program;
+pub use program::{limit_huge_pages, lock_program};
 pub use purge::Purged;
 pub use read::follow::{Following, PinnedParts};
 pub use read::{Known, Object, Slices};

@@ -1,4 +1,4 @@
-//! Keeps the program itself in memory.
+//! The memory of the program itself: keeps its code there, and its heap out of huge pages.
 use std::io;
 use std::ops::Range;
 
@@ -31,6 +31,17 @@ pub fn lock_program() -> io::Result<usize> {
         }
     }
     Ok(len)
+}
+
+/// Keeps the memory of this process out of transparent huge pages, except for the cache's long buffers and the large folios of its file.
+///
+/// # Errors
+/// Nothing has changed if the system refuses.
+#[doc(hidden)]
+pub fn limit_huge_pages() -> io::Result<()> {
+    #[cfg(target_os = "linux")]
+    crate::sys::huge_pages::only_where_advised()?;
+    Ok(())
 }
 
 /// The addresses of the program's code and constants and of its libraries, from the text of `/proc/self/maps`.

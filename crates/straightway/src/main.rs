@@ -11,7 +11,6 @@ static ALLOCATOR: MiMalloc = MiMalloc;
 fn main() -> ExitCode {
     // Bodies of misses make the allocator take memory from the system and return it all the time. In huge pages, the system would clear
     // 2 MiB for each 64 KiB that is needed: a third of a miss's processor time. An error leaves a slower program.
-    #[cfg(target_os = "linux")]
-    let _ = rustix::thread::disable_transparent_huge_pages(true);
+    let _ = straightway_cache::limit_huge_pages();
     straightway::cli::main()
 }

@@ -1,4 +1,6 @@
 //! All unsafe code of the crate: the mapping, and the system calls that no safe crate wraps.
+#[cfg(target_os = "linux")]
+pub(crate) mod huge_pages;
 #[cfg(unix)]
 pub(crate) mod joined;
 pub(crate) mod mapping;

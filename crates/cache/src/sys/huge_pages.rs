@@ -1,0 +1,52 @@
+//! Which memory of this process may lie in transparent huge pages (`PR_SET_THP_DISABLE`).
+use std::io;
+
+/// `PR_THP_DISABLE_EXCEPT_ADVISED` of `linux/prctl.h`, since Linux 6.18.
+const EXCEPT_ADVISED: libc::c_ulong = 1 << 1;
+
+/// Allows huge pages only for memory that asks for them. Where the system cannot make that exception, it forbids them for all memory.
+pub(crate) fn only_where_advised() -> io::Result<()> {
+    let is_the_default = || {
+        let modes = std::fs::read_to_string("/sys/kernel/mm/transparent_hugepage/enabled");
+        modes.is_ok_and(|modes| modes.contains("[madvise]"))
+    };
+    disable(EXCEPT_ADVISED).or_else(|_| if is_the_default() { Ok(()) } else { disable(0) })
+}
+
+fn disable(flags: libc::c_ulong) -> io::Result<()> {
+    let (yes, unused): (libc::c_ulong, libc::c_ulong) = (1, 0);
+    // SAFETY: PR_SET_THP_DISABLE(2const): all arguments are numbers, and the call changes no byte of memory.
+    let result = unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, yes, flags, unused, unused) };
+    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
+#[cfg(test)]
+#[cfg(not(miri))]
+mod tests {
+    use straightway_buffer::{HugePages, MappedBuffer};
+
+    /// Whether the system may put this memory into huge pages. `None`: it does not say.
+    fn is_eligible(memory: &[u8]) -> Option<bool> {
+        let all = std::fs::read_to_string("/proc/self/smaps").ok()?;
+        let holds_it = |line: &str| {
+            let (start, end) = line.split(' ').next()?.split_once('-')?;
+            let range =
+                usize::from_str_radix(start, 16).ok()?..usize::from_str_radix(end, 16).ok()?;
+            range.contains(&memory.as_ptr().addr()).then_some(())
+        };
+        let mut of_it = all.lines().skip_while(|line| holds_it(line).is_none());
+        Some(of_it.find_map(|line| line.strip_prefix("THPeligible:"))?.trim() == "1")
+    }
+
+    #[test]
+    fn memory_gets_no_huge_pages_unless_it_asks() {
+        let plain = MappedBuffer::new(8 << 20, HugePages::No).expect("memory");
+        let advised = MappedBuffer::new(8 << 20, HugePages::Transparent).expect("memory");
+        let before = is_eligible(&advised);
+        super::only_where_advised().expect("set");
+        assert_ne!(is_eligible(&plain), Some(true));
+        if super::disable(super::EXCEPT_ADVISED).is_ok() {
+            assert_eq!(is_eligible(&advised), before);
+        }
+    }
+}
