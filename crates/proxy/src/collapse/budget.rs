@@ -1,9 +1,10 @@
 //! Memory for responses that are being stored.
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 /// Memory for all of them, in units of [`UNIT_BYTES`]: 384 MiB.
 const ALL_UNITS: usize = 128 * MOST_UNITS as usize;
@@ -17,7 +18,10 @@ const AHEAD_UNITS: usize = 1024;
 
 /// Bytes of complete bodies that may wait for the device before new responses wait too. Their clients have gone on to the next request,
 /// so nothing else slows them to the pace of the device, and each byte would pass through newly allocated memory.
-const MAX_BACKLOG_BYTES: u64 = 16 << 20;
+const MAX_BACKLOG_BYTES: u64 = 8 << 20;
+/// The same as a number of bodies: twice what the cache takes for one write. Each keeps its request and both heads in memory, and
+/// thousands of short ones would not fit into the processor's caches.
+const MAX_BACKLOG_BODIES: u64 = 512;
 
 /// How long a response waits for memory. A device that is slower than the origins frees some within this time.
 const MAX_WAIT: Duration = Duration::from_secs(1);
@@ -30,24 +34,61 @@ const PAUSE: Duration = Duration::from_secs(10);
 pub(crate) struct MemoryBudget {
     units: Arc<Semaphore>,
     ahead_units: Arc<Semaphore>,
-    backlog_bytes: watch::Sender<u64>,
+    backlog_bytes: Level,
+    backlog_bodies: Level,
     max_wait: Duration,
     waited_in_vain: Mutex<Option<Instant>>,
 }
 
 /// The share of one body in the bytes that wait for the device.
 pub(crate) struct Backlog<'a> {
-    all: &'a watch::Sender<u64>,
+    budget: &'a MemoryBudget,
     bytes: u64,
 }
 
 impl Drop for Backlog<'_> {
     fn drop(&mut self) {
-        self.all.send_if_modified(|all| {
-            let was_behind = *all > MAX_BACKLOG_BYTES;
-            *all -= self.bytes;
-            was_behind && *all <= MAX_BACKLOG_BYTES
-        });
+        self.budget.backlog_bytes.subtract(self.bytes);
+        self.budget.backlog_bodies.subtract(1);
+    }
+}
+
+/// An amount that waits for the device, and the new responses that wait because it is above its limit.
+#[derive(Debug)]
+struct Level {
+    amount: AtomicU64,
+    limit: u64,
+    fallen: Notify,
+}
+
+impl Level {
+    fn new(limit: u64) -> Self {
+        Self { amount: AtomicU64::new(0), limit, fallen: Notify::new() }
+    }
+
+    fn add(&self, amount: u64) {
+        self.amount.fetch_add(amount, Ordering::SeqCst);
+    }
+
+    fn subtract(&self, amount: u64) {
+        let left = self.amount.fetch_sub(amount, Ordering::SeqCst) - amount;
+        // One response for each stored one, which reuses its buffers. All at once would each need new memory.
+        if left <= self.limit / 2 {
+            self.fallen.notify_waiters();
+        } else if left <= self.limit {
+            self.fallen.notify_one();
+        }
+    }
+
+    fn is_high(&self) -> bool {
+        self.amount.load(Ordering::SeqCst) > self.limit
+    }
+
+    async fn fallen(&self) {
+        let fallen = self.fallen.notified();
+        if self.is_high() {
+            fallen.await;
+        }
     }
 }
 
@@ -56,7 +97,8 @@ impl Default for MemoryBudget {
         Self {
             units: Arc::new(Semaphore::new(ALL_UNITS)),
             ahead_units: Arc::new(Semaphore::new(AHEAD_UNITS)),
-            backlog_bytes: watch::Sender::new(0),
+            backlog_bytes: Level::new(MAX_BACKLOG_BYTES),
+            backlog_bodies: Level::new(MAX_BACKLOG_BODIES),
             max_wait: MAX_WAIT,
             waited_in_vain: Mutex::default(),
         }
@@ -68,8 +110,15 @@ impl MemoryBudget {
     /// responses are being stored, so this one cannot be.
     pub(crate) async fn take(&self, len: Option<u64>) -> Option<OwnedSemaphorePermit> {
         // Short responses take little of the device's time, and should not wait for long ones.
-        if len.is_none_or(|len| len >= UNIT_BYTES) && self.is_device_behind() && self.may_wait() {
-            self.wait_for_device().await;
+        let is_long = len.is_none_or(|len| len >= UNIT_BYTES);
+        let level = if is_long && self.backlog_bytes.is_high() {
+            &self.backlog_bytes
+        } else {
+            &self.backlog_bodies
+        };
+        if level.is_high() && self.may_wait() {
+            // Gives up sooner than the wait for memory, because the response can still be stored then, at the cost of more memory.
+            drop(Box::pin(tokio::time::timeout(self.max_wait / 4, level.fallen())).await);
         }
         let units = units(len);
         match self.try_take(units) {
@@ -94,22 +143,9 @@ impl MemoryBudget {
     pub(crate) fn add_to_backlog(&self, len: u64) -> Backlog<'_> {
         // The earlier parts of a long body are written already.
         let bytes = len.min(1 << 20);
-        self.backlog_bytes.send_if_modified(|all| {
-            *all += bytes;
-            false
-        });
-        Backlog { all: &self.backlog_bytes, bytes }
-    }
-
-    fn is_device_behind(&self) -> bool {
-        *self.backlog_bytes.borrow() > MAX_BACKLOG_BYTES
-    }
-
-    /// Gives up sooner than the wait for memory, because the response can still be stored then, at the cost of more memory.
-    async fn wait_for_device(&self) {
-        let mut backlog = self.backlog_bytes.subscribe();
-        let caught_up = backlog.wait_for(|bytes| *bytes <= MAX_BACKLOG_BYTES);
-        drop(tokio::time::timeout(self.max_wait / 4, caught_up).await);
+        self.backlog_bytes.add(bytes);
+        self.backlog_bodies.add(1);
+        Backlog { budget: self, bytes }
     }
 
     fn try_take(&self, units: u32) -> Option<OwnedSemaphorePermit> {
@@ -185,12 +221,40 @@ mod tests {
     #[tokio::test]
     async fn only_long_responses_wait_for_a_device_that_is_behind() {
         let budget = MemoryBudget { max_wait: Duration::from_hours(1), ..MemoryBudget::default() };
-        let mut backlog: Vec<_> = (0..17).map(|_| budget.add_to_backlog(1 << 30)).collect();
+        let mut backlog: Vec<_> = (0..9).map(|_| budget.add_to_backlog(1 << 30)).collect();
         let mut long = std::pin::pin!(budget.take(Some(1 << 20)));
         assert!(futures_util::poll!(&mut long).is_pending());
         assert!(budget.take(Some(1000)).await.is_some());
         backlog.pop();
         assert!(long.await.is_some());
+    }
+
+    #[tokio::test]
+    async fn each_stored_response_admits_one_until_the_device_has_caught_up() {
+        let budget = MemoryBudget { max_wait: Duration::from_hours(1), ..MemoryBudget::default() };
+        let most = MAX_BACKLOG_BYTES >> 20;
+        let mut backlog: Vec<_> = (0..=most).map(|_| budget.add_to_backlog(1 << 20)).collect();
+        let mut waiting: Vec<_> = (0..32).map(|_| Box::pin(budget.take(Some(1 << 20)))).collect();
+        let mut still_waiting = || {
+            waiting.retain_mut(|take| futures_util::FutureExt::now_or_never(take).is_none());
+            waiting.len()
+        };
+        assert_eq!(still_waiting(), 32);
+        backlog.pop();
+        assert_eq!(still_waiting(), 31);
+        backlog.truncate(backlog.len() / 2);
+        assert_eq!(still_waiting(), 0);
+    }
+
+    #[tokio::test]
+    async fn short_responses_wait_while_too_many_are_not_stored_yet() {
+        let budget = MemoryBudget { max_wait: Duration::from_hours(1), ..MemoryBudget::default() };
+        let mut backlog: Vec<_> =
+            (0..=MAX_BACKLOG_BODIES).map(|_| budget.add_to_backlog(1)).collect();
+        let mut short = std::pin::pin!(budget.take(Some(1)));
+        assert!(futures_util::poll!(&mut short).is_pending());
+        backlog.pop();
+        assert!(short.await.is_some());
     }
 
     #[tokio::test]
