@@ -9,6 +9,7 @@ use crate::error::BufferError;
 use crate::local;
 use crate::pooled::PooledBuffer;
 use crate::raw::block::{Home, NO_CLASS};
+use crate::raw::slab::Slab;
 use crate::stats::PoolStats;
 use crate::store::{IdleBlock, Store};
 use crate::sync::Arc;
@@ -46,6 +47,29 @@ impl BufferPool {
     /// [`BufferError::NoClasses`], [`BufferError::BadAlignment`].
     pub fn new(config: PoolConfig) -> Result<Self, BufferError> {
         Ok(Self(Arc::new(Handle(Arc::new(Store::new(config)?)))))
+    }
+
+    /// A pool of buffers of `len` bytes, aligned for `O_DIRECT`. It keeps the first `count` of them, which lie in huge pages if the system
+    /// has some. Further ones are freed after use. [`Self::trim`] returns none of the kept memory to the system.
+    #[doc(hidden)]
+    pub fn in_huge_pages(
+        name: &'static str,
+        len: usize,
+        count: usize,
+    ) -> Result<Self, BufferError> {
+        let bytes = len.checked_next_multiple_of(4096).and_then(|len| len.checked_mul(count));
+        let max_bytes_held = bytes.ok_or(BufferError::OutOfMemory { len })?;
+        let mut store = Store::new(PoolConfig {
+            name,
+            classes: vec![len],
+            max_bytes_held,
+            // At a limit, the store would free its idle blocks, and a slab does not take them back.
+            max_bytes: usize::MAX,
+            thread_cache: 0,
+            ..PoolConfig::tiered()
+        })?;
+        store.slab = Slab::new(max_bytes_held).map(std::sync::Arc::new);
+        Ok(Self(Arc::new(Handle(Arc::new(store)))))
     }
 
     /// An empty buffer with room for `len` bytes, from the smallest class that holds them. Above the largest class, the

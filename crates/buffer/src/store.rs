@@ -6,6 +6,7 @@ use crate::class::Classes;
 use crate::config::{Exhaustion, PoolConfig};
 use crate::error::BufferError;
 use crate::raw::block::{self, NO_CLASS};
+use crate::raw::slab::Slab;
 use crate::stats::{ClassCounts, Counts, PoolStats, add};
 use crate::sync::{Arc, AtomicBool, AtomicU64, Mutex, Ordering, with};
 #[cfg(not(loom))]
@@ -27,6 +28,8 @@ const CACHED_CLASS_BYTES: usize = 256 << 10;
 pub(crate) struct Store {
     pub(crate) config: PoolConfig,
     pub(crate) classes: Classes,
+    /// The memory of the first blocks. A store that has it keeps no other blocks.
+    pub(crate) slab: Option<std::sync::Arc<Slab>>,
     idle: Box<[Mutex<Vec<IdleBlock>>]>,
     /// Bytes in `idle`.
     held: AtomicU64,
@@ -62,6 +65,7 @@ impl Store {
         let mut store = Self {
             careful: AtomicBool::new(config.wipe),
             config,
+            slab: None,
             cache_bytes: 0,
             allocated: counter(),
             idle: classes.sizes().iter().map(|_| Mutex::new(Vec::new())).collect(),
@@ -180,7 +184,11 @@ impl Store {
         let align = this.classes.align();
         // A buffer without a class may use the rounded-up size.
         let usable = if class == NO_CLASS { bytes } else { capacity };
-        let Some(block) = IdleBlock::allocate(bytes, align, usable, class, this.clone()) else {
+        let slab = this.slab.as_ref().filter(|_| class != NO_CLASS);
+        let block = slab
+            .and_then(|slab| IdleBlock::cut(slab, bytes, align, usable, class, this.clone()))
+            .or_else(|| IdleBlock::allocate(bytes, align, usable, class, this.clone()));
+        let Some(block) = block else {
             this.existing.fetch_sub(bytes as u64, Ordering::SeqCst);
             this.waiting.wake();
             return Err(no_memory);
@@ -240,6 +248,7 @@ impl Store {
         let limit = self.store_limit();
         let fit = |held: u64| held.checked_add(bytes).filter(|sum| *sum <= limit);
         let kept = self.idle.get(block.class()).is_some()
+            && block.is_in_slab() == self.slab.is_some()
             && !self.is_closed()
             && self.held.fetch_update(Ordering::SeqCst, Ordering::SeqCst, fit).is_ok();
         if !kept {

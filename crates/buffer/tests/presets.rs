@@ -381,3 +381,30 @@ fn appended_bytes_stay_as_they_were_shared_until_the_last_reader_returns_the_buf
     drop(shared);
     assert_eq!(pool.stats().outstanding, 0);
 }
+
+#[test]
+fn a_pool_in_huge_pages_keeps_its_first_buffers_and_no_others() {
+    const LEN: usize = 8192;
+    let pool = BufferPool::in_huge_pages("long", LEN, 3).expect("a pool");
+    let acquire = |byte| {
+        let mut buffer = pool.acquire(LEN).expect("a buffer");
+        buffer.fill_from(&[byte; LEN], Reason::Ingest);
+        buffer
+    };
+    let addresses = |buffers: &[straightway_buffer::PooledBuffer]| {
+        buffers.iter().map(|buffer| buffer.as_ptr().addr()).collect::<Vec<_>>()
+    };
+    let mut buffers: Vec<_> = (0..5).map(acquire).collect();
+    let first = addresses(&buffers[..3]);
+    assert_eq!(first[0] % (2 << 20), 0);
+    assert_eq!(first, [first[0], first[0] + LEN, first[0] + 2 * LEN]);
+    // The further ones return first, and must not take the places of the others.
+    while buffers.pop().is_some() {}
+    assert_eq!((pool.stats().returns, pool.stats().drops), (3, 2));
+    let again: Vec<_> = (0..3).map(acquire).collect();
+    assert_eq!(addresses(&again), first);
+    drop(pool);
+    for (byte, buffer) in (0..).zip(again) {
+        assert!(buffer.iter().all(|found| *found == byte), "a buffer outlives its pool");
+    }
+}

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use parking_lot::Mutex;
-use straightway_buffer::{LargeBufferPool, PoolConfig};
+use straightway_buffer::{BufferPool, LargeBufferPool, PoolConfig};
 
 use crate::check::presence::Place;
 use crate::config::{CacheBuilder, DEFAULT_SIZE};
@@ -17,7 +17,7 @@ use crate::engine::Engine;
 use crate::error::CacheError;
 use crate::format::layout::{Layout, PROBE_BYTES};
 use crate::format::superblock::{Superblock, VERSION};
-use crate::format::units::BLOCK_BYTES;
+use crate::format::units::{BLOCK_BYTES, LONG_BUFFER_BYTES};
 use crate::format::{BLOCK_BYTES as BLOCK, FormatError};
 use crate::info::CacheInfo;
 use crate::io::pool::BlockingPool;
@@ -59,6 +59,8 @@ pub(crate) struct Opened {
 
 /// Threads for reads and writes that block.
 const IO_THREADS: usize = 8;
+/// Long buffers that are kept for the next bodies: 12 MiB.
+const KEPT_LONG_BUFFERS: usize = 48;
 
 /// Opens a cache. Tests use `device` to put faults in front of the file. Blocks.
 pub(crate) fn open(
@@ -70,7 +72,7 @@ pub(crate) fn open(
     let portable = builder.io == IoMode::Portable;
     let opened = CacheFile::open(&builder.path, size, Access { portable })?;
     let (mut file, fresh) = (opened.file, opened.fresh);
-    let buffers = LargeBufferPool::new(PoolConfig { name: "cache", ..PoolConfig::default() });
+    let buffers = short_buffers();
     let found = existing_superblock(&file, &builder, &planned, fresh, &buffers)?;
     let formatted = found.is_none();
     let mut superblock = match found {
@@ -96,7 +98,7 @@ pub(crate) fn open_on(
     device: Arc<dyn Device>,
 ) -> Result<Opened, CacheError> {
     let started = Instant::now();
-    let buffers = LargeBufferPool::new(PoolConfig { name: "cache", ..PoolConfig::default() });
+    let buffers = short_buffers();
     let found = existing_superblock(&*device, &builder, &plan(&builder)?.1, false, &buffers)?;
     let mut superblock = found.ok_or_else(|| CacheError::Foreign { path: builder.path.clone() })?;
     let recovered = restore(&*device, &mut superblock, &builder, &buffers, false)?;
@@ -133,6 +135,14 @@ impl Backend {
         let io = start_engine(builder.io, &file, &blocking)?;
         Ok(Self { device: device(file), io, blocking, place, sendfile_safe: hazard.sendfile_safe })
     }
+}
+
+fn short_buffers() -> LargeBufferPool {
+    LargeBufferPool::new(PoolConfig {
+        name: "cache",
+        max_bytes_held: 8 << 20,
+        ..PoolConfig::default()
+    })
 }
 
 fn failed(builder: &CacheBuilder, what: &'static str) -> impl FnOnce(io::Error) -> CacheError {
@@ -468,6 +478,7 @@ fn assemble(
     let pins = pin_words(&recovered.map, layout.regions);
     let counters = Arc::new(Counters::default());
     let disk = Arc::new(Disk {
+        long_buffers: BufferPool::in_huge_pages("long", LONG_BUFFER_BYTES, KEPT_LONG_BUFFERS)?,
         path: builder.path,
         layout,
         align: layout.align(),

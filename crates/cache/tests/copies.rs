@@ -156,6 +156,34 @@ async fn shared_and_copied_chunks_make_one_body_in_any_order() {
 }
 
 #[tokio::test]
+async fn a_body_of_known_length_is_copied_into_long_buffers_from_pieces_of_any_length() {
+    let scratch = Scratch::new();
+    // Large, because each part takes two short buffers, and a small cache has short parts.
+    let cache = scratch.cache(1024 * MIB).await;
+    let all = body(3, 3 * MIB + 5000);
+    // Each fourth piece is shared, so it may come between two chunks of a long buffer.
+    for (step, shares) in [(1000, false), (100_000, false), (64 * KIB, true), (48 * KIB, true)] {
+        let (len, pool) = (Some(all.len() as u64), cache.buffers());
+        let mut writer = cache.writer("k", len, StoreOptions::default()).await.expect("a writer");
+        let acquired = || pool.stats().hits + pool.stats().allocations;
+        let before = acquired();
+        for (number, piece) in all.chunks(step).enumerate() {
+            if shares && number % 4 == 1 {
+                let mut buffer = pool.acquire(piece.len()).expect("a buffer");
+                buffer.fill_from(piece, Reason::Ingest);
+                writer.write_shared(buffer.freeze()).await.expect("written");
+            } else {
+                writer.write(piece).await.expect("written");
+            }
+        }
+        let short = acquired() - before;
+        assert!(shares || short < 16, "{short} short buffers for 49 chunks");
+        writer.finish(None).await.expect("stored");
+        assert!(cache.lookup("k").await.expect("read").as_ref() == Some(&all), "{step}");
+    }
+}
+
+#[tokio::test]
 async fn a_shared_chunk_beyond_the_announced_length_is_refused() {
     let scratch = Scratch::new();
     let cache = scratch.cache(16 * MIB).await;
@@ -164,4 +192,13 @@ async fn a_shared_chunk_beyond_the_announced_length_is_refused() {
     buffer.set_len(100).expect("fits");
     let written = writer.write_shared(buffer.freeze()).await;
     assert!(matches!(written, Err(CacheError::LengthMismatch { actual: 100, .. })), "{written:?}");
+}
+
+#[tokio::test]
+async fn a_body_gets_a_long_buffer_if_it_is_sure_to_fill_it() {
+    let scratch = Scratch::new();
+    let cache = scratch.cache(16 * MIB).await;
+    assert!(cache.long_buffer(256 * 1024 - 1).expect("no error").is_none());
+    let buffer = cache.long_buffer(256 * 1024).expect("no error").expect("a buffer");
+    assert_eq!((buffer.capacity(), buffer.as_ptr().addr() % 4096), (256 * KIB, 0));
 }

@@ -246,7 +246,7 @@ impl Transfer {
                 if at > 0 && at.is_multiple_of(BURST_BYTES) {
                     tokio::task::yield_now().await;
                 }
-                none.insert(proxy.buffers.acquire(left).map_err(no_buffer)?.into())
+                none.insert(proxy.store.receive_buffer(left).map_err(no_buffer)?.into())
             }
         };
         let from = buffer.len();

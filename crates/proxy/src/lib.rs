@@ -26,7 +26,6 @@ mod peers;
 mod plan;
 mod proxy;
 pub mod ranges;
-mod receive_buffers;
 mod relay;
 mod request;
 mod respond;

@@ -16,7 +16,6 @@ use crate::collapse::in_flight::InFlightTable;
 use crate::heat::Heat;
 use crate::mirrored::VERIFIED;
 use crate::peers::Peers;
-use crate::receive_buffers::ReceiveBuffers;
 use crate::request::ProxyRequest;
 use crate::route::{RouteSettings, Routes};
 use crate::store::responses::{ResponseStore, now};
@@ -38,7 +37,6 @@ pub struct Proxy {
     pub(crate) in_flight: Arc<InFlightTable>,
     pub(crate) hints: Hints,
     pub(crate) memory: MemoryBudget,
-    pub(crate) buffers: ReceiveBuffers,
     pub(crate) background: Background,
     /// The cluster that this node is a member of.
     pub(crate) members: Option<Peers>,
@@ -123,7 +121,6 @@ impl Proxy {
             routes: ArcSwap::from_pointee(routes),
             clients: clients.into(),
             heat: Heat::new(store.capacity()),
-            buffers: ReceiveBuffers::new(store.buffers().clone()),
             store,
             in_flight: Arc::default(),
             hints: Hints::default(),

@@ -18,6 +18,7 @@ use std::mem::ManuallyDrop;
 use std::ptr::NonNull;
 use std::slice;
 
+use super::slab::Slab;
 use crate::sync::{Arc, AtomicUsize, Ordering, Witness, fence};
 
 /// The pool to which a block returns when its last owner drops it.
@@ -28,8 +29,8 @@ pub(crate) trait Home: Send + Sync + Sized {
 
 /// The record behind the three handles.
 ///
-/// Invariants: `memory` points to `layout.size()` initialised bytes that were allocated with `layout`, and no other
-/// record points there; `refs` is the number of handles to this record.
+/// Invariants: `memory` points to `layout.size()` initialised bytes that were allocated with `layout` or cut from `slab`,
+/// and no other record points there; `refs` is the number of handles to this record.
 #[derive(Debug)]
 #[repr(align(64))]
 struct Record<H> {
@@ -39,6 +40,7 @@ struct Record<H> {
     capacity: usize,
     class: usize,
     pool: Option<Arc<H>>,
+    slab: Option<std::sync::Arc<Slab>>,
     witness: Witness,
 }
 
@@ -105,7 +107,21 @@ impl<H: Home> IdleBlock<H> {
         let layout = Layout::from_size_align(bytes.max(1), align).ok()?;
         // SAFETY: the size is at least one byte.
         let memory = NonNull::new(unsafe { alloc_zeroed(layout) })?;
-        Some(Self::of(memory, layout, capacity, class, Some(pool)))
+        Some(Self::of(memory, layout, capacity, class, Some(pool), None))
+    }
+
+    /// As [`Self::allocate`], from a slab. `None`: it is used up.
+    pub(crate) fn cut(
+        slab: &std::sync::Arc<Slab>,
+        bytes: usize,
+        align: usize,
+        capacity: usize,
+        class: usize,
+        pool: Arc<H>,
+    ) -> Option<Self> {
+        let layout = Layout::from_size_align(bytes.max(1), align).ok()?;
+        let memory = slab.cut(layout.size(), align)?;
+        Some(Self::of(memory, layout, capacity, class, Some(pool), Some(slab.clone())))
     }
 
     fn of(
@@ -114,10 +130,10 @@ impl<H: Home> IdleBlock<H> {
         capacity: usize,
         class: usize,
         pool: Option<Arc<H>>,
+        slab: Option<std::sync::Arc<Slab>>,
     ) -> Self {
-        let refs = AtomicUsize::new(1);
-        let record =
-            Record { refs, memory, layout, capacity, class, pool, witness: Witness::default() };
+        let (refs, witness) = (AtomicUsize::new(1), Witness::default());
+        let record = Record { refs, memory, layout, capacity, class, pool, slab, witness };
         Self(NonNull::from(Box::leak(Box::new(record))))
     }
 
@@ -140,6 +156,10 @@ impl<H: Home> IdleBlock<H> {
         record(&self.0).layout.size()
     }
 
+    pub(crate) fn is_in_slab(&self) -> bool {
+        record(&self.0).slab.is_some()
+    }
+
     pub(crate) fn pool(&self) -> Option<&Arc<H>> {
         record(&self.0).pool.as_ref()
     }
@@ -160,8 +180,10 @@ impl<H: Home> Drop for IdleBlock<H> {
         // SAFETY: the pointer came out of `Box::leak`, and an idle block's handle is the only one.
         let record = unsafe { Box::from_raw(self.0.as_ptr()) };
         record.witness.write();
-        // SAFETY: allocated with this layout (the record's invariant), and not used again.
-        unsafe { dealloc(record.memory.as_ptr(), record.layout) }
+        if record.slab.is_none() {
+            // SAFETY: allocated with this layout (the record's invariant), and not used again.
+            unsafe { dealloc(record.memory.as_ptr(), record.layout) }
+        }
     }
 }
 
@@ -173,7 +195,7 @@ impl<H: Home> UniqueBlock<H> {
         // The record's bytes are all initialised, a vector's are only up to its length.
         let len = vec.len();
         let memory = NonNull::new(vec.as_mut_ptr())?;
-        Some(IdleBlock::of(memory, layout, len, NO_CLASS, None).lend())
+        Some(IdleBlock::of(memory, layout, len, NO_CLASS, None, None).lend())
     }
 
     pub(crate) fn capacity(&self) -> usize {

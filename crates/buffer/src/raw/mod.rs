@@ -1,2 +1,3 @@
 //! The memory itself: the only place in this crate with unsafe code.
 pub(crate) mod block;
+pub(crate) mod slab;

@@ -438,6 +438,18 @@ impl RawDiskCache {
         &self.0.engine.disk.buffers
     }
 
+    /// An empty buffer for a body of which `left` bytes are missing, if they fill it. The device takes such buffers at less cost.
+    ///
+    /// # Errors
+    /// The system has no memory.
+    #[doc(hidden)]
+    pub fn long_buffer(
+        &self,
+        left: u64,
+    ) -> Result<Option<straightway_buffer::PooledBuffer>, straightway_buffer::BufferError> {
+        self.0.engine.disk.long_buffer(left)
+    }
+
     /// The properties of the cache, as found when it was opened.
     pub fn info(&self) -> &CacheInfo {
         &self.0.info

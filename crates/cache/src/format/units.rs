@@ -10,6 +10,8 @@ pub(crate) const BLOCK: usize = super::BLOCK_BYTES;
 pub(crate) const FOLIO_BYTES: u64 = 2 << 20;
 /// A checksum covers this many bytes of body.
 pub(crate) const CHUNK_BYTES: usize = 64 * 1024;
+/// Bytes in each buffer of a long body.
+pub(crate) const LONG_BUFFER_BYTES: usize = 4 * CHUNK_BYTES;
 
 /// Bytes of checksums and stamp for a body. An empty body has neither.
 pub(crate) fn trailer_len(body_len: u64, is_stamped: bool) -> u64 {

@@ -5,13 +5,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use straightway_buffer::{LargeBufferPool, PooledBuffer};
+use straightway_buffer::{BufferError, BufferPool, LargeBufferPool, PooledBuffer};
 
 use crate::device::{CacheFile, Device};
 use crate::error::CacheError;
 use crate::format::extent::{ExtentHeader, MAX_HEADER_BYTES};
 use crate::format::layout::Layout;
-use crate::format::units::{BLOCK, BLOCK_BYTES};
+use crate::format::units::{BLOCK, BLOCK_BYTES, LONG_BUFFER_BYTES};
 use crate::io::IoEngine;
 use crate::io::pool::BlockingPool;
 use crate::stats::Counters;
@@ -28,6 +28,8 @@ pub(crate) struct Disk {
     pub(crate) io: Arc<dyn IoEngine>,
     pub(crate) blocking: Arc<BlockingPool>,
     pub(crate) buffers: LargeBufferPool,
+    /// For long bodies. A pool of its own, because idle buffers of one size would leave no room in a pool for those of another.
+    pub(crate) long_buffers: BufferPool,
     pub(crate) counters: Arc<Counters>,
     /// Locked during a flush.
     pub(crate) failed_flushes: Mutex<u64>,
@@ -72,6 +74,12 @@ impl Disk {
     /// An aligned buffer from the pool.
     pub(crate) fn aligned(&self, len: usize) -> io::Result<PooledBuffer> {
         self.buffers.acquire(len).map_err(|error| io::Error::new(io::ErrorKind::OutOfMemory, error))
+    }
+
+    /// A long buffer if the missing bytes of a body fill it, so that no body holds much more memory than its length.
+    pub(crate) fn long_buffer(&self, left: u64) -> Result<Option<PooledBuffer>, BufferError> {
+        let is_filled = left >= LONG_BUFFER_BYTES as u64;
+        is_filled.then(|| self.long_buffers.acquire(LONG_BUFFER_BYTES)).transpose()
     }
 
     pub(crate) fn io_error(&self, what: &'static str, source: io::Error) -> CacheError {

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use straightway_buffer::Reason;
+use bytes::{Buf as _, Bytes};
+use straightway_buffer::{AppendBuffer, Reason, copy_counted};
 
 use crate::durable::change::Current;
 use crate::error::CacheError;
@@ -78,6 +78,8 @@ pub struct ObjectWriter {
     written: u64,
     /// The chunk being filled.
     tail: Tail,
+    /// The buffer for the next chunks of a long body. If it ends inside a chunk, `tail` is that part of it.
+    long: Option<AppendBuffer>,
     large: Option<PartWriter>,
     /// The state that readers of the unfinished body share, if there are any.
     reporter: Option<Reporter>,
@@ -110,6 +112,7 @@ impl ObjectWriter {
             annex: Annex::default(),
             written: 0,
             tail: Tail::default(),
+            long: None,
             large: None,
             reporter: None,
             shares_writes: false,
@@ -166,6 +169,15 @@ impl ObjectWriter {
         self.admit(chunk.len())?;
         let mut rest = chunk;
         while !rest.is_empty() {
+            if let Some(long) = self.take_long()? {
+                let taken = self.append(long, rest)?;
+                rest = &rest[taken..];
+                if self.tail.len() == CHUNK_BYTES {
+                    let whole = std::mem::take(&mut self.tail).into_bytes();
+                    self.put_chunk(whole).await?;
+                }
+                continue;
+            }
             let mut buffer = match std::mem::take(&mut self.tail) {
                 Tail::Own(buffer) if buffer.remaining() > 0 => buffer,
                 tail if tail.is_empty() => {
@@ -277,6 +289,32 @@ impl ObjectWriter {
             Some(_) => Ok(()),
             None => check_len(total, self.limit),
         }
+    }
+
+    /// The long buffer in which the body goes on, if there is one.
+    fn take_long(&mut self) -> Result<Option<AppendBuffer>, CacheError> {
+        let long = self.long.take().filter(|long| long.len() % CHUNK_BYTES == self.tail.len());
+        if long.is_some() || !self.tail.is_empty() {
+            return Ok(long);
+        }
+        let left = self.announced.map_or(0, |len| len - self.written);
+        Ok(self.writes.disk.long_buffer(left)?.map(AppendBuffer::from))
+    }
+
+    /// Copies bytes into a long buffer, at most up to the end of a chunk. Returns their number.
+    fn append(&mut self, mut long: AppendBuffer, bytes: &[u8]) -> Result<usize, CacheError> {
+        let start = long.len() - self.tail.len();
+        let room = &mut long.unfilled()[..CHUNK_BYTES - self.tail.len()];
+        let taken = copy_counted(room, bytes, Reason::Ingest);
+        long.advance(taken)?;
+        self.written += taken as u64;
+        let mut tail = long.filled();
+        tail.advance(start);
+        self.tail = Tail::Shared(tail);
+        if !long.unfilled().is_empty() {
+            self.long = Some(long);
+        }
+        Ok(taken)
     }
 
     fn chunk_len(&self, at_least: usize) -> usize {

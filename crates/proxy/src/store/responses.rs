@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::header::{ACCEPT_LANGUAGE, CONTENT_LANGUAGE, CONTENT_TYPE, HeaderMap, VARY};
-use straightway_buffer::LargeBufferPool;
+use straightway_buffer::{BufferError, PooledBuffer};
 use straightway_cache::{CacheError, DiskWatch, Known, Object, RawDiskCache, StoreOptions};
 use straightway_caching::{Stored, Timestamp};
 use tokio::sync::Mutex;
@@ -224,9 +224,9 @@ impl ResponseStore {
         self.cache.secret()
     }
 
-    /// The buffers that the cache writes to the device without a copy.
-    pub(crate) fn buffers(&self) -> &LargeBufferPool {
-        self.cache.buffers()
+    /// The next buffer for a body of which `left` bytes are missing, if that is known. The cache writes it to the device without a copy.
+    pub(crate) fn receive_buffer(&self, left: Option<u64>) -> Result<PooledBuffer, BufferError> {
+        self.cache.receive_buffer(left)
     }
 
     /// Has responses stored at once that have arrived completely.

@@ -2,7 +2,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use straightway_buffer::LargeBufferPool;
+use straightway_buffer::{BufferError, BufferTier, PooledBuffer};
 use straightway_cache::{
     CacheError, DiskWatch, Known, Object, ObjectWriter, Purge, RawDiskCache, StoreOptions,
 };
@@ -109,8 +109,12 @@ impl TimedCache {
         self.cache.secret()
     }
 
-    pub(super) fn buffers(&self) -> &LargeBufferPool {
-        self.cache.buffers()
+    pub(super) fn receive_buffer(&self, left: Option<u64>) -> Result<PooledBuffer, BufferError> {
+        if let Some(long) = self.cache.long_buffer(left.unwrap_or(0))? {
+            return Ok(long);
+        }
+        let tier = left.and_then(|left| BufferTier::for_size(left.try_into().ok()?));
+        self.cache.buffers().acquire_tier(tier.unwrap_or(BufferTier::Large))
     }
 
     pub(super) fn capacity(&self) -> u64 {

@@ -1,0 +1,52 @@
+//! One mapping in huge pages, from which a pool cuts its first blocks.
+//!
+//! For a direct write, the system pins each page and lists each run of adjacent pages for the device. In a huge page, a buffer is one run.
+use std::ptr::NonNull;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use crate::mapped::{HugePages, MappedBuffer};
+
+/// Bytes of a huge page, where pages have 4 KiB.
+const HUGE_PAGE_BYTES: usize = 2 << 20;
+
+/// Memory that is handed out once, from its start to its end. It becomes resident as it is used.
+///
+/// Invariant: `start` points to `len` zeroed bytes of `_memory`, which is not used in any other way. The first `taken` of them belong to
+/// the callers of [`Self::cut`].
+#[derive(Debug)]
+pub(crate) struct Slab {
+    _memory: MappedBuffer,
+    start: NonNull<u8>,
+    len: usize,
+    taken: AtomicUsize,
+}
+
+// SAFETY: the slab never reads or writes through its pointer, and the memory has no thread affinity.
+unsafe impl Send for Slab {}
+// SAFETY: as for `Send`; its only state is atomic.
+unsafe impl Sync for Slab {}
+
+impl Slab {
+    /// `None`: the system maps no memory. Without huge pages, it takes small ones.
+    pub(crate) fn new(len: usize) -> Option<Self> {
+        let pages = if cfg!(miri) { HugePages::No } else { HugePages::Transparent };
+        let mut memory = MappedBuffer::new(len.checked_add(HUGE_PAGE_BYTES)?, pages).ok()?;
+        if memory.backing() == crate::mapped::Backing::Heap {
+            return None;
+        }
+        let address = memory.as_ptr().addr();
+        let skipped = address.next_multiple_of(HUGE_PAGE_BYTES) - address;
+        let start = NonNull::from(&mut memory[skipped..skipped + len]).cast();
+        Some(Self { _memory: memory, start, len, taken: AtomicUsize::new(0) })
+    }
+
+    /// `bytes` zeros at a multiple of `align`, which no other call returns. They are valid as long as the slab. `None`: it is used up.
+    pub(super) fn cut(&self, bytes: usize, align: usize) -> Option<NonNull<u8>> {
+        let end = |taken: usize| {
+            let end = taken.checked_next_multiple_of(align)?.checked_add(bytes)?;
+            (end <= self.len && align <= HUGE_PAGE_BYTES).then_some(end)
+        };
+        let taken = self.taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, end).ok()?;
+        NonNull::new(self.start.as_ptr().wrapping_add(taken.next_multiple_of(align)))
+    }
+}
