@@ -34,7 +34,7 @@ use crate::segment::space::SpaceMap;
 use crate::state::catalog::Catalog;
 use crate::state::claim::Claims;
 use crate::state::description::Descriptions;
-use crate::state::disk::Disk;
+use crate::state::disk::{Disk, KEPT_LONG_BUFFERS};
 use crate::state::dropped::Dropped;
 use crate::state::ghosts::Ghosts;
 use crate::state::orphans::Orphans;
@@ -59,8 +59,6 @@ pub(crate) struct Opened {
 
 /// Threads for reads and writes that block.
 const IO_THREADS: usize = 8;
-/// Long buffers that are kept for the next bodies: 12 MiB.
-const KEPT_LONG_BUFFERS: usize = 48;
 
 /// Opens a cache. Tests use `device` to put faults in front of the file. Blocks.
 pub(crate) fn open(
@@ -143,6 +141,11 @@ fn short_buffers() -> LargeBufferPool {
         max_bytes_held: 8 << 20,
         ..PoolConfig::default()
     })
+}
+
+fn spare_buffers() -> PoolConfig {
+    let (classes, max_bytes_held) = (vec![LONG_BUFFER_BYTES], 4 << 20);
+    PoolConfig { name: "spare", classes, max_bytes_held, thread_cache: 0, ..PoolConfig::tiered() }
 }
 
 fn failed(builder: &CacheBuilder, what: &'static str) -> impl FnOnce(io::Error) -> CacheError {
@@ -479,6 +482,7 @@ fn assemble(
     let counters = Arc::new(Counters::default());
     let disk = Arc::new(Disk {
         long_buffers: BufferPool::in_huge_pages("long", LONG_BUFFER_BYTES, KEPT_LONG_BUFFERS)?,
+        spare_buffers: BufferPool::new(spare_buffers())?,
         path: builder.path,
         layout,
         align: layout.align(),

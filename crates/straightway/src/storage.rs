@@ -254,6 +254,11 @@ impl Storage {
         self.disk.buffers()
     }
 
+    /// The pools of buffers for long bodies.
+    pub(crate) fn long_pools(&self) -> [&straightway_buffer::BufferPool; 2] {
+        self.disk.long_pools()
+    }
+
     /// The segments of the data area.
     pub(crate) fn segments(&self) -> Vec<SegmentInfo> {
         self.disk.segments()

@@ -450,6 +450,13 @@ impl RawDiskCache {
         self.0.engine.disk.long_buffer(left)
     }
 
+    /// The pools of [`Self::long_buffer`], for their statistics.
+    #[doc(hidden)]
+    pub fn long_pools(&self) -> [&straightway_buffer::BufferPool; 2] {
+        let disk = &self.0.engine.disk;
+        [&disk.long_buffers, &disk.spare_buffers]
+    }
+
     /// The properties of the cache, as found when it was opened.
     pub fn info(&self) -> &CacheInfo {
         &self.0.info

@@ -16,6 +16,9 @@ use crate::io::IoEngine;
 use crate::io::pool::BlockingPool;
 use crate::stats::Counters;
 
+/// Long buffers in huge pages that are kept for the next bodies: 12 MiB.
+pub(crate) const KEPT_LONG_BUFFERS: usize = 48;
+
 /// The cache file. It knows nothing of objects.
 pub(crate) struct Disk {
     pub(crate) path: PathBuf,
@@ -30,6 +33,8 @@ pub(crate) struct Disk {
     pub(crate) buffers: LargeBufferPool,
     /// For long bodies. A pool of its own, because idle buffers of one size would leave no room in a pool for those of another.
     pub(crate) long_buffers: BufferPool,
+    /// For long bodies while a few slow ones hold all that `long_buffers` keeps.
+    pub(crate) spare_buffers: BufferPool,
     pub(crate) counters: Arc<Counters>,
     /// Locked during a flush.
     pub(crate) failed_flushes: Mutex<u64>,
@@ -78,8 +83,12 @@ impl Disk {
 
     /// A long buffer if the missing bytes of a body fill it, so that no body holds much more memory than its length.
     pub(crate) fn long_buffer(&self, left: u64) -> Result<Option<PooledBuffer>, BufferError> {
-        let is_filled = left >= LONG_BUFFER_BYTES as u64;
-        is_filled.then(|| self.long_buffers.acquire(LONG_BUFFER_BYTES)).transpose()
+        if left < LONG_BUFFER_BYTES as u64 {
+            return Ok(None);
+        }
+        let has_kept = self.long_buffers.stats().outstanding < KEPT_LONG_BUFFERS as u64;
+        let pool = if has_kept { &self.long_buffers } else { &self.spare_buffers };
+        pool.acquire(LONG_BUFFER_BYTES).map(Some)
     }
 
     pub(crate) fn io_error(&self, what: &'static str, source: io::Error) -> CacheError {

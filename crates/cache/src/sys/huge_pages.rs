@@ -1,16 +1,29 @@
 //! Which memory of this process may lie in transparent huge pages (`PR_SET_THP_DISABLE`).
-use std::io;
+use std::path::Path;
+use std::{fs, io};
 
 /// `PR_THP_DISABLE_EXCEPT_ADVISED` of `linux/prctl.h`, since Linux 6.18.
 const EXCEPT_ADVISED: libc::c_ulong = 1 << 1;
 
 /// Allows huge pages only for memory that asks for them. Where the system cannot make that exception, it forbids them for all memory.
+/// A ban that the process has inherited stays.
 pub(crate) fn only_where_advised() -> io::Result<()> {
-    let is_the_default = || {
-        let modes = std::fs::read_to_string("/sys/kernel/mm/transparent_hugepage/enabled");
-        modes.is_ok_and(|modes| modes.contains("[madvise]"))
-    };
+    let unused: libc::c_ulong = 0;
+    // SAFETY: PR_GET_THP_DISABLE(2const): all arguments are numbers, and the call changes no byte of memory.
+    if unsafe { libc::prctl(libc::PR_GET_THP_DISABLE, unused, unused, unused, unused) } > 0 {
+        return Ok(());
+    }
     disable(EXCEPT_ADVISED).or_else(|_| if is_the_default() { Ok(()) } else { disable(0) })
+}
+
+/// Whether the system gives huge pages of any size only on request.
+fn is_the_default() -> bool {
+    let says = |folder: &Path, mode| {
+        fs::read_to_string(folder.join("enabled")).is_ok_and(|all| all.contains(mode))
+    };
+    let root = Path::new("/sys/kernel/mm/transparent_hugepage");
+    let mut sizes = fs::read_dir(root).into_iter().flatten().flatten();
+    says(root, "[madvise]") && !sizes.any(|size| says(&size.path(), "[always]"))
 }
 
 fn disable(flags: libc::c_ulong) -> io::Result<()> {

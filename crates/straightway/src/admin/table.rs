@@ -207,7 +207,7 @@ pub(crate) struct Snapshot {
 
 impl Snapshot {
     pub(crate) async fn take(node: &NodeState) -> Self {
-        let pool = node.storage.buffers();
+        let (pool, [long, spare]) = (node.storage.buffers(), node.storage.long_pools());
         Self {
             cache: node.storage.stats(),
             cache_file: node.cache_file(),
@@ -215,6 +215,8 @@ impl Snapshot {
             pools: vec![
                 (pool.name().to_owned(), pool.stats()),
                 ("feed".to_owned(), node.feed.forms().encoder.pool_stats()),
+                (long.name().to_owned(), long.stats()),
+                (spare.name().to_owned(), spare.stats()),
             ],
             copies: straightway_buffer::copied(),
             info: node.storage.info().clone(),
