@@ -32,7 +32,8 @@ impl Hub {
                 path if path == file_in(VERIFIED) => format!("X-Linked-ETag: \"{digest}\"\r\n"),
                 path if path == file_in(UNVERIFIED) => String::new(),
                 _ => {
-                    return socket.write_all(b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n");
+                    return socket
+                        .write_all(b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n");
                 }
             };
             let head = format!(

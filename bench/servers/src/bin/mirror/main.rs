@@ -110,7 +110,13 @@ impl Rig {
     /// The node has the model behind its mirror already.
     fn second_pull(&self, node: &Node) -> io::Result<[Row; 2]> {
         let paths = [&mirrored(VERIFIED), PLAIN];
-        self.pull(node, PLAIN, Body::Discard, 1)?;
+        // By as many clients, because those that fall behind read the file into small pages, which later hits pay for on any route.
+        thread::scope(|scope| {
+            let pull = || client::pull(node.address, PLAIN, &self.model, Body::Discard);
+            let clients = [(); CLIENTS].map(|()| scope.spawn(pull));
+            clients.into_iter().try_for_each(|client| client.join().expect("no panic").map(drop))
+        })?;
+        self.hub.take_transfers();
         // The first hit reads the file from the disk, and checks its pages.
         for path in paths {
             self.pull(node, path, Body::Compare, 0)?;
