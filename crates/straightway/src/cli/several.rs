@@ -1,7 +1,7 @@
-//! Allows several `--listen`. [`ServeOptions`] has one text for all of them, separated by commas.
+//! Makes flags such as `--listen` repeatable. [`ServeOptions`] has one text for all values of each, separated by commas.
 use clap::{ArgAction, ArgMatches, Args, Command, Error, FromArgMatches};
 
-use crate::config::options::ServeOptions;
+use crate::config::options::{JOINED, ServeOptions};
 
 /// The options as typed on the command line.
 #[derive(Debug)]
@@ -18,7 +18,9 @@ impl Args for TypedOptions {
 }
 
 fn several(command: Command) -> Command {
-    command.mut_arg("listen", |listen| listen.action(ArgAction::Append))
+    JOINED
+        .into_iter()
+        .fold(command, |command, id| command.mut_arg(id, |flag| flag.action(ArgAction::Append)))
 }
 
 impl FromArgMatches for TypedOptions {
@@ -28,11 +30,12 @@ impl FromArgMatches for TypedOptions {
 
     fn from_arg_matches_mut(matches: &mut ArgMatches) -> Result<Self, Error> {
         // First, because reading the options removes them from `matches`.
-        let listen = matches.get_many::<String>("listen");
-        let listen: Vec<String> = listen.into_iter().flatten().cloned().collect();
-        let mut options = ServeOptions::from_arg_matches_mut(matches)?;
-        options.listen = (!listen.is_empty()).then(|| listen.join(","));
-        Ok(Self(options))
+        let [listen, cluster_advertise, origins] = JOINED.map(|id| {
+            let texts: Vec<String> = matches.get_many::<String>(id)?.cloned().collect();
+            Some(texts.join(","))
+        });
+        let others = ServeOptions::from_arg_matches_mut(matches)?;
+        Ok(Self(ServeOptions { listen, cluster_advertise, origins, ..others }))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), Error> {

@@ -253,6 +253,11 @@ fn read_option<T: DeserializeOwned>(
     judge: impl Fn(T) -> Result<Option<ConfigError>, ConfigError>,
 ) {
     let plain: Option<toml::Value> = match value.get_ref() {
+        DeValue::Array(list) if options::JOINED.contains(&name) => list
+            .iter()
+            .map(|one| text(one.get_ref()))
+            .collect::<Option<Vec<_>>>()
+            .map(|texts| texts.join(",").into()),
         DeValue::Array(list) => list
             .iter()
             .map(|one| text(one.get_ref()).map(toml::Value::String))

@@ -20,6 +20,9 @@ pub const DEFAULT_FILE: &str = "straightway.toml";
 /// Tables of the file. A reload applies them.
 const TABLES: [&str; 2] = ["route", "token"];
 
+/// Repeatable settings of [`ServeOptions`], whose fields hold one text with commas between the values.
+pub(crate) const JOINED: [&str; 3] = ["listen", "cluster_advertise", "origins"];
+
 /// The names of all settings in the file, those of its tables included.
 pub(super) fn keys() -> Vec<&'static str> {
     declared().map(|(key, _)| key).chain(TABLES).collect()

@@ -28,6 +28,7 @@ mod reaching_nodes;
 mod reload;
 mod routes;
 mod samples;
+mod settings;
 #[path = "../support/mod.rs"]
 mod support;
 mod under_stress;

@@ -122,7 +122,7 @@ options! {
         /// UDP address for members of the cluster [default: the data listener's address, port 8082 or any free port]
         #[arg(env = "STRAIGHTWAY_CLUSTER_LISTEN", value_name = "ADDR")]
         cluster_listen: Option<String>, Restart => if let Some(cluster) = &mut node.cluster { cluster.listen = listener(text)? },
-        /// Addresses under which other members reach this node, comma-separated [default: the one it listens on]
+        /// Addresses under which other members reach this node; repeatable or comma-separated [default: the one it listens on]
         #[arg(env = "STRAIGHTWAY_CLUSTER_ADVERTISE", value_name = "ADDRS")]
         cluster_advertise: Option<String>, Restart => if let Some(cluster) = &mut node.cluster { cluster.advertise = text.split(',').map(address).collect::<Result<_, _>>()? },
         /// Find members whose addresses have changed, and be found, by multicast on the local network [default: no]
