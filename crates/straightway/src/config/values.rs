@@ -69,6 +69,21 @@ pub(super) fn choice<T: Copy>(text: &str, what: &str, names: &[(&str, T)]) -> Re
     Err(format!("{text:?} is no {what}; choose {} or {last}", others.join(", ")))
 }
 
+/// Reads a [`choice`] that may also be written as a switch, such as `false`. Without `on`, yes is refused.
+pub(super) fn choice_or_switch<T: Copy>(
+    text: &str,
+    what: &str,
+    names: &[(&str, T)],
+    off: T,
+    on: Option<T>,
+) -> Result<T, String> {
+    match (yes_or_no(text), on) {
+        (Ok(false), _) => Ok(off),
+        (Ok(true), Some(on)) => Ok(on),
+        _ => choice(text, what, names),
+    }
+}
+
 /// Reads which `Host` an origin is sent: `origin`, `client` or a name.
 pub(super) fn host_header(text: &str) -> Result<HostHeader, String> {
     let name = match &*text.to_ascii_lowercase() {

@@ -10,7 +10,9 @@ use super::ConfigError;
 use super::declare::{Effect, Setting, Typed, options, read};
 use crate::config::settings::{AccessLog, ClusterSettings, NodeSettings, TlsPaths};
 use crate::config::units::{duration, size};
-use crate::config::values::{address, choice, count, listener, path, size_of, token, yes_or_no};
+use crate::config::values::{
+    address, choice, choice_or_switch, count, listener, path, size_of, token, yes_or_no,
+};
 
 options! {
     /// Settings of a node, as typed. In `straightway.toml` the same names with underscores.
@@ -105,14 +107,14 @@ options! {
         feed_heartbeat: Option<String>, Restart => node.feed.heartbeat = duration(text)?,
         /// Adapt the encoding of events to measurements: off, observe or on [default: on]
         #[arg(env = "STRAIGHTWAY_FEED_OPTIMIZER", value_name = "MODE")]
-        feed_optimizer: Option<String>, Restart => node.optimizer = choice(text, "mode", OPTIMIZER_MODES)?,
+        feed_optimizer: Option<String>, Restart => node.optimizer = choice_or_switch(text, "mode", OPTIMIZER_MODES, OptimizerMode::Off, Some(OptimizerMode::On))?,
         /// Older name of --allow-origin: web pages such as `https://tools.example`, comma-separated. --origin, in contrast, names servers to
         /// fetch from
         #[arg(env = "STRAIGHTWAY_ORIGINS", value_name = "PAGES")]
         origins: Option<String>, Live => node.origins = text.split(',').map(|page| page.trim().to_owned()).collect(),
         /// Log of requests on standard error: off, text or json [default: off]
         #[arg(env = "STRAIGHTWAY_ACCESS_LOG", value_name = "FORMAT")]
-        access_log: Option<String>, Live => node.access_log = choice(text, "format", ACCESS_LOGS)?,
+        access_log: Option<String>, Live => node.access_log = choice_or_switch(text, "format", ACCESS_LOGS, AccessLog::Off, Some(AccessLog::Text))?,
         /// Start a new cluster, or continue as the member that the data folder names; prints a join ticket
         #[arg(env = "STRAIGHTWAY_CLUSTER", value_name = "BOOL", num_args = 0..=1, default_missing_value = "yes")]
         cluster: Option<String>, Restart => if yes_or_no(text)? { member(node, Start::First) },
@@ -136,7 +138,7 @@ options! {
         repair_after: Option<String>, Restart => if let Some(cluster) = &mut node.cluster { cluster.repair_after = duration(text)? },
         /// Compress log entries that are sent to members with the same setting: no, zstd or lz4 [default: no]
         #[arg(env = "STRAIGHTWAY_CLUSTER_COMPRESS", value_name = "CODEC")]
-        cluster_compress: Option<String>, Restart => if let Some(cluster) = &mut node.cluster { cluster.compress = choice(text, "codec", CODECS)? },
+        cluster_compress: Option<String>, Restart => if let Some(cluster) = &mut node.cluster { cluster.compress = choice_or_switch(text, "codec", CODECS, None, None)? },
         /// Entries at which the log of changes is truncated; a member that was away for longer takes a snapshot [default: 10000]
         #[arg(env = "STRAIGHTWAY_LOG_ENTRIES", value_name = "N")]
         log_entries: Option<String>, Restart => if let Some(cluster) = &mut node.cluster { cluster.log_entries = count(text)? as u64 },
@@ -217,6 +219,24 @@ mod tests {
         assert_eq!(settings.ttl, std::time::Duration::from_mins(5));
         assert!(!settings.zero_copy.enable_sendfile);
         assert_eq!(settings.admin, NodeSettings::default().admin);
+    }
+
+    #[test]
+    fn a_choice_that_can_be_off_takes_a_switch() {
+        let read = |line: &str| {
+            let file = ConfigFile::from_text(&format!("cluster = true\n{line}"));
+            file.options.settings().ok().map(|settings| format!("{settings:?}"))
+        };
+        for (switch, name) in [
+            ("access_log = false", "access_log = 'off'"),
+            ("access_log = true", "access_log = 'text'"),
+            ("feed_optimizer = false", "feed_optimizer = 'off'"),
+            ("feed_optimizer = true", "feed_optimizer = 'on'"),
+            ("cluster_compress = 'off'", "cluster_compress = 'no'"),
+        ] {
+            assert_eq!(read(switch), Some(read(name).expect(name)), "{switch}");
+        }
+        assert_eq!(read("cluster_compress = true"), None, "it names no codec");
     }
 
     #[test]
