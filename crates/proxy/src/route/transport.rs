@@ -19,6 +19,8 @@ use crate::hex;
 
 /// The TLS settings of a route that has its own.
 pub struct RouteTls {
+    /// Whether the route names certificates to trust.
+    pub(crate) has_authorities: bool,
     pub(crate) for_origins: Arc<ClientConfig>,
     /// Without the client certificate.
     pub(crate) for_others: Arc<ClientConfig>,
@@ -28,6 +30,29 @@ pub struct RouteTls {
     pub(crate) identity: Option<String>,
     /// A digest of all settings.
     pub(crate) fingerprint: String,
+}
+
+impl RouteTls {
+    /// These settings with the trusted certificates of `default`. `None`: the route names its own.
+    #[must_use]
+    pub fn trusting(&self, default: &Self) -> Option<Self> {
+        if self.has_authorities {
+            return None;
+        }
+        let mut for_origins = ClientConfig::clone(&default.for_others);
+        for_origins.client_auth_cert_resolver =
+            Arc::clone(&self.for_origins.client_auth_cert_resolver);
+        // Other routes must not resume a session that has this route's client certificate.
+        for_origins.resumption = rustls::client::Resumption::default();
+        Some(Self {
+            has_authorities: true,
+            for_origins: Arc::new(for_origins),
+            for_others: Arc::clone(&default.for_others),
+            name: self.name.clone(),
+            identity: self.identity.clone(),
+            fingerprint: format!("{} {}", default.fingerprint, self.fingerprint),
+        })
+    }
 }
 
 impl PartialEq for RouteTls {

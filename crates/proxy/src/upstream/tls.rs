@@ -90,6 +90,7 @@ pub fn route_tls(
     };
     let fingerprint = format!("{} {shown:?} {name:?}", digest(authorities));
     Ok(RouteTls {
+        has_authorities: !authorities.is_empty(),
         for_origins: Arc::new(for_origins),
         for_others,
         name,

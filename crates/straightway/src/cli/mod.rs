@@ -89,7 +89,7 @@ pub fn main() -> ExitCode {
     let Cli { global, command } = Cli::from_arg_matches(&matches)
         .unwrap_or_else(|error| error.format(&mut self::command()).exit());
     let outcome = match command {
-        Command::Serve(serve) => serve.run(),
+        Command::Serve(serve) => serve.run(&global, &matches),
         Command::Check(check) => check.run(&global),
         Command::Put(put) => talk(put.run(&global)),
         Command::Sync(sync) => talk(sync.run(&global)),

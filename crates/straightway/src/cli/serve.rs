@@ -3,10 +3,12 @@ use std::io::{IsTerminal as _, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap::Args;
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args};
 use tracing_subscriber::EnvFilter;
 
 use super::failure::Failure;
+use super::global::Global;
 use super::mirrors;
 use super::output::print_line;
 use super::several::TypedOptions;
@@ -19,6 +21,14 @@ use crate::config::sources::Sources;
 use crate::config::units::human_bytes;
 use crate::node::{self, Ready};
 use crate::server::inherited::Inherited;
+
+/// Flags of client commands, which `serve` accepts too, and what may be meant by them.
+const OF_CLIENTS: [(&str, &str); 4] = [
+    ("url", "use --listen for the node's address, or --origin for a server to fetch from"),
+    ("admin_url", "use --admin"),
+    ("json", "use --log-format json"),
+    ("quiet", "set STRAIGHTWAY_LOG=error"),
+];
 
 /// Arguments of `serve`.
 #[derive(Debug, Args)]
@@ -36,9 +46,14 @@ pub(super) struct Serve {
 }
 
 impl Serve {
-    pub(super) fn run(self) -> Result<(), Failure> {
+    pub(super) fn run(mut self, global: &Global, matches: &ArgMatches) -> Result<(), Failure> {
         // First, while there is only one thread.
         let inherited = Inherited::take()?;
+        let is_typed = |id: &str| matches.value_source(id) == Some(ValueSource::CommandLine);
+        // The variable says whom client commands trust as a node. A shell that exports it must not widen the trust in origins.
+        if let Some(file) = global.ca_file.as_ref().filter(|_| is_typed("ca_file")) {
+            self.more.origin_ca_file = Some(file.to_string_lossy().into_owned());
+        }
         let sources = Sources { file: self.config, options: self.options.0, more: self.more };
         let loaded = sources.read()?;
         if self.print_config {
@@ -51,6 +66,11 @@ impl Serve {
         let tracing = log_to_stderr(loaded.settings.events.json_log);
         for doubt in &loaded.findings {
             tracing::warn!("{}:{doubt}", loaded.path.display());
+        }
+        for (id, advice) in OF_CLIENTS {
+            if is_typed(id) {
+                tracing::warn!("--{} has no effect on serve; {advice}", id.replace('_', "-"));
+            }
         }
         let routes = loaded.settings.live.routing.routes.clone();
         if !sources.more.mirror.is_empty() {

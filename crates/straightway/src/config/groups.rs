@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use straightway_cache::{IoMode, ZeroCopyConfig};
 use straightway_codec::OptimizerMode;
-use straightway_proxy::route::{NoProxy, OutgoingProxy};
+use straightway_proxy::route::{NoProxy, OutgoingProxy, RouteTls};
 
 use super::settings::{
     AccessLog, ClientLimits, ClusterSettings, KeptHeaders, MoreSettings, Network, NodeSettings,
@@ -132,6 +132,18 @@ fn through_proxy(
     routes
 }
 
+/// Gives the node's `origin_ca_file` to the routes that have no `ca_file`.
+fn trusting(mut routes: Vec<RouteSettings>, default: Option<&Arc<RouteTls>>) -> Vec<RouteSettings> {
+    let Some(default) = default else { return routes };
+    for route in routes.iter_mut().filter(|route| !route.origins.is_empty()) {
+        route.tls = Some(match route.tls.take() {
+            Some(own) => own.trusting(default).map_or(own, Arc::new),
+            None => Arc::clone(default),
+        });
+    }
+    routes
+}
+
 impl Settings {
     /// Sorts the public settings into their groups.
     pub(crate) fn new(node: NodeSettings, more: MoreSettings) -> Self {
@@ -185,8 +197,11 @@ impl Settings {
             client_limits,
             proxy,
             no_proxy,
+            origin_tls,
         } = more;
-        let routes = through_proxy(routes, proxy.as_ref(), &no_proxy);
+        let routes =
+            trusting(through_proxy(routes, proxy.as_ref(), &no_proxy), origin_tls.as_ref());
+        let routes = if offline { taken_offline(routes) } else { routes };
         let own_token = token.map(|secret| TokenSettings::new(secret, TokenAccess::Admin));
         let tokens = own_token.into_iter().chain(tokens).collect();
         // Only `--allow-origin` takes `*` for all pages.
@@ -219,11 +234,7 @@ impl Settings {
             live: Live {
                 access: Access { tokens, private, insecure },
                 pages,
-                routing: Routing {
-                    routes: if offline { taken_offline(routes) } else { routes },
-                    web,
-                    protocol,
-                },
+                routing: Routing { routes, web, protocol },
                 limits: Limits {
                     header_timeout,
                     idle_timeout,
@@ -275,6 +286,7 @@ mod tests {
         "portable",
         "zstd",
         "go=http://b",
+        concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/tls-cert.pem"),
     ];
 
     /// The live settings and all others, as text, of a member with an origin and a certificate. `None`: the change is refused.

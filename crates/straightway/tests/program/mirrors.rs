@@ -37,7 +37,7 @@ impl Setup {
         (answer.status, String::from_utf8_lossy(&answer.body).into_owned())
     }
 
-    fn log(&self) -> String {
+    pub(crate) fn log(&self) -> String {
         fs::read_to_string(self.dir.path().join("log")).unwrap()
     }
 }

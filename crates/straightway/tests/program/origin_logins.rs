@@ -58,6 +58,34 @@ fn an_origin_is_trusted_by_the_authority_and_the_name_of_its_route() {
 }
 
 #[test]
+fn the_authority_of_the_node_is_for_routes_that_name_none() {
+    let origin = echo();
+    let server = with_tls(&origin);
+    let url = format!("https://{}", server.node.data);
+    let route = format!("[[route]]\norigin = '{url}'");
+    let other = CERT.replace("tls-cert.pem", "tls-self-signed.pem");
+    for (file, flags, status) in [
+        (String::new(), vec!["--origin", &url], 502),
+        (String::new(), vec!["--origin", &url, "--ca-file", CERT], 200),
+        (format!("origin_ca_file = '{CERT}'\n{route}"), vec![], 200),
+        (format!("{route}\ntls_name = 'localhost'"), vec!["--origin-ca-file", CERT], 200),
+        (format!("{route}\ntls_name = 'other.example'"), vec!["--origin-ca-file", CERT], 502),
+        (format!("{route}\nca_file = '{other}'"), vec!["--origin-ca-file", CERT], 502),
+    ] {
+        let answer = Setup::start(&file, &flags).get("/a");
+        assert_eq!(answer.0, status, "{file} {flags:?}: {}", answer.1);
+    }
+}
+
+#[test]
+fn a_node_ignores_the_authority_in_the_variable_of_client_commands() {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_straightway"));
+    command.args(["serve", "--print-config"]).env("STRAIGHTWAY_CA_FILE", CERT);
+    let printed = String::from_utf8(command.output().unwrap().stdout).unwrap();
+    assert!(printed.contains("\n# origin_ca_file = ") && !printed.contains(CERT), "{printed}");
+}
+
+#[test]
 fn an_origin_with_tls_is_reached_through_a_tunnel_of_the_proxy() {
     let origin = echo();
     let server = with_tls(&origin);

@@ -2,6 +2,8 @@
 use std::fs;
 use std::process::Command;
 
+use crate::mirrors::Setup;
+
 /// What a command prints in a folder with this configuration file. The command must succeed.
 fn printed(file: &str, args: &[&str]) -> String {
     let dir = tempfile::tempdir().unwrap();
@@ -27,4 +29,10 @@ fn a_list_and_a_repeated_flag_mean_the_same_as_commas() {
         let args = ["serve", "--print-config", &flag, first, &flag, second];
         assert!(printed("", &args).contains(&line), "{flag}");
     }
+}
+
+#[test]
+fn flags_of_client_commands_are_warned_of() {
+    let log = Setup::start("", &["--json"]).log();
+    assert!(log.contains("--json has no effect") && !log.contains("--url"), "{log}");
 }

@@ -32,6 +32,7 @@ const OTHER_NAMES: &[(&str, &[&str])] = &[
     ("limit_requests", &["limit_req", "rate_limit"]),
     ("limit_bandwidth", &["limit_rate", "bandwidth"]),
     ("trust_proxy", &["set_real_ip_from", "trusted_proxies"]),
+    ("origin_ca_file", &["ca_file", "proxy_ssl_trusted_certificate"]),
     ("max_object", &["max_size"]),
     ("connect_timeout", &["proxy_connect_timeout", "dial_timeout"]),
     ("response_timeout", &["timeout", "read_timeout", "proxy_read_timeout", "first_byte_timeout"]),

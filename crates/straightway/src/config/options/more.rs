@@ -2,10 +2,13 @@
 use std::sync::Arc;
 
 use http::Uri;
+use straightway_proxy::route::RouteTls;
+use straightway_proxy::route_tls;
 
 use super::declare::{Effect, Setting, Typed, options, read};
 use super::mirror::add_mirror;
 use super::{ConfigError, RouteOptions, TokenOptions};
+use crate::config::pem;
 use crate::config::settings::{
     HostHeader, MoreSettings, OriginAddress, RouteSettings, ServedHost, TokenAccess, TokenSettings,
     bandwidth,
@@ -30,6 +33,9 @@ options! {
         /// Hosts that are reached without the proxy, such as localhost, .example.org or 10.0.0.0/8; repeatable or comma-separated
         #[arg(env = "STRAIGHTWAY_NO_PROXY", value_name = "HOSTS", value_delimiter = ',')]
         no_proxy: Vec<String>, Live => more.no_proxy.push(clean(text).parse()?),
+        /// Certificates (PEM) to trust for origins besides those of the system, for routes that name none; --ca-file does the same
+        #[arg(env = "STRAIGHTWAY_ORIGIN_CA_FILE", value_name = "FILE")]
+        origin_ca_file: Option<String>, Live => more.origin_tls = Some(Arc::new(authorities(text)?)),
         /// Be a mirror of huggingface, docker or github; with =URL also of pypi, npm, crates, go, maven, conda or apt; repeatable
         #[arg(env = "STRAIGHTWAY_MIRROR", value_name = "KIND[=URL]", value_delimiter = ',', display_order = 0)]
         mirror: Vec<String>, Live => add_mirror(&mut more.routes, text)?,
@@ -138,6 +144,12 @@ fn set_host_header(routes: &mut [RouteSettings], text: &str) -> Result<(), Strin
         route.host_header = host;
     }
     Ok(())
+}
+
+fn authorities(file: &str) -> Result<RouteTls, String> {
+    let certificates = pem::certificates(&path(file))
+        .map_err(|error| format!("{file} cannot be used: {error}"))?;
+    route_tls(&certificates, None, None)
 }
 
 fn burst(text: &str) -> Result<u32, String> {

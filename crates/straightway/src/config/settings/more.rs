@@ -3,7 +3,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use http::HeaderName;
-use straightway_proxy::route::{NoProxy, OutgoingProxy};
+use straightway_proxy::route::{NoProxy, OutgoingProxy, RouteTls};
 
 use super::{
     ClientLimits, Network, PathPrefix, Protocol, ProxyPeers, RouteSettings, ServedHost,
@@ -58,6 +58,9 @@ pub struct MoreSettings {
     /// The servers that are reached without a proxy, for routes that name none.
     #[doc(hidden)]
     pub no_proxy: Vec<NoProxy>,
+    /// The certificates that routes trust if they name none.
+    #[doc(hidden)]
+    pub origin_tls: Option<Arc<RouteTls>>,
 }
 
 /// Names of headers that may be kept with an object: none that carries a credential or belongs to one request.
