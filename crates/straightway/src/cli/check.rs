@@ -8,6 +8,8 @@ use super::failure::Failure;
 use super::global::Global;
 use super::output::{harmless, print_json, print_line};
 use crate::config::file::{ConfigFile, Finding};
+use crate::config::groups::Settings;
+use crate::config::idle;
 use crate::config::options::DEFAULT_FILE;
 use crate::node::check_start;
 
@@ -23,6 +25,11 @@ impl Check {
     pub(super) fn run(&self, global: &Global) -> Result<(), Failure> {
         let mut file = ConfigFile::read(Some(&self.file))?;
         check_start(&mut file);
+        if let (Ok(node), Ok(more)) = (file.options.settings(), file.more.settings()) {
+            for (key, warning) in idle::warnings(&Settings::new(node, more)) {
+                file.add_finding(key, warning, true);
+            }
+        }
         let (warnings, errors): (Vec<&Finding>, Vec<&Finding>) =
             file.findings.iter().partition(|finding| finding.is_warning);
         if global.json {

@@ -14,6 +14,8 @@ use super::output::print_line;
 use super::several::TypedOptions;
 use super::typed_path::typed_path;
 use crate::config::file;
+use crate::config::groups::Settings;
+use crate::config::idle;
 use crate::config::listing;
 use crate::config::options::{ConfigError, MoreOptions};
 use crate::config::settings::RouteSettings;
@@ -72,6 +74,7 @@ impl Serve {
                 tracing::warn!("--{} has no effect on serve; {advice}", id.replace('_', "-"));
             }
         }
+        warn_of_idle_settings(&loaded.settings);
         let routes = loaded.settings.live.routing.routes.clone();
         if !sources.more.mirror.is_empty() {
             warn_of_mirrors(&routes, loaded.more_options.route.len());
@@ -100,6 +103,18 @@ impl Serve {
         runtime.shutdown_timeout(Duration::from_secs(1));
         ended?;
         Ok(told?)
+    }
+}
+
+/// Logs the settings that have no effect. Beside mirrors and narrower routes, `ttl` has one, but maybe not the expected one.
+fn warn_of_idle_settings(settings: &Settings) {
+    let warnings = idle::warnings(settings);
+    for (_, warning) in &warnings {
+        tracing::warn!("{warning}");
+    }
+    if warnings.is_empty() && !settings.storage.ttl.is_zero() && settings.live.routing.has_origins()
+    {
+        tracing::info!("ttl holds only for objects that clients PUT; {}", idle::TTL_OF_ROUTES);
     }
 }
 

@@ -15,6 +15,7 @@
 pub(crate) mod encoding;
 pub(crate) mod file;
 pub(crate) mod groups;
+pub(crate) mod idle;
 pub(crate) mod listing;
 pub mod options;
 pub(crate) mod pem;

@@ -3,6 +3,7 @@ use std::fs;
 use std::process::Command;
 
 use crate::mirrors::Setup;
+use crate::origins::{Origin, Reply};
 
 /// What a command prints in a folder with this configuration file. The command must succeed.
 fn printed(file: &str, args: &[&str]) -> String {
@@ -35,4 +36,30 @@ fn a_list_and_a_repeated_flag_mean_the_same_as_commas() {
 fn flags_of_client_commands_are_warned_of() {
     let log = Setup::start("", &["--json"]).log();
     assert!(log.contains("--json has no effect") && !log.contains("--url"), "{log}");
+}
+
+#[test]
+fn the_lifetime_of_the_node_is_warned_of_and_shares_no_response() {
+    let origin = Origin::start();
+    origin.otherwise(|_| Reply::ok("for one user"));
+    let setup = Setup::start("", &["--origin", &origin.url(), "--ttl", "1h"]);
+    let log = setup.log();
+    assert!(log.contains("ttl is for objects of the node itself"), "{log}");
+    assert_eq!((setup.get("/a").0, setup.get("/a").0), (200, 200));
+    assert_eq!(origin.asked("/a").len(), 2);
+}
+
+#[test]
+fn check_warns_of_settings_for_own_objects_if_there_can_be_none() {
+    for (file, warns) in [
+        ("ttl = '1h'\norigin = 'http://a'", true),
+        ("web = true\n[[route]]\norigin = 'http://a'", true),
+        ("ttl = 0\norigin = 'http://a'", false),
+        ("ttl = '1h'", false),
+        ("ttl = '1h'\n[[route]]\npath = '/a/'\norigin = 'http://a'", false),
+        ("ttl = '1h'\norigin = 'http://a'\n[[route]]\npath = '/own/'\nweb = true", false),
+    ] {
+        let said = printed(file, &["check"]);
+        assert_eq!(said.contains(":1:7: warning: "), warns, "{file}: {said}");
+    }
 }

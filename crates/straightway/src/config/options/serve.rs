@@ -39,7 +39,7 @@ options! {
         /// Start with an empty cache if the file is no usable cache, or has another size or block size: yes or no [default: no]
         #[arg(env = "STRAIGHTWAY_FORMAT", value_name = "BOOL", num_args = 0..=1, default_missing_value = "yes")]
         format: Option<String>, Restart => node.format = yes_or_no(text)?,
-        /// Lifetime of objects whose PUT sets none; 0: they do not expire [default: 0]
+        /// Lifetime of objects whose PUT sets none, not of responses of origins; 0: they do not expire [default: 0]
         #[arg(env = "STRAIGHTWAY_TTL", value_name = "DURATION")]
         ttl: Option<String>, Restart => node.ttl = duration(text)?,
         /// Size of the largest object that is stored [default: a quarter of the cache]

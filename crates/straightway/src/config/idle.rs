@@ -1,0 +1,26 @@
+//! Settings for the node's own objects, which have no effect if all requests go to origins.
+use super::groups::Settings;
+use super::settings::RouteSettings;
+
+/// What to do in place of the node's `ttl`. That never reaches routes, because their `ttl` also shares responses between users.
+pub(crate) const TTL_OF_ROUTES: &str = "for responses of an origin, set ttl in a [[route]]; all clients then get them, also those that \
+                                        were fetched with a cookie or an API key";
+
+/// The settings without an effect, each with its warning.
+pub(crate) fn warnings(settings: &Settings) -> Vec<(&'static str, String)> {
+    let routing = &settings.live.routing;
+    let everything = RouteSettings::new(Vec::new());
+    let has_only_origins = routing.routes.iter().all(|route| !route.origins.is_empty())
+        && routing.routes.iter().any(|route| route.takes_all_of(&everything));
+    let why =
+        "is for objects of the node itself and has no effect, because all requests go to origins";
+    [
+        ("ttl", !settings.storage.ttl.is_zero(), TTL_OF_ROUTES),
+        ("web", routing.web, "leave it out"),
+        ("protocol", routing.protocol.is_some(), "leave it out"),
+    ]
+    .into_iter()
+    .filter(|(_, is_set, _)| has_only_origins && *is_set)
+    .map(|(key, _, advice)| (key, format!("{key} {why}; {advice}")))
+    .collect()
+}
