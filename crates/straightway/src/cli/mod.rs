@@ -6,6 +6,7 @@ mod failure;
 mod files;
 mod fsck;
 mod global;
+mod help;
 mod listeners;
 mod manual;
 mod many;
@@ -137,7 +138,8 @@ fn command() -> clap::Command {
         ("completions", &[]),
         ("man", &[]),
     ];
-    shown.into_iter().fold(Cli::command(), |command, (name, shown)| {
+    let all = Cli::command().mut_subcommand("serve", help::in_groups);
+    shown.into_iter().fold(all, |command, (name, shown)| {
         command.mut_subcommand(name, |one| one.args(hidden(shown)))
     })
 }

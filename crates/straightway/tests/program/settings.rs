@@ -63,3 +63,21 @@ fn check_warns_of_settings_for_own_objects_if_there_can_be_none() {
         assert_eq!(said.contains(":1:7: warning: "), warns, "{file}: {said}");
     }
 }
+
+#[test]
+fn the_short_help_has_a_dozen_flags_and_the_long_one_has_groups() {
+    let flags = |help: &str| help.lines().filter(|line| line.starts_with("      --")).count();
+    let (short, long) = (printed("", &["serve", "-h"]), printed("", &["serve", "--help"]));
+    assert_eq!(flags(&short), 12, "{short}");
+    let (ungrouped, grouped) = long.split_once("\nOrigins and protocols:\n").expect(&long);
+    assert_eq!(flags(ungrouped), 0, "each flag needs a group: {ungrouped}");
+    assert!(flags(grouped) > 60 && grouped.contains("\nCluster:\n"), "{long}");
+}
+
+#[test]
+fn the_manual_page_describes_the_flags_that_the_short_help_leaves_out() {
+    let dir = tempfile::tempdir().unwrap();
+    printed("", &["man", dir.path().to_str().unwrap()]);
+    let page = fs::read_to_string(dir.path().join("straightway-serve.1")).unwrap();
+    assert!(page.contains("Ping a subscriber"), "{page}");
+}
