@@ -37,3 +37,8 @@ fn the_readme_shows_both_commands() {
         assert!(README.contains(command), "{command}");
     }
 }
+
+#[test]
+fn no_example_empties_the_configuration_file() {
+    assert!(!SETTINGS.contains("> straightway.toml") && !README.contains("> straightway.toml"));
+}
