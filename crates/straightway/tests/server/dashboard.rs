@@ -344,7 +344,7 @@ async fn an_operator_sees_what_the_origin_is_spared() {
     let (data, admin) = (node.ready().data[0], node.ready().admin);
     let url = format!("http://{admin}/");
     browser.command("url", json!({ "url": url })).await;
-    let first = format!("curl -I http://{data}/");
+    let first = format!("curl -sD - -o /dev/null http://{data}/");
     browser.wait(&format!("document.getElementById('first-how').textContent === '{first}'")).await;
 
     let mut client =

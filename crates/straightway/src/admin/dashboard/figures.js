@@ -166,6 +166,6 @@ export class Figures {
     $("first-why").textContent = routed
       ? "The cache is empty. Requests fill it from the origin:"
       : "The cache is empty. Store a file:";
-    $("first-how").textContent = routed ? `curl -I ${url.href}` : `curl -T notes.txt ${url.href}notes.txt`;
+    $("first-how").textContent = routed ? `curl -sD - -o /dev/null ${url.href}` : `curl -T notes.txt ${url.href}notes.txt`;
   }
 }
