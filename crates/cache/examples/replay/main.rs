@@ -1,4 +1,4 @@
-//! Replays requests through a real cache, and prints its hit ratios beside those of an ideal LRU of the file's size.
+//! Replays requests through a real cache, and prints its hit ratios beside those of a simulated LRU of the file's size.
 //!
 //! ```sh
 //! cargo run --release -p straightway-cache --example replay                     # all generated workloads
@@ -31,7 +31,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     if names.is_empty() {
         names.extend(workloads::NAMES.map(str::to_owned));
     }
-    println!("| workload | Straightway | ideal LRU | written | filled |\n|---|---|---|---|---|");
+    println!("| workload | Straightway | LRU | written | filled |\n|---|---|---|---|---|");
     for name in names {
         let requests = match workloads::generate(&name, size) {
             Some(requests) => requests,
