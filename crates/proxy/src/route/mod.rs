@@ -15,6 +15,7 @@ mod settings;
 #[cfg(test)]
 mod tests;
 mod transport;
+mod typed;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -36,6 +37,7 @@ pub use settings::{
     FieldChanges, HostHeader, MirrorSettings, NextOrigin, OriginAddress, QueryRule, RouteSettings,
 };
 pub use transport::{NoProxy, OutgoingProxy, RouteTls};
+pub use typed::Resolved;
 
 /// Bytes of a folder's path that are percent-encoded in a URL.
 const IN_FOLDER: &AsciiSet = &CONTROLS

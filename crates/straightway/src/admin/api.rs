@@ -15,7 +15,8 @@ use super::messages::{Answer, full, json, live, text};
 use super::table::Snapshot;
 use super::ticker;
 use super::{
-    cache_watch, cluster, dashboard, events, metrics, objects, origin, purge, regions, settings,
+    cache_watch, cluster, dashboard, events, metrics, objects, origin, purge, regions, resolve,
+    settings,
 };
 use crate::clock::now_ms;
 use crate::http::date;
@@ -38,6 +39,7 @@ straightway admin listener
 /api/regions          what the cache's regions hold
 /api/objects          stored objects as JSON: ?prefix=, ?limit=, ?cursor=
 /api/purge            POST a JSON object with key, prefix, tag or all: true
+/api/resolve          the keys behind routes for a path or URL: ?key= or ?prefix=, and ?host=
 /events               the live feed: WebSocket (straightway.v1.json, straightway.v1.rkyv) or server-sent events
 /api/cluster          the cluster's members: GET; POST to .../ticket, .../add, .../remove, .../transfer
 /api/config           settings that can change at run time: GET, PATCH; POST has the node read all settings again
@@ -76,7 +78,7 @@ async fn route(
         "/api/config" if request.method() == Method::POST => settings::reload(node, request).await,
         "/api/config" if !reads => Err(Problem::method("GET, HEAD, PATCH, POST")),
         "/api" | "/api/regions" | "/metrics" | "/health/live" | "/health/ready" | "/api/stats"
-        | "/api/objects" | "/api/history"
+        | "/api/objects" | "/api/history" | "/api/resolve"
             if !reads =>
         {
             Err(Problem::method("GET, HEAD"))
@@ -90,6 +92,7 @@ async fn route(
         "/api/objects" => {
             json(&objects::list(node, request.uri().query().unwrap_or_default()).await?)
         }
+        "/api/resolve" => json(&resolve::answer(node, request.uri().query().unwrap_or_default())?),
         "/api/history" => {
             json(&history.answer(node, request.uri().query().unwrap_or_default()).await?)
         }

@@ -15,6 +15,7 @@ mod origin;
 mod pulse;
 pub(crate) mod purge;
 mod regions;
+mod resolve;
 mod settings;
 mod starting;
 pub mod table;

@@ -11,6 +11,7 @@ mod listeners;
 mod manual;
 mod many;
 mod mirrors;
+mod names;
 mod objects;
 mod output;
 mod probe;

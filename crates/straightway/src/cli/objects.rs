@@ -4,24 +4,25 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use http::{HeaderMap, Method, StatusCode};
+use http::{HeaderMap, Method};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::failure::Failure;
 use super::global::Global;
-use super::listeners;
+use super::names::{self, Located};
 use super::output::{Bar, harmless, print_json, print_line, print_table};
 use super::typed_path::typed_path;
-use crate::client::{Client, ClientError, fetch_to_file, fetch_to_writer};
+use super::{listeners, purge};
+use crate::client::{Client, Wanted, download_to_file, download_to_writer};
 use crate::clock::now_ms;
 use crate::config::units::{human_bytes, human_duration};
 
 /// Arguments of `get`.
 #[derive(Debug, Args)]
 pub(super) struct Get {
-    /// Key of the object
+    /// Key of the object; behind a route also its path or URL
     key: String,
     /// File to write [default: standard output]
     #[arg(long, short, value_name = "FILE")]
@@ -34,13 +35,16 @@ pub(super) struct Get {
 impl Get {
     pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
         let client = listeners::data_to_read(global, self.token_file.as_ref())?;
+        let Located { client, target, .. } =
+            Located::find(global, &client, &self.key).await.readable(&self.key)?;
+        let wanted = Wanted { key: &self.key, target: &target };
         let bar = Bar::new(&self.key, global.quiet);
         let fetched = match &self.output {
-            Some(path) => fetch_to_file(&client, &self.key, path, &bar).await,
-            None => fetch_to_writer(&client, &self.key, tokio::io::stdout(), &bar).await,
+            Some(path) => download_to_file(&client, wanted, path, &bar).await,
+            None => download_to_writer(&client, wanted, tokio::io::stdout(), &bar).await,
         };
         bar.finish();
-        let fetched = fetched?;
+        let (fetched, is_verified) = fetched?;
         let Some(path) = self.output else { return Ok(()) };
         if global.json {
             print_json(
@@ -52,8 +56,9 @@ impl Get {
             } else {
                 String::new()
             };
+            let verified = if is_verified { " verified" } else { "" };
             print_line(&format!(
-                "{}: {}{resumed}, sha256 {} verified",
+                "{}: {}{resumed}, sha256 {}{verified}",
                 path.display(),
                 human_bytes(fetched.bytes),
                 fetched.sha256
@@ -66,7 +71,7 @@ impl Get {
 /// Arguments of `ls`.
 #[derive(Debug, Args)]
 pub(super) struct Ls {
-    /// Show only keys that begin with this
+    /// Show only objects whose keys, paths or URLs begin with this
     #[arg(default_value = "")]
     prefix: String,
     /// File with the node's bearer token, if the node requires one for reading
@@ -84,7 +89,10 @@ struct Page {
 impl Ls {
     pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
         let client = listeners::admin_to_read(global, self.token_file.as_ref()).await?;
-        let objects = list(&client, &self.prefix).await?;
+        let mut objects = Vec::new();
+        for prefix in names::prefixes(global, &client, &self.prefix).await? {
+            objects.extend(list(&client, &prefix).await?);
+        }
         if global.json {
             print_json(&objects)?;
         } else if std::io::stdout().is_terminal() {
@@ -151,7 +159,7 @@ fn row(object: &Value, now_ms: u64) -> Vec<String> {
 /// Arguments of `rm`.
 #[derive(Debug, Args)]
 pub(super) struct Rm {
-    /// Keys to remove
+    /// Keys to remove from the cache; behind a route also paths or URLs
     #[arg(required = true)]
     keys: Vec<String>,
     /// File with the node's bearer token
@@ -164,18 +172,22 @@ impl Rm {
         let client = listeners::data(global, self.token_file.as_ref())?;
         let mut missing = false;
         for key in &self.keys {
-            let removed = client
-                .expect_success(Method::DELETE, key, &Client::key_path(key), HeaderMap::new(), None)
-                .await;
-            match removed {
-                Ok(_) if global.json => print_json(&json!({ "key": key, "removed": true }))?,
-                Ok(_) if !global.quiet => print_line(&format!("{}: removed", harmless(key)))?,
-                Ok(_) => {}
-                Err(ClientError::Refused { status: StatusCode::NOT_FOUND, .. }) => {
-                    missing = true;
-                    eprintln!("error: {}: no such object", harmless(key));
-                }
-                Err(error) => return Err(error.into()),
+            let found = Located::find(global, &client, key).await;
+            let mut is_removed =
+                names::remove(&found.client, key, &found.target, HeaderMap::new()).await?;
+            // A member of a cluster cannot tell whether the first request has removed anything.
+            if found.is_orphan && (!is_removed || found.is_unreachable) {
+                let admin = listeners::admin(global, self.token_file.as_ref()).await?;
+                let answer = purge::send(&admin, &json!({ "key": key })).await?;
+                is_removed = answer["purged"] != 0 || answer["complete"] == false;
+            }
+            if !is_removed {
+                missing = true;
+                eprintln!("error: {}: no such object", harmless(key));
+            } else if global.json {
+                print_json(&json!({ "key": key, "removed": true }))?;
+            } else if !global.quiet {
+                print_line(&format!("{}: removed", harmless(key)))?;
             }
         }
         if missing { Err(Failure::Printed) } else { Ok(()) }

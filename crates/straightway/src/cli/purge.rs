@@ -10,9 +10,10 @@ use serde_json::{Value, json};
 
 use super::failure::Failure;
 use super::global::Global;
-use super::listeners;
 use super::output::{print_json, print_line};
 use super::typed_path::typed_path;
+use super::{listeners, names};
+use crate::client::Client;
 
 /// Arguments of `purge`.
 #[derive(Debug, Args)]
@@ -27,10 +28,10 @@ pub(super) struct Purge {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 struct What {
-    /// The object with this key
+    /// The object with this key, path or URL
     #[arg(long, value_name = "KEY")]
     key: Option<String>,
-    /// All objects whose keys begin with this
+    /// All objects whose keys, paths or URLs begin with this
     #[arg(long, value_name = "PREFIX")]
     prefix: Option<String>,
     /// All objects with this tag
@@ -45,25 +46,29 @@ impl Purge {
     pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
         let client = listeners::admin(global, self.token_file.as_ref()).await?;
         let What { key, prefix, tag, all: _ } = self.what;
-        let wanted = match (key, prefix, tag) {
-            (Some(key), ..) => json!({ "key": key }),
-            (_, Some(prefix), _) => json!({ "prefix": prefix }),
-            (.., Some(tag)) => json!({ "tag": tag }),
-            _ => json!({ "all": true }),
+        let wanted: Vec<Value> = match (key, prefix, tag) {
+            (Some(key), ..) => {
+                let keys = names::keys(global, &client, &key).await?;
+                keys.iter().map(|key| json!({ "key": key })).collect()
+            }
+            (_, Some(prefix), _) => {
+                let prefixes = names::prefixes(global, &client, &prefix).await?;
+                prefixes.iter().map(|prefix| json!({ "prefix": prefix })).collect()
+            }
+            (.., Some(tag)) => vec![json!({ "tag": tag })],
+            _ => vec![json!({ "all": true })],
         };
-        let mut headers = HeaderMap::new();
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        let body = Full::new(Bytes::from(wanted.to_string())).map_err(|never| match never {});
-        let reply = client
-            .expect_success(
-                Method::POST,
-                "/api/purge",
-                "/api/purge",
-                headers,
-                Some(body.boxed_unsync()),
-            )
-            .await?;
-        let answer: Value = serde_json::from_str(&reply.text(64 * 1024).await)?;
+        let (mut purged, mut is_complete) = (0_u64, true);
+        for one in &wanted {
+            let answer = send(&client, one).await?;
+            purged += answer["purged"].as_u64().unwrap_or(0);
+            is_complete &= answer["complete"].as_bool().unwrap_or(true);
+        }
+        let answer = if is_complete {
+            json!({ "purged": purged })
+        } else {
+            json!({ "purged": purged, "complete": false })
+        };
         if global.json {
             print_json(&answer)?;
         } else if !global.quiet {
@@ -73,4 +78,21 @@ impl Purge {
         }
         Ok(())
     }
+}
+
+/// Sends one purge to the admin listener, and returns the answer.
+pub(super) async fn send(client: &Client, wanted: &Value) -> Result<Value, Failure> {
+    let mut headers = HeaderMap::new();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    let body = Full::new(Bytes::from(wanted.to_string())).map_err(|never| match never {});
+    let reply = client
+        .expect_success(
+            Method::POST,
+            "/api/purge",
+            "/api/purge",
+            headers,
+            Some(body.boxed_unsync()),
+        )
+        .await?;
+    Ok(serde_json::from_str(&reply.text(64 * 1024).await)?)
 }

@@ -4,22 +4,24 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use http::{HeaderMap, Method};
+use http::header::CACHE_CONTROL;
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use serde_json::{Value, json};
 
 use super::failure::Failure;
 use super::global::Global;
 use super::listeners;
+use super::names::Located;
 use super::objects::fetch_json;
 use super::output::{harmless, print_json, print_line, print_table};
 use super::typed_path::typed_path;
-use crate::client::Client;
+use crate::client::ClientError;
 use crate::config::units::{human_bytes, human_duration};
 
 /// Arguments of `stat`.
 #[derive(Debug, Args)]
 pub(super) struct Stat {
-    /// Key to describe [default: none, the node's statistics]
+    /// Key, path or URL to describe [default: none, the node's statistics]
     key: Option<String>,
     /// Show all statistics of the node, one per line, on a terminal too
     #[arg(long)]
@@ -41,9 +43,17 @@ impl Stat {
             return Ok(summary(&statistics).iter().try_for_each(|line| print_line(line))?);
         };
         let client = listeners::data_to_read(global, token_file)?;
-        let path = Client::key_path(&key);
-        let reply =
-            client.expect_success(Method::HEAD, &key, &path, HeaderMap::new(), None).await?;
+        let Located { client, target, .. } =
+            Located::find(global, &client, &key).await.readable(&key)?;
+        let mut headers = HeaderMap::new();
+        headers.insert(CACHE_CONTROL, HeaderValue::from_static("only-if-cached, max-stale"));
+        let mut reply = client.expect_success(Method::HEAD, &key, &target, headers, None).await;
+        if let Err(ClientError::Refused { status: StatusCode::GATEWAY_TIMEOUT, detail, .. }) =
+            &mut reply
+        {
+            "nothing is stored that can be served without the origin".clone_into(detail);
+        }
+        let reply = reply?;
         let field = |name: &str| reply.header(name).map(str::to_owned);
         let described = json!({
             "key": key,

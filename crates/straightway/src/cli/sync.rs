@@ -13,6 +13,7 @@ use super::files::{Files, LocalFile, folder_prefix};
 use super::global::Global;
 use super::listeners;
 use super::many::{Share, each, tell_skipped};
+use super::names;
 use super::objects::list;
 use super::output::{Bar, harmless, print_json, print_line};
 use super::put::Described;
@@ -137,13 +138,9 @@ impl Sync {
                     object["etag"].as_str().and_then(|etag| HeaderValue::try_from(etag).ok());
                 let headers = etag.map(|etag| (header::IF_MATCH, etag)).into_iter().collect();
                 let path = Client::key_path(key);
-                match client.expect_success(Method::DELETE, key, &path, headers, None).await {
-                    Err(ClientError::Refused {
-                        status: StatusCode::NOT_FOUND | StatusCode::PRECONDITION_FAILED,
-                        ..
-                    }) => continue,
-                    removed => removed?,
-                };
+                if !names::remove(client, key, &path, headers).await? {
+                    continue;
+                }
             }
             tally.removed.fetch_add(1, Ordering::Relaxed);
             self.tell(key, "removed", None, global)?;

@@ -211,6 +211,8 @@ pub struct Client {
     base: Uri,
     token: Option<Secret>,
     is_token_kept_back: bool,
+    /// The `Host` of requests, if it is not that of `base`.
+    host: Option<String>,
     tls: Option<Arc<rustls::ClientConfig>>,
 }
 
@@ -245,13 +247,19 @@ impl Client {
             }
             _ => return Err(refuse("it must begin with http:// or https://".to_owned())),
         };
-        Ok(Self { base, token, is_token_kept_back: false, tls })
+        Ok(Self { base, token, is_token_kept_back: false, host: None, tls })
     }
 
     /// Shows the token only to a node that asks for it. A node passes on the headers of a `GET` to the server behind a route.
     #[must_use]
     pub fn keep_token_back(mut self) -> Self {
         self.is_token_kept_back = true;
+        self
+    }
+
+    /// Names another host in requests to the same node.
+    pub(crate) fn for_host(mut self, host: String) -> Self {
+        self.host = Some(host);
         self
     }
 
@@ -329,7 +337,11 @@ impl Client {
                 map.insert(name, value);
             }
         };
-        insert(request.headers_mut(), header::HOST, authority.clone());
+        insert(
+            request.headers_mut(),
+            header::HOST,
+            self.host.as_ref().unwrap_or(&authority).clone(),
+        );
         if let Some(Ok(bearer)) = self.bearer().filter(|_| shows_token) {
             request.headers_mut().insert(header::AUTHORIZATION, bearer);
         }
@@ -441,6 +453,11 @@ pub(crate) fn detail_of(status: StatusCode, text: &str) -> String {
 pub(crate) fn admin_url_of(url: &str) -> Option<String> {
     let base: Uri = with_scheme(url).parse().ok()?;
     Some(format!("http://{}:{}", base.host()?, port_of(&base).checked_add(1)?))
+}
+
+/// The host and port of the node at `url`.
+pub(crate) fn authority_of(url: &str) -> Option<String> {
+    Some(with_scheme(url).parse::<Uri>().ok()?.authority()?.to_string())
 }
 
 fn port_of(url: &Uri) -> u16 {

@@ -8,7 +8,7 @@ mod transfer;
 mod trust;
 
 pub use connection::{Body, Client, ClientError, Reply};
-pub(crate) use connection::{admin_url_of, detail_of};
+pub(crate) use connection::{admin_url_of, authority_of, detail_of};
 pub use feed::FeedClient;
 pub use kept::{Answered, Kept};
 pub use message::{FeedMessage, FeedView};
@@ -16,3 +16,4 @@ pub use transfer::{
     Fetched, Progress, PutOptions, STANDARD_OUTPUT, digest_of_file, fetch_to_file, fetch_to_writer,
     put_file, put_stdin,
 };
+pub(crate) use transfer::{Wanted, download_to_file, download_to_writer};

@@ -13,6 +13,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncSeekExt, AsyncWrite, AsyncWriteExt
 
 use crate::client::connection::{Client, ClientError, Reply, refused, streamed};
 use crate::hex;
+use crate::http::cache_status::{CACHE_STATUS, HIT, MEMBER_HIT, MISS};
 
 /// Reports the progress of a transfer.
 pub trait Progress: Send + Sync {
@@ -165,18 +166,44 @@ fn describe(options: &PutOptions) -> Result<HeaderMap, ClientError> {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Partial {
     key: String,
+    /// Empty if the download cannot be resumed.
     etag: String,
     total: u64,
+    /// An origin's `ETag` is no digest, even if it looks like one.
+    #[serde(default)]
+    is_of_origin: bool,
+}
+
+/// What to download.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Wanted<'a> {
+    /// Its name in errors, and in the note of an interrupted download.
+    pub(crate) key: &'a str,
+    /// Path and query of the request.
+    pub(crate) target: &'a str,
 }
 
 /// Fetches an object into a file. The bytes go to `FILE.part` first, and an interrupted download resumes from there if the object
-/// has not changed. The file gets its name once it is complete and its digest has been verified.
+/// has not changed. The file gets its name once it is complete and its digest has been verified. The response of an origin
+/// has no digest to verify.
 pub async fn fetch_to_file(
     client: &Client,
     key: &str,
     path: &Path,
     progress: &dyn Progress,
 ) -> Result<Fetched, ClientError> {
+    let target = Client::key_path(key);
+    Ok(download_to_file(client, Wanted { key, target: &target }, path, progress).await?.0)
+}
+
+/// As [`fetch_to_file`]. Also says whether a digest was verified.
+pub(crate) async fn download_to_file(
+    client: &Client,
+    wanted: Wanted<'_>,
+    path: &Path,
+    progress: &dyn Progress,
+) -> Result<(Fetched, bool), ClientError> {
+    let key = wanted.key;
     let part = with_suffix(path, ".part");
     let note = with_suffix(path, ".part.json");
     let failed = |act, path: &Path| {
@@ -187,7 +214,7 @@ pub async fn fetch_to_file(
         // Devices and pipes are written to, and not replaced.
         let opened = OpenOptions::new().write(true).open(path).await;
         let file = opened.map_err(failed("opening", path))?;
-        return fetch_to_writer(client, key, file, progress).await;
+        return download_to_writer(client, wanted, file, progress).await;
     }
     let mut file =
         open_alone(&part).await.map_err(failed("locking (does another get write it?)", &part))?;
@@ -203,7 +230,7 @@ pub async fn fetch_to_file(
         file.set_len(0).await.map_err(failed("emptying", &part))?;
     }
     let mut sink = FileSink { file, note: &note, key };
-    let fetched = fetch(client, key, &mut sink, have, known, hash, progress).await;
+    let fetched = fetch(client, wanted, &mut sink, have, known, hash, progress).await;
     if let Err(ClientError::Digest { .. }) = fetched {
         // The received bytes are of no use. The next attempt starts from the beginning.
         for useless in [&note, &part] {
@@ -246,8 +273,19 @@ pub async fn fetch_to_writer(
     writer: impl AsyncWrite + Send + Unpin,
     progress: &dyn Progress,
 ) -> Result<Fetched, ClientError> {
+    let target = Client::key_path(key);
+    Ok(download_to_writer(client, Wanted { key, target: &target }, writer, progress).await?.0)
+}
+
+/// As [`fetch_to_writer`]. Also says whether a digest was verified.
+pub(crate) async fn download_to_writer(
+    client: &Client,
+    wanted: Wanted<'_>,
+    writer: impl AsyncWrite + Send + Unpin,
+    progress: &dyn Progress,
+) -> Result<(Fetched, bool), ClientError> {
     let mut sink = StreamSink { writer };
-    let fetched = fetch(client, key, &mut sink, 0, None, Sha256::new(), progress).await?;
+    let fetched = fetch(client, wanted, &mut sink, 0, None, Sha256::new(), progress).await?;
     let flushed = sink.writer.flush().await;
     flushed.map_err(|source| ClientError::File {
         act: "writing",
@@ -318,18 +356,19 @@ impl<W: AsyncWrite + Send + Unpin> Sink for StreamSink<W> {
 
 async fn fetch(
     client: &Client,
-    key: &str,
+    wanted: Wanted<'_>,
     sink: &mut impl Sink,
     mut have: u64,
     mut known: Option<Partial>,
     mut hash: Sha256,
     progress: &dyn Progress,
-) -> Result<Fetched, ClientError> {
+) -> Result<(Fetched, bool), ClientError> {
     let mut resumed = have;
     let (mut retries, mut pause) = (0, FIRST_PAUSE);
     loop {
         let before = have;
-        let outcome = attempt(client, key, sink, &mut have, &mut known, &mut hash, progress).await;
+        let outcome =
+            attempt(client, wanted, sink, &mut have, &mut known, &mut hash, progress).await;
         resumed = resumed.min(have);
         match outcome {
             Ok(()) => break,
@@ -351,30 +390,32 @@ async fn fetch(
         }
     }
     let sha256 = hex::encode(&hash.finalize());
+    let has_digest = known.as_ref().is_none_or(|known| !known.is_of_origin);
     let etag = known.map(|known| known.etag).unwrap_or_default();
-    if etag.trim_matches('"') != &sha256[..32] {
+    if has_digest && etag.trim_matches('"') != &sha256[..32] {
         return Err(ClientError::Digest {
-            key: key.to_owned(),
+            key: wanted.key.to_owned(),
             what: "the bytes received do not match the object's digest",
         });
     }
-    Ok(Fetched { bytes: have, resumed, sha256 })
+    Ok((Fetched { bytes: have, resumed, sha256 }, has_digest))
 }
 
 /// One request for the missing bytes.
 async fn attempt(
     client: &Client,
-    key: &str,
+    wanted: Wanted<'_>,
     sink: &mut impl Sink,
     have: &mut u64,
     known: &mut Option<Partial>,
     hash: &mut Sha256,
     progress: &dyn Progress,
 ) -> Result<(), ClientError> {
-    if let Some(complete) = known.as_ref().filter(|known| known.total == *have) {
+    let Wanted { key, target } = wanted;
+    let resumable = known.as_ref().filter(|known| !known.etag.is_empty());
+    if let Some(complete) = resumable.filter(|known| known.total == *have) {
         // All bytes are there, but the object may have been replaced or removed since.
-        let path = Client::key_path(key);
-        let reply = client.send(Method::HEAD, &path, HeaderMap::new(), None).await?;
+        let reply = client.send(Method::HEAD, target, HeaderMap::new(), None).await?;
         if !reply.status.is_success() {
             return Err(refused(Method::HEAD, key, reply).await);
         }
@@ -383,7 +424,7 @@ async fn attempt(
         }
     }
     let mut headers = HeaderMap::new();
-    if let Some(known) = known.as_ref().filter(|known| *have > 0 && *have < known.total) {
+    if let Some(known) = resumable.filter(|known| *have > 0 && *have < known.total) {
         let range = HeaderValue::try_from(format!("bytes={have}-")).ok();
         let etag = HeaderValue::try_from(&known.etag).ok();
         if let Some((range, etag)) = range.zip(etag) {
@@ -391,7 +432,7 @@ async fn attempt(
             headers.insert(header::IF_RANGE, etag);
         }
     }
-    let mut reply = client.send(Method::GET, &Client::key_path(key), headers, None).await?;
+    let mut reply = client.send(Method::GET, target, headers, None).await?;
     match reply.status {
         StatusCode::PARTIAL_CONTENT => {}
         StatusCode::OK => {
@@ -415,12 +456,19 @@ async fn attempt(
 }
 
 fn identity(reply: &Reply, key: &str) -> Result<Partial, ClientError> {
-    let etag = reply
-        .header(header::ETAG)
-        .ok_or(ClientError::Answer { reason: "an object has no ETag" })?;
-    let total = reply.header(header::CONTENT_LENGTH).and_then(|len| len.parse().ok());
+    let (key, etag) = (key.to_owned(), reply.header(header::ETAG));
+    let total: Option<u64> = reply.header(header::CONTENT_LENGTH).and_then(|len| len.parse().ok());
+    // These are all that a node says of its own objects. Behind a route it adds the lifetime, or why it asked the origin.
+    let status = reply.headers.get_all(CACHE_STATUS).iter().next_back();
+    if status.is_some_and(|status| ![HIT, MEMBER_HIT, MISS].contains(status)) {
+        // `If-Range` takes no weak tag.
+        let strong = etag.filter(|etag| etag.starts_with('"') && total.is_some());
+        let etag = strong.unwrap_or_default().to_owned();
+        return Ok(Partial { key, etag, total: total.unwrap_or(0), is_of_origin: true });
+    }
+    let etag = etag.ok_or(ClientError::Answer { reason: "an object has no ETag" })?;
     let total = total.ok_or(ClientError::Answer { reason: "an object has no Content-Length" })?;
-    Ok(Partial { key: key.to_owned(), etag: etag.to_owned(), total })
+    Ok(Partial { key, etag: etag.to_owned(), total, is_of_origin: false })
 }
 
 async fn read_note(note: &Path, key: &str) -> Option<Partial> {

@@ -13,7 +13,7 @@ pub mod cache_status;
 pub(crate) mod client;
 mod cors;
 pub(crate) mod date;
-mod delete;
+pub(crate) mod delete;
 mod described;
 pub mod digest;
 pub(crate) mod exchange;

@@ -165,6 +165,11 @@ fn change<'a>(
         match parts.method {
             Method::PUT => put::answer(exchange, parts, body).await,
             Method::DELETE => delete::answer(exchange, parts).await,
+            ref method
+                if method.as_str() == "PURGE" && parts.headers.contains_key(delete::AS_DELETE) =>
+            {
+                delete::answer(exchange, parts).await
+            }
             // Not defined by an RFC, but other caches use the same name.
             ref method if method.as_str() == "PURGE" => purge::answer(exchange, parts).await,
             _ => protocols::answer(exchange, parts, body).await,

@@ -1,0 +1,130 @@
+//! From what an operator has typed to keys: the path or URL that clients use, or a key.
+use http::Uri;
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+
+use super::settings::{HostHeader, OriginAddress};
+use super::{Route, Routes, bare_host};
+
+/// Bytes that cannot stand in a request's target. All others stay, because keys have the target as the client sent it.
+const IN_TARGET: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'#').add(b'<').add(b'>').add(b'`');
+
+/// A key behind a route, and a request that has it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Resolved {
+    /// The key, as [`Route::key`] gives it.
+    pub key: String,
+    /// The `Host` of the request.
+    pub host: String,
+    /// Its path and query.
+    pub target: String,
+}
+
+impl Routes {
+    /// What a path, a client's URL or a key stands for. `node` is the host by which the operator reaches the node. `None`: no route
+    /// to an origin leads there.
+    pub fn resolve(&self, typed: &str, node: &str) -> Option<Resolved> {
+        self.resolve_key(typed, node).or_else(|| {
+            let (host, target) = split(typed, node);
+            self.resolve_request(host, target, |route| route.is_named_by(host, node))
+        })
+    }
+
+    /// How the keys begin whose paths or URLs begin with `typed`.
+    pub fn resolve_prefix(&self, typed: &str, node: &str) -> Vec<String> {
+        let (host, target) = split(typed, node);
+        // Otherwise `p`, meant for the node's own objects, would cover a whole route at `/pypi/`.
+        let covers_routes = typed.starts_with('/') || without_scheme(typed).is_some();
+        let mut prefixes = Vec::new();
+        for route in self.all.iter().filter(|route| route.settings.is_for(bare_host(host))) {
+            let own = &route.settings.path;
+            let is_inside = target.starts_with(own);
+            let start = if is_inside { &target } else { own };
+            if (is_inside || (covers_routes && own.starts_with(&target)))
+                && !route.settings.origins.is_empty()
+                && route.is_named_by(host, node)
+                && let Ok(uri) = start.parse::<Uri>()
+            {
+                prefixes.push(route.key(host, &uri));
+            }
+            if is_inside && route.settings.pattern.is_none() {
+                break;
+            }
+        }
+        prefixes
+    }
+
+    fn resolve_key(&self, key: &str, node: &str) -> Option<Resolved> {
+        let url = match key.split_once('#') {
+            // A mirror's blob belongs to no single URL.
+            Some((_, form)) if form.starts_with("sha256:") => return None,
+            Some((url, _)) => url,
+            None => key,
+        };
+        self.all.iter().find_map(|route| {
+            let (host, target) = route.request_for(url, node)?;
+            // An earlier route may take that request.
+            self.resolve_request(&host, target, |_| true).filter(|found| found.key == url)
+        })
+    }
+
+    fn resolve_request(
+        &self,
+        host: &str,
+        target: String,
+        counts: impl Fn(&Route) -> bool,
+    ) -> Option<Resolved> {
+        let uri: Uri = target.parse().ok()?;
+        let route: &Route = self.choose(host, uri.path()).ok()??;
+        if route.settings.origins.is_empty() || !counts(route) {
+            return None;
+        }
+        Some(Resolved { key: route.key(host, &uri), host: host.to_owned(), target })
+    }
+}
+
+impl Route {
+    /// Whether a URL with this host is meant as a client's URL. A route for all hosts must not take the key of another origin for one.
+    fn is_named_by(&self, host: &str, node: &str) -> bool {
+        host.eq_ignore_ascii_case(node)
+            || self.settings.host.is_some()
+            || matches!(self.settings.host_header, HostHeader::Client)
+    }
+
+    /// The host and the target of a request for which this route would make the key.
+    fn request_for(&self, key: &str, node: &str) -> Option<(String, String)> {
+        let mut host = match &self.settings.host {
+            Some(pattern) if !self.settings.is_for(bare_host(node)) => {
+                pattern.to_string().replace('*', "any")
+            }
+            _ => node.to_owned(),
+        };
+        if self.settings.mirror.is_some()
+            && let Some(target) = key.parse::<Uri>().ok().and_then(|url| self.path_for(&url))
+        {
+            return Some((host, target));
+        }
+        let mut rest = key.strip_prefix(self.key_start.as_str())?;
+        if matches!(self.settings.host_header, HostHeader::Client)
+            && matches!(self.settings.origins.first(), Some(OriginAddress::Server { .. }))
+        {
+            let (named, path) = rest.split_at(rest.find('/')?);
+            named.clone_into(&mut host);
+            rest = path;
+        }
+        let rest = rest.strip_prefix(self.places.first()?.base.as_str())?;
+        Some((host, format!("{}{rest}", self.settings.path)))
+    }
+}
+
+/// The host and the target of a URL, or of a path at the node.
+fn split<'a>(typed: &'a str, node: &'a str) -> (&'a str, String) {
+    let (host, path) = match without_scheme(typed) {
+        Some(rest) => rest.split_once('/').unwrap_or((rest, "")),
+        None => (node, typed.strip_prefix('/').unwrap_or(typed)),
+    };
+    (host, format!("/{}", utf8_percent_encode(path, IN_TARGET)))
+}
+
+fn without_scheme(url: &str) -> Option<&str> {
+    ["http://", "https://", "file://"].into_iter().find_map(|scheme| url.strip_prefix(scheme))
+}
