@@ -17,6 +17,7 @@ mod output;
 mod probe;
 mod purge;
 mod put;
+mod reload;
 mod serve;
 mod several;
 #[cfg(feature = "otel")]
@@ -69,6 +70,8 @@ enum Command {
     Rm(objects::Rm),
     /// Purge objects by key, prefix or tag, or all of them; durable when the command returns
     Purge(purge::Purge),
+    /// Have a node read its configuration file and certificates again
+    Reload(reload::Reload),
     /// Show the events of a node as they happen
     Watch(watch::Watch),
     /// Show and change the cluster that a node belongs to
@@ -101,6 +104,7 @@ pub fn main() -> ExitCode {
         Command::Stat(stat) => talk(stat.run(&global)),
         Command::Rm(rm) => talk(rm.run(&global)),
         Command::Purge(purge) => talk(purge.run(&global)),
+        Command::Reload(reload) => talk(reload.run(&global)),
         Command::Watch(watch) => talk(watch.run(&global)),
         Command::Cluster(cluster) => talk(cluster.run(&global)),
         Command::Fsck(fsck) => fsck.run(&global),

@@ -27,6 +27,7 @@ mod probe;
 mod process;
 mod reaching_nodes;
 mod reload;
+mod reload_command;
 mod routes;
 mod samples;
 mod settings;
