@@ -24,7 +24,7 @@ const OF_CONTENT: [&str; 9] = [
     "retry-after",
 ];
 /// The fields that are kept of the origin's own messages, besides those of the preset.
-const OF_ORIGIN: [&str; 3] = ["cache-tag", "link", "www-authenticate"];
+const OF_ORIGIN: [&str; 5] = ["cache-tag", "link", "surrogate-key", "www-authenticate", "xkey"];
 /// The fields of a body that names share. They tell nothing about the name that fetched it.
 const OF_SHARED_BODY: [&str; 6] =
     ["accept-ranges", "content-encoding", "content-length", "content-range", "etag", "retry-after"];

@@ -1,4 +1,5 @@
 //! The tags of responses, and the warning for a response whose tags or head the cache cannot hold.
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use http::HeaderName;
@@ -8,16 +9,28 @@ use straightway_caching::Stored;
 
 /// Tags of a response, comma-separated.
 const CACHE_TAG: HeaderName = HeaderName::from_static("cache-tag");
+/// Tags as Fastly takes them, separated by white space.
+const SURROGATE_KEY: HeaderName = HeaderName::from_static("surrogate-key");
+/// Tags as Varnish takes them, separated by white space or commas.
+const XKEY: HeaderName = HeaderName::from_static("xkey");
 /// At most this many URLs are named in a period, each of them once.
 const MAX_WARNINGS: usize = 10;
 const PERIOD: Duration = Duration::from_mins(1);
 
-/// The tags of a response.
+/// The tags of a response, each of them once. Origins that serve several caches send the same tags in several fields.
 pub(crate) fn tags(head: &Stored) -> impl Iterator<Item = &str> {
-    let lines = head.headers().get_all(CACHE_TAG).iter();
-    let tags = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b','));
-    // No purge can name a tag that is not UTF-8.
-    tags.filter_map(|tag| str::from_utf8(tag.trim_ascii()).ok()).filter(|tag| !tag.is_empty())
+    let fields: [(HeaderName, &[u8]); 3] =
+        [(CACHE_TAG, b","), (SURROGATE_KEY, b" \t"), (XKEY, b", \t")];
+    let (mut tags, mut seen) = (Vec::new(), BTreeSet::new());
+    for (name, separators) in fields {
+        for line in head.headers().get_all(name) {
+            let words = line.as_bytes().split(|byte| separators.contains(byte));
+            // No purge can name a tag that is not UTF-8.
+            let words = words.filter_map(|tag| str::from_utf8(tag.trim_ascii()).ok());
+            tags.extend(words.filter(|tag| !tag.is_empty() && seen.insert(*tag)));
+        }
+    }
+    tags.into_iter()
 }
 
 /// The keys that were warned of in the current period, and when.

@@ -33,6 +33,7 @@ mod rules;
 mod sharing;
 #[path = "../support/mod.rs"]
 mod support;
+mod surrogate_keys;
 mod tags;
 mod tokens;
 mod versions;

@@ -1,0 +1,27 @@
+//! `Surrogate-Key` and `xkey` set tags like `Cache-Tag`.
+use serde_json::json;
+use straightway_testing::wait_until;
+
+use crate::origins::{Front, Origin, Reply, is_hit};
+use crate::purges::purge;
+
+#[test]
+fn each_field_has_its_separators_and_a_tag_counts_once() {
+    let origin = Origin::start();
+    origin.otherwise(|_| {
+        let shared = (0..50).map(|number| number.to_string()).collect::<Vec<_>>().join(" ");
+        Reply::ok("body")
+            .with("cache-control: max-age=3600")
+            .with("cache-tag: a b, c")
+            .with(format!("surrogate-key: d  e,f {shared}"))
+            .with(format!("xkey: g,h i {shared}"))
+    });
+    let node = Front::start(&origin);
+    let hits = || is_hit(&node.get("/a", &[]));
+    let named = ["a b", "c", "d", "e,f", "g", "h", "i", "49"].map(|tag| (tag, true));
+    for (tag, is_purged) in named.into_iter().chain([("a", false), ("e", false), ("g,h", false)]) {
+        wait_until("a stored response", || hits() && node.keys().len() == 1);
+        assert_eq!(purge(&node, &json!({ "tag": tag })), 200);
+        assert_eq!(hits(), !is_purged, "{tag}");
+    }
+}
