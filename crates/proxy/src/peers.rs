@@ -14,6 +14,7 @@ use straightway_cluster::{Cluster, ClusterError};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
+use crate::redact::redacted;
 use crate::route::Route;
 use crate::route::{OriginAddress, RouteSettings};
 
@@ -113,7 +114,7 @@ impl Peers {
         }
         let Ok(place) = self.removals.clone().try_acquire_owned() else {
             tracing::warn!(
-                key,
+                key = &*redacted(key),
                 "{MAX_REMOVALS} outdated responses wait for a leader; purge this one once there is one"
             );
             return;

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use http::{Method, StatusCode};
 use serde::Serialize;
+use straightway_proxy::redacted;
 
 use crate::clock::now_ms;
 use crate::config::settings::AccessLog;
@@ -120,6 +121,7 @@ fn write_all(lines: &Receiver<(AccessLog, Record)>, left_out: &AtomicU64) {
 
 fn write_line(out: &mut impl Write, record: &Record, format: AccessLog) -> io::Result<()> {
     let Record { peer, method, target, status, bytes, took, complete, served, origin, .. } = record;
+    let target = redacted(target);
     let seconds = took.as_secs_f64();
     let now_ms = now_ms();
     if format == AccessLog::Json {
@@ -128,7 +130,7 @@ fn write_line(out: &mut impl Write, record: &Record, format: AccessLog) -> io::R
             time,
             peer: peer.map(|peer| peer.ip().to_string()),
             method: method.as_str(),
-            target,
+            target: &target,
             status: status.as_u16(),
             bytes: *bytes,
             seconds,
@@ -141,7 +143,7 @@ fn write_line(out: &mut impl Write, record: &Record, format: AccessLog) -> io::R
     }
     let peer = peer.map_or_else(|| "-".to_owned(), |peer| peer.ip().to_string());
     write!(out, "{peer} - - [{}] \"{method} ", common_time(now_ms))?;
-    write_escaped(out, target)?;
+    write_escaped(out, &target)?;
     let version = if record.is_http2 { "2.0" } else { "1.1" };
     write!(out, " HTTP/{version}\" {} {bytes} {seconds:.6}", status.as_u16())?;
     match (served, origin) {

@@ -12,6 +12,7 @@ use super::marker::PurgeMarker;
 use super::responses::ResponseStore;
 use super::stored_response::StoredResponse;
 use super::timed::DISK_TIMEOUT;
+use crate::redact::redacted;
 
 /// How the keys of all responses begin.
 const SCHEMES: [&str; 3] = ["http://", "https://", "file://"];
@@ -92,7 +93,7 @@ impl ResponseStore {
             };
             if self.cache.watch.limit(DISK_TIMEOUT, attempted).await.is_err() {
                 tracing::warn!(
-                    key,
+                    key = &*redacted(key),
                     "a crash before the disk answers would bring back an outdated response"
                 );
             }

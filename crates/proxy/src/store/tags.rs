@@ -7,6 +7,8 @@ use parking_lot::Mutex;
 use straightway_cache::CacheError;
 use straightway_caching::Stored;
 
+use crate::redact::redacted;
+
 /// Tags of a response, comma-separated.
 const CACHE_TAG: HeaderName = HeaderName::from_static("cache-tag");
 /// Tags as Fastly takes them, separated by white space.
@@ -44,7 +46,7 @@ impl Oversized {
             && self.admits(key, Instant::now())
         {
             tracing::warn!(
-                url = key,
+                url = &*redacted(key),
                 "a response is not stored, because its {what} is {len} long and the limit is {limit}; have the origin send fewer tags or shorter headers"
             );
         }

@@ -8,6 +8,7 @@ use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
 use serde::Deserialize;
 use straightway_cache::Purge;
+use straightway_proxy::redacted;
 
 use super::messages::{Answer, json as answer_json, read_json};
 use crate::auth::Act;
@@ -42,6 +43,10 @@ pub(super) async fn answer(
             return Err(Problem::new(StatusCode::BAD_REQUEST, detail));
         }
     };
-    tracing::info!(?what, "purge");
+    match &what {
+        Purge::Key(key) => tracing::info!(key = &*redacted(key), "purge"),
+        Purge::Prefix(prefix) => tracing::info!(prefix = &*redacted(prefix), "purge"),
+        _ => tracing::info!(?what, "purge"),
+    }
     answer_json(&crate::http::purge::purge(node, what).await?)
 }

@@ -1,4 +1,5 @@
 //! `get`, `ls`, `rm`: objects of a running node.
+use std::borrow::Cow;
 use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,6 +9,7 @@ use http::{HeaderMap, Method};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::{Value, json};
+use straightway_proxy::redacted;
 
 use super::failure::Failure;
 use super::global::Global;
@@ -18,6 +20,7 @@ use super::{listeners, purge};
 use crate::client::{Client, Wanted, download_to_file, download_to_writer};
 use crate::clock::now_ms;
 use crate::config::units::{human_bytes, human_duration};
+use crate::objects::names::is_url;
 
 /// Arguments of `get`.
 #[derive(Debug, Args)]
@@ -103,7 +106,7 @@ impl Ls {
             use std::io::Write;
             let mut out = std::io::stdout().lock();
             for object in &objects {
-                writeln!(out, "{}", object["key"].as_str().unwrap_or_default())?;
+                writeln!(out, "{}", shown_key(object))?;
             }
         }
         Ok(())
@@ -140,6 +143,12 @@ pub(super) async fn fetch_json<T: for<'de> Deserialize<'de>>(
     Ok(serde_json::from_str(&text)?)
 }
 
+/// The keys of the node's own objects stay whole, because scripts pass them to other commands.
+fn shown_key(object: &Value) -> Cow<'_, str> {
+    let key = object["key"].as_str().unwrap_or_default();
+    if is_url(key) { redacted(key) } else { Cow::Borrowed(key) }
+}
+
 fn row(object: &Value, now_ms: u64) -> Vec<String> {
     let text = |name: &str| object[name].as_str().unwrap_or("-").to_owned();
     let number = |name: &str| object[name].as_u64();
@@ -148,7 +157,7 @@ fn row(object: &Value, now_ms: u64) -> Vec<String> {
     let left = number("expires_ms")
         .map(|end| if end > now_ms { until(now_ms, end) } else { "stale".to_owned() });
     vec![
-        text("key"),
+        shown_key(object).into_owned(),
         human_bytes(number("len").unwrap_or(0)),
         text("content_type"),
         until(stored, now_ms),

@@ -151,7 +151,7 @@ impl ObjectBody {
         let bytes = match ready!(self.poll_window(cx, &window)) {
             Ok(bytes) => bytes,
             Err(error) => {
-                tracing::warn!(key = %self.object.meta().key, %error, "an answer broke off");
+                tracing::warn!(key = %straightway_proxy::redacted(&self.object.meta().key), %error, "an answer broke off");
                 return Poll::Ready(Some(Err(BodyError::Cache(error))));
             }
         };

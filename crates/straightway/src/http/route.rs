@@ -33,7 +33,7 @@ pub(crate) fn handle(
         let span = tracing::debug_span!(
             "request",
             method = %parts.method,
-            target = %parts.uri,
+            target = %straightway_proxy::redacted(&parts.uri.to_string()),
             status = tracing::field::Empty,
         );
         let span = (!span.is_disabled()).then_some(span);

@@ -26,6 +26,7 @@ mod probe;
 #[path = "../process/mod.rs"]
 mod process;
 mod reaching_nodes;
+mod redaction;
 mod reload;
 mod reload_command;
 mod routes;

@@ -45,7 +45,9 @@ function list(event) {
   const scope = { prefix: `${event.key}*`, tag: `#${event.key}`, all: "everything" }[event.scope];
   const key = kind === "gap" ? `${event.from} to ${event.to} are missing (${event.reason})` : scope ?? event.key;
   const time = new Date(event.timestamp).toLocaleTimeString();
-  line.append(cell("span", time), cell("b", kind), cell("code", key));
+  // Any value in a query may be a signature or a token.
+  const shown = String(key ?? "").replace(/\?.*/s, (query) => query.replace(/=[^&]*/g, "=…"));
+  line.append(cell("span", time), cell("b", kind), cell("code", shown));
   if (event.len !== undefined) line.append(cell("span", bytes(event.len)));
   const events = $("events");
   events.prepend(line);

@@ -1,0 +1,81 @@
+//! URLs for logs and screens, without the signatures and tokens of their queries.
+use std::borrow::Cow;
+
+use percent_encoding::percent_decode_str;
+
+/// What stands in the place of a secret.
+const HIDDEN: &str = "REDACTED";
+/// A parameter is secret if its name contains one of these.
+const WORDS: [&str; 10] = [
+    "token",
+    "signature",
+    "secret",
+    "passw",
+    "credential",
+    "apikey",
+    "accesskey",
+    "authoriz",
+    "hmac",
+    "jwt",
+];
+/// Or if its name is one of these.
+const NAMES: [&str; 10] =
+    ["sig", "sign", "key", "auth", "authkey", "code", "pwd", "md5", "hdnts", "verify"];
+
+/// A URL or a request's target in which the values of secret parameters are replaced. Borrows if there are none.
+pub fn redacted(url: &str) -> Cow<'_, str> {
+    let Some((path, query)) = url.split_once('?') else { return Cow::Borrowed(url) };
+    if query.split('&').all(|pair| secret_name(pair).is_none()) {
+        return Cow::Borrowed(url);
+    }
+    let shown = query.split('&').map(|pair| match secret_name(pair) {
+        Some(name) => format!("{name}={HIDDEN}"),
+        None => pair.to_owned(),
+    });
+    Cow::Owned(format!("{path}?{}", shown.collect::<Vec<_>>().join("&")))
+}
+
+/// The name of a parameter whose value must not be shown.
+fn secret_name(pair: &str) -> Option<&str> {
+    let (name, value) = pair.split_once('=')?;
+    let decoded = percent_decode_str(value).decode_utf8_lossy();
+    // The value may be a signed URL, or further parameters behind a semicolon.
+    let has_secret = decoded
+        .split(['?', '&', ';'])
+        .skip(1)
+        .any(|inner| inner.split_once('=').is_some_and(|(inner_name, _)| is_secret(inner_name)));
+    (is_secret(name) || has_secret).then_some(name)
+}
+
+fn is_secret(name: &str) -> bool {
+    let letters = percent_decode_str(name).filter(u8::is_ascii_alphanumeric);
+    let name: String = letters.map(|byte| char::from(byte.to_ascii_lowercase())).collect();
+    NAMES.contains(&name.as_str()) || WORDS.into_iter().any(|word| name.contains(word))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_values_of_secret_parameters_are_hidden() {
+        for (url, shown) in [
+            ("/token=a", "/token=a"),
+            ("/a?", "/a?"),
+            ("/a?v=1&token&design=x&author=y", "/a?v=1&token&design=x&author=y"),
+            (
+                "/a?v=1&X-Amz-Signature=s&X-Amz-Credential=c",
+                "/a?v=1&X-Amz-Signature=*&X-Amz-Credential=*",
+            ),
+            ("http://h/a?sig=s==&se=2030", "http://h/a?sig=*&se=2030"),
+            ("/a?access_token=s&&API-Key=s", "/a?access_token=*&&API-Key=*"),
+            ("/a?%74oken=s", "/a?%74oken=*"),
+            ("/a?v=1;token=s", "/a?v=*"),
+            ("/a?next=%2Fb%3Fsig%3Ds&ä=ö", "/a?next=*&ä=ö"),
+        ] {
+            let found = redacted(url);
+            assert_eq!(found, shown.replace('*', HIDDEN));
+            assert_eq!(matches!(found, Cow::Borrowed(_)), url == shown, "{url}");
+        }
+    }
+}
