@@ -138,6 +138,8 @@ impl BodyWriter {
             }
             Err(Unfilled::Store(error)) => {
                 if matches!(error, NotStored::TooLong) {
+                    // Only a body of unknown length comes this far.
+                    proxy.note_too_large(&request, left.saturating_add(1));
                     proxy.hints.note(
                         key,
                         Hint::HitForPass { with_credentials: request.head().has_credentials() },

@@ -302,10 +302,8 @@ impl Fetch {
         let is_too_long = len.map_or(limit == 0, |len| len > limit);
         if storable.is_ok() && !is_too_long {
             self.proxy.hints.forget(request.key(), self.hit_for_pass());
-        } else if let Some(len) = len.filter(|_| storable.is_ok())
-            && request.route.settings.max_object.is_none_or(|own| len <= own)
-        {
-            self.proxy.too_large.note(request.logged_url(), len, limit);
+        } else if let Some(len) = len.filter(|_| storable.is_ok()) {
+            self.proxy.note_too_large(&request, len);
         }
         // A copy of a personal response would outlast a refusal that only the owner has seen.
         let is_left_to_owner = self.owner == Owner::Relays

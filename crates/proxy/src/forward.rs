@@ -92,6 +92,12 @@ impl Proxy {
         if let Some(members) = &self.members {
             join_all(keys.iter().map(|key| members.invalidate(key))).await;
         }
+        // A deploy reads the index that it then writes back. A `POST` is only a query there, such as `npm audit`.
+        if request.preset().is_some() && request.method != Method::POST {
+            for key in keys.iter().filter(|key| self.routes.load().may_have_forms(key)) {
+                self.invalidate_forms(key).await;
+            }
+        }
         purges
     }
 }

@@ -290,6 +290,9 @@ impl Miss {
                 return None;
             }
             FetchState::Failed(how, error) => {
+                let stale = stale.filter(|_| {
+                    !error.as_ref().is_some_and(|error| self.request.is_refused_by(error))
+                });
                 if let Some(grant) =
                     stale.as_ref().and_then(|stale| Grant::on_error(stale, &self.request, how))
                 {

@@ -109,9 +109,13 @@ impl Peers {
     /// query to each of them. Without a majority, the purge continues after the request was answered. Meanwhile, members
     /// validate responses before they serve them.
     pub(crate) async fn invalidate(&self, key: &str) {
-        if !self.cluster.others_may_keep(key).await {
-            return;
+        if self.cluster.others_may_keep(key).await {
+            self.remove(Scope::Key, key).await;
         }
+    }
+
+    /// Purges a key or a prefix on all members, and waits a moment for that.
+    pub(crate) async fn remove(&self, scope: Scope, key: &str) {
         let Ok(place) = self.removals.clone().try_acquire_owned() else {
             tracing::warn!(
                 key = &*redacted(key),
@@ -121,7 +125,7 @@ impl Peers {
         };
         let (cluster, key) = (self.cluster.clone(), key.to_owned());
         let removal = tokio::spawn(async move {
-            remove(&cluster, &key).await;
+            remove(&cluster, scope, &key).await;
             drop(place);
         });
         if timeout(REMOVAL_TIMEOUT, removal).await.is_err() {
@@ -143,9 +147,9 @@ impl Peers {
 }
 
 /// Purges a key, however long it takes until there is a leader.
-async fn remove(cluster: &Cluster, key: &str) {
+async fn remove(cluster: &Cluster, scope: Scope, key: &str) {
     loop {
-        match cluster.purge(Scope::Key, key).await {
+        match cluster.purge(scope, key).await {
             Ok(_) | Err(ClusterError::Stopped { .. }) => return,
             Err(error) => tracing::debug!(key, %error, "an outdated response was not removed"),
         }

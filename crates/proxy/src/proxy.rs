@@ -8,6 +8,7 @@ use http_body::Body as _;
 use straightway_cache::Purge;
 use straightway_caching::{Stored, Times, Timestamp, remove_hop_by_hop};
 use straightway_cluster::Cluster;
+use straightway_cluster::catalogue::Scope;
 
 use crate::background::Background;
 use crate::collapse::budget::MemoryBudget;
@@ -42,7 +43,7 @@ pub struct Proxy {
     pub(crate) members: Option<Peers>,
     pub(crate) heat: Heat,
     pub(crate) tokens: Tokens,
-    pub(crate) too_large: TooLarge,
+    too_large: TooLarge,
     wrong_digests: AtomicU64,
 }
 
@@ -260,6 +261,14 @@ impl Proxy {
         }
     }
 
+    /// Warns of a response of at least `len` bytes, if it is the size of the cache that keeps it from being stored.
+    pub(crate) fn note_too_large(&self, request: &ProxyRequest, len: u64) {
+        let limit = self.max_object(request);
+        if len > limit && request.route.settings.max_object.is_none_or(|own| len <= own) {
+            self.too_large.note(request.logged_url(), len, limit);
+        }
+    }
+
     /// Logs and counts that the body for a request does not have its digest.
     pub(crate) fn note_wrong_digest(&self, request: &ProxyRequest) -> OriginError {
         tracing::error!(
@@ -325,6 +334,16 @@ impl Proxy {
         self.store.invalidate(key).await;
         self.in_flight.outdate(&what);
         2
+    }
+
+    /// Removes the names and other forms that a mirror keeps of a URL, on all members.
+    pub(crate) async fn invalidate_forms(&self, key: &str) {
+        let prefix = format!("{key}#");
+        self.in_flight.outdate(&Purge::Prefix(prefix.clone()));
+        self.store.remove_variants(key).await;
+        if let Some(members) = &self.members {
+            members.remove(Scope::Prefix, &prefix).await;
+        }
     }
 
     /// Removes the stored responses for a request, which the origin no longer sends.

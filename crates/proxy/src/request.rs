@@ -21,6 +21,8 @@ pub(crate) static CONDITIONS: [HeaderName; 4] =
     [IF_MATCH, IF_NONE_MATCH, IF_MODIFIED_SINCE, IF_UNMODIFIED_SINCE];
 /// The fields of a client that a revalidation in the background keeps. They say nothing about the user.
 const HARMLESS: [&str; 5] = ["accept", "accept-encoding", "accept-language", "user-agent", "via"];
+/// Longest host with its port (RFC 1035 §2.3.4). Each link of a rewritten document repeats it.
+const MAX_HOST_BYTES: usize = 260;
 
 /// A request behind a route.
 #[derive(Debug)]
@@ -206,12 +208,10 @@ impl ProxyRequest {
 
     /// The scheme and host by which the client reaches the node.
     pub(crate) fn node_url(&self) -> String {
-        let host = self
-            .original
-            .host
-            .to_str()
-            .ok()
-            .filter(|host| !host.is_empty() && has_host_characters(host));
+        let host =
+            self.original.host.to_str().ok().filter(|host| {
+                (1..=MAX_HOST_BYTES).contains(&host.len()) && has_host_characters(host)
+            });
         format!("{}://{}", self.scheme(), host.unwrap_or("localhost").to_ascii_lowercase())
     }
 

@@ -24,7 +24,7 @@ impl TooLarge {
             drop(named);
             tracing::warn!(
                 url,
-                "a file of {} MiB is delivered but not stored, because the cache takes objects of up to {} MiB; --size {}GiB would hold it, unless --max-object is set",
+                "a file of {} MiB or more is delivered but not stored, because the cache takes objects of up to {} MiB; --size {}GiB would hold it, unless --max-object is set",
                 len.div_ceil(1 << 20),
                 limit >> 20,
                 len.saturating_mul(SIZE_PER_OBJECT).div_ceil(1 << 30),

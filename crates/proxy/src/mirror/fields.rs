@@ -9,7 +9,7 @@ use straightway_mirrors::{Class, Preset};
 use super::keys::only;
 use crate::mirrored::{Mirrored, Step, set};
 use crate::route::Route;
-use crate::upstream::Followed;
+use crate::upstream::{FOREVER, Followed};
 
 /// The fields that are kept of the last response. All others describe a server or a session.
 const OF_CONTENT: [&str; 9] = [
@@ -24,12 +24,11 @@ const OF_CONTENT: [&str; 9] = [
     "retry-after",
 ];
 /// The fields that are kept of the origin's own messages, besides those of the preset.
-const OF_ORIGIN: [&str; 5] = ["cache-tag", "link", "surrogate-key", "www-authenticate", "xkey"];
+const OF_ORIGIN: [&str; 2] = ["link", "www-authenticate"];
+const TAGS: [&str; 3] = ["cache-tag", "surrogate-key", "xkey"];
 /// The fields of a body that names share. They tell nothing about the name that fetched it.
 const OF_SHARED_BODY: [&str; 6] =
     ["accept-ranges", "content-encoding", "content-length", "content-range", "etag", "retry-after"];
-/// The lifetime of what never changes.
-const FOREVER: Duration = Duration::from_hours(10 * 365 * 24);
 
 /// A lifetime below this may be over before the response is here.
 const SHORT: Duration = Duration::from_secs(30);
@@ -47,13 +46,18 @@ pub(super) fn kept(
     if is_multipart(status, last) {
         fields.extend(only(last, &["content-type"]));
     }
-    if !is_shared {
+    if is_shared {
+        // So that a purge by tag removes it with its name.
+        for message in followed.own_fields() {
+            fields.extend(only(message, &TAGS));
+        }
+    } else {
         let own: Vec<_> = followed.own_fields().collect();
         let of_preset = preset.about().kept_headers;
         fields.extend(only(last, of_preset));
         // The first message has the last word.
         for message in own.into_iter().rev() {
-            fields.extend(only(message, &[&OF_ORIGIN, of_preset].concat()));
+            fields.extend(only(message, &[&OF_ORIGIN[..], &TAGS, of_preset].concat()));
         }
         map_links(&mut fields, |link| {
             route.path_for(&resolve_reference(&followed.url, link.as_bytes())?)

@@ -8,7 +8,7 @@ use straightway_mirrors::{Origin, Place, Preset, Resource, Service};
 
 use super::allow::Reach;
 use super::settings::{HostHeader, MirrorSettings, OriginAddress, RouteSettings};
-use super::{Route, Target, has_host_characters, shorten, without_default_port};
+use super::{Route, Routes, Target, has_host_characters, shorten, without_default_port};
 
 /// How long a mirror uses a response that may change and names no lifetime, and a 404.
 const DEFAULT_TTL: Duration = Duration::from_mins(1);
@@ -77,6 +77,24 @@ impl RouteSettings {
         // Only the node itself asks for a validation, because the directives of clients are dropped.
         route.policy.client_validation_interval = Duration::ZERO;
         Ok(route)
+    }
+}
+
+impl Routes {
+    /// Whether a mirror may keep names and other forms of this URL, under keys that continue it with `#`.
+    pub fn may_have_forms(&self, key: &str) -> bool {
+        let Ok(url) = key.parse::<Uri>() else { return false };
+        self.all.iter().any(|route| {
+            let Some(mirror) = &route.settings.mirror else { return false };
+            let reach = route
+                .settings
+                .reach(&url)
+                .or(key.starts_with(&route.key_start).then_some(Reach::Origin));
+            // The keys of blobs continue the root of their service. Only pages end with a slash, and no link leads to one.
+            let may_be_page =
+                !mirror.preset.about().has_large_files && reach != Some(Reach::Public);
+            reach.is_some() && (may_be_page || !key.ends_with('/'))
+        })
     }
 }
 

@@ -267,9 +267,10 @@ impl RouteSettings {
         let are_mirrors = self.mirror.is_some() && other.mirror.is_some();
         let identity = |route: &Self| route.tls.as_ref().and_then(|tls| tls.identity.clone());
         let asks_alike = self.request_headers == other.request_headers
-            && identity(self) == identity(other)
             && (are_mirrors
-                || self.credentials == other.credentials && self.mirror == other.mirror);
+                || self.credentials == other.credentials
+                    && identity(self) == identity(other)
+                    && self.mirror == other.mirror);
         if asks_alike || !self.cache || !other.cache {
             return false;
         }

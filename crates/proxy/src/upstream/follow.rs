@@ -18,7 +18,7 @@ const MAX_REDIRECTS: usize = 10;
 const MAX_DRAINED_BYTES: usize = 16 * 1024;
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(100);
 /// The only fields that follow a redirect to another server.
-const HARMLESS: [&str; 11] = [
+const SENT_ELSEWHERE: [&str; 11] = [
     "accept",
     "accept-encoding",
     "accept-language",
@@ -171,7 +171,8 @@ impl OriginClient {
             }
             let (mut method, mut sent) = (method.clone(), headers.clone());
             if has_left {
-                let kept = headers.iter().filter(|(name, _)| HARMLESS.contains(&name.as_str()));
+                let kept =
+                    headers.iter().filter(|(name, _)| SENT_ELSEWHERE.contains(&name.as_str()));
                 headers = kept.map(|(name, value)| (name.clone(), value.clone())).collect();
                 sent = headers.clone();
                 // Signatures are often for `GET` only.

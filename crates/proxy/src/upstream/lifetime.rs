@@ -11,7 +11,7 @@ use straightway_caching::{
 };
 
 /// The lifetime of an immutable response: ten years.
-const FOR_GOOD: Duration = Duration::from_hours(10 * 365 * 24);
+pub(crate) const FOREVER: Duration = Duration::from_hours(10 * 365 * 24);
 
 /// The lifetime of a redirect that states none. With that of its result, `/latest` would stay the same for a year.
 const UNSTATED: Duration = Duration::from_mins(1);
@@ -134,8 +134,8 @@ pub(crate) fn make_immutable(
         if said.no_cache == DirectiveScope::Everything {
             said.no_cache = DirectiveScope::Nothing;
         }
-        said.s_maxage = said.s_maxage.map(|_| FOR_GOOD);
-        (said.max_age, said.immutable, said.no_store) = (Some(FOR_GOOD), true, false);
+        said.s_maxage = said.s_maxage.map(|_| FOREVER);
+        (said.max_age, said.immutable, said.no_store) = (Some(FOREVER), true, false);
     });
 }
 

@@ -35,7 +35,7 @@ pub use error::OriginError;
 pub(crate) use fields::ForwardedFor;
 use follow::AskedUrl;
 pub(crate) use follow::{Followed, as_head, ask_for_first_byte, drain};
-pub(crate) use lifetime::{keep_refusal_private, make_immutable};
+pub(crate) use lifetime::{FOREVER, keep_refusal_private, make_immutable};
 pub use login::Handshake;
 pub(crate) use login::signs_in;
 pub(crate) use reader::BodyReader;

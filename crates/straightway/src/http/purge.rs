@@ -44,10 +44,10 @@ pub(super) async fn answer_key(
 /// Purges on this node, or on all members of its cluster, and returns the answer for the client. If the key has no object, the
 /// resolved key is purged ([`key::resolved`]).
 pub(crate) async fn purge(node: &NodeState, what: Purge) -> Result<serde_json::Value, Problem> {
-    let has_mirror = node.proxied().is_some_and(|origins| origins.routes.load().has_mirror());
-    let below = match &what {
-        // A mirror keeps the names and the other forms of a URL under keys that continue it.
-        Purge::Key(key) if has_mirror && is_url(key) => Some(Purge::Prefix(format!("{key}#"))),
+    let below = match (&what, node.proxied()) {
+        (Purge::Key(key), Some(origins)) if origins.routes.load().may_have_forms(key) => {
+            Some(Purge::Prefix(format!("{key}#")))
+        }
         _ => None,
     };
     let mut purged = purge_exactly(node, what).await?;

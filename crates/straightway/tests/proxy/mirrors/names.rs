@@ -2,9 +2,9 @@
 use straightway_testing::wait_until;
 
 use super::node::{ALWAYS_ASKS, LEN, Mirror, login};
-use crate::origins::is_hit;
 use crate::origins::kinds::{Kind, sha256};
 use crate::origins::service::{ANN, SIGNED, Service};
+use crate::origins::{Reply, is_hit};
 use crate::support::pattern;
 
 const BRANCH: &str = "/org/demo/resolve/main/weights";
@@ -148,6 +148,21 @@ fn a_purge_of_a_path_removes_all_its_forms() {
 }
 
 #[test]
+fn a_write_removes_all_forms_of_its_document() {
+    let service = Service::start(Kind::Npm, b"tarball");
+    let (mirror, user) = (Mirror::of(&service), login(ANN));
+    let replies = ["1", "1", "", "2", "2"]
+        .map(|version| Reply::ok(version).with("content-type: application/json"));
+    service.origin.answers("/written", replies);
+    let read = || [&[][..], &[user.as_str()]].map(|fields| mirror.text("/npm/written", fields));
+    for _ in 0..2 {
+        assert_eq!(read(), ["1", "1"]);
+    }
+    assert_eq!(mirror.request("PUT", "/npm/written", &["content-length: 0"]).status, 200);
+    assert_eq!(read(), ["2", "2"]);
+}
+
+#[test]
 fn a_purge_of_a_name_leaves_the_blob_that_others_share() {
     let (old, new) = (pattern(1, LEN), pattern(2, LEN));
     let service = Service::start(Kind::HuggingFace, &old);
@@ -156,7 +171,9 @@ fn a_purge_of_a_name_leaves_the_blob_that_others_share() {
         mirror.check(&path, &[], &old);
     }
     service.publish(&new);
-    assert_eq!(mirror.request("PURGE", &path, &[]).status, 200);
+    for purged in [path.as_str(), "/huggingface/"] {
+        assert_eq!(mirror.request("PURGE", purged, &[]).status, 200);
+    }
     mirror.check(&path, &[], &new);
     mirror.check(&service.path(0), &[], &old);
     assert_eq!(service.downloads(), ["whole"; 2]);
