@@ -35,7 +35,7 @@ impl FromArgMatches for TypedOptions {
             Some(texts.join(","))
         });
         let others = ServeOptions::from_arg_matches_mut(matches)?;
-        Ok(Self(ServeOptions { listen, cluster_advertise, origins, ..others }))
+        Ok(Self(ServeOptions { listen, origins, cluster_advertise, ..others }))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), Error> {

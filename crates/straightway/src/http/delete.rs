@@ -12,10 +12,6 @@ use super::problem::Problem;
 use crate::auth::Act;
 use crate::objects::{Condition, ObjectError};
 
-/// Makes a `PURGE` of one of the node's own objects a `DELETE`. A client that sent `DELETE` itself could not know whether a route
-/// passes it to an origin.
-pub(crate) const AS_DELETE: &str = "straightway-delete";
-
 /// Answers DELETE.
 pub(crate) async fn answer(
     exchange: &Arc<Exchange>,
