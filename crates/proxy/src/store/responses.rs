@@ -112,6 +112,7 @@ impl ResponseStore {
         let warn = |error: &_| self.oversized.note(key, error);
         let mut writer = self.cache.writer(&own_key, len, options(head)).await.inspect_err(warn)?;
         writer.set_attributes(attributes::of_response(head, None)).inspect_err(warn)?;
+        self.oversized.note_tags(key, head);
         writer.keep_when_expired();
         Ok((writer, own_key))
     }
@@ -276,10 +277,11 @@ impl ResponseStore {
     pub(crate) async fn renew(&self, entry: &StoredResponse, head: &Stored) {
         let (object, attributes) = (&entry.object, attributes::of_response(head, entry.slices));
         let tags = tags(head).map(str::to_owned).collect();
+        let key = &object.meta().key;
         let Err(error) = self.cache.renew(object, attributes, Some(ttl(head)), tags).await else {
+            self.oversized.note_tags(key.split('#').next().unwrap_or(key), head);
             return;
         };
-        let key = &object.meta().key;
         tracing::debug!(key, %error, "a newer head was not stored");
         self.oversized.note(key.split('#').next().unwrap_or(key), &error);
         // A purge of the new tags would miss it, unless another request has renewed it.

@@ -19,20 +19,50 @@ const XKEY: HeaderName = HeaderName::from_static("xkey");
 const MAX_WARNINGS: usize = 10;
 const PERIOD: Duration = Duration::from_mins(1);
 
+/// The cache's limits: the number of tags, the bytes of one, and those of all tags and the attributes together.
+const MAX_TAGS: usize = 64;
+const MAX_TAG_BYTES: usize = 1024;
+const MAX_BYTES: usize = 17 * 1024;
+/// The most that the attributes hold besides the head.
+const BEFORE_HEAD_BYTES: usize = 17;
+
 /// The tags of a response, each of them once. Origins that serve several caches send the same tags in several fields.
 pub(crate) fn tags(head: &Stored) -> impl Iterator<Item = &str> {
-    let fields: [(HeaderName, &[u8]); 3] =
-        [(CACHE_TAG, b","), (SURROGATE_KEY, b" \t"), (XKEY, b", \t")];
-    let (mut tags, mut seen) = (Vec::new(), BTreeSet::new());
-    for (name, separators) in fields {
-        for line in head.headers().get_all(name) {
-            let words = line.as_bytes().split(|byte| separators.contains(byte));
-            // No purge can name a tag that is not UTF-8.
-            let words = words.filter_map(|tag| str::from_utf8(tag.trim_ascii()).ok());
-            tags.extend(words.filter(|tag| !tag.is_empty() && seen.insert(*tag)));
+    fitting(head).0.into_iter()
+}
+
+/// The tags, and whether some are left out. Fields for other caches have other limits, so they never keep a response from being stored.
+fn fitting(head: &Stored) -> (Vec<&str>, bool) {
+    let mut seen = BTreeSet::new();
+    let mut tags: Vec<&str> =
+        words(head, CACHE_TAG, b",").filter(|tag| seen.insert(*tag)).collect();
+    let (mut used, mut is_cut) = (None, false);
+    let others = words(head, SURROGATE_KEY, b" \t").chain(words(head, XKEY, b", \t"));
+    for tag in others.filter(|tag| seen.insert(*tag)) {
+        let used: &mut usize = used.get_or_insert_with(|| {
+            let own: usize = tags.iter().copied().map(str::len).sum();
+            BEFORE_HEAD_BYTES + head.to_bytes().len() + own
+        });
+        if tags.len() < MAX_TAGS && tag.len() <= MAX_TAG_BYTES && *used + tag.len() <= MAX_BYTES {
+            *used += tag.len();
+            tags.push(tag);
+        } else {
+            is_cut = true;
         }
     }
-    tags.into_iter()
+    (tags, is_cut)
+}
+
+fn words<'a>(
+    head: &'a Stored,
+    name: HeaderName,
+    separators: &'a [u8],
+) -> impl Iterator<Item = &'a str> {
+    let lines = head.headers().get_all(name).iter();
+    let words =
+        lines.flat_map(move |line| line.as_bytes().split(move |byte| separators.contains(byte)));
+    // No purge can name a tag that is not UTF-8.
+    words.filter_map(|tag| str::from_utf8(tag.trim_ascii()).ok()).filter(|tag| !tag.is_empty())
 }
 
 /// The keys that were warned of in the current period, and when.
@@ -48,6 +78,20 @@ impl Oversized {
             tracing::warn!(
                 url = &*redacted(key),
                 "a response is not stored, because its {what} is {len} long and the limit is {limit}; have the origin send fewer tags or shorter headers"
+            );
+        }
+    }
+
+    /// Warns if a response is stored without some of its tags.
+    pub(super) fn note_tags(&self, key: &str, head: &Stored) {
+        let headers = head.headers();
+        if (headers.contains_key(SURROGATE_KEY) || headers.contains_key(XKEY))
+            && fitting(head).1
+            && self.admits(key, Instant::now())
+        {
+            tracing::warn!(
+                url = &*redacted(key),
+                "a response is stored without some tags of Surrogate-Key or xkey, so a purge by those will miss it; have the origin send fewer or shorter tags"
             );
         }
     }
