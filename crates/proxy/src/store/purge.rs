@@ -56,7 +56,7 @@ impl ResponseStore {
         // With too many rules, the cache would keep the cluster waiting although its disk answers.
         let purged = timeout(DISK_TIMEOUT, self.start_purges(of_responses(what))).await;
         if let Err(error) = purged.unwrap_or(Err(CacheError::Stalled)) {
-            tracing::warn!(?what, %error, "responses of origins cannot be purged now; they are hidden until they can");
+            tracing::warn!(what = ?shown(what), %error, "responses of origins cannot be purged now; they are hidden until they can");
             let Some(marker) = &self.marker else { return };
             marker.note_failure(&self.cache);
             if !matches!(what, Purge::Key(_)) && marker.count_scope() > MAX_FAILURES {
@@ -65,7 +65,7 @@ impl ResponseStore {
             }
             if timeout(MARKER_TIMEOUT, marker.secured()).await.is_err() {
                 tracing::error!(
-                    ?what,
+                    what = ?shown(what),
                     "a restart would undo a purge; repeat it once the disk works"
                 );
             }
@@ -135,6 +135,15 @@ impl ResponseStore {
             .into_iter()
             .filter(|result| !matches!(result, Err(CacheError::InvalidKey { .. })))
             .collect()
+    }
+}
+
+/// A purge for the log.
+fn shown(what: &Purge) -> Purge {
+    match what {
+        Purge::Key(key) => Purge::Key(redacted(key).into_owned()),
+        Purge::Prefix(prefix) => Purge::Prefix(redacted(prefix).into_owned()),
+        _ => what.clone(),
     }
 }
 

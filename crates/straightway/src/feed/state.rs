@@ -65,7 +65,8 @@ impl FeedState {
         match slot {
             Ok(slot) => ring.push(Arc::new(slot), &self.forms),
             Err(error) => {
-                return tracing::warn!(%error, key = event.key, "an event could not be published");
+                let key = straightway_proxy::redacted(event.key);
+                return tracing::warn!(%error, key = &*key, "an event could not be published");
             }
         }
         drop(ring);
