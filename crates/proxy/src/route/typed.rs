@@ -3,13 +3,14 @@ use http::Uri;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use super::settings::{HostHeader, OriginAddress};
-use super::{Route, Routes, bare_host};
+use super::{MAX_KEY_BYTES, Route, Routes, bare_host};
 
 /// Bytes that cannot stand in a request's target. All others stay, because keys have the target as the client sent it.
 const IN_TARGET: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'#').add(b'<').add(b'>').add(b'`');
 
 /// A key behind a route, and a request that has it.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Resolved {
     /// The key, as [`Route::key`] gives it.
     pub key: String,
@@ -23,6 +24,9 @@ impl Routes {
     /// What a path, a client's URL or a key stands for. `node` is the host by which the operator reaches the node. `None`: no route
     /// to an origin leads there.
     pub fn resolve(&self, typed: &str, node: &str) -> Option<Resolved> {
+        if is_shortened(typed) {
+            return None;
+        }
         self.resolve_key(typed, node).or_else(|| {
             let (host, target) = split(typed, node);
             self.resolve_request(host, target, |route| route.is_named_by(host, node))
@@ -44,7 +48,12 @@ impl Routes {
                 && route.is_named_by(host, node)
                 && let Ok(uri) = start.parse::<Uri>()
             {
-                prefixes.push(route.key(host, &uri));
+                let mut prefix = route.key(host, &uri);
+                // Without the query that the route ignores, `/a?v=1` would cover `/abc`.
+                if uri.query().is_some() && !prefix.contains('?') {
+                    prefix.push('?');
+                }
+                prefixes.push(prefix);
             }
             if is_inside && route.settings.pattern.is_none() {
                 break;
@@ -114,6 +123,16 @@ impl Route {
         let rest = rest.strip_prefix(self.places.first()?.base.as_str())?;
         Some((host, format!("{}{rest}", self.settings.path)))
     }
+}
+
+/// Whether a key has a digest in the place of the end of its URL, which is then unknown.
+fn is_shortened(key: &str) -> bool {
+    let mut parts = key.split('#');
+    let (start, digest) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
+    // The cut is before a character, of at most four bytes.
+    start.len() + digest.len() + 4 >= MAX_KEY_BYTES
+        && digest.len() == 64
+        && digest.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 /// The host and the target of a URL, or of a path at the node.
