@@ -4,10 +4,9 @@ use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 
 use crate::http::problem::Problem;
-use crate::objects::names::is_url;
 use crate::state::NodeState;
 
-/// The answer has `keys`. For a key it also has `request`, with `host` and `target`, if a request to the data listener leads there.
+/// The answer has `keys`.
 pub(super) fn answer(node: &NodeState, query: &str) -> Result<Value, Problem> {
     let value = |name: &str| {
         let mut pairs = query.split('&').filter_map(|pair| pair.split_once('='));
@@ -25,12 +24,7 @@ pub(super) fn answer(node: &NodeState, query: &str) -> Result<Value, Problem> {
     if is_prefix {
         return Ok(json!({ "keys": routes.resolve_prefix(&typed, &host) }));
     }
-    if let Some(found) = routes.resolve(&typed, &host) {
-        let request = json!({ "host": found.host, "target": found.target });
-        return Ok(json!({ "keys": [found.key], "request": request }));
-    }
-    // Such as a mirror's blob, or a response of a former route.
-    let keys = if is_url(&typed) { vec![typed] } else { Vec::new() };
-    let takes_all = routes.resolve("/", &host).is_some();
-    Ok(json!({ "keys": keys, "is_unreachable": takes_all && !keys.is_empty() }))
+    let keys: Vec<String> =
+        routes.resolve(&typed, &host).into_iter().map(|found| found.key).collect();
+    Ok(json!({ "keys": keys }))
 }

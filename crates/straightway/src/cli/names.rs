@@ -1,82 +1,84 @@
 //! What a typed name stands for: one of the node's own objects, or behind a route a path, a URL or a key. The node knows its routes,
 //! so it is asked.
-use std::time::Duration;
-
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
-use serde_json::Value;
 
 use super::failure::Failure;
 use super::global::Global;
-use super::listeners;
 use crate::client::{Client, ClientError, authority_of};
-use crate::http::delete::AS_DELETE;
-
-/// How long a command that needs only the data listener waits for the admin listener, which a firewall may hide.
-const PATIENCE: Duration = Duration::from_secs(3);
+use crate::http::command::COMMAND;
+use crate::objects::names::is_url;
 
 /// The answer of `/api/resolve`.
 #[derive(Debug, Default, Deserialize)]
 struct Resolved {
     keys: Vec<String>,
-    request: Option<Request>,
-    #[serde(default)]
-    is_unreachable: bool,
 }
 
-#[derive(Debug, Deserialize)]
-struct Request {
-    host: String,
-    target: String,
+/// Refuses a key from the text form of `ls` that lacks its secrets, and therefore names nothing.
+pub(super) fn refuse_redacted(typed: &str) -> Result<(), Failure> {
+    if is_url(typed) && typed.contains("=REDACTED") {
+        let why = "a value in this URL is hidden as REDACTED; take the key from ls --json";
+        return Err(Failure::Error(why.into()));
+    }
+    Ok(())
 }
 
-/// The request to the data listener for a name.
+/// Removes objects from the cache, and never from an origin.
 #[derive(Debug)]
-pub(super) struct Located {
-    pub(super) client: Client,
-    pub(super) target: String,
-    /// Whether the name may be the key of a response that no request leads to.
-    pub(super) is_orphan: bool,
-    /// Whether it is, and a route would take `target` for one of its paths.
-    pub(super) is_unreachable: bool,
+pub(super) struct Remover<'a> {
+    client: &'a Client,
+    /// The value of [`COMMAND`].
+    kind: &'static str,
+    /// Whether the node is known to keep a `DELETE` with that field from its origins.
+    is_safe: bool,
 }
 
-impl Located {
-    /// Without an answer of the admin listener, the name is taken for the key of one of the node's own objects.
-    pub(super) async fn find(global: &Global, client: &Client, name: &str) -> Self {
-        let target = Client::key_path(name);
-        // Such a name has the same request with and without a route.
-        let is_plain = !name.starts_with('/') && target.strip_prefix('/') == Some(name);
-        let asking = async {
-            let admin = listeners::admin_to_read(global, None).await.ok()?;
-            resolve(global, &admin, "key", name).await.ok()
-        };
-        let answer = if is_plain {
-            None
-        } else {
-            tokio::time::timeout(PATIENCE, asking).await.unwrap_or_default()
-        };
-        let Resolved { keys, request, is_unreachable } = answer.unwrap_or_default();
-        let is_orphan = request.is_none() && !keys.is_empty();
-        let (client, target) = match request {
-            Some(request) => (client.clone().for_host(request.host), request.target),
-            None => (client.clone(), target),
-        };
-        Self { client, target, is_orphan, is_unreachable }
+impl<'a> Remover<'a> {
+    pub(super) fn new(client: &'a Client, kind: &'static str) -> Self {
+        Self { client, kind, is_safe: false }
     }
 
-    /// Refuses to read a URL that would be sent to an unrelated origin as a path.
-    pub(super) fn readable(self, name: &str) -> Result<Self, ClientError> {
-        if !self.is_unreachable {
-            return Ok(self);
+    /// Says whether there may have been an object that meets the conditions in `headers`.
+    pub(super) async fn remove(
+        &mut self,
+        name: &str,
+        mut headers: HeaderMap,
+    ) -> Result<bool, Failure> {
+        let path = Client::key_path(name);
+        if !self.is_safe {
+            self.probe(name, &path).await?;
         }
-        Err(ClientError::Refused {
-            method: Method::GET,
-            key: name.to_owned(),
-            status: StatusCode::NOT_FOUND,
-            detail: "no route leads to this URL; give the path that clients use".to_owned(),
-        })
+        headers.insert(COMMAND, HeaderValue::from_static(self.kind));
+        match self.client.expect_success(Method::DELETE, name, &path, headers, None).await {
+            Ok(_) => Ok(true),
+            Err(ClientError::Refused {
+                status: StatusCode::NOT_FOUND | StatusCode::PRECONDITION_FAILED,
+                ..
+            }) => Ok(false),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Fails if an older node might pass a `DELETE` of this path on.
+    async fn probe(&mut self, name: &str, path: &str) -> Result<(), Failure> {
+        let mut headers = HeaderMap::new();
+        headers.insert(COMMAND, HeaderValue::from_static(self.kind));
+        let reply = self.client.send(Method::OPTIONS, path, headers, None).await?;
+        let status = reply.status;
+        let why = if reply.cache_status().is_some() {
+            "an older node would delete this on the origin; use purge --key, or upgrade the node"
+                .to_owned()
+        } else if status == StatusCode::TOO_MANY_REQUESTS
+            || (status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED)
+        {
+            format!("the node answers {status}; try again")
+        } else {
+            self.is_safe = reply.headers.contains_key(COMMAND);
+            return Ok(());
+        };
+        Err(Failure::Error(format!("{name:?} is not removed: {why}").into()))
     }
 }
 
@@ -107,34 +109,13 @@ pub(super) async fn prefixes(
     Ok(prefixes)
 }
 
-/// Removes an object from the cache, and says whether there may have been one. It sends `PURGE`, which no node passes to an origin.
-pub(super) async fn remove(
-    client: &Client,
-    name: &str,
-    target: &str,
-    mut headers: HeaderMap,
-) -> Result<bool, Failure> {
-    headers.insert(AS_DELETE, HeaderValue::from_static("1"));
-    match client.expect_success(Method::from_bytes(b"PURGE")?, name, target, headers, None).await {
-        Ok(reply) if reply.status == StatusCode::NO_CONTENT => Ok(true),
-        Ok(reply) => {
-            let answer: Value = serde_json::from_str(&reply.text(64 * 1024).await)?;
-            Ok(answer["purged"] != 0 || answer["complete"] == false)
-        }
-        Err(ClientError::Refused {
-            status: StatusCode::NOT_FOUND | StatusCode::PRECONDITION_FAILED,
-            ..
-        }) => Ok(false),
-        Err(error) => Err(error.into()),
-    }
-}
-
 async fn resolve(
     global: &Global,
     admin: &Client,
     kind: &str,
     typed: &str,
 ) -> Result<Resolved, Failure> {
+    refuse_redacted(typed)?;
     let host = authority_of(&global.url).unwrap_or_default();
     let [host, typed] =
         [host.as_str(), typed].map(|text| utf8_percent_encode(text, NON_ALPHANUMERIC));

@@ -13,13 +13,14 @@ use straightway_proxy::redacted;
 
 use super::failure::Failure;
 use super::global::Global;
-use super::names::{self, Located};
+use super::listeners;
+use super::names::{self, Remover};
 use super::output::{Bar, harmless, print_json, print_line, print_table};
 use super::typed_path::typed_path;
-use super::{listeners, purge};
-use crate::client::{Client, Wanted, download_to_file, download_to_writer};
+use crate::client::{Client, download_to_file, download_to_writer};
 use crate::clock::now_ms;
 use crate::config::units::{human_bytes, human_duration};
+use crate::http::command::NAME;
 use crate::objects::names::is_url;
 
 /// Arguments of `get`.
@@ -37,14 +38,12 @@ pub(super) struct Get {
 
 impl Get {
     pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
-        let client = listeners::data_to_read(global, self.token_file.as_ref())?;
-        let Located { client, target, .. } =
-            Located::find(global, &client, &self.key).await.readable(&self.key)?;
-        let wanted = Wanted { key: &self.key, target: &target };
+        names::refuse_redacted(&self.key)?;
+        let client = listeners::data_to_read(global, self.token_file.as_ref())?.for_name(&self.key);
         let bar = Bar::new(&self.key, global.quiet);
         let fetched = match &self.output {
-            Some(path) => download_to_file(&client, wanted, path, &bar).await,
-            None => download_to_writer(&client, wanted, tokio::io::stdout(), &bar).await,
+            Some(path) => download_to_file(&client, &self.key, path, &bar).await,
+            None => download_to_writer(&client, &self.key, tokio::io::stdout(), &bar).await,
         };
         bar.finish();
         let (fetched, is_verified) = fetched?;
@@ -179,18 +178,11 @@ pub(super) struct Rm {
 impl Rm {
     pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
         let client = listeners::data(global, self.token_file.as_ref())?;
+        self.keys.iter().map(String::as_str).try_for_each(names::refuse_redacted)?;
+        let mut remover = Remover::new(&client, NAME);
         let mut missing = false;
         for key in &self.keys {
-            let found = Located::find(global, &client, key).await;
-            let mut is_removed =
-                names::remove(&found.client, key, &found.target, HeaderMap::new()).await?;
-            // A member of a cluster cannot tell whether the first request has removed anything.
-            if found.is_orphan && (!is_removed || found.is_unreachable) {
-                let admin = listeners::admin(global, self.token_file.as_ref()).await?;
-                let answer = purge::send(&admin, &json!({ "key": key })).await?;
-                is_removed = answer["purged"] != 0 || answer["complete"] == false;
-            }
-            if !is_removed {
+            if !remover.remove(key, HeaderMap::new()).await? {
                 missing = true;
                 eprintln!("error: {}: no such object", harmless(key));
             } else if global.json {

@@ -81,7 +81,7 @@ impl Purge {
 }
 
 /// Sends one purge to the admin listener, and returns the answer.
-pub(super) async fn send(client: &Client, wanted: &Value) -> Result<Value, Failure> {
+async fn send(client: &Client, wanted: &Value) -> Result<Value, Failure> {
     let mut headers = HeaderMap::new();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     let body = Full::new(Bytes::from(wanted.to_string())).map_err(|never| match never {});

@@ -10,12 +10,11 @@ use serde_json::{Value, json};
 
 use super::failure::Failure;
 use super::global::Global;
-use super::listeners;
-use super::names::Located;
 use super::objects::fetch_json;
 use super::output::{harmless, print_json, print_line, print_table};
 use super::typed_path::typed_path;
-use crate::client::ClientError;
+use super::{listeners, names};
+use crate::client::{Client, ClientError};
 use crate::config::units::{human_bytes, human_duration};
 
 /// Arguments of `stat`.
@@ -42,9 +41,9 @@ impl Stat {
             }
             return Ok(summary(&statistics).iter().try_for_each(|line| print_line(line))?);
         };
-        let client = listeners::data_to_read(global, token_file)?;
-        let Located { client, target, .. } =
-            Located::find(global, &client, &key).await.readable(&key)?;
+        names::refuse_redacted(&key)?;
+        let client = listeners::data_to_read(global, token_file)?.for_name(&key);
+        let target = Client::key_path(&key);
         let mut headers = HeaderMap::new();
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("only-if-cached, max-stale"));
         let mut reply = client.expect_success(Method::HEAD, &key, &target, headers, None).await;

@@ -13,7 +13,7 @@ use super::files::{Files, LocalFile, folder_prefix};
 use super::global::Global;
 use super::listeners;
 use super::many::{Share, each, tell_skipped};
-use super::names;
+use super::names::Remover;
 use super::objects::list;
 use super::output::{Bar, harmless, print_json, print_line};
 use super::put::Described;
@@ -21,6 +21,7 @@ use super::typed_path::typed_path;
 use crate::client::{Client, ClientError, digest_of_file, put_file};
 use crate::config::options::ConfigError;
 use crate::config::units::human_bytes;
+use crate::http::command::OWN;
 
 /// Arguments of `sync`.
 #[derive(Debug, Args)]
@@ -128,6 +129,7 @@ impl Sync {
         global: &Global,
     ) -> Result<(), Failure> {
         let admin = listeners::admin_to_read(global, self.token_file.as_ref()).await?;
+        let mut remover = Remover::new(client, OWN);
         for object in list(&admin, prefix).await? {
             let Some(key) = object["key"].as_str().filter(|key| !keys.contains(*key)) else {
                 continue;
@@ -137,8 +139,7 @@ impl Sync {
                 let etag =
                     object["etag"].as_str().and_then(|etag| HeaderValue::try_from(etag).ok());
                 let headers = etag.map(|etag| (header::IF_MATCH, etag)).into_iter().collect();
-                let path = Client::key_path(key);
-                if !names::remove(client, key, &path, headers).await? {
+                if !remover.remove(key, headers).await? {
                     continue;
                 }
             }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{HeaderMap, Method, Request, StatusCode, Uri, header};
+use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Full, StreamBody, combinators::UnsyncBoxBody};
 use hyper::body::{Frame, Incoming};
 use hyper_util::rt::TokioIo;
@@ -19,6 +19,7 @@ use tokio::net::TcpStream;
 use super::trust::trust;
 use crate::config::settings::Secret;
 use crate::config::units::clean;
+use crate::http::command::{AT_HOST, AT_TARGET, COMMAND, NAME};
 
 /// Why a request to a node failed.
 #[derive(Debug, Error)]
@@ -203,6 +204,13 @@ impl Reply {
     pub fn header(&self, name: impl header::AsHeaderName) -> Option<&str> {
         self.headers.get(name).and_then(|value| value.to_str().ok())
     }
+
+    /// The node's member of `Cache-Status`. Caches in front of it add theirs (RFC 9211 §2).
+    pub(crate) fn cache_status(&self) -> Option<&str> {
+        let lines = self.headers.get_all("cache-status").iter();
+        let members = lines.filter_map(|line| line.to_str().ok()).flat_map(|line| line.split(','));
+        members.map(str::trim).rfind(|member| member.starts_with("straightway;"))
+    }
 }
 
 /// A client for one node: its address, token and trusted certificates. Each request has its own connection.
@@ -211,8 +219,8 @@ pub struct Client {
     base: Uri,
     token: Option<Secret>,
     is_token_kept_back: bool,
-    /// The `Host` of requests, if it is not that of `base`.
-    host: Option<String>,
+    /// Whether the node is asked what the key of a read stands for behind its routes.
+    is_key_typed: bool,
     tls: Option<Arc<rustls::ClientConfig>>,
 }
 
@@ -247,7 +255,7 @@ impl Client {
             }
             _ => return Err(refuse("it must begin with http:// or https://".to_owned())),
         };
-        Ok(Self { base, token, is_token_kept_back: false, host: None, tls })
+        Ok(Self { base, token, is_token_kept_back: false, is_key_typed: false, tls })
     }
 
     /// Shows the token only to a node that asks for it. A node passes on the headers of a `GET` to the server behind a route.
@@ -257,9 +265,11 @@ impl Client {
         self
     }
 
-    /// Names another host in requests to the same node.
-    pub(crate) fn for_host(mut self, host: String) -> Self {
-        self.host = Some(host);
+    /// A client to read what an operator has typed: a key, or behind a route also a path or a URL.
+    pub(crate) fn for_name(mut self, name: &str) -> Self {
+        // Any other name has the same request with and without a route.
+        self.is_key_typed =
+            name.starts_with('/') || Self::key_path(name).strip_prefix('/') != Some(name);
         self
     }
 
@@ -283,6 +293,27 @@ impl Client {
 
     /// Sends a request and waits for the head of its answer.
     pub async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        mut headers: HeaderMap,
+        body: Option<Body>,
+    ) -> Result<Reply, ClientError> {
+        let mut asking = headers.clone();
+        asking.remove(header::HOST);
+        if self.is_key_typed {
+            asking.insert(COMMAND, HeaderValue::from_static(NAME));
+        }
+        let reply = self.send_with_token(method.clone(), path, asking, body).await?;
+        let is_of_node = self.is_key_typed && reply.cache_status().is_none();
+        let host = reply.headers.get(AT_HOST).filter(|_| is_of_node).cloned();
+        let target = reply.header(AT_TARGET).map(str::to_owned);
+        let Some((host, target)) = host.zip(target) else { return Ok(reply) };
+        headers.insert(header::HOST, host);
+        Box::pin(self.send_with_token(method, &target, headers, None)).await
+    }
+
+    async fn send_with_token(
         &self,
         method: Method,
         path: &str,
@@ -332,16 +363,9 @@ impl Client {
                 ClientError::Url { url: path.to_owned(), reason: error.to_string() }
             })?;
         *request.headers_mut() = headers;
-        let insert = |map: &mut HeaderMap, name, value: String| {
-            if let Ok(value) = value.parse() {
-                map.insert(name, value);
-            }
-        };
-        insert(
-            request.headers_mut(),
-            header::HOST,
-            self.host.as_ref().unwrap_or(&authority).clone(),
-        );
+        if let Ok(host) = HeaderValue::from_str(&authority) {
+            request.headers_mut().entry(header::HOST).or_insert(host);
+        }
         if let Some(Ok(bearer)) = self.bearer().filter(|_| shows_token) {
             request.headers_mut().insert(header::AUTHORIZATION, bearer);
         }
@@ -384,9 +408,7 @@ impl Client {
     }
 
     /// The `Authorization` header, if there is a token.
-    pub(super) fn bearer(
-        &self,
-    ) -> Option<Result<http::HeaderValue, http::header::InvalidHeaderValue>> {
+    pub(super) fn bearer(&self) -> Option<Result<HeaderValue, http::header::InvalidHeaderValue>> {
         self.token.as_ref().map(|token| format!("Bearer {}", token.expose()).parse())
     }
 

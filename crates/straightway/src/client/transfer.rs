@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncSeekExt, AsyncWrite, AsyncWriteExt
 
 use crate::client::connection::{Client, ClientError, Reply, refused, streamed};
 use crate::hex;
-use crate::http::cache_status::{CACHE_STATUS, HIT, MEMBER_HIT, MISS};
+use crate::http::cache_status::{HIT, MEMBER_HIT, MISS};
 
 /// Reports the progress of a transfer.
 pub trait Progress: Send + Sync {
@@ -174,15 +174,6 @@ struct Partial {
     is_of_origin: bool,
 }
 
-/// What to download.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Wanted<'a> {
-    /// Its name in errors, and in the note of an interrupted download.
-    pub(crate) key: &'a str,
-    /// Path and query of the request.
-    pub(crate) target: &'a str,
-}
-
 /// Fetches an object into a file. The bytes go to `FILE.part` first, and an interrupted download resumes from there if the object
 /// has not changed. The file gets its name once it is complete and its digest has been verified. The response of an origin
 /// has no digest to verify.
@@ -192,18 +183,16 @@ pub async fn fetch_to_file(
     path: &Path,
     progress: &dyn Progress,
 ) -> Result<Fetched, ClientError> {
-    let target = Client::key_path(key);
-    Ok(download_to_file(client, Wanted { key, target: &target }, path, progress).await?.0)
+    Ok(download_to_file(client, key, path, progress).await?.0)
 }
 
 /// As [`fetch_to_file`]. Also says whether a digest was verified.
 pub(crate) async fn download_to_file(
     client: &Client,
-    wanted: Wanted<'_>,
+    key: &str,
     path: &Path,
     progress: &dyn Progress,
 ) -> Result<(Fetched, bool), ClientError> {
-    let key = wanted.key;
     let part = with_suffix(path, ".part");
     let note = with_suffix(path, ".part.json");
     let failed = |act, path: &Path| {
@@ -214,7 +203,7 @@ pub(crate) async fn download_to_file(
         // Devices and pipes are written to, and not replaced.
         let opened = OpenOptions::new().write(true).open(path).await;
         let file = opened.map_err(failed("opening", path))?;
-        return download_to_writer(client, wanted, file, progress).await;
+        return download_to_writer(client, key, file, progress).await;
     }
     let mut file =
         open_alone(&part).await.map_err(failed("locking (does another get write it?)", &part))?;
@@ -230,7 +219,7 @@ pub(crate) async fn download_to_file(
         file.set_len(0).await.map_err(failed("emptying", &part))?;
     }
     let mut sink = FileSink { file, note: &note, key };
-    let fetched = fetch(client, wanted, &mut sink, have, known, hash, progress).await;
+    let fetched = fetch(client, key, &mut sink, have, known, hash, progress).await;
     if let Err(ClientError::Digest { .. }) = fetched {
         // The received bytes are of no use. The next attempt starts from the beginning.
         for useless in [&note, &part] {
@@ -273,19 +262,18 @@ pub async fn fetch_to_writer(
     writer: impl AsyncWrite + Send + Unpin,
     progress: &dyn Progress,
 ) -> Result<Fetched, ClientError> {
-    let target = Client::key_path(key);
-    Ok(download_to_writer(client, Wanted { key, target: &target }, writer, progress).await?.0)
+    Ok(download_to_writer(client, key, writer, progress).await?.0)
 }
 
 /// As [`fetch_to_writer`]. Also says whether a digest was verified.
 pub(crate) async fn download_to_writer(
     client: &Client,
-    wanted: Wanted<'_>,
+    key: &str,
     writer: impl AsyncWrite + Send + Unpin,
     progress: &dyn Progress,
 ) -> Result<(Fetched, bool), ClientError> {
     let mut sink = StreamSink { writer };
-    let fetched = fetch(client, wanted, &mut sink, 0, None, Sha256::new(), progress).await?;
+    let fetched = fetch(client, key, &mut sink, 0, None, Sha256::new(), progress).await?;
     let flushed = sink.writer.flush().await;
     flushed.map_err(|source| ClientError::File {
         act: "writing",
@@ -356,7 +344,7 @@ impl<W: AsyncWrite + Send + Unpin> Sink for StreamSink<W> {
 
 async fn fetch(
     client: &Client,
-    wanted: Wanted<'_>,
+    key: &str,
     sink: &mut impl Sink,
     mut have: u64,
     mut known: Option<Partial>,
@@ -367,8 +355,7 @@ async fn fetch(
     let (mut retries, mut pause) = (0, FIRST_PAUSE);
     loop {
         let before = have;
-        let outcome =
-            attempt(client, wanted, sink, &mut have, &mut known, &mut hash, progress).await;
+        let outcome = attempt(client, key, sink, &mut have, &mut known, &mut hash, progress).await;
         resumed = resumed.min(have);
         match outcome {
             Ok(()) => break,
@@ -394,7 +381,7 @@ async fn fetch(
     let etag = known.map(|known| known.etag).unwrap_or_default();
     if has_digest && etag.trim_matches('"') != &sha256[..32] {
         return Err(ClientError::Digest {
-            key: wanted.key.to_owned(),
+            key: key.to_owned(),
             what: "the bytes received do not match the object's digest",
         });
     }
@@ -404,18 +391,18 @@ async fn fetch(
 /// One request for the missing bytes.
 async fn attempt(
     client: &Client,
-    wanted: Wanted<'_>,
+    key: &str,
     sink: &mut impl Sink,
     have: &mut u64,
     known: &mut Option<Partial>,
     hash: &mut Sha256,
     progress: &dyn Progress,
 ) -> Result<(), ClientError> {
-    let Wanted { key, target } = wanted;
+    let target = Client::key_path(key);
     let resumable = known.as_ref().filter(|known| !known.etag.is_empty());
     if let Some(complete) = resumable.filter(|known| known.total == *have) {
         // All bytes are there, but the object may have been replaced or removed since.
-        let reply = client.send(Method::HEAD, target, HeaderMap::new(), None).await?;
+        let reply = client.send(Method::HEAD, &target, HeaderMap::new(), None).await?;
         if !reply.status.is_success() {
             return Err(refused(Method::HEAD, key, reply).await);
         }
@@ -432,9 +419,18 @@ async fn attempt(
             headers.insert(header::IF_RANGE, etag);
         }
     }
-    let mut reply = client.send(Method::GET, target, headers, None).await?;
+    let mut reply = client.send(Method::GET, &target, headers, None).await?;
     match reply.status {
-        StatusCode::PARTIAL_CONTENT => {}
+        StatusCode::PARTIAL_CONTENT => {
+            // An origin may ignore `If-Range`, and no digest would show that.
+            if known
+                .as_ref()
+                .is_some_and(|known| known.is_of_origin && !is_rest(&reply, known, *have))
+            {
+                let what = "the object changed while it was being fetched";
+                return Err(ClientError::Digest { key: key.to_owned(), what });
+            }
+        }
         StatusCode::OK => {
             let partial = identity(&reply, key)?;
             let restart = *have > 0;
@@ -455,12 +451,19 @@ async fn attempt(
     Ok(())
 }
 
+/// Whether a 206 has exactly the bytes of the known version from `have` on.
+fn is_rest(reply: &Reply, known: &Partial, have: u64) -> bool {
+    let range = format!("bytes {have}-{}/{}", known.total.saturating_sub(1), known.total);
+    reply.header(header::ETAG) == Some(known.etag.as_str())
+        && reply.header(header::CONTENT_RANGE) == Some(range.as_str())
+}
+
 fn identity(reply: &Reply, key: &str) -> Result<Partial, ClientError> {
     let (key, etag) = (key.to_owned(), reply.header(header::ETAG));
     let total: Option<u64> = reply.header(header::CONTENT_LENGTH).and_then(|len| len.parse().ok());
     // These are all that a node says of its own objects. Behind a route it adds the lifetime, or why it asked the origin.
-    let status = reply.headers.get_all(CACHE_STATUS).iter().next_back();
-    if status.is_some_and(|status| ![HIT, MEMBER_HIT, MISS].contains(status)) {
+    let is_of_route = |status: &str| [HIT, MEMBER_HIT, MISS].iter().all(|own| own != status);
+    if reply.cache_status().is_some_and(is_of_route) {
         // `If-Range` takes no weak tag.
         let strong = etag.filter(|etag| etag.starts_with('"') && total.is_some());
         let etag = strong.unwrap_or_default().to_owned();

@@ -23,8 +23,8 @@ use super::{purge, tunnel};
 use crate::auth::Act;
 use crate::state::NodeState;
 use reply::respond;
-pub(super) use request::route;
-use request::{host_of, request};
+use request::request;
+pub(super) use request::{host_of, route};
 use straightway_proxy::{Proxy, ProxyRequest, Route};
 use upload::Upload;
 

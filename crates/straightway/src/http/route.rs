@@ -16,7 +16,7 @@ use super::cors::Page;
 use super::exchange::{Exchange, Phase};
 use super::problem::Problem;
 use super::request_body::RequestBody;
-use super::{admission, date, delete, get, host, protocols, proxied, purge, put};
+use super::{admission, command, date, delete, get, host, protocols, proxied, purge, put};
 use crate::boxed;
 
 /// Answers one request. Errors become answers, so that this never fails.
@@ -78,6 +78,14 @@ async fn respond(
                 && let Some(response) = proxied::plain::answer(exchange, origins, parts).await
             {
                 return Ok(response);
+            }
+            if parts.headers.contains_key(command::COMMAND) {
+                if !body.is_end_stream() {
+                    exchange.linger();
+                }
+                if let Some(response) = Box::pin(command::answer(exchange, origins, parts)).await? {
+                    return Ok(response);
+                }
             }
             match proxied::route(exchange.node(), origins, parts) {
                 Ok(Some(route)) => {
@@ -165,11 +173,7 @@ fn change<'a>(
         match parts.method {
             Method::PUT => put::answer(exchange, parts, body).await,
             Method::DELETE => delete::answer(exchange, parts).await,
-            ref method
-                if method.as_str() == "PURGE" && parts.headers.contains_key(delete::AS_DELETE) =>
-            {
-                delete::answer(exchange, parts).await
-            }
+            Method::OPTIONS if parts.headers.contains_key(command::COMMAND) => Ok(command::known()),
             // Not defined by an RFC, but other caches use the same name.
             ref method if method.as_str() == "PURGE" => purge::answer(exchange, parts).await,
             _ => protocols::answer(exchange, parts, body).await,

@@ -12,6 +12,12 @@ pub(crate) fn run(node: &Node, words: &[&str]) -> Output {
     command.args(words).output().unwrap()
 }
 
+/// Runs a command that knows only the data listener.
+fn run_at(url: &str, words: &[&str]) -> Output {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_straightway"));
+    command.args(["--url", url, "--admin-url", "unusable://"]).args(words).output().unwrap()
+}
+
 /// A node with these routes, in which `ORIGIN` stands for an origin whose `ETag` looks like a node's.
 fn start(routes: &str) -> (tempfile::TempDir, Origin, Node) {
     let origin = Origin::start();
@@ -76,4 +82,74 @@ fn the_key_of_another_origin_is_no_url_of_a_client() {
         assert_eq!(run(&node, &[command, "http://other.example/a"]).status.code(), Some(1));
     }
     assert!(hits());
+}
+
+#[test]
+fn get_stat_and_rm_need_no_admin_listener() {
+    let (_dir, origin, node) = start("[[route]]\norigin = \"ORIGIN\"\n");
+    let url = node.data.to_string();
+    assert_eq!(run_at(&url, &["get", "/a@1"]).stdout, b"body");
+    wait_until("a stored response", || !run(&node, &["ls"]).stdout.is_empty());
+    assert!(run_at(&url, &["stat", "/a@1"]).status.success());
+    let removed = run_at(&url, &["rm", "http://other.example/missing", "/a@1"]);
+    assert_eq!(removed.status.code(), Some(1));
+    assert_eq!(removed.stdout, b"/a@1: removed\n");
+    let asked = origin.lines();
+    assert!(asked.iter().all(|line| line == "GET /a@1"), "{asked:?}");
+}
+
+#[test]
+fn an_older_node_gets_a_delete_only_for_its_own_objects() {
+    for (status, deletes) in [("other; fwd=method", 1), ("straightway; fwd=method", 0)] {
+        let older = Origin::start();
+        older.otherwise(move |_| Reply::ok("").with(format!("cache-status: {status}")));
+        assert_eq!(run_at(&older.url(), &["rm", "a"]).status.success(), deletes == 1);
+        assert_eq!(older.lines().iter().filter(|line| *line == "DELETE /a").count(), deletes);
+    }
+}
+
+#[test]
+fn a_cache_in_front_does_not_stop_verification() {
+    let front = Origin::start();
+    front.otherwise(|_| {
+        let etag = format!("etag: \"{:032}\"", 7);
+        Reply::ok("body").with(etag).with("cache-status: straightway; hit, other; fwd=miss")
+    });
+    let got = run_at(&front.url(), &["get", "a"]);
+    assert!(String::from_utf8_lossy(&got.stderr).contains("do not match"), "{got:?}");
+}
+
+#[test]
+fn a_prefix_with_an_ignored_query_covers_no_longer_paths() {
+    let (_dir, _origin, node) = start("[[route]]\norigin = \"ORIGIN\"\nignore_query = [\"v\"]\n");
+    let hits = || is_hit(&node.client().get("/abc").unwrap());
+    wait_until("a hit", hits);
+    assert!(run(&node, &["purge", "--prefix", "/a?v=1"]).status.success());
+    assert!(hits());
+}
+
+#[test]
+fn a_shortened_key_is_removed_and_not_fetched() {
+    let (_dir, origin, node) = start("[[route]]\norigin = \"ORIGIN\"\n");
+    let path = format!("/{}", "a".repeat(3000));
+    let listed = || String::from_utf8(run(&node, &["ls"]).stdout).unwrap();
+    assert_eq!(node.client().get(&path).unwrap().status, 200);
+    wait_until("a stored response", || !listed().is_empty());
+    let key = listed();
+    assert_eq!(run(&node, &["get", key.trim()]).status.code(), Some(1));
+    assert!(run(&node, &["rm", key.trim()]).status.success());
+    assert_eq!((listed().len(), origin.lines().len()), (0, 1));
+}
+
+#[test]
+fn get_does_not_join_two_versions() {
+    for (etag, range, is_rest) in [(1, "2-3", true), (2, "2-3", false), (1, "0-1", false)] {
+        let node = Origin::start();
+        let start =
+            Reply::ok("body").with("cache-status: straightway; hit; ttl=9").with("etag: \"1\"");
+        let rest = Reply::part("dy").with(format!("etag: \"{etag}\""));
+        node.answers("/a", [start.cut_at(2), rest.with(format!("content-range: bytes {range}/4"))]);
+        let got = run_at(&node.url(), &["get", "a"]);
+        assert_eq!(got.status.success(), is_rest, "{got:?}");
+    }
 }

@@ -18,6 +18,9 @@ fn a_signature_is_only_in_the_list_for_programs() {
     let printed = |words: &[&str]| String::from_utf8(run(&node, words).stdout).unwrap();
     wait_until("a stored response", || printed(&["ls", "--json"]).contains(target));
     assert_eq!(printed(&["ls"]), format!("{}{shown}\n", origin.url()));
+    let refused = run(&node, &["purge", "--key", printed(&["ls"]).trim()]);
+    assert_eq!(refused.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("take the key from ls --json"));
     assert_eq!(printed(&["purge", "--key", target]), "1 objects purged\n");
     let logged = || std::fs::read_to_string(&log).unwrap();
     wait_until("the line of the request", || logged().contains(&format!("GET {shown} ")));

@@ -80,7 +80,7 @@ fn is_host(text: &str) -> bool {
 }
 
 /// The host that a request names, with its port.
-pub(super) fn host_of<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> &'a str {
+pub(in crate::http) fn host_of<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> &'a str {
     let named = headers.get(HOST).and_then(|host| host.to_str().ok());
     uri.authority().map(Authority::as_str).or(named).unwrap_or_default()
 }

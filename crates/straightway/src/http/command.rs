@@ -1,0 +1,118 @@
+//! Requests of the commands on a node with routes. Their path is that of one of the node's own objects, but the key in it may be a
+//! path, a URL or a key behind a route. Their `DELETE` never reaches an origin.
+use std::sync::Arc;
+
+use http::request::Parts;
+use http::{HeaderValue, Method, Response, StatusCode};
+use percent_encoding::percent_decode_str;
+use straightway_cache::Purge;
+use straightway_proxy::Proxy;
+use straightway_proxy::route::Resolved;
+
+use super::authorize::authorize;
+use super::body::Body;
+use super::exchange::Exchange;
+use super::problem::Problem;
+use super::{delete, proxied, purge};
+use crate::auth::Act;
+use crate::objects::names::is_url;
+use crate::state::NodeState;
+
+/// Marks the request of a command, with [`NAME`] or [`OWN`]. In the answer to `OPTIONS` it says that the node knows this field.
+pub(crate) const COMMAND: &str = "straightway-command";
+/// The key is a name as an operator has typed it.
+pub(crate) const NAME: &str = "name";
+/// The key is that of one of the node's own objects.
+pub(crate) const OWN: &str = "own";
+/// The `Host` with which a read is to be sent again.
+pub(crate) const AT_HOST: &str = "straightway-host";
+/// Its path and query.
+pub(crate) const AT_TARGET: &str = "straightway-target";
+
+/// Answers `OPTIONS`.
+pub(super) fn known() -> Response<Body> {
+    let mut response = empty(StatusCode::NO_CONTENT);
+    response.headers_mut().insert(COMMAND, HeaderValue::from_static(NAME));
+    response
+}
+
+/// Answers a request with [`COMMAND`]. `None`: it is answered like any other.
+pub(super) async fn answer(
+    exchange: &Arc<Exchange>,
+    origins: &Proxy,
+    parts: &Parts,
+) -> Result<Option<Response<Body>>, Problem> {
+    match parts.method {
+        Method::OPTIONS => return Ok(Some(known())),
+        Method::GET | Method::HEAD | Method::DELETE => {}
+        _ => return Ok(None),
+    }
+    let (node, headers, path) = (exchange.node(), &parts.headers, parts.uri.path());
+    let is_delete = parts.method == Method::DELETE;
+    let is_typed = headers.get(COMMAND).is_some_and(|kind| kind == NAME);
+    let name = percent_decode_str(path.strip_prefix('/').unwrap_or(path)).decode_utf8_lossy();
+    let host = proxied::host_of(&parts.uri, headers);
+    let found = if is_typed { origins.routes.load().resolve(&name, host) } else { None };
+    if let Some(found) = found {
+        if !is_delete {
+            return send_again(&found).map(Some);
+        }
+        authorize(node, headers, Act::Write(found.target.split('?').next().unwrap_or_default()))?;
+        return remove(node, found.key).await.map(Some);
+    }
+    // Such as a mirror's blob, or a response of a former route.
+    let may_be_key = is_typed && is_url(&name);
+    let is_own = match proxied::route(node, origins, parts) {
+        Ok(route) => route.is_none(),
+        Err(_) if may_be_key => false,
+        Err(problem) => return Err(problem),
+    };
+    if !is_delete {
+        let detail = "no route leads to this URL; give the path that clients use";
+        let is_lost = may_be_key && !is_own;
+        return if is_lost { Err(Problem::new(StatusCode::NOT_FOUND, detail)) } else { Ok(None) };
+    }
+    if !is_own {
+        authorize(node, headers, Act::Write(path))?;
+    } else if may_be_key {
+        match delete::answer(exchange, parts.clone()).await {
+            Err(problem) if problem.status() == StatusCode::NOT_FOUND => {}
+            answer => return answer.map(Some),
+        }
+    } else {
+        return Ok(None);
+    }
+    // No path says who may remove such a response.
+    if may_be_key && authorize(node, headers, Act::Purge).is_ok() {
+        return remove(node, name.into_owned()).await.map(Some);
+    }
+    Err(Problem::not_found())
+}
+
+/// The node does not serve the other request itself, because a proxy in front may guard that host or path.
+fn send_again(found: &Resolved) -> Result<Response<Body>, Problem> {
+    let mut response = empty(StatusCode::MISDIRECTED_REQUEST);
+    for (name, text) in [(AT_HOST, &found.host), (AT_TARGET, &found.target)] {
+        let value = HeaderValue::from_str(text).map_err(|_| Problem::not_found())?;
+        response.headers_mut().insert(name, value);
+    }
+    // It depends on a field of the request.
+    response.headers_mut().insert("cache-control", HeaderValue::from_static("no-store"));
+    Ok(response)
+}
+
+async fn remove(node: &NodeState, key: String) -> Result<Response<Body>, Problem> {
+    let answer = purge::purge(node, Purge::Key(key)).await?;
+    // A cluster does not count the responses of its members.
+    if answer["purged"] != 0 || answer["complete"] == false {
+        Ok(empty(StatusCode::NO_CONTENT))
+    } else {
+        Err(Problem::not_found())
+    }
+}
+
+fn empty(status: StatusCode) -> Response<Body> {
+    let mut response = Response::new(Body::Empty);
+    *response.status_mut() = status;
+    response
+}
