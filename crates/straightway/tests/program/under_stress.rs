@@ -19,10 +19,21 @@ fn scratch() -> tempfile::TempDir {
 
 /// In huge pages, the system would clear 2 MiB for each 64 KiB that a stored response needs.
 #[test]
-fn the_node_takes_no_huge_pages() {
+fn only_the_long_buffers_may_lie_in_huge_pages() {
     let dir = scratch();
     let node = Node::start(&dir.path().join("pages.cache"), &["--size", "32MiB"]);
-    assert_eq!(node.status("THP_enabled"), "0");
+    let smaps = std::fs::read_to_string(format!("/proc/{}/smaps", node.child.id())).expect("read");
+    let (mut is_file, mut kib, mut eligible_kib) = (false, 0, 0);
+    for line in smaps.lines() {
+        match line.split_whitespace().collect::<Vec<_>>()[..] {
+            ["Size:", size, _] => kib = size.parse().expect("a number"),
+            ["THPeligible:", "1"] if !is_file => eligible_kib += kib,
+            [range, _, _, _, inode, ..] if !range.ends_with(':') => is_file = inode != "0",
+            _ => {}
+        }
+    }
+    // 12 MiB of buffers, and 2 MiB to align them.
+    assert!(eligible_kib * KIB <= 14 * MIB, "{eligible_kib} KiB may lie in huge pages");
 }
 
 #[test]
