@@ -179,6 +179,7 @@ impl Arrival {
     }
 
     /// Keeps all bytes in memory that are here or will arrive, for a reader that comes later. The caller limits their number.
+    #[doc(hidden)]
     pub fn keep(self: &Arc<Self>) -> KeptBytes {
         self.progress.lock().keepers += 1;
         KeptBytes(self.clone())
@@ -247,6 +248,7 @@ impl Arrival {
 
 /// Keeps the bytes of a body in memory until it is dropped, also after the body is stored. It holds back neither upstream nor readers.
 #[derive(Debug)]
+#[doc(hidden)]
 pub struct KeptBytes(Arc<Arrival>);
 
 impl KeptBytes {
