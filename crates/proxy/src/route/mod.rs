@@ -80,6 +80,7 @@ pub struct AmbiguousPath;
 pub struct Route {
     /// The route's configuration.
     pub settings: RouteSettings,
+    name: Arc<str>,
     /// The [`Routes::number`] of the routes that it is one of.
     pub(crate) routes: u64,
     /// The path in each manner of [`reading::all`].
@@ -126,6 +127,11 @@ impl Routes {
         let longest_path = all.iter().map(deciding).max().unwrap_or(0);
         let by_path = longest_path > 0 || all.iter().any(|route| route.moves_paths());
         Self { all, number, longest_path, by_path }
+    }
+
+    /// All of them, in the order in which they are tried.
+    pub fn iter(&self) -> impl Iterator<Item = &Arc<Route>> {
+        self.all.iter()
     }
 
     /// Whether one of them is a mirror.
@@ -195,7 +201,12 @@ impl Route {
             (None, _) => String::new(),
         };
         let readings = reading::all(&settings.path).map(|read| read.path).collect();
-        Self { settings, routes: 0, readings, places, key_start }
+        Self { name: name_of(&settings).into(), settings, routes: 0, readings, places, key_start }
+    }
+
+    /// What operators call the route: a mirror's name, such as `pypi`, or else its host and path, such as `example.org/api/` or `/`.
+    pub fn name(&self) -> &Arc<str> {
+        &self.name
     }
 
     /// The target of the request to the first origin. `host` is the one that the client named, with its port.
@@ -312,6 +323,23 @@ impl Route {
     /// well, because rights were checked for another name than the one that it ends at.
     fn keeps_inside(&self, path: &str) -> bool {
         !self.moves_paths() || reading::all(self.rest(path)).all(|read| !read.climbs)
+    }
+}
+
+fn name_of(settings: &RouteSettings) -> String {
+    let about = settings.mirror.as_ref().map(|mirror| mirror.preset.about());
+    if let Some(about) =
+        about.filter(|about| settings.host.is_none() && settings.path == about.path)
+    {
+        return about.name.to_owned();
+    }
+    let host = settings.host.as_ref().map(HostPattern::to_string).unwrap_or_default();
+    match (&settings.pattern, settings.path.as_str()) {
+        (Some(pattern), path) => {
+            format!("{host}{}{}", path.trim_end_matches('/'), pattern.as_str())
+        }
+        (None, "") => format!("{host}/"),
+        (None, path) => format!("{host}{path}"),
     }
 }
 

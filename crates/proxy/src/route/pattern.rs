@@ -53,6 +53,11 @@ impl PathPattern {
         Ok((prefix.to_owned(), pattern))
     }
 
+    /// The pattern, from the slash that ends the literal folders.
+    pub(super) fn as_str(&self) -> &str {
+        &self.text
+    }
+
     fn new(text: String) -> Result<Self, String> {
         let mut literals = Box::new([0; 256]);
         let (mut stars, mut double_stars, mut optional) = (0, 0, 0);
