@@ -112,14 +112,17 @@ impl Server {
 
     fn wait_until_ready(&self) -> io::Result<()> {
         let _awake = Awake(self);
-        let listening = format!(":{:04X} 00000000:0000 0A", self.port);
         self.wait("start", || {
             if self.process.borrow_mut().try_wait()?.is_some() {
                 return Err(self.failure("start"));
             }
-            Ok(fs::read_to_string("/proc/thread-self/net/tcp")?.contains(&listening)
-                && self.log().contains(self.ready))
+            Ok(self.is_listening()? && self.log().contains(self.ready))
         })
+    }
+
+    fn is_listening(&self) -> io::Result<bool> {
+        let listening = format!(":{:04X} 00000000:0000 0A", self.port);
+        Ok(fs::read_to_string("/proc/thread-self/net/tcp")?.contains(&listening))
     }
 
     fn wait(&self, what: &str, holds: impl Fn() -> io::Result<bool>) -> io::Result<()> {
@@ -162,6 +165,8 @@ impl Drop for Server {
     fn drop(&mut self) {
         self.signal(Signal::KILL);
         drop(self.process.get_mut().wait());
+        // Its workers may end later. The next server on this port would count as started while they still listen.
+        drop(self.wait("end", || Ok(!self.is_listening()?)));
     }
 }
 
