@@ -10,7 +10,7 @@ use crate::net::Service;
 use crate::node::cluster::Node;
 use crate::node::later::Later;
 use crate::node::peers::methods::{
-    APPLIED, ATTRIBUTES, KEEPS, LEASE, MEMBERS, PROPOSE, READ, RELEASE, SNAPSHOT_FAILED,
+    APPLIED, ATTRIBUTES, KEEPS, LEASE, MEMBERS, PROPOSE, QUESTION, READ, RELEASE, SNAPSHOT_FAILED,
     UNANNOUNCED, decode_index, encode_index,
 };
 use crate::node::threads::inbox::Input;
@@ -72,6 +72,7 @@ async fn answer(
         UNANNOUNCED => node.unannounced.answer(&payload),
         ATTRIBUTES => node.attributes.answer(&payload).await,
         KEEPS => node.unlogged.answer(&payload).await,
+        QUESTION => node.unlogged.answer_question(&payload).await,
         MEMBERS => node.membership.answer(&payload).await,
         _ => Err(ClusterError::Refused {
             reason: format!("there is no {method:?}; is the other node newer?"),

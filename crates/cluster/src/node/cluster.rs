@@ -258,6 +258,18 @@ impl Cluster {
         self.0.unlogged.others_may_keep(key).await
     }
 
+    /// Has [`crate::Observer::answer`] of a member, which may be this one, answer a question. Returns within `patience`, and at once if the
+    /// member's heartbeats are missing.
+    #[doc(hidden)]
+    pub async fn ask(
+        &self,
+        member: RaftId,
+        question: Bytes,
+        patience: Duration,
+    ) -> Result<Bytes, ClusterError> {
+        self.0.unlogged.ask(member, question, patience).await
+    }
+
     /// Text by which `peer` recognises this member outside the cluster's own connections. It holds for this pair and direction only,
     /// and only while their control connection lasts. `None`: they are not connected.
     #[doc(hidden)]

@@ -1,4 +1,6 @@
 //! How the program is notified of what the cluster has agreed on.
+use bytes::Bytes;
+
 use crate::catalogue::{Event, PurgeScope};
 use crate::ids::{ObjectId, RaftId};
 use crate::store::BoxFuture;
@@ -21,6 +23,12 @@ pub trait Observer: std::fmt::Debug + Send + Sync + 'static {
     fn keeps<'a>(&'a self, key: &'a str) -> BoxFuture<'a, bool> {
         let _ = key;
         Box::pin(std::future::ready(false))
+    }
+    /// Answers [`crate::Cluster::ask`], with at most [`crate::net::MAX_CALL_BYTES`]. The future is dropped when the asking member gives up.
+    #[doc(hidden)]
+    fn answer<'a>(&'a self, question: &'a [u8]) -> BoxFuture<'a, Result<Bytes, String>> {
+        let _ = question;
+        Box::pin(std::future::ready(Err("this member answers no questions".to_owned())))
     }
     /// A snapshot was installed. Earlier events that were not reported yet will not be.
     fn skipped(&self);

@@ -1,5 +1,5 @@
-//! Data that members keep outside the log: which member is responsible for a key, and whether others have anything
-//! under it.
+//! Data that members keep outside the log: which member is responsible for a key, whether others have anything
+//! under it, and the program's own questions about it.
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -29,12 +29,15 @@ pub(crate) struct Unlogged {
     observer: Weak<dyn Observer>,
     /// Permits for questions to other members.
     questions: Semaphore,
+    /// Those for the program's questions, which may take much longer.
+    long_questions: Semaphore,
     runtime: Handle,
 }
 
 impl Unlogged {
     pub(crate) fn new(peers: Arc<Peers>, observer: Weak<dyn Observer>, runtime: Handle) -> Self {
-        Self { peers, observer, questions: Semaphore::new(AT_ONCE), runtime }
+        let [questions, long_questions] = [AT_ONCE; 2].map(Semaphore::new);
+        Self { peers, observer, questions, long_questions, runtime }
     }
 
     /// The member that is responsible for `key`; `None`: this one.
@@ -72,6 +75,37 @@ impl Unlogged {
             }
         }
         false
+    }
+
+    /// See [`crate::Cluster::ask`].
+    pub(crate) async fn ask(
+        &self,
+        member: RaftId,
+        question: Bytes,
+        patience: Duration,
+    ) -> Result<Bytes, ClusterError> {
+        let asked = async {
+            if member == self.peers.id {
+                return self.answer_question(&question).await;
+            }
+            if !self.peers.mesh.answers(member) {
+                let reason = "its heartbeats are missing".to_owned();
+                return Err(ClusterError::Unreachable { peer: member, reason });
+            }
+            let _turn = self.long_questions.acquire().await;
+            self.peers.call(member, methods::QUESTION, question, patience).await
+        };
+        let late = ClusterError::Timeout { what: "a question to a member", waited: patience };
+        timeout(patience, asked).await.unwrap_or(Err(late))
+    }
+
+    /// Has the program answer one of its own questions.
+    pub(crate) async fn answer_question(&self, question: &[u8]) -> Result<Bytes, ClusterError> {
+        let answer = match self.observer.upgrade() {
+            Some(observer) => observer.answer(question).await,
+            None => Err("this node is being stopped".to_owned()),
+        };
+        answer.map_err(|reason| ClusterError::Refused { reason })
     }
 
     /// Answers another member: whether this one keeps something under a key.

@@ -24,6 +24,8 @@ pub(crate) const UNANNOUNCED: &str = "unannounced";
 pub(crate) const ATTRIBUTES: &str = "attributes";
 /// Whether the asked member keeps something that is not in the log. Payload: a key. Answer: one byte, 0 for no.
 pub(crate) const KEEPS: &str = "keeps";
+/// A question for the program of the asked member. Payload and answer: as the program defines them.
+pub(crate) const QUESTION: &str = "question";
 
 pub(crate) fn encode_index(index: u64) -> Bytes {
     Bytes::copy_from_slice(&index.to_le_bytes())

@@ -1,6 +1,7 @@
 //! The node as a member of a cluster: the cluster's objects, some of them in this node's cache.
 //!
 //! The catalogue maps keys to objects. The cache keeps bytes under the object's own name, which no client can ask for.
+mod answers;
 mod attributes;
 mod description;
 mod former;
@@ -9,6 +10,7 @@ mod list;
 mod local_copy;
 mod member;
 mod observe;
+pub(crate) mod questions;
 mod read;
 mod remote;
 mod store;

@@ -2,13 +2,16 @@
 //! to the cluster.
 use std::sync::{Arc, OnceLock};
 
+use bytes::Bytes;
 use straightway_cache::{ObjectMeta, Observer as CacheObserver, Purge, Removal};
 use straightway_cluster::catalogue::{Entry, Event, Scope as Purged};
 use straightway_cluster::{BoxFuture, Cluster, ObjectId, ObjectStore, Observer, RaftId};
 use straightway_codec::event::{EventRef, Kind, Scope};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc};
+use tokio::task::JoinSet;
 
+use super::answers::answer;
 use super::store::{CacheStore, meta_of};
 use crate::feed::FeedObserver;
 use crate::objects::CacheEvents;
@@ -30,6 +33,8 @@ pub(crate) struct ClusterObserver {
     /// The responses of origins, of which the catalogue does not know, and the runtime that purges them.
     responses: OnceLock<(ResponseStore, Handle)>,
     origins: OnceLock<Arc<Proxy>>,
+    /// The cache, and the runtime that answers questions about it. That of the cluster must stay free for its connections.
+    answering: OnceLock<(Storage, Handle)>,
     emptied: Notify,
 }
 
@@ -42,12 +47,15 @@ impl ClusterObserver {
             forget: OnceLock::new(),
             responses: OnceLock::new(),
             origins: OnceLock::new(),
+            answering: OnceLock::new(),
             emptied: Notify::new(),
         })
     }
 
     /// Called once the cache is open. From then on, objects that the cluster no longer serves are removed from it.
     pub(crate) fn open(&self, storage: &Storage) {
+        // Set once, at the start.
+        let _ = self.answering.set((storage.clone(), Handle::current()));
         let (sender, mut objects) = mpsc::channel(FORGET_QUEUE);
         let store = CacheStore::new(storage.clone());
         if self.forget.set(sender).is_ok() {
@@ -166,6 +174,18 @@ impl Observer for ClusterObserver {
                 return true;
             }
             self.responses.get().is_some_and(|(responses, _)| responses.may_hold(key))
+        })
+    }
+
+    fn answer<'a>(&'a self, question: &'a [u8]) -> BoxFuture<'a, Result<Bytes, String>> {
+        Box::pin(async move {
+            let question = serde_json::from_slice(question)
+                .map_err(|_| "it does not know the question; upgrade it")?;
+            let (storage, runtime) = self.answering.get().ok_or("it is starting")?;
+            // Dropping the set ends the work.
+            let mut task = JoinSet::new();
+            task.spawn_on(answer(question, storage.clone(), self.origins.get().cloned()), runtime);
+            task.join_next().await.and_then(Result::ok).ok_or("it is being stopped")?
         })
     }
 

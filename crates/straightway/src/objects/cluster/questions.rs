@@ -1,0 +1,60 @@
+//! Asks the members about the responses of origins in their caches, of which the catalogue does not know. `answers.rs` is the other side.
+//!
+//! Questions and answers are JSON, so that members of different versions ignore new fields and refuse new questions.
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use straightway_cluster::catalogue::Member;
+use straightway_cluster::{Cluster, ClusterError, RaftId};
+
+/// A question for a member. Its answer must fit into [`straightway_cluster::net::MAX_CALL_BYTES`].
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Question {}
+
+/// A member whose answer is missing, as clients are shown it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct MissingMember {
+    pub(crate) id: RaftId,
+    pub(crate) name: String,
+    pub(crate) reason: String,
+}
+
+/// Asks all members at the same time, this one included. Returns within `patience`.
+pub(crate) async fn ask_all<A: DeserializeOwned>(
+    cluster: &Cluster,
+    question: &Question,
+    patience: Duration,
+) -> (Vec<A>, Vec<MissingMember>) {
+    let members = cluster.catalogue().members();
+    let asked = members.iter().map(|member| ask(cluster, member, question, patience));
+    let (mut answers, mut missing) = (Vec::new(), Vec::new());
+    for answer in join_all(asked).await {
+        match answer {
+            Ok(answer) => answers.push(answer),
+            Err(member) => missing.push(member),
+        }
+    }
+    (answers, missing)
+}
+
+/// Asks one member, which may be this one. Returns within `patience`.
+pub(crate) async fn ask<A: DeserializeOwned>(
+    cluster: &Cluster,
+    member: &Member,
+    question: &Question,
+    patience: Duration,
+) -> Result<A, MissingMember> {
+    let missing = |reason| MissingMember { id: member.id, name: member.name.clone(), reason };
+    let question = serde_json::to_vec(question).map_err(|error| missing(error.to_string()))?;
+    match cluster.ask(member.id, question.into(), patience).await {
+        Ok(answer) => serde_json::from_slice(&answer)
+            .map_err(|error| missing(format!("its answer cannot be read: {error}"))),
+        Err(ClusterError::Refused { reason }) => Err(missing(reason)),
+        Err(ClusterError::Unreachable { .. }) => Err(missing("it cannot be reached".to_owned())),
+        Err(ClusterError::Timeout { .. }) => Err(missing("it did not answer in time".to_owned())),
+        Err(error) => Err(missing(error.to_string())),
+    }
+}
