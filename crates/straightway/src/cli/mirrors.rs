@@ -3,7 +3,8 @@ use std::net::SocketAddr;
 
 use straightway_mirrors::Preset;
 
-use crate::config::settings::{HostPattern, OriginAddress, RouteSettings};
+use super::routes;
+use crate::config::settings::{HostPattern, RouteSettings};
 use crate::config::units::human_bytes;
 use crate::node::host_name;
 
@@ -14,20 +15,16 @@ const LARGE_CACHE: &str = "40GiB";
 
 /// The mirrors that requests can reach.
 fn reachable(routes: &[RouteSettings]) -> impl Iterator<Item = (&RouteSettings, &dyn Preset)> {
-    routes.iter().enumerate().filter_map(|(index, route)| {
-        let is_hidden = routes[..index].iter().any(|earlier| earlier.takes_all_of(route));
-        route.mirror.as_ref().filter(|_| !is_hidden).map(|mirror| (route, mirror.preset))
-    })
+    routes::reachable(routes).filter_map(|route| Some((route, route.mirror.as_ref()?.preset)))
 }
 
 /// Two lines for each mirror: its origins, and the setting of a client that reaches the node at `listener`.
 pub(super) fn lines(routes: &[RouteSettings], scheme: &str, listener: SocketAddr) -> Vec<String> {
     let lines = reachable(routes).flat_map(|(route, preset)| {
-        let origins: Vec<_> = route.origins.iter().map(origin_url).collect();
         let path = route.path.trim_end_matches('/');
         let url = format!("{scheme}://{}{path}", authority(route, listener));
         [
-            format!("mirror {} of {}", preset.about().name, origins.join(", ")),
+            format!("mirror {} of {}", preset.about().name, routes::origins(route)),
             format!("  {}", preset.client_setting(&url)),
         ]
     });
@@ -66,15 +63,6 @@ fn authority(route: &RouteSettings, listener: SocketAddr) -> String {
         None => return listener.to_string(),
     };
     format!("{host}:{}", listener.port())
-}
-
-fn origin_url(origin: &OriginAddress) -> String {
-    match origin {
-        OriginAddress::Server { scheme, authority, path } => {
-            format!("{scheme}://{authority}{}", path.as_deref().unwrap_or_default())
-        }
-        OriginAddress::Folder(folder) => folder.display().to_string(),
-    }
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@ mod probe;
 mod purge;
 mod put;
 mod reload;
+mod routes;
 mod serve;
 mod several;
 #[cfg(feature = "otel")]

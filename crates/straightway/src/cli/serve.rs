@@ -10,7 +10,7 @@ use tracing_subscriber::EnvFilter;
 use super::failure::Failure;
 use super::global::Global;
 use super::mirrors;
-use super::output::print_line;
+use super::output::{harmless, print_line};
 use super::several::TypedOptions;
 use super::typed_path::typed_path;
 use crate::config::file;
@@ -203,7 +203,7 @@ fn file_len(path: &Path) -> u64 {
     std::fs::metadata(path).map_or(0, |file| file.len())
 }
 
-/// Prints a line for each listener, the state of the cache, the mirrors, and READY as the last line.
+/// Prints a line for each listener, the state of the cache, the routes and mirrors, and READY as the last line.
 /// `size`: the length of the cache file before the start and now.
 fn announce(ready: &Ready, size: (u64, u64), routes: &[RouteSettings]) -> std::io::Result<()> {
     let mut out = std::io::stdout().lock();
@@ -255,6 +255,9 @@ fn announce(ready: &Ready, size: (u64, u64), routes: &[RouteSettings]) -> std::i
         yes(cache.sendfile),
         ready.workers,
     )?;
+    for line in super::routes::lines(routes) {
+        writeln!(out, "{}", harmless(&line))?;
+    }
     let listener = ready.data.first().map(|address| (scheme, address));
     if let Some((scheme, address)) = listener.or(ready.plain.first().map(|plain| ("http", plain))) {
         for line in mirrors::lines(routes, scheme, *address) {
