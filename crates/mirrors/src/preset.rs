@@ -108,6 +108,11 @@ pub trait Preset: fmt::Debug + Sync {
     /// What a path stands for, given the client's `Accept`. `None`: requests for it are passed on, and nothing is stored.
     fn classify(&self, path: &str, accept: &str) -> Option<Resource>;
 
+    /// The beginning of a path that names its model or image, with the slash behind it.
+    fn repository<'a>(&self, _path: &'a str) -> Option<&'a str> {
+        None
+    }
+
     /// The origin's path that takes the place of the mirror's. It ends with a slash.
     fn base(&self, origin_path: &str) -> String {
         folder(origin_path)

@@ -40,6 +40,7 @@ mod store;
 mod too_large;
 mod transfer;
 mod upstream;
+pub mod usage;
 
 pub use bump::bump;
 pub use delivery::stream::Delivery;

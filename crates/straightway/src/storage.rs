@@ -172,6 +172,16 @@ impl Storage {
         self.watch.limit(STALL_TIMEOUT, || self.disk.purge(what)).await
     }
 
+    /// Visits the objects below some prefixes with the bytes that they take, as [`RawDiskCache::measure`]. Blocks.
+    pub(crate) fn measure(
+        &self,
+        prefixes: &[String],
+        needs_attributes: impl Fn(&str) -> bool,
+        visit: impl FnMut(&str, u64, &[u8]),
+    ) -> bool {
+        self.disk.measure(prefixes, needs_attributes, visit)
+    }
+
     /// Walks over all objects.
     pub(crate) fn walk(&self) -> ObjectIter {
         self.disk.iter()

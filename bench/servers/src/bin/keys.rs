@@ -1,4 +1,4 @@
-//! Many small objects in a cache of 1 GiB: the memory that they take, and the time to restart, list and purge.
+//! Many small objects in a cache of 1 GiB: the memory that they take, and the time to restart, count, list and purge.
 //!
 //! The objects have 300 bytes each. Each folder and each tag has 10,000 of them, which are stored among all others. Times include the start
 //! of the client command. The only argument is the number of objects, a multiple of 10,000 (1,500,000).
@@ -51,7 +51,13 @@ fn main() {
     let started = Instant::now();
     let _node = Node::start(folder.path());
     println!("| start | | {} |", started.elapsed().as_millis());
-    for command in ["ls folder-1/", "purge --prefix folder-2/", "purge --tag tag-3"] {
+    for command in [
+        "du --json",
+        "du --json folder-0/",
+        "ls folder-1/",
+        "purge --prefix folder-2/",
+        "purge --tag tag-3",
+    ] {
         let started = Instant::now();
         let output = Command::new(straightway())
             .args(["--url", ADDRESS])
@@ -62,9 +68,13 @@ fn main() {
         assert!(output.status.success(), "{command}: {output:?}");
         let text = String::from_utf8_lossy(&output.stdout);
         let purged = text.split_once(" objects purged").and_then(|(count, _)| count.parse().ok());
+        // The total comes before the rows.
+        let counted = text
+            .split_once("\"objects\":")
+            .and_then(|(_, rest)| rest.split(',').next()?.parse().ok());
         println!(
             "| `{command}` | {} | {} |",
-            purged.unwrap_or_else(|| text.matches("folder-").count()),
+            purged.or(counted).unwrap_or_else(|| text.matches("folder-").count()),
             took.as_millis()
         );
     }

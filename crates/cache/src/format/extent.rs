@@ -409,6 +409,9 @@ impl<'a> ExtentView<'a> {
     pub(crate) fn divided(&self) -> Option<Divided> {
         self.divided
     }
+    pub(crate) fn attributes(&self) -> &'a [u8] {
+        self.attributes
+    }
     /// The fields of the header besides the description.
     pub(crate) fn annex(&self) -> Annex {
         let attributes = Bytes::copy_from_slice(self.attributes);

@@ -33,6 +33,13 @@ impl Divided {
         1 + before_last.div_ceil(u64::from(self.part_bytes).max(1))
     }
 
+    /// Bytes that the extents of all parts take, for a body of `len` bytes.
+    pub(crate) fn extents_len(self, len: u64) -> u64 {
+        let last = self.parts(len) - 1;
+        let of_last = self.range(last, len);
+        last * large_extent_len(self.part_bytes.into()) + large_extent_len(len - of_last.start)
+    }
+
     /// The part that holds a byte of a body of `len` bytes.
     pub(crate) fn part_at(self, at: u64, len: u64) -> u64 {
         (at / u64::from(self.part_bytes).max(1)).min(self.parts(len) - 1)

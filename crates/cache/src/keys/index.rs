@@ -99,6 +99,15 @@ impl KeyIndex {
         }
     }
 
+    /// Has all scans refused from now on.
+    #[cfg(test)]
+    pub(crate) fn lose_for_good(&self) {
+        self.change(|state| {
+            state.is_stopped = true;
+            state.lose(Since::Ever);
+        });
+    }
+
     /// Ends [`Self::run`] and all collections.
     pub(crate) fn stop(&self) {
         self.change(|state| state.is_stopped = true);

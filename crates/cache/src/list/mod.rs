@@ -1,5 +1,6 @@
 //! Lists of objects: all of them, or those with a prefix or a tag.
 pub(crate) mod iter;
+pub(crate) mod measure;
 pub(crate) mod names;
 pub(crate) mod walk;
 

@@ -7,6 +7,7 @@ use straightway_buffer::PooledBuffer;
 
 use crate::format::extent::ExtentHeader;
 use crate::format::location::Location;
+use crate::format::part::Divided;
 use crate::format::units::{BLOCK_BYTES, UNIT_BYTES};
 use crate::read::{Object, ReadSide};
 use crate::state::disk::Disk;
@@ -32,15 +33,15 @@ pub(crate) struct Header<'a> {
     pub(crate) generation: u64,
     pub(crate) key: &'a str,
     pub(crate) tags: Vec<&'a str>,
+    pub(crate) attributes: &'a [u8],
+    pub(crate) body_len: u64,
+    pub(crate) divided: Option<Divided>,
 }
 
 /// Visits every object that is in the index from the walk's beginning to its end, even if it is moved meanwhile.
 /// `false`: some were not visited, because `visit` returned `false` or they could not be read. Blocks.
 pub(crate) fn walk(reads: &Arc<ReadSide>, mut visit: impl FnMut(&Header<'_>) -> bool) -> bool {
     let index = &reads.catalog.index;
-    let Ok(buffer) = reads.disk.aligned(DENSE_READ_BYTES) else { return false };
-    let mut window = Window { disk: &reads.disk, buffer, held: 0..0, has_failed: false };
-    let mut lost = 0;
     let (mut entries, mut shard_entries) = (Vec::new(), Vec::new());
     for shard in 0..index.shards() {
         index.copy_shard(shard, &mut shard_entries);
@@ -48,23 +49,38 @@ pub(crate) fn walk(reads: &Arc<ReadSide>, mut visit: impl FnMut(&Header<'_>) -> 
         if entries.len() < SORTED_TOGETHER && shard + 1 < index.shards() {
             continue;
         }
-        entries.sort_unstable_by_key(|(_, location)| location.unit());
-        for some in entries.chunks(AHEAD) {
-            let is_dense = window.look_ahead(some);
-            for (hash, location) in some {
-                let goes_on = window.visit(*hash, *location, is_dense, &mut visit);
-                if !goes_on.unwrap_or_else(|| visit_pinned(reads, *hash, *location, &mut visit)) {
-                    return false;
-                }
-                let is_lost = window.has_failed && reads.catalog.is_gone(*hash, *location);
-                lost = if is_lost { lost + 1 } else { 0 };
-                if lost == MAX_LOST {
-                    std::thread::sleep(FAILURE_PAUSE);
-                    return false;
-                }
-            }
+        if !walk_over(reads, &mut entries, &mut visit) {
+            return false;
         }
         entries.clear();
+    }
+    true
+}
+
+/// As [`walk`], for some entries of the index. Sorts them by their place in the file.
+pub(crate) fn walk_over(
+    reads: &Arc<ReadSide>,
+    entries: &mut [(u64, Location)],
+    visit: &mut impl FnMut(&Header<'_>) -> bool,
+) -> bool {
+    let Ok(buffer) = reads.disk.aligned(DENSE_READ_BYTES) else { return false };
+    let mut window = Window { disk: &reads.disk, buffer, held: 0..0, has_failed: false };
+    let mut lost = 0;
+    entries.sort_unstable_by_key(|(_, location)| location.unit());
+    for some in entries.chunks(AHEAD) {
+        let is_dense = window.look_ahead(some);
+        for (hash, location) in some {
+            let goes_on = window.visit(*hash, *location, is_dense, visit);
+            if !goes_on.unwrap_or_else(|| visit_pinned(reads, *hash, *location, visit)) {
+                return false;
+            }
+            let is_lost = window.has_failed && reads.catalog.is_gone(*hash, *location);
+            lost = if is_lost { lost + 1 } else { 0 };
+            if lost == MAX_LOST {
+                std::thread::sleep(FAILURE_PAUSE);
+                return false;
+            }
+        }
     }
     true
 }
@@ -81,7 +97,16 @@ fn visit_pinned(
     };
     let (meta, generation) = (object.meta(), object.description().generation);
     let tags = meta.tags.iter().map(String::as_str).collect();
-    visit(&Header { hash, location: object.location(), generation, key: &meta.key, tags })
+    visit(&Header {
+        hash,
+        location: object.location(),
+        generation,
+        key: &meta.key,
+        tags,
+        attributes: object.attributes(),
+        body_len: meta.len,
+        divided: object.divided(),
+    })
 }
 
 /// The bytes of the file that were read last.
@@ -129,6 +154,10 @@ impl Window<'_> {
         let is_genuine =
             header.key_hash() == hash && Location::seq_low(header.seq()) == location.seq_bits();
         let (generation, key, tags) = (header.generation(), header.key(), header.tags().collect());
-        is_genuine.then(|| visit(&Header { hash, location, generation, key, tags }))
+        let (attributes, body_len, divided) =
+            (header.attributes(), header.body_len(), header.divided());
+        let header =
+            Header { hash, location, generation, key, tags, attributes, body_len, divided };
+        is_genuine.then(|| visit(&header))
     }
 }

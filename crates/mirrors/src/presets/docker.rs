@@ -96,6 +96,11 @@ impl Preset for Docker {
         })
     }
 
+    fn repository<'a>(&self, path: &'a str) -> Option<&'a str> {
+        let path = path.split('?').next()?;
+        endpoint(path).map(|(name, ..)| &path[..=name.len()])
+    }
+
     fn promised_digest(&self, headers: &HeaderMap) -> Option<Digest> {
         // The digest of a signed manifest of schema 1 leaves out the signatures.
         let is_signed =

@@ -60,6 +60,10 @@ impl Preset for HuggingFace {
         Place::of(path, query.filter(|_| revision_of_file(path).is_none()))
     }
 
+    fn repository<'a>(&self, path: &'a str) -> Option<&'a str> {
+        revision_of_file(path).and(path.find("/resolve/")).map(|end| &path[..=end])
+    }
+
     fn classify(&self, path: &str, _accept: &str) -> Option<Resource> {
         if let Some(revision) = revision_of_file(path) {
             let class = if is_hex(revision, 40) { Class::Immutable } else { Class::Revalidate };

@@ -7,6 +7,7 @@ mod allow;
 mod hosts;
 mod location;
 mod mirror;
+mod owners;
 mod pattern;
 mod protocol;
 mod query;
@@ -31,6 +32,7 @@ use crate::hex;
 pub(crate) use allow::{Reach, is_public};
 pub use hosts::{AllowedHost, HostPattern, ServedHost, has_host_characters};
 pub(crate) use mirror::{Located, Routed};
+pub(crate) use owners::{Owner, Owners};
 pub use pattern::PathPattern;
 pub use protocol::Protocol;
 pub use settings::{

@@ -2,7 +2,7 @@
 use http::Uri;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
-use super::settings::{HostHeader, OriginAddress};
+use super::settings::HostHeader;
 use super::{MAX_KEY_BYTES, Route, Routes, bare_host};
 
 /// Bytes that cannot stand in a request's target. All others stay, because keys have the target as the client sent it.
@@ -36,8 +36,7 @@ impl Routes {
     /// How the keys begin whose paths or URLs begin with `typed`.
     pub fn resolve_prefix(&self, typed: &str, node: &str) -> Vec<String> {
         let (host, target) = split(typed, node);
-        // Otherwise `p`, meant for the node's own objects, would cover a whole route at `/pypi/`.
-        let covers_routes = typed.starts_with('/') || without_scheme(typed).is_some();
+        let covers_routes = covers_routes(typed);
         let mut prefixes = Vec::new();
         for route in self.all.iter().filter(|route| route.settings.is_for(bare_host(host))) {
             let own = &route.settings.path;
@@ -60,6 +59,19 @@ impl Routes {
             }
         }
         prefixes
+    }
+
+    /// For each route that is a mirror and has paths or URLs that begin with `typed`, how they go on behind the mirror's path.
+    pub(crate) fn below_mirrors(&self, typed: &str, node: &str) -> Vec<Option<String>> {
+        let (host, target) = split(typed, node);
+        let below = |route: &Route| {
+            let own = &route.settings;
+            let is_covered = covers_routes(typed) && own.path.starts_with(&target);
+            let rest = target.strip_prefix(&own.path).or(is_covered.then_some(""))?;
+            let is_meant = own.is_for(bare_host(host)) && route.is_named_by(host, node);
+            (own.mirror.is_some() && is_meant).then(|| rest.to_owned())
+        };
+        self.all.iter().map(|route| below(route)).collect()
     }
 
     fn resolve_key(&self, key: &str, node: &str) -> Option<Resolved> {
@@ -101,7 +113,7 @@ impl Route {
 
     /// The host and the target of a request for which this route would make the key.
     fn request_for(&self, key: &str, node: &str) -> Option<(String, String)> {
-        let mut host = match &self.settings.host {
+        let host = match &self.settings.host {
             Some(pattern) if !self.settings.is_for(bare_host(node)) => {
                 pattern.to_string().replace('*', "any")
             }
@@ -112,17 +124,15 @@ impl Route {
         {
             return Some((host, target));
         }
-        let mut rest = key.strip_prefix(self.key_start.as_str())?;
-        if matches!(self.settings.host_header, HostHeader::Client)
-            && matches!(self.settings.origins.first(), Some(OriginAddress::Server { .. }))
-        {
-            let (named, path) = rest.split_at(rest.find('/')?);
-            named.clone_into(&mut host);
-            rest = path;
-        }
-        let rest = rest.strip_prefix(self.places.first()?.base.as_str())?;
+        let (named, rest) = self.split_key(key)?;
+        let host = named.map_or(host, str::to_owned);
         Some((host, format!("{}{rest}", self.settings.path)))
     }
+}
+
+/// Whether a prefix covers the routes whose paths begin with it. `p`, meant for the node's own objects, must not cover `/pypi/`.
+fn covers_routes(typed: &str) -> bool {
+    typed.starts_with('/') || without_scheme(typed).is_some()
 }
 
 /// Whether a key has a digest in the place of the end of its URL, which is then unknown.

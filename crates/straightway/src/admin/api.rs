@@ -10,6 +10,7 @@ use hyper::body::Incoming;
 use straightway_codec::event::Stats;
 use straightway_codec::{Encoding, Stamp};
 
+use super::du;
 use super::history::History;
 use super::messages::{Answer, full, json, live, text};
 use super::table::Snapshot;
@@ -38,6 +39,7 @@ straightway admin listener
 /api/history          the figures of the last two hours as JSON: ?range_s=
 /api/regions          what the cache's regions hold
 /api/objects          stored objects as JSON: ?prefix=, ?limit=, ?cursor=
+/api/du               what takes the space, by route and next path segment: ?prefix=, ?host=, ?limit=
 /api/purge            POST a JSON object with key, prefix, tag or all: true
 /api/resolve          the keys behind routes for a path or URL: ?key= or ?prefix=, and ?host=
 /events               the live feed: WebSocket (straightway.v1.json, straightway.v1.rkyv) or server-sent events
@@ -71,6 +73,10 @@ async fn route(
     }
     match path {
         "/events" => events::answer(node, request, peer),
+        "/api/du" if reads => {
+            json(&du::answer(node, request.uri().query().unwrap_or_default()).await?)
+        }
+        "/api/du" => Err(Problem::method("GET, HEAD")),
         "/api/purge" if request.method() == Method::POST => purge::answer(node, request).await,
         "/api/purge" => Err(Problem::method("POST")),
         path if path.starts_with("/api/cluster") => cluster::answer(node, request).await,

@@ -5,6 +5,7 @@ mod api;
 mod cache_watch;
 mod cluster;
 mod dashboard;
+mod du;
 mod events;
 mod history;
 mod limits;

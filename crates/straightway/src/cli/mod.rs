@@ -2,6 +2,7 @@
 mod bench;
 mod check;
 mod cluster;
+mod du;
 mod failure;
 mod files;
 mod fsck;
@@ -65,7 +66,9 @@ enum Command {
     Warm(warm::Warm),
     /// List objects
     Ls(objects::Ls),
-    /// Show an object's description, or without a key the node's statistics
+    /// Show what takes the space: bytes and objects by route and next path segment
+    Du(du::Du),
+    /// Show an object's description, or without a key the node's health and statistics
     Stat(stat::Stat),
     /// Remove objects
     Rm(objects::Rm),
@@ -102,6 +105,7 @@ pub fn main() -> ExitCode {
         Command::Get(get) => talk(get.run(&global)),
         Command::Warm(warm) => talk(warm.run(&global)),
         Command::Ls(ls) => talk(ls.run(&global)),
+        Command::Du(du) => talk(du.run(&global)),
         Command::Stat(stat) => talk(stat.run(&global)),
         Command::Rm(rm) => talk(rm.run(&global)),
         Command::Purge(purge) => talk(purge.run(&global)),

@@ -16,6 +16,7 @@ mod options;
 mod page;
 mod recent;
 mod storing;
+pub(crate) mod usage;
 
 pub(crate) use arriving::{Arriving, Finding, Next, Rest, Source};
 pub(crate) use cluster::{Description, Remote};

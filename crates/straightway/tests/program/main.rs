@@ -11,6 +11,7 @@ mod command_line;
 mod configuration;
 mod connections;
 mod documents;
+mod du;
 mod examples;
 mod feed_many;
 mod kill_nine;

@@ -1,11 +1,15 @@
 //! Answers the questions of members (`questions.rs`) from this node's cache.
+use std::iter::successors;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::Serialize;
+use straightway_cluster::net::MAX_CALL_BYTES;
 use straightway_proxy::Proxy;
+use straightway_proxy::usage::{MAX_ROWS, Survey};
 
 use super::questions::Question;
+use crate::objects::usage::{Counted, survey};
 use crate::storage::Storage;
 
 /// The answer in JSON, or the reason why there is none. `origins` is `None` on a node without routes.
@@ -14,7 +18,24 @@ pub(super) async fn answer(
     storage: Storage,
     origins: Option<Arc<Proxy>>,
 ) -> Result<Bytes, String> {
-    match question {}
+    match question {
+        Question::Usage { prefix, host } => {
+            let routes = origins.map(|proxy| proxy.routes.load_full()).unwrap_or_default();
+            fitted(survey(storage, routes, (prefix, host), Counted::Responses).await?)
+        }
+    }
+}
+
+/// Encodes a survey, with as many of its largest entries as fit into an answer.
+fn fitted(mut survey: Survey) -> Result<Bytes, String> {
+    for most in successors(Some(MAX_ROWS), |most| (*most > 0).then(|| most * 3 / 4)) {
+        survey.shorten(most);
+        let answer = encode(&survey)?;
+        if answer.len() <= MAX_CALL_BYTES {
+            return Ok(answer);
+        }
+    }
+    Err("it has too many routes for one answer".to_owned())
 }
 
 fn encode(answer: &impl Serialize) -> Result<Bytes, String> {

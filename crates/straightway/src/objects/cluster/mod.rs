@@ -15,6 +15,7 @@ mod read;
 mod remote;
 mod store;
 mod sweep;
+pub(crate) mod usage;
 mod write;
 
 pub(crate) use description::Description;

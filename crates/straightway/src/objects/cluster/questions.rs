@@ -12,7 +12,10 @@ use straightway_cluster::{Cluster, ClusterError, RaftId};
 /// A question for a member. Its answer must fit into [`straightway_cluster::net::MAX_CALL_BYTES`].
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Question {}
+pub(crate) enum Question {
+    /// The space that its responses below a prefix take. The answer is a [`straightway_proxy::usage::Survey`].
+    Usage { prefix: String, host: String },
+}
 
 /// A member whose answer is missing, as clients are shown it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,0 +1,114 @@
+//! The space that objects take, from the sorted keys and the index. Headers are read only where those two do not know enough.
+use std::sync::Arc;
+
+use crate::format::location::{Location, Role};
+use crate::format::units::UNIT_BYTES;
+use crate::list::Listing;
+use crate::list::names::Keeper;
+use crate::list::walk::{Header, walk, walk_over};
+
+/// Headers that are read in one pass over the file. Their entries take 8 MiB.
+const READ_TOGETHER: usize = 512 * 1024;
+
+/// See [`crate::RawDiskCache::measure`].
+pub(crate) fn measure(
+    listing: &Arc<Listing>,
+    prefixes: &[String],
+    needs_attributes: impl Fn(&str) -> bool,
+    mut visit: impl FnMut(&str, u64, &[u8]),
+) -> bool {
+    let (keeper, catalog) = (Keeper(listing), &listing.catalog);
+    let mut unread = Vec::new();
+    for (done, prefix) in prefixes.iter().enumerate() {
+        let Some(keys) = listing.keys.with_prefix(&keeper, prefix, None) else {
+            let is_left = |key: &str| prefixes[done..].iter().any(|one| key.starts_with(one));
+            return read(listing, &mut unread, &mut visit)
+                && walk(&listing.reads, |header| {
+                    if is_left(header.key) {
+                        visit(header.key, bytes(header), header.attributes);
+                    }
+                    true
+                });
+        };
+        for key in keys {
+            let Ok(key) = key else { return false };
+            let hash = catalog.hash(&key);
+            let Some(location) = catalog.index.find(hash) else { continue };
+            if location.role() == Role::Divided || needs_attributes(&key) {
+                unread.push((hash, location));
+            } else {
+                visit(&key, location.size_units() * UNIT_BYTES, &[]);
+            }
+            if unread.len() == READ_TOGETHER && !read(listing, &mut unread, &mut visit) {
+                return false;
+            }
+        }
+    }
+    read(listing, &mut unread, &mut visit)
+}
+
+/// Visits these entries with their headers, and empties the list.
+fn read(
+    listing: &Listing,
+    entries: &mut Vec<(u64, Location)>,
+    visit: &mut impl FnMut(&str, u64, &[u8]),
+) -> bool {
+    let is_whole = entries.is_empty()
+        || walk_over(&listing.reads, entries, &mut |header| {
+            visit(header.key, bytes(header), header.attributes);
+            true
+        });
+    entries.clear();
+    is_whole
+}
+
+fn bytes(header: &Header<'_>) -> u64 {
+    let parts = header.divided.map_or(0, |divided| divided.extents_len(header.body_len));
+    header.location.size_units() * UNIT_BYTES + parts
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use straightway_testing::wait_until;
+
+    use crate::{RawDiskCache, StoreOptions};
+
+    fn measured(cache: &RawDiskCache) -> BTreeMap<String, (u64, Vec<u8>)> {
+        let mut found = BTreeMap::new();
+        let prefixes = ["a/".to_owned(), "c".to_owned()];
+        let visit = |key: &str, bytes, attributes: &[u8]| {
+            assert!(found.insert(key.to_owned(), (bytes, attributes.to_vec())).is_none(), "{key}");
+        };
+        assert!(cache.measure(&prefixes, |key| key == "c", visit));
+        found
+    }
+
+    #[tokio::test]
+    async fn sizes_are_the_same_with_and_without_the_sorted_keys() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let builder = RawDiskCache::builder(dir.path().join("cache")).size(64 << 20);
+        let cache = builder.open().await.expect("opened");
+        let lens = [("a/small", 10_000), ("a/large", 3_000_000), ("a/gone", 1), ("b", 1)];
+        for (key, len) in lens {
+            cache.store(key, vec![7; len].into()).await.expect("stored");
+        }
+        let mut writer = cache.writer("c", Some(0), StoreOptions::default()).await.expect("begun");
+        writer.set_attributes("wanted".into()).expect("short");
+        writer.finish(None).await.expect("stored");
+        assert!(cache.remove("a/gone").await.expect("removed"));
+        let listing = &cache.engine().listing;
+        let is_sorted = || crate::list::names::sorted(listing, "", None, 1).is_some();
+        wait_until("the sorted keys", is_sorted);
+        let found = measured(&cache);
+        assert_eq!(found.keys().collect::<Vec<_>>(), ["a/large", "a/small", "c"]);
+        // Each of the 15 parts takes a block for its header, and one for its checksums.
+        assert!((3_120_000..3_135_000).contains(&found["a/large"].0), "{found:?}");
+        assert!((10_000..11_500).contains(&found["a/small"].0), "{found:?}");
+        assert_eq!(found["c"].1, b"wanted");
+        listing.keys.lose_for_good();
+        assert!(!is_sorted());
+        assert_eq!(measured(&cache), found);
+    }
+}

@@ -1,0 +1,152 @@
+//! From stored keys to the routes that have them, and to the paths that clients use. Made for a million keys in a row.
+use std::cmp::Reverse;
+use std::collections::HashMap;
+
+use http::Uri;
+use straightway_mirrors::Service;
+
+use super::allow::Reach;
+use super::settings::{HostHeader, OriginAddress};
+use super::{Route, Routes, bare_host};
+
+/// Other servers than origins whose mirror is remembered. The keys of further ones have no route.
+const MAX_SERVERS: usize = 4096;
+
+/// Finds the routes of keys.
+#[derive(Debug)]
+pub(crate) struct Owners<'a> {
+    routes: &'a Routes,
+    /// The places of the routes, each with a host that it is for. Those with the narrowest part of an origin come first.
+    candidates: Vec<(usize, String)>,
+    /// For each other server, the mirror that has fetched from it.
+    mirrors: HashMap<String, Option<usize>>,
+    /// A buffer for a client's path.
+    path: String,
+}
+
+/// The route of a key.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Owner<'a> {
+    /// Its place among the routes.
+    pub(crate) place: usize,
+    pub(crate) route: &'a Route,
+    /// The bytes of the key that stand for the route's path, and for the server if that is not the origin.
+    pub(crate) base: usize,
+    /// Whether the key names another server than the origin.
+    pub(crate) is_elsewhere: bool,
+}
+
+impl<'a> Owners<'a> {
+    pub(crate) fn new(routes: &'a Routes) -> Self {
+        let host = |route: &Route| route.settings.host.as_ref().map(ToString::to_string);
+        let hosts = routes.all.iter().map(|route| host(route).unwrap_or_default());
+        let mut candidates: Vec<_> = hosts.enumerate().collect();
+        candidates.sort_by_key(|(place, _)| {
+            let route = &routes.all[*place];
+            Reverse(route.places.first().map(|first| route.key_start.len() + first.base.len()))
+        });
+        Self { routes, candidates, mirrors: HashMap::new(), path: String::new() }
+    }
+
+    /// The route of a key. `url` is the key up to its first `#`. `None`: no present route has the key.
+    pub(crate) fn of(&mut self, key: &str, url: &str) -> Option<Owner<'a>> {
+        let all = &self.routes.all;
+        for (place, own_host) in &self.candidates {
+            let route = &*all[*place];
+            let Some((host, rest)) = route.split_key(url) else { continue };
+            self.path.clear();
+            self.path.push_str(&route.settings.path);
+            self.path.push_str(rest.split('?').next().unwrap_or(rest));
+            let host = host.map_or(own_host.as_str(), bare_host);
+            if all.iter().position(|one| one.settings.takes(host, &self.path)) == Some(*place) {
+                let base = url.len() - rest.len();
+                return Some(Owner { place: *place, route, base, is_elsewhere: false });
+            }
+        }
+        // A mirror's keys for other servers always go on behind their URL.
+        let form = key[url.len()..].strip_prefix('#')?;
+        let server = server_of(url)?;
+        let place = if form.starts_with("sha256:") {
+            all.iter().position(|route| route.keeps_blobs_at(url, server))?
+        } else {
+            self.mirror_of(server, url)?
+        };
+        let route = &*all[place];
+        let base = route.settings.mirror.as_ref()?.preset.base_of_others();
+        let base = url.len() - url[server.len()..].strip_prefix(base)?.len();
+        Some(Owner { place, route, base, is_elsewhere: true })
+    }
+
+    /// The mirror that has a URL of another server. Finding that out is slow, so the first URL decides for its server.
+    fn mirror_of(&mut self, server: &str, url: &str) -> Option<usize> {
+        if let Some(known) = self.mirrors.get(server) {
+            return *known;
+        }
+        if self.mirrors.len() == MAX_SERVERS {
+            return None;
+        }
+        let parsed: Uri = url.parse().ok()?;
+        let found = self.routes.all.iter().position(|route| {
+            let path = route.path_for(&parsed).and_then(|path| path.parse::<Uri>().ok());
+            path.is_some_and(|path| route.key("", &path) == url)
+        });
+        self.mirrors.insert(server.to_owned(), found);
+        found
+    }
+}
+
+impl Route {
+    /// The client's host, if the route's keys hold it, and what follows the route's path. `None`: its keys begin otherwise.
+    pub(super) fn split_key<'k>(&self, key: &'k str) -> Option<(Option<&'k str>, &'k str)> {
+        let mut rest = key.strip_prefix(self.key_start.as_str())?;
+        let mut host = None;
+        if matches!(self.settings.host_header, HostHeader::Client)
+            && matches!(self.settings.origins.first(), Some(OriginAddress::Server { .. }))
+        {
+            let (named, path) = rest.split_at(rest.find('/')?);
+            (host, rest) = (Some(named), path);
+        }
+        let below = rest.strip_prefix(self.places.first()?.base.as_str())?;
+        // Otherwise the key has another host or port, which only begins like this one.
+        rest.starts_with('/').then_some((host, below))
+    }
+
+    /// The path that clients use for the beginning of one of the route's keys. A URL, if they must name another host than `node`.
+    pub(crate) fn client_path(&self, prefix: &str, node: &str) -> Option<String> {
+        let (host, rest) = match self.split_key(prefix) {
+            Some((host, rest)) => (host, rest.to_owned()),
+            None => (None, self.path_elsewhere(prefix)?),
+        };
+        let pattern = self.settings.host.as_ref().filter(|own| !own.fits(bare_host(node)));
+        let host = host.map(str::to_owned).or_else(|| pattern.map(ToString::to_string));
+        let host = host.filter(|host| !host.eq_ignore_ascii_case(node));
+        let start = host.map(|host| format!("http://{host}")).unwrap_or_default();
+        Some(format!("{start}{}{rest}", self.settings.path))
+    }
+
+    /// The path below a mirror's own for the beginning of a URL on another server.
+    pub(crate) fn path_elsewhere(&self, url: &str) -> Option<String> {
+        let (preset, server) = (self.settings.mirror.as_ref()?.preset, server_of(url)?);
+        let rest = url[server.len()..].strip_prefix(preset.base_of_others())?;
+        Some(preset.path_on(server.split_once("://")?.1, rest))
+    }
+
+    /// Whether this is a mirror that stores the blobs of another server below `root`.
+    fn keeps_blobs_at(&self, root: &str, server: &str) -> bool {
+        let (Some(mirror), Ok(url)) = (&self.settings.mirror, root.parse::<Uri>()) else {
+            return false;
+        };
+        let host = url.authority().map_or("", |authority| authority.as_str());
+        let is_of_preset = matches!(mirror.preset.about().service,
+            Service::Public { hosts, .. } if mirror.is_public && hosts.contains(&host));
+        mirror.preset.about().has_large_files
+            && root[server.len()..] == *mirror.preset.base_of_others()
+            && (is_of_preset || self.settings.reach(&url) == Some(Reach::Named))
+    }
+}
+
+/// The scheme, host and port of a URL with a path.
+fn server_of(url: &str) -> Option<&str> {
+    let host = url.find("://")? + "://".len();
+    Some(&url[..host + url[host..].find('/')?])
+}

@@ -1,0 +1,233 @@
+//! [`Counting`] sorts stored keys into rows.
+use std::collections::HashMap;
+
+use bytes::Bytes;
+
+use super::largest::Largest;
+use super::survey::{Amount, Kind, Label, MAX_ROWS, Row, Survey};
+use crate::mirrored::{DIGEST, LENGTH, parsed};
+use crate::route::{Owner, Owners, Routes};
+use crate::store::attributes::{Described, decode};
+
+/// How the keys of responses begin.
+const SCHEMES: [&str; 3] = ["file://", "http://", "https://"];
+/// What follows the root of a service in the key of a blob.
+const BLOB: &str = "#sha256:";
+/// Blobs, and names, that are matched with each other. Further blobs count as having no name. Both together take about 16 MiB.
+const MAX_BLOBS: usize = 100_000;
+/// Limit on the bytes of the prefixes that blobs may count for.
+const MAX_LABEL_BYTES: usize = 1 << 20;
+/// The groups of rows. Those of the routes follow.
+const OWN: usize = 0;
+const UNROUTED: usize = 1;
+const ROUTES: usize = 2;
+
+/// Counts the objects below a prefix.
+#[derive(Debug)]
+pub struct Counting<'a> {
+    routes: &'a Routes,
+    owners: Owners<'a>,
+    node: &'a str,
+    /// How the wanted keys begin. None begins with another.
+    prefixes: Vec<String>,
+    /// For each mirror that the prefix reaches, how the wanted paths below its own begin. Its keys for other servers have no prefix.
+    below_mirrors: Vec<Option<String>>,
+    largest: Largest,
+    /// The places of the labels that blobs may count for, by group and prefix.
+    labels: HashMap<(usize, String), usize>,
+    label_bytes: usize,
+    blobs: HashMap<u64, (Amount, Option<usize>)>,
+    names: Vec<(u64, u64, usize)>,
+}
+
+impl<'a> Counting<'a> {
+    /// `typed` is the beginning of a key, a path or a client's URL. `node` is the host by which the operator reaches the node.
+    pub fn new(routes: &'a Routes, typed: &str, node: &'a str) -> Self {
+        let mut prefixes = routes.resolve_prefix(typed, node);
+        prefixes.push(typed.to_owned());
+        // The key of an own object is its path without the first slash.
+        prefixes.extend(typed.strip_prefix('/').map(str::to_owned));
+        Self {
+            routes,
+            owners: Owners::new(routes),
+            node,
+            prefixes: disjoint(prefixes),
+            below_mirrors: routes.below_mirrors(typed, node),
+            largest: Largest::new(ROUTES + routes.iter().count()),
+            labels: HashMap::new(),
+            label_bytes: 0,
+            blobs: HashMap::new(),
+            names: Vec::new(),
+        }
+    }
+
+    /// How the keys begin that must be added. None begins with another.
+    pub fn ranges(&self) -> Vec<String> {
+        let mut ranges = self.prefixes.clone();
+        // A mirror's blobs, and its files from other servers, lie below other prefixes than their paths.
+        if self.routes.has_mirror() && ranges.iter().any(|range| is_response(range)) {
+            ranges.extend(SCHEMES.map(str::to_owned));
+        }
+        disjoint(ranges)
+    }
+
+    /// Whether [`Self::add`] needs the attributes of the object with this key.
+    pub fn needs_attributes(key: &str) -> bool {
+        is_response(key) && key.split_once('#').is_some_and(|(_, form)| form.starts_with("name"))
+    }
+
+    /// Counts a stored object, unless it lies outside the prefix.
+    pub fn add(&mut self, key: &str, bytes: u64, attributes: &[u8]) {
+        let matched = self.prefixes.iter().find(|prefix| key.starts_with(*prefix)).map(String::len);
+        if !is_response(key) {
+            if let Some(matched) = matched {
+                self.largest.add(OWN, up_to_slash(key, matched), Amount { bytes, objects: 1 });
+            }
+            return;
+        }
+        let (url, form) = key.split_at(key.find('#').unwrap_or(key.len()));
+        let amount = Amount { bytes, objects: u64::from(is_main_object(form)) };
+        let Some(owner) = self.owners.of(key, url) else {
+            if let Some(matched) = matched {
+                let server = key.find("://").map_or(0, |end| end + "://".len());
+                self.largest.add(UNROUTED, row_of(key, url, matched, server), amount);
+            }
+            return;
+        };
+        let (group, mirror) = (ROUTES + owner.place, owner.route.settings.mirror.as_ref());
+        let matched = matched.or_else(|| self.matched_elsewhere(owner, url));
+        if let Some(digits) = form.strip_prefix(BLOB).filter(|_| mirror.is_some()) {
+            let row = matched.map(|matched| &key[..matched.max(url.len() + BLOB.len())]);
+            self.add_blob(blob_number(url, digits), group, row, amount);
+            return;
+        }
+        let Some(matched) = matched else { return };
+        let repository = mirror.and_then(|mirror| mirror.preset.repository(&url[owner.base..]));
+        // From the last letter of a repository's name, so that the row has all segments of that name.
+        let start = repository.map_or(owner.base, |name| owner.base + name.len() - "x/".len());
+        let row = row_of(key, url, matched, start);
+        self.largest.add(group, row, amount);
+        if form.starts_with("#name") {
+            self.add_name(&url[..owner.base], attributes, group, row);
+        }
+    }
+
+    /// The result.
+    pub fn finish(self) -> Survey {
+        let routes: Vec<_> = self.routes.iter().collect();
+        let label = |group: usize, prefix: String| {
+            let Some(route) = group.checked_sub(ROUTES).map(|place| routes[place]) else {
+                let kind = if group == OWN { Kind::Own } else { Kind::Unrouted };
+                return Label { prefix, route: None, kind, path: None };
+            };
+            let kind = if prefix.contains(BLOB) { Kind::Digests } else { Kind::Route };
+            let path = route.client_path(&prefix, self.node).filter(|_| !prefix.contains('#'));
+            Label { prefix, route: Some(route.name().to_string()), kind, path }
+        };
+        let mut rows = Vec::new();
+        for (number, group) in self.largest.into_groups(MAX_ROWS).into_iter().enumerate() {
+            let rest = (group.rest != Amount::default()).then(|| (Box::default(), group.rest));
+            let row = |(prefix, amount): (Box<str>, _)| Row {
+                label: label(number, prefix.into()),
+                amount,
+            };
+            rows.extend(group.prefixes.into_iter().chain(rest).map(row));
+        }
+        let mut labels: Vec<_> = self.labels.into_iter().collect();
+        labels.sort_unstable_by_key(|(_, place)| *place);
+        let labels = labels.into_iter().map(|((group, prefix), _)| label(group, prefix)).collect();
+        let blobs = self.blobs.into_iter();
+        let blobs = blobs.map(|(number, (sum, label))| (number, sum.bytes, sum.objects, label));
+        Survey { rows, labels, blobs: blobs.collect(), names: self.names }
+    }
+
+    /// The bytes of a mirror's URL on another server that the typed path covers. `None`: the path does not cover the URL.
+    fn matched_elsewhere(&self, owner: Owner<'_>, url: &str) -> Option<usize> {
+        let wanted = self.below_mirrors[owner.place].as_ref().filter(|_| owner.is_elsewhere)?;
+        let server = owner.route.path_elsewhere(&url[..owner.base])?;
+        match wanted.strip_prefix(&server) {
+            Some(rest) => url[owner.base..].starts_with(rest).then_some(owner.base + rest.len()),
+            None => server.starts_with(wanted).then_some(owner.base),
+        }
+    }
+
+    /// `row` is where the blob counts if it has no name.
+    fn add_blob(&mut self, number: u64, group: usize, row: Option<&str>, amount: Amount) {
+        if let Some((sum, _)) = self.blobs.get_mut(&number) {
+            *sum += amount;
+            return;
+        }
+        let label = row.and_then(|row| self.label(group, row));
+        if self.blobs.len() < MAX_BLOBS && label.is_some() == row.is_some() {
+            self.blobs.insert(number, (amount, label));
+        } else if let Some(row) = row {
+            self.largest.add(group, row, amount);
+        }
+    }
+
+    fn add_name(&mut self, root: &str, attributes: &[u8], group: usize, row: &str) {
+        let Some(Described::Response(head, _)) = decode(Bytes::copy_from_slice(attributes)) else {
+            return;
+        };
+        let digest = head.headers().get(DIGEST).and_then(|digest| digest.to_str().ok());
+        if let Some(digits) = digest.and_then(|digest| digest.strip_prefix(&BLOB[1..]))
+            && self.names.len() < MAX_BLOBS
+            && let Some(label) = self.label(group, row)
+        {
+            let len = parsed(head.headers(), &LENGTH).unwrap_or(0);
+            self.names.push((blob_number(root, digits), len, label));
+        }
+    }
+
+    /// The place of a label. `None`: there is no room for it.
+    fn label(&mut self, group: usize, prefix: &str) -> Option<usize> {
+        let (label, next) = ((group, prefix.to_owned()), self.labels.len());
+        if let Some(place) = self.labels.get(&label) {
+            return Some(*place);
+        }
+        self.label_bytes += prefix.len();
+        (self.label_bytes <= MAX_LABEL_BYTES).then(|| *self.labels.entry(label).or_insert(next))
+    }
+}
+
+fn is_response(key: &str) -> bool {
+    SCHEMES.iter().any(|scheme| key.starts_with(scheme))
+}
+
+fn disjoint(mut prefixes: Vec<String>) -> Vec<String> {
+    prefixes.sort();
+    prefixes.dedup_by(|later, earlier| later.starts_with(earlier.as_str()));
+    prefixes
+}
+
+/// Whether a key that goes on like this behind its URL stands for a response, and not for a variant, a slice or a mirror's name.
+fn is_main_object(form: &str) -> bool {
+    let last = form.rsplit('#').next().unwrap_or_default();
+    // Both begin with a number of 16 digits.
+    let is_variant_or_slice = matches!(last.as_bytes().get(16), Some(b'-' | b'.'));
+    !is_variant_or_slice && !form.starts_with("#name")
+}
+
+/// The text up to the first slash from `start` on, or all of it.
+fn up_to_slash(text: &str, start: usize) -> &str {
+    let slash = text.as_bytes()[start..].iter().position(|byte| *byte == b'/');
+    slash.map_or(text, |slash| &text[..=start + slash])
+}
+
+/// The prefix of a response's row: its URL up to the end of the first segment behind the `matched` bytes and behind `start`. It ends
+/// before the query, which may hold secrets.
+fn row_of<'k>(key: &'k str, url: &'k str, matched: usize, start: usize) -> &'k str {
+    let path = url.split('?').next().unwrap_or(url);
+    let start = start + usize::from(path.as_bytes().get(start) == Some(&b'/'));
+    if matched >= path.len() {
+        return &key[..matched];
+    }
+    up_to_slash(path, matched.max(start).min(path.len()))
+}
+
+/// A number for the blob with these hexadecimal digits below this root. It is the same on all members, and has 48 bits to keep their
+/// answers short.
+fn blob_number(root: &str, digits: &str) -> u64 {
+    let start = digits.get(..12).and_then(|start| u64::from_str_radix(start, 16).ok());
+    start.unwrap_or(0) ^ crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, root.as_bytes())
+}

@@ -1,0 +1,75 @@
+//! [`Usage`], the answer that operators get.
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap};
+
+use serde::{Deserialize, Serialize};
+
+use super::survey::{Amount, Kind, Label, Row, Survey};
+
+/// What takes the space of a node or a cluster.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Usage {
+    /// The sum of `rows` and `rest`, and that of `routes`.
+    #[serde(flatten)]
+    pub total: Amount,
+    /// The largest rows, in falling order.
+    pub rows: Vec<Row>,
+    /// The sum of all other rows, if there are some.
+    pub rest: Option<Amount>,
+    /// The sum of each route, in falling order.
+    pub routes: Vec<RouteUsage>,
+}
+
+/// The objects of one route, the node's own objects, or the responses without a route.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct RouteUsage {
+    /// The name of the route.
+    pub route: Option<String>,
+    /// What the objects are.
+    pub kind: Kind,
+    /// What they take.
+    #[serde(flatten)]
+    pub amount: Amount,
+}
+
+impl Usage {
+    /// Adds surveys up, to at most `limit` rows.
+    pub fn of(surveys: &[Survey], limit: usize) -> Self {
+        let mut names: HashMap<u64, &Label> = HashMap::new();
+        for survey in surveys {
+            for (blob, _, label) in &survey.names {
+                let Some(label) = survey.labels.get(*label) else { continue };
+                names.entry(*blob).and_modify(|first| *first = label.min(*first)).or_insert(label);
+            }
+        }
+        let mut rows: BTreeMap<&Label, Amount> = BTreeMap::new();
+        for survey in surveys {
+            for row in &survey.rows {
+                *rows.entry(&row.label).or_default() += row.amount;
+            }
+            for &(blob, bytes, objects, label) in &survey.blobs {
+                if let Some(label) = names.get(&blob).copied().or_else(|| survey.labels.get(label?))
+                {
+                    *rows.entry(label).or_default() += Amount { bytes, objects };
+                }
+            }
+        }
+        let mut rows: Vec<_> = rows.into_iter().collect();
+        rows.sort_by_key(|(_, amount)| Reverse(amount.bytes));
+        let mut usage = Self::default();
+        let mut routes: BTreeMap<Label, Amount> = BTreeMap::new();
+        for (label, amount) in rows {
+            usage.total += amount;
+            *routes.entry(label.of_rest()).or_default() += amount;
+            if usage.rows.len() < limit && !label.prefix.is_empty() {
+                usage.rows.push(Row { label: label.clone(), amount });
+            } else {
+                *usage.rest.get_or_insert_default() += amount;
+            }
+        }
+        let route = |(Label { route, kind, .. }, amount)| RouteUsage { route, kind, amount };
+        usage.routes = routes.into_iter().map(route).collect();
+        usage.routes.sort_by_key(|route| Reverse(route.amount.bytes));
+        usage
+    }
+}

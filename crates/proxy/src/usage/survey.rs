@@ -1,0 +1,121 @@
+//! [`Survey`], the space that one cache's objects take. Members send it to each other.
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::ops::AddAssign;
+
+use serde::{Deserialize, Serialize};
+
+/// Most rows that can be asked for.
+pub const MAX_ROWS: usize = 1000;
+
+/// Stored bytes and objects.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Amount {
+    /// Bytes in the cache file, headers included.
+    pub bytes: u64,
+    /// Objects. A response is one, with all its variants and slices.
+    pub objects: u64,
+}
+
+impl AddAssign for Amount {
+    fn add_assign(&mut self, other: Self) {
+        self.bytes = self.bytes.saturating_add(other.bytes);
+        self.objects = self.objects.saturating_add(other.objects);
+    }
+}
+
+/// What the objects of a row are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Kind {
+    /// The node's own objects.
+    Own,
+    /// Responses behind a route or mirror.
+    Route,
+    /// Blobs of a mirror for which no name was found.
+    Digests,
+    /// Responses that no present route has.
+    Unrouted,
+}
+
+/// Which objects a row stands for.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Label {
+    /// How their keys begin. Empty for all objects of a route that have no other row.
+    pub prefix: String,
+    /// The name of their route.
+    pub route: Option<String>,
+    /// What they are.
+    pub kind: Kind,
+    /// The path or URL that clients use for the prefix.
+    pub path: Option<String>,
+}
+
+/// The objects with one prefix.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Row {
+    /// Which they are.
+    #[serde(flatten)]
+    pub label: Label,
+    /// What they take.
+    #[serde(flatten)]
+    pub amount: Amount,
+}
+
+/// The space that the objects of one cache take, before blobs have met their names.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Survey {
+    /// All objects but `blobs`.
+    pub(super) rows: Vec<Row>,
+    /// The rows that blobs may count for.
+    pub(super) labels: Vec<Label>,
+    pub(super) blobs: Vec<Blob>,
+    pub(super) names: Vec<BlobName>,
+}
+
+/// A blob's number, bytes and objects, and the place of its label if it has no name. Without a label, it only counts under a name.
+/// Tuples keep the JSON short.
+pub(super) type Blob = (u64, u64, u64, Option<usize>);
+/// A name: the number and the length of its blob, and the place of its label.
+pub(super) type BlobName = (u64, u64, usize);
+
+impl Survey {
+    /// Keeps only the largest `most` rows, blobs and names. The sums of the routes stay, as far as their blobs need no name to count.
+    pub fn shorten(&mut self, most: usize) {
+        let mut rows: BTreeMap<Label, Amount> = BTreeMap::new();
+        self.blobs.sort_unstable_by_key(|(_, bytes, ..)| Reverse(*bytes));
+        for (_, bytes, objects, label) in self.blobs.drain(most.min(self.blobs.len())..) {
+            if let Some(label) = label.and_then(|label| self.labels.get(label)) {
+                *rows.entry(label.clone()).or_default() += Amount { bytes, objects };
+            }
+        }
+        self.rows.sort_unstable_by_key(|row| Reverse(row.amount.bytes));
+        for (place, Row { label, amount }) in self.rows.drain(..).enumerate() {
+            *rows.entry(if place < most { label } else { label.of_rest() }).or_default() += amount;
+        }
+        self.rows = rows.into_iter().map(|(label, amount)| Row { label, amount }).collect();
+        self.names.sort_unstable_by_key(|(_, len, _)| Reverse(*len));
+        self.names.truncate(most);
+        self.drop_unused_labels();
+    }
+
+    fn drop_unused_labels(&mut self) {
+        let all = std::mem::take(&mut self.labels);
+        let mut moved = BTreeMap::new();
+        let of_blobs = self.blobs.iter_mut().filter_map(|(.., label)| label.as_mut());
+        for label in of_blobs.chain(self.names.iter_mut().map(|(.., label)| label)) {
+            *label = *moved.entry(*label).or_insert_with_key(|old| {
+                self.labels.extend(all.get(*old).cloned());
+                self.labels.len().saturating_sub(1)
+            });
+        }
+    }
+}
+
+impl Label {
+    /// The label for the objects of the same route that have no row of their own.
+    pub(super) fn of_rest(&self) -> Self {
+        let kind = if self.kind == Kind::Digests { Kind::Route } else { self.kind };
+        Self { prefix: String::new(), route: self.route.clone(), kind, path: None }
+    }
+}

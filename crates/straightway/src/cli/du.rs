@@ -1,0 +1,105 @@
+//! `du`: what takes the space of a node.
+use std::path::PathBuf;
+
+use clap::Args;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Deserialize;
+use serde_json::Value;
+use straightway_proxy::redacted;
+use straightway_proxy::usage::{Amount, Kind, Label, Usage};
+
+use super::failure::Failure;
+use super::global::Global;
+use super::objects::fetch_json;
+use super::output::{harmless, print_json, print_table};
+use super::typed_path::typed_path;
+use super::{listeners, names};
+use crate::client::authority_of;
+use crate::config::units::human_bytes;
+use crate::objects::cluster::questions::MissingMember;
+
+/// Arguments of `du`.
+#[derive(Debug, Args)]
+pub(super) struct Du {
+    /// Count only objects whose keys, paths or URLs begin with this
+    #[arg(default_value = "")]
+    prefix: String,
+    /// Most rows to show; the others are summed up in one
+    #[arg(long, default_value_t = 20, value_name = "ROWS", value_parser = clap::value_parser!(u16).range(1..=1000))]
+    limit: u16,
+    /// File with the node's bearer token, if the node requires one for reading
+    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
+    token_file: Option<PathBuf>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Answer {
+    #[serde(flatten)]
+    usage: Usage,
+    #[serde(default)]
+    missing_members: Vec<MissingMember>,
+}
+
+impl Du {
+    pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
+        names::refuse_redacted(&self.prefix)?;
+        let client = listeners::admin_to_read(global, self.token_file.as_ref()).await?;
+        let host = authority_of(&global.url).unwrap_or_default();
+        let [host, prefix] =
+            [&host, &self.prefix].map(|text| utf8_percent_encode(text, NON_ALPHANUMERIC));
+        let path = format!("/api/du?prefix={prefix}&host={host}&limit={}", self.limit);
+        let answer: Value = fetch_json(&client, &path).await?;
+        if global.json {
+            return Ok(print_json(&answer)?);
+        }
+        let Answer { usage, missing_members } = serde_json::from_value(answer)?;
+        for MissingMember { id, name, reason } in missing_members {
+            eprintln!(
+                "{}",
+                harmless(&format!("warning: member {id} ({name}) is left out: {reason}"))
+            );
+        }
+        Ok(print_table(&["SIZE", "SHARE", "OBJECTS", "ROUTE", "PATH"], &table(&usage))?)
+    }
+}
+
+/// The rows and their rest, then the sum of each route if there are several, then the total.
+fn table(usage: &Usage) -> Vec<Vec<String>> {
+    let line = |amount: Amount, route: &str, what: &str| {
+        let share = 100.0 * amount.bytes as f64 / usage.total.bytes.max(1) as f64;
+        let (size, objects) = (human_bytes(amount.bytes), amount.objects);
+        let figures = [format!("{size:>9}"), format!("{share:3.0} %"), format!("{objects:7}")];
+        figures.into_iter().chain([route, what].map(str::to_owned)).collect()
+    };
+    let mut lines: Vec<Vec<String>> = Vec::new();
+    for row in &usage.rows {
+        lines.push(line(
+            row.amount,
+            owner(row.label.route.as_deref(), row.label.kind),
+            &path(&row.label),
+        ));
+    }
+    lines.extend(usage.rest.map(|rest| line(rest, "", "(all smaller ones)")));
+    if usage.routes.len() > 1 {
+        lines.push(Vec::new());
+        for sum in &usage.routes {
+            lines.push(line(sum.amount, owner(sum.route.as_deref(), sum.kind), "(sum)"));
+        }
+    }
+    lines.push(line(usage.total, "", "(total)"));
+    lines
+}
+
+fn owner(route: Option<&str>, kind: Kind) -> &str {
+    route.unwrap_or(if kind == Kind::Own { "(own objects)" } else { "(no route)" })
+}
+
+fn path(label: &Label) -> String {
+    match label.kind {
+        Kind::Own => label.prefix.clone(),
+        Kind::Digests => format!("{} (known only by digest)", label.prefix),
+        Kind::Route | Kind::Unrouted => {
+            redacted(label.path.as_ref().unwrap_or(&label.prefix)).into_owned()
+        }
+    }
+}

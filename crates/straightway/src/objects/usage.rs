@@ -1,0 +1,60 @@
+//! Surveys of what takes the space of a cache. The process makes one at a time, on a thread that may block.
+use std::sync::Arc;
+
+use straightway_proxy::Routes;
+use straightway_proxy::usage::{Counting, Survey};
+use tokio::sync::Semaphore;
+
+use super::names::{is_object_key, is_url};
+use crate::storage::Storage;
+
+/// Each survey takes a core and some tens of MiB.
+static TURN: Semaphore = Semaphore::const_new(1);
+
+/// Which objects of a cache count.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Counted {
+    /// All that clients can ask for.
+    All,
+    /// Only responses of origins, because a cluster's catalogue has the rest.
+    Responses,
+}
+
+/// Surveys the objects below `prefix`. `host` is the one by which the operator reaches the node.
+///
+/// # Errors
+/// A message for the operator.
+pub(crate) async fn survey(
+    storage: Storage,
+    routes: Arc<Routes>,
+    (prefix, host): (String, String),
+    counted: Counted,
+) -> Result<Survey, String> {
+    in_turn(move || {
+        let mut counting = Counting::new(&routes, &prefix, &host);
+        let is_whole = storage.measure(
+            &counting.ranges(),
+            Counting::needs_attributes,
+            |key, bytes, attributes| {
+                if is_url(key) || (counted == Counted::All && !is_object_key(key)) {
+                    counting.add(key, bytes, attributes);
+                }
+            },
+        );
+        is_whole.then(|| counting.finish())
+    })
+    .await
+}
+
+/// Waits for the surveys before, and makes this one. It keeps its turn to its end, even if the future is dropped.
+pub(super) async fn in_turn(
+    survey: impl FnOnce() -> Option<Survey> + Send + 'static,
+) -> Result<Survey, String> {
+    let turn = TURN.acquire().await;
+    let done = tokio::task::spawn_blocking(move || {
+        let _turn = turn;
+        survey()
+    });
+    let failed = "the cache file could not be read; try again, and look at the node's log";
+    done.await.ok().flatten().ok_or_else(|| failed.to_owned())
+}
