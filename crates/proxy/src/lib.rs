@@ -21,6 +21,7 @@ mod lookup;
 pub mod media_type;
 mod mirror;
 mod mirrored;
+mod outages;
 mod pass;
 mod peers;
 mod plan;
@@ -56,9 +57,8 @@ pub use served::Served;
 pub use store::attributes::is_response;
 pub use store::responses::ResponseStore;
 pub use store::timed::{DISK_TIMEOUT, TimedWriter};
-pub use upstream::counters::{
-    ORIGIN_BOUNDS_US, OriginCounter, OriginCounters, OriginFault, OriginStats,
-};
+pub use upstream::counters::{ORIGIN_BOUNDS_US, OriginCounter, OriginCounters, OriginStats};
+pub use upstream::fault::{OriginFault, Outage};
 pub use upstream::{
     Handshake, OriginBody, OriginClient, OriginError, RequestBody, route_tls, tls_config,
 };

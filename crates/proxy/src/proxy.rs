@@ -292,6 +292,7 @@ impl Proxy {
         for client in &self.clients {
             client.counters().add_to(totals);
         }
+        crate::outages::judge(&self.routes.load(), totals);
     }
 
     /// To be called before a purge: responses under way that it covers are not stored. Whether the key has variants.

@@ -1,5 +1,6 @@
 //! The shared state of a running node: the cache, the limits, the counters.
 mod protocols;
+mod recent;
 pub(crate) mod reload;
 mod slots;
 
@@ -23,6 +24,8 @@ use crate::objects::Objects;
 use crate::rates::Rates;
 use crate::storage::{Disk, Storage};
 pub(crate) use protocols::{Manner, Protocols};
+use recent::RecentTroubles;
+pub(crate) use recent::Troubles;
 use reload::Reloads;
 use slots::Slots;
 use straightway_proxy::{OriginClient, Proxy, Routes};
@@ -63,6 +66,7 @@ pub struct NodeState {
     draining: AtomicBool,
     /// The result of the last check that the cache file is in place.
     cache_file: Mutex<Presence>,
+    pub(crate) troubles: RecentTroubles,
     started: Instant,
     boundary: Boundary,
 }
@@ -109,6 +113,7 @@ impl NodeState {
             shards: (0..workers.max(1)).map(|_| Shard::default()).collect(),
             draining: AtomicBool::new(false),
             cache_file: Mutex::new(Presence::InPlace),
+            troubles: RecentTroubles::default(),
             started: Instant::now(),
             boundary: Boundary::new(),
         };

@@ -1,12 +1,14 @@
 //! Statistics of each origin: requests, errors, bytes and response times.
+use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use http::StatusCode;
 use parking_lot::Mutex;
 
 use crate::bump::bump;
+use crate::upstream::fault::{OriginFault, Outage, Stage, Streak};
 
 /// Origins that one network thread tells apart. All others are counted together.
 const MAX_ORIGINS: usize = 32;
@@ -19,38 +21,13 @@ pub const ORIGIN_BOUNDS_US: [u64; 14] = [
     5_000_000, 10_000_000, 30_000_000,
 ];
 
-/// The kind of an error of an origin.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[repr(u8)]
-pub enum OriginFault {
-    /// No connection, or one that ended before the response began.
-    Unreachable,
-    /// The response did not begin in time, or its body stalled.
-    TimedOut,
-    /// The response broke off or is malformed.
-    Broken,
-    /// The status of the response is 500 or higher.
-    Status,
-}
-
-impl OriginFault {
-    /// All of them, in the order of their numbers.
-    pub const ALL: [Self; 4] = [Self::Unreachable, Self::TimedOut, Self::Broken, Self::Status];
-
-    /// The name in metrics.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Unreachable => "unreachable",
-            Self::TimedOut => "timed_out",
-            Self::Broken => "broken",
-            Self::Status => "5xx",
-        }
-    }
-}
-
 /// The origins that one network thread has asked.
 #[derive(Debug, Default)]
-pub struct OriginCounters(Mutex<Vec<Arc<OriginCounter>>>);
+pub struct OriginCounters {
+    known: Mutex<Vec<Arc<OriginCounter>>>,
+    /// Those of all threads' origins.
+    streaks: Arc<Mutex<HashMap<String, Arc<Streak>>>>,
+}
 
 /// One network thread's counters for one origin. Only that thread writes them.
 #[derive(Debug, Default)]
@@ -61,9 +38,17 @@ pub struct OriginCounter {
     faults: [AtomicU64; OriginFault::ALL.len()],
     latency: [AtomicU64; ORIGIN_BOUNDS_US.len() + 1],
     latency_sum_ns: AtomicU64,
+    /// `None`: the counter is not that of one server.
+    streak: Option<Arc<Streak>>,
+    is_linked: AtomicBool,
 }
 
 impl OriginCounters {
+    /// Counters for another thread of the same node.
+    pub(super) fn another(&self) -> Self {
+        Self { known: Mutex::default(), streaks: self.streaks.clone() }
+    }
+
     /// The counter of an origin, which is known by its scheme, host and port. Callers should keep it for many requests.
     pub fn of(&self, origin: &str) -> Arc<OriginCounter> {
         self.among(MAX_ORIGINS, origin)
@@ -71,11 +56,13 @@ impl OriginCounters {
 
     /// As [`Self::of`], for a server that no route names. Such servers leave half of the counters to origins.
     pub(super) fn of_other(&self, server: &str) -> Arc<OriginCounter> {
-        self.among(MAX_ORIGINS / 2, server)
+        let counter = self.among(MAX_ORIGINS / 2, server);
+        counter.is_linked.store(true, Ordering::Relaxed);
+        counter
     }
 
     fn among(&self, most: usize, origin: &str) -> Arc<OriginCounter> {
-        let mut known = self.0.lock();
+        let mut known = self.known.lock();
         let find = |origin: &str| known.iter().find(|counter| counter.origin == origin).cloned();
         if let Some(counter) = find(origin) {
             return counter;
@@ -85,7 +72,10 @@ impl OriginCounters {
             return counter;
         }
         let origin = if is_full { OTHERS } else { origin };
-        let counter = OriginCounter { origin: origin.to_owned(), ..OriginCounter::default() };
+        let streak =
+            (!is_full).then(|| self.streaks.lock().entry(origin.to_owned()).or_default().clone());
+        let counter =
+            OriginCounter { origin: origin.to_owned(), streak, ..OriginCounter::default() };
         let counter = Arc::new(counter);
         known.push(counter.clone());
         counter
@@ -93,7 +83,7 @@ impl OriginCounters {
 
     /// Adds the numbers to those of other threads, in the order of the origins' names.
     pub fn add_to(&self, totals: &mut Vec<OriginStats>) {
-        for counter in self.0.lock().iter() {
+        for counter in self.known.lock().iter() {
             let at = match totals.binary_search_by(|total| total.origin.cmp(&counter.origin)) {
                 Ok(at) => at,
                 Err(at) => {
@@ -116,14 +106,36 @@ impl OriginCounter {
         bump(&self.latency[bucket], 1);
         bump(&self.latency_sum_ns, ns);
         if status.is_server_error() {
+            self.answered_badly(status);
+        } else if let Some(streak) = &self.streak {
+            streak.answered();
+        }
+    }
+
+    fn answered_badly(&self, status: StatusCode) {
+        // Any client can cause these two with a healthy origin.
+        if matches!(status, StatusCode::NOT_IMPLEMENTED | StatusCode::HTTP_VERSION_NOT_SUPPORTED) {
             bump(&self.faults[OriginFault::Status as usize], 1);
+            self.streak.iter().for_each(|streak| streak.answered());
+        } else {
+            self.count_fault(OriginFault::Status, Stage::Head);
+        }
+    }
+
+    fn count_fault(&self, fault: OriginFault, stage: Stage) {
+        bump(&self.faults[fault as usize], 1);
+        if let Some(streak) = &self.streak {
+            streak.failed(fault, stage);
         }
     }
 
     /// Counts a request that got no response.
     pub fn failed(&self, fault: OriginFault) {
         bump(&self.requests, 1);
-        bump(&self.faults[fault as usize], 1);
+        self.count_fault(
+            fault,
+            if fault == OriginFault::Broken { Stage::Head } else { Stage::Silent },
+        );
     }
 
     /// Counts bytes of a response's body.
@@ -133,7 +145,7 @@ impl OriginCounter {
 
     /// Counts that a body did not come to its end. Its request is counted by [`Self::answered`].
     pub fn broke_off(&self, fault: OriginFault) {
-        bump(&self.faults[fault as usize], 1);
+        self.count_fault(fault, Stage::Body);
     }
 
     fn add_to(&self, total: &mut OriginStats) {
@@ -147,6 +159,8 @@ impl OriginCounter {
         total.latency_sum_ns += self.latency_sum_ns.load(Ordering::Relaxed);
         add(&mut total.faults, &self.faults);
         add(&mut total.latency, &self.latency);
+        total.outage = self.streak.as_ref().and_then(|streak| streak.outage());
+        total.is_linked |= self.is_linked.load(Ordering::Relaxed);
     }
 }
 
@@ -165,6 +179,10 @@ pub struct OriginStats {
     pub latency: [u64; ORIGIN_BOUNDS_US.len() + 1],
     /// Sum of these times, in nanoseconds.
     pub latency_sum_ns: u64,
+    /// Its latest requests, if it is failing.
+    pub outage: Option<Outage>,
+    /// Whether a link or a redirect has led to this server.
+    pub is_linked: bool,
 }
 
 impl OriginStats {

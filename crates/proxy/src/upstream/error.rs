@@ -2,7 +2,7 @@
 use http::{StatusCode, Uri};
 use thiserror::Error;
 
-use crate::upstream::counters::OriginFault;
+use crate::upstream::fault::OriginFault;
 
 /// The underlying error.
 pub(super) type Cause = Box<dyn std::error::Error + Send + Sync>;

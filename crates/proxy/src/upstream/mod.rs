@@ -7,6 +7,7 @@ mod connect;
 mod connection;
 pub(crate) mod counters;
 mod error;
+pub(crate) mod fault;
 pub(crate) mod fields;
 mod filtered;
 mod folder;
@@ -79,7 +80,7 @@ impl OriginClient {
     }
 
     fn with(pool: Pool) -> Self {
-        Self { members: Arc::new(pool.another()), pool: Arc::new(pool) }
+        Self { members: Arc::new(pool.for_members()), pool: Arc::new(pool) }
     }
 
     /// The same client for requests to other members of the cluster. They are not counted as requests to origins.

@@ -147,6 +147,11 @@ impl Pool {
 
     /// An empty pool of the same node.
     pub(super) fn another(&self) -> Self {
+        Self { counters: self.counters.another(), ..self.for_members() }
+    }
+
+    /// As [`Self::another`], for servers whose failures are not those of origins.
+    pub(super) fn for_members(&self) -> Self {
         Self::with(self.tls.lock().clone(), self.via.clone())
     }
 

@@ -18,6 +18,7 @@ use prometheus_client::registry::{Registry, Unit};
 use straightway_cluster::Metrics;
 use straightway_wire::{LATENCY_BOUNDS_US, SIZE_BOUNDS, WireSnapshot};
 
+use super::table::health::{HEALTH, REASONS, reasons};
 use super::table::routes::{ORIGIN, ORIGIN_ERRORS, RESULT, ROUTES, Routed, errors};
 use super::table::{
     CACHE, CACHE_FILE, CLUSTER, CLUSTER_PEER, CLUSTER_REFUSED, CLUSTER_REJECTED, COPIES, ENCODING,
@@ -109,6 +110,8 @@ struct Once(Arc<Snapshot>);
 impl Collector for Once {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         let snapshot = &self.0;
+        group(&mut encoder, "health", HEALTH, &snapshot.health)?;
+        labelled(&mut encoder, ("health", "kind"), &REASONS, &reasons(&snapshot.health))?;
         group(&mut encoder, "cache", CACHE, &snapshot.cache)?;
         for stat in EVICTED {
             labelled(&mut encoder, ("cache", "reason"), stat, &named(&evicted(&snapshot.cache)))?;

@@ -7,6 +7,7 @@ mod cluster;
 mod dashboard;
 mod du;
 mod events;
+mod health;
 mod history;
 mod limits;
 mod messages;

@@ -8,6 +8,7 @@ use straightway_cluster::{Cluster, Metrics, PeerMetrics};
 use straightway_codec::optimizer::Plan;
 use straightway_codec::{SerializationOptimizer, TypeStats};
 
+use super::health::{ClusterSigns, Health, Signs};
 use crate::counters::HttpStats;
 use crate::feed::FeedStats;
 use crate::state::NodeState;
@@ -19,6 +20,7 @@ macro_rules! stats {
 }
 
 mod cache;
+pub(super) mod health;
 pub(super) mod routes;
 mod stat;
 
@@ -203,12 +205,13 @@ pub(crate) struct Snapshot {
     /// `None`: the node is in no cluster.
     pub(crate) cluster: Option<Metrics>,
     pub(crate) uptime_s: f64,
+    pub(super) health: Health,
 }
 
 impl Snapshot {
     pub(crate) async fn take(node: &NodeState) -> Self {
         let (pool, [long, spare]) = (node.storage.buffers(), node.storage.long_pools());
-        Self {
+        let mut snapshot = Self {
             cache: node.storage.stats(),
             cache_file: node.cache_file(),
             zero_copy: node.storage.zero_copy_stats().await,
@@ -231,7 +234,18 @@ impl Snapshot {
             encoding: encoding(node.feed.forms().encoder.optimizer()),
             cluster: node.cluster().map(Cluster::metrics),
             uptime_s: node.uptime().as_secs_f64(),
-        }
+            health: Health::default(),
+        };
+        snapshot.health = Health::of(Signs {
+            is_draining: node.is_draining(),
+            cache_path: &node.cache_path().to_string_lossy(),
+            cache_file: snapshot.cache_file,
+            is_stalled: node.storage.is_stalled(),
+            troubles: node.troubles.note(&snapshot.cache, node.uptime()),
+            origins: &snapshot.routes.served.origins,
+            cluster: snapshot.cluster.as_ref().map(ClusterSigns::from).as_ref(),
+        });
+        snapshot
     }
 
     /// The document that `/api/stats` answers with.
@@ -261,6 +275,7 @@ impl Snapshot {
         if let Some(metrics) = &self.cluster {
             document.insert("cluster".into(), cluster(metrics));
         }
+        document.insert("health".into(), self.health.to_json());
         document.insert("uptime_s".into(), self.uptime_s.into());
         Value::Object(document)
     }
@@ -308,6 +323,7 @@ fn info(info: &CacheInfo, url: &str) -> Value {
 pub fn markdown() -> String {
     let mut out =
         String::from("| metric | `/api/stats` | kind | unit | meaning |\n|---|---|---|---|---|\n");
+    health::rows(&mut out);
     rows(&mut out, "cache", "cache", CACHE);
     rows_by(&mut out, "cache", "cache", "REASON", EVICTED);
     rows(&mut out, "cache", "cache", CACHE_FILE);

@@ -73,6 +73,7 @@ fn print_fields(value: &Value, json: bool) -> Result<(), Failure> {
     }
     let mut rows = Vec::new();
     flatten("", value, &mut rows);
+    rows.sort_by_key(|row| (row[0] != "health.status", !row[0].starts_with("health.")));
     Ok(print_table(&["NAME", "VALUE"], &rows)?)
 }
 
@@ -85,7 +86,14 @@ fn flatten(prefix: &str, value: &Value, rows: &mut Vec<Vec<String>>) {
                 flatten(&name, value, rows);
             }
         }
+        Value::Array(reasons) if prefix == "health.reasons" => {
+            for reason in reasons {
+                flatten("health.reason", &reason["text"], rows);
+            }
+        }
         Value::Null => {}
+        // An origin that has never answered has no latency.
+        _ if *value == 0 && prefix.starts_with("routes.origins.") && prefix.ends_with("_us") => {}
         Value::String(text) => rows.push(vec![prefix.to_owned(), text.clone()]),
         other => rows.push(vec![prefix.to_owned(), other.to_string()]),
     }
@@ -98,7 +106,7 @@ fn summary(all: &Value) -> Vec<String> {
         0 => String::new(),
         whole => format!(" ({:.1} %)", 100.0 * part as f64 / whole as f64),
     };
-    let mut parts = Vec::new();
+    let mut parts = health(all);
     let mut part = |name: &'static str, text: String| parts.push((name, text));
     let url = all["info"]["url"].as_str().unwrap_or("?");
     let uptime = all["uptime_s"].as_f64().and_then(|s| Duration::try_from_secs_f64(s).ok());
@@ -132,13 +140,26 @@ fn summary(all: &Value) -> Vec<String> {
     let (subscribers, events) = (number("/feed/subscribers"), number("/feed/events"));
     parts.push(("feed", format!("{subscribers} subscribers, {events} events")));
     parts.extend(cluster(all));
-    parts.push(("faults", faults(all)));
+    parts.extend(faults(all).map(|faults| ("faults", faults)));
     let lines = parts.iter().map(|(name, text)| format!("{name:9} {}", harmless(text)));
     lines.chain(["All statistics: straightway stat --all".to_owned()]).collect()
 }
 
 fn number(all: &Value, path: &str) -> u64 {
     all.pointer(path).and_then(Value::as_u64).unwrap_or(0)
+}
+
+/// The verdict, and below it each reason and its advice. Older nodes have none.
+fn health(all: &Value) -> Vec<(&'static str, String)> {
+    let Some(status) = all["health"]["status"].as_str() else { return Vec::new() };
+    let mut parts = vec![("health", status.to_owned())];
+    for reason in all["health"]["reasons"].as_array().into_iter().flatten() {
+        let text = reason["text"].as_str().unwrap_or_default();
+        let (what, advice) = text.split_once("; ").unwrap_or((text, ""));
+        parts.push(("", format!("- {what}")));
+        parts.extend((!advice.is_empty()).then(|| ("", format!("  {advice}"))));
+    }
+    parts
 }
 
 fn routes(all: &Value) -> Vec<(&'static str, String)> {
@@ -151,12 +172,17 @@ fn routes(all: &Value) -> Vec<(&'static str, String)> {
     let results: Vec<String> = results.map(|(how, count)| format!("{count} {how}")).collect();
     let results = if results.is_empty() { "no requests".into() } else { results.join(", ") };
     let mut parts = vec![("routes", format!("{configured}: {results}"))];
-    for (origin, stats) in all["routes"]["origins"].as_object().into_iter().flatten().take(5) {
+    let mut origins: Vec<_> = all["routes"]["origins"].as_object().into_iter().flatten().collect();
+    origins.sort_by_key(|(_, stats)| stats["failing"] != true);
+    for (origin, stats) in origins.into_iter().take(5) {
         let errors = stats["errors"].as_object().into_iter().flatten();
         let errors: u64 = errors.filter_map(|(_, count)| count.as_u64()).sum();
-        let half = number(stats, "/latency_p50_us") as f64 / 1000.0;
+        let latency = match number(stats, "/latency_p50_us") {
+            0 => "no answer".to_owned(),
+            us => format!("{:.1} ms", us as f64 / 1000.0),
+        };
         let requests = &stats["requests"];
-        parts.push(("", format!("{origin}: {requests} requests, {errors} errors, {half:.1} ms")));
+        parts.push(("", format!("{origin}: {requests} requests, {errors} errors, {latency}")));
     }
     parts
 }
@@ -173,7 +199,8 @@ fn cluster(all: &Value) -> Option<(&'static str, String)> {
     Some(("cluster", format!("{members} members, {leader}, {lease}, {short} objects lack copies")))
 }
 
-fn faults(all: &Value) -> String {
+/// What has gone wrong since the start.
+fn faults(all: &Value) -> Option<String> {
     let counts = [
         ("/cache/checksum_failures", "damaged objects"),
         ("/cache/io_errors", "I/O errors"),
@@ -187,7 +214,7 @@ fn faults(all: &Value) -> String {
         .then(|| "the cache file is gone or cut (see /health/ready)".to_owned());
     let faults: Vec<String> =
         gone.into_iter().chain(counts.map(|(count, what)| format!("{count} {what}"))).collect();
-    if faults.is_empty() { "none".to_owned() } else { faults.join(", ") }
+    (!faults.is_empty()).then(|| faults.join(", "))
 }
 
 #[cfg(test)]
@@ -202,13 +229,15 @@ mod tests {
             "http": { "requests": 4, "sent_bytes": 1 << 20 },
             "routes": { "configured": 0 },
             "uptime_s": 7300.5,
+            "health": { "status": "ok", "reasons": [] },
         });
         let lines = summary(&stats);
+        assert_eq!(lines[0], "health    ok");
+        assert!(!lines.iter().any(|line| line.starts_with("faults")));
         for expected in [
             "node      http://127.0.0.1:8080, up for 2 h",
             "cache     3 objects, 512 MiB of 1.00 GiB (50.0 %)",
             "lookups   3 hits (75.0 %), 1 misses",
-            "faults    none",
         ] {
             assert!(lines.iter().any(|line| line == expected), "{expected}: {lines:#?}");
         }
@@ -222,11 +251,19 @@ mod tests {
             "origins": { "http://a\u{1b}": { "requests": 2, "errors": { "5xx": 1 }, "latency_p50_us": 1500 } },
         });
         stats["cache"]["io_errors"] = 2.into();
+        stats["routes"]["origins"]["http://b"] =
+            json!({ "requests": 1, "latency_p50_us": 0, "failing": true });
+        stats["health"] =
+            json!({ "status": "failing", "reasons": [{ "text": "b is dead; start it" }] });
         let lines = summary(&stats);
+        assert_eq!(
+            lines[..3],
+            ["health    failing", "          - b is dead", "            start it"]
+        );
         assert!(lines.len() < 24 && lines.iter().all(|line| line.len() <= 80), "{lines:#?}");
         let text = lines.join("\n");
         for words in [
-            "1: 5 hit\n",
+            "1: 5 hit\n          http://b: 1 requests, 0 errors, no answer\n",
             "http://a\\u{1b}: 2 requests, 1 errors, 1.5 ms",
             "another one leads",
             "2 I/O errors",

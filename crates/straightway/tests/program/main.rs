@@ -14,6 +14,7 @@ mod documents;
 mod du;
 mod examples;
 mod feed_many;
+mod health;
 mod kill_nine;
 mod listeners;
 mod many_files;

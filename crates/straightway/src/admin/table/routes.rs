@@ -34,6 +34,7 @@ pub(in crate::admin) const RESULT: &[Stat<Result>] = stats! {
 pub(in crate::admin) const ORIGIN: &[Stat<OriginStats>] = stats! {
     Counter requests "" "Requests to the origin, including those that got no response." |s| s.requests;
     Counter received_bytes "bytes" "Body bytes of its responses." |s| s.received_bytes;
+    Gauge failing "" "Whether its latest requests have failed; `true` or `false` in JSON." |s| u64::from(s.outage.is_some());
 };
 
 /// Errors of one origin, by kind.
@@ -69,6 +70,7 @@ impl Routed {
 /// The statistics of one origin as JSON.
 pub(in crate::admin) fn origin(stats: &OriginStats) -> Value {
     let mut document = group(ORIGIN, stats);
+    document.insert("failing".into(), stats.outage.is_some().into());
     document.insert("errors".into(), counts(&errors(stats)));
     for (name, thousandths) in [("latency_p50_us", 500), ("latency_p99_us", 990)] {
         document

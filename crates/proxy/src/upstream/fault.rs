@@ -1,0 +1,144 @@
+//! The errors of an origin, and whether the latest ones mean that it is failing.
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+/// After this many bad responses in a row, an origin is failing. One request without any response is enough too.
+const BAD_RESPONSES: u64 = 3;
+
+/// The kind of an error of an origin.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[repr(u8)]
+pub enum OriginFault {
+    /// No connection, or one that ended before the response began.
+    Unreachable,
+    /// The response did not begin in time, or its body stalled.
+    TimedOut,
+    /// The response broke off or is malformed.
+    Broken,
+    /// The status of the response is 500 or higher.
+    Status,
+}
+
+impl OriginFault {
+    /// All of them, in the order of their numbers.
+    pub const ALL: [Self; 4] = [Self::Unreachable, Self::TimedOut, Self::Broken, Self::Status];
+
+    /// The name in metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Unreachable => "unreachable",
+            Self::TimedOut => "timed_out",
+            Self::Broken => "broken",
+            Self::Status => "5xx",
+        }
+    }
+}
+
+/// The latest requests to a failing origin.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Outage {
+    /// The error of the last one.
+    pub fault: OriginFault,
+    /// How many have failed in a row.
+    pub requests: u64,
+    /// The time since the last one.
+    pub age: Duration,
+    /// Whether a route has no origin left that is not failing.
+    pub stops_route: bool,
+}
+
+/// The failures of an origin since its last good response. All network threads share it.
+#[derive(Debug, Default)]
+pub(super) struct Streak {
+    /// Whether there are failures. A good response after another one only reads this.
+    has_failures: AtomicBool,
+    failures: Mutex<Failures>,
+}
+
+#[derive(Debug, Default)]
+struct Failures {
+    count: u64,
+    /// `None`: a good response has begun since.
+    last: Option<(OriginFault, Stage, Instant)>,
+}
+
+/// How far a failed request came.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stage {
+    /// The origin has sent nothing.
+    Silent,
+    Head,
+    Body,
+}
+
+impl Streak {
+    /// Notes the head of a good response.
+    #[inline]
+    pub(super) fn answered(&self) {
+        if self.has_failures.load(Ordering::Relaxed) {
+            self.recover();
+        }
+    }
+
+    #[cold]
+    fn recover(&self) {
+        let mut failures = self.failures.lock();
+        // A body that breaks off has a good head too. So the count stays until this body has had its chance to break.
+        if !matches!(failures.last.take(), Some((_, Stage::Body, _))) {
+            failures.count = 0;
+            self.has_failures.store(false, Ordering::Relaxed);
+        }
+    }
+
+    pub(super) fn failed(&self, fault: OriginFault, stage: Stage) {
+        let mut failures = self.failures.lock();
+        failures.count += 1;
+        failures.last = Some((fault, stage, Instant::now()));
+        self.has_failures.store(true, Ordering::Relaxed);
+    }
+
+    /// `None`: the origin is not failing.
+    pub(super) fn outage(&self) -> Option<Outage> {
+        let failures = self.failures.lock();
+        let (fault, stage, at) = failures.last?;
+        let (requests, age) = (failures.count, at.elapsed());
+        let outage = Outage { fault, requests, age, stops_route: false };
+        (stage == Stage::Silent || requests >= BAD_RESPONSES).then_some(outage)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_origin_fails_without_a_response_or_after_three_bad_ones() {
+        // `.`: a good head, `5`: a bad one, `b`: a body breaks off, `u`: unreachable.
+        for (events, requests) in [
+            ("", None),
+            (".u", Some(1)),
+            ("uuu.", None),
+            ("..5", None),
+            ("55.55", None),
+            (".555", Some(3)),
+            ("555.", None),
+            (".b.b", None),
+            (".b.b.b", Some(3)),
+            (".b.b.b.", None),
+            (".b.b..b", None),
+        ] {
+            let streak = Streak::default();
+            for event in events.chars() {
+                match event {
+                    '5' => streak.failed(OriginFault::Status, Stage::Head),
+                    'b' => streak.failed(OriginFault::Broken, Stage::Body),
+                    'u' => streak.failed(OriginFault::Unreachable, Stage::Silent),
+                    _ => streak.answered(),
+                }
+            }
+            assert_eq!(streak.outage().map(|outage| outage.requests), requests, "{events}");
+        }
+    }
+}

@@ -1,0 +1,271 @@
+//! Whether the node is well: one verdict with its reasons, for `/api/stats`, `/metrics`, `stat` and the dashboard.
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use straightway_cache::Presence;
+use straightway_cluster::Metrics;
+use straightway_proxy::{OriginFault, OriginStats, Outage};
+
+use super::cache_watch::{STALLED, loss};
+use crate::config::units::human_duration;
+use crate::state::Troubles;
+
+/// How well a node is. The numbers are those of the metric.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Status {
+    Ok = 0,
+    /// Clients are served, but something needs attention.
+    Degraded = 1,
+    /// Requests fail, or the node is not ready.
+    Failing = 2,
+}
+
+/// What a reason is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Draining,
+    Disk,
+    Leader,
+    Lease,
+    Origin,
+    Member,
+    Index,
+}
+
+/// Why a node is not well.
+#[derive(Debug)]
+pub(crate) struct Reason {
+    status: Status,
+    pub(crate) kind: Kind,
+    /// The origin's address, the member's number or the cache file's path. Empty if it is the node itself.
+    subject: String,
+    /// What has happened to what, and what to do.
+    text: String,
+}
+
+/// The verdict.
+#[derive(Debug, Default)]
+pub(crate) struct Health {
+    /// The worst ones first.
+    pub(crate) reasons: Vec<Reason>,
+}
+
+/// All that the verdict depends on.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Signs<'a> {
+    pub(super) is_draining: bool,
+    pub(super) cache_path: &'a str,
+    pub(super) cache_file: Presence,
+    pub(super) is_stalled: bool,
+    pub(super) troubles: Troubles,
+    pub(super) origins: &'a [OriginStats],
+    pub(super) cluster: Option<&'a ClusterSigns>,
+}
+
+/// What a member knows of its cluster.
+#[derive(Debug)]
+pub(super) struct ClusterSigns {
+    has_leader: bool,
+    has_lease: bool,
+    /// The numbers of the members that do not answer.
+    silent: Vec<u64>,
+}
+
+impl From<&Metrics> for ClusterSigns {
+    fn from(metrics: &Metrics) -> Self {
+        let silent =
+            metrics.peers.iter().filter(|peer| !peer.healthy).map(|peer| peer.id).collect();
+        Self { has_leader: metrics.has_leader, has_lease: metrics.lease_held, silent }
+    }
+}
+
+impl Status {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::Degraded => "degraded",
+            Self::Failing => "failing",
+        }
+    }
+}
+
+impl Kind {
+    /// All of them, with their names.
+    pub(crate) const ALL: [(Self, &str); 7] = [
+        (Self::Draining, "draining"),
+        (Self::Disk, "disk"),
+        (Self::Leader, "leader"),
+        (Self::Lease, "lease"),
+        (Self::Origin, "origin"),
+        (Self::Member, "member"),
+        (Self::Index, "index"),
+    ];
+}
+
+impl Health {
+    /// Judges a node.
+    pub(super) fn of(signs: Signs<'_>) -> Self {
+        let mut health = Self::default();
+        if signs.is_draining {
+            let text = "the node is shutting down, and takes no new connections; send clients to another one";
+            health.add(Status::Failing, Kind::Draining, "", text);
+        }
+        health.judge_cache(signs);
+        if let Some(cluster) = signs.cluster {
+            health.judge_cluster(cluster);
+        }
+        for stats in signs.origins {
+            if let Some(outage) = stats.outage {
+                let status = if outage.stops_route { Status::Failing } else { Status::Degraded };
+                health.add(status, Kind::Origin, &stats.origin, &of_outage(&stats.origin, outage));
+            }
+        }
+        health.reasons.sort_by_key(|reason| std::cmp::Reverse(reason.status));
+        health
+    }
+
+    /// That of the worst reason.
+    pub(crate) fn status(&self) -> Status {
+        self.reasons.first().map_or(Status::Ok, |reason| reason.status)
+    }
+
+    /// The part `health` of `/api/stats`.
+    pub(super) fn to_json(&self) -> Value {
+        let reasons = self.reasons.iter().map(|Reason { status, kind, subject, text }| {
+            let kind = Kind::ALL.iter().find(|(one, _)| one == kind).map(|(_, name)| name);
+            json!({ "status": status.name(), "kind": kind, "subject": subject, "text": text })
+        });
+        json!({ "status": self.status().name(), "reasons": reasons.collect::<Value>() })
+    }
+
+    fn add(&mut self, status: Status, kind: Kind, subject: &str, text: &str) {
+        self.reasons.push(Reason { status, kind, subject: subject.into(), text: text.into() });
+    }
+
+    fn judge_cache(&mut self, signs: Signs<'_>) {
+        let path = signs.cache_path;
+        for text in signs.is_stalled.then_some(STALLED).into_iter().chain(loss(signs.cache_file)) {
+            self.add(Status::Failing, Kind::Disk, path, text);
+        }
+        let Troubles { io_errors, damaged, index_evictions } = signs.troubles;
+        let check = "check the device and the kernel's log";
+        if io_errors > 0 {
+            let failed = counted(io_errors, "read or write", "reads or writes");
+            let text = format!("{failed} of the cache file failed recently; {check}");
+            self.add(Status::Degraded, Kind::Disk, path, &text);
+        }
+        if damaged > 0 {
+            let objects = counted(damaged, "damaged object", "damaged objects");
+            let text = format!("the node recently dropped {objects} from the cache file; {check}");
+            self.add(Status::Degraded, Kind::Disk, path, &text);
+        }
+        if index_evictions > 0 {
+            let text = format!(
+                "the index is full, so the node recently evicted {} regardless of free space; raise --index-memory, or make a \
+                 new, larger cache file",
+                counted(index_evictions, "object", "objects")
+            );
+            self.add(Status::Degraded, Kind::Index, path, &text);
+        }
+    }
+
+    fn judge_cluster(&mut self, cluster: &ClusterSigns) {
+        if !cluster.has_leader {
+            let text = "this member knows of no leader, so stores and purges fail; start a majority of the voters, and check the \
+                        network between them";
+            self.add(Status::Failing, Kind::Leader, "", text);
+        }
+        if !cluster.has_lease {
+            let text = "this member holds no serve lease, so it must ask a majority for each request; check its connection to the \
+                        leader with straightway cluster status";
+            self.add(Status::Failing, Kind::Lease, "", text);
+        }
+        for id in &cluster.silent {
+            let text = format!(
+                "member {id} does not answer; start it or check the network, or give it up with straightway cluster remove {id}"
+            );
+            self.add(Status::Degraded, Kind::Member, &id.to_string(), &text);
+        }
+    }
+}
+
+fn of_outage(origin: &str, Outage { fault, requests, age, .. }: Outage) -> String {
+    let is_folder = origin.starts_with('/');
+    let (what, advice) = match fault {
+        _ if is_folder => ("cannot be read", "check that the folder is mounted and readable"),
+        OriginFault::Unreachable => {
+            ("cannot be reached", "check that it runs, and its address and certificate")
+        }
+        OriginFault::TimedOut => {
+            ("does not answer in time", "check its load, or raise the route's timeouts")
+        }
+        OriginFault::Broken => ("sends broken responses", "check its log, and the network to it"),
+        OriginFault::Status => ("answers with 5xx", "check its log"),
+    };
+    let failed = if requests == 1 { "request".to_owned() } else { format!("{requests} requests") };
+    let age = human_duration(Duration::from_secs(age.as_secs().max(1)));
+    format!("the origin {origin} {what} (the last {failed} failed, {age} ago); {advice}")
+}
+
+fn counted(count: u64, one: &str, several: &str) -> String {
+    format!("{count} {}", if count == 1 { one } else { several })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn origin(stops_route: bool) -> [OriginStats; 2] {
+        let (fault, age) = (OriginFault::Status, Duration::from_secs(9));
+        let outage = Some(Outage { fault, requests: 3, age, stops_route });
+        let failing =
+            OriginStats { origin: "http://a:80".into(), outage, ..OriginStats::default() };
+        [OriginStats::default(), failing]
+    }
+
+    #[test]
+    fn each_sign_has_its_reason_and_the_worst_one_decides() {
+        let none = Troubles::default();
+        let well = Signs {
+            is_draining: false,
+            cache_path: "file",
+            cache_file: Presence::InPlace,
+            is_stalled: false,
+            troubles: none,
+            origins: &[],
+            cluster: None,
+        };
+        let cluster =
+            |has_leader, has_lease, silent| ClusterSigns { has_leader, has_lease, silent };
+        let (whole, short) = (cluster(true, true, vec![]), cluster(true, true, vec![3]));
+        let (alone, behind) = (cluster(false, false, vec![2]), cluster(true, false, vec![]));
+        let (spared, needed) = (origin(false), origin(true));
+        let index = Troubles { index_evictions: 5, ..none };
+        for (signs, expected) in [
+            (well, "ok"),
+            (Signs { cluster: Some(&whole), ..well }, "ok"),
+            (Signs { is_draining: true, ..well }, "failing draining="),
+            (Signs { is_stalled: true, ..well }, "failing disk=file"),
+            (Signs { cache_file: Presence::Missing, ..well }, "failing disk=file"),
+            (Signs { troubles: Troubles { io_errors: 1, ..none }, ..well }, "degraded disk=file"),
+            (Signs { troubles: Troubles { damaged: 1, ..none }, ..well }, "degraded disk=file"),
+            (Signs { origins: &spared, ..well }, "degraded origin=http://a:80"),
+            (
+                Signs { origins: &needed, troubles: index, ..well },
+                "failing origin=http://a:80 index=file",
+            ),
+            (Signs { cluster: Some(&short), ..well }, "degraded member=3"),
+            (Signs { cluster: Some(&behind), ..well }, "failing lease="),
+            (Signs { cluster: Some(&alone), ..well }, "failing leader= lease= member=2"),
+        ] {
+            let health = Health::of(signs).to_json();
+            let text = |value: &Value| value.as_str().expect("a text").to_owned();
+            let mut found = vec![text(&health["status"])];
+            for reason in health["reasons"].as_array().expect("a list") {
+                found.push(format!("{}={}", text(&reason["kind"]), text(&reason["subject"])));
+                assert!(text(&reason["text"]).contains("; "), "no advice: {reason}");
+            }
+            assert_eq!(found.join(" "), expected);
+        }
+    }
+}

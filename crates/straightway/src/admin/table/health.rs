@@ -1,0 +1,31 @@
+//! The verdict as statistics.
+use super::stat::{self, Kind, Stat};
+use crate::admin::health::{self, Health};
+
+/// Group `health`.
+pub(in crate::admin) const HEALTH: &[Stat<Health>] = stats! {
+    Gauge status "" "The verdict: 0 is `ok`, 1 `degraded`, 2 `failing`." |health| health.status() as u64;
+};
+
+/// Reasons of the verdict, by kind.
+pub(in crate::admin) const REASONS: Stat<u64> = Stat {
+    name: "reasons",
+    unit: "",
+    kind: Kind::Gauge,
+    help: "Reasons of the verdict, by kind. `/api/stats` lists them.",
+    read: |count| *count,
+};
+
+/// The number of reasons of each kind.
+pub(in crate::admin) fn reasons(health: &Health) -> [(String, u64); health::Kind::ALL.len()] {
+    health::Kind::ALL.map(|(kind, name)| {
+        let count = health.reasons.iter().filter(|reason| reason.kind == kind).count();
+        (name.to_owned(), count as u64)
+    })
+}
+
+/// Rows for the documentation.
+pub(super) fn rows(out: &mut String) {
+    stat::rows(out, "health", "health", HEALTH);
+    stat::rows(out, "health", "health", &[REASONS]);
+}
