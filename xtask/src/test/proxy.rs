@@ -77,7 +77,7 @@ const CLIENTS: &[(&str, &str, &str)] = &[
     ("nix", "nix-bin", "stores and fetches packages"),
     ("npm", "npm", "installs packages, Nx, Turborepo and Verdaccio among them"),
     ("pip3", "python3-pip", "installs packages"),
-    ("promtool", "prometheus", "checks the metrics"),
+    ("promtool", "prometheus", "checks the metrics and the alert rules"),
     ("rclone", "rclone", "copies by WebDAV"),
     ("skopeo", "skopeo", "pushes and pulls images"),
     ("wget", "wget", "mirrors a folder"),

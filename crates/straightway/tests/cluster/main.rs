@@ -8,6 +8,7 @@ mod disks;
 mod failures;
 mod fetch;
 mod headers;
+mod health;
 mod history;
 mod import;
 mod linearize;

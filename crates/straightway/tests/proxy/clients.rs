@@ -242,6 +242,21 @@ fn promtool_has_nothing_to_say_about_the_metrics() {
 
 #[test]
 #[ignore = "a step of its own: cargo xtask test --clients"]
+fn promtool_accepts_the_alert_rules_and_their_test() {
+    if !are_there(&["promtool"]) {
+        return;
+    }
+    for (verb, file) in
+        [("check", "../../docs/alerts.yml"), ("test", "tests/fixtures/alerts-test.yml")]
+    {
+        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(file);
+        let said = Command::new("promtool").args([verb, "rules"]).arg(file).output().unwrap();
+        assert!(said.status.success(), "{said:?}");
+    }
+}
+
+#[test]
+#[ignore = "a step of its own: cargo xtask test --clients"]
 fn bazel_finds_what_another_machine_built() {
     if !are_there(&["bazel"]) {
         return;

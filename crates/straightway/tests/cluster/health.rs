@@ -1,0 +1,65 @@
+//! What members say about their cluster: the verdict, the space, and the metrics that the alert rules need.
+use serde_json::Value;
+
+use crate::nodes::{Nodes, insist};
+use crate::process::Client;
+use crate::scripted::kinds::Kind;
+use crate::scripted::service::Service;
+use crate::support::pattern;
+
+const ALERTS: &str = include_str!("../../../../docs/alerts.yml");
+const LEN: usize = 300_000;
+
+fn du(nodes: &Nodes, at: usize) -> Value {
+    serde_json::from_slice(&nodes.cli(at, &["du", "--json"]).stdout).unwrap()
+}
+
+fn wait_for_verdict(nodes: &Nodes, at: usize, status: &str, kinds: &[&str]) {
+    nodes.wait_for(status, |nodes| {
+        let health = nodes.stats(at)["health"].take();
+        let found = health["reasons"].as_array().unwrap().iter().map(|reason| &reason["kind"]);
+        health["status"] == status && found.eq(kinds)
+    });
+}
+
+fn check_metrics_of_alerts(nodes: &Nodes) {
+    let mut admin = Client::connect(nodes.node(0).admin).unwrap();
+    let metrics = admin.request("GET", "/metrics", &[("accept", "text/plain")], None).unwrap();
+    let metrics = String::from_utf8(metrics.body).unwrap();
+    let words = ALERTS.split(|char: char| !char.is_ascii_alphanumeric() && char != '_');
+    let names: Vec<_> = words.filter(|word| word.starts_with("straightway_")).collect();
+    assert!(names.len() >= 8, "{names:?}");
+    for name in names {
+        assert!(metrics.contains(&format!("# TYPE {name} ")), "the node has no metric {name}");
+    }
+}
+
+#[test]
+fn a_member_counts_the_space_of_all_and_misses_those_that_are_gone() {
+    let service = Service::start(Kind::Docker, &pattern(0, LEN));
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, service.route()).unwrap();
+    let mut nodes = Nodes::start_with(3, &["--config", file.path().to_str().unwrap()]);
+    (0..3).for_each(|at| wait_for_verdict(&nodes, at, "ok", &[]));
+    check_metrics_of_alerts(&nodes);
+
+    // With several blobs, some lie on other members than their names.
+    (1..5).for_each(|seed| service.publish(&pattern(seed, LEN)));
+    for release in 0..5 {
+        assert_eq!(nodes.get(0, &service.path(release), &[]).status, 200);
+    }
+    insist("a PUT", || nodes.client(1).put("/own/a", b"body"));
+    nodes.wait_for("all blobs", |nodes| du(nodes, 1)["rows"][0]["objects"].as_u64() >= Some(5));
+    let rows = du(&nodes, 1)["rows"].take();
+    assert_eq!(rows[0]["path"], "/v2/org/demo/", "{rows}");
+    assert_eq!((&rows[1]["prefix"], &rows[1]["bytes"]), (&"own/".into(), &4.into()), "{rows}");
+
+    let leader = nodes.wait_for_leader();
+    let (first, second) = ((leader + 1) % 3, (leader + 2) % 3);
+    let id = nodes.id(first);
+    nodes.kill(first);
+    wait_for_verdict(&nodes, second, "degraded", &["member"]);
+    assert_eq!(du(&nodes, second)["missing_members"][0]["id"], id);
+    nodes.kill(leader);
+    wait_for_verdict(&nodes, second, "failing", &["leader", "lease", "member", "member"]);
+}
