@@ -55,6 +55,7 @@ pub use response::{CacheResult, ProxyBody, ProxyResponse, StoredBody};
 pub use route::{Route, Routes, reading};
 pub use served::Served;
 pub use store::attributes::is_response;
+pub use store::purge::may_cover_responses;
 pub use store::responses::ResponseStore;
 pub use store::timed::{DISK_TIMEOUT, TimedWriter};
 pub use upstream::counters::{ORIGIN_BOUNDS_US, OriginCounter, OriginCounters, OriginStats};

@@ -125,6 +125,11 @@ impl Storage {
         self.watch.limit(STALL_TIMEOUT, || self.disk_of(key).describe(key)).await
     }
 
+    /// The metadata of an object that lists show, such as a stale response. Does not count as a use.
+    pub(crate) async fn listed(&self, key: &str) -> Result<Option<ObjectMeta>, CacheError> {
+        self.watch.limit(STALL_TIMEOUT, || self.disk_of(key).listed(key)).await
+    }
+
     /// Whether a key has an object, which then counts as used.
     pub(crate) async fn touch(&self, key: &str) -> Result<bool, CacheError> {
         self.watch.limit(STALL_TIMEOUT, || self.disk_of(key).touch(key)).await
@@ -190,6 +195,11 @@ impl Storage {
     /// Walks from `cursor` on over the objects whose keys begin with `prefix`. Others may be among them.
     pub(crate) async fn walk_prefix(&self, prefix: &str, cursor: u64) -> ObjectIter {
         self.disk.iter_prefix(prefix, cursor).await
+    }
+
+    /// As [`Self::walk_prefix`], for the objects with a tag.
+    pub(crate) async fn walk_tag(&self, tag: &str, cursor: u64) -> ObjectIter {
+        self.disk.iter_tag(tag, cursor).await
     }
 
     /// At most `at_most` keys that begin with `prefix` and come after `after`, in order. `None`: they are being collected after a crash.

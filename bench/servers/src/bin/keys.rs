@@ -67,7 +67,7 @@ fn main() {
         let took = started.elapsed();
         assert!(output.status.success(), "{command}: {output:?}");
         let text = String::from_utf8_lossy(&output.stdout);
-        let purged = text.split_once(" objects purged").and_then(|(count, _)| count.parse().ok());
+        let purged = text.split_once(" object").and_then(|(count, _)| count.parse().ok());
         // The total comes before the rows.
         let counted = text
             .split_once("\"objects\":")

@@ -1,5 +1,6 @@
 //! [`RawDiskCache`], the handle of an open cache.
 mod compat;
+mod listed;
 mod measure;
 mod renew;
 pub(crate) mod send;

@@ -45,12 +45,16 @@ impl ObjectIter {
 
     /// A walk over the objects whose keys begin with `prefix`, and perhaps others. Blocks.
     pub(crate) fn with_prefix(listing: &Arc<Listing>, prefix: &str, cursor: u64) -> Self {
+        Self::within(listing, &RuleScope::Prefix(prefix.into()), cursor)
+    }
+
+    /// A walk over the objects that a scope covers, and perhaps others. Blocks.
+    pub(crate) fn within(listing: &Arc<Listing>, scope: &RuleScope, cursor: u64) -> Self {
         let mut walk = Self::new(listing.reads.clone(), cursor);
         // If many objects match, a walk over all objects finds them soon enough.
         let many = (walk.reads.catalog.index.client_objects() / 8).clamp(1000, MOST_LISTED);
-        let scope = RuleScope::Prefix(prefix.into());
         if let Some(from) = walk.from
-            && let Some(mut hashes) = names::covered(listing, &scope, many)
+            && let Some(mut hashes) = names::covered(listing, scope, many)
         {
             hashes.retain(|hash| *hash >= from);
             hashes.sort_unstable_by(|a, b| b.cmp(a));

@@ -75,8 +75,16 @@ impl ReadSide {
 
     /// Whether lists show an object with this key.
     pub(crate) async fn is_listed(self: &Arc<Self>, key: &str) -> Result<bool, CacheError> {
-        let found = self.find(key, true).await?;
-        Ok(found.is_some_and(|object| object.description().is_listed(self.catalog.clock.now_ms())))
+        Ok(self.listed(key).await?.is_some())
+    }
+
+    /// The description of a key's object, if lists show it.
+    pub(crate) async fn listed(
+        self: &Arc<Self>,
+        key: &str,
+    ) -> Result<Option<Arc<Description>>, CacheError> {
+        let found = self.find(key, true).await?.map(|object| object.description().clone());
+        Ok(found.filter(|description| description.is_listed(self.catalog.clock.now_ms())))
     }
 
     /// The object of a key at a location, with its parts pinned unless some are missing.

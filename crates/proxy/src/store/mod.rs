@@ -3,7 +3,7 @@ pub(crate) mod attributes;
 pub(crate) mod find;
 pub(crate) mod in_cache;
 mod marker;
-mod purge;
+pub(crate) mod purge;
 pub(crate) mod responses;
 pub(crate) mod stored_response;
 pub(crate) mod tags;

@@ -138,6 +138,11 @@ impl ResponseStore {
     }
 }
 
+/// Whether a purge may cover responses of origins, and not only the node's own objects.
+pub fn may_cover_responses(what: &Purge) -> bool {
+    !of_responses(what).is_empty()
+}
+
 /// A purge for the log.
 fn shown(what: &Purge) -> Purge {
     match what {

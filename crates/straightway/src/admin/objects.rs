@@ -3,7 +3,7 @@
 //!
 //! A page ends when it has `limit` objects, or when looking for them takes long: a rare prefix then gives short, even empty, pages
 //! with a `cursor` to go on from. No cursor means that the end was reached. Objects that are stored or removed meanwhile may or may
-//! not be seen.
+//! not be seen. Members of a cluster that do not answer are named in `missing_members`.
 use http::StatusCode;
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
@@ -11,7 +11,7 @@ use straightway_cache::ObjectMeta;
 
 use crate::http::etag;
 use crate::http::problem::Problem;
-use crate::objects::{self, Cursor};
+use crate::objects::{self, Cursor, MissingMember};
 use crate::state::NodeState;
 
 /// Objects on a page when the request does not say.
@@ -24,6 +24,8 @@ const MAX_LIMIT: usize = 1000;
 pub(super) struct Page {
     objects: Vec<ListedObject>,
     cursor: Option<Cursor>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    missing_members: Vec<MissingMember>,
 }
 
 #[derive(Debug, Serialize)]
@@ -56,9 +58,12 @@ impl From<ObjectMeta> for ListedObject {
 /// Reads one page.
 pub(super) async fn list(node: &NodeState, query: &str) -> Result<Page, Problem> {
     let Query { prefix, limit, cursor } = Query::parse(query)?;
-    let objects::Page { objects, cursor } =
-        node.objects.list(&prefix, limit, cursor.as_deref()).await?;
-    Ok(Page { objects: objects.into_iter().map(ListedObject::from).collect(), cursor })
+    let objects::Page { objects, cursor, missing } = match node.proxied() {
+        Some(_) => node.objects.list_with_responses(&prefix, limit, cursor.as_deref()).await?,
+        None => node.objects.list(&prefix, limit, cursor.as_deref()).await?,
+    };
+    let objects = objects.into_iter().map(ListedObject::from).collect();
+    Ok(Page { objects, cursor, missing_members: missing })
 }
 
 #[derive(Debug, PartialEq, Eq)]

@@ -12,6 +12,7 @@ mod listeners;
 mod manual;
 mod many;
 mod mirrors;
+mod missing;
 mod names;
 mod objects;
 mod output;

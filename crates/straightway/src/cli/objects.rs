@@ -14,6 +14,7 @@ use straightway_proxy::redacted;
 use super::failure::Failure;
 use super::global::Global;
 use super::listeners;
+use super::missing::Missing;
 use super::names::{self, Remover};
 use super::output::{Bar, harmless, print_json, print_line, print_table};
 use super::typed_path::typed_path;
@@ -86,15 +87,18 @@ struct Page {
     objects: Vec<Value>,
     /// A number, or a key.
     cursor: Option<Value>,
+    #[serde(default)]
+    missing_members: Value,
 }
 
 impl Ls {
     pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
         let client = listeners::admin_to_read(global, self.token_file.as_ref()).await?;
-        let mut objects = Vec::new();
+        let (mut objects, mut missing) = (Vec::new(), Missing::default());
         for prefix in names::prefixes(global, &client, &self.prefix).await? {
-            objects.extend(list(&client, &prefix).await?);
+            objects.extend(list_noting(&client, &prefix, &mut missing).await?);
         }
+        missing.warn("listed");
         if global.json {
             print_json(&objects)?;
         } else if std::io::stdout().is_terminal() {
@@ -114,12 +118,22 @@ impl Ls {
 
 /// All objects whose keys begin with `prefix`, in the order of their keys.
 pub(super) async fn list(client: &Client, prefix: &str) -> Result<Vec<Value>, Failure> {
+    list_noting(client, prefix, &mut Missing::default()).await
+}
+
+/// As [`list`], and notes the members whose responses are left out.
+async fn list_noting(
+    client: &Client,
+    prefix: &str,
+    missing: &mut Missing,
+) -> Result<Vec<Value>, Failure> {
     let mut objects = Vec::new();
     let prefix = utf8_percent_encode(prefix, NON_ALPHANUMERIC);
     let mut path = format!("/api/objects?prefix={prefix}&limit=1000");
     loop {
         let page: Page = fetch_json(client, &path).await?;
         objects.extend(page.objects);
+        missing.add(page.missing_members);
         let from = match page.cursor {
             None => break,
             Some(Value::String(key)) => key,
@@ -137,7 +151,9 @@ pub(super) async fn fetch_json<T: for<'de> Deserialize<'de>>(
     client: &Client,
     path: &str,
 ) -> Result<T, Failure> {
-    let reply = client.expect_success(Method::GET, path, path, HeaderMap::new(), None).await?;
+    // Errors leave out the query, because a cursor may hold the signature of a URL.
+    let name = path.split('?').next().unwrap_or(path);
+    let reply = client.expect_success(Method::GET, name, path, HeaderMap::new(), None).await?;
     let text = reply.text(64 << 20).await;
     Ok(serde_json::from_str(&text)?)
 }

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::failure::Failure;
 use super::global::Global;
+use super::missing::Missing;
 use super::output::{print_json, print_line};
 use super::typed_path::typed_path;
 use super::{listeners, names};
@@ -58,23 +59,27 @@ impl Purge {
             (.., Some(tag)) => vec![json!({ "tag": tag })],
             _ => vec![json!({ "all": true })],
         };
-        let (mut purged, mut is_complete) = (0_u64, true);
-        for one in &wanted {
-            let answer = send(&client, one).await?;
+        let (mut purged, mut is_complete, mut missing) = (0_u64, true, Missing::default());
+        for one in wanted {
+            let mut answer = send(&client, &one).await?;
             purged += answer["purged"].as_u64().unwrap_or(0);
             is_complete &= answer["complete"].as_bool().unwrap_or(true);
+            missing.add(answer.get_mut("missing_members").map(Value::take).unwrap_or_default());
         }
-        let answer = if is_complete {
-            json!({ "purged": purged })
-        } else {
-            json!({ "purged": purged, "complete": false })
-        };
         if global.json {
+            let mut answer = json!({ "purged": purged });
+            if !is_complete {
+                answer["complete"] = false.into();
+            }
+            if !missing.members().is_empty() {
+                answer["missing_members"] = json!(missing.members());
+            }
             print_json(&answer)?;
         } else if !global.quiet {
-            // Also "1 objects", because scripts parse this line.
-            let more = if answer["complete"] == false { " or more" } else { "" };
-            print_line(&format!("{}{more} objects purged", answer["purged"]))?;
+            missing.warn("counted, although the purge holds there too");
+            let more = if is_complete { "" } else { " or more" };
+            let plural = if purged == 1 && is_complete { "" } else { "s" };
+            print_line(&format!("{purged}{more} object{plural} purged"))?;
         }
         Ok(())
     }

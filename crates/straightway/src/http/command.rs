@@ -103,7 +103,7 @@ fn send_again(found: &Resolved) -> Result<Response<Body>, Problem> {
 
 async fn remove(node: &NodeState, key: String) -> Result<Response<Body>, Problem> {
     let answer = purge::purge(node, Purge::Key(key)).await?;
-    // A cluster does not count the responses of its members.
+    // A member that does not answer may have had it.
     if answer["purged"] != 0 || answer["complete"] == false {
         Ok(empty(StatusCode::NO_CONTENT))
     } else {

@@ -14,7 +14,7 @@ use super::exchange::Exchange;
 use super::key;
 use super::problem::Problem;
 use crate::auth::Act;
-use crate::objects::names::is_url;
+use crate::objects::Count;
 use crate::state::NodeState;
 
 /// Answers PURGE with 200, also if there was no object.
@@ -44,19 +44,28 @@ pub(super) async fn answer_key(
 /// Purges on this node, or on all members of its cluster, and returns the answer for the client. If the key has no object, the
 /// resolved key is purged ([`key::resolved`]).
 pub(crate) async fn purge(node: &NodeState, what: Purge) -> Result<serde_json::Value, Problem> {
-    let below = match (&what, node.proxied()) {
+    // The members do not count the responses that they remove, and could not tell copies apart.
+    let mut count = match node.cluster().zip(node.proxied()) {
+        Some(_) => node.objects.count_responses(&what).await,
+        None => Count::default(),
+    };
+    for what in with_forms(node, what) {
+        let purged = purge_exactly(node, what).await?;
+        count.found += purged.objects;
+        count.is_partial |= !purged.complete;
+    }
+    Ok(document(&count))
+}
+
+/// A purge, and that of the other forms which a mirror keeps of its key.
+fn with_forms(node: &NodeState, what: Purge) -> Vec<Purge> {
+    let forms = match (&what, node.proxied()) {
         (Purge::Key(key), Some(origins)) if origins.routes.load().may_have_forms(key) => {
             Some(Purge::Prefix(format!("{key}#")))
         }
         _ => None,
     };
-    let mut purged = purge_exactly(node, what).await?;
-    if let Some(below) = below {
-        let more = purge_exactly(node, below).await?;
-        purged.objects += more.objects;
-        purged.complete &= more.complete;
-    }
-    Ok(document(purged))
+    std::iter::once(what).chain(forms).collect()
 }
 
 async fn purge_exactly(node: &NodeState, what: Purge) -> Result<Purged, Problem> {
@@ -80,20 +89,20 @@ async fn purge_exactly(node: &NodeState, what: Purge) -> Result<Purged, Problem>
         None => 0,
     };
     let mut purged = purged?;
-    if node.proxied().is_some() {
-        // A key leads either to one response or to variants.
+    // A key leads either to one response or to variants. Those of a cluster are counted already.
+    if node.cluster().is_none() {
         purged.objects = purged.objects.max(variants);
-        // Each member has responses of its own, which are not counted.
-        let is_own_key = matches!(&what, Purge::Key(key) if !is_url(key));
-        purged.complete &= node.cluster().is_none() || is_own_key;
     }
     Ok(purged)
 }
 
-fn document(purged: Purged) -> serde_json::Value {
-    if purged.complete {
-        json!({ "purged": purged.objects })
-    } else {
-        json!({ "purged": purged.objects, "complete": false })
+fn document(count: &Count) -> serde_json::Value {
+    let mut document = json!({ "purged": count.found });
+    if count.is_partial {
+        document["complete"] = false.into();
     }
+    if !count.missing.is_empty() {
+        document["missing_members"] = json!(count.missing);
+    }
+    document
 }

@@ -4,11 +4,13 @@ use std::time::Duration;
 use http::HeaderMap;
 use straightway_cache::{CacheError, ObjectMeta, Purge, Purged};
 use straightway_cluster::Cluster;
+use straightway_proxy::may_cover_responses;
 
 use super::Found;
 use super::ObjectError;
 use super::cluster::{Description, Member};
 use super::condition::Condition;
+use super::count::{Count, Covered};
 use super::local::{self, Local};
 use super::options::ObjectOptions;
 use super::page::Page;
@@ -133,6 +135,30 @@ impl Objects {
         match self {
             Self::Local(local) => local.list(prefix, limit, cursor).await,
             Self::Cluster(member) => Ok(member.list(prefix, limit, cursor)),
+        }
+    }
+
+    /// As [`Self::list`], on a node with routes. In a cluster, the members are asked for their responses.
+    pub(crate) async fn list_with_responses(
+        &self,
+        prefix: &str,
+        limit: usize,
+        cursor: Option<&str>,
+    ) -> Result<Page, ObjectError> {
+        match self {
+            Self::Cluster(member) if may_cover_responses(&Purge::Prefix(prefix.to_owned())) => {
+                Ok(member.list_with_responses(prefix, limit, cursor).await)
+            }
+            _ => self.list(prefix, limit, cursor).await,
+        }
+    }
+
+    /// Counts the responses of origins that a purge covers, within a few seconds. A key stands for all its variants and forms.
+    pub(crate) async fn count_responses(&self, what: &Purge) -> Count {
+        match self {
+            _ if !may_cover_responses(what) => Count::default(),
+            Self::Local(local) => local.count(&Covered::by(what)).await,
+            Self::Cluster(member) => member.count(&Covered::by(what)).await,
         }
     }
 

@@ -5,6 +5,7 @@
 mod arriving;
 pub(crate) mod cluster;
 mod condition;
+mod count;
 mod error;
 mod events;
 pub(crate) mod fields;
@@ -15,18 +16,20 @@ pub(crate) mod names;
 mod options;
 mod page;
 mod recent;
+mod sorted;
 mod storing;
 pub(crate) mod usage;
 
 pub(crate) use arriving::{Arriving, Finding, Next, Rest, Source};
 pub(crate) use cluster::{Description, Remote};
 pub(crate) use condition::Condition;
+pub(crate) use count::Count;
 pub(crate) use error::ObjectError;
 pub(crate) use events::CacheEvents;
 pub(crate) use folder::{Child, Folder};
 pub(crate) use front::Objects;
 pub(crate) use options::ObjectOptions;
-pub(crate) use page::{Cursor, Page};
+pub(crate) use page::{Cursor, MissingMember, Page};
 pub(crate) use storing::Storing;
 
 /// The object of a key.

@@ -35,14 +35,37 @@ pub(crate) fn is_url(key: &str) -> bool {
 
 /// The URL that a response of an origin was stored for. Variants have more in their keys.
 pub(crate) fn url_of_key(key: &str) -> &str {
-    let is_variant = |rest: &str| {
-        let fits = |(at, byte): (usize, u8)| {
-            if at == 16 { byte == b'-' } else { byte.is_ascii_hexdigit() }
-        };
-        rest.len() == 49 && rest.bytes().enumerate().all(fits)
-    };
     let found = key.split_once('#').filter(|(url, rest)| is_url(url) && is_variant(rest));
     found.map_or(key, |(url, _)| url)
+}
+
+/// Whether this part of a key is the number of a list of variants, and the digest of the fields that select one.
+fn is_variant(part: &str) -> bool {
+    let fits = |(at, byte): (usize, u8)| {
+        if at == 16 { byte == b'-' } else { byte.is_ascii_hexdigit() }
+    };
+    part.len() == 49 && part.bytes().enumerate().all(fits)
+}
+
+/// `URL#`, if the key is that of a variant or another form of a URL. The rest of such a key may differ between the members of a cluster.
+/// That of a mirror's blob does not, and comes after all others.
+pub(super) fn family_of_key(key: &str) -> Option<&str> {
+    let (url, rest) = key.split_once('#')?;
+    (is_url(url) && rest < "sha256:").then(|| &key[..=url.len()])
+}
+
+/// The key without the parts that each member chooses itself: the number of a list of variants, and a mirror's keyed hashes.
+pub(super) fn common_key(key: &str) -> String {
+    let Some(family) = family_of_key(key) else { return key.to_owned() };
+    let parts = key[family.len()..].split('#').map(|part| {
+        let (kind, hash) = part.split_at(part.rfind('-').map_or(0, |at| at + 1));
+        match () {
+            () if is_variant(part) => hash,
+            () if hash.len() == 32 => kind,
+            () => part,
+        }
+    });
+    family.to_owned() + &parts.collect::<Vec<_>>().join("#")
 }
 
 /// The name of a cached object in events. `None`: it is one of the pieces of a large response, which has an event of its own.
@@ -77,6 +100,23 @@ mod tests {
             assert_eq!(name_of_key(&format!("{response}{piece}")), None);
         }
         assert_eq!(name_of_key(&format!("c{piece}")), Some("c#fedcba9876543210.1f"));
+    }
+
+    #[test]
+    fn members_agree_on_the_common_key_of_a_response() {
+        let hash = "0123456789abcdef0123456789abcdef";
+        for (rest, common) in [
+            (String::new(), String::new()),
+            (format!("#fedcba9876543210-{hash}"), format!("#{hash}")),
+            (format!("#{hash}"), "#".to_owned()),
+            ("#name".to_owned(), "#name".to_owned()),
+            (format!("#body-{hash}"), "#body-".to_owned()),
+            (format!("#{hash}{hash}"), format!("#{hash}{hash}")),
+            (format!("#sha256:{hash}{hash}"), format!("#sha256:{hash}{hash}")),
+        ] {
+            assert_eq!(common_key(&format!("http://a/{rest}")), format!("http://a/{common}"));
+        }
+        assert_eq!(["http://a/#name", "a#name"].map(family_of_key), [Some("http://a/#"), None]);
     }
 
     #[test]

@@ -1,5 +1,5 @@
 //! A list of objects, page by page.
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use straightway_cache::ObjectMeta;
 
 /// One page of a list.
@@ -9,6 +9,16 @@ pub(crate) struct Page {
     pub(crate) objects: Vec<ObjectMeta>,
     /// The cursor of the next page, or `None` on the last page.
     pub(crate) cursor: Option<Cursor>,
+    /// The members whose responses are left out.
+    pub(crate) missing: Vec<MissingMember>,
+}
+
+/// A member of the cluster whose answer is missing, as clients are shown it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct MissingMember {
+    pub(crate) id: u64,
+    pub(crate) name: String,
+    pub(crate) reason: String,
 }
 
 /// The start of a page. The client gets it as JSON, and sends it back with the next request.
@@ -17,6 +27,6 @@ pub(crate) struct Page {
 pub(crate) enum Cursor {
     /// A place in the index of the cache.
     Place(u64),
-    /// The last key of the page before, in a cluster.
+    /// The key after which the page begins, in a cluster.
     Key(String),
 }

@@ -12,6 +12,7 @@ mod health;
 mod history;
 mod import;
 mod linearize;
+mod lists;
 mod load;
 mod members;
 mod mirror_refusals;

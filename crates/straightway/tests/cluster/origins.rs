@@ -95,7 +95,7 @@ fn one_member_asks_for_all_and_a_purge_holds_on_each() {
     let url = |path: &str| format!("{}{path}", origin.url);
     let purge = |at: usize, what: serde_json::Value| {
         let (status, answer) = nodes.purge(at, &what.to_string()).expect("an answer");
-        assert_eq!((status, &answer["complete"]), (200, &false.into()), "{answer}");
+        assert_eq!((status, &answer["complete"]), (200, &serde_json::Value::Null), "{answer}");
     };
     purge(1, serde_json::json!({ "key": url("/a") }));
     everywhere("/a", "response 5");

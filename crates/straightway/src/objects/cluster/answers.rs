@@ -8,7 +8,9 @@ use straightway_cluster::net::MAX_CALL_BYTES;
 use straightway_proxy::Proxy;
 use straightway_proxy::usage::{MAX_ROWS, Survey};
 
+use super::held;
 use super::questions::Question;
+use crate::objects::ObjectError;
 use crate::objects::usage::{Counted, survey};
 use crate::storage::Storage;
 
@@ -18,7 +20,15 @@ pub(super) async fn answer(
     storage: Storage,
     origins: Option<Arc<Proxy>>,
 ) -> Result<Bytes, String> {
+    let failed = |error: ObjectError| error.to_string();
     match question {
+        Question::List { prefix, after, until, limit } => {
+            let page = held::page(&storage, &prefix, after.as_deref(), until.as_deref(), limit);
+            encode(&page.await.map_err(failed)?)
+        }
+        Question::Count { covered, cursor } => {
+            encode(&covered.next(&storage, cursor).await.map_err(failed)?)
+        }
         Question::Usage { prefix, host } => {
             let routes = origins.map(|proxy| proxy.routes.load_full()).unwrap_or_default();
             fitted(survey(storage, routes, (prefix, host), Counted::Responses).await?)

@@ -1,8 +1,16 @@
-//! The objects that the members of a cluster agree on, in the order of their keys.
+//! The objects that the members of a cluster agree on, and the responses of origins that they hold, in the order of their keys.
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::held::{Held, Response};
 use super::member::Member;
+use super::questions::{Question, ask_all};
 use super::store::meta_of;
 use crate::clock::now_ms;
 use crate::objects::page::{Cursor, Page};
+
+/// How long a page waits for the members.
+const PATIENCE: Duration = Duration::from_secs(2);
 
 impl Member {
     /// Reads a page of at most `limit` objects, from the one after the key `after` on.
@@ -12,8 +20,38 @@ impl Member {
         let full = page.last().filter(|_| page.len() == limit);
         let cursor = full.map(|last| Cursor::Key(last.key.to_string()));
         let live = page.iter().filter(|entry| entry.live(now));
-        Page { objects: live.map(|entry| meta_of(entry)).collect(), cursor }
+        Page { objects: live.map(|entry| meta_of(entry)).collect(), cursor, missing: Vec::new() }
     }
+
+    /// As [`Self::list`], with the responses of all members. The page ends where the shortest answer ends.
+    pub(in crate::objects) async fn list_with_responses(
+        &self,
+        prefix: &str,
+        limit: usize,
+        after: Option<&str>,
+    ) -> Page {
+        let own = self.list(prefix, limit, after);
+        let mut end = match own.cursor {
+            Some(Cursor::Key(key)) => Some(key),
+            _ => None,
+        };
+        let (prefix, after) = (prefix.to_owned(), after.map(str::to_owned));
+        let question = Question::List { prefix, after, until: end.clone(), limit };
+        let (answers, missing) = ask_all::<Held>(&self.cluster, &question, PATIENCE).await;
+        let mut all = BTreeMap::new();
+        for Held { responses, through } in answers {
+            end = end.into_iter().chain(through).min();
+            all.extend(responses.into_iter().map(Response::into_parts));
+        }
+        all.extend(own.objects.into_iter().map(|meta| (meta.key.clone(), meta)));
+        all.retain(|place, _| end.as_ref().is_none_or(|end| place <= end));
+        if all.len() > limit {
+            end = all.keys().take(limit).next_back().cloned();
+        }
+        let objects = all.into_values().take(limit).collect();
+        Page { objects, cursor: end.map(Cursor::Key), missing }
+    }
+
     /// At most `at_most` keys that begin with `prefix` and come after `after`, in order.
     pub(in crate::objects) fn sorted_keys(
         &self,

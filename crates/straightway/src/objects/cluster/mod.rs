@@ -3,8 +3,10 @@
 //! The catalogue maps keys to objects. The cache keeps bytes under the object's own name, which no client can ask for.
 mod answers;
 mod attributes;
+mod count;
 mod description;
 mod former;
+mod held;
 mod import;
 mod list;
 mod local_copy;

@@ -7,7 +7,10 @@ use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use straightway_cluster::catalogue::Member;
-use straightway_cluster::{Cluster, ClusterError, RaftId};
+use straightway_cluster::{Cluster, ClusterError};
+
+use crate::objects::count::Covered;
+pub(crate) use crate::objects::page::MissingMember;
 
 /// A question for a member. Its answer must fit into [`straightway_cluster::net::MAX_CALL_BYTES`].
 #[derive(Debug, Serialize, Deserialize)]
@@ -15,14 +18,10 @@ use straightway_cluster::{Cluster, ClusterError, RaftId};
 pub(crate) enum Question {
     /// The space that its responses below a prefix take. The answer is a [`straightway_proxy::usage::Survey`].
     Usage { prefix: String, host: String },
-}
-
-/// A member whose answer is missing, as clients are shown it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct MissingMember {
-    pub(crate) id: RaftId,
-    pub(crate) name: String,
-    pub(crate) reason: String,
+    /// A page of its responses.
+    List { prefix: String, after: Option<String>, until: Option<String>, limit: usize },
+    /// The next of its responses that a purge covers.
+    Count { covered: Covered, cursor: u64 },
 }
 
 /// Asks all members at the same time, this one included. Returns within `patience`.

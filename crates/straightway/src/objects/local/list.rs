@@ -1,13 +1,13 @@
 //! The objects in this node's cache: in the order of its index, or their keys in order.
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
 use super::read::Local;
-use crate::objects::ObjectError;
-use crate::objects::names::{AFTER_OBJECTS, is_object_key, url_of_key};
+use crate::objects::count::{Count, Covered};
+use crate::objects::names::{is_object_key, url_of_key};
 use crate::objects::page::{Cursor, Page};
+use crate::objects::{ObjectError, sorted};
 
 /// Most objects that are looked at for one page: each may cost a read from the device.
 const MAX_LOOKED_AT: usize = 10_000;
@@ -34,7 +34,7 @@ impl Local {
             // The iterator skips expired objects, which may take long. The time limit also ends the page then.
             let Ok(next) = timeout_at(deadline, walk.next()).await else { break };
             match next {
-                None => return Ok(Page { objects, cursor: None }),
+                None => return Ok(Page { objects, cursor: None, missing: Vec::new() }),
                 // From the time when this node was a member of a cluster. No client can request it.
                 Some(Ok(meta)) if is_object_key(&meta.key) => {}
                 Some(Ok(mut meta)) if meta.key.starts_with(prefix) => {
@@ -45,8 +45,14 @@ impl Local {
                 Some(Err(error)) => return Err(error.into()),
             }
         }
-        Ok(Page { objects, cursor: Some(Cursor::Place(walk.cursor())) })
+        Ok(Page { objects, cursor: Some(Cursor::Place(walk.cursor())), missing: Vec::new() })
     }
+
+    /// Counts responses of origins.
+    pub(in crate::objects) async fn count(&self, covered: &Covered) -> Count {
+        covered.count(&self.storage).await
+    }
+
     /// At most `at_most` keys that begin with `prefix` and come after `after`, in order.
     pub(in crate::objects) async fn sorted_keys(
         &self,
@@ -54,35 +60,6 @@ impl Local {
         after: Option<&str>,
         at_most: usize,
     ) -> Result<Vec<String>, ObjectError> {
-        // The objects from a former cluster have the lowest keys.
-        let after = after.max(Some(AFTER_OBJECTS));
-        match self.storage.sorted_keys(prefix, after, at_most).await {
-            Some(keys) => Ok(keys),
-            None => self.sort_keys(prefix, after, at_most).await,
-        }
-    }
-
-    /// As [`Self::sorted_keys`], by a walk over all objects, while the cache collects the keys after a crash.
-    async fn sort_keys(
-        &self,
-        prefix: &str,
-        after: Option<&str>,
-        at_most: usize,
-    ) -> Result<Vec<String>, ObjectError> {
-        let mut keys = BTreeSet::new();
-        let mut walk = self.storage.walk_prefix(prefix, 0).await;
-        let deadline = Instant::now() + MAX_TIME;
-        loop {
-            let next = timeout_at(deadline, walk.next()).await;
-            let Some(next) = next.map_err(|_| ObjectError::Unsorted)? else { break };
-            let key = next?.key;
-            if key.starts_with(prefix) && Some(key.as_str()) > after {
-                keys.insert(key);
-                if keys.len() > at_most {
-                    keys.pop_last();
-                }
-            }
-        }
-        Ok(keys.into_iter().collect())
+        sorted::keys(&self.storage, prefix, after, at_most).await
     }
 }

@@ -1,0 +1,23 @@
+//! Finds the objects that lists show, by key or by tag.
+use crate::cache::RawDiskCache;
+use crate::error::CacheError;
+use crate::format::rule::RuleScope;
+use crate::list::iter::ObjectIter;
+use crate::meta::ObjectMeta;
+
+impl RawDiskCache {
+    /// As [`Self::stat`], but also finds an expired object that [`Self::iter`] returns.
+    #[doc(hidden)]
+    pub async fn listed(&self, key: &str) -> Result<Option<ObjectMeta>, CacheError> {
+        Ok(self.engine().reads.listed(key).await?.map(|description| description.meta.clone()))
+    }
+
+    /// As [`Self::iter_prefix`], for objects with a tag.
+    #[doc(hidden)]
+    pub async fn iter_tag(&self, tag: &str, cursor: u64) -> ObjectIter {
+        let (listing, scope) = (self.engine().listing.clone(), RuleScope::Tag(tag.into()));
+        let walk =
+            self.engine().disk.blocking.run(move || ObjectIter::within(&listing, &scope, cursor));
+        walk.await.unwrap_or_else(|| self.iter_from(cursor))
+    }
+}

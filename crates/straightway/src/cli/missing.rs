@@ -1,0 +1,31 @@
+//! Warns of members of a cluster that an answer leaves out.
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
+use super::output::harmless;
+use crate::objects::MissingMember;
+
+/// The members that are missing in any of several answers.
+#[derive(Debug, Default)]
+pub(super) struct Missing(BTreeMap<u64, MissingMember>);
+
+impl Missing {
+    /// Adds those of a field `missing_members`.
+    pub(super) fn add(&mut self, members: Value) {
+        let members: Vec<MissingMember> = serde_json::from_value(members).unwrap_or_default();
+        self.0.extend(members.into_iter().map(|member| (member.id, member)));
+    }
+
+    pub(super) fn members(&self) -> Vec<&MissingMember> {
+        self.0.values().collect()
+    }
+
+    /// Prints for each member that its responses are not `done`, such as "listed".
+    pub(super) fn warn(&self, done: &str) {
+        for MissingMember { id, name, reason } in self.0.values() {
+            let (name, reason) = (harmless(name), harmless(reason));
+            eprintln!("warning: the responses on member {id} ({name}) are not {done}: {reason}");
+        }
+    }
+}

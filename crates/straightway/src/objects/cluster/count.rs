@@ -1,0 +1,58 @@
+//! Counts the responses of origins on all members. One that several members hold counts once.
+use futures_util::future::join_all;
+use straightway_cluster::catalogue;
+use tokio::time::Instant;
+
+use super::member::Member;
+use super::questions::{Question, ask};
+use crate::objects::count::{Batch, Count, Covered, PATIENCE};
+
+/// Most hashes that are collected from all members together. Each takes 24 bytes.
+const MAX_HASHES: usize = 250_000;
+
+impl Member {
+    /// Counts them, for at most [`PATIENCE`].
+    pub(in crate::objects) async fn count(&self, covered: &Covered) -> Count {
+        let members = self.cluster.catalogue().members();
+        let most = MAX_HASHES / members.len().max(1);
+        let asked = members.iter().map(|member| self.hashes_of(member, covered, most));
+        let (mut count, mut all) = (Count::default(), Vec::new());
+        for (mut hashes, own) in join_all(asked).await {
+            count.is_partial |= own.is_partial;
+            count.missing.extend(own.missing);
+            // Several forms of one URL have the same hash, so they are numbered.
+            hashes.sort_unstable();
+            all.extend(hashes.chunk_by(u64::eq).flat_map(|same| same.iter().copied().enumerate()));
+        }
+        all.sort_unstable();
+        all.dedup();
+        Count { found: all.len() as u64, ..count }
+    }
+
+    /// The hashes of one member's responses, and what is missing of them.
+    async fn hashes_of(
+        &self,
+        member: &catalogue::Member,
+        covered: &Covered,
+        most: usize,
+    ) -> (Vec<u64>, Count) {
+        let deadline = Instant::now() + PATIENCE;
+        let (mut hashes, mut missing, mut cursor) = (Vec::new(), Vec::new(), Some(0));
+        while let Some(from) = cursor.filter(|_| hashes.len() < most && Instant::now() < deadline) {
+            let question = Question::Count { covered: covered.clone(), cursor: from };
+            let left = deadline.saturating_duration_since(Instant::now());
+            match ask::<Batch>(&self.cluster, member, &question, left).await {
+                Ok(batch) => {
+                    hashes.extend(batch.hashes);
+                    cursor = batch.cursor;
+                }
+                Err(member) => {
+                    // A member that has answered before only has too many responses for the time.
+                    missing.extend((from == 0).then_some(member));
+                    break;
+                }
+            }
+        }
+        (hashes, Count { found: 0, is_partial: cursor.is_some(), missing })
+    }
+}

@@ -1,0 +1,165 @@
+//! The responses of origins in this member's cache, page by page, in an order that all members share.
+//!
+//! A response's *place* is its key, if that is the same on all members. The variants and other forms of a URL, its *family*, have keys
+//! that are not. Their places are the [`common_key`] and a running number, so a family is always read as a whole.
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize};
+use straightway_cache::ObjectMeta;
+use straightway_cluster::net::MAX_CALL_BYTES;
+
+use crate::objects::names::{common_key, family_of_key, is_url, name_of_key, url_of_key};
+use crate::objects::{ObjectError, sorted};
+use crate::storage::Storage;
+
+/// Bytes for the responses of a page. The rest is for [`Held::through`].
+const PAGE_BYTES: usize = MAX_CALL_BYTES - 8 * 1024;
+/// A page ends after this time.
+const PAGE_TIME: Duration = Duration::from_millis(500);
+/// Most responses of one family that are listed.
+const MAX_FAMILY: usize = 1024;
+/// Keys that are read at a time.
+const KEYS_AHEAD: usize = 512;
+
+/// A page of one member's responses.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Held {
+    /// In the order of their places.
+    pub(super) responses: Vec<Response>,
+    /// The place up to which the page is complete. `None`: the member has no further responses that were asked for.
+    pub(super) through: Option<String>,
+}
+
+/// A response, as lists show it.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Response {
+    place: String,
+    key: String,
+    len: u64,
+    content_type: Option<String>,
+    tags: Vec<String>,
+    stored_ms: u64,
+    expires_ms: Option<u64>,
+    modified_ms: u64,
+    digest: Option<[u8; 32]>,
+}
+
+impl Response {
+    fn new(place: String, meta: ObjectMeta) -> Self {
+        let ObjectMeta { len, content_type, tags, stored_ms, expires_ms, digest, .. } = meta;
+        let (key, modified_ms) = (url_of_key(&meta.key).to_owned(), meta.last_modified_ms);
+        Self { place, key, len, content_type, tags, stored_ms, expires_ms, modified_ms, digest }
+    }
+
+    /// Its place and its description.
+    pub(super) fn into_parts(self) -> (String, ObjectMeta) {
+        let Self { key, len, content_type, tags, stored_ms, expires_ms, digest, .. } = self;
+        let last_modified_ms = self.modified_ms;
+        let meta = ObjectMeta {
+            key,
+            len,
+            content_type,
+            tags,
+            stored_ms,
+            expires_ms,
+            last_modified_ms,
+            digest,
+        };
+        (self.place, meta)
+    }
+}
+
+/// At most `limit` responses whose keys begin with `prefix`, from the one after the place `after` on. Those beyond `until` are not needed.
+pub(super) async fn page(
+    storage: &Storage,
+    prefix: &str,
+    after: Option<&str>,
+    until: Option<&str>,
+    limit: usize,
+) -> Result<Held, ObjectError> {
+    let from = after.map(|after| family_of_key(after).unwrap_or(after).to_owned());
+    let mut keys = Keys { storage, prefix, from, ahead: VecDeque::new(), has_ended: false };
+    let (began, mut page, mut bytes) = (Instant::now(), Held::default(), 0);
+    while let Some((start, family)) = keys.next_family().await? {
+        if until.is_some_and(|until| start.as_str() > until) {
+            break;
+        }
+        for response in describe(storage, &family).await? {
+            if Some(response.place.as_str()) <= after {
+                continue;
+            }
+            bytes += serde_json::to_vec(&response).map_or(0, |json| json.len() + 1);
+            if let Some(last) = page.responses.last()
+                && (bytes > PAGE_BYTES || page.responses.len() >= limit)
+            {
+                page.through = Some(last.place.clone());
+                return Ok(page);
+            }
+            page.responses.push(response);
+        }
+        if began.elapsed() > PAGE_TIME && Some(start.as_str()) > after {
+            page.through = page.responses.last().map(|last| last.place.clone()).max(Some(start));
+            break;
+        }
+    }
+    Ok(page)
+}
+
+/// The responses with these keys, in the order of their places.
+async fn describe(storage: &Storage, family: &[String]) -> Result<Vec<Response>, ObjectError> {
+    let mut found = Vec::new();
+    for key in family {
+        found.extend(storage.listed(key).await?.map(|meta| Response::new(common_key(key), meta)));
+    }
+    found.sort_by(|one, other| (&one.place, one.len).cmp(&(&other.place, other.len)));
+    if family.first().is_some_and(|key| family_of_key(key).is_some()) {
+        for same in found.chunk_by_mut(|one, other| one.place == other.place) {
+            for (number, response) in same.iter_mut().enumerate() {
+                // The space keeps the order, because it comes before all characters of a key.
+                response.place = format!("{} {number:04}", response.place);
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// The keys in the cache, in order.
+struct Keys<'a> {
+    storage: &'a Storage,
+    prefix: &'a str,
+    /// The last key that was read.
+    from: Option<String>,
+    ahead: VecDeque<String>,
+    has_ended: bool,
+}
+
+impl Keys<'_> {
+    /// The lowest place that the next key or family can have, and its keys without those of slices.
+    async fn next_family(&mut self) -> Result<Option<(String, Vec<String>)>, ObjectError> {
+        let Some(first) = self.next_if(|_| true).await? else { return Ok(None) };
+        let start = family_of_key(&first).unwrap_or(&first).to_owned();
+        let (mut family, mut next) = (Vec::new(), Some(first));
+        while let Some(key) = next {
+            if is_url(&key) && name_of_key(&key).is_some() && family.len() < MAX_FAMILY {
+                family.push(key);
+            }
+            next = self.next_if(|key| family_of_key(key) == Some(start.as_str())).await?;
+        }
+        Ok(Some((start, family)))
+    }
+
+    async fn next_if(
+        &mut self,
+        fits: impl Fn(&str) -> bool,
+    ) -> Result<Option<String>, ObjectError> {
+        if self.ahead.is_empty() && !self.has_ended {
+            let keys =
+                sorted::keys(self.storage, self.prefix, self.from.as_deref(), KEYS_AHEAD).await?;
+            (self.from, self.has_ended) = (keys.last().cloned(), keys.len() < KEYS_AHEAD);
+            self.ahead = keys.into();
+        }
+        let is_next = self.ahead.front().is_some_and(|key| fits(key));
+        Ok(if is_next { self.ahead.pop_front() } else { None })
+    }
+}

@@ -1,0 +1,109 @@
+//! Counts the responses of origins in this node's cache that a purge covers, without changing them.
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+use straightway_cache::{CacheError, ObjectMeta, Purge};
+use tokio::time::{Instant, timeout_at};
+
+use super::error::ObjectError;
+use super::names::{common_key, is_url};
+use super::page::MissingMember;
+use crate::storage::Storage;
+
+/// Longest that a count may take.
+pub(super) const PATIENCE: Duration = Duration::from_secs(2);
+/// A batch ends after this time, so that a walk over many other objects still gives a result.
+const BATCH_TIME: Duration = Duration::from_millis(250);
+/// Most responses in a batch. As JSON, they fit into the answer to a member.
+const BATCH_RESPONSES: usize = 3000;
+
+/// A number of responses or objects.
+#[derive(Debug, Default)]
+pub(crate) struct Count {
+    pub(crate) found: u64,
+    /// Whether there may be more.
+    pub(crate) is_partial: bool,
+    /// The members whose responses are not counted.
+    pub(crate) missing: Vec<MissingMember>,
+}
+
+/// The responses to count.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Covered {
+    /// The response with this key, its variants and its other forms.
+    Key(String),
+    Prefix(String),
+    Tag(String),
+}
+
+/// Some of the covered responses.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Batch {
+    /// A hash for each response, which is the same on all members.
+    pub(super) hashes: Vec<u64>,
+    /// Where the next batch begins. `None`: this is the last one.
+    pub(super) cursor: Option<u64>,
+}
+
+impl Covered {
+    pub(super) fn by(what: &Purge) -> Self {
+        match what {
+            Purge::Key(key) => Self::Key(key.clone()),
+            Purge::Prefix(prefix) => Self::Prefix(prefix.clone()),
+            Purge::Tag(tag) => Self::Tag(tag.clone()),
+            _ => Self::Prefix(String::new()),
+        }
+    }
+
+    /// Counts them, for at most [`PATIENCE`].
+    pub(super) async fn count(&self, storage: &Storage) -> Count {
+        let (deadline, mut found, mut cursor) = (Instant::now() + PATIENCE, 0, Some(0));
+        while let Some(from) = cursor.filter(|_| Instant::now() < deadline)
+            && let Ok(Ok(batch)) = timeout_at(deadline, self.next(storage, from)).await
+        {
+            found += batch.hashes.len() as u64;
+            cursor = batch.cursor;
+        }
+        Count { found, is_partial: cursor.is_some(), missing: Vec::new() }
+    }
+
+    /// The batch that begins at `cursor`. The first one begins at 0.
+    pub(super) async fn next(&self, storage: &Storage, cursor: u64) -> Result<Batch, ObjectError> {
+        let mut hashes = Vec::new();
+        let (prefix, tag) = match self {
+            Self::Key(key) => {
+                match storage.listed(key).await {
+                    Ok(Some(meta)) if cursor == 0 => hashes.push(hash(&meta)),
+                    Ok(_) | Err(CacheError::InvalidKey { .. }) => {}
+                    Err(error) => return Err(error.into()),
+                }
+                (format!("{key}#"), None)
+            }
+            Self::Prefix(prefix) => (prefix.clone(), None),
+            Self::Tag(tag) => (String::new(), Some(tag)),
+        };
+        let mut walk = match tag {
+            Some(tag) => storage.walk_tag(tag, cursor).await,
+            None => storage.walk_prefix(&prefix, cursor).await,
+        };
+        let deadline = Instant::now() + BATCH_TIME;
+        while let Some(meta) = walk.next().await.transpose()? {
+            let has_tag = tag.is_none_or(|tag| meta.tags.contains(tag));
+            if is_url(&meta.key) && meta.key.starts_with(&prefix) && has_tag {
+                hashes.push(hash(&meta));
+            }
+            if hashes.len() == BATCH_RESPONSES || Instant::now() >= deadline {
+                return Ok(Batch { hashes, cursor: Some(walk.cursor()) });
+            }
+            tokio::task::consume_budget().await;
+        }
+        Ok(Batch { hashes, cursor: None })
+    }
+}
+
+fn hash(meta: &ObjectMeta) -> u64 {
+    let digest = Sha256::digest(common_key(&meta.key));
+    digest.iter().take(8).fold(0, |hash, byte| hash << 8 | u64::from(*byte))
+}

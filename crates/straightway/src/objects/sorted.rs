@@ -1,0 +1,51 @@
+//! The keys in this node's cache, in order.
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout_at};
+
+use super::error::ObjectError;
+use super::names::AFTER_OBJECTS;
+use crate::storage::Storage;
+
+/// Longest that a walk over all objects may take.
+const MAX_TIME: Duration = Duration::from_secs(5);
+
+/// At most `at_most` keys that begin with `prefix` and come after `after`, in order. Some may have no object any more.
+pub(super) async fn keys(
+    storage: &Storage,
+    prefix: &str,
+    after: Option<&str>,
+    at_most: usize,
+) -> Result<Vec<String>, ObjectError> {
+    // The objects of a cluster have the lowest keys.
+    let after = after.max(Some(AFTER_OBJECTS));
+    match storage.sorted_keys(prefix, after, at_most).await {
+        Some(keys) => Ok(keys),
+        None => by_walk(storage, prefix, after, at_most).await,
+    }
+}
+
+/// As [`keys`], by a walk over all objects, while the cache collects the keys after a crash.
+async fn by_walk(
+    storage: &Storage,
+    prefix: &str,
+    after: Option<&str>,
+    at_most: usize,
+) -> Result<Vec<String>, ObjectError> {
+    let mut keys = BTreeSet::new();
+    let mut walk = storage.walk_prefix(prefix, 0).await;
+    let deadline = Instant::now() + MAX_TIME;
+    loop {
+        let next = timeout_at(deadline, walk.next()).await;
+        let Some(next) = next.map_err(|_| ObjectError::Unsorted)? else { break };
+        let key = next?.key;
+        if key.starts_with(prefix) && Some(key.as_str()) > after {
+            keys.insert(key);
+            if keys.len() > at_most {
+                keys.pop_last();
+            }
+        }
+    }
+    Ok(keys.into_iter().collect())
+}
