@@ -16,6 +16,7 @@ mod missing;
 mod names;
 mod objects;
 mod output;
+mod own_keys;
 mod probe;
 mod purge;
 mod put;

@@ -12,6 +12,7 @@ use super::global::Global;
 use super::listeners;
 use super::many::{Share, each, tell_skipped};
 use super::output::{Bar, harmless, print_json, print_line};
+use super::own_keys::OwnKeys;
 use super::typed_path::typed_path;
 use crate::client::{Client, Fetched, PutOptions, put_file, put_stdin};
 use crate::config::options::ConfigError;
@@ -121,6 +122,7 @@ impl Put {
             let what = format!("{} is a folder; give -r to store its files", file.display());
             return Err(wrong("FILE", &what));
         }
+        OwnKeys::new(client).check(&key).await?;
         let options = self.described.options(&key, self.content_type.as_ref());
         let bar = Arc::new(Bar::new(&key, global.quiet));
         let stored = if file.as_os_str() == "-" {
@@ -146,7 +148,9 @@ impl Put {
         let is_complete = tell_skipped(&skipped, global.quiet);
         let bytes = found.iter().map(|file| file.len).sum();
         let bar = Arc::new(Bar::of_many(found.len(), bytes, global.quiet));
+        let own_keys = OwnKeys::new(client);
         let stored = each(found, self.jobs.into(), &bar, global.json, async |file| {
+            own_keys.check(&file.key).await?;
             let options = self.described.options(&file.key, self.content_type.as_ref());
             let share = Share::of(&bar);
             let stored = put_file(client, &file.path, &file.key, &options, share).await?;

@@ -16,6 +16,7 @@ use super::many::{Share, each, tell_skipped};
 use super::names::Remover;
 use super::objects::list;
 use super::output::{Bar, harmless, print_json, print_line};
+use super::own_keys::OwnKeys;
 use super::put::Described;
 use super::typed_path::typed_path;
 use crate::client::{Client, ClientError, digest_of_file, put_file};
@@ -81,7 +82,9 @@ impl Sync {
         let bytes = found.iter().map(|file| file.len).sum();
         let tally = Tally::default();
         let bar = Arc::new(Bar::of_many(found.len(), bytes, global.quiet));
+        let own_keys = OwnKeys::new(&client);
         let sent = each(found, self.jobs.into(), &bar, global.json, async |file| {
+            own_keys.check(&file.key).await?;
             self.send(&client, &file, &bar, &tally, global).await
         })
         .await;

@@ -24,15 +24,22 @@ pub(crate) const COMMAND: &str = "straightway-command";
 pub(crate) const NAME: &str = "name";
 /// The key is that of one of the node's own objects.
 pub(crate) const OWN: &str = "own";
+/// In the answer to `OPTIONS`, where a `PUT` of the path would go: [`TO_CACHE`], [`TO_ORIGIN`] or [`ALL_TO_CACHE`].
+pub(crate) const PUT_GOES: &str = "straightway-put";
+pub(crate) const TO_CACHE: &str = "cache";
+pub(crate) const TO_ORIGIN: &str = "origin";
+/// The node has no routes.
+pub(crate) const ALL_TO_CACHE: &str = "always-cache";
 /// The `Host` with which a read is to be sent again.
 pub(crate) const AT_HOST: &str = "straightway-host";
 /// Its path and query.
 pub(crate) const AT_TARGET: &str = "straightway-target";
 
-/// Answers `OPTIONS`.
-pub(super) fn known() -> Response<Body> {
+/// Answers `OPTIONS`, with this value of [`PUT_GOES`].
+pub(super) fn known(put_goes: &'static str) -> Response<Body> {
     let mut response = empty(StatusCode::NO_CONTENT);
     response.headers_mut().insert(COMMAND, HeaderValue::from_static(NAME));
+    response.headers_mut().insert(PUT_GOES, HeaderValue::from_static(put_goes));
     response
 }
 
@@ -43,7 +50,10 @@ pub(super) async fn answer(
     parts: &Parts,
 ) -> Result<Option<Response<Body>>, Problem> {
     match parts.method {
-        Method::OPTIONS => return Ok(Some(known())),
+        Method::OPTIONS => {
+            let is_routed = matches!(proxied::route(exchange.node(), origins, parts), Ok(Some(_)));
+            return Ok(Some(known(if is_routed { TO_ORIGIN } else { TO_CACHE })));
+        }
         Method::GET | Method::HEAD | Method::DELETE => {}
         _ => return Ok(None),
     }

@@ -173,7 +173,9 @@ fn change<'a>(
         match parts.method {
             Method::PUT => put::answer(exchange, parts, body).await,
             Method::DELETE => delete::answer(exchange, parts).await,
-            Method::OPTIONS if parts.headers.contains_key(command::COMMAND) => Ok(command::known()),
+            Method::OPTIONS if parts.headers.contains_key(command::COMMAND) => {
+                Ok(command::known(command::ALL_TO_CACHE))
+            }
             // Not defined by an RFC, but other caches use the same name.
             ref method if method.as_str() == "PURGE" => purge::answer(exchange, parts).await,
             _ => protocols::answer(exchange, parts, body).await,

@@ -153,3 +153,32 @@ fn get_does_not_join_two_versions() {
         assert_eq!(got.status.success(), is_rest, "{got:?}");
     }
 }
+
+#[test]
+fn put_and_sync_store_only_outside_the_routes() {
+    let (dir, origin, node) = start("[[route]]\npath = \"/d/\"\norigin = \"ORIGIN\"\n");
+    let folder = dir.path().join("files");
+    std::fs::create_dir(&folder).unwrap();
+    std::fs::write(folder.join("a"), "body").unwrap();
+    let (folder, file) = (folder.to_str().unwrap(), format!("{}/a", folder.display()));
+    for (prefix, code) in [("d/", 1), ("own/", 0)] {
+        let key = format!("{prefix}a");
+        for words in
+            [&["put", &file, &key][..], &["put", "--to", prefix, &file], &["sync", folder, prefix]]
+        {
+            let output = run(&node, words);
+            let is_refused = String::from_utf8_lossy(&output.stderr).contains("a route takes");
+            assert_eq!((output.status.code(), is_refused), (Some(code), code == 1), "{output:?}");
+        }
+    }
+    assert_eq!((origin.lines().len(), run(&node, &["ls"]).stdout), (0, b"own/a\n".to_vec()));
+
+    // An older node does not say where a `PUT` would go.
+    let older = Origin::start();
+    older.otherwise(|asked| match asked.field("straightway-command") {
+        Some(_) => Reply::status(204).with("straightway-command: name"),
+        None => Reply::ok("").with("cache-status: straightway; fwd=method"),
+    });
+    assert_eq!(run_at(&older.url(), &["put", &file]).status.code(), Some(1));
+    assert_eq!(older.lines(), ["OPTIONS /a"; 2]);
+}
