@@ -136,6 +136,21 @@ impl Stored {
         Self { times, freshness, ..self.clone() }
     }
 
+    /// The same response, stale from this time on at the latest, and validated before its next use unless the origin fails.
+    ///
+    /// Its age is raised and its lifetime stays, so that it may be shared as before, and other caches see that it is stale.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn stale_since(&self, time: Timestamp) -> Self {
+        let mut freshness = Freshness { stale_while_revalidate: 0, ..self.freshness };
+        if freshness.is_fresh(time) {
+            // An initial age of the whole lifetime would mean that the response was never fresh.
+            freshness.initial_age = freshness.lifetime - 1;
+            freshness.requested = Timestamp::from_unix_ms(time.unix_ms().saturating_sub(1000));
+        }
+        Self { freshness, ..self.clone() }
+    }
+
     pub(crate) fn etag(&self) -> Option<&HeaderValue> {
         self.headers.get(ETAG)
     }

@@ -50,6 +50,7 @@ impl Proxy {
         let purges = self.in_flight.purges();
         let mut found = self.find_stored(request).await;
         let mut response = found.entry.take().map(CachedResponse::from);
+        self.apply_soft_purges(request, &mut response);
         let is_fresh = |response: &CachedResponse| {
             !response.head.is_never_fresh() && response.head.freshness().is_fresh(now())
         };
@@ -61,6 +62,7 @@ impl Proxy {
                 body.is_stored().await;
                 found = self.find_stored(request).await;
                 response = found.entry.take().map(CachedResponse::from);
+                self.apply_soft_purges(request, &mut response);
             } else {
                 response = Some(body.into());
             }
@@ -72,6 +74,16 @@ impl Proxy {
             });
         }
         Candidate { response, variants: found.variants, purges, now: now(), unsure_until }
+    }
+
+    /// Makes a stored response stale if a soft purge covers it. A mirror's shared body stays fresh: its name is revalidated in its place.
+    fn apply_soft_purges(&self, request: &ProxyRequest, response: &mut Option<CachedResponse>) {
+        if let Some(response) = response
+            && let Some(stale) = self.store.soft_purges.marked(request.key(), &response.head)
+            && !request.is_for_shared_body()
+        {
+            response.head = Arc::new(stale);
+        }
     }
 
     /// A cache that fails has nothing, and the origin answers.

@@ -314,6 +314,11 @@ impl Proxy {
         }
     }
 
+    /// To be called after a soft purge, so that no later request joins a fetch from before it.
+    pub fn after_soft_purge(&self, what: &Purge) {
+        self.in_flight.outdate(what);
+    }
+
     /// As [`Self::before_purge`], for a purge that this member of the cluster applies.
     pub fn note_purge(&self, index: u64, what: &Purge) {
         if let Some(members) = &self.members {

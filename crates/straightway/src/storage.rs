@@ -23,6 +23,8 @@ const LONG_UPLOAD_BYTES: u64 = 16 << 20;
 const LONG_UPLOAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// The name of the file in the data folder that records overdue purges of responses.
 const PURGE_MARKER: &str = "overdue-purges";
+/// That of the file with the soft purges.
+const SOFT_PURGES: &str = "soft-purges";
 
 /// One cache file or block device.
 pub(crate) type Disk = RawDiskCache;
@@ -72,6 +74,7 @@ impl Storage {
         let disk = builder.open().await?;
         let marker = files.data_dir.join(PURGE_MARKER);
         let responses = ResponseStore::new(disk.clone()).with_marker(marker).await;
+        let responses = responses.with_soft_purges(files.data_dir.join(SOFT_PURGES)).await;
         Ok(Self { watch: disk.disk_watch(), disk, responses })
     }
 

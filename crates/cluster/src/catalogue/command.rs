@@ -13,7 +13,7 @@ use straightway_wire::crc32c;
 
 use super::archive::{FORMAT, append, view};
 use super::limits;
-use super::op::{ArchivedCommand, ArchivedOp, Command, PurgeScope, RequestId, examples};
+use super::op::{ArchivedCommand, ArchivedOp, Command, PurgeScope, RequestId, SOFT_BOOT, examples};
 use crate::error::ClusterError;
 
 /// Bytes in front of the archive.
@@ -99,6 +99,11 @@ impl Command {
             }
             _ => None,
         }
+    }
+
+    /// Whether a purge is a soft one.
+    pub(crate) fn is_soft(bytes: &[u8]) -> bool {
+        Self::open(bytes).is_ok_and(|command| command.request.get().boot == SOFT_BOOT)
     }
 
     /// The request of a command; `None`: the bytes are no command.

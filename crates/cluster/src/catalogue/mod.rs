@@ -39,6 +39,7 @@ pub use entry::ObjectEntry;
 pub use entry::ObjectEntry as Entry;
 #[doc(hidden)]
 pub use op::PurgeScope as Scope;
+pub(crate) use op::SOFT_BOOT;
 pub use op::{
     ArchivedCommand, ArchivedOp, Command, Condition, Expire, Forget, Holders, Join, MemberChanged,
     Op, Purge, PurgeScope, Put, Remove, RequestId, Role, TicketIssued,

@@ -30,6 +30,10 @@ pub struct RequestId {
     pub serial: u64,
 }
 
+/// The start that a soft purge names in its request. Real starts count from 1, so the state machine of every version refuses the command
+/// and leaves the catalogue alone. Members still apply it to the data outside the log, and those that know no soft purges remove that data.
+pub(crate) const SOFT_BOOT: u64 = 0;
+
 impl ArchivedRequestId {
     /// The id.
     pub fn get(&self) -> RequestId {

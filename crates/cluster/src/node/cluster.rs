@@ -258,6 +258,12 @@ impl Cluster {
         self.0.unlogged.others_may_keep(key).await
     }
 
+    /// As [`Self::purge`], for this data alone: each member calls [`crate::Observer::purging_softly`], and the objects stay.
+    #[doc(hidden)]
+    pub async fn purge_softly(&self, scope: PurgeScope, value: &str) -> Result<(), ClusterError> {
+        self.0.writes.purge_softly(scope, value).await
+    }
+
     /// Has [`crate::Observer::answer`] of a member, which may be this one, answer a question. Returns within `patience`, and at once if the
     /// member's heartbeats are missing.
     #[doc(hidden)]

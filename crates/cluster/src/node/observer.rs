@@ -15,6 +15,11 @@ pub trait Observer: std::fmt::Debug + Send + Sync + 'static {
     fn purging(&self, index: u64, scope: PurgeScope, value: &str) {
         let _ = (index, scope, value);
     }
+    /// As [`Self::purging`], for [`crate::Cluster::purge_softly`]: the data may stay if it is marked stale.
+    #[doc(hidden)]
+    fn purging_softly(&self, index: u64, scope: PurgeScope, value: &str) {
+        self.purging(index, scope, value);
+    }
     /// As [`Self::purging`], for a snapshot that may include any number of purges.
     fn skipping(&self, index: u64) {
         let _ = index;

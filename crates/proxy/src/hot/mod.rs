@@ -69,6 +69,8 @@ enum Kind {
 struct Hot {
     /// The number of the routes that lead there (`Routes::number`).
     routes: u64,
+    /// The number of soft purges that are known not to cover it.
+    soft_purges: u64,
     /// Weak, so that a reload frees it.
     route: Weak<Route>,
     host: HeaderValue,
@@ -100,7 +102,11 @@ impl Proxy {
             // A response that is found while the member is current cannot be covered by an earlier acknowledged purge.
             let is_current = self.members.as_ref().is_none_or(Peers::is_surely_current);
             let now = now();
-            if !is_current || hot.routes != self.routes.load().number || !hot.turn_to(now) {
+            if !is_current
+                || hot.routes != self.routes.load().number
+                || hot.soft_purges != self.store.soft_purges.count()
+                || !hot.turn_to(now)
+            {
                 return None;
             }
             let object = self.store.find_again(&hot.known, hot.list.as_ref())?;
@@ -135,7 +141,10 @@ pub(crate) fn note(
     let values: usize =
         varied.iter().filter_map(|(_, value)| value.as_ref()).map(HeaderValue::len).sum();
     let text = object.attributes().len() + host.len() + target.len() + values;
+    // Read before the rules, because a purge may have come since the lookup.
+    let soft_purges = proxy.store.soft_purges.count();
     if !is_the_only_fit
+        || proxy.store.soft_purges.marked(request.key(), head).is_some()
         || is_personal
         || object.is_empty()
         || head.status() != StatusCode::OK
@@ -147,6 +156,7 @@ pub(crate) fn note(
     let is_https = request.client.is_https;
     let make = || Hot {
         routes: request.route.routes,
+        soft_purges,
         route: Arc::downgrade(&request.route),
         host: host.clone(),
         target: target.into(),

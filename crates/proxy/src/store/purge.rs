@@ -1,7 +1,9 @@
 //! Purges of responses that are answered even if the cache refuses them: those of a cluster, and invalidations by unsafe requests.
 //!
 //! The cache hides the responses of a purge that fails, and repeats it. The [`PurgeMarker`] carries that over a restart.
+use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -10,6 +12,7 @@ use tokio::time::timeout;
 
 use super::marker::PurgeMarker;
 use super::responses::ResponseStore;
+use super::soft_purges::SoftPurges;
 use super::stored_response::StoredResponse;
 use super::timed::DISK_TIMEOUT;
 use crate::redact::redacted;
@@ -38,6 +41,21 @@ impl ResponseStore {
         }
         self.marker = Some(marker);
         self
+    }
+
+    /// Applies the soft purges in the file at `path`, and records further ones there.
+    #[must_use]
+    pub async fn with_soft_purges(mut self, path: PathBuf) -> Self {
+        self.soft_purges = Arc::new(SoftPurges::open(path).await);
+        self
+    }
+
+    /// Makes the covered responses stale, also those that the origin has been asked for already.
+    ///
+    /// # Errors
+    /// The purge holds, but a restart would undo it.
+    pub async fn purge_softly(&self, what: &Purge) -> io::Result<()> {
+        self.soft_purges.add(what).await
     }
 
     /// Removes the record of overdue purges. Only for a cache that was closed with none.

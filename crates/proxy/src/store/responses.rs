@@ -17,6 +17,7 @@ use tokio::sync::Mutex;
 use crate::request::ProxyRequest;
 use crate::store::attributes::{self, ALIAS, Described, Slices, describe};
 use crate::store::marker::PurgeMarker;
+use crate::store::soft_purges::SoftPurges;
 use crate::store::stored_response::{StoredResponse, slice_len};
 use crate::store::tags::{Oversized, tags};
 use crate::store::timed::{DISK_TIMEOUT, TimedCache, TimedWriter};
@@ -36,6 +37,7 @@ pub struct ResponseStore {
     pub(super) cache: TimedCache,
     /// `None`: a restart may undo a purge that the cache has refused.
     pub(super) marker: Option<Arc<PurgeMarker>>,
+    pub(crate) soft_purges: Arc<SoftPurges>,
     oversized: Arc<Oversized>,
     max_object: u64,
     /// One of them, chosen by the key, is held while a list of variants is read and changed.
@@ -47,7 +49,8 @@ impl ResponseStore {
     pub fn new(cache: RawDiskCache) -> Self {
         let list_locks = (0..LIST_LOCKS).map(|_| Mutex::new(())).collect();
         let (max_object, cache) = (cache.info().max_object, TimedCache::new(cache));
-        Self { cache, marker: None, oversized: Arc::default(), max_object, list_locks }
+        let (soft_purges, oversized) = (Arc::default(), Arc::default());
+        Self { cache, marker: None, soft_purges, oversized, max_object, list_locks }
     }
 
     /// Finds a response again, and the list of variants that led to it, if nothing has changed and nothing has to be read.

@@ -8,7 +8,7 @@ use straightway_cache::{CacheError, Purge, RawDiskCache};
 use straightway_caching::CacheStatus;
 use straightway_proxy::{
     CacheResult, ClientInfo, HotHit, Proxy, ProxyBody, ProxyError, ProxyRequest, ProxyResponse,
-    Route, Served, StoredBody,
+    ResponseStore, Route, Served, StoredBody,
 };
 use tokio::sync::watch;
 
@@ -26,6 +26,7 @@ pub(crate) struct Node {
     pub(crate) proxy: Arc<Proxy>,
     pub(crate) route: Arc<Route>,
     pub(crate) cache: RawDiskCache,
+    pub(crate) store: ResponseStore,
     /// The path of the resource. A purge by prefix takes all in its folder.
     pub(crate) uri: Uri,
     /// Without it, all clients ask for `uri`.
@@ -108,6 +109,13 @@ impl Node {
         let purged = self.cache.purge(what.clone()).await;
         self.proxy.after_purge(&what, varied && purged.is_ok()).await;
         purged.map(drop)
+    }
+
+    /// Purges softly as the program does. Returns whether that has succeeded.
+    pub(crate) async fn purge_softly(&self, what: &Purge) -> bool {
+        let purged = self.store.purge_softly(what).await;
+        self.proxy.after_soft_purge(what);
+        purged.is_ok()
     }
 
     async fn download(&self, number: usize, client: Client) -> Result<State, ProxyError> {

@@ -94,6 +94,7 @@ pub(crate) enum State {
 #[derive(Debug)]
 pub(crate) struct PurgeCall {
     pub(crate) scope: Scope,
+    pub(crate) is_soft: bool,
     pub(crate) began: Tick,
     pub(crate) ended: Tick,
     pub(crate) has_succeeded: bool,

@@ -145,11 +145,16 @@ impl Case<'_> {
         verdict
     }
 
-    /// When the last purge began that was answered before the client began.
+    /// When the last purge began that was answered before the client began. A soft one does not count if the origin has failed since.
     fn purged(&self) -> Tick {
         let purges = self.history.purges.iter().filter(|purge| purge.scope != Scope::OtherTag);
         let answered = purges.filter(|purge| purge.has_succeeded && purge.ended < self.visit.began);
-        answered.map(|purge| purge.began).max().unwrap_or(0)
+        let has_failed_since = |tick: Tick| {
+            let mut failures = self.history.exchanges.iter().filter(|other| !other.is_answer());
+            failures.any(|failure| (tick..=self.visit.answered).contains(&failure.began))
+        };
+        let binding = answered.filter(|purge| !(purge.is_soft && has_failed_since(purge.began)));
+        binding.map(|purge| purge.began).max().unwrap_or(0)
     }
 
     /// Whether the origin allows that a response answers this client.

@@ -147,14 +147,23 @@ impl Bench {
         };
         let clients = vec![OriginClient::new(self.tls.clone())];
         let store = ResponseStore::new(cache.clone());
-        let proxy = Arc::new(Proxy::new(Routes::new(vec![route]), store, clients, None));
+        let proxy = Arc::new(Proxy::new(Routes::new(vec![route]), store.clone(), clients, None));
         let path = format!("{folder}file");
         let route =
             proxy.routes.load().choose(HOST, &path).ok().flatten().expect("a route").clone();
         let (uri, resource) = (path.parse().expect("a path"), scenario.resource);
         let gate = watch::Sender::new(false);
-        let node =
-            Node { proxy, route, cache, uri, paths, resource, recorder: recorder.clone(), gate };
+        let node = Node {
+            proxy,
+            route,
+            cache,
+            store,
+            uri,
+            paths,
+            resource,
+            recorder: recorder.clone(),
+            gate,
+        };
         Driver { node: Arc::new(node), origin, recorder, last_client: None }
     }
 }
@@ -219,7 +228,8 @@ impl Driver {
             Step::Release => drop(self.origin.gate.send_replace(false)),
             Step::Resume => drop(self.node.gate.send_replace(false)),
             Step::Change => self.recorder.history.lock().version += 1,
-            Step::Purge(scope) => self.start_purge(scope),
+            Step::Purge(scope) => self.start_purge(scope, false),
+            Step::SoftPurge(scope) => self.start_purge(scope, true),
             Step::Wait => {
                 for _ in 0..3 {
                     self.quiet().await;
@@ -229,7 +239,7 @@ impl Driver {
         }
     }
 
-    fn start_purge(&self, scope: Scope) {
+    fn start_purge(&self, scope: Scope, is_soft: bool) {
         let key = self.node.route.target(HOST, &self.node.uri).key;
         let what = match scope {
             Scope::Key => {
@@ -244,12 +254,17 @@ impl Driver {
         let (node, number) = (self.node.clone(), purges.len());
         purges.push(PurgeCall {
             scope,
+            is_soft,
             began: self.recorder.tick(),
             ended: NEVER,
             has_succeeded: false,
         });
         tokio::spawn(async move {
-            let has_succeeded = node.purge(what).await.is_ok();
+            let has_succeeded = if is_soft {
+                node.purge_softly(&what).await
+            } else {
+                node.purge(what).await.is_ok()
+            };
             let purge = &mut node.recorder.history.lock().purges[number];
             (purge.ended, purge.has_succeeded) = (node.recorder.tick(), has_succeeded);
         });

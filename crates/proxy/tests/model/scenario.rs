@@ -132,6 +132,8 @@ pub(crate) enum Step {
     /// The origin gets a new version.
     Change,
     Purge(Scope),
+    /// The responses only become stale.
+    SoftPurge(Scope),
     /// More time passes than a client waits for the response head of another one.
     Wait,
 }
@@ -358,13 +360,9 @@ impl Scenario {
         let faults = (0..below(random, 5)).map(|_| fault(random, has_faults)).collect();
         let steps = (0..2 + below(random, MAX_STEPS - 1)).map(|index| {
             let start = Step::Start(Client::generate(random, resource.len, mix));
-            let purge = Step::Purge(random.one_of(&[
-                Scope::Key,
-                Scope::Prefix,
-                Scope::Tag,
-                Scope::OtherTag,
-            ]));
-            let events = [purge, purge, purge, Step::Change, Step::Change, Step::Leave, Step::Wait];
+            let scope = random.one_of(&[Scope::Key, Scope::Prefix, Scope::Tag, Scope::OtherTag]);
+            let (purge, soft, change) = (Step::Purge(scope), Step::SoftPurge(scope), Step::Change);
+            let events = [purge, purge, purge, soft, soft, change, change, Step::Leave, Step::Wait];
             let step = sometimes(random, 5, &[Step::Release, Step::Release, Step::Resume], start);
             let step = if has_events { sometimes(random, 3, &events, step) } else { step };
             let soon = [Then::Turns(0), Then::Turns(random.below(8))];

@@ -40,7 +40,7 @@ straightway admin listener
 /api/regions          what the cache's regions hold
 /api/objects          stored objects as JSON: ?prefix=, ?limit=, ?cursor=
 /api/du               what takes the space, by route and next path segment: ?prefix=, ?host=, ?limit=
-/api/purge            POST a JSON object with key, prefix, tag or all: true
+/api/purge            POST a JSON object with key, prefix, tag or all: true; soft: true only marks responses stale
 /api/resolve          the keys behind routes for a path or URL: ?key= or ?prefix=, and ?host=
 /events               the live feed: WebSocket (straightway.v1.json, straightway.v1.rkyv) or server-sent events
 /api/cluster          the cluster's members: GET; POST to .../ticket, .../add, .../remove, .../transfer

@@ -1,7 +1,8 @@
 //! `/api/purge`: POST `{"key"|"prefix"|"tag": "..."}` or `{"all": true}`. The answer `{"purged": N}` comes once no reader can
 //! find the purged objects, even after a crash.
 //!
-//! If counting takes too long, the answer also has `complete: false`, and N is the count so far.
+//! If counting takes too long, the answer also has `complete: false`, and N is the count so far. With `"soft": true`, responses of
+//! origins only become stale.
 use std::sync::Arc;
 
 use http::{Request, Response, StatusCode};
@@ -14,6 +15,7 @@ use super::messages::{Answer, json as answer_json, read_json};
 use crate::auth::Act;
 use crate::http::authorize::authorize;
 use crate::http::problem::Problem;
+use crate::http::purge::{purge, purge_softly};
 use crate::state::NodeState;
 
 #[derive(Debug, Deserialize)]
@@ -24,6 +26,8 @@ struct Wanted {
     tag: Option<String>,
     #[serde(default)]
     all: bool,
+    #[serde(default)]
+    soft: bool,
 }
 
 /// Answers POST.
@@ -33,20 +37,23 @@ pub(super) async fn answer(
 ) -> Result<Response<Answer>, Problem> {
     authorize(node, request.headers(), Act::Purge)?;
     let wanted: Wanted = read_json(request).await?;
+    let soft = wanted.soft;
     let what = match wanted {
-        Wanted { key: Some(key), prefix: None, tag: None, all: false } => Purge::Key(key),
-        Wanted { key: None, prefix: Some(prefix), tag: None, all: false } => Purge::Prefix(prefix),
-        Wanted { key: None, prefix: None, tag: Some(tag), all: false } => Purge::Tag(tag),
-        Wanted { key: None, prefix: None, tag: None, all: true } => Purge::All,
+        Wanted { key: Some(key), prefix: None, tag: None, all: false, .. } => Purge::Key(key),
+        Wanted { key: None, prefix: Some(prefix), tag: None, all: false, .. } => {
+            Purge::Prefix(prefix)
+        }
+        Wanted { key: None, prefix: None, tag: Some(tag), all: false, .. } => Purge::Tag(tag),
+        Wanted { key: None, prefix: None, tag: None, all: true, .. } => Purge::All,
         _ => {
             let detail = "give exactly one of key, prefix and tag, or all: true";
             return Err(Problem::new(StatusCode::BAD_REQUEST, detail));
         }
     };
     match &what {
-        Purge::Key(key) => tracing::info!(key = &*redacted(key), "purge"),
-        Purge::Prefix(prefix) => tracing::info!(prefix = &*redacted(prefix), "purge"),
-        _ => tracing::info!(?what, "purge"),
+        Purge::Key(key) => tracing::info!(key = &*redacted(key), soft, "purge"),
+        Purge::Prefix(prefix) => tracing::info!(prefix = &*redacted(prefix), soft, "purge"),
+        _ => tracing::info!(?what, soft, "purge"),
     }
-    answer_json(&crate::http::purge::purge(node, what).await?)
+    answer_json(&if soft { purge_softly(node, what).await? } else { purge(node, what).await? })
 }

@@ -15,12 +15,16 @@ use super::output::{print_json, print_line};
 use super::typed_path::typed_path;
 use super::{listeners, names};
 use crate::client::Client;
+use crate::http::purge::OWN_OBJECTS_STAY;
 
 /// Arguments of `purge`.
 #[derive(Debug, Args)]
 pub(super) struct Purge {
     #[command(flatten)]
     what: What,
+    /// Only mark responses of origins stale: they are revalidated, and can still be served while the origin fails
+    #[arg(long)]
+    soft: bool,
     /// File with the node's bearer token
     #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
     token_file: Option<PathBuf>,
@@ -60,7 +64,11 @@ impl Purge {
             _ => vec![json!({ "all": true })],
         };
         let (mut purged, mut is_complete, mut missing) = (0_u64, true, Missing::default());
-        for one in wanted {
+        for mut one in wanted {
+            // Older nodes refuse this field, whatever its value.
+            if self.soft {
+                one["soft"] = true.into();
+            }
             let mut answer = send(&client, &one).await?;
             purged += answer["purged"].as_u64().unwrap_or(0);
             is_complete &= answer["complete"].as_bool().unwrap_or(true);
@@ -74,12 +82,20 @@ impl Purge {
             if !missing.members().is_empty() {
                 answer["missing_members"] = json!(missing.members());
             }
+            if self.soft {
+                answer["soft"] = true.into();
+                answer["note"] = OWN_OBJECTS_STAY.into();
+            }
             print_json(&answer)?;
         } else if !global.quiet {
             missing.warn("counted, although the purge holds there too");
             let more = if is_complete { "" } else { " or more" };
             let plural = if purged == 1 && is_complete { "" } else { "s" };
-            print_line(&format!("{purged}{more} object{plural} purged"))?;
+            print_line(&if self.soft {
+                format!("{purged}{more} response{plural} marked stale; {OWN_OBJECTS_STAY}")
+            } else {
+                format!("{purged}{more} object{plural} purged")
+            })?;
         }
         Ok(())
     }

@@ -181,6 +181,9 @@ impl From<ObjectError> for Problem {
             | ObjectError::Cluster(_)
             | ObjectError::NoBytes
             | ObjectError::Unsorted => Self::busy(error.to_string()),
+            ObjectError::Unrecorded(_) => {
+                Self::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
+            }
             ObjectError::BrokeOff => Self::new(StatusCode::BAD_GATEWAY, error.to_string()),
         }
     }

@@ -1,12 +1,12 @@
-//! PURGE: answered once the object is permanently removed.
+//! PURGE: answered once the object is permanently removed, or by a soft purge marked stale.
 use std::sync::Arc;
 
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
-use http::{HeaderMap, HeaderValue, Response};
+use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use serde_json::json;
-use straightway_cache::{Purge, Purged};
+use straightway_cache::{MAX_KEY_BYTES, Purge, Purged};
 
 use super::authorize::authorize;
 use super::body::Body;
@@ -16,6 +16,12 @@ use super::problem::Problem;
 use crate::auth::Act;
 use crate::objects::Count;
 use crate::state::NodeState;
+
+/// The fields that ask for a soft purge, as users of Fastly and Varnish know them.
+const SOFT: [&str; 2] = ["fastly-soft-purge", "soft-purge"];
+/// Part of each answer to a soft purge.
+pub(crate) const OWN_OBJECTS_STAY: &str =
+    "the node's own objects have no origin, and are left as they are";
 
 /// Answers PURGE with 200, also if there was no object.
 pub(crate) async fn answer(
@@ -35,8 +41,10 @@ pub(super) async fn answer_key(
     key: String,
 ) -> Result<Response<Body>, Problem> {
     authorize(exchange.node(), headers, Act::Write(path))?;
-    let document = purge(exchange.node(), Purge::Key(key)).await?.to_string();
-    let mut response = Response::new(Body::from(Bytes::from(document)));
+    let (node, what) = (exchange.node(), Purge::Key(key));
+    let document =
+        if is_soft(headers)? { purge_softly(node, what).await? } else { purge(node, what).await? };
+    let mut response = Response::new(Body::from(Bytes::from(document.to_string())));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     Ok(response)
 }
@@ -55,6 +63,45 @@ pub(crate) async fn purge(node: &NodeState, what: Purge) -> Result<serde_json::V
         count.is_partial |= !purged.complete;
     }
     Ok(document(&count))
+}
+
+/// As [`purge`], but only makes responses of origins stale.
+pub(crate) async fn purge_softly(
+    node: &NodeState,
+    what: Purge,
+) -> Result<serde_json::Value, Problem> {
+    if let Purge::Key(text) | Purge::Prefix(text) | Purge::Tag(text) = &what
+        && !(1..=MAX_KEY_BYTES).contains(&text.len())
+    {
+        let detail = format!("give a key, prefix or tag of 1 to {MAX_KEY_BYTES} bytes");
+        return Err(Problem::new(StatusCode::BAD_REQUEST, detail));
+    }
+    // Before the purge, because older members remove their responses.
+    let count = match node.proxied() {
+        Some(_) => node.objects.count_responses(&what).await,
+        None => Count::default(),
+    };
+    for what in with_forms(node, what) {
+        let purged = node.objects.purge_softly(&what).await;
+        if let Some(origins) = node.proxied() {
+            origins.after_soft_purge(&what);
+        }
+        purged?;
+    }
+    let mut document = document(&count);
+    document["soft"] = true.into();
+    document["note"] = OWN_OBJECTS_STAY.into();
+    Ok(document)
+}
+
+/// Whether a request asks for a soft purge. An unknown value is refused, so that a typing error removes nothing.
+fn is_soft(headers: &HeaderMap) -> Result<bool, Problem> {
+    let mut values = SOFT.into_iter().flat_map(|name| headers.get_all(name));
+    values.try_fold(false, |is_soft, value| match value.as_bytes() {
+        b"1" | b"true" => Ok(true),
+        b"0" | b"false" => Ok(is_soft),
+        _ => Err(Problem::new(StatusCode::BAD_REQUEST, "send Soft-Purge: 1, or leave it out")),
+    })
 }
 
 /// A purge, and that of the other forms which a mirror keeps of its key.

@@ -35,6 +35,11 @@ pub(crate) enum ObjectError {
     /// The cache is collecting the keys after a crash, and has too many objects to sort them for one request.
     #[error("the keys are being sorted after a crash; ask again in a minute")]
     Unsorted,
+    /// A soft purge could not be written to its file.
+    #[error(
+        "a restart would undo the soft purge, because it cannot be recorded ({0}); check --data-dir and repeat it"
+    )]
+    Unrecorded(std::io::Error),
     /// The response of an origin ended before its last byte.
     #[error("the origin's response broke off")]
     BrokeOff,

@@ -124,6 +124,15 @@ impl Objects {
         }
     }
 
+    /// Makes the covered responses of origins stale, even after a crash. The node's own objects stay as they are.
+    pub(crate) async fn purge_softly(&self, what: &Purge) -> Result<(), ObjectError> {
+        match self {
+            _ if !may_cover_responses(what) => Ok(()),
+            Self::Local(local) => local.purge_softly(what).await,
+            Self::Cluster(member) => member.purge_softly(what).await,
+        }
+    }
+
     /// Lists objects whose keys begin with `prefix`: at most `limit`, from the end of the page before on. Objects that are stored or
     /// removed meanwhile may or may not be listed.
     pub(crate) async fn list(

@@ -29,6 +29,7 @@ mod relay;
 mod repair;
 #[path = "../proxy/origins/mod.rs"]
 mod scripted;
+mod soft_purges;
 #[path = "../support/mod.rs"]
 mod support;
 mod upgrade;

@@ -7,7 +7,7 @@ use crate::nodes::{Nodes, Setup, insist};
 use crate::process::body_of;
 
 /// Starts the old program in place of the one that the tests are built with.
-fn old_version(program: &str) -> Setup {
+pub(crate) fn old_version(program: &str) -> Setup {
     let start = "shift; exec \"$OLD_BINARY\" \"$@\"";
     Setup {
         wrapper: ["sh", "-c", start, "sh"].map(str::to_owned).to_vec(),

@@ -182,3 +182,44 @@ fn put_and_sync_store_only_outside_the_routes() {
     assert_eq!(run_at(&older.url(), &["put", &file]).status.code(), Some(1));
     assert_eq!(older.lines(), ["OPTIONS /a"; 2]);
 }
+
+#[test]
+fn a_soft_purge_outlasts_a_crash_and_leaves_own_objects_alone() {
+    let (dir, origin, mut node) = start("[[route]]\npath = \"/d/\"\norigin = \"ORIGIN\"\n");
+    let restart = |node: Node| {
+        node.kill();
+        let config = dir.path().join("node.toml");
+        Node::start(&dir.path().join("cache"), &["--config", config.to_str().unwrap()])
+    };
+    let get = |node: &Node, path: &str| node.client().get(path).unwrap();
+    let hits = |node: &Node| ["/d/a", "/d/b"].map(|path| is_hit(&get(node, path)));
+    let store = |node: &Node| {
+        wait_until("hits", || hits(node) == [true; 2]);
+        // A removal is flushed, and all earlier stores with it.
+        node.client().request("PUT", "/flush", &[], Some(b"x")).unwrap();
+        node.client().request("DELETE", "/flush", &[], None).unwrap();
+    };
+    node.client().request("PUT", "/own", &[], Some(b"own")).unwrap();
+    store(&node);
+    let said = |node: &Node, words: &[&str]| String::from_utf8(run(node, words).stdout).unwrap();
+    let text = said(&node, &["purge", "--soft", "--key", "/d/a"]);
+    assert!(text.starts_with("1 response marked stale; the node's own objects"), "{text}");
+    node = restart(node);
+    assert_eq!(hits(&node), [false, true]);
+    assert!(origin.asked("/d/a").last().unwrap().field("if-none-match").is_some());
+
+    assert!(said(&node, &["purge", "--soft", "--key", "own"]).starts_with("0 responses"));
+    assert!(run(&node, &["purge", "--soft", "--all"]).status.success());
+    assert_eq!(get(&node, "/own").body, b"own");
+
+    // A damaged file may have held any purge.
+    store(&node);
+    let file = dir.path().join("cache.data/soft-purges");
+    std::fs::write(&file, "{").unwrap();
+    node = restart(node);
+    assert_eq!(hits(&node), [false; 2]);
+
+    std::fs::create_dir(file.with_extension("new")).unwrap();
+    let refused = run(&node, &["purge", "--soft", "--all"]);
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("--data-dir"), "{refused:?}");
+}

@@ -31,6 +31,7 @@ mod requests;
 mod route_keys;
 mod rules;
 mod sharing;
+mod soft_purges;
 #[path = "../support/mod.rs"]
 mod support;
 mod surrogate_keys;

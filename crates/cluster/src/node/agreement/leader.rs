@@ -15,7 +15,7 @@ use crate::node::peers::directory::Peers;
 use crate::node::peers::methods;
 use crate::node::threads::health::Health;
 use crate::node::threads::inbox::{Answer, Input, Letterbox};
-use crate::node::threads::pending::{Pending, Settled};
+use crate::node::threads::pending::{Pending, Settled, as_soft};
 use crate::node::threads::progress::Progress;
 
 /// How long a change may take.
@@ -69,8 +69,22 @@ impl LeaderClient {
     ///
     /// If the future is dropped, the change happens once or not at all.
     pub(crate) async fn change(&self, op: Op) -> Result<Settled, ClusterError> {
+        self.change_as(op, |request| request).await
+    }
+
+    /// As [`Self::change`], as a soft purge, which the state machine refuses.
+    pub(crate) async fn change_softly(&self, op: Op) -> Result<Settled, ClusterError> {
+        self.change_as(op, as_soft).await
+    }
+
+    async fn change_as(
+        &self,
+        op: Op,
+        named: fn(RequestId) -> RequestId,
+    ) -> Result<Settled, ClusterError> {
         let (request, settled) = self.pending.begin()?;
         let _forget = GiveUp { pending: &self.pending, request };
+        let request = named(request);
         let command = encode(&Command { request, op })?;
         let mut settled = settled;
         let deadline = Instant::now() + DEADLINE;

@@ -124,6 +124,22 @@ impl Writes {
         }
     }
 
+    /// See [`crate::Cluster::purge_softly`].
+    pub(crate) async fn purge_softly(
+        &self,
+        scope: PurgeScope,
+        value: &str,
+    ) -> Result<(), ClusterError> {
+        // The state machine refuses a soft purge only once it knows a later start of this member.
+        match self.leader.change(Op::Noop).await?.outcome {
+            Outcome::Done => {}
+            other => return Err(refused(&other)),
+        }
+        let op = Op::Purge(Purge { scope, value: value.to_owned() });
+        let Settled { index, .. } = self.leader.change_softly(op).await?;
+        self.leader.released(index).await
+    }
+
     /// Copies the bytes until the number of holders reaches the size of a majority of the voters.
     async fn gather(
         &self,

@@ -128,11 +128,17 @@ impl Applier {
             .map(|(committed, members)| input(committed, members))
             .collect();
         // Before the entries are applied, because others can see them from then on.
+        let mut has_soft_purge = false;
         for committed in batch {
             if let Committed::Command { index, data, .. } = committed
                 && let Some((scope, value)) = Command::purge_in(data)
             {
-                self.observer.purging(*index, scope, value);
+                if Command::is_soft(data) {
+                    has_soft_purge = true;
+                    self.observer.purging_softly(*index, scope, value);
+                } else {
+                    self.observer.purging(*index, scope, value);
+                }
             }
         }
         let (applied, went_on) = self.catalogue.apply(&inputs);
@@ -141,7 +147,7 @@ impl Applier {
             !applied.forget.is_empty()
                 || matches!(applied.outcome, Outcome::Purged(_) | Outcome::Removed(_))
         });
-        self.advanced(let_go);
+        self.advanced(let_go || has_soft_purge);
         let mut forget = Vec::new();
         for Applied { index, request, outcome, events, forget: objects, .. } in applied {
             for event in &events {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use crate::catalogue::{Outcome, RequestId, limits};
+use crate::catalogue::{Outcome, RequestId, SOFT_BOOT, limits};
 use crate::error::ClusterError;
 use crate::ids::RaftId;
 
@@ -62,7 +62,10 @@ impl Pending {
     }
 
     /// Takes the outcome of an applied command. Most commands come from other nodes.
-    pub(crate) fn settle(&self, request: RequestId, index: u64, outcome: Outcome) {
+    pub(crate) fn settle(&self, mut request: RequestId, index: u64, outcome: Outcome) {
+        if request.boot == SOFT_BOOT {
+            (request.boot, request.serial) = (self.boot, request.serial ^ self.boot.reverse_bits());
+        }
         if request.node != self.node || request.boot != self.boot {
             return;
         }
@@ -71,6 +74,12 @@ impl Pending {
             let _ = sender.send(Settled { index, outcome });
         }
     }
+}
+
+/// The id under which a request is proposed as a soft purge. Its start moves into the highest bits of the serial, so that a purge from an
+/// earlier start settles no request of this one.
+pub(crate) fn as_soft(request: RequestId) -> RequestId {
+    RequestId { boot: SOFT_BOOT, serial: request.serial ^ request.boot.reverse_bits(), ..request }
 }
 
 #[cfg(test)]
@@ -83,6 +92,7 @@ mod tests {
         let (first, mut waiting) = pending.begin().unwrap();
         pending.settle(RequestId { node: 4, ..first }, 5, Outcome::Done);
         pending.settle(RequestId { boot: 6, ..first }, 5, Outcome::Done);
+        pending.settle(as_soft(RequestId { boot: 6, ..first }), 5, Outcome::Done);
         assert!(waiting.try_recv().is_err());
         pending.settle(first, 9, Outcome::Removed(true));
         assert_eq!(waiting.try_recv().unwrap().index, 9);

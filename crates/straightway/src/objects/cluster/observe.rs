@@ -80,6 +80,14 @@ impl ClusterObserver {
     }
 
     fn purge_responses(&self, index: u64, what: &Purge) {
+        self.change_responses(index, what, async |responses| responses.purge(what).await);
+        if matches!(what, Purge::All) {
+            self.emptied.notify_one();
+        }
+    }
+
+    /// Applies a purge to the stored responses with `change`, and to those in flight.
+    fn change_responses(&self, index: u64, what: &Purge, change: impl AsyncFnOnce(&ResponseStore)) {
         // Also called after the purge, because a request to the origin may have started from a response that was found in between.
         let outdate = || {
             if let Some(origins) = self.origins.get() {
@@ -88,12 +96,9 @@ impl ClusterObserver {
         };
         outdate();
         if let Some((responses, runtime)) = self.responses.get() {
-            runtime.block_on(responses.purge(what));
+            runtime.block_on(change(responses));
         }
         outdate();
-        if matches!(what, Purge::All) {
-            self.emptied.notify_one();
-        }
     }
 
     /// Returns once everything has been purged, or a snapshot may have hidden such a purge, since the last call.
@@ -154,13 +159,17 @@ impl Observer for ClusterObserver {
     }
 
     fn purging(&self, index: u64, scope: Purged, value: &str) {
-        let what = match scope {
-            Purged::Key => Purge::Key(value.to_owned()),
-            Purged::Prefix => Purge::Prefix(value.to_owned()),
-            Purged::Tag => Purge::Tag(value.to_owned()),
-            Purged::All => Purge::All,
-        };
-        self.purge_responses(index, &what);
+        self.purge_responses(index, &purge_of(scope, value));
+    }
+
+    fn purging_softly(&self, index: u64, scope: Purged, value: &str) {
+        let what = purge_of(scope, value);
+        self.change_responses(index, &what, async |responses| {
+            if let Err(error) = responses.purge_softly(&what).await {
+                tracing::warn!(%error, "a soft purge cannot be recorded in the data folder, so its responses are removed");
+                responses.purge(&what).await;
+            }
+        });
     }
 
     fn keeps<'a>(&'a self, key: &'a str) -> BoxFuture<'a, bool> {
@@ -235,5 +244,14 @@ impl CacheObserver for ClusterObserver {
 
     fn purged(&self, what: &Purge) {
         self.cache_events.purged(what);
+    }
+}
+
+fn purge_of(scope: Purged, value: &str) -> Purge {
+    match scope {
+        Purged::Key => Purge::Key(value.to_owned()),
+        Purged::Prefix => Purge::Prefix(value.to_owned()),
+        Purged::Tag => Purge::Tag(value.to_owned()),
+        Purged::All => Purge::All,
     }
 }

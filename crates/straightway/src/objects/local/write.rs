@@ -64,6 +64,11 @@ impl Local {
         Ok(self.storage.purge(what).await?)
     }
 
+    /// Makes responses of origins stale.
+    pub(in crate::objects) async fn purge_softly(&self, what: &Purge) -> Result<(), ObjectError> {
+        self.storage.responses().purge_softly(what).await.map_err(ObjectError::Unrecorded)
+    }
+
     async fn judge(&self, key: &str, condition: Condition<'_>) -> Result<Judged, ObjectError> {
         if condition.is_any() {
             return Ok(Judged { expect: Expect::Any, stored_ms: None });

@@ -2,9 +2,9 @@
 use straightway_testing::wait_until;
 
 use super::node::{ALWAYS_ASKS, Mirror};
-use crate::origins::Reply;
 use crate::origins::kinds::{Item, Kind, sha256};
 use crate::origins::service::Service;
+use crate::origins::{Reply, is_hit};
 
 #[test]
 fn a_response_without_a_lifetime_or_a_validator_serves_in_an_outage() {
@@ -14,6 +14,24 @@ fn a_response_without_a_lifetime_or_a_validator_serves_in_an_outage() {
     mirror.check(&service.index(), &[], b"v1.0.0");
     wait_until("the list is stored", || !mirror.keys().is_empty());
     mirror.check(&service.index(), &[], b"v1.0.0");
+}
+
+#[test]
+fn after_a_soft_purge_the_service_is_asked_again_and_no_shared_body_is_fetched() {
+    for kind in [Kind::HuggingFace, Kind::Docker, Kind::Maven] {
+        let service = Service::start(kind, b"file");
+        let (mirror, path) = (Mirror::of(&service), service.path(0));
+        wait_until("a hit", || is_hit(&mirror.check(&path, &[], b"file")));
+        for outage in [Some(503), None] {
+            assert_eq!(mirror.request("PURGE", &path, &["soft-purge: 1"]).status, 200);
+            service.state().outage = outage;
+            let asked = service.origin.lines().len();
+            mirror.check(&path, &[], b"file");
+            assert!(service.origin.lines().len() > asked, "{kind:?}");
+        }
+        assert!(kind == Kind::Maven || service.downloads() == ["whole"], "{kind:?}");
+        wait_until("a hit", || is_hit(&mirror.check(&path, &[], b"file")));
+    }
 }
 
 #[test]

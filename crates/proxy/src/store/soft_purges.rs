@@ -1,0 +1,136 @@
+//! Soft purges, which make responses stale and leave them stored.
+//!
+//! No response is changed. A lookup compares the time at which the origin was asked for it with the [`SoftRules`]. So a response that
+//! is in flight during a purge is covered whenever it is stored, and one that the origin has confirmed since is not.
+use std::fs::File;
+use std::io::{self, ErrorKind, Write as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use straightway_cache::Purge;
+use straightway_caching::{Stored, Timestamp};
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use super::soft_rules::SoftRules;
+use super::tags::tags;
+use crate::clock::now_ms;
+
+/// How long a purge waits for the file.
+const FILE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The rules in force, and the file that keeps them over a restart.
+#[derive(Debug, Default)]
+pub(crate) struct SoftPurges {
+    rules: ArcSwap<SoftRules>,
+    /// The time of the newest rule.
+    newest_ms: AtomicU64,
+    /// The number of purges since the start. It rises after the rules have changed.
+    count: AtomicU64,
+    changing: parking_lot::Mutex<()>,
+    /// `None`: a restart undoes the purges.
+    path: Option<PathBuf>,
+    /// The `count` that the file has. Locked while it is written.
+    written: Arc<tokio::sync::Mutex<u64>>,
+}
+
+impl SoftPurges {
+    /// The rules in the file at `path`. If it cannot be read, all responses are stale.
+    pub(super) async fn open(path: PathBuf) -> Self {
+        let file = path.clone();
+        let found = spawn_blocking(move || read(&file)).await.unwrap_or_else(|end| Err(end.into()));
+        let purges = Self { path: Some(path.clone()), ..Self::default() };
+        match found {
+            Ok(found) => purges.change(|rules| {
+                *rules = found;
+                rules.correct_clock(now_ms());
+            }),
+            Err(error) => {
+                tracing::warn!(path = %path.display(), %error, "the soft purges cannot be read; all responses of origins are marked stale");
+                // If this fails, the next start does the same.
+                drop(purges.add(&Purge::All).await);
+            }
+        }
+        purges
+    }
+
+    /// Puts a rule in force, and writes it to the file. After an error it holds until the process ends.
+    pub(super) async fn add(&self, what: &Purge) -> io::Result<()> {
+        self.change(|rules| rules.add(what, now_ms()));
+        let written = timeout(FILE_TIMEOUT, self.write(self.count())).await;
+        written.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()))
+    }
+
+    /// While this number stays the same, no further response becomes stale by a purge.
+    pub(crate) fn count(&self) -> u64 {
+        self.count.load(Ordering::Acquire)
+    }
+
+    /// The head as a purge has left it. `None`: no purge covers the response.
+    pub(crate) fn marked(&self, key: &str, head: &Stored) -> Option<Stored> {
+        let requested_ms = head.times().requested.unix_ms();
+        if requested_ms > self.newest_ms.load(Ordering::Acquire) {
+            return None;
+        }
+        let purged_ms = self.rules.load().newest_for(key, || tags(head));
+        // The clock may have gone back.
+        (requested_ms <= purged_ms)
+            .then(|| head.stale_since(Timestamp::from_unix_ms(purged_ms.min(now_ms()))))
+    }
+
+    fn change(&self, change: impl FnOnce(&mut SoftRules)) {
+        let _changing = self.changing.lock();
+        let mut rules = SoftRules::clone(&self.rules.load());
+        change(&mut rules);
+        let newest_ms = rules.newest();
+        self.rules.store(Arc::new(rules));
+        self.newest_ms.store(newest_ms, Ordering::Release);
+        self.count.fetch_add(1, Ordering::AcqRel);
+    }
+
+    /// Returns once the file has the purges up to this count. Those that have waited together share one write.
+    async fn write(&self, wanted: u64) -> io::Result<()> {
+        let mut written = self.written.clone().lock_owned().await;
+        if *written >= wanted {
+            return Ok(());
+        }
+        let (count, rules, path) = (self.count(), self.rules.load_full(), self.path.clone());
+        let work = move || {
+            // A request after the answer must have a later time than the rules, or its response would be stale too.
+            std::thread::sleep(Duration::from_millis(1));
+            path.map_or(Ok(()), |path| replace(&path, &serde_json::to_vec(&*rules)?))?;
+            *written = count;
+            Ok(())
+        };
+        spawn_blocking(work).await?
+    }
+}
+
+fn read(path: &Path) -> io::Result<SoftRules> {
+    match std::fs::read(path) {
+        Ok(bytes) => Ok(serde_json::from_slice(&bytes)?),
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+            Ok(SoftRules::default())
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Replaces a file durably. A crash leaves the old one or the new one.
+fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let path = std::path::absolute(path)?;
+    path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
+    let (new, mut options) = (path.with_extension("new"), File::options());
+    // Keys may hold signatures.
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    let mut file = options.write(true).create(true).truncate(true).open(&new)?;
+    file.write_all(bytes)?;
+    file.sync_all()?;
+    std::fs::rename(&new, &path)?;
+    // The folder may be new too.
+    path.ancestors().skip(1).take(2).try_for_each(|folder| File::open(folder)?.sync_all())
+}

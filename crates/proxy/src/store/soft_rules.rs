@@ -1,0 +1,140 @@
+//! The rules that soft purges leave: which responses are stale if they were requested before which time.
+//!
+//! No rule ever ends, because a stored response may be of any age. Instead, the oldest ones are folded into the rule for all responses.
+use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Included, Unbounded};
+
+use serde::{Deserialize, Serialize};
+use straightway_cache::Purge;
+
+/// Most rules, and most bytes of their texts.
+const MAX_RULES: usize = 1024;
+const MAX_BYTES: usize = 256 * 1024;
+/// A rule that lies further in the future comes from a wrong clock, and would keep its responses stale until then.
+const MAX_AHEAD_MS: u64 = 3_600_000;
+
+/// The time of the last soft purge of each key, prefix and tag, in milliseconds since the Unix epoch. 0 stands for none.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct SoftRules {
+    all: u64,
+    keys: BTreeMap<String, u64>,
+    prefixes: BTreeMap<String, u64>,
+    tags: BTreeMap<String, u64>,
+}
+
+impl SoftRules {
+    pub(super) fn add(&mut self, what: &Purge, now_ms: u64) {
+        self.correct_clock(now_ms);
+        let time = match what {
+            Purge::Key(key) => self.keys.entry(key.clone()).or_default(),
+            Purge::Prefix(prefix) => self.prefixes.entry(prefix.clone()).or_default(),
+            Purge::Tag(tag) => self.tags.entry(tag.clone()).or_default(),
+            _ => &mut self.all,
+        };
+        *time = now_ms.max(*time);
+        loop {
+            let all = self.all;
+            for rules in [&mut self.keys, &mut self.prefixes, &mut self.tags] {
+                rules.retain(|_, time| *time > all);
+            }
+            let bytes: usize = self.each().map(|(text, _)| text.len()).sum();
+            if self.each().count() <= MAX_RULES && bytes <= MAX_BYTES {
+                return;
+            }
+            self.all = self.each().map(|(_, time)| *time).min().unwrap_or(all);
+        }
+    }
+
+    /// Moves rules from the far future to the present.
+    pub(super) fn correct_clock(&mut self, now_ms: u64) {
+        let rules = [&mut self.keys, &mut self.prefixes, &mut self.tags];
+        for time in rules.into_iter().flat_map(BTreeMap::values_mut).chain([&mut self.all]) {
+            if time.saturating_sub(now_ms) > MAX_AHEAD_MS {
+                *time = now_ms;
+            }
+        }
+    }
+
+    /// The time of the newest rule.
+    pub(super) fn newest(&self) -> u64 {
+        self.each().map(|(_, time)| *time).fold(self.all, u64::max)
+    }
+
+    /// The time of the newest rule that covers a response with this key and these tags.
+    pub(super) fn newest_for<'a, T: Iterator<Item = &'a str>>(
+        &self,
+        key: &str,
+        tags: impl FnOnce() -> T,
+    ) -> u64 {
+        let tags = (!self.tags.is_empty()).then(tags).into_iter().flatten();
+        let exact = tags.filter_map(|tag| self.tags.get(tag)).chain(self.keys.get(key));
+        exact.copied().fold(self.all.max(self.newest_by_prefix(key)), u64::max)
+    }
+
+    fn newest_by_prefix(&self, key: &str) -> u64 {
+        let (mut newest, mut end) = (0, Included(key));
+        while let Some((prefix, time)) = self.prefixes.range::<str, _>((Unbounded, end)).next_back()
+        {
+            let same = prefix.bytes().zip(key.bytes()).take_while(|(a, b)| a == b).count();
+            // Any further prefix of the key is a prefix of this text too.
+            end = if same == prefix.len() {
+                newest = newest.max(*time);
+                Excluded(prefix.as_str())
+            } else {
+                Included(&key[..key.floor_char_boundary(same)])
+            };
+        }
+        newest
+    }
+
+    fn each(&self) -> impl Iterator<Item = (&String, &u64)> {
+        self.keys.iter().chain(&self.prefixes).chain(&self.tags)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn newest(rules: &SoftRules, key: &str, tag: &str) -> u64 {
+        rules.newest_for(key, || [tag].into_iter())
+    }
+
+    #[test]
+    fn the_newest_rule_that_covers_a_response_counts() {
+        let mut rules = SoftRules::default();
+        let prefixes = ["a/b", "a", "a/bc", "a/a", "ä", "a/ä"];
+        for (time, prefix) in (1..).zip(prefixes) {
+            rules.add(&Purge::Prefix(prefix.into()), time);
+        }
+        rules.add(&Purge::Key("k".into()), 7);
+        rules.add(&Purge::Tag("t".into()), 8);
+        let keys = ["a/b", "a/bcd", "a/bd", "a/ö", "a/ä", "ö", "k", "k2", ""];
+        assert_eq!(keys.map(|key| newest(&rules, key, "u")), [2, 3, 2, 2, 6, 0, 7, 0, 0]);
+        assert_eq!((newest(&rules, "k", "t"), rules.newest()), (8, 8));
+        rules.add(&Purge::All, 9);
+        assert_eq!((newest(&rules, "", ""), rules.each().count()), (9, 0));
+    }
+
+    #[test]
+    fn the_oldest_rules_are_folded_and_none_is_lost() {
+        for (len, kept) in [(8, MAX_RULES), (2048, MAX_BYTES / 2048)] {
+            let (mut rules, last) = (SoftRules::default(), kept as u64 + 5);
+            let key = |time: u64| format!("{time:0len$}");
+            for time in 1..=last {
+                rules.add(&Purge::Key(key(time)), time);
+            }
+            assert_eq!((rules.each().count(), newest(&rules, "other", "")), (kept, 5));
+            assert!((1..=last).all(|time| newest(&rules, &key(time), "") >= time));
+        }
+    }
+
+    #[test]
+    fn a_rule_from_a_wrong_clock_does_not_last() {
+        let mut rules = SoftRules::default();
+        rules.add(&Purge::Key("k".into()), u64::MAX);
+        rules.add(&Purge::Tag("t".into()), 10);
+        assert_eq!((newest(&rules, "k", ""), rules.newest()), (10, 10));
+    }
+}
