@@ -184,7 +184,8 @@ impl Fetch {
             Obtained::Own(response) => {
                 let is_miss = self.request.method == Method::HEAD || self.owner == Owner::Relays;
                 let served = if is_miss { Served::Miss } else { Served::Bypass };
-                let result = CacheResult { status: self.status(response.head.status), served };
+                let result =
+                    CacheResult { status: self.status(response.head.status), served, reason: None };
                 Ok(ProxyResponse::passed(&self.proxy, &self.request, *response, result))
             }
         }
@@ -253,7 +254,7 @@ impl Fetch {
             self.note_unshared(StatusCode::OK);
             self.publish(FetchState::Unshared);
         }
-        let result = CacheResult { status, served: Served::Revalidated };
+        let result = CacheResult { status, served: Served::Revalidated, reason: None };
         Step::cached(Grant::caused(confirmed, response.head.headers), result, None)
     }
 
@@ -366,7 +367,7 @@ impl Fetch {
         let first_bytes = shared.reader(0, None);
         let status = self.status(response.head.status).stored();
         writer.start(response, self.is_for_client);
-        let result = CacheResult { status, served: Served::Miss };
+        let result = CacheResult { status, served: Served::Miss, reason: None };
         Ok(Step::cached(Grant::caused(shared.into(), fields), result, Some(first_bytes)))
     }
 
@@ -411,7 +412,7 @@ impl Fetch {
             Some(suffix) if self.plan.suits(&self.request, suffix.head.status) => Step::own(suffix),
             _ => Step::cached(
                 Grant::caused(entry.into(), fields),
-                CacheResult { status, served: Served::Miss },
+                CacheResult { status, served: Served::Miss, reason: None },
                 None,
             ),
         })

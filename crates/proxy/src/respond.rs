@@ -176,7 +176,7 @@ impl Responder<'_> {
         let fetched = match source {
             SliceSource::Cache => return Ok(reader),
             SliceSource::Joined => CacheResult::joined(status),
-            SliceSource::Origin => CacheResult { status, served: Served::Miss },
+            SliceSource::Origin => CacheResult { status, served: Served::Miss, reason: None },
         };
         if self.result.served.is_from_cache() {
             self.result = fetched;

@@ -11,6 +11,7 @@ use straightway_caching::{CACHE_STATUS, CacheStatus, Forward, Stored, Timestamp}
 use crate::delivery::reader::Reader;
 use crate::delivery::stream::Delivery;
 use crate::proxy::{OriginResponse, Proxy};
+use crate::reason::Reason;
 use crate::request::ProxyRequest;
 use crate::served::Served;
 
@@ -61,11 +62,13 @@ pub struct CacheResult {
     pub status: CacheStatus,
     /// For the operator.
     pub served: Served,
+    /// Why it is not a fresh hit. `None`: it is one.
+    pub reason: Option<Reason>,
 }
 
 impl CacheResult {
     pub(crate) fn hit(head: &Stored, served: Served, now: Timestamp) -> Self {
-        Self { status: CacheStatus::hit(head.freshness().ttl_seconds(now)), served }
+        Self { status: CacheStatus::hit(head.freshness().ttl_seconds(now)), served, reason: None }
     }
 
     /// A stale response stands in for an origin that failed.
@@ -75,11 +78,11 @@ impl CacheResult {
     }
 
     pub(crate) fn joined(status: CacheStatus) -> Self {
-        Self { status: status.collapsed(true), served: Served::Joined }
+        Self { status: status.collapsed(true), served: Served::Joined, reason: None }
     }
 
     pub(crate) fn bypass(why: Forward) -> Self {
-        Self { status: CacheStatus::forwarded(why), served: Served::Bypass }
+        Self { status: CacheStatus::forwarded(why), served: Served::Bypass, reason: None }
     }
 }
 

@@ -99,7 +99,7 @@ impl Node {
         let mut head = Response::new(());
         (*head.status_mut(), *head.headers_mut()) = (status, fields);
         let body = ProxyBody::Stored(StoredBody { object, range, proxy, request });
-        let result = CacheResult { status: CacheStatus::hit(0), served: Served::Hit };
+        let result = CacheResult { status: CacheStatus::hit(0), served: Served::Hit, reason: None };
         Ok(ProxyResponse { head, body, result })
     }
 

@@ -1,0 +1,75 @@
+//! [`Reason`]: why a response behind a route was not a fresh hit.
+
+macro_rules! reasons {
+    ($($(#[$doc:meta])* $variant:ident = $name:literal,)*) => {
+        /// Why a response behind a route was not a fresh hit.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+        #[repr(u8)]
+        pub enum Reason {
+            $($(#[$doc])* $variant,)*
+        }
+
+        impl Reason {
+            /// All of them, in the order of their numbers.
+            pub const ALL: [Self; [$($name),*].len()] = [$(Self::$variant),*];
+
+            /// The name in `Cache-Status`, in metrics and in the access log.
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $name,)*
+                }
+            }
+        }
+    };
+}
+
+reasons! {
+    /// Nothing was stored for the URL.
+    NotYetStored = "not-yet-stored",
+    /// Responses were stored for the URL, but for other values of the fields that `Vary` names.
+    NewVariant = "new-variant",
+    /// The response was stored in slices, and a wanted one was not among them.
+    MissingSlice = "missing-slice",
+    /// The lifetime of the stored response was over.
+    Expired = "expired",
+    /// The origin names no lifetime, and none can be guessed.
+    NoLifetime = "no-lifetime",
+    /// The origin wants to be asked before each use: `no-cache`, or a lifetime that is over on arrival.
+    NoCache = "no-cache",
+    /// The response has `no-store`.
+    NoStore = "no-store",
+    /// The response has `private`.
+    Private = "private",
+    /// The request has credentials, and nothing says that the response is the same for other users.
+    Credentials = "credentials",
+    /// The body is longer than the largest object.
+    TooLarge = "too-large",
+    /// Responses with this status are not stored, or only with a lifetime.
+    Status = "status",
+    /// The response has `Vary: *`.
+    VaryAll = "vary-all",
+    /// The body is a stream of events.
+    Stream = "stream",
+    /// The response is a range that cannot be stored as a slice.
+    Range = "range",
+    /// The origin has answered a condition of the client, without a body.
+    Conditional = "conditional",
+    /// The response to `HEAD` has no body to store.
+    Head = "head",
+    /// The request has another method than `GET` and `HEAD`, or a body.
+    Method = "method",
+    /// The request has `no-store`.
+    RequestNoStore = "request-no-store",
+    /// The request asks for a newer response than the stored one.
+    RequestNoCache = "request-no-cache",
+    /// The route has `cache = false`.
+    CacheOff = "cache-off",
+    /// A mirror does not cache this path.
+    PassedOn = "passed-on",
+    /// The cache could not take the response: it lacks space or memory, or its disk fails.
+    CannotStore = "cannot-store",
+    /// A stored response could not answer after all.
+    Unusable = "unusable",
+    /// The origin has failed.
+    OriginError = "origin-error",
+}
