@@ -1,11 +1,13 @@
 //! How a request is changed to fill the cache, and how a change is taken back.
-use http::header::{HeaderMap, IF_MATCH, IF_RANGE, IF_UNMODIFIED_SINCE, RANGE};
+use http::header::{CACHE_CONTROL, HeaderMap, IF_MATCH, IF_RANGE, IF_UNMODIFIED_SINCE, RANGE};
 use http::{HeaderValue, StatusCode};
+use straightway_caching::Stored;
 
 use crate::collapse::hints::Hint;
 use crate::proxy::Proxy;
 use crate::ranges::range_field;
 use crate::request::{CONDITIONS, ProxyRequest};
+use crate::route::OriginAddress;
 use crate::sharing::CachedResponse;
 
 /// The changes to a request on its way to the origin.
@@ -59,7 +61,9 @@ impl Plan {
             .filter(|_| may_slice())
             .and_then(|range| first_slice(range, proxy.store.slice_len()));
         // A 304 would prolong an error, and only confirms the error page.
-        let is_confirmable = stale.is_some_and(|stale| stale.head.status().as_u16() < 400);
+        let is_confirmable = stale.is_some_and(|stale| {
+            stale.head.status().as_u16() < 400 && !predates_ttl(request, &stale.head)
+        });
         let conditions = match () {
             () if request.is_signed || has(Hint::NoConditions) => Conditions::AsSent,
             () if is_confirmable => Conditions::Revalidate,
@@ -150,6 +154,15 @@ impl Plan {
             _ => true,
         }
     }
+}
+
+/// Whether a file of a folder was stored before its route got a `ttl`. A 304 would leave it the `no-cache` that it had instead.
+fn predates_ttl(request: &ProxyRequest, head: &Stored) -> bool {
+    let settings = &request.route.settings;
+    matches!(settings.origins[..], [OriginAddress::Folder(_)])
+        && settings.policy.default_lifetime.is_some()
+        && settings.response_headers.set.iter().all(|(name, _)| name != CACHE_CONTROL)
+        && head.headers().get(CACHE_CONTROL).is_some_and(|said| said == "no-cache")
 }
 
 /// The range that fetches the slice of `len` bytes in which a client's first range begins. `None`: the field names no bytes.
