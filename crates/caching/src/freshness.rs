@@ -136,6 +136,40 @@ impl Freshness {
     }
 }
 
+/// Where the lifetime of a response comes from.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LifetimeSource {
+    /// A field of [`Policy::targeted`].
+    Targeted,
+    /// The directive `s-maxage`.
+    SMaxAge,
+    /// The directive `max-age`.
+    MaxAge,
+    /// The field `Expires`.
+    Expires,
+    /// [`Policy::default_lifetime`] or [`Policy::not_found_lifetime`].
+    Policy,
+    /// The heuristic, which gives none without `Last-Modified`.
+    Heuristic,
+}
+
+impl Policy {
+    /// Where a response with this head gets its lifetime.
+    #[doc(hidden)]
+    pub fn lifetime_source(&self, status: StatusCode, headers: &HeaderMap) -> LifetimeSource {
+        let directives = ResponseDirectives::of(headers, &self.targeted);
+        match explicit_lifetime(headers, &directives, Timestamp::from_unix_ms(0)) {
+            Some(_) if directives.targeted => LifetimeSource::Targeted,
+            Some(_) if directives.s_maxage.is_some() => LifetimeSource::SMaxAge,
+            Some(_) if directives.max_age.is_some() => LifetimeSource::MaxAge,
+            Some(_) => LifetimeSource::Expires,
+            None if chosen_lifetime(self, status).is_some() => LifetimeSource::Policy,
+            None => LifetimeSource::Heuristic,
+        }
+    }
+}
+
 fn seconds(time: Duration) -> u32 {
     u32::try_from(time.as_secs()).unwrap_or(u32::MAX)
 }

@@ -63,6 +63,8 @@ pub use directives::DirectiveScope as Scope;
 pub use directives::{DirectiveScope, RequestDirectives, ResponseDirectives};
 pub use fields::remove_hop_by_hop;
 pub use freshness::Freshness;
+#[doc(hidden)]
+pub use freshness::LifetimeSource;
 pub use invalidation::invalidated_uris;
 pub use lookup::{Failure, Lookup};
 pub use message::{RequestHead, ResponseHead};

@@ -89,7 +89,9 @@ impl RequestHead<'_> {
             && self.headers().get_all(name) == self.sent().get_all(name)
     }
 
-    fn credentials(&self) -> impl Iterator<Item = &HeaderName> {
+    /// The names of the fields with [credentials](Self::has_credentials).
+    #[doc(hidden)]
+    pub fn credentials(&self) -> impl Iterator<Item = &HeaderName> {
         self.headers().keys().filter(|name| is_credential(name) && self.passes_on(name))
     }
 }

@@ -21,6 +21,7 @@ use crate::collapse::hints::Hint;
 use crate::collapse::in_flight::{FetchState, LeaderGuard};
 use crate::fallback::{Continuation, Fallback};
 use crate::proxy::{OriginResponse, Proxy};
+use crate::reason::Reason;
 use crate::store::timed::TimedWriter;
 use crate::transfer::shared_body::SharedBody;
 use crate::upstream::{BodyReader, OriginError};
@@ -131,6 +132,9 @@ impl BodyWriter {
                 if matches!(error, OriginError::WrongDigest | OriginError::Refused(_)) {
                     shared.refuse();
                 }
+                if slice_at.is_none() {
+                    proxy.refusals.note_failure(&request, &error);
+                }
                 if matches!(error, OriginError::Refused(_)) {
                     tracing::warn!(url = request.logged_url(), "{error}");
                 }
@@ -144,6 +148,12 @@ impl BodyWriter {
                         key,
                         Hint::HitForPass { with_credentials: request.head().has_credentials() },
                     );
+                }
+                if slice_at.is_none() {
+                    let (status, fields) = (shared.head.status(), shared.head.headers());
+                    let len = len
+                        .or(matches!(error, NotStored::TooLong).then_some(left.saturating_add(1)));
+                    proxy.refusals.note(&request, error.reason(), status, fields, len);
                 }
                 tracing::debug!(key, %error, "a response is not stored");
             }
@@ -330,6 +340,16 @@ enum NotStored {
     Purged,
     #[error(transparent)]
     Cache(#[from] CacheError),
+}
+
+impl NotStored {
+    fn reason(&self) -> Reason {
+        match self {
+            Self::TooLong => Reason::TooLarge,
+            Self::Purged => Reason::Superseded,
+            Self::NoMemory | Self::Cache(_) => Reason::CannotStore,
+        }
+    }
 }
 
 impl Sink<Received> for Storing<'_> {

@@ -3,6 +3,7 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
+use crate::reason::Reason;
 use crate::upstream::OriginError;
 
 /// Why a request behind a route gets no response, or not all of it.
@@ -17,6 +18,16 @@ pub enum ProxyError {
     /// The client wants a stored response, and there is none.
     #[error("nothing is stored, and the request has Cache-Control: only-if-cached")]
     NotStored,
+}
+
+impl ProxyError {
+    /// Why the request was not a hit.
+    pub fn reason(&self) -> Reason {
+        match self {
+            Self::Origin(_) | Self::Unconfirmed(_) => Reason::OriginError,
+            Self::NotStored => Reason::NotYetStored,
+        }
+    }
 }
 
 impl From<OriginError> for ProxyError {

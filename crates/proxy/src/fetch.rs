@@ -2,15 +2,19 @@
 //!
 //! [`Fetch::run`] sends the request as its [`Plan`] says. The response confirms the stale one, is stored whole or as a first slice, or
 //! is passed on. If a change to the request has made it useless for the client, the request is repeated as the client sent it.
+mod refused;
+mod step;
+
 use std::sync::Arc;
 
 use http::header::HeaderMap;
 use http::{Extensions, Method, StatusCode};
-use http_body::Body as _;
 use straightway_caching::{
     CacheStatus, ContentRange, Failure, Forward, NotStored, Outcome, Storable, Stored,
 };
 
+use self::refused::Obstacle;
+use self::step::{Obtained, Step};
 use crate::body_writer::BodyWriter;
 use crate::collapse::hints::Hint;
 use crate::collapse::in_flight::{Collapse, FetchState, LeaderGuard};
@@ -19,6 +23,7 @@ use crate::fallback::Fallback;
 use crate::heat::SMALL_BYTES;
 use crate::plan::Plan;
 use crate::proxy::{OriginResponse, Proxy, Via};
+use crate::reason::Reason;
 use crate::request::ProxyRequest;
 use crate::respond::respond;
 use crate::response::{CacheResult, ProxyResponse};
@@ -44,6 +49,8 @@ pub(crate) struct Fetch {
     is_for_client: bool,
     /// The change that was taken back after an error. It is remembered if the request succeeds without it.
     blamed: Option<Hint>,
+    /// Why the response was not stored after which the request is repeated.
+    refused: Option<Reason>,
     pub(crate) extensions: Extensions,
     /// Whether the client has waited for another one in vain.
     pub(crate) has_waited: bool,
@@ -59,36 +66,6 @@ pub(crate) enum Owner {
     Relays,
     /// It has just failed this request, so the origin is asked.
     Failed,
-}
-
-/// What follows from a response of the origin.
-#[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
-enum Step {
-    Done(Obtained),
-    Repeat(Plan),
-}
-
-/// The response for the client.
-#[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
-enum Obtained {
-    /// One that other clients may get as well. The reader keeps the first bytes of an arriving one.
-    Cached(Grant, CacheResult, Option<straightway_arrival::Reader>),
-    /// One for this client alone.
-    Own(Box<OriginResponse>),
-}
-
-impl Step {
-    fn cached(
-        grant: Grant,
-        result: CacheResult,
-        first_bytes: Option<straightway_arrival::Reader>,
-    ) -> Self {
-        Self::Done(Obtained::Cached(grant, result, first_bytes))
-    }
-
-    fn own(response: OriginResponse) -> Self {
-        Self::Done(Obtained::Own(Box::new(response)))
-    }
 }
 
 impl Fetch {
@@ -110,6 +87,7 @@ impl Fetch {
             purges,
             is_for_client: true,
             blamed: None,
+            refused: None,
             extensions: Extensions::new(),
             has_waited: false,
             owner: Owner::Supplies,
@@ -181,11 +159,10 @@ impl Fetch {
                     }
                 }
             }
-            Obtained::Own(response) => {
+            Obtained::Own(response, reason) => {
                 let is_miss = self.request.method == Method::HEAD || self.owner == Owner::Relays;
                 let served = if is_miss { Served::Miss } else { Served::Bypass };
-                let result =
-                    CacheResult { status: self.status(response.head.status), served, reason: None };
+                let result = CacheResult::new(self.status(response.head.status), served, reason);
                 Ok(ProxyResponse::passed(&self.proxy, &self.request, *response, result))
             }
         }
@@ -223,13 +200,13 @@ impl Fetch {
             }
             Outcome::Outdated(_) => {
                 self.remove_stale(status).await;
-                self.pass(response)
+                self.pass(response, Obstacle::Unrelated)
             }
             _ => {
                 if status.as_u16() >= 400 && request.mirrored.is_none() {
                     self.note_unshared(status);
                 }
-                self.pass(response)
+                self.pass(response, Obstacle::Unrelated)
             }
         }
     }
@@ -241,8 +218,9 @@ impl Fetch {
         let head = response.update(&self.request, &stale.head);
         let former = stale.head.clone();
         let confirmed = stale.with_head(head);
-        if may_extend {
+        let reason = if may_extend {
             self.proxy.hints.forget(self.request.key(), self.hit_for_pass());
+            self.proxy.refusals.forget(&self.request);
             if let Some(guard) = &self.guard {
                 guard.learn_renewed_tags(&former, &confirmed.head);
             }
@@ -250,11 +228,13 @@ impl Fetch {
                 self.renew(entry, &confirmed.head).await;
             }
             self.publish(FetchState::Stored(confirmed.clone(), status));
+            Reason::of_fetched(&self.request, self.why, &confirmed.head)
         } else {
             self.note_unshared(StatusCode::OK);
             self.publish(FetchState::Unshared);
-        }
-        let result = CacheResult { status, served: Served::Revalidated, reason: None };
+            self.refuse_update(&confirmed.head)
+        };
+        let result = CacheResult::new(status, Served::Revalidated, reason);
         Step::cached(Grant::caused(confirmed, response.head.headers), result, None)
     }
 
@@ -293,13 +273,7 @@ impl Fetch {
             )
         };
         let limit = self.proxy.max_object(&request);
-        let part = response
-            .head
-            .headers
-            .get(http::header::CONTENT_RANGE)
-            .and_then(|range| ContentRange::parse(range.as_bytes()));
-        let part = part.filter(|_| status == StatusCode::PARTIAL_CONTENT);
-        let len = part.map_or(response.body.size_hint().exact(), |part| Some(part.complete_len()));
+        let (part, len) = response.extent();
         let is_too_long = len.map_or(limit == 0, |len| len > limit);
         if storable.is_ok() && !is_too_long {
             self.proxy.hints.forget(request.key(), self.hit_for_pass());
@@ -311,47 +285,47 @@ impl Fetch {
             && status.is_success()
             && len.is_none_or(|len| len > SMALL_BYTES)
             || response.owner.is_some() && request.is_personal();
-        let response = match storable {
-            Ok(_) if is_left_to_owner && !is_too_long => response,
+        let (response, obstacle) = match storable {
+            Ok(_) if is_left_to_owner && !is_too_long => (response, Obstacle::Owner),
             // Without a length, the client's range cannot be cut from it.
             Ok(Storable::Whole(_))
                 if len.is_none() && status.is_success() && self.plan.changes_range(&request) =>
             {
-                response
+                (response, Obstacle::Range)
             }
             Ok(Storable::Whole(head)) if !is_too_long => {
                 match self.store_whole(head, len, response).await {
                     Ok(step) => return step,
-                    Err(response) => *response,
+                    Err(response) => (*response, Obstacle::Cache),
                 }
             }
             Ok(Storable::Part(head, range)) if !is_too_long && self.plan.slices() => {
                 match Box::pin(self.store_sliced(head, range, response)).await {
                     Ok(step) => return step,
-                    Err(response) => *response,
+                    Err(response) => (*response, Obstacle::Cache),
                 }
             }
-            Ok(Storable::Part(..)) if !is_too_long => response,
+            Ok(Storable::Part(..)) if !is_too_long => (response, Obstacle::Range),
             // Without a safe validator, ranges can only be cut from a whole body.
             Err(NotStored::Part) if part.is_some() && !is_too_long && self.plan.slices() => {
                 return Step::Repeat(self.plan.without_range());
             }
-            Err(NotStored::Part | NotStored::RequestNoStore | NotStored::Method)
+            Err(rule @ (NotStored::Part | NotStored::RequestNoStore | NotStored::Method))
                 if !is_too_long =>
             {
-                response
+                (response, Obstacle::Rule(rule))
             }
             refused => {
-                tracing::debug!(key = request.key(), reason = ?refused.err(), is_too_long, "a response is not stored");
                 // A mirror can store the next response, unless it is as long.
                 if is_too_long || request.mirrored.is_none() {
                     self.note_unshared(status);
                 }
-                response
+                let rule = refused.err().filter(|rule| *rule != NotStored::Part);
+                (response, rule.map_or(Obstacle::Length, Obstacle::Rule))
             }
         };
         self.remove_stale(status).await;
-        self.pass(response)
+        self.pass(response, obstacle)
     }
 
     /// Begins to store a whole body while the clients read it. Gives the response back if the cache cannot take it now.
@@ -365,9 +339,16 @@ impl Fetch {
         let (shared, fields) =
             (writer.shared().clone(), std::mem::take(&mut response.head.headers));
         let first_bytes = shared.reader(0, None);
-        let status = self.status(response.head.status).stored();
+        let (status, last) =
+            (self.status(response.head.status), self.proxy.refusals.forget(&self.request));
+        // Without a length, only the last response tells that this one will outgrow the limit too.
+        let result = if len.is_none() && last == Some(Reason::TooLarge) {
+            CacheResult::new(status, Served::Miss, Reason::TooLarge)
+        } else {
+            let reason = Reason::of_fetched(&self.request, self.why, &shared.head);
+            CacheResult::new(status.stored(), Served::Miss, reason)
+        };
         writer.start(response, self.is_for_client);
-        let result = CacheResult { status, served: Served::Miss, reason: None };
         Ok(Step::cached(Grant::caused(shared.into(), fields), result, Some(first_bytes)))
     }
 
@@ -403,16 +384,20 @@ impl Fetch {
         self.replace_stale(&entry.object.meta().key).await;
         let status = CacheStatus::forwarded(self.why).status(response.head.status).stored();
         let fields = response.head.headers.clone();
+        self.proxy.refusals.forget(&self.request);
+        let reason = Reason::of_fetched(&self.request, self.why, &head);
         // In this order, so that the followers find the slice in flight.
         let unused =
             slice::fill_first(&self.proxy, &self.request, &entry, response, range.bytes().start)
                 .await;
         self.publish(FetchState::Stored(entry.clone().into(), status));
         Ok(match unused {
-            Some(suffix) if self.plan.suits(&self.request, suffix.head.status) => Step::own(suffix),
+            Some(suffix) if self.plan.suits(&self.request, suffix.head.status) => {
+                Step::own(suffix, Reason::Range)
+            }
             _ => Step::cached(
                 Grant::caused(entry.into(), fields),
-                CacheResult { status, served: Served::Miss, reason: None },
+                CacheResult::new(status, Served::Miss, reason),
                 None,
             ),
         })
@@ -469,8 +454,8 @@ impl Fetch {
     }
 
     /// Gives a response to this client alone, or repeats the request if the client would have got another one.
-    fn pass(&mut self, response: OriginResponse) -> Step {
-        let status = response.head.status;
+    fn pass(&mut self, response: OriginResponse, obstacle: Obstacle) -> Step {
+        let (status, reason) = (response.head.status, self.refuse(&response, obstacle));
         let is_about_request = matches!(status.as_u16(), 206 | 304 | 412 | 416);
         let is_outdated = self.guard.as_ref().is_some_and(LeaderGuard::is_outdated);
         self.publish(if is_about_request || is_outdated {
@@ -480,7 +465,7 @@ impl Fetch {
         });
         self.guard = None;
         if self.plan == Plan::AS_SENT || self.plan.suits(&self.request, status) {
-            return Step::own(response);
+            return Step::own(response, reason);
         }
         if !is_outdated
             && self.plan.changes_range(&self.request)
@@ -504,6 +489,7 @@ impl Fetch {
             self.blamed = Some(hint);
             return Ok(Step::Repeat(Plan::AS_SENT));
         }
+        self.proxy.refusals.note_failure(&self.request, &error);
         self.publish(FetchState::Failed(Failure::Unreachable, Some(error.clone())));
         Err(failure(error, self.stale.is_some()))
     }

@@ -10,6 +10,7 @@ use crate::error::ProxyError;
 use crate::fetch::Fetch;
 use crate::plan::Plan;
 use crate::proxy::{HadBody, OriginResponse, Proxy, Via};
+use crate::reason::Reason;
 use crate::request::ProxyRequest;
 use crate::response::{CacheResult, ProxyResponse};
 use crate::upstream::RequestBody;
@@ -56,7 +57,7 @@ impl Proxy {
                 &self,
                 &request,
                 response,
-                CacheResult::bypass(Forward::Bypass),
+                CacheResult::bypass(Forward::Bypass, Reason::Method),
             ));
         }
         let head = (&response.head).into();
@@ -70,7 +71,7 @@ impl Proxy {
                 &self,
                 &request,
                 response,
-                CacheResult::bypass(Forward::Method),
+                CacheResult::bypass(Forward::Method, Reason::Method),
             ));
         }
         // The response to a POST can be the one to a later GET (RFC 9110 §9.3.3).

@@ -15,6 +15,7 @@ use crate::fetch::{Fetch, Owner, failure};
 use crate::lookup::Candidate;
 use crate::plan::Plan;
 use crate::proxy::Proxy;
+use crate::reason::Reason;
 use crate::request::ProxyRequest;
 use crate::respond::respond;
 use crate::response::{CacheResult, ProxyResponse};
@@ -32,7 +33,7 @@ const MAX_WAITS: u32 = 3;
 type Answer = Result<ProxyResponse, ProxyError>;
 
 /// What a lookup means for a request.
-enum Decision {
+pub(crate) enum Decision {
     Serve(Grant, CacheResult),
     /// Ask the origin, about this stale response if there is one.
     Fetch(Option<CachedResponse>, Forward),
@@ -104,40 +105,7 @@ impl Proxy {
     }
 
     fn decide(self: &Arc<Self>, request: &Arc<ProxyRequest>, found: &Candidate) -> Decision {
-        let now = found.now;
-        let head = found
-            .response
-            .as_ref()
-            .map_or_else(|| request.client_head(), |response| request.head_for(&response.head));
-        let (response, served) =
-            match request.policy().look_up(&head, found.response.as_slice(), now) {
-                Lookup::Serve(response) => (response, Served::Hit),
-                Lookup::ServeAndValidate(response) => (response, Served::Stale),
-                Lookup::Validate(response, why) => {
-                    return Decision::Fetch(Some(response.clone()), why);
-                }
-                Lookup::Forward(_) if found.variants.is_some() => {
-                    return Decision::Fetch(None, Forward::VaryMiss);
-                }
-                Lookup::Forward(why) => return Decision::Fetch(None, why),
-                Lookup::Unavailable => return Decision::Unavailable,
-            };
-        let only_if_cached = || request.directives().only_if_cached;
-        match Grant::shared(response, request, Occasion::Later, now) {
-            Some(_) if response.is_arriving() && only_if_cached() => Decision::Unavailable,
-            Some(grant) if response.is_arriving() => Decision::Serve(
-                grant,
-                CacheResult::joined(CacheStatus::forwarded(Forward::UriMiss)),
-            ),
-            Some(grant) => {
-                if served == Served::Stale {
-                    self.revalidate_in_background(request, response, found);
-                }
-                Decision::Serve(grant, CacheResult::hit(&response.head, served, now))
-            }
-            None if only_if_cached() => Decision::Unavailable,
-            None => Decision::Fetch(Some(response.clone()), Forward::Stale),
-        }
+        Decision::of(request, found, |stale| self.revalidate_in_background(request, stale, found))
     }
 
     /// Revalidates a stale response that is being served meanwhile.
@@ -158,6 +126,53 @@ impl Proxy {
             let fetch =
                 Fetch::new(self, &request, plan, Some(stale.clone()), Forward::Stale, found.purges);
             self.background.spawn(fetch.leading(guard).run_in_background());
+        }
+    }
+}
+
+impl Decision {
+    /// `revalidate` is called with a stale response that is served meanwhile.
+    pub(crate) fn of(
+        request: &ProxyRequest,
+        found: &Candidate,
+        revalidate: impl FnOnce(&CachedResponse),
+    ) -> Self {
+        let now = found.now;
+        let head = found
+            .response
+            .as_ref()
+            .map_or_else(|| request.client_head(), |response| request.head_for(&response.head));
+        let (response, served) =
+            match request.policy().look_up(&head, found.response.as_slice(), now) {
+                Lookup::Serve(response) => (response, Served::Hit),
+                Lookup::ServeAndValidate(response) => (response, Served::Stale),
+                Lookup::Validate(response, why) => {
+                    return Self::Fetch(Some(response.clone()), why);
+                }
+                Lookup::Forward(_) if found.variants.is_some() => {
+                    return Self::Fetch(None, Forward::VaryMiss);
+                }
+                Lookup::Forward(why) => return Self::Fetch(None, why),
+                Lookup::Unavailable => return Self::Unavailable,
+            };
+        let only_if_cached = || request.directives().only_if_cached;
+        match Grant::shared(response, request, Occasion::Later, now) {
+            Some(_) if response.is_arriving() && only_if_cached() => Self::Unavailable,
+            Some(grant) if response.is_arriving() => Self::Serve(
+                grant,
+                CacheResult::joined(
+                    CacheStatus::forwarded(Forward::UriMiss),
+                    Reason::of_fetched(request, Forward::UriMiss, &response.head),
+                ),
+            ),
+            Some(grant) => {
+                if served == Served::Stale {
+                    revalidate(response);
+                }
+                Self::Serve(grant, CacheResult::hit(&response.head, served, now))
+            }
+            None if only_if_cached() => Self::Unavailable,
+            None => Self::Fetch(Some(response.clone()), Forward::Stale),
         }
     }
 }
@@ -297,7 +312,8 @@ impl Miss {
                     stale.as_ref().and_then(|stale| Grant::on_error(stale, &self.request, how))
                 {
                     let status = CacheResult::origin_error(grant.head(), now()).status;
-                    return Some(self.serve(&grant, CacheResult::joined(status)).await);
+                    let result = CacheResult::joined(status, Reason::OriginError);
+                    return Some(self.serve(&grant, result).await);
                 }
                 // Any other error may have been that of one connection. After a timeout, the client has waited long enough.
                 let is_final = |error: &Arc<OriginError>| matches!(**error, OriginError::TimedOut);
@@ -311,7 +327,8 @@ impl Miss {
             self.is_alone |= self.request.fits(&response.head);
             return None;
         };
-        Some(self.serve(&grant, CacheResult::joined(status)).await)
+        let reason = Reason::of_fetched(&self.request, why, &response.head);
+        Some(self.serve(&grant, CacheResult::joined(status, reason)).await)
     }
 
     async fn serve(&mut self, grant: &Grant, result: CacheResult) -> Answer {

@@ -10,7 +10,7 @@ use crate::proxy::Proxy;
 use crate::request::ProxyRequest;
 use crate::sharing::CachedResponse;
 use crate::store::find::Found;
-use crate::store::responses::now;
+use crate::store::responses::{ResponseStore, now};
 use crate::store::variants::Variants;
 
 /// What the node has for a request.
@@ -37,7 +37,21 @@ impl Candidate {
 
 impl Proxy {
     /// Looks for the response to a request. `may_wait`: a member without a serve lease waits for the other members.
-    pub(crate) async fn look_up(&self, request: &ProxyRequest, may_wait: bool) -> Candidate {
+    pub(crate) fn look_up<'a>(
+        &'a self,
+        request: &'a ProxyRequest,
+        may_wait: bool,
+    ) -> impl Future<Output = Candidate> + 'a {
+        self.look_up_in(&self.store, request, may_wait)
+    }
+
+    /// As [`Self::look_up`], through this handle of the store.
+    pub(crate) async fn look_up_in(
+        &self,
+        store: &ResponseStore,
+        request: &ProxyRequest,
+        may_wait: bool,
+    ) -> Candidate {
         // Checked first, because a response that is found while this holds cannot be covered by an earlier acknowledged purge.
         let unsure_until = match &self.members {
             Some(members) if !members.is_surely_current() => {
@@ -48,7 +62,7 @@ impl Proxy {
             _ => None,
         };
         let purges = self.in_flight.purges();
-        let mut found = self.find_stored(request).await;
+        let mut found = find_stored(store, request).await;
         let mut response = found.entry.take().map(CachedResponse::from);
         self.apply_soft_purges(request, &mut response);
         let is_fresh = |response: &CachedResponse| {
@@ -60,7 +74,7 @@ impl Proxy {
             if body.has_ended() {
                 // Only the last step of storing it is under way.
                 body.is_stored().await;
-                found = self.find_stored(request).await;
+                found = find_stored(store, request).await;
                 response = found.entry.take().map(CachedResponse::from);
                 self.apply_soft_purges(request, &mut response);
             } else {
@@ -85,12 +99,12 @@ impl Proxy {
             response.head = Arc::new(stale);
         }
     }
+}
 
-    /// A cache that fails has nothing, and the origin answers.
-    async fn find_stored(&self, request: &ProxyRequest) -> Found {
-        self.store.find(request).await.unwrap_or_else(|error| {
-            tracing::debug!(key = request.key(), %error, "the cache cannot be read");
-            Found::default()
-        })
-    }
+/// A cache that fails has nothing, and the origin answers.
+async fn find_stored(store: &ResponseStore, request: &ProxyRequest) -> Found {
+    store.find(request).await.unwrap_or_else(|error| {
+        tracing::debug!(key = request.key(), %error, "the cache cannot be read");
+        Found::default()
+    })
 }

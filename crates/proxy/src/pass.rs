@@ -6,6 +6,7 @@ use straightway_caching::Forward;
 
 use crate::error::ProxyError;
 use crate::proxy::{Proxy, Via};
+use crate::reason::Reason;
 use crate::request::ProxyRequest;
 use crate::response::{CacheResult, ProxyResponse};
 use crate::upstream::no_body;
@@ -38,6 +39,7 @@ impl Proxy {
             request.to_origin(request.method.clone(), request.forwarded(), no_body());
         *outgoing.extensions_mut() = extensions;
         let response = self.send(request, outgoing, Via::Origin).await?;
-        Ok(ProxyResponse::passed(self, request, response, CacheResult::bypass(why)))
+        let result = CacheResult::bypass(why, Reason::of_pass(request, why));
+        Ok(ProxyResponse::passed(self, request, response, result))
     }
 }

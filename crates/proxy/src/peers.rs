@@ -74,6 +74,11 @@ impl Peers {
         Some((owner.id, Route::new(settings)))
     }
 
+    /// The name of the member that owns the responses with this key; `None`: this one does.
+    pub(crate) fn owner_name(&self, key: &str) -> Option<String> {
+        self.cluster.keeper(key).map(|owner| owner.name.clone())
+    }
+
     pub(crate) fn has_other_owner(&self, key: &str) -> bool {
         self.cluster.keeper(key).is_some()
     }

@@ -3,10 +3,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
-use http::{HeaderName, HeaderValue, Request, response};
+use http::header::CONTENT_RANGE;
+use http::{HeaderName, HeaderValue, Request, StatusCode, response};
 use http_body::Body as _;
 use straightway_cache::Purge;
-use straightway_caching::{Stored, Times, Timestamp, remove_hop_by_hop};
+use straightway_caching::{ContentRange, Stored, Times, Timestamp, remove_hop_by_hop};
 use straightway_cluster::Cluster;
 use straightway_cluster::catalogue::Scope;
 
@@ -17,6 +18,7 @@ use crate::collapse::in_flight::InFlightTable;
 use crate::heat::Heat;
 use crate::mirrored::VERIFIED;
 use crate::peers::Peers;
+use crate::refusals::Refusals;
 use crate::request::ProxyRequest;
 use crate::route::{RouteSettings, Routes};
 use crate::store::responses::{ResponseStore, now};
@@ -37,6 +39,7 @@ pub struct Proxy {
     pub(crate) store: ResponseStore,
     pub(crate) in_flight: Arc<InFlightTable>,
     pub(crate) hints: Hints,
+    pub(crate) refusals: Refusals,
     pub(crate) memory: MemoryBudget,
     pub(crate) background: Background,
     /// The cluster that this node is a member of.
@@ -92,6 +95,16 @@ impl OriginResponse {
         self.head.extensions.get::<SignedIn>().is_some()
     }
 
+    /// The range of a 206, and the length of the whole body if that is known.
+    pub(crate) fn extent(&self) -> (Option<ContentRange>, Option<u64>) {
+        let part = match self.head.status {
+            StatusCode::PARTIAL_CONTENT => self.head.headers.get(CONTENT_RANGE),
+            _ => None,
+        };
+        let part = part.and_then(|range| ContentRange::parse(range.as_bytes()));
+        (part, part.map_or(self.body.size_hint().exact(), |part| Some(part.complete_len())))
+    }
+
     /// A stored head as this 304 or 206 updates it.
     pub(crate) fn update(&self, request: &ProxyRequest, head: &Stored) -> Stored {
         head.updated(
@@ -125,6 +138,7 @@ impl Proxy {
             store,
             in_flight: Arc::default(),
             hints: Hints::default(),
+            refusals: Refusals::default(),
             memory: MemoryBudget::default(),
             background: Background::default(),
             members: cluster.map(Peers::new),

@@ -1,12 +1,13 @@
 //! [`Reason`]: why a response behind a route was not a fresh hit.
+use serde::{Deserialize, Serialize};
 
 macro_rules! reasons {
     ($($(#[$doc:meta])* $variant:ident = $name:literal,)*) => {
         /// Why a response behind a route was not a fresh hit.
-        #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
         #[repr(u8)]
         pub enum Reason {
-            $($(#[$doc])* $variant,)*
+            $($(#[$doc])* #[serde(rename = $name)] $variant,)*
         }
 
         impl Reason {
@@ -34,8 +35,10 @@ reasons! {
     Expired = "expired",
     /// The origin names no lifetime, and none can be guessed.
     NoLifetime = "no-lifetime",
-    /// The origin wants to be asked before each use: `no-cache`, or a lifetime that is over on arrival.
+    /// The response has `no-cache`, so it is revalidated before each use.
     NoCache = "no-cache",
+    /// The lifetime of the response is zero, or its `Age` has used it up.
+    StaleOnArrival = "stale-on-arrival",
     /// The response has `no-store`.
     NoStore = "no-store",
     /// The response has `private`.
@@ -66,10 +69,33 @@ reasons! {
     CacheOff = "cache-off",
     /// A mirror does not cache this path.
     PassedOn = "passed-on",
+    /// A mirror has made the response itself.
+    OwnAnswer = "own-answer",
+    /// A mirror could not read the index that has the digest of the file.
+    Unverified = "unverified",
+    /// Another member of the cluster keeps the response, and this one relays it.
+    OtherMember = "other-member",
+    /// Something was purged while the origin answered, or another request is storing the same response.
+    Superseded = "superseded",
     /// The cache could not take the response: it lacks space or memory, or its disk fails.
     CannotStore = "cannot-store",
     /// A stored response could not answer after all.
     Unusable = "unusable",
     /// The origin has failed.
     OriginError = "origin-error",
+}
+
+impl Reason {
+    /// Whether `Cache-Status` names it in `detail`. The others are the usual course of caching, which `fwd` describes.
+    pub fn is_detail(self) -> bool {
+        !matches!(
+            self,
+            Self::NotYetStored
+                | Self::NewVariant
+                | Self::MissingSlice
+                | Self::Expired
+                | Self::RequestNoCache
+                | Self::Method
+        )
+    }
 }

@@ -8,7 +8,9 @@ use http::header::{
 };
 use http::uri::{PathAndQuery, Scheme};
 use http::{HeaderName, HeaderValue, Method, Request, Uri};
-use straightway_caching::{Policy, RequestDirectives, RequestHead, ResponseHead, Stored};
+use straightway_caching::{
+    NotStored, Policy, RequestDirectives, RequestHead, ResponseHead, Stored,
+};
 use straightway_mirrors::{Hasher, Preset};
 
 use crate::cookies::Cookies;
@@ -274,9 +276,14 @@ impl ProxyRequest {
 
     /// Whether a whole response with this head could be stored if the origin sent it to a `GET` with the fields of this request.
     pub(crate) fn may_store(&self, head: &Stored) -> bool {
+        self.refusal_of(head).is_none()
+    }
+
+    /// The reason for which [`Self::may_store`] says no.
+    pub(crate) fn refusal_of(&self, head: &Stored) -> Option<NotStored> {
         let whole = ResponseHead { status: head.status(), headers: head.headers() };
         let at = head.times().requested;
-        self.policy().store(&self.as_get(), &whole, at, at).is_ok()
+        self.policy().store(&self.as_get(), &whole, at, at).err()
     }
 
     /// The fields that the origin gets.

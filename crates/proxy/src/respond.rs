@@ -10,6 +10,7 @@ use crate::delivery::reader::Reader;
 use crate::delivery::stream::Delivery;
 use crate::proxy::Proxy;
 use crate::ranges::{Multipart, content_range};
+use crate::reason::Reason;
 use crate::request::ProxyRequest;
 use crate::response::{CacheResult, ProxyBody, ProxyResponse, StoredBody};
 use crate::served::Served;
@@ -175,8 +176,8 @@ impl Responder<'_> {
         let status = CacheStatus::forwarded(Forward::Partial).stored();
         let fetched = match source {
             SliceSource::Cache => return Ok(reader),
-            SliceSource::Joined => CacheResult::joined(status),
-            SliceSource::Origin => CacheResult { status, served: Served::Miss, reason: None },
+            SliceSource::Joined => CacheResult::joined(status, Reason::MissingSlice),
+            SliceSource::Origin => CacheResult::new(status, Served::Miss, Reason::MissingSlice),
         };
         if self.result.served.is_from_cache() {
             self.result = fetched;

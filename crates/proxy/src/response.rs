@@ -2,7 +2,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use http::header::LOCATION;
+use http::header::{Entry, LOCATION};
 use http::{Method, Response, Version};
 use http_body::Body as _;
 use straightway_cache::Object;
@@ -67,22 +67,30 @@ pub struct CacheResult {
 }
 
 impl CacheResult {
+    /// A response that is not a fresh hit.
+    pub(crate) fn new(status: CacheStatus, served: Served, reason: Reason) -> Self {
+        let status = if reason.is_detail() { status.detail(reason.name()) } else { status };
+        Self { status, served, reason: Some(reason) }
+    }
+
     pub(crate) fn hit(head: &Stored, served: Served, now: Timestamp) -> Self {
-        Self { status: CacheStatus::hit(head.freshness().ttl_seconds(now)), served, reason: None }
+        let reason = if matches!(served, Served::Hit) { None } else { Some(Reason::Expired) };
+        Self { status: CacheStatus::hit(head.freshness().ttl_seconds(now)), served, reason }
     }
 
     /// A stale response stands in for an origin that failed.
     pub(crate) fn origin_error(head: &Stored, now: Timestamp) -> Self {
-        let hit = Self::hit(head, Served::Stale, now);
-        Self { status: hit.status.detail("origin-error"), ..hit }
+        Self::new(Self::hit(head, Served::Stale, now).status, Served::Stale, Reason::OriginError)
     }
 
-    pub(crate) fn joined(status: CacheStatus) -> Self {
-        Self { status: status.collapsed(true), served: Served::Joined, reason: None }
+    pub(crate) fn joined(status: CacheStatus, reason: Reason) -> Self {
+        Self::new(status.collapsed(true), Served::Joined, reason)
     }
 
-    pub(crate) fn bypass(why: Forward) -> Self {
-        Self { status: CacheStatus::forwarded(why), served: Served::Bypass, reason: None }
+    pub(crate) fn bypass(why: Forward, reason: Reason) -> Self {
+        let status = CacheStatus::forwarded(why);
+        let status = if why == Forward::Method { status } else { status.detail(reason.name()) };
+        Self { status, served: Served::Bypass, reason: Some(reason) }
     }
 }
 
@@ -109,6 +117,16 @@ impl ProxyResponse {
         // After the entries of upstream caches.
         head.headers_mut().append(CACHE_STATUS, result.status.to_value(CACHE_NAME));
         Self { head, body, result }
+    }
+
+    /// Says that a hit was only one step of an answer that came about in another way.
+    pub(crate) fn restate(&mut self, served: Served, reason: Reason) {
+        self.result = CacheResult::new(self.result.status, served, reason);
+        if let Entry::Occupied(mut lines) = self.head.headers_mut().entry(CACHE_STATUS)
+            && let Some(own) = lines.iter_mut().last()
+        {
+            *own = self.result.status.to_value(CACHE_NAME);
+        }
     }
 
     /// A response of the origin for this client alone, which goes at the client's pace.

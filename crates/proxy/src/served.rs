@@ -1,7 +1,9 @@
 //! How a request behind a route was answered.
+use serde::{Deserialize, Serialize};
 
 /// How a request behind a route was answered.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 #[repr(u8)]
 pub enum Served {
     /// From the cache, fresh.

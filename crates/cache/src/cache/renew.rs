@@ -85,7 +85,17 @@ impl RawDiskCache {
     /// As [`Self::open`], but also finds an object whose lifetime has ended, if its writer
     /// [keeps it](crate::ObjectWriter::keep_when_expired).
     pub async fn open_expired(&self, key: &str) -> Result<Option<Object>, CacheError> {
-        self.engine().reads.open_expired(key).await
+        self.engine().reads.open_expired(key, true).await
+    }
+
+    /// As [`Self::open_expired`]. Unless `is_use`, it counts neither as a lookup nor as a use.
+    #[doc(hidden)]
+    pub async fn find_expired(
+        &self,
+        key: &str,
+        is_use: bool,
+    ) -> Result<Option<Object>, CacheError> {
+        self.engine().reads.open_expired(key, is_use).await
     }
 }
 

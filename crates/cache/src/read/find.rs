@@ -136,9 +136,10 @@ impl ReadSide {
     pub(crate) async fn open_expired(
         self: &Arc<Self>,
         key: &str,
+        is_use: bool,
     ) -> Result<Option<Object>, CacheError> {
         let found = self.find(key, true).await?;
-        self.serve(found).await
+        if is_use { self.serve(found).await } else { Ok(found) }
     }
 
     async fn serve(self: &Arc<Self>, found: Option<Object>) -> Result<Option<Object>, CacheError> {

@@ -13,4 +13,5 @@ mod document;
 mod fields;
 mod index;
 mod keys;
+pub(crate) mod steps;
 mod visit;

@@ -17,6 +17,7 @@ use crate::delivery::stream::Delivery;
 use crate::error::ProxyError;
 use crate::mirrored::{DIGEST, LENGTH, Mirrored, Name, Step, VERIFIED};
 use crate::proxy::Proxy;
+use crate::reason::Reason;
 use crate::request::ProxyRequest;
 use crate::response::{CacheResult, ProxyBody, ProxyResponse};
 use crate::route::{Located, Routed};
@@ -34,7 +35,7 @@ const OF_BODY: [&str; 3] = ["content-encoding", "content-length", "content-range
 type Answer = Result<ProxyResponse, ProxyError>;
 
 /// A request for a resource that the mirror caches.
-struct Visit<'a> {
+pub(super) struct Visit<'a> {
     proxy: &'a Arc<Proxy>,
     client: &'a ProxyRequest,
     /// With the client's credentials, and any step.
@@ -55,10 +56,7 @@ impl Proxy {
             if let Some(response) = self.answer_for_mirror(request) {
                 return Ok(response);
             }
-            let node = request.node_url();
-            let client = as_client(request, &node);
-            let accept = request.headers.get(ACCEPT).and_then(|accept| accept.to_str().ok());
-            let mut located = match request.route.locate(&request.uri, accept.unwrap_or_default()) {
+            let located = match locate(request) {
                 Routed::Cached(located) => *located,
                 Routed::Passed => {
                     let passed = self.pass_on(request, Forward::Bypass, Extensions::new()).await?;
@@ -69,15 +67,8 @@ impl Proxy {
                     return Ok(own_answer(request, preset, answer));
                 }
             };
-            let of_member =
-                request.client.is_member.then(|| Step::of_member(&request.headers, &mut located));
-            let is_at_origin =
-                located.elsewhere.as_ref().is_none_or(|url| request.route.is_origin(url));
-            // The index that has to link to a file may need them too.
-            let credentials =
-                preset.credentials(&client).filter(|_| is_at_origin || located.needs_link);
-            let visit = Visit::new(self, request, located, credentials, reads_cache);
-            match of_member.flatten() {
+            let (visit, of_member) = Visit::new(self, request, preset, located, reads_cache);
+            match of_member {
                 Some(step) => visit.for_member(step).await,
                 None => Ok(finish(request, preset, visit.run().await?)),
             }
@@ -97,13 +88,21 @@ impl Proxy {
 }
 
 impl<'a> Visit<'a> {
-    fn new(
+    /// Also returns the one step that another member asks for.
+    pub(super) fn new(
         proxy: &'a Arc<Proxy>,
         client: &'a ProxyRequest,
-        located: Located,
-        mut credentials: Option<HeaderValue>,
+        preset: &dyn Preset,
+        mut located: Located,
         reads_cache: bool,
-    ) -> Self {
+    ) -> (Self, Option<Step>) {
+        let of_member =
+            client.client.is_member.then(|| Step::of_member(&client.headers, &mut located));
+        let is_at_origin = located.elsewhere.as_ref().is_none_or(|url| client.route.is_origin(url));
+        // The index that has to link to a file may need them too.
+        let mut credentials = preset
+            .credentials(&as_client(client, &client.node_url()))
+            .filter(|_| is_at_origin || located.needs_link);
         if let Some(credentials) = &mut credentials {
             credentials.set_sensitive(true);
         }
@@ -113,7 +112,7 @@ impl<'a> Visit<'a> {
             credentials,
             listed: Arc::default(),
         };
-        Self { proxy, client, own, reads_cache }
+        (Self { proxy, client, own, reads_cache }, of_member.flatten())
     }
 
     /// Answers one step for another member, which makes the client's response itself.
@@ -141,22 +140,33 @@ impl<'a> Visit<'a> {
         Ok(response)
     }
 
+    /// The first step, and the one without credentials whose stored response may take its place.
+    pub(super) fn first_steps(&self) -> (Step, Option<Mirrored>) {
+        let is_personal = self.own.credentials.is_some();
+        let (own, for_all) = match self.own.located.resource.form {
+            Form::Blob => (Step::Name, is_personal.then_some(Step::Name)),
+            Form::File if is_personal || self.client.method == Method::HEAD => {
+                (Step::Name, Some(Step::Whole))
+            }
+            _ => (Step::Whole, is_personal.then_some(Step::Whole)),
+        };
+        (own, for_all.map(|step| Mirrored { step, credentials: None, ..self.own.clone() }))
+    }
+
+    /// Whether a fresh response that was fetched without credentials spares the first step.
+    pub(super) fn prefers_anonymous(&self) -> bool {
+        self.own.credentials.is_none() || self.own.located.resource.class == Class::Immutable
+    }
+
     /// The response to the first step. What was fetched without credentials serves everybody, if it cannot change or the origin fails.
     async fn first(&self) -> Result<(Step, ProxyResponse), ProxyError> {
-        let resource = &self.own.located.resource;
-        let for_all = if resource.form == Form::Blob { Step::Name } else { Step::Whole };
-        let is_anonymous = self.own.credentials.is_none();
-        let own = match resource.form {
-            Form::Blob if is_anonymous => {
-                return Ok((Step::Name, self.get_in_time(Step::Name).await?));
-            }
-            Form::File if !is_anonymous || self.client.method == Method::HEAD => Step::Name,
-            Form::Blob => Step::Name,
-            _ if is_anonymous => return Ok((Step::Whole, self.get_in_time(Step::Whole).await?)),
-            _ => Step::Whole,
+        let (resource, is_anonymous) = (&self.own.located.resource, self.own.credentials.is_none());
+        let (own, anonymous) = self.first_steps();
+        let Some(anonymous) = anonymous else {
+            return Ok((own.clone(), self.get_in_time(own).await?));
         };
-        let anonymous = Mirrored { step: for_all.clone(), credentials: None, ..self.own.clone() };
-        if (is_anonymous || resource.class == Class::Immutable)
+        let for_all = anonymous.step.clone();
+        if self.prefers_anonymous()
             && let Some(response) = self.stored(anonymous.clone(), false).await
             && !is_missing(&response)
         {
@@ -238,7 +248,7 @@ impl<'a> Visit<'a> {
         fields.insert(CACHE_CONTROL, format!("only-if-cached{stale}").try_into().ok()?);
         let mut response = self.get(&self.request_with(mirrored, fields)).await.ok()?;
         if may_be_stale && response.result.served == Served::Hit {
-            response.result.served = Served::Stale;
+            response.restate(Served::Stale, Reason::OriginError);
         }
         // Another member says with 504 that it has none.
         (!is_outage(response.head.status())).then_some(response)
@@ -248,7 +258,7 @@ impl<'a> Visit<'a> {
         get(self.proxy.clone(), request.clone(), self.reads_cache).await
     }
 
-    fn request(&self, step: Step, directive: Option<&'static str>) -> Arc<ProxyRequest> {
+    pub(super) fn request(&self, step: Step, directive: Option<&'static str>) -> Arc<ProxyRequest> {
         let mut fields = self.selection(&step);
         fields.extend(
             directive.map(|directive| (CACHE_CONTROL, HeaderValue::from_static(directive))),
@@ -256,7 +266,7 @@ impl<'a> Visit<'a> {
         self.request_with(Mirrored { step, ..self.own.clone() }, fields)
     }
 
-    fn request_with(&self, mirrored: Mirrored, fields: HeaderMap) -> Arc<ProxyRequest> {
+    pub(super) fn request_with(&self, mirrored: Mirrored, fields: HeaderMap) -> Arc<ProxyRequest> {
         // A name is stored as the response to a `GET`.
         let is_name = matches!(mirrored.step, Step::Name);
         let method = if is_name { Method::GET } else { self.client.method.clone() };
@@ -265,7 +275,7 @@ impl<'a> Visit<'a> {
     }
 
     /// The client's range and conditions, as far as they apply to a step.
-    fn selection(&self, step: &Step) -> HeaderMap {
+    pub(super) fn selection(&self, step: &Step) -> HeaderMap {
         let (located, sent) = (&self.own.located, &self.client.headers);
         let mut fields = match step {
             Step::Name => return HeaderMap::new(),
@@ -307,6 +317,12 @@ async fn get(proxy: Arc<Proxy>, request: Arc<ProxyRequest>, reads_cache: bool) -
     answer
 }
 
+/// What the mirror does with a client's `GET` or `HEAD`.
+pub(super) fn locate(request: &ProxyRequest) -> Routed {
+    let accept = request.headers.get(ACCEPT).and_then(|accept| accept.to_str().ok());
+    request.route.locate(&request.uri, accept.unwrap_or_default())
+}
+
 fn is_missing(response: &ProxyResponse) -> bool {
     matches!(response.head.status(), StatusCode::NOT_FOUND | StatusCode::GONE)
 }
@@ -330,10 +346,13 @@ fn joined(named: ProxyResponse, mut body: ProxyResponse) -> ProxyResponse {
     } else {
         fields.extend(only(body.head.headers(), &[CACHE_STATUS.as_str()]));
     }
-    if named.result.served.waits_for_origin() && body.result.served == Served::Hit {
-        body.result.served = Served::Revalidated;
-    }
     *body.head.headers_mut() = fields;
+    if named.result.served.waits_for_origin()
+        && body.result.served == Served::Hit
+        && let Some(reason) = named.result.reason
+    {
+        body.restate(Served::Revalidated, reason);
+    }
     body
 }
 
@@ -355,7 +374,8 @@ fn own_answer(
     answer: Response<String>,
 ) -> ProxyResponse {
     let (head, text) = answer.into_parts();
-    let (head, result) = (Response::from_parts(head, ()), CacheResult::bypass(Forward::Bypass));
+    let head = Response::from_parts(head, ());
+    let result = CacheResult::bypass(Forward::Bypass, Reason::OwnAnswer);
     let mut response = ProxyResponse::new(request, head, ProxyBody::Empty, result);
     set_body(request, &mut response, text);
     finish(request, preset, response)

@@ -13,6 +13,7 @@ mod protocol;
 mod query;
 pub mod reading;
 mod settings;
+mod table;
 #[cfg(test)]
 mod tests;
 mod transport;

@@ -53,6 +53,13 @@ impl ResponseStore {
         Self { cache, marker: None, soft_purges, oversized, max_object, list_locks }
     }
 
+    /// The same store, whose lookups count neither as hits nor as uses.
+    pub(crate) fn uncounted(&self) -> Self {
+        let mut store = self.clone();
+        store.cache.counts = false;
+        store
+    }
+
     /// Finds a response again, and the list of variants that led to it, if nothing has changed and nothing has to be read.
     pub(crate) fn find_again(&self, known: &Known, list: Option<&Known>) -> Option<Object> {
         let is_current = list.is_none_or(|list| self.cache.is_current(list));

@@ -17,19 +17,21 @@ pub const DISK_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) struct TimedCache {
     cache: RawDiskCache,
     pub(super) watch: DiskWatch,
+    /// Whether lookups are counted, and keep their objects from being evicted.
+    pub(super) counts: bool,
 }
 
 /// The methods are those of [`RawDiskCache`].
 impl TimedCache {
     pub(super) fn new(cache: RawDiskCache) -> Self {
-        Self { watch: cache.disk_watch(), cache }
+        Self { watch: cache.disk_watch(), cache, counts: true }
     }
 
     pub(super) fn open_expired<'a>(
         &'a self,
         key: &'a str,
     ) -> impl Future<Output = Result<Option<Object>, CacheError>> + 'a {
-        self.watch.limit(DISK_TIMEOUT, || self.cache.open_expired(key))
+        self.watch.limit(DISK_TIMEOUT, || self.cache.find_expired(key, self.counts))
     }
 
     pub(super) async fn writer(

@@ -52,6 +52,7 @@ impl Node {
             headers: HeaderMap::new(),
             body: Vec::new(),
             served: String::new(),
+            reason: None,
             state: State::Running,
             began: self.recorder.tick(),
             answered: NEVER,
@@ -124,6 +125,7 @@ impl Node {
             self.get(self.uri_for(&client, version), number, client).await?;
         self.note(number, |visit| {
             (visit.status, visit.headers) = (head.status().as_u16(), head.headers().clone());
+            visit.reason = result.reason;
             (visit.served, visit.answered) = (result.served.name().to_owned(), self.recorder.now());
         });
         let delivery = body.into_delivery().filter(|_| client.wants != Wants::Head);

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use http::HeaderMap;
 use parking_lot::Mutex;
+use straightway_proxy::Reason;
 
 use crate::content::Content;
 use crate::scenario::{Caching, Client, Fault, Scope, User};
@@ -74,8 +75,9 @@ pub(crate) struct Visit {
     pub(crate) status: u16,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Vec<u8>,
-    /// How the proxy says that it answered. The oracle does not read it.
+    /// How the proxy says that it answered. Only the check of the reason reads it.
     pub(crate) served: String,
+    pub(crate) reason: Option<Reason>,
     pub(crate) state: State,
     pub(crate) began: Tick,
     pub(crate) answered: Tick,
@@ -128,11 +130,11 @@ impl std::fmt::Display for History {
             )?;
         }
         for (number, visit) in self.visits.iter().enumerate() {
-            let Visit { status, headers, served, state, began, ended, .. } = visit;
+            let Visit { status, headers, served, reason, state, began, ended, .. } = visit;
             let len = visit.body.len();
             writeln!(
                 f,
-                "  client {number} at {began}..{ended}: {status} {served}, {len} bytes, {state:?}, {headers:?}"
+                "  client {number} at {began}..{ended}: {status} {served} {reason:?}, {len} bytes, {state:?}, {headers:?}"
             )?;
         }
         self.purges.iter().try_for_each(|purge| writeln!(f, "  {purge:?}"))

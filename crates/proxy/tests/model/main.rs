@@ -15,6 +15,7 @@ mod history;
 mod mirror;
 mod oracle;
 mod origin;
+mod reasons;
 mod run;
 mod scenario;
 mod shrink;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::clients::{condition, range};
 use crate::content::{Content, satisfiable};
 use crate::history::{Exchange, History, State, Tick, Visit};
+use crate::reasons;
 use crate::scenario::{
     Caching, Condition, Fault, Framing, MAX_BODY_BYTES, Ranges, Resource, SMALL_OBJECT_BYTES,
     Scenario, Scope, Store, User, Validator, Vary, Wants,
@@ -30,7 +31,8 @@ pub(crate) fn judge(scenario: &Scenario, history: &History) -> Result<(), Violat
     }
     for (number, visit) in history.visits.iter().enumerate() {
         let case = Case { scenario, resource: &scenario.resource, history, number, visit };
-        case.judge().map_err(|rule| Violation { rule, client: Some(number) })?;
+        let verdict = case.judge().and_then(|()| reasons::of_route(scenario, history, number));
+        verdict.map_err(|rule| Violation { rule, client: Some(number) })?;
     }
     asked_once(scenario, history).map_err(|rule| Violation { rule, client: None })
 }

@@ -11,6 +11,7 @@ use straightway_codec::event::Stats;
 use straightway_codec::{Encoding, Stamp};
 
 use super::du;
+use super::explain;
 use super::history::History;
 use super::messages::{Answer, full, json, live, text};
 use super::table::Snapshot;
@@ -42,6 +43,7 @@ straightway admin listener
 /api/du               what takes the space, by route and next path segment: ?prefix=, ?host=, ?limit=
 /api/purge            POST a JSON object with key, prefix, tag or all: true; soft: true only marks responses stale
 /api/resolve          the keys behind routes for a path or URL: ?key= or ?prefix=, and ?host=
+/api/explain          why a request would be a hit or not, and the setting that would change it: ?url=, ?header=, ?host=
 /events               the live feed: WebSocket (straightway.v1.json, straightway.v1.rkyv) or server-sent events
 /api/cluster          the cluster's members: GET; POST to .../ticket, .../add, .../remove, .../transfer
 /api/config           settings that can change at run time: GET, PATCH; POST has the node read all settings again
@@ -83,6 +85,10 @@ async fn route(
         "/api/config" if request.method() == Method::PATCH => settings::change(node, request).await,
         "/api/config" if request.method() == Method::POST => settings::reload(node, request).await,
         "/api/config" if !reads => Err(Problem::method("GET, HEAD, PATCH, POST")),
+        "/api/explain" if !reads => Err(Problem::method("GET, HEAD")),
+        "/api/explain" => {
+            json(&explain::answer(node, request.uri().query().unwrap_or_default()).await?)
+        }
         "/api" | "/api/regions" | "/metrics" | "/health/live" | "/health/ready" | "/api/stats"
         | "/api/objects" | "/api/history" | "/api/resolve"
             if !reads =>

@@ -7,6 +7,7 @@ mod cluster;
 mod dashboard;
 mod du;
 mod events;
+pub(crate) mod explain;
 mod health;
 mod history;
 mod limits;

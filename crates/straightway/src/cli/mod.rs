@@ -3,6 +3,7 @@ mod bench;
 mod check;
 mod cluster;
 mod du;
+mod explain;
 mod failure;
 mod files;
 mod fsck;
@@ -72,6 +73,8 @@ enum Command {
     Du(du::Du),
     /// Show an object's description, or without a key the node's health and statistics
     Stat(stat::Stat),
+    /// Show why a URL is a hit or not, and the setting that would change it
+    Explain(explain::Explain),
     /// Remove objects
     Rm(objects::Rm),
     /// Purge objects by key, prefix or tag, or all of them; durable when the command returns
@@ -109,6 +112,7 @@ pub fn main() -> ExitCode {
         Command::Ls(ls) => talk(ls.run(&global)),
         Command::Du(du) => talk(du.run(&global)),
         Command::Stat(stat) => talk(stat.run(&global)),
+        Command::Explain(explain) => talk(explain.run(&global)),
         Command::Rm(rm) => talk(rm.run(&global)),
         Command::Purge(purge) => talk(purge.run(&global)),
         Command::Reload(reload) => talk(reload.run(&global)),

@@ -2,18 +2,20 @@
 //! path, a URL or a key behind a route. Their `DELETE` never reaches an origin.
 use std::sync::Arc;
 
+use bytes::Bytes;
 use http::request::Parts;
 use http::{HeaderValue, Method, Response, StatusCode};
 use percent_encoding::percent_decode_str;
 use straightway_cache::Purge;
 use straightway_proxy::Proxy;
+use straightway_proxy::explain::QUESTION;
 use straightway_proxy::route::Resolved;
 
 use super::authorize::authorize;
 use super::body::Body;
 use super::exchange::Exchange;
 use super::problem::Problem;
-use super::{delete, proxied, purge};
+use super::{admission, delete, proxied, purge};
 use crate::auth::Act;
 use crate::objects::names::is_url;
 use crate::state::NodeState;
@@ -46,10 +48,15 @@ pub(super) fn known(put_goes: &'static str) -> Response<Body> {
 /// Answers a request with [`COMMAND`]. `None`: it is answered like any other.
 pub(super) async fn answer(
     exchange: &Arc<Exchange>,
-    origins: &Proxy,
+    origins: &Arc<Proxy>,
     parts: &Parts,
 ) -> Result<Option<Response<Body>>, Problem> {
     match parts.method {
+        Method::OPTIONS if parts.headers.get(QUESTION.0).is_some_and(|kind| kind == QUESTION.1) => {
+            return Ok(Some(
+                explain(exchange, origins, parts).await.unwrap_or_else(|| known(TO_CACHE)),
+            ));
+        }
         Method::OPTIONS => {
             let is_routed = matches!(proxied::route(exchange.node(), origins, parts), Ok(Some(_)));
             return Ok(Some(known(if is_routed { TO_ORIGIN } else { TO_CACHE })));
@@ -97,6 +104,22 @@ pub(super) async fn answer(
         return remove(node, name.into_owned()).await.map(Some);
     }
     Err(Problem::not_found())
+}
+
+/// Tells another member what its `GET` would get here. `None`: no member asks, or no route takes the request.
+async fn explain(
+    exchange: &Exchange,
+    origins: &Arc<Proxy>,
+    parts: &Parts,
+) -> Option<Response<Body>> {
+    admission::identify_member(exchange, parts);
+    let route = proxied::route(exchange.node(), origins, parts).ok()?;
+    let route = route.filter(|_| exchange.client.is_member())?;
+    let mut get = parts.clone();
+    get.method = Method::GET;
+    get.headers.remove(COMMAND);
+    let finding = origins.explain(&proxied::request(exchange, route, get)).await;
+    Some(Response::new(Body::from(Bytes::from(serde_json::to_vec(&finding).ok()?))))
 }
 
 /// The node does not serve the other request itself, because a proxy in front may guard that host or path.

@@ -23,8 +23,7 @@ use super::{purge, tunnel};
 use crate::auth::Act;
 use crate::state::NodeState;
 use reply::respond;
-use request::request;
-pub(super) use request::{host_of, route};
+pub(super) use request::{host_of, request, route};
 use straightway_proxy::{Proxy, ProxyRequest, Route};
 use upload::Upload;
 

@@ -117,6 +117,35 @@ fn is_relayed(answer: &Answer) -> bool {
 }
 
 #[test]
+fn a_member_explains_by_the_finding_of_the_owner() {
+    let cluster = Fixture::start();
+    let large = format!("/large/{LARGE}");
+    let (owner, other) = cluster.owner_and_other(&large);
+    let explain = |at: usize| -> serde_json::Value {
+        serde_json::from_slice(&cluster.nodes.cli(at, &["explain", &large, "--json"]).stdout)
+            .unwrap()
+    };
+    assert_eq!(explain(other)["reason"], "not-yet-stored");
+    assert_eq!(cluster.gets(), 0);
+    let relayed = cluster.get(other, &large, &[]);
+    assert!(statuses(&relayed)[1].ends_with("detail=other-member"), "{:?}", statuses(&relayed));
+    cluster.wait_for_store(owner, &large);
+    assert_eq!(explain(owner)["result"], "hit");
+    for _ in 0..3 {
+        let told = explain(other);
+        assert_eq!(told["reason"], "other-member", "{told}");
+        assert_eq!(told["stored"]["len"], LARGE);
+        assert_eq!(told["owner"]["has_answered"], true);
+    }
+    assert!(is_relayed(&cluster.get(other, &large, &[])), "explain has made the response hot");
+
+    let question = [("straightway-command", "explain")];
+    let of_client =
+        cluster.nodes.client(owner).request("OPTIONS", &large, &question, None).unwrap();
+    assert_eq!((of_client.status, cluster.gets()), (204, 1), "only members get a finding");
+}
+
+#[test]
 fn other_members_copy_only_small_and_hot_responses() {
     let cluster = Fixture::start();
     let large = format!("/large/{LARGE}");

@@ -32,6 +32,14 @@ fn the_table_of_metrics_is_the_one_that_the_program_makes() {
 }
 
 #[test]
+fn every_reason_is_in_the_document_of_origins() {
+    let origins = include_str!("../../../../docs/origins.md");
+    for reason in straightway_proxy::Reason::ALL {
+        assert!(origins.contains(&format!("`{}`", reason.name())), "{reason:?}");
+    }
+}
+
+#[test]
 fn the_readme_shows_both_commands() {
     for command in ["cargo run --release -- serve", "cargo xtask test"] {
         assert!(README.contains(command), "{command}");

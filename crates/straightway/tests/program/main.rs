@@ -13,6 +13,7 @@ mod connections;
 mod documents;
 mod du;
 mod examples;
+mod explain;
 mod feed_many;
 mod health;
 mod kill_nine;

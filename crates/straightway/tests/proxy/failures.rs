@@ -85,7 +85,8 @@ fn a_chunked_response_that_turns_out_too_long_to_be_stored_is_passed_on() {
         let answer = node.get("/a", &[]);
         assert!(answer.body == body, "other bytes");
         if max_object == 0 {
-            assert_eq!(answer.header("cache-status"), Some("straightway; fwd=uri-miss"));
+            let status = answer.header("cache-status");
+            assert_eq!(status, Some("straightway; fwd=uri-miss; detail=too-large"));
         }
         // A second request waits for a store that is under way, which a list does not.
         assert!(node.get("/a", &[]).body == body, "other bytes");

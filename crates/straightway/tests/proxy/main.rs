@@ -26,6 +26,7 @@ mod process;
 mod purges;
 mod ranges;
 mod real_origins;
+mod reasons;
 mod redirects;
 mod requests;
 mod route_keys;

@@ -10,6 +10,7 @@ use crate::clients::range;
 use crate::content::satisfiable;
 use crate::history::{History, State, Visit};
 use crate::oracle::{Violation, parts};
+use crate::reasons;
 use crate::scenario::{Condition, Fault, Scenario, Validator, Wants};
 
 /// After this time without an answer, a mirror takes its service for unreachable.
@@ -29,7 +30,8 @@ pub(super) fn judge(
     }
     history.visits.iter().enumerate().try_for_each(|(number, visit)| {
         let case = Case { mirror, scenario, history, log, visit };
-        case.judge().map_err(|rule| Violation { rule, client: Some(number) })
+        let verdict = case.judge().and_then(|()| reasons::of_mirror(visit));
+        verdict.map_err(|rule| Violation { rule, client: Some(number) })
     })
 }
 

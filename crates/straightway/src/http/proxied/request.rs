@@ -44,7 +44,11 @@ pub(in crate::http) fn route(
 }
 
 /// The request without the parts that concern only this node.
-pub(super) fn request(exchange: &Exchange, route: Arc<Route>, parts: Parts) -> Arc<ProxyRequest> {
+pub(in crate::http) fn request(
+    exchange: &Exchange,
+    route: Arc<Route>,
+    parts: Parts,
+) -> Arc<ProxyRequest> {
     let is_websocket = tunnel::is_asked_for(&parts);
     let Parts { method, uri, mut headers, .. } = parts;
     remove_hop_by_hop(&mut headers);

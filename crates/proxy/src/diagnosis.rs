@@ -1,0 +1,108 @@
+//! The one place where a decision of the rules of caching, or of the proxy, becomes a [`Reason`].
+use http::{Method, StatusCode};
+use straightway_caching::{
+    DirectiveScope, Forward, LifetimeSource, NotStored, ResponseDirectives, ResponseHead, Stored,
+};
+
+use crate::reason::Reason;
+use crate::request::ProxyRequest;
+use crate::route::OriginAddress;
+
+impl Reason {
+    /// For a request that went to the origin because of `why`, and whose response with this head is stored.
+    pub(crate) fn of_fetched(request: &ProxyRequest, why: Forward, head: &Stored) -> Self {
+        if !head.is_never_fresh() || why == Forward::Method {
+            return Self::of_forward(why);
+        }
+        Self::of_never_fresh(
+            request,
+            &ResponseHead { status: head.status(), headers: head.headers() },
+        )
+    }
+
+    /// For the result of a lookup alone.
+    pub(crate) fn of_forward(why: Forward) -> Self {
+        match why {
+            Forward::UriMiss => Self::NotYetStored,
+            Forward::VaryMiss => Self::NewVariant,
+            Forward::Partial => Self::MissingSlice,
+            Forward::Stale => Self::Expired,
+            Forward::Request => Self::RequestNoCache,
+            Forward::Method => Self::Method,
+            Forward::Bypass => Self::CacheOff,
+            Forward::Miss => Self::Unusable,
+        }
+    }
+
+    /// For a request whose response the cache does not see.
+    pub(crate) fn of_pass(request: &ProxyRequest, why: Forward) -> Self {
+        match why {
+            Forward::Bypass if request.preset().is_some() => Self::PassedOn,
+            Forward::Bypass => Self::CacheOff,
+            _ => Self::Unusable,
+        }
+    }
+
+    /// For a response that the rules of caching do not allow to store.
+    pub(crate) fn of_refusal(
+        request: &ProxyRequest,
+        rule: NotStored,
+        response: &ResponseHead<'_>,
+    ) -> Self {
+        let (settings, is_success) = (&request.route.settings, response.status.is_success());
+        // The node itself writes these directives, in a mirror and for what may be about a signature.
+        let is_own_word = match rule {
+            NotStored::NoStore => {
+                let set = &settings.response_headers.set;
+                settings.mirror.is_some()
+                    && !set.iter().any(|(name, _)| name.as_str().ends_with("cache-control"))
+            }
+            NotStored::Private => !settings.unkeyed_query.is_empty() && !is_success,
+            _ => false,
+        };
+        match rule {
+            _ if is_own_word && matches!(response.status.as_u16(), 200 | 206) => Self::Unverified,
+            _ if is_own_word => Self::of_message(request, response.status),
+            NotStored::NoStore => Self::NoStore,
+            NotStored::Private => Self::Private,
+            NotStored::RequestNoStore => Self::RequestNoStore,
+            NotStored::Authorization | NotStored::Credentials => Self::Credentials,
+            NotStored::Varies => Self::VaryAll,
+            NotStored::Stream => Self::Stream,
+            NotStored::Part => Self::Range,
+            NotStored::Useless if !response.status.is_server_error() => {
+                Self::of_never_fresh(request, response)
+            }
+            _ => Self::of_message(request, response.status),
+        }
+    }
+
+    /// For a response that is of no use to the cache by its status, or by the method of its request.
+    pub(crate) fn of_message(request: &ProxyRequest, status: StatusCode) -> Self {
+        match status.as_u16() {
+            // The answer of another member.
+            504 if request.directives().only_if_cached => Self::NotYetStored,
+            429 | 500..=599 => Self::OriginError,
+            304 | 412 => Self::Conditional,
+            _ if request.method == Method::HEAD => Self::Head,
+            206 | 416 => Self::Range,
+            _ => Self::Status,
+        }
+    }
+
+    /// For a response that must be revalidated before its first use.
+    fn of_never_fresh(request: &ProxyRequest, response: &ResponseHead<'_>) -> Self {
+        let policy = request.policy();
+        let said = ResponseDirectives::of(response.headers, &policy.targeted);
+        // The `no-cache` of a folder stands for the missing `ttl`.
+        let is_folder = policy.default_lifetime.is_none()
+            && matches!(request.route.settings.origins.first(), Some(OriginAddress::Folder(_)));
+        if said.no_cache == DirectiveScope::Everything && !is_folder {
+            return Self::NoCache;
+        }
+        match policy.lifetime_source(response.status, response.headers) {
+            LifetimeSource::Heuristic => Self::NoLifetime,
+            _ => Self::StaleOnArrival,
+        }
+    }
+}

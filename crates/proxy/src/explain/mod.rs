@@ -1,0 +1,223 @@
+//! What a `GET` would get now, and why. The lookup and its decision are those of a real request, but no origin is asked and nothing is
+//! counted or changed.
+mod finding;
+mod owner;
+mod stored;
+
+use std::sync::Arc;
+
+use http::HeaderMap;
+use http::header::ETAG;
+use straightway_caching::structured::members;
+use straightway_caching::{Answer, Failure, Forward};
+
+pub use self::finding::{Finding, Owner, SliceCount, StoredFacts};
+pub use self::owner::QUESTION;
+use crate::get::Decision;
+use crate::lookup::Candidate;
+use crate::mirror::steps::{Course, Steps};
+use crate::mirrored::{DIGEST, Step, set};
+use crate::proxy::Proxy;
+use crate::reason::Reason;
+pub use crate::refusals::Refusal;
+use crate::request::ProxyRequest;
+use crate::served::Served;
+use crate::sharing::{CachedResponse, Grant};
+use crate::upstream::OriginError;
+
+impl Proxy {
+    /// What this `GET` would get now.
+    pub async fn explain(self: &Arc<Self>, request: &ProxyRequest) -> Finding {
+        let Some(preset) = request.preset() else {
+            if !request.route.settings.cache {
+                return self.uncached(request, Reason::CacheOff);
+            }
+            return self.explain_step(request).await;
+        };
+        match Course::of(self, request, preset) {
+            Course::Uncached(reason) => self.uncached(request, reason),
+            Course::Refused(error) => self.failing(request, &error),
+            Course::Single(step) => self.explain_step(&step).await,
+            Course::Cached(steps) => self.explain_steps(&steps).await,
+        }
+    }
+
+    async fn explain_steps(&self, steps: &Steps<'_>) -> Finding {
+        let mut found = None;
+        if let Some(request) = steps.anonymous() {
+            let finding = self.explain_step(&request).await;
+            let is_usable =
+                finding.stored.as_ref().is_some_and(|it| it.is_fresh && it.status == 200);
+            found = is_usable.then_some((request, finding));
+        }
+        let (request, first) = if let Some(found) = found {
+            found
+        } else {
+            let request = steps.first();
+            let finding = self.explain_step(&request).await;
+            (request, finding)
+        };
+        let is_name = request.mirrored.as_ref().is_some_and(|own| matches!(own.step, Step::Name));
+        let Some(name) = first.stored.clone().filter(|name| is_name && name.status == 200) else {
+            return first;
+        };
+        let mut fields = HeaderMap::new();
+        for (field, value) in [(ETAG, &name.etag), (DIGEST, &name.digest)] {
+            if let Some(value) = value {
+                set(&mut fields, field, value.clone());
+            }
+        }
+        let mut body = self.explain_step(&steps.after_name(&fields)).await;
+        // The client sees the bytes of the body, for as long as the name is fresh.
+        body.stored = body.stored.map(|of| StoredFacts { len: of.len, slices: of.slices, ..name });
+        if body.served == Served::Hit && first.served != Served::Hit {
+            let served =
+                if first.served == Served::Miss { Served::Revalidated } else { first.served };
+            return Finding { served, stored: body.stored, ..first };
+        }
+        body
+    }
+
+    /// One request of the cache. A member without a copy relays it, so the owner's finding counts.
+    async fn explain_step(&self, request: &ProxyRequest) -> Finding {
+        let own = self.explain_here(request).await;
+        let Some((members, name)) = self
+            .members_for(request)
+            .and_then(|members| Some((members, members.owner_name(request.placement())?)))
+        else {
+            return own;
+        };
+        let told = match own.stored {
+            Some(_) => None,
+            None => owner::ask(self, members, request).await,
+        };
+        let owner = Some(Owner { name, has_answered: told.is_some() });
+        match told {
+            Some(told) if told.served == Served::Hit => {
+                Finding { served: Served::Miss, reason: Some(Reason::OtherMember), owner, ..told }
+            }
+            told => Finding { owner, ..told.unwrap_or(own) },
+        }
+    }
+
+    async fn explain_here(&self, request: &ProxyRequest) -> Finding {
+        let found = self.look_up_in(&self.store.uncounted(), request, true).await;
+        let last = self.refusals.last(request);
+        let mut finding = match Decision::of(request, &found, |_| {}) {
+            Decision::Serve(_, result) => match self.obstacle_in(request, &found) {
+                Some((served, reason)) => self.finding(request, served, Some(reason)),
+                None => self.finding(request, result.served, result.reason),
+            },
+            Decision::Unavailable => Finding {
+                error: Some(crate::error::ProxyError::NotStored.to_string()),
+                ..self.finding(request, Served::Failed, Some(Reason::NotYetStored))
+            },
+            Decision::Fetch(stale, _) if request.route.settings.offline => {
+                match stale.and_then(|stale| Grant::on_error(&stale, request, Failure::Unreachable))
+                {
+                    Some(_) => self.finding(request, Served::Stale, Some(Reason::OriginError)),
+                    None => self.failing(request, &OriginError::Offline),
+                }
+            }
+            Decision::Fetch(stale, why) => {
+                let (served, reason) = foresee(request, stale.as_ref(), why, last.as_ref());
+                self.finding(request, served, Some(reason))
+            }
+        };
+        finding.stored = (found.response.as_ref())
+            .map(|response| stored::facts(&self.store, request, response, found.now));
+        finding.varies_by = varies_by(&found);
+        Finding { last, ..finding }
+    }
+
+    /// What keeps a usable response from answering the request's conditions and ranges.
+    fn obstacle_in(&self, request: &ProxyRequest, found: &Candidate) -> Option<(Served, Reason)> {
+        let response = found.response.as_ref()?;
+        let entry = response.entry()?;
+        let ranges = match response.head.answer(&request.client_head(), entry.len(), found.now) {
+            Answer::Forward => return Some((Served::Bypass, Reason::Unusable)),
+            Answer::NotModified | Answer::Unsatisfiable => return None,
+            Answer::Whole => std::iter::once(0..entry.len()).collect(),
+            Answer::Part(range) => vec![range],
+            Answer::Parts(ranges) => ranges,
+        };
+        let mut counts =
+            ranges.iter().filter_map(|range| stored::slices(&self.store, entry, range));
+        counts
+            .any(|count| count.stored < count.total)
+            .then_some((Served::Miss, Reason::MissingSlice))
+    }
+
+    fn uncached(&self, request: &ProxyRequest, reason: Reason) -> Finding {
+        if request.route.settings.offline && reason != Reason::OwnAnswer {
+            return self.failing(request, &OriginError::Offline);
+        }
+        self.finding(request, Served::Bypass, Some(reason))
+    }
+
+    fn failing(&self, request: &ProxyRequest, error: &OriginError) -> Finding {
+        let finding = self.finding(request, Served::Failed, Some(Reason::OriginError));
+        Finding { error: Some(error.to_string()), ..finding }
+    }
+
+    fn finding(&self, request: &ProxyRequest, served: Served, reason: Option<Reason>) -> Finding {
+        Finding {
+            served,
+            reason,
+            stored: None,
+            varies_by: Vec::new(),
+            last: None,
+            error: None,
+            owner: None,
+            max_object: self.max_object(request),
+            largest_possible: self.store.largest_possible(),
+        }
+    }
+}
+
+/// How a request to the origin ends, if the origin answers as it did last time.
+fn foresee(
+    request: &ProxyRequest,
+    stale: Option<&CachedResponse>,
+    why: Forward,
+    last: Option<&Refusal>,
+) -> (Served, Reason) {
+    let recurs = |last: &&Refusal| match last.reason {
+        _ if last.is_outdated => false,
+        Reason::Credentials => request.head().has_credentials(),
+        Reason::Range => request.range().is_some(),
+        Reason::RequestNoStore | Reason::Superseded => false,
+        _ => true,
+    };
+    if let Some(last) = last.filter(recurs) {
+        return (if last.status.is_some() { Served::Bypass } else { Served::Failed }, last.reason);
+    }
+    if request.directives().no_store {
+        return (Served::Bypass, Reason::RequestNoStore);
+    }
+    let Some(head) = stale.map(|stale| &*stale.head) else {
+        return (Served::Miss, Reason::of_forward(why));
+    };
+    let has_validator =
+        ["etag", "last-modified"].iter().any(|name| head.headers().contains_key(*name));
+    let served = if has_validator && head.status().as_u16() < 400 {
+        Served::Revalidated
+    } else {
+        Served::Miss
+    };
+    // The next response replaces these heads by one that may be fresh.
+    if head.times().validated.is_none() || stored::is_of_earlier_settings(request, head) {
+        return (served, Reason::of_forward(why));
+    }
+    (served, Reason::of_fetched(request, why, head))
+}
+
+fn varies_by(found: &Candidate) -> Vec<String> {
+    let sets = found.variants.iter().flat_map(|(variants, _)| &variants.sets);
+    let names = sets.flat_map(HeaderMap::values).flat_map(|line| members(line.as_bytes()));
+    let mut names: Vec<_> =
+        names.map(|name| String::from_utf8_lossy(name).to_ascii_lowercase()).collect();
+    names.sort();
+    names.dedup();
+    names
+}

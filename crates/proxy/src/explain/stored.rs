@@ -1,0 +1,91 @@
+//! Describes a stored response: its lifetime with the source, and its slices.
+use std::ops::Range;
+
+use http::header::{CACHE_CONTROL, ETAG, LAST_MODIFIED};
+use straightway_caching::{LifetimeSource, Stored, Timestamp};
+
+use super::finding::{SliceCount, StoredFacts};
+use crate::mirrored::{DIGEST, LENGTH, parsed};
+use crate::request::ProxyRequest;
+use crate::sharing::CachedResponse;
+use crate::store::responses::ResponseStore;
+use crate::store::stored_response::StoredResponse;
+use crate::upstream::FOREVER;
+
+/// Most slices that are looked for: 512 GiB at their usual length.
+const MAX_SLICES: usize = 64 * 1024;
+
+pub(super) fn facts(
+    store: &ResponseStore,
+    request: &ProxyRequest,
+    response: &CachedResponse,
+    now: Timestamp,
+) -> StoredFacts {
+    let (head, entry) = (&*response.head, response.entry());
+    let (fields, freshness) = (head.headers(), head.freshness());
+    let stated = request.mirrored.as_ref().and_then(|_| parsed(fields, &LENGTH));
+    StoredFacts {
+        status: head.status().as_u16(),
+        len: stated.or(entry.map(StoredResponse::len)),
+        age_s: freshness.age(now).as_secs(),
+        lifetime_s: Some(freshness.lifetime().as_secs()),
+        lifetime_source: lifetime_source(request, head).to_owned(),
+        is_fresh: freshness.is_fresh(now) && !freshness.must_validate(),
+        etag: parsed(fields, &ETAG),
+        last_modified: parsed(fields, &LAST_MODIFIED),
+        cache_control: parsed(fields, &CACHE_CONTROL),
+        digest: request.mirrored.as_ref().and_then(|_| parsed(fields, &DIGEST)),
+        slices: entry.and_then(|entry| slices(store, entry, &(0..entry.len()))),
+    }
+}
+
+/// The slices that a range touches. `None`: the body is stored whole.
+pub(super) fn slices(
+    store: &ResponseStore,
+    entry: &StoredResponse,
+    range: &Range<u64>,
+) -> Option<SliceCount> {
+    let len = entry.slices?.len.max(1);
+    let total = range.end.div_ceil(len).saturating_sub(range.start / len);
+    let most = usize::try_from(total).unwrap_or(MAX_SLICES).min(MAX_SLICES);
+    let held = entry.slice_keys(range.start).take(most).filter(|key| store.may_hold(key));
+    Some(SliceCount { stored: held.count() as u64, total })
+}
+
+/// Whether the route would give the response another lifetime than the one that it was stored with.
+pub(super) fn is_of_earlier_settings(request: &ProxyRequest, head: &Stored) -> bool {
+    let (fields, selecting) = (head.headers().clone(), head.selecting());
+    let anew = Stored::restore(request.policy(), head.status(), fields, &selecting, head.times());
+    anew.freshness().lifetime() != head.freshness().lifetime()
+}
+
+/// The node writes the lifetimes of some settings into the fields, so these are looked at first.
+fn lifetime_source(request: &ProxyRequest, head: &Stored) -> &'static str {
+    let (settings, policy) = (&request.route.settings, request.policy());
+    let (lifetime, fields) = (head.freshness().lifetime(), head.headers());
+    let (key, chosen) = match head.status().as_u16() {
+        404 | 410 => ("not_found_ttl", policy.not_found_lifetime),
+        _ => ("ttl", policy.default_lifetime),
+    };
+    let source = policy.lifetime_source(head.status(), fields);
+    let (field, name) = match source {
+        LifetimeSource::Targeted => ("cdn-cache-control", "CDN-Cache-Control"),
+        LifetimeSource::SMaxAge => ("cache-control", "s-maxage"),
+        LifetimeSource::MaxAge => ("cache-control", "max-age"),
+        LifetimeSource::Expires => ("expires", "Expires"),
+        _ if is_of_earlier_settings(request, head) => return "earlier settings",
+        LifetimeSource::Policy => return key,
+        LifetimeSource::Heuristic if fields.contains_key(LAST_MODIFIED) => return "Last-Modified",
+        LifetimeSource::Heuristic => return "none",
+    };
+    let is_set =
+        |(name, value): &(http::HeaderName, _)| name == field && fields.get(name) == Some(value);
+    let is_chosen = chosen.is_some_and(|chosen| chosen.as_secs() == lifetime.as_secs());
+    match settings.mirror {
+        _ if settings.response_headers.set.iter().any(is_set) => "response_headers",
+        Some(_) if lifetime == FOREVER => "mirror",
+        Some(_) if is_chosen => key,
+        None if settings.immutable && lifetime == FOREVER => "immutable",
+        _ => name,
+    }
+}

@@ -1,0 +1,173 @@
+//! Why the last response for a URL was not stored. The cache has no trace of such a response, and `explain` asks no origin.
+use std::collections::HashMap;
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use http::{HeaderMap, StatusCode};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::reason::Reason;
+use crate::request::ProxyRequest;
+use crate::upstream::OriginError;
+
+/// Keys in each of the two generations. Together they take less than 3 MiB.
+const MAX_KEYS: usize = 1792;
+/// Longest [`Refusal::evidence`], and most bytes of all [`Refusal::credentials`].
+const MAX_TEXT_BYTES: usize = 160;
+/// Most names of credentials.
+const MAX_CREDENTIALS: usize = 4;
+
+/// A response that was not stored.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Refusal {
+    /// Why not.
+    pub reason: Reason,
+    /// Seconds since then.
+    pub ago_s: u64,
+    /// `None`: no whole response came.
+    pub status: Option<u16>,
+    /// The length of the body. For one without a stated length that outgrew the limit, a lower bound.
+    pub len: Option<u64>,
+    /// The fields that decided, or the error.
+    pub evidence: String,
+    /// The names of the request's fields with credentials.
+    pub credentials: Vec<String>,
+    /// Whether the routes were reloaded since.
+    pub is_outdated: bool,
+}
+
+#[derive(Debug)]
+struct Noted {
+    refusal: Refusal,
+    at: Instant,
+    /// The number of the routes at that time.
+    routes: u64,
+}
+
+/// The refusals, by a keyed hash of their keys.
+#[derive(Debug, Default)]
+pub(crate) struct Refusals {
+    hasher: RandomState,
+    /// Spares stores the lock until a first response is refused.
+    is_used: AtomicBool,
+    /// The newer generation first. The older one is dropped when the newer one is full.
+    generations: Mutex<[HashMap<u64, Noted>; 2]>,
+}
+
+impl Refusals {
+    /// Notes a response, unless its reason says nothing about the next `GET`.
+    pub(crate) fn note(
+        &self,
+        request: &ProxyRequest,
+        reason: Reason,
+        status: StatusCode,
+        fields: &HeaderMap,
+        len: Option<u64>,
+    ) {
+        tracing::debug!(key = request.key(), reason = reason.name(), "a response is not stored");
+        let names: &[&str] = match reason {
+            Reason::Head | Reason::Conditional | Reason::NotYetStored | Reason::OtherMember => {
+                return;
+            }
+            Reason::NoStore | Reason::Private | Reason::NoCache | Reason::StaleOnArrival => {
+                &["CDN-Cache-Control", "Cache-Control", "Expires", "Age"]
+            }
+            Reason::VaryAll => &["Vary"],
+            Reason::Stream => &["Content-Type"],
+            _ => &[],
+        };
+        let lines = names.iter().flat_map(|name| {
+            let values = fields.get_all(*name).into_iter().filter_map(|value| value.to_str().ok());
+            values.map(move |value| format!("{name}: {value}"))
+        });
+        let evidence = lines.collect::<Vec<_>>().join("; ");
+        self.insert(request, reason, Some(status.as_u16()), len, &evidence);
+    }
+
+    /// Notes that the origin gave no response, or not all of it.
+    pub(crate) fn note_failure(&self, request: &ProxyRequest, error: &OriginError) {
+        self.insert(request, Reason::OriginError, None, None, &error.to_string());
+    }
+
+    /// To be called when a response is stored. Returns the reason against the last one, if the routes are still the same.
+    pub(crate) fn forget(&self, request: &ProxyRequest) -> Option<Reason> {
+        if !self.is_used.load(Ordering::Relaxed) {
+            return None;
+        }
+        let hash = self.hasher.hash_one(request.key());
+        let [newer, older] = self.generations.lock().each_mut().map(|noted| noted.remove(&hash));
+        let last = newer.or(older).filter(|last| last.routes == request.route.routes)?;
+        Some(last.refusal.reason)
+    }
+
+    /// The last response with the key of this request, if it was not stored.
+    pub(crate) fn last(&self, request: &ProxyRequest) -> Option<Refusal> {
+        let hash = self.hasher.hash_one(request.key());
+        let generations = self.generations.lock();
+        let Noted { refusal, at, routes } = generations.iter().find_map(|all| all.get(&hash))?;
+        let is_outdated = *routes != request.route.routes;
+        Some(Refusal { ago_s: at.elapsed().as_secs(), is_outdated, ..refusal.clone() })
+    }
+
+    fn insert(
+        &self,
+        request: &ProxyRequest,
+        reason: Reason,
+        status: Option<u16>,
+        len: Option<u64>,
+        evidence: &str,
+    ) {
+        let head = request.head();
+        let names = head.credentials().map(http::HeaderName::as_str);
+        let names = names.filter(|name| name.len() <= MAX_TEXT_BYTES / MAX_CREDENTIALS);
+        let credentials = names.take(MAX_CREDENTIALS).map(str::to_owned).collect();
+        let end = evidence.len().min(MAX_TEXT_BYTES);
+        let evidence = String::from_utf8_lossy(&evidence.as_bytes()[..end]).into_owned();
+        let refusal =
+            Refusal { reason, ago_s: 0, status, len, evidence, credentials, is_outdated: false };
+        let noted = Noted { refusal, at: Instant::now(), routes: request.route.routes };
+        let hash = self.hasher.hash_one(request.key());
+        self.is_used.store(true, Ordering::Relaxed);
+        let [newer, older] = &mut *self.generations.lock();
+        if newer.len() >= MAX_KEYS {
+            std::mem::swap(newer, older);
+            newer.clear();
+        }
+        newer.insert(hash, noted);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use http::Method;
+
+    use super::*;
+    use crate::request::ClientInfo;
+    use crate::route::{Route, RouteSettings};
+
+    #[test]
+    fn the_newest_refusals_are_kept_within_bounds() {
+        let route = Arc::new(Route::new(RouteSettings::new(vec!["http://app".parse().unwrap()])));
+        let request = |number: usize| {
+            let (uri, client) = (format!("/{number}").parse().unwrap(), ClientInfo::default());
+            ProxyRequest::new(route.clone(), "a", Method::GET, uri, HeaderMap::new(), client)
+        };
+        let long = "no-store, ".repeat(100).parse().unwrap();
+        let fields = HeaderMap::from_iter([(http::header::CACHE_CONTROL, long)]);
+        let refusals = Refusals::default();
+        for number in 0..=2 * MAX_KEYS {
+            refusals.note(&request(number), Reason::NoStore, StatusCode::OK, &fields, None);
+        }
+        assert!(refusals.last(&request(MAX_KEYS - 1)).is_none());
+        let kept = request(MAX_KEYS);
+        assert_eq!(refusals.last(&kept).unwrap().evidence.len(), MAX_TEXT_BYTES);
+        refusals.note(&kept, Reason::Private, StatusCode::OK, &fields, None);
+        refusals.note(&kept, Reason::Head, StatusCode::OK, &fields, None);
+        assert_eq!(refusals.forget(&kept), Some(Reason::Private));
+        assert!(refusals.last(&kept).is_none());
+    }
+}

@@ -1,0 +1,70 @@
+//! `[[route]]` tables for routes that come from flags, so that an operator can give them further keys.
+use super::Route;
+use super::settings::{HostHeader, OriginAddress};
+
+impl Route {
+    /// Whether `--origin` or `--mirror` could have made the route.
+    pub fn may_be_of_flags(&self) -> bool {
+        let settings = &self.settings;
+        let path = settings.mirror.as_ref().map_or("", |mirror| mirror.preset.about().path);
+        settings.host.is_none()
+            && settings.pattern.is_none()
+            && settings.path == path
+            && settings.cache
+    }
+
+    /// The table that stands for the `--mirror` of this route.
+    pub fn mirror_table(&self) -> Option<String> {
+        let mirror = self.settings.mirror.as_ref()?;
+        let mut table = format!("[[route]]\nmirror = \"{}\"\n", mirror.preset.about().name);
+        if !mirror.is_public {
+            let urls = self.settings.origins.iter().enumerate().filter_map(|(index, origin)| {
+                let OriginAddress::Server { scheme, authority, path } = origin else { return None };
+                let path = if index == 0 { &mirror.origin_path } else { path.as_ref()? };
+                Some(format!("{scheme}://{authority}{path}"))
+            });
+            table.push_str(&origin_line(urls)?);
+        }
+        Some(table)
+    }
+
+    /// The table of a plain route to the same origins, for the paths that begin like this one and are in its folder. `None`: a table
+    /// cannot name the path.
+    pub fn narrow_table(&self, path: &str) -> Option<String> {
+        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/-._~@+=,:".contains(&byte);
+        let (folder, name) = path.split_at(path.rfind('/')? + 1);
+        let is_ambiguous =
+            path.contains("//") || path.split('/').any(|part| matches!(part, "." | ".."));
+        // The files of a folder may be the mirror's.
+        let takes_too_much = name.is_empty() && self.settings.mirror.is_some();
+        if !path.bytes().all(is_plain) || is_ambiguous || takes_too_much {
+            return None;
+        }
+        let rest = folder.strip_prefix(&self.settings.path)?.trim_start_matches('/');
+        let urls = self.settings.origins.iter().map(|origin| match origin {
+            OriginAddress::Server { scheme, authority, path: None } => {
+                format!("{scheme}://{authority}")
+            }
+            OriginAddress::Server { scheme, authority, path: Some(base) } => {
+                format!("{scheme}://{authority}{}/{rest}", base.trim_end_matches('/'))
+            }
+            OriginAddress::Folder(base) => base.join(rest).display().to_string(),
+        });
+        let host_header = match &self.settings.host_header {
+            HostHeader::Origin => String::new(),
+            HostHeader::Client => "host_header = \"client\"\n".to_owned(),
+            HostHeader::Fixed(host) => format!("host_header = \"{}\"\n", host.to_str().ok()?),
+        };
+        Some(format!("[[route]]\npath = \"{path}*\"\n{}{host_header}", origin_line(urls)?))
+    }
+}
+
+fn origin_line(urls: impl Iterator<Item = String>) -> Option<String> {
+    // A string of JSON is one of TOML too.
+    let quoted: Vec<_> = urls.map(|url| serde_json::Value::from(url).to_string()).collect();
+    match &quoted[..] {
+        [] => None,
+        [one] => Some(format!("origin = {one}\n")),
+        all => Some(format!("origin = [{}]\n", all.join(", "))),
+    }
+}

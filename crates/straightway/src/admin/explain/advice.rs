@@ -1,0 +1,231 @@
+//! The setting that would turn a request into a hit, as it is typed.
+use serde::Serialize;
+use straightway_proxy::explain::Finding;
+use straightway_proxy::route::OriginAddress;
+use straightway_proxy::{Reason, Route};
+
+const MIB: u64 = 1 << 20;
+/// By default, the largest object is this part of the cache.
+const SIZE_PER_OBJECT: u64 = 4;
+const FOR_ALL: &str = "All clients then get the same response, also one that was fetched with a cookie or an API key, so do this only for \
+                       paths that are the same for all users.";
+/// It overrides `Cache-Control` and `Expires` for the node alone.
+const LIFETIME: &str = "cdn-cache-control = \"max-age=600\"";
+
+/// What an operator can do.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Advice {
+    #[serde(rename = "advice")]
+    pub(super) sentences: Vec<String>,
+    /// Flags of `serve` that would change it.
+    pub(super) flags: Option<String>,
+    /// A line for the route's table that would.
+    pub(super) setting: Option<String>,
+    /// A whole table that would, for a route without one.
+    pub(super) table: Option<String>,
+}
+
+/// `path` is that of the client's request.
+pub(super) fn of(finding: &Finding, route: &Route, path: &str) -> Advice {
+    let mut advisor = Advisor { finding, route, path, advice: Advice::default() };
+    if let Some(reason) = finding.reason {
+        // A request like the last one is the one that the operator wonders about.
+        let last = finding.last.as_ref().filter(|last| !last.is_outdated);
+        let is_usual = matches!(reason, Reason::NotYetStored | Reason::Expired);
+        advisor.advise(last.filter(|_| is_usual).map_or(reason, |last| last.reason));
+    }
+    if let Some(owner) = finding.owner.as_ref().filter(|owner| !owner.has_answered)
+        && finding.stored.is_none()
+    {
+        advisor.say(format!("Run explain on the member {}.", owner.name));
+    }
+    advisor.advice
+}
+
+struct Advisor<'a> {
+    finding: &'a Finding,
+    route: &'a Route,
+    path: &'a str,
+    advice: Advice,
+}
+
+impl Advisor<'_> {
+    fn advise(&mut self, reason: Reason) {
+        match reason {
+            Reason::NoLifetime
+            | Reason::NoCache
+            | Reason::StaleOnArrival
+            | Reason::NoStore
+            | Reason::Status => self.give_lifetime(reason),
+            Reason::TooLarge => self.make_room(),
+            Reason::Credentials => self.drop_credentials(),
+            Reason::NewVariant => {
+                let names = self.finding.varies_by.join(", ");
+                self.say(format!("Responses vary by {names}. Give the client's values with -H to see what it gets."));
+            }
+            Reason::VaryAll => {
+                self.set("response_headers = { vary = false }");
+                self.say(FOR_ALL);
+            }
+            Reason::RequestNoStore | Reason::RequestNoCache => {
+                self.say("Leave Cache-Control out of the request. A route ignores it only if its files never change:");
+                self.set("immutable = true");
+            }
+            Reason::CacheOff => self.set("cache = true"),
+            Reason::PassedOn => {
+                self.say("No key of a mirror changes that, because such paths are mostly logins, searches and uploads.");
+                if let Some(table) = self.route.narrow_table(self.path) {
+                    self.say("If this one is the same for all users, a plain route can cache it. Put this table above all others in \
+                              straightway.toml, and run straightway reload.");
+                    self.advice.table = Some(table + "ttl = \"10m\"\n");
+                }
+            }
+            Reason::OriginError if self.route.settings.offline => {
+                self.say("Start the node without --offline.");
+            }
+            Reason::OriginError if self.finding.error.is_some() => {}
+            Reason::Expired if self.route.settings.mirror.is_some() => self.say(
+                "That is usual for what may change. The mirror's ttl says for how long it is used, unless the origin names a lifetime.",
+            ),
+            other => self.say(remark(other)),
+        }
+    }
+
+    fn give_lifetime(&mut self, reason: Reason) {
+        let last = self.finding.last.as_ref().filter(|last| last.reason == reason);
+        let status = last.and_then(|last| last.status);
+        let status = status.or(self.finding.stored.as_ref().map(|stored| stored.status));
+        let is_mirror = self.route.settings.mirror.is_some();
+        let is_folder = matches!(self.route.settings.origins[..], [OriginAddress::Folder(_)]);
+        match (reason, status.unwrap_or(200)) {
+            (Reason::NoLifetime, 404 | 410) => self.set("not_found_ttl = \"1m\""),
+            (Reason::StaleOnArrival, 404 | 410) if is_mirror => self.set("not_found_ttl = \"1m\""),
+            (_, 400..) => self.say("No setting gives such an error a lifetime."),
+            (Reason::StaleOnArrival, _) if is_mirror => self.set("ttl = \"1m\""),
+            (Reason::NoStore, _) if is_mirror => {
+                self.say("Leave cache-control out of the mirror's response_headers.");
+            }
+            _ if is_mirror => self.say("No setting makes a mirror store this status."),
+            (Reason::NoLifetime, _) if is_folder => {
+                self.say("Each request looks whether the file has changed. If it may be served for a while without that:");
+                self.set("ttl = \"10m\"");
+            }
+            (Reason::NoLifetime, _) => {
+                self.say("Have the origin send Cache-Control: max-age=600, or choose a lifetime yourself:");
+                self.set("ttl = \"10m\"");
+                self.say(FOR_ALL);
+            }
+            _ => {
+                let age = if reason == Reason::StaleOnArrival { ", age = false" } else { "" };
+                self.say("Have the origin send Cache-Control: max-age=600, or overrule it, also where it says private:");
+                self.set(&format!("response_headers = {{ {LIFETIME}{age} }}"));
+                self.say(FOR_ALL);
+            }
+        }
+    }
+
+    fn make_room(&mut self) {
+        let Finding { max_object, largest_possible, ref last, .. } = *self.finding;
+        let len = last.as_ref().and_then(|last| last.len);
+        if len.is_some_and(|len| len <= max_object) {
+            return self.say("A body that ends only with its connection is stored up to 1 MiB. No setting changes that, so have the origin \
+                             send Content-Length or chunks.");
+        }
+        // A body without a stated length is only known to have outgrown the limit.
+        let len = len.filter(|len| *len > max_object + 1);
+        let wanted = len.unwrap_or(
+            (max_object * SIZE_PER_OBJECT).max(MIB).min(largest_possible).max(max_object + 1),
+        );
+        let has_own = self.route.settings.max_object.is_some();
+        if wanted > largest_possible {
+            let (size, limit) =
+                (size_text(wanted.saturating_mul(SIZE_PER_OBJECT)), size_text(wanted));
+            let flags = format!("--size {size} --max-object {limit}");
+            self.say(format!("The cache is too small for it. Restart the node with {flags}, which keeps the stored objects."));
+            self.advice.flags = Some(flags);
+        } else if !has_own {
+            let flags = format!("--max-object {}", size_text(wanted));
+            self.say(format!(
+                "Restart the node with {flags}, or raise the limit of this route alone:"
+            ));
+            self.advice.flags = Some(flags);
+        }
+        if has_own || wanted <= largest_possible {
+            self.set(&format!("max_object = \"{}\"", size_text(wanted)));
+        }
+    }
+
+    fn drop_credentials(&mut self) {
+        self.say("If the response is the same for all users, have the origin send Cache-Control: public, max-age=600.");
+        let names = self.finding.last.iter().flat_map(|last| &last.credentials);
+        let is_bare =
+            |name: &&String| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+        let removed: Vec<_> = names.filter(is_bare).map(|name| format!("{name} = false")).collect();
+        if !removed.is_empty() {
+            self.say("If the origin does not need the credentials, keep them from it:");
+            self.set(&format!("request_headers = {{ {} }}", removed.join(", ")));
+        }
+    }
+
+    /// Advises a line in the route's table.
+    fn set(&mut self, setting: &str) {
+        self.say(format!(
+            "Set {setting} in the [[route]] in straightway.toml, and run straightway reload."
+        ));
+        let (table, flag) = match self.route.mirror_table() {
+            Some(table) => (Some(table), "--mirror"),
+            None => (self.route.narrow_table(self.path), "--origin"),
+        };
+        if let Some(table) = table.filter(|_| self.route.may_be_of_flags()) {
+            self.say(format!("If the route comes from {flag}, put this table into that file."));
+            self.advice.table = Some(format!("{table}{setting}\n"));
+        }
+        self.advice.setting = Some(setting.to_owned());
+    }
+
+    /// A sentence that ends with a colon is continued by the next one.
+    fn say(&mut self, sentence: impl Into<String>) {
+        let sentence = sentence.into();
+        match self.advice.sentences.last_mut().filter(|last| last.ends_with(':')) {
+            Some(last) => *last = format!("{last} {}", sentence.replacen("Set ", "set ", 1)),
+            None => self.advice.sentences.push(sentence),
+        }
+    }
+}
+
+/// For the reasons that no single setting removes.
+fn remark(reason: Reason) -> &'static str {
+    match reason {
+        Reason::NotYetStored => {
+            "Request it with GET. If the request after that is not a hit, explain says why."
+        }
+        Reason::MissingSlice => "They are stored when a client asks for them.",
+        Reason::Expired => {
+            "That is usual. With stale_while_revalidate in the [[route]], clients do not wait for the origin meanwhile."
+        }
+        Reason::Private => {
+            "No setting should change that, because other users would get this user's response."
+        }
+        Reason::Range => {
+            "Request the whole file once. Slices need a strong ETag, and a request whose signature does not cover the range."
+        }
+        Reason::Unverified => "It is stored once the origin's index answers again.",
+        Reason::OtherMember => {
+            "That is usual. A member makes a copy of its own if a response is small or hot."
+        }
+        Reason::Superseded => "The next response can be stored.",
+        Reason::CannotStore => {
+            "See straightway stat and the log for a full cache, a failing disk, or a response with too many headers or tags."
+        }
+        Reason::OriginError => "See straightway stat and the log for the state of the origin.",
+        _ => "No setting changes that.",
+    }
+}
+
+/// A size as it is typed, rounded up.
+fn size_text(bytes: u64) -> String {
+    match bytes.div_ceil(MIB) {
+        mebibytes @ ..10_240 => format!("{mebibytes}MiB"),
+        mebibytes => format!("{}GiB", mebibytes.div_ceil(1024)),
+    }
+}

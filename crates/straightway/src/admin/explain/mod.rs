@@ -1,0 +1,152 @@
+//! `/api/explain?url=&header=&host=`: what a `GET` would get now, why, and which setting would change it. No origin is asked.
+mod advice;
+pub(crate) mod question;
+mod summary;
+
+use std::sync::Arc;
+
+use http::header::AUTHORIZATION;
+use http::{Method, Uri};
+use serde::Serialize;
+use straightway_caching::remove_hop_by_hop;
+use straightway_proxy::explain::{Owner, Refusal, StoredFacts};
+use straightway_proxy::route::Resolved;
+use straightway_proxy::{ClientInfo, FROM_MEMBER, Proxy, ProxyRequest, Reason, Served, redacted};
+
+use self::advice::Advice;
+use self::question::{Question, bad, host_in};
+use crate::clock::now_ms;
+use crate::http::problem::Problem;
+use crate::http::{etag, key};
+use crate::objects::names::is_url;
+use crate::state::NodeState;
+
+/// The answer.
+#[derive(Debug, Serialize)]
+pub(super) struct Explanation {
+    url: String,
+    /// `None`: the node's own objects.
+    route: Option<String>,
+    key: String,
+    result: Served,
+    reason: Option<Reason>,
+    summary: String,
+    stored: Option<StoredFacts>,
+    varies_by: Vec<String>,
+    last: Option<Refusal>,
+    owner: Option<Owner>,
+    #[serde(flatten)]
+    advice: Advice,
+}
+
+pub(super) async fn answer(node: &NodeState, query: &str) -> Result<Explanation, Problem> {
+    let question = Question::parse(query, &node.url)?;
+    if let Some(proxy) = node.proxied() {
+        let routes = proxy.routes.load_full();
+        // Clients may know the node by another name than the operator does.
+        let found = (routes.resolve(&question.typed, &question.host))
+            .or_else(|| routes.resolve(&question.typed, &host_in(&question.typed)?));
+        if let Some(found) = found {
+            return of_route(node, proxy, question, found).await;
+        }
+        let host = host_in(&question.typed).unwrap_or_else(|| question.host.clone());
+        let target = target_in(&question.typed);
+        let path = target.split('?').next().unwrap_or_default();
+        routes.choose(&host, path).map_err(|error| bad(error.to_string()))?;
+    }
+    of_own_object(node, &question.typed).await
+}
+
+async fn of_route(
+    node: &NodeState,
+    proxy: &Arc<Proxy>,
+    Question { typed, mut fields, .. }: Question,
+    Resolved { key, host, target, .. }: Resolved,
+) -> Result<Explanation, Problem> {
+    let uri: Uri = target.parse().map_err(|_| bad("this is not a path or URL"))?;
+    let route = proxy.routes.load().choose(&host, uri.path()).ok().flatten().cloned();
+    let route = route.ok_or_else(|| Problem::busy("the routes have just changed; ask again"))?;
+    let is_of_client = key != typed && host_in(&typed).is_some_and(|named| named == host);
+    let is_https = match fields.get("x-forwarded-proto") {
+        Some(scheme) => scheme == "https",
+        None => (if is_of_client { &typed } else { &node.url }).starts_with("https:"),
+    };
+    remove_hop_by_hop(&mut fields);
+    fields.remove(FROM_MEMBER);
+    // As on the data listener, the node's token is not the origin's.
+    let token = node.tokens.are_shown(&fields).then(|| fields.remove(AUTHORIZATION)).flatten();
+    let client = ClientInfo { is_https, token, ..ClientInfo::default() };
+    let request = ProxyRequest::new(route.clone(), &host, Method::GET, uri.clone(), fields, client);
+    let finding = Box::pin(proxy.explain(&request)).await;
+    let scheme = if is_https { "https" } else { "http" };
+    Ok(Explanation {
+        url: redacted(&format!("{scheme}://{host}{target}")).into_owned(),
+        route: Some(route.name().to_string()),
+        key: redacted(&key).into_owned(),
+        result: finding.served,
+        reason: finding.reason,
+        summary: summary::of(&finding),
+        advice: advice::of(&finding, &route, uri.path()),
+        stored: finding.stored,
+        varies_by: finding.varies_by,
+        last: finding.last,
+        owner: finding.owner,
+    })
+}
+
+async fn of_own_object(node: &NodeState, typed: &str) -> Result<Explanation, Problem> {
+    let key = if is_url(typed) || typed.starts_with('/') {
+        let target = target_in(typed);
+        let (path, query) =
+            target.split_once('?').map_or((&*target, None), |(path, query)| (path, Some(query)));
+        key::from_target(path, query).map_err(|error| bad(error.to_string()))?.into_owned()
+    } else {
+        // The checks are those of a request's path.
+        let path = format!("/{}", typed.replace('%', "%25"));
+        key::from_target(&path, None).map_err(|error| bad(error.to_string()))?.into_owned()
+    };
+    let now = now_ms();
+    let stored = node.objects.stat(&key).await?.map(|meta| StoredFacts {
+        status: 200,
+        len: Some(meta.len),
+        age_s: now.saturating_sub(meta.stored_ms) / 1000,
+        lifetime_s: meta.expires_ms.map(|end| end.saturating_sub(meta.stored_ms) / 1000),
+        lifetime_source: "PUT".to_owned(),
+        is_fresh: true,
+        etag: Some(etag::of(&meta)),
+        last_modified: None,
+        cache_control: None,
+        digest: None,
+        slices: None,
+    });
+    let (result, summary, sentences) = if stored.is_some() {
+        (Served::Hit, "The node has this object of its own, and serves it.", Vec::new())
+    } else {
+        let advice = "Store an object with straightway put, or have the node fetch the path: start it with --origin URL or --mirror NAME, \
+                      or add a [[route]] whose host and path fit.";
+        let summary = "No route leads this path to an origin, and the node has no object of its own with this key.";
+        (Served::Miss, summary, vec![advice.to_owned()])
+    };
+    Ok(Explanation {
+        url: redacted(typed).into_owned(),
+        route: None,
+        key: redacted(&key).into_owned(),
+        result,
+        reason: stored.is_none().then_some(Reason::NotYetStored),
+        summary: summary.to_owned(),
+        stored,
+        varies_by: Vec::new(),
+        last: None,
+        owner: None,
+        advice: Advice { sentences, ..Advice::default() },
+    })
+}
+
+/// The path and query of a URL or a path.
+fn target_in(typed: &str) -> String {
+    let rest = match typed.split_once("://").filter(|_| is_url(typed)) {
+        Some((_, rest)) => rest.split_once('/').map_or("", |(_, rest)| rest),
+        None => typed.strip_prefix('/').unwrap_or(typed),
+    };
+    format!("/{rest}")
+}

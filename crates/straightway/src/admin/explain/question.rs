@@ -1,0 +1,84 @@
+//! The request that an operator asks about, from the query of `/api/explain`.
+use http::header::HOST;
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri};
+use percent_encoding::percent_decode_str;
+
+use crate::http::problem::Problem;
+use crate::objects::names::is_url;
+
+/// Most fields of the request.
+const MAX_FIELDS: usize = 100;
+
+#[derive(Debug)]
+pub(super) struct Question {
+    /// A path, a client's URL or a key, without the fragment of a URL.
+    pub(super) typed: String,
+    /// The host by which the operator reaches the node.
+    pub(super) host: String,
+    pub(super) fields: HeaderMap,
+}
+
+impl Question {
+    /// `node` is the URL of the node's data listener.
+    pub(super) fn parse(query: &str, node: &str) -> Result<Self, Problem> {
+        let (mut typed, mut host, mut fields) = (String::new(), host_in(node), HeaderMap::new());
+        for pair in query.split('&').filter(|pair| !pair.is_empty()) {
+            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+            // HTML forms encode a space as a plus sign.
+            let value = value.replace('+', " ");
+            let value = percent_decode_str(&value)
+                .decode_utf8()
+                .map_err(|_| bad("a value is not UTF-8"))?;
+            match name {
+                "url" => typed = value.into_owned(),
+                "host" => host = Some(value.into_owned()),
+                "header" if fields.len() >= MAX_FIELDS => {
+                    return Err(bad(format!("give at most {MAX_FIELDS} headers")));
+                }
+                "header" => {
+                    let (name, value) = field(&value).map_err(bad)?;
+                    fields.append(name, value);
+                }
+                _ => {
+                    return Err(bad(format!(
+                        "{name:?} is not known here; use url, header and host"
+                    )));
+                }
+            }
+        }
+        if let Some((url, form)) = typed.split_once('#').filter(|_| is_url(&typed)) {
+            // The keys of a mirror's blobs, and those that were too long.
+            if form.starts_with("sha256:")
+                || form.split('#').next().is_some_and(|it| it.len() == 64)
+            {
+                return Err(bad("this key does not tell its URL; give the path that clients use"));
+            }
+            let end = url.len();
+            typed.truncate(end);
+        }
+        if typed.is_empty() {
+            return Err(bad("give a path, a URL or a key as url"));
+        }
+        let named = fields.get(HOST).and_then(|host| host.to_str().ok()).map(str::to_owned);
+        Ok(Self { typed, host: named.or(host).unwrap_or_default(), fields })
+    }
+}
+
+/// Reads `Name: value`. The message does not repeat the text, which may hold a password.
+pub(crate) fn field(line: &str) -> Result<(HeaderName, HeaderValue), &'static str> {
+    let parsed = line.split_once(':').and_then(|(name, value)| {
+        Some((name.trim().parse().ok()?, HeaderValue::from_str(value.trim()).ok()?))
+    });
+    parsed.ok_or("a header is not valid; write it as \"Name: value\"")
+}
+
+/// The host and port of a URL.
+pub(super) fn host_in(url: &str) -> Option<String> {
+    let (scheme, rest) = url.split_once("://")?;
+    let start: Uri = format!("{scheme}://{}", rest.split(['/', '?']).next()?).parse().ok()?;
+    start.authority()?.as_str().rsplit('@').next().map(str::to_owned)
+}
+
+pub(super) fn bad(detail: impl Into<String>) -> Problem {
+    Problem::new(StatusCode::BAD_REQUEST, detail)
+}

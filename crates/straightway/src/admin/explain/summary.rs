@@ -1,0 +1,96 @@
+//! Says in a few sentences what a request would get, and why.
+use std::time::Duration;
+
+use straightway_proxy::explain::{Finding, Refusal};
+use straightway_proxy::{Reason, Served};
+
+use crate::config::units::{human_bytes, human_duration};
+
+pub(super) fn of(finding: &Finding) -> String {
+    let mut sentences = Vec::new();
+    let last = finding.last.as_ref().filter(|_| finding.reason.is_some());
+    match (&finding.error, finding.reason) {
+        (Some(error), _) => sentences.push(format!("The request fails: {error}.")),
+        (None, None) => sentences.push("The response comes from the cache.".to_owned()),
+        (None, Some(reason)) if last.is_some_and(|last| last.reason == reason) => {}
+        (None, Some(reason)) => {
+            let course = match finding.served {
+                Served::Stale => "The stored response is served stale",
+                Served::Revalidated => {
+                    "The origin is asked whether the stored response has changed"
+                }
+                Served::Joined => "The request joins a transfer that is under way",
+                _ if matches!(reason, Reason::OwnAnswer | Reason::OtherMember) => {
+                    "The origin is not asked"
+                }
+                _ => "The request goes to the origin",
+            };
+            sentences.push(format!("{course}, because {}.", cause(reason)));
+        }
+    }
+    sentences.extend(last.map(|last| refusal(last, finding.max_object)));
+    if let Some(owner) = &finding.owner {
+        let is_unknown = !owner.has_answered && finding.stored.is_none();
+        let rest = if is_unknown { ", but has not said what it has" } else { "" };
+        sentences.push(format!("The member {} owns this URL{rest}.", owner.name));
+    }
+    sentences.join(" ")
+}
+
+fn refusal(last: &Refusal, max_object: u64) -> String {
+    let why = match (last.reason, last.status, last.len) {
+        (Reason::TooLarge, _, Some(len)) if len > max_object => format!(
+            "it has {} or more, and the limit for an object is {}",
+            human_bytes(len),
+            human_bytes(max_object)
+        ),
+        (Reason::Status | Reason::OriginError, Some(status), _) => {
+            format!("the origin answered with the status {status}")
+        }
+        (Reason::Credentials, ..) if !last.credentials.is_empty() => {
+            format!("{} ({})", cause(last.reason), last.credentials.join(", "))
+        }
+        (reason, ..) if last.evidence.is_empty() => cause(reason).to_owned(),
+        (reason, ..) => format!("{} ({})", cause(reason), last.evidence),
+    };
+    let ago = human_duration(Duration::from_secs(last.ago_s));
+    let since = if last.is_outdated { " The routes were reloaded since." } else { "" };
+    format!("The last response, {ago} ago, was not stored, because {why}.{since}")
+}
+
+/// Follows "because".
+fn cause(reason: Reason) -> &'static str {
+    match reason {
+        Reason::NotYetStored => "nothing is stored for this URL",
+        Reason::NewVariant => "the stored responses are for other request headers",
+        Reason::MissingSlice => "some slices of the body are not stored",
+        Reason::Expired => "the stored response is stale",
+        Reason::NoLifetime => "the origin names no lifetime",
+        Reason::NoCache => "the origin wants to be asked before each use",
+        Reason::StaleOnArrival => "the lifetime is over when the response arrives",
+        Reason::NoStore => "the origin forbids storing it",
+        Reason::Private => "it is for one user",
+        Reason::Credentials => {
+            "the request had credentials, and the origin does not say that it is the same for all users"
+        }
+        Reason::TooLarge => "the body is too large",
+        Reason::Status => "its status does not allow storing it",
+        Reason::VaryAll => "it varies by more than request headers",
+        Reason::Stream => "it is a stream of events",
+        Reason::Range => "it is a range that cannot be stored as a slice",
+        Reason::Conditional => "the origin answers the client's condition without a body",
+        Reason::Head => "the response to HEAD has no body",
+        Reason::Method => "only GET and HEAD without a body are answered from the cache",
+        Reason::RequestNoStore => "the request has Cache-Control: no-store",
+        Reason::RequestNoCache => "the request's Cache-Control asks for a newer response",
+        Reason::CacheOff => "the route has cache = false",
+        Reason::PassedOn => "the mirror does not know this path as a file or an index",
+        Reason::OwnAnswer => "the mirror answers this path itself",
+        Reason::Unverified => "the index with its digest could not be read",
+        Reason::OtherMember => "another member has the response, and this one relays it",
+        Reason::Superseded => "a purge or another request came in between",
+        Reason::CannotStore => "the cache could not take it",
+        Reason::Unusable => "only the origin can judge the request's conditions",
+        Reason::OriginError => "the origin is not available",
+    }
+}

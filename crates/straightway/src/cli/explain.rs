@@ -1,0 +1,142 @@
+//! `explain`: why a URL is or is not a hit, and the setting that would change it.
+use std::time::Duration;
+
+use clap::Args;
+use http::{HeaderMap, Method, StatusCode};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Deserialize;
+use straightway_proxy::explain::StoredFacts;
+
+use super::failure::Failure;
+use super::global::Global;
+use super::output::{harmless, print_json, print_line};
+use super::{listeners, names};
+use crate::admin::explain::question::field;
+use crate::client::{ClientError, authority_of};
+use crate::config::units::{human_bytes, human_duration};
+use crate::objects::names::is_url;
+
+const ENDPOINT: &str = "/api/explain";
+
+/// Arguments of `explain`.
+#[derive(Debug, Args)]
+pub(super) struct Explain {
+    /// The path or URL that clients use, or a key
+    #[arg(value_name = "URL", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    name: String,
+    /// A header of the request, as "Name: value"; repeatable
+    #[arg(long = "header", short = 'H', value_name = "FIELD", value_parser = header)]
+    headers: Vec<String>,
+}
+
+/// The answer of the node, as far as it is printed.
+#[derive(Debug, Deserialize)]
+struct Explanation {
+    route: Option<String>,
+    key: String,
+    result: String,
+    reason: Option<String>,
+    summary: String,
+    stored: Option<StoredFacts>,
+    varies_by: Vec<String>,
+    advice: Vec<String>,
+    table: Option<String>,
+}
+
+impl Explain {
+    pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
+        names::refuse_redacted(&self.name)?;
+        let client = listeners::admin_to_read(global, None).await?;
+        let path = format!("{ENDPOINT}?{}", self.query(&global.url));
+        let sent = client.expect_success(Method::GET, ENDPOINT, &path, HeaderMap::new(), None);
+        let reply = match sent.await {
+            Err(ClientError::Refused { status: StatusCode::NOT_FOUND, .. }) => {
+                return Err(Failure::Error("the node cannot explain requests; upgrade it".into()));
+            }
+            reply => reply?,
+        };
+        let answer: serde_json::Value = serde_json::from_str(&reply.text(1 << 20).await)?;
+        if global.json {
+            print_json(&answer)?;
+        } else if !global.quiet {
+            for line in lines(serde_json::from_value(answer)?) {
+                print_line(&harmless(&line))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// `node` is the URL of the data listener, whose host and scheme hold for a path.
+    fn query(&self, node: &str) -> String {
+        let scheme = if node.starts_with("https:") { "https" } else { "http" };
+        // The first one counts, so that of the user comes before it.
+        let scheme = (!is_url(&self.name)).then(|| format!("x-forwarded-proto: {scheme}"));
+        let host = authority_of(node).unwrap_or_default();
+        let headers = self.headers.iter().chain(&scheme).map(|line| ("header", line));
+        let pairs = [("url", &self.name), ("host", &host)].into_iter().chain(headers);
+        let encoded = pairs.map(|(name, value)| {
+            format!("{name}={}", utf8_percent_encode(value, NON_ALPHANUMERIC))
+        });
+        encoded.collect::<Vec<_>>().join("&")
+    }
+}
+
+fn header(line: &str) -> Result<String, &'static str> {
+    field(line).map(|_| line.to_owned())
+}
+
+fn lines(explanation: Explanation) -> Vec<String> {
+    let Explanation { route, key, result, reason, summary, stored, varies_by, advice, table } =
+        explanation;
+    let mut rows = vec![("route", route.unwrap_or_else(|| "none".to_owned())), ("key", key)];
+    match stored {
+        Some(stored) => rows.extend(stored_rows(stored)),
+        None => rows.push(("stored", "nothing".to_owned())),
+    }
+    if !varies_by.is_empty() {
+        rows.push(("varies by", varies_by.join(", ")));
+    }
+    rows.push((
+        "result",
+        reason.map_or_else(|| result.clone(), |reason| format!("{result} ({reason})")),
+    ));
+    rows.push(("why", summary));
+    let labels = std::iter::once("advice").chain(std::iter::repeat(""));
+    rows.extend(labels.zip(advice));
+    let mut lines: Vec<_> = rows.iter().map(|(label, text)| format!("{label:<10}{text}")).collect();
+    if let Some(table) = table {
+        lines.push(String::new());
+        lines.extend(table.lines().map(str::to_owned));
+    }
+    lines
+}
+
+fn stored_rows(stored: StoredFacts) -> Vec<(&'static str, String)> {
+    let time = |seconds| human_duration(Duration::from_secs(seconds));
+    let what = [
+        Some(format!("status {}", stored.status)),
+        stored.len.map(human_bytes),
+        stored.slices.map(|slices| format!("{} of {} slices", slices.stored, slices.total)),
+        stored.etag.map(|etag| format!("ETag {etag}")),
+        stored.last_modified.map(|date| format!("modified {date}")),
+    ];
+    let lifetime = match (stored.lifetime_s, stored.lifetime_source.as_str()) {
+        (None, _) => "unlimited".to_owned(),
+        (_, "mirror") => "unlimited, because the mirror knows that it never changes".to_owned(),
+        (_, "none") => "none, and no Last-Modified to guess one from".to_owned(),
+        (Some(seconds), "Last-Modified") => {
+            format!("{}, guessed from Last-Modified", time(seconds))
+        }
+        (Some(seconds), "PUT") => format!("{}, from its PUT or --ttl", time(seconds)),
+        (Some(seconds), key @ ("ttl" | "not_found_ttl" | "immutable" | "response_headers")) => {
+            format!("{}, from the route's {key}", time(seconds))
+        }
+        (Some(seconds), source) => format!("{}, from {source}", time(seconds)),
+    };
+    let state = if stored.is_fresh { "fresh" } else { "stale" };
+    vec![
+        ("stored", what.into_iter().flatten().collect::<Vec<_>>().join(", ")),
+        ("age", format!("{}, {state}", time(stored.age_s))),
+        ("lifetime", lifetime),
+    ]
+}

@@ -1,0 +1,162 @@
+//! `straightway explain`: each advice, applied as it is printed, turns the request into a hit.
+use serde_json::{Value, json};
+use straightway_testing::wait_until;
+
+use crate::behind_routes::run;
+use crate::mirrors::Setup;
+use crate::origins::{Origin, Reply, is_hit};
+use crate::process::Answer;
+
+type Fields<'a> = &'a [(&'a str, &'a str)];
+
+const FRESH: &str = "cache-control: max-age=3600";
+
+fn explain(setup: &Setup, path: &str, fields: Fields<'_>) -> Value {
+    let lines: Vec<_> = fields.iter().map(|(name, value)| format!("-H{name}: {value}")).collect();
+    let words = ["explain", path, "--json"].into_iter().chain(lines.iter().map(String::as_str));
+    let output = run(&setup.node, &words.collect::<Vec<_>>());
+    assert!(output.status.success(), "{output:?}");
+    serde_json::from_slice(&output.stdout).unwrap()
+}
+
+fn printed(setup: &Setup, path: &str) -> String {
+    String::from_utf8(run(&setup.node, &["explain", path]).stdout).unwrap()
+}
+
+fn get(setup: &Setup, path: &str, fields: Fields<'_>) -> Answer {
+    setup.node.client().request("GET", path, fields, None).unwrap()
+}
+
+/// Sees the reason, writes the advised table into the file, and sees the hit.
+fn follow_advice(setup: &Setup, path: &str, fields: Fields<'_>, reason: &str) -> Value {
+    let miss = get(setup, path, fields);
+    assert!(
+        miss.header("cache-status").unwrap().ends_with(&format!("detail={reason}")),
+        "{miss:?}"
+    );
+    let told = explain(setup, path, fields);
+    assert_eq!(told["reason"], reason, "{told}");
+    setup.reload(told["table"].as_str().unwrap_or_else(|| panic!("no table in {told}")));
+    wait_until(&format!("a hit after {told}"), || is_hit(&get(setup, path, fields)));
+    let after = explain(setup, path, fields);
+    assert_eq!(json!([after["result"], after["advice"]]), json!(["hit", []]), "{after}");
+    after
+}
+
+#[test]
+fn the_advice_for_an_origin_works() {
+    let origin = Origin::start();
+    let setup = Setup::start("", &["--origin", &(origin.url() + "/base/")]);
+    let cases: [(Fields<'_>, u16, &[&str], &str, &str); 11] = [
+        (&[], 200, &[], "no-lifetime", "ttl"),
+        (&[], 200, &["etag: \"1\""], "no-lifetime", "ttl"),
+        (&[], 404, &[], "no-lifetime", "not_found_ttl"),
+        (&[], 200, &["cache-control: no-store"], "no-store", "response_headers"),
+        (&[], 200, &["cache-control: no-cache", "etag: \"1\""], "no-cache", "response_headers"),
+        (&[], 200, &[FRESH, "age: 4000", "etag: \"1\""], "stale-on-arrival", "response_headers"),
+        (&[], 302, &["location: /b"], "status", "response_headers"),
+        (&[], 200, &[FRESH, "vary: *"], "vary-all", "max-age"),
+        (&[("authorization", "Bearer a")], 200, &[FRESH], "credentials", "max-age"),
+        (
+            &[("cookie", "a=1")],
+            200,
+            &["last-modified: Mon, 01 Jan 2024 00:00:00 GMT"],
+            "credentials",
+            "Last-Modified",
+        ),
+        (&[("cache-control", "no-store")], 200, &[FRESH], "request-no-store", "immutable"),
+    ];
+    for (number, (fields, status, said, reason, source)) in cases.into_iter().enumerate() {
+        let path = format!("/{number}/a");
+        origin.decides(&format!("/base{path}"), move |asked| {
+            let status = if asked.field("if-none-match").is_some() { 304 } else { status };
+            said.iter().fold(Reply::status(status), |reply, field| reply.with(*field))
+        });
+        let after = follow_advice(&setup, &path, fields, reason);
+        assert_eq!(after["stored"]["lifetime_source"], source, "{after}");
+    }
+    origin.otherwise(|_| Reply::ok("").with("cache-control: private"));
+    get(&setup, "/own", &[]);
+    let told = explain(&setup, "/own", &[]);
+    assert_eq!(
+        json!([told["reason"], told["setting"], told["table"]]),
+        json!(["private", null, null])
+    );
+}
+
+#[test]
+fn the_advice_for_a_folder_works() {
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::write(folder.path().join("a.txt"), "body").unwrap();
+    let setup = Setup::start("", &["--origin", folder.path().to_str().unwrap()]);
+    follow_advice(&setup, "/a.txt", &[], "no-lifetime");
+    let text = printed(&setup, "/a.txt");
+    assert!(text.contains("lifetime  10 min, from the route's ttl\nresult    hit\n"), "{text}");
+}
+
+#[test]
+fn the_advice_for_a_mirror_works() {
+    let origin = Origin::start();
+    origin.otherwise(|asked| match asked.target.rsplit_once("/v") {
+        Some((_, "1.0.0.zip")) => Reply::ok(vec![7; 2 << 20]),
+        Some((_, "2.0.0.zip")) => Reply::ok("only the start").claims(65 << 20),
+        _ => Reply::ok("text"),
+    });
+    let mirror = format!("go={}", origin.url());
+    let setup = Setup::start("", &["--mirror", &mirror, "--max-object", "1MiB"]);
+    let (large, huge) = ("/go/a.example/m/@v/v1.0.0.zip", "/go/a.example/m/@v/v2.0.0.zip");
+
+    get(&setup, large, &[]);
+    let flags = explain(&setup, large, &[])["flags"].take();
+    assert_eq!(flags, "--max-object 2MiB");
+    let restarted = Setup::start("", &["--mirror", &mirror, "--max-object", "2MiB"]);
+    wait_until("a hit", || is_hit(&get(&restarted, large, &[])));
+    let after = follow_advice(&setup, large, &[], "too-large");
+    assert_eq!(
+        json!([after["route"], after["stored"]["lifetime_source"]]),
+        json!(["go", "mirror"])
+    );
+
+    crate::origins::Incoming::open(setup.node.data, "GET", huge, &[]).unwrap();
+    assert_eq!(explain(&setup, huge, &[])["flags"], "--size 260MiB --max-object 65MiB");
+
+    follow_advice(&setup, "/go/about/status.json", &[], "passed-on");
+}
+
+#[test]
+fn a_mirror_explains_names_and_credentials() {
+    let origin = Origin::start();
+    origin.otherwise(|_| Reply::ok("module").with("etag: \"1\""));
+    let setup = Setup::start("", &["--mirror", &format!("go={}", origin.url())]);
+    let path = "/go/a.example/m/@v/v1.0.0.zip";
+    let (user, other) = ([("authorization", "Bearer a")], [("authorization", "Bearer b")]);
+    get(&setup, path, &user);
+    wait_until("a hit", || explain(&setup, path, &user)["result"] == "hit");
+    let (stored, requests) = (explain(&setup, path, &user)["stored"].take(), origin.lines().len());
+    assert_eq!(json!([stored["len"], stored["lifetime_source"]]), json!([6, "ttl"]));
+    for fields in [&other[..], &[]] {
+        let told = explain(&setup, path, fields);
+        assert_eq!(json!([told["reason"], told["stored"]]), json!(["not-yet-stored", null]));
+    }
+    assert_eq!(origin.lines().len(), requests);
+
+    get(&setup, path, &[]);
+    wait_until("a hit for all", || explain(&setup, path, &other)["result"] == "hit");
+    assert!(is_hit(&get(&setup, path, &other)));
+}
+
+#[test]
+fn paths_without_a_route_are_objects_of_the_node() {
+    let setup = Setup::start("", &[]);
+    let told = explain(&setup, "/a%20b", &[]);
+    assert_eq!(json!([told["route"], told["key"], told["result"]]), json!([null, "a b", "miss"]));
+    let file = setup.dir.path().join("file");
+    std::fs::write(&file, "body").unwrap();
+    assert!(run(&setup.node, &["put", file.to_str().unwrap(), "a b"]).status.success());
+    for name in ["a b", "/a%20b", &format!("http://{}/a%20b", setup.node.data)] {
+        let told = explain(&setup, name, &[]);
+        assert_eq!(json!([told["result"], told["stored"]["len"]]), json!(["hit", 4]), "{name}");
+    }
+    assert!(!printed(&setup, "/a%1B%5B2J").contains('\u{1b}'));
+    assert_eq!(run(&setup.node, &["explain", "/a", "-H", "no colon"]).status.code(), Some(2));
+}
