@@ -47,7 +47,11 @@ enum Task {
         package: bool,
     },
     /// Check the rules of this repository (CONTRIBUTING.md)
-    Tidy,
+    Tidy {
+        /// Add new public items to the lists in xtask/api. Removed and changed ones still fail
+        #[arg(long)]
+        accept_api: bool,
+    },
     /// Run the tests with random delays in all threads, to find tests that depend on timing
     Stress {
         /// Number of rounds
@@ -72,7 +76,7 @@ enum Task {
         /// The benchmark to run
         #[arg(value_enum, default_value = "all")]
         what: Bench,
-        /// Passed on to the benchmark. For `node`: names of parts, `--binary PATH`, `--docs` and more (docs/benchmarks.md)
+        /// Passed on to the benchmark. For `node`: names of parts, `--binary PATH`, `--docs` and more (bench/README.md)
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
@@ -127,7 +131,7 @@ fn main() -> ExitCode {
             let named = clients.then_some("clients").or(package.then_some("package"));
             test::run(slow, only.as_deref().or(named))
         }
-        Task::Tidy => tidy::run(),
+        Task::Tidy { accept_api } => tidy::run(accept_api),
         Task::Stress { times, one_in, most_ms, filter } => {
             stress::run(times, one_in, most_ms, &filter)
         }

@@ -88,7 +88,7 @@ const STEPS: &[Step] = &[
     ("miri", miri),
     ("fuzz", |tally, _| fuzz(tally, "fuzz/Cargo.toml", FUZZ)),
     ("fuzz-node", |tally, _| fuzz_node(tally)),
-    ("tidy", |tally, _| tally.note("tidy", crate::tidy::run())),
+    ("tidy", |tally, _| tally.note("tidy", crate::tidy::run(false))),
     ("deny", deny),
 ];
 

@@ -1,4 +1,5 @@
 //! `cargo xtask tidy`: the rules of the house, checked by a program. Each message says how to mend what it found.
+mod api;
 mod arrows;
 mod circles;
 mod source;
@@ -9,15 +10,17 @@ use std::path::Path;
 use std::process::Command;
 
 /// Checks everything; prints what it found. `true`: nothing.
-pub(crate) fn run() -> bool {
-    let found = findings(Path::new("."));
+///
+/// With `accept_api`, additions to the public API are written into its lists.
+pub(crate) fn run(accept_api: bool) -> bool {
+    let found = findings(Path::new("."), accept_api);
     for finding in &found {
         println!("tidy: {finding}");
     }
     found.is_empty()
 }
 
-fn findings(top: &Path) -> Vec<String> {
+fn findings(top: &Path, accept_api: bool) -> Vec<String> {
     let mut found = arrows::check(top);
     let files = match files(top) {
         Ok(files) => files,
@@ -41,6 +44,7 @@ fn findings(top: &Path) -> Vec<String> {
         }
     }
     found.extend(circles::check(&shipped));
+    found.extend(api::check(top, &shipped, accept_api));
     found
 }
 
@@ -72,7 +76,7 @@ mod tests {
     #[test]
     fn the_house_is_tidy() {
         let top = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the repository");
-        assert_eq!(findings(top), Vec::<String>::new());
+        assert_eq!(findings(top, false), Vec::<String>::new());
     }
 
     #[test]
