@@ -147,7 +147,7 @@ fn noise(len: usize) -> Bytes {
     (0..len.div_ceil(8)).flat_map(|_| next()).take(len).collect::<Vec<_>>().into()
 }
 
-/// Processor time of the whole process, with all threads that a store keeps.
+/// CPU time of the whole process, with all threads that a store keeps.
 fn cpu() -> Duration {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the clock exists, and the place to write to is ours.

@@ -92,7 +92,7 @@ impl Drop for Processes {
 }
 
 impl Processes {
-    /// Processor time of all of them so far, in hundredths of a second.
+    /// CPU time of all of them so far, in hundredths of a second.
     fn ticks(&self) -> u64 {
         let ticks = |pid: u32| -> Option<u64> {
             let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;

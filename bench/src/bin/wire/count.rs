@@ -1,4 +1,4 @@
-//! Counts allocations and processor time.
+//! Counts allocations and CPU time.
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 

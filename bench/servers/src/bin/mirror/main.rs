@@ -1,6 +1,6 @@
 //! A model behind a mirror: eight clients at once, a second pull, and the cost of verification.
 //!
-//! docs/benchmarks.md has the method and the goals.
+//! bench/README.md has the method and the goals.
 mod client;
 mod head;
 mod hub;
@@ -137,7 +137,7 @@ impl Rig {
             Row { what, measured, goal: format!("at most {SAME}"), is_met: mirror <= SAME * plain }
         };
         Ok([
-            row("second pull / plain hit: processor time of the node", 0),
+            row("second pull / plain hit: CPU time of the node", 0),
             row("second pull / plain hit: wall time", 1),
         ])
     }

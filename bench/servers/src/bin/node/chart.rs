@@ -32,7 +32,7 @@ pub fn svg(bars: &[Bar]) -> String {
             12.0,
             22.0,
             r#"font-size="14" font-weight="bold""#,
-            "Processor time for each request, as a multiple of the cheapest rival's",
+            "CPU time for each request, as a multiple of the cheapest rival's",
         ),
     ];
     for (left, width, colour, name) in [

@@ -1,6 +1,6 @@
 //! The node beside nginx, Traffic Server, Varnish and the floor: a server that does nothing but move the bytes.
 //!
-//! docs/benchmarks.md has the method and the options. [`parts`] has the cases, [`rig`] what they run on, and [`meter`] the measurement.
+//! bench/README.md has the method and the options. [`parts`] has the cases, [`rig`] what they run on, and [`meter`] the measurement.
 mod chart;
 mod client;
 mod data;

@@ -1,4 +1,4 @@
-//! Measures the processor time that a server takes for some requests.
+//! Measures the CPU time that a server takes for some requests.
 use std::cell::Cell;
 use std::collections::HashMap;
 use std::fs::{self, File};
