@@ -1,4 +1,4 @@
-//! Straightway: a cache node whose bytes go straight through, from disk to socket.
+//! Straightway: an HTTP cache for large objects.
 //!
 //! This library is what the `straightway` program is made of, and a facade over its crates: [`cache`], [`packet`] and
 //! [`buffer`].

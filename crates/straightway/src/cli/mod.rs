@@ -43,7 +43,7 @@ use self::global::Global;
 use crate::client::{ClientError, STANDARD_OUTPUT};
 use crate::config::options::ConfigError;
 
-/// An HTTP cache for large objects, which sends them from disk to socket without copying.
+/// An HTTP cache for large objects.
 #[derive(Debug, Parser)]
 #[command(name = "straightway", version, about, propagate_version = true)]
 struct Cli {
