@@ -236,6 +236,7 @@ const PROGRAMS: &[(&str, &str, &str)] = &[
     ("strace", "strace", "counts system calls"),
     ("valgrind", "valgrind", "counts instructions"),
     ("openssl", "openssl", "is a TLS client"),
+    ("curl", "curl", "runs the examples of the manual"),
     ("tshark", "tshark", "reads what we capture"),
     ("ip", "iproute2", "makes network namespaces"),
     ("ping", "iputils-ping", "crosses the relay"),

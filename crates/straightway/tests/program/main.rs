@@ -18,6 +18,7 @@ mod feed_many;
 mod health;
 mod kill_nine;
 mod listeners;
+mod manual;
 mod many_files;
 mod mirrors;
 #[path = "../../../packet/tests/netns/mod.rs"]

@@ -1,0 +1,60 @@
+//! One server in place of all that the examples name: a model hub, a container registry, and files at all other paths.
+use bytes::Bytes;
+use serde_json::{Value, json};
+
+use crate::origins::kinds::sha256;
+use crate::origins::{Origin, Reply};
+
+const COMMIT: &str = "0123456789abcdef0123456789abcdef01234567";
+const SMALL: &str = "{}";
+/// More than a quarter of the cache, as real models are with the default size.
+const MODEL_BYTES: usize = 5 << 20;
+
+pub(super) fn start() -> Origin {
+    let origin = Origin::start();
+    origin.otherwise(|asked| reply(&asked.target));
+    origin
+}
+
+pub(super) fn image_digest() -> String {
+    digest(&index())
+}
+
+fn reply(target: &str) -> Reply {
+    let json = |value: Value| Reply::ok(value.to_string()).with("content-type: application/json");
+    if target.starts_with("/v2/") {
+        let by_digest = [manifest(), SMALL.to_owned()];
+        let body = by_digest.into_iter().find(|body| target.ends_with(&digest(body)));
+        let body = body.unwrap_or_else(index);
+        Reply::ok(body.clone()).with(format!("docker-content-digest: {}", digest(&body)))
+    } else if target.starts_with("/api/") && target.contains("/tree/") {
+        json(json!([{ "type": "file", "path": "config.json", "size": SMALL.len() }]))
+    } else if target.starts_with("/api/") {
+        json(json!({ "sha": COMMIT }))
+    } else if target.ends_with(".safetensors") {
+        let weights = Bytes::from(vec![7; MODEL_BYTES]);
+        let tag = format!("x-linked-etag: \"{}\"", sha256(&weights));
+        Reply::ok(weights).with(tag).with(format!("x-repo-commit: {COMMIT}"))
+    } else if target.contains("/resolve/") {
+        Reply::ok(SMALL).with("etag: \"small\"").with(format!("x-repo-commit: {COMMIT}"))
+    } else {
+        // Without a lifetime, as many applications answer.
+        Reply::ok(SMALL)
+    }
+}
+
+fn digest(text: &str) -> String {
+    format!("sha256:{}", sha256(text.as_bytes()))
+}
+
+fn manifest() -> String {
+    let blob = json!({ "digest": digest(SMALL), "size": SMALL.len() });
+    json!({ "config": blob, "layers": [blob] }).to_string()
+}
+
+fn index() -> String {
+    let manifests = ["amd64", "arm64"].map(|architecture| {
+        json!({ "digest": digest(&manifest()), "platform": { "os": "linux", "architecture": architecture } })
+    });
+    json!({ "manifests": manifests }).to_string()
+}
