@@ -57,7 +57,7 @@ struct Cli {
 enum Command {
     /// Run a node
     Serve(Box<serve::Serve>),
-    /// Check a configuration file and show each fault with its line
+    /// Check a configuration file and show each error with its line
     Check(check::Check),
     /// Store a file under a key, or several files below a prefix
     Put(put::Put),
@@ -71,7 +71,7 @@ enum Command {
     Ls(objects::Ls),
     /// Show what takes the space: bytes and objects by route and next path segment
     Du(du::Du),
-    /// Show an object's description, or without a key the node's health and statistics
+    /// Show an object's metadata, or without a key the node's health and statistics
     Stat(stat::Stat),
     /// Show why a URL is a hit or not, and the setting that would change it
     Explain(explain::Explain),

@@ -21,7 +21,7 @@ options! {
     /// [`ServeOptions`](super::ServeOptions).
     #[non_exhaustive]
     pub struct MoreOptions into |more: MoreSettings, text| {
-        /// Be a caching proxy for this server, such as `http://127.0.0.1:3000`, or for a folder, such as ./files; repeatable for failover
+        /// Be a caching reverse proxy for this server, such as `http://127.0.0.1:3000`, or for a folder, such as ./files; repeatable for failover
         #[arg(env = "STRAIGHTWAY_ORIGIN", value_name = "URL", value_delimiter = ',', display_order = 0)]
         origin: Vec<String>, Live => add_origin(&mut more.routes, text)?,
         /// Host header that the server of --origin is sent: origin, client (which many logins need) or a name [default: origin]
