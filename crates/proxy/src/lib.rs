@@ -57,7 +57,7 @@ pub use reason::Reason;
 pub use redact::redacted;
 pub use request::{ClientInfo, ProxyRequest};
 pub use response::{CacheResult, ProxyBody, ProxyResponse, StoredBody};
-pub use route::{Route, Routes, reading};
+pub use route::{Route, RouteId, Routes, reading};
 pub use served::Served;
 pub use store::attributes::is_response;
 pub use store::purge::may_cover_responses;

@@ -153,7 +153,7 @@ impl Proxy {
         for client in &self.clients {
             client.prepare(&routes, tls);
         }
-        let routes = Routes::new(routes);
+        let routes = self.routes.load().followed_by(routes);
         warn_of_limits(&routes, &self.store);
         self.routes.store(Arc::new(routes));
     }

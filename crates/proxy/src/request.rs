@@ -126,6 +126,11 @@ impl ProxyRequest {
         }
     }
 
+    /// The route that takes it.
+    pub fn route(&self) -> &Route {
+        &self.route
+    }
+
     /// The key of its responses in the cache.
     pub fn key(&self) -> &str {
         &self.target.key

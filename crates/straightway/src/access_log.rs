@@ -9,9 +9,11 @@ use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use http::{Method, StatusCode};
+use http::header::{HOST, USER_AGENT};
+use http::request::Parts;
+use http::{HeaderValue, Method, StatusCode};
 use serde::Serialize;
-use straightway_proxy::redacted;
+use straightway_proxy::{Reason, redacted};
 
 use crate::clock::now_ms;
 use crate::config::settings::AccessLog;
@@ -20,6 +22,8 @@ use crate::validators::conditional::format_date;
 
 /// Most lines in the queue.
 const WAITING: usize = 4096;
+/// A record has at most this many bytes of a host or a user agent.
+const MAX_FIELD_BYTES: usize = 260;
 
 /// Queues records for the log. The format can change at any time.
 #[derive(Debug, Default)]
@@ -36,7 +40,11 @@ pub(crate) struct AccessLogger {
 pub(crate) struct Record {
     pub(crate) peer: Option<SocketAddr>,
     pub(crate) method: Method,
+    /// The host that the client named, with its port.
+    pub(crate) host: Option<String>,
+    /// As the client sent it. It may contain secrets, so readers show it [`redacted`].
     pub(crate) target: String,
+    pub(crate) user_agent: Option<String>,
     pub(crate) is_http2: bool,
     pub(crate) status: StatusCode,
     /// Bytes handed to the kernel, head included.
@@ -44,8 +52,12 @@ pub(crate) struct Record {
     pub(crate) took: Duration,
     /// Whether the response was sent completely.
     pub(crate) complete: bool,
+    /// The name of the route that has answered.
+    pub(crate) route: Option<Arc<str>>,
     /// How a request behind a route was answered.
     pub(crate) served: Option<Served>,
+    /// Why that was not a fresh hit.
+    pub(crate) reason: Option<Reason>,
     /// How long the request waited until its origin's response began, if it did.
     pub(crate) origin: Option<Duration>,
 }
@@ -55,7 +67,10 @@ struct Line<'a> {
     time: String,
     peer: Option<String>,
     method: &'a str,
+    host: Option<&'a str>,
     target: &'a str,
+    user_agent: Option<&'a str>,
+    route: Option<&'a str>,
     status: u16,
     bytes: u64,
     seconds: f64,
@@ -64,6 +79,40 @@ struct Line<'a> {
     cache: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     origin_seconds: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<&'static str>,
+}
+
+impl Record {
+    /// The record of a request that has no answer yet.
+    pub(crate) fn new(request: &Parts, is_http2: bool) -> Self {
+        let Parts { method, uri, headers, .. } = request;
+        let field = |name| headers.get(name).map(HeaderValue::as_bytes);
+        // Without the user and password that an authority may begin with.
+        let named = uri.authority().and_then(|named| named.as_str().rsplit('@').next());
+        Self {
+            peer: None,
+            method: method.clone(),
+            host: named.map(str::as_bytes).or_else(|| field(HOST)).map(short_text),
+            target: uri.to_string(),
+            user_agent: field(USER_AGENT).map(short_text),
+            is_http2,
+            status: StatusCode::OK,
+            bytes: 0,
+            took: Duration::ZERO,
+            complete: false,
+            route: None,
+            served: None,
+            reason: None,
+            origin: None,
+        }
+    }
+}
+
+/// The start of a field's value, which may have any bytes, as text. Some terminals obey control characters that JSON does not escape.
+fn short_text(value: &[u8]) -> String {
+    let start = value.get(..MAX_FIELD_BYTES).unwrap_or(value);
+    String::from_utf8_lossy(start).replace(char::is_control, " ")
 }
 
 impl AccessLogger {
@@ -130,13 +179,17 @@ fn write_line(out: &mut impl Write, record: &Record, format: AccessLog) -> io::R
             time,
             peer: peer.map(|peer| peer.ip().to_string()),
             method: method.as_str(),
+            host: record.host.as_deref(),
             target: &target,
+            user_agent: record.user_agent.as_deref(),
+            route: record.route.as_deref(),
             status: status.as_u16(),
             bytes: *bytes,
             seconds,
             complete: *complete,
             cache: served.map(Served::name),
             origin_seconds: origin.map(|took| took.as_secs_f64()),
+            reason: record.reason.map(Reason::name),
         };
         serde_json::to_writer(&mut *out, &line)?;
         return out.write_all(b"\n");
@@ -193,6 +246,30 @@ mod tests {
             complete: true,
             served: None,
             origin: None,
+            host: None,
+            user_agent: None,
+            route: None,
+            reason: None,
+        }
+    }
+
+    #[test]
+    fn json_has_the_host_the_route_the_reason_and_the_start_of_any_user_agent() {
+        let agent = [b"a\"\t\xff\xc2\x9b".as_slice(), &[b'x'; 5000]].concat();
+        for (target, host) in [("/a", "b.example"), ("http://me:pw@a.example:81/a", "a.example:81")]
+        {
+            let request = http::Request::get(target).header(HOST, "b.example");
+            let request = request.header(USER_AGENT, agent.as_slice()).body(()).expect("valid");
+            let mut record = Record::new(&request.into_parts().0, false);
+            (record.route, record.reason) = (Some("pypi".into()), Some(Reason::ALL[0]));
+            let mut text = Vec::new();
+            write_line(&mut text, &record, AccessLog::Json).expect("written");
+            let line: serde_json::Value = serde_json::from_slice(&text).expect("JSON");
+            assert_eq!(line["host"], host);
+            assert_eq!(line["route"], "pypi");
+            assert_eq!(line["reason"], Reason::ALL[0].name());
+            let rest = "x".repeat(MAX_FIELD_BYTES - 6);
+            assert_eq!(line["user_agent"], format!("a\" \u{fffd} {rest}"));
         }
     }
 

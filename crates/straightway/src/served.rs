@@ -1,30 +1,56 @@
 //! How a request behind a route was answered: for metrics, the access log and the dashboard.
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 pub(crate) use straightway_proxy::Served;
+use straightway_proxy::{Reason, RouteId};
+
+/// Which route has answered a request, how, and why not with a hit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Outcome {
+    pub(crate) route: RouteId,
+    pub(crate) how: Served,
+    pub(crate) reason: Option<Reason>,
+}
 
 /// How the current request of a connection was answered, if it is behind a route. Written by one thread.
 #[derive(Debug, Default)]
 pub(crate) struct ServedNote {
-    /// The number of a [`Served`] plus one; 0: there is no route.
-    how: AtomicU8,
+    /// An [`Outcome`], from the lowest byte: the number of the result plus one, that of the reason plus one, and the route.
+    /// 0: there is no route.
+    outcome: AtomicU32,
     /// How long the request waited for its origin; 0: not at all.
     origin_ns: AtomicU64,
 }
 
 impl ServedNote {
     /// `origin`: how long the request waited for its origin.
-    pub(crate) fn set(&self, how: Served, origin: Option<Duration>) {
-        self.how.store(how as u8 + 1, Ordering::Relaxed);
+    pub(crate) fn set(&self, outcome: Outcome, origin: Option<Duration>) {
+        let Outcome { route, how, reason } = outcome;
+        let reason = reason.map_or(0, |reason| reason as u32 + 1);
+        let packed = (how as u32 + 1) | reason << 8 | u32::from(route.0) << 16;
+        self.outcome.store(packed, Ordering::Relaxed);
         let ns = origin.map_or(0, |took| u64::try_from(took.as_nanos()).unwrap_or(u64::MAX).max(1));
         self.origin_ns.store(ns, Ordering::Relaxed);
     }
 
+    /// `None` without a route.
+    pub(crate) fn outcome(&self) -> Option<Outcome> {
+        let packed = self.outcome.load(Ordering::Relaxed);
+        if packed == 0 {
+            return None;
+        }
+        let (how, reason) = (packed as usize & 0xff, (packed as usize >> 8) & 0xff);
+        Some(Outcome {
+            route: RouteId((packed >> 16) as u16),
+            how: Served::ALL[how - 1],
+            reason: if reason == 0 { None } else { Some(Reason::ALL[reason - 1]) },
+        })
+    }
+
     /// How the request was answered; `None` without a route.
     pub(crate) fn how(&self) -> Option<Served> {
-        let number = self.how.load(Ordering::Relaxed).checked_sub(1)?;
-        Served::ALL.get(usize::from(number)).copied()
+        self.outcome().map(|outcome| outcome.how)
     }
 
     /// How long the request waited for its origin, if it did.
@@ -35,7 +61,7 @@ impl ServedNote {
 
     /// Forgets the request.
     pub(crate) fn clear(&self) {
-        self.how.store(0, Ordering::Relaxed);
+        self.outcome.store(0, Ordering::Relaxed);
         self.origin_ns.store(0, Ordering::Relaxed);
     }
 }
@@ -54,14 +80,19 @@ mod tests {
     #[test]
     fn a_note_holds_one_request() {
         let note = ServedNote::default();
-        assert_eq!((note.how(), note.origin_time()), (None, None));
+        assert_eq!((note.outcome(), note.origin_time()), (None, None));
         for how in Served::ALL {
-            note.set(how, None);
-            assert_eq!(note.how(), Some(how));
+            for reason in Reason::ALL.map(Some).into_iter().chain([None]) {
+                for route in [RouteId(0), RouteId(300), RouteId::OTHER] {
+                    note.set(Outcome { route, how, reason }, None);
+                    assert_eq!(note.outcome(), Some(Outcome { route, how, reason }));
+                }
+            }
         }
-        note.set(Served::Miss, Some(Duration::from_millis(3)));
+        let miss = Outcome { route: RouteId(0), how: Served::Miss, reason: None };
+        note.set(miss, Some(Duration::from_millis(3)));
         assert_eq!(note.origin_time(), Some(Duration::from_millis(3)));
         note.clear();
-        assert_eq!((note.how(), note.origin_time()), (None, None));
+        assert_eq!((note.outcome(), note.origin_time()), (None, None));
     }
 }

@@ -26,7 +26,7 @@ use crate::proxy::Proxy;
 use crate::ranges::content_range;
 use crate::request::ProxyRequest;
 use crate::response::CACHE_NAME;
-use crate::route::Route;
+use crate::route::{Route, RouteId};
 use crate::sharing::{CachedBody, Grant};
 use crate::store::responses::now;
 use crate::store::stored_response::StoredResponse;
@@ -53,6 +53,8 @@ pub struct HotHit {
     pub object: Object,
     /// The bytes to send. Empty for `HEAD` and 304.
     pub range: Range<u64>,
+    /// The route that leads to it.
+    pub route: RouteId,
 }
 
 /// A request that the table can answer.
@@ -73,6 +75,7 @@ struct Hot {
     soft_purges: u64,
     /// Weak, so that a reload frees it.
     route: Weak<Route>,
+    route_id: RouteId,
     host: HeaderValue,
     target: Box<str>,
     known: Known,
@@ -158,6 +161,7 @@ pub(crate) fn note(
         routes: request.route.routes,
         soft_purges,
         route: Arc::downgrade(&request.route),
+        route_id: request.route.id(),
         host: host.clone(),
         target: target.into(),
         known: object.known(),
@@ -254,7 +258,7 @@ impl Hot {
             }
             Answer::Parts(_) | Answer::Unsatisfiable | Answer::Forward => return None,
         };
-        Some(HotHit { status, fields, object, range })
+        Some(HotHit { status, fields, object, range, route: self.route_id })
     }
 
     /// Whether the client's directives let it have the response without a validation.

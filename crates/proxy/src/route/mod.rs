@@ -7,6 +7,7 @@ mod allow;
 mod hosts;
 mod location;
 mod mirror;
+mod names;
 mod owners;
 mod pattern;
 mod protocol;
@@ -33,6 +34,8 @@ use crate::hex;
 pub(crate) use allow::{Reach, is_public};
 pub use hosts::{AllowedHost, HostPattern, ServedHost, has_host_characters};
 pub(crate) use mirror::{Located, Routed};
+use names::Names;
+pub use names::RouteId;
 pub(crate) use owners::{Owner, Owners};
 pub use pattern::PathPattern;
 pub use protocol::Protocol;
@@ -67,6 +70,7 @@ pub struct Routes {
     longest_path: usize,
     /// Whether it matters how an origin resolves a path: a route has a path, or an origin has one.
     by_path: bool,
+    names: Names,
 }
 
 /// The path of a request belongs to one route as it stands, and to another one, or to none, as an origin may read it. Or it leads out
@@ -84,6 +88,7 @@ pub struct Route {
     /// The route's configuration.
     pub settings: RouteSettings,
     name: Arc<str>,
+    id: RouteId,
     /// The [`Routes::number`] of the routes that it is one of.
     pub(crate) routes: u64,
     /// The path in each manner of [`reading::all`].
@@ -119,9 +124,21 @@ pub struct Target {
 impl Routes {
     /// Makes routes from their settings.
     pub fn new(settings: Vec<RouteSettings>) -> Self {
+        Self::default().followed_by(settings)
+    }
+
+    /// Makes the routes that replace these. Names keep their [numbers](RouteId).
+    pub(crate) fn followed_by(&self, settings: Vec<RouteSettings>) -> Self {
         static NEXT: AtomicU64 = AtomicU64::new(1);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let numbered = |one| Arc::new(Route { routes: number, ..Route::new(one) });
+        let mut names = self.names.clone();
+        let numbered = |one| {
+            let mut route = Route { routes: number, ..Route::new(one) };
+            if !route.settings.origins.is_empty() {
+                route.id = names.id(&route.name);
+            }
+            Arc::new(route)
+        };
         let all: Vec<Arc<Route>> = settings.into_iter().map(numbered).collect();
         let deciding = |route: &Arc<Route>| match route.settings.pattern {
             Some(_) => usize::MAX,
@@ -129,7 +146,12 @@ impl Routes {
         };
         let longest_path = all.iter().map(deciding).max().unwrap_or(0);
         let by_path = longest_path > 0 || all.iter().any(|route| route.moves_paths());
-        Self { all, number, longest_path, by_path }
+        Self { all, number, longest_path, by_path, names }
+    }
+
+    /// The name of one of these routes, or of an earlier one.
+    pub fn name_of(&self, id: RouteId) -> Arc<str> {
+        self.names.name(id)
     }
 
     /// All of them, in the order in which they are tried.
@@ -204,7 +226,13 @@ impl Route {
             (None, _) => String::new(),
         };
         let readings = reading::all(&settings.path).map(|read| read.path).collect();
-        Self { name: name_of(&settings).into(), settings, routes: 0, readings, places, key_start }
+        let (name, id) = (name_of(&settings).into(), RouteId::OTHER);
+        Self { settings, name, id, routes: 0, readings, places, key_start }
+    }
+
+    /// The number of its name.
+    pub fn id(&self) -> RouteId {
+        self.id
     }
 
     /// What operators call the route: a mirror's name, such as `pypi`, or else its host and path, such as `example.org/api/` or `/`.

@@ -94,7 +94,7 @@ impl Node {
         let (route, proxy) = (self.route.clone(), self.proxy.clone());
         let request =
             Arc::new(ProxyRequest::new(route, HOST, parts.method, parts.uri, parts.headers, info));
-        let Some(HotHit { status, fields, object, range }) = hit else {
+        let Some(HotHit { status, fields, object, range, .. }) = hit else {
             return proxy.get(&request, Extensions::new).await;
         };
         let mut head = Response::new(());

@@ -6,6 +6,7 @@
 //!
 //! Only the thread of the connection writes these fields. They are atomic because the type must be `Sync`.
 mod pin;
+mod record;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -15,7 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::task::Waker;
 use std::time::Duration;
 
-use http::{Extensions, Method, Request, StatusCode, Uri};
+use http::{Extensions, Request};
 use hyper::upgrade::OnUpgrade;
 use parking_lot::Mutex;
 use straightway_buffer::Reason;
@@ -27,7 +28,7 @@ use super::parking::{PAUSE, Parking};
 use super::presence::Presence;
 use crate::access_log::Record;
 use crate::counters::{Cut, Shard, bump};
-use crate::served::{Served, ServedNote};
+use crate::served::ServedNote;
 use crate::state::NodeState;
 
 /// From this body length on, the cost of sending is always measured. Below it is sampled, because reading the clock twice takes
@@ -115,10 +116,10 @@ pub(crate) struct Exchange {
     sending: Mutex<Option<Object>>,
     /// See [`Self::is_asked_to_unpin`].
     unpin: AtomicBool,
-    /// The record for the access log, written once the response was sent.
-    logged: Mutex<Option<Box<Record>>>,
-    /// Whether there is such a request.
-    is_logged: AtomicBool,
+    /// The record of the request, which is handed on once the response was sent.
+    record: Mutex<Option<Box<Record>>>,
+    /// Whether there is such a record.
+    has_record: AtomicBool,
     route: ServedNote,
     /// Interim responses of an origin that are not sent yet.
     pub(crate) interim: Interim,
@@ -164,8 +165,8 @@ impl Exchange {
             cold: AtomicBool::new(false),
             sending: Mutex::new(None),
             unpin: AtomicBool::new(false),
-            logged: Mutex::new(None),
-            is_logged: AtomicBool::new(false),
+            record: Mutex::new(None),
+            has_record: AtomicBool::new(false),
             route: ServedNote::default(),
             interim: Interim::default(),
             presence: Presence::default(),
@@ -299,19 +300,6 @@ impl Exchange {
         carrier.into_parts().0.extensions
     }
 
-    /// Notes how a request behind a route was answered. To be called once for each of them, when the head of the answer is known.
-    pub(crate) fn served(&self, how: Served) {
-        let waited = how.waits_for_origin().then(|| self.elapsed());
-        self.route.set(how, waited);
-        self.counters().count_served(how);
-    }
-
-    /// The time since the head of the request was complete.
-    fn elapsed(&self) -> Duration {
-        let started_ns = self.started_ns.load(Ordering::Relaxed);
-        Duration::from_nanos(self.node.now_ns().saturating_sub(started_ns))
-    }
-
     /// Notes that a body of `len` bytes is being sent this way. The object stays pinned until its last byte was sent, unless the
     /// sweep finds that the cache needs the space.
     pub(crate) fn start_body(&self, way: ReadPath, len: u64, object: Option<Object>) {
@@ -407,53 +395,12 @@ impl Exchange {
             }
             _ => return,
         }
-        self.log(true);
+        self.finish_record(true);
         self.settle();
         self.counters().count_latency(
             self.node.now_ns().saturating_sub(self.started_ns.load(Ordering::Relaxed)),
         );
         self.enter(Phase::Idle);
-    }
-
-    /// Whether requests are logged.
-    pub(crate) fn logs(&self) -> bool {
-        self.node.access.is_on()
-    }
-
-    /// Notes a request and its answer for the access log.
-    pub(crate) fn note(&self, method: &Method, target: &Uri, status: StatusCode) {
-        let (method, target) = (method.clone(), target.to_string());
-        let (bytes, took, peer) = (0, Duration::ZERO, self.client.address());
-        let (complete, served, origin) = (false, None, None);
-        let is_http2 = self.is_stream;
-        let record = Record {
-            peer,
-            method,
-            target,
-            is_http2,
-            status,
-            bytes,
-            took,
-            complete,
-            served,
-            origin,
-        };
-        *self.logged.lock() = Some(Box::new(record));
-        self.is_logged.store(true, Ordering::Relaxed);
-    }
-
-    fn log(&self, complete: bool) {
-        if !self.is_logged.load(Ordering::Relaxed) {
-            return;
-        }
-        self.is_logged.store(false, Ordering::Relaxed);
-        let Some(mut record) = self.logged.lock().take() else { return };
-        record.bytes = self.sent.load(Ordering::Relaxed);
-        record.took = self.elapsed();
-        record.complete = complete;
-        record.served = self.route.how();
-        record.origin = self.route.origin_time();
-        self.node.access.tell(*record);
     }
 
     /// Counts what an HTTP/2 connection has sent so far.
@@ -586,7 +533,7 @@ impl Drop for Exchange {
         if matches!(self.phase(), Phase::Handling | Phase::Receiving | Phase::Flushing) {
             bump(&self.counters().aborted_responses, 1);
         }
-        self.log(false);
+        self.finish_record(false);
         self.settle();
     }
 }

@@ -119,13 +119,13 @@ async fn get(
     for _ in 0..TRIES {
         let response = origins.get(request, || extensions(exchange, version)).await;
         // The cache drops a response that it cannot read, so the next try fetches it anew.
-        if let Some(response) = respond(exchange, response).await? {
+        if let Some(response) = respond(exchange, request, response).await? {
             return Ok(response);
         }
     }
     let response =
         Box::pin(origins.pass(request, Forward::Miss, extensions(exchange, version))).await;
-    Box::pin(respond(exchange, response)).await?.ok_or_else(unreadable)
+    Box::pin(respond(exchange, request, response)).await?.ok_or_else(unreadable)
 }
 
 /// Sends a request to the origin without asking the cache.
@@ -145,7 +145,7 @@ async fn forward(
     let response = origins.forward(request, body, extensions(exchange, version)).await;
     // The rest of the body may still be on its way.
     let _ = present.send(());
-    respond(exchange, response).await?.ok_or_else(unreadable)
+    respond(exchange, request, response).await?.ok_or_else(unreadable)
 }
 
 fn unreadable() -> Problem {

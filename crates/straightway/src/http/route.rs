@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use http::header::CONNECTION;
 use http::request::Parts;
-use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
+use http::{HeaderValue, Method, Request, Response, StatusCode};
 use http_body::Body as _;
 use tracing::Span;
 
@@ -17,6 +17,7 @@ use super::exchange::{Exchange, Phase};
 use super::problem::Problem;
 use super::request_body::RequestBody;
 use super::{admission, command, date, delete, get, host, protocols, proxied, purge, put};
+use crate::access_log::Record;
 use crate::boxed;
 
 /// Answers one request. Errors become answers, so that this never fails.
@@ -38,7 +39,7 @@ pub(crate) fn handle(
         );
         let span = (!span.is_disabled()).then_some(span);
         let is_first = exchange.start_request();
-        let target = exchange.logs().then(|| Box::new(parts.uri.clone()));
+        let record = exchange.begin_record(&parts);
         let method = parts.method.clone();
         let page = Page::of(exchange.node(), &parts);
         let mut responding = pin!(respond(exchange, is_first, &mut parts, &mut body));
@@ -50,7 +51,7 @@ pub(crate) fn handle(
         if let Some(page) = page {
             page.add_to(&mut response);
         }
-        finish(exchange, &method, target.as_deref(), &mut response);
+        finish(exchange, &method, record, &mut response);
         if let Some(span) = span {
             span.record("status", response.status().as_u16());
         }
@@ -131,7 +132,7 @@ async fn look_ahead(exchange: &Exchange, body: &mut RequestBody) -> Result<(), P
 fn finish(
     exchange: &Exchange,
     method: &Method,
-    target: Option<&Uri>,
+    record: Option<Box<Record>>,
     response: &mut Response<Body>,
 ) {
     // The network thread may not know yet that the connection is to end.
@@ -140,8 +141,8 @@ fn finish(
     }
     date::stamp(response.headers_mut());
     exchange.counters().count_request(method, response.status());
-    if let Some(target) = target {
-        exchange.note(method, target, response.status());
+    if let Some(record) = record {
+        exchange.keep_record(record, response.status());
     }
     // Bodies of several pieces report their end themselves.
     if !matches!(response.body(), Body::Object(_) | Body::Arriving(_)) {

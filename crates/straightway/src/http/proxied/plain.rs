@@ -20,7 +20,8 @@ pub(in crate::http) async fn answer(
     origins: &Arc<Proxy>,
     parts: &mut Parts,
 ) -> Option<Response<Body>> {
-    let HotHit { status, fields, object, range } = origins.find_hot(parts, exchange.is_https())?;
+    let HotHit { status, fields, object, range, route } =
+        origins.find_hot(parts, exchange.is_https())?;
     let mut body = if range.is_empty() {
         Body::Empty
     } else {
@@ -29,7 +30,7 @@ pub(in crate::http) async fn answer(
     if matches!(body, Body::Object(_)) {
         body = with_lazy_fallback(exchange, origins, parts, object, range, body);
     }
-    exchange.served(Served::Hit);
+    exchange.served(route, Served::Hit, None);
     let mut response = Response::new(body);
     *response.status_mut() = status;
     *response.headers_mut() = fields;

@@ -8,7 +8,8 @@ use http::header::CONTENT_RANGE;
 use http::{Response, StatusCode};
 use straightway_cache::{CacheError, Object, ReadPath};
 use straightway_proxy::{
-    DISK_TIMEOUT, Delivery, OriginError, ProxyBody, ProxyError, ProxyResponse, StoredBody,
+    DISK_TIMEOUT, Delivery, OriginError, ProxyBody, ProxyError, ProxyRequest, ProxyResponse,
+    StoredBody,
 };
 
 use crate::http::arriving::ArrivingBody;
@@ -22,11 +23,12 @@ use crate::served::Served;
 /// The response to send. `None`: its stored body cannot be read.
 pub(super) async fn respond(
     exchange: &Arc<Exchange>,
+    request: &ProxyRequest,
     response: Result<ProxyResponse, ProxyError>,
 ) -> Result<Option<Response<Body>>, Problem> {
     exchange.interim.sent().await;
     let ProxyResponse { head, body, result } =
-        response.map_err(|error| failed(exchange, &error))?;
+        response.map_err(|error| failed(exchange, request, &error))?;
     let response = match body {
         ProxyBody::Empty => head.map(|()| Body::Empty),
         ProxyBody::Unsatisfiable(len) => {
@@ -56,7 +58,7 @@ pub(super) async fn respond(
             head.map(|()| Body::Arriving(Box::new(body)))
         }
     };
-    exchange.served(result.served);
+    exchange.served(request.route().id(), result.served, result.reason);
     Ok(Some(response))
 }
 
@@ -80,8 +82,8 @@ pub(super) fn with_fallback(
     Body::Arriving(Box::new(ArrivingBody::stored(exchange.clone(), body, fallback)))
 }
 
-fn failed(exchange: &Exchange, error: &ProxyError) -> Problem {
-    exchange.served(Served::Failed);
+fn failed(exchange: &Exchange, request: &ProxyRequest, error: &ProxyError) -> Problem {
+    exchange.served(request.route().id(), Served::Failed, None);
     tracing::debug!(%error, "a request behind a route failed");
     let status = match error {
         ProxyError::Origin(origin) => match **origin {

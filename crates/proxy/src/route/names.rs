@@ -1,0 +1,53 @@
+//! Numbers for the names of routes, so that a request can say which route it took without touching shared memory.
+use std::sync::Arc;
+
+/// Most names that get a number while a node runs.
+const MAX_NAMES: usize = 4096;
+/// The name of all routes that have no number.
+const OTHER: &str = "other";
+
+/// The number of a route's name. Routes with the same name share it, also across reloads. Numbers count up from 0.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct RouteId(pub u16);
+
+impl RouteId {
+    /// Stands for all routes without a number of their own.
+    pub const OTHER: Self = Self(u16::MAX);
+}
+
+/// The names of the routes that a node has had, in the order of their numbers.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Names(Vec<Arc<str>>);
+
+impl Names {
+    /// The number of a name, which is added if it is new.
+    pub(super) fn id(&mut self, name: &Arc<str>) -> RouteId {
+        let at = self.0.iter().position(|known| known == name).unwrap_or(self.0.len());
+        if at == MAX_NAMES {
+            return RouteId::OTHER;
+        }
+        if at == self.0.len() {
+            self.0.push(name.clone());
+        }
+        u16::try_from(at).map_or(RouteId::OTHER, RouteId)
+    }
+
+    pub(super) fn name(&self, id: RouteId) -> Arc<str> {
+        self.0.get(usize::from(id.0)).cloned().unwrap_or_else(|| OTHER.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_keeps_its_number_and_the_table_is_bounded() {
+        let mut names = Names((0..MAX_NAMES - 1).map(|n| format!("/{n}/").into()).collect());
+        let last = names.id(&"/last/".into());
+        assert_eq!(&*names.name(last), "/last/");
+        assert_eq!(names.id(&"/one-more/".into()), RouteId::OTHER);
+        assert_eq!(&*names.name(RouteId::OTHER), "other");
+        assert_eq!((names.id(&"/7/".into()), names.id(&"/last/".into())), (RouteId(7), last));
+    }
+}

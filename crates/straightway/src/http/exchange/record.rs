@@ -1,0 +1,69 @@
+//! The record of a request: begun when its head is read, completed with its answer, and handed on after the last byte.
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use http::StatusCode;
+use http::request::Parts;
+use straightway_proxy::{Reason, RouteId};
+
+use super::Exchange;
+use crate::access_log::Record;
+use crate::served::{Outcome, Served};
+
+impl Exchange {
+    /// Notes how a request behind a route was answered. To be called once for each of them, when the head of the answer is known.
+    pub(crate) fn served(&self, route: RouteId, how: Served, reason: Option<Reason>) {
+        let waited = how.waits_for_origin().then(|| self.elapsed());
+        self.route.set(Outcome { route, how, reason }, waited);
+        self.counters().count_served(how);
+    }
+
+    /// Begins the record of a request. `None`: records have no reader.
+    pub(crate) fn begin_record(&self, request: &Parts) -> Option<Box<Record>> {
+        if !self.node.access.is_on() {
+            return None;
+        }
+        Some(Box::new(Record::new(request, self.is_stream)))
+    }
+
+    /// Keeps the record of a request until its answer was sent.
+    pub(crate) fn keep_record(&self, mut record: Box<Record>, status: StatusCode) {
+        record.status = status;
+        // Known only now, because a trusted proxy may name the client.
+        record.peer = self.client.address();
+        *self.record.lock() = Some(record);
+        self.has_record.store(true, Ordering::Relaxed);
+    }
+
+    /// Completes the record of the current request, if there is one, and hands it on.
+    pub(super) fn finish_record(&self, complete: bool) {
+        if !self.has_record.load(Ordering::Relaxed) {
+            return;
+        }
+        self.has_record.store(false, Ordering::Relaxed);
+        let Some(mut record) = self.record.lock().take() else { return };
+        record.bytes = self.sent.load(Ordering::Relaxed);
+        record.took = self.elapsed();
+        record.complete = complete;
+        if let Some(Outcome { route, how, reason }) = self.route.outcome() {
+            record.route = self.node.proxied().map(|proxy| proxy.routes.load().name_of(route));
+            record.served = Some(how);
+            record.reason = reason;
+            record.origin = self.route.origin_time();
+        }
+        self.hand_on(*record);
+    }
+
+    /// The one place where the record of a finished request reaches its readers.
+    fn hand_on(&self, record: Record) {
+        if self.node.access.is_on() {
+            self.node.access.tell(record);
+        }
+    }
+
+    /// The time since the head of the request was complete.
+    fn elapsed(&self) -> Duration {
+        let started_ns = self.started_ns.load(Ordering::Relaxed);
+        Duration::from_nanos(self.node.now_ns().saturating_sub(started_ns))
+    }
+}
