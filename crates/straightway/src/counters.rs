@@ -11,8 +11,8 @@ use http::{Method, StatusCode};
 pub use self::names::{METHODS, STATUSES};
 pub(crate) use self::quantile::quantile;
 use self::served::ServedCounters;
-pub(crate) use self::served::{ORIGIN_STATUSES, ServedStats};
-use crate::served::Served;
+pub(crate) use self::served::{ORIGIN_STATUSES, RouteCounts, ServedStats};
+use crate::served::Outcome;
 pub(crate) use straightway_proxy::{ORIGIN_BOUNDS_US, OriginFault, OriginStats, bump};
 
 /// Upper bounds of the latency histogram's buckets, in seconds. One more bucket counts slower requests.
@@ -116,13 +116,13 @@ impl Shard {
     }
 
     /// Counts a request behind a route.
-    pub(crate) fn count_served(&self, how: Served) {
-        self.served.count_request(how);
+    pub(crate) fn count_served(&self, outcome: Outcome) {
+        self.served.count_request(outcome);
     }
 
     /// Counts bytes that were sent to the client of a request behind a route.
-    pub(crate) fn count_served_bytes(&self, how: Served, bytes: u64) {
-        self.served.count_sent(how, bytes);
+    pub(crate) fn count_served_bytes(&self, outcome: Outcome, bytes: u64) {
+        self.served.count_sent(outcome, bytes);
     }
 
     /// Adds the numbers of the requests behind routes to those of other threads.

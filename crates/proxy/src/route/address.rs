@@ -8,6 +8,19 @@ use percent_encoding::percent_decode_str;
 use super::hosts::has_host_characters;
 use super::settings::OriginAddress;
 
+impl OriginAddress {
+    /// The name under which its requests are counted: scheme, host and port, or the folder.
+    pub fn name_in_statistics(&self) -> String {
+        match self {
+            Self::Server { scheme, authority, .. } => {
+                let usual = if scheme.as_str() == "https" { 443 } else { 80 };
+                format!("{scheme}://{}:{}", authority.host(), authority.port_u16().unwrap_or(usual))
+            }
+            Self::Folder(folder) => folder.to_string_lossy().into_owned(),
+        }
+    }
+}
+
 impl FromStr for OriginAddress {
     type Err = String;
 

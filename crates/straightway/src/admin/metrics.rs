@@ -18,8 +18,9 @@ use prometheus_client::registry::{Registry, Unit};
 use straightway_cluster::Metrics;
 use straightway_wire::{LATENCY_BOUNDS_US, SIZE_BOUNDS, WireSnapshot};
 
+use super::table::by_route::{self, FAMILIES, Family, NamedRoute};
 use super::table::health::{HEALTH, REASONS, reasons};
-use super::table::routes::{ORIGIN, ORIGIN_ERRORS, RESULT, ROUTES, Routed, errors};
+use super::table::routes::{BY_REASON, ORIGIN, ORIGIN_ERRORS, RESULT, ROUTES, Routed, errors};
 use super::table::{
     CACHE, CACHE_FILE, CLUSTER, CLUSTER_PEER, CLUSTER_REFUSED, CLUSTER_REJECTED, COPIES, ENCODING,
     EVICTED, FEED, HTTP, Kind, POOL, Snapshot, Stat, ZERO_COPY, evicted,
@@ -292,6 +293,11 @@ fn routes(encoder: &mut DescriptorEncoder, routed: &Routed) -> fmt::Result {
     for stat in RESULT {
         labelled(encoder, ("route", "result"), stat, &routed.results())?;
     }
+    for stat in BY_REASON {
+        let counts = named(&by_route::reasons(&routed.served.total));
+        labelled(encoder, ("route", "reason"), stat, &counts)?;
+    }
+    each_route(encoder, &routed.by_route)?;
     let origins = &routed.served.origins;
     let named: Vec<_> = origins.iter().map(|stats| (stats.origin.clone(), stats.clone())).collect();
     for stat in ORIGIN {
@@ -319,6 +325,23 @@ fn routes(encoder: &mut DescriptorEncoder, routed: &Routed) -> fmt::Result {
     Ok(())
 }
 
+fn each_route(encoder: &mut DescriptorEncoder, routes: &[NamedRoute]) -> fmt::Result {
+    for Family { stats, label, read } in FAMILIES {
+        for stat in stats {
+            let name = format!("by_route_{}", stat.name);
+            let mut family =
+                encoder.encode_descriptor(&name, stat.help, None, MetricType::Counter)?;
+            for route in routes {
+                for (value, count) in read(&route.counts) {
+                    let labels = [("route", &*route.name), (label, value)];
+                    ConstCounter::new(count).encode(family.encode_family(&labels)?)?;
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
@@ -326,9 +349,10 @@ mod tests {
     use http::StatusCode;
 
     use super::*;
+    use crate::config::settings::RouteSettings;
     use crate::counters::Shard;
-    use crate::served::Served;
-    use straightway_proxy::{OriginCounters, OriginFault};
+    use crate::served::{Outcome, Served};
+    use straightway_proxy::{OriginCounters, OriginFault, Reason, RouteId, Routes};
 
     #[derive(Debug)]
     struct Only(Routed);
@@ -355,8 +379,9 @@ mod tests {
     fn results_and_origins_are_labels() {
         let shard = Shard::default();
         shard.count_request(&http::Method::GET, StatusCode::BAD_GATEWAY);
-        shard.count_served(Served::Miss);
-        shard.count_served_bytes(Served::Miss, 1200);
+        let miss = Outcome { route: RouteId(0), how: Served::Miss, reason: Some(Reason::ALL[0]) };
+        shard.count_served(miss);
+        shard.count_served_bytes(miss, 1200);
         let origins = OriginCounters::default();
         let origin = origins.of("http://a");
         origin.answered(StatusCode::OK, Duration::from_millis(2));
@@ -365,15 +390,32 @@ mod tests {
         let mut served = ServedStats::default();
         shard.add_served_to(&mut served);
         origins.add_to(&mut served.origins);
+        // Two routes with one name, and more names than are counted apart.
+        let paths = ["/a\"\\/", "/a\"\\/"].map(String::from).into_iter();
+        let settings = paths.chain((0..200).map(|n| format!("/{n}/"))).map(|path| {
+            let mut route = RouteSettings::new(vec!["http://a".parse().expect("an origin")]);
+            route.path = path;
+            route
+        });
+        let by_route = by_route::named(&Routes::new(settings.collect()), &served);
+        assert_eq!(by_route.len(), 129);
         let mut registry = Registry::with_prefix("straightway");
         registry.register_collector(Box::new(Only(Routed {
             configured: 1,
             wrong_digests: 3,
             served,
+            by_route,
         })));
         let mut text = String::new();
         encode(&mut text, &registry).expect("encoded");
+        let reason = format!("reason=\"{}\"}} 1", Reason::ALL[0].name());
         for line in [
+            format!("straightway_route_reasons_total{{{reason}").as_str(),
+            format!(r#"straightway_by_route_reasons_total{{route="/a\"\\/",{reason}"#).as_str(),
+            r#"straightway_by_route_requests_total{route="/a\"\\/",result="miss"} 1"#,
+            r#"straightway_by_route_sent_bytes_total{route="/a\"\\/",result="miss"} 1200"#,
+            r#"straightway_by_route_requests_total{route="/0/",result="hit"} 0"#,
+            r#"straightway_by_route_requests_total{route="other",result="hit"} 0"#,
             r#"straightway_http_requests_total{method="GET",status="502"} 1"#,
             "straightway_route_wrong_digests_total 3",
             r#"straightway_route_requests_total{result="miss"} 1"#,
@@ -385,7 +427,7 @@ mod tests {
             r#"straightway_origin_latency_seconds_count{origin="http://a"} 1"#,
             r#"straightway_origin_latency_seconds_bucket{le="0.0025",origin="http://a"} 1"#,
         ] {
-            assert!(text.lines().any(|found| found == line), "{line}\n{text}");
+            assert_eq!(text.lines().filter(|found| *found == line).count(), 1, "{line}\n{text}");
         }
     }
 }

@@ -19,6 +19,7 @@ macro_rules! stats {
     };
 }
 
+pub(super) mod by_route;
 mod cache;
 pub(super) mod health;
 pub(super) mod routes;
@@ -225,11 +226,7 @@ impl Snapshot {
             info: node.storage.info().clone(),
             url: node.url.clone(),
             http: node.http_stats(),
-            routes: Routed {
-                configured: node.routes(),
-                wrong_digests: node.proxied().map_or(0, |proxy| proxy.wrong_digests()),
-                served: node.served_stats(),
-            },
+            routes: Routed::take(node),
             feed: node.feed.stats(),
             encoding: encoding(node.feed.forms().encoder.optimizer()),
             cluster: node.cluster().map(Cluster::metrics),

@@ -1,27 +1,69 @@
 //! Requests behind routes: how they were answered, and what the origins were asked for.
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use straightway_proxy::{OriginStats, Reason, RouteId, bump};
+
 use super::names::METHODS;
-use crate::served::Served;
-use straightway_proxy::OriginStats;
-use straightway_proxy::bump;
+use crate::served::{Outcome, Served};
 
 /// Statuses that only the responses of origins have, and failures to get one. [`HttpStats`](super::HttpStats), which is public and
 /// has no room for them, counts them among the others.
 pub(crate) const ORIGIN_STATUSES: [u16; 11] =
     [301, 302, 303, 307, 308, 403, 410, 429, 451, 502, 504];
 
+/// Most names of routes that are counted apart. All further ones share one more set of counters.
+const MAX_ROUTES: u16 = 128;
+const PLACES: usize = MAX_ROUTES as usize + 1;
+
 /// One network thread's counters for requests behind routes. Only that thread writes them.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct ServedCounters {
-    requests: [AtomicU64; Served::ALL.len()],
-    sent_bytes: [AtomicU64; Served::ALL.len()],
     statuses: [[AtomicU64; ORIGIN_STATUSES.len()]; METHODS.len()],
+    routes: [RouteCounts<AtomicU64>; PLACES],
+}
+
+/// The counts of one route, or of several together.
+#[derive(Debug, Clone)]
+pub(crate) struct RouteCounts<N = u64> {
+    /// Requests, by [`Served`].
+    pub(crate) requests: [N; Served::ALL.len()],
+    /// Bytes sent to clients, heads included, by [`Served`].
+    pub(crate) sent_bytes: [N; Served::ALL.len()],
+    /// Requests that were no fresh hits, by [`Reason`].
+    pub(crate) reasons: [N; Reason::ALL.len()],
+}
+
+/// A snapshot of the node's counters for requests behind routes.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ServedStats {
+    /// All routes together, former ones included.
+    pub(crate) total: RouteCounts,
+    routes: Vec<RouteCounts>,
+    /// Requests by method ([`METHODS`]) and status ([`ORIGIN_STATUSES`]).
+    pub(crate) statuses: [[u64; ORIGIN_STATUSES.len()]; METHODS.len()],
+    /// The origins that were asked, in the order of their addresses.
+    pub(crate) origins: Vec<OriginStats>,
+}
+
+impl Default for ServedCounters {
+    fn default() -> Self {
+        Self { statuses: zeros(), routes: zeros() }
+    }
+}
+
+impl<N: Default> Default for RouteCounts<N> {
+    fn default() -> Self {
+        Self { requests: zeros(), sent_bytes: zeros(), reasons: zeros() }
+    }
 }
 
 impl ServedCounters {
-    pub(crate) fn count_request(&self, how: Served) {
-        bump(&self.requests[how as usize], 1);
+    pub(crate) fn count_request(&self, Outcome { route, how, reason }: Outcome) {
+        let counters = &self.routes[place(route)];
+        bump(&counters.requests[how as usize], 1);
+        if let Some(reason) = reason {
+            bump(&counters.reasons[reason as usize], 1);
+        }
     }
 
     /// Counts a request whose status is in no other statistic. `method` is its place in [`METHODS`].
@@ -31,35 +73,51 @@ impl ServedCounters {
         }
     }
 
-    pub(crate) fn count_sent(&self, how: Served, bytes: u64) {
-        bump(&self.sent_bytes[how as usize], bytes);
+    pub(crate) fn count_sent(&self, Outcome { route, how, .. }: Outcome, bytes: u64) {
+        bump(&self.routes[place(route)].sent_bytes[how as usize], bytes);
     }
 
-    pub(crate) fn add_to(&self, total: &mut ServedStats) {
-        let add = |sums: &mut [u64], counters: &[AtomicU64]| {
-            for (sum, counter) in sums.iter_mut().zip(counters) {
-                *sum += counter.load(Ordering::Relaxed);
-            }
-        };
-        add(&mut total.requests, &self.requests);
-        add(&mut total.sent_bytes, &self.sent_bytes);
-        for (sums, counters) in total.statuses.iter_mut().zip(&self.statuses) {
+    pub(crate) fn add_to(&self, stats: &mut ServedStats) {
+        stats.routes.resize_with(PLACES, RouteCounts::default);
+        for (sums, counters) in stats.routes.iter_mut().zip(&self.routes) {
+            counters.add_to(sums);
+            counters.add_to(&mut stats.total);
+        }
+        for (sums, counters) in stats.statuses.iter_mut().zip(&self.statuses) {
             add(sums, counters);
         }
     }
 }
 
-/// A snapshot of the node's counters for requests behind routes.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct ServedStats {
-    /// Requests, by [`Served`].
-    pub(crate) requests: [u64; Served::ALL.len()],
-    /// Bytes sent to clients, heads included, by [`Served`].
-    pub(crate) sent_bytes: [u64; Served::ALL.len()],
-    /// Requests by method ([`METHODS`]) and status ([`ORIGIN_STATUSES`]).
-    pub(crate) statuses: [[u64; ORIGIN_STATUSES.len()]; METHODS.len()],
-    /// The origins that were asked, in the order of their addresses.
-    pub(crate) origins: Vec<OriginStats>,
+impl RouteCounts<AtomicU64> {
+    fn add_to(&self, sums: &mut RouteCounts) {
+        add(&mut sums.requests, &self.requests);
+        add(&mut sums.sent_bytes, &self.sent_bytes);
+        add(&mut sums.reasons, &self.reasons);
+    }
+}
+
+impl ServedStats {
+    /// The counts of a route, and whose they are: its own, or those of [`RouteId::OTHER`].
+    pub(crate) fn of(&self, route: RouteId) -> (RouteId, RouteCounts) {
+        let counted_as = if route.0 < MAX_ROUTES { route } else { RouteId::OTHER };
+        (counted_as, self.routes.get(place(route)).cloned().unwrap_or_default())
+    }
+}
+
+fn place(route: RouteId) -> usize {
+    if route.0 < MAX_ROUTES { route.0 as usize } else { PLACES - 1 }
+}
+
+/// Arrays have `Default` only up to 32 items.
+fn zeros<T: Default, const LEN: usize>() -> [T; LEN] {
+    std::array::from_fn(|_| T::default())
+}
+
+fn add(sums: &mut [u64], counters: &[AtomicU64]) {
+    for (sum, counter) in sums.iter_mut().zip(counters) {
+        *sum += counter.load(Ordering::Relaxed);
+    }
 }
 
 #[cfg(test)]
@@ -67,18 +125,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_and_bytes_are_added_up_over_the_threads() {
+    fn requests_and_bytes_are_added_up_over_threads_and_routes() {
         let threads = [ServedCounters::default(), ServedCounters::default()];
+        let hit = Outcome { route: RouteId(0), how: Served::Hit, reason: None };
         for thread in &threads {
-            thread.count_request(Served::Hit);
-            thread.count_sent(Served::Hit, 10);
+            thread.count_request(hit);
+            thread.count_sent(hit, 10);
         }
-        threads[0].count_request(Served::Failed);
-        let mut total = ServedStats::default();
+        for route in [RouteId(MAX_ROUTES - 1), RouteId(MAX_ROUTES), RouteId::OTHER] {
+            let reason = Some(Reason::ALL[1]);
+            threads[0].count_request(Outcome { route, how: Served::Failed, reason });
+        }
+        let mut stats = ServedStats::default();
         for thread in &threads {
-            thread.add_to(&mut total);
+            thread.add_to(&mut stats);
         }
-        assert_eq!(total.requests, [2, 0, 0, 0, 0, 0, 1]);
-        assert_eq!(total.sent_bytes, [20, 0, 0, 0, 0, 0, 0]);
+        assert_eq!(stats.total.requests, [2, 0, 0, 0, 0, 0, 3]);
+        assert_eq!(stats.total.sent_bytes, [20, 0, 0, 0, 0, 0, 0]);
+        assert_eq!((stats.total.reasons[1], stats.total.reasons.iter().sum::<u64>()), (3, 3));
+        let of = |route| (stats.of(route).0, stats.of(route).1.requests.iter().sum::<u64>());
+        assert_eq!(of(RouteId(0)), (RouteId(0), 2));
+        assert_eq!(of(RouteId(MAX_ROUTES - 1)), (RouteId(MAX_ROUTES - 1), 1));
+        assert_eq!(of(RouteId(MAX_ROUTES + 7)), (RouteId::OTHER, 2));
     }
 }

@@ -416,9 +416,9 @@ impl Exchange {
             // The bytes of a stream are counted with those of its connection.
             bump(&self.counters().sent_bytes, sent);
         }
-        if let Some(how) = self.route.how() {
+        if let Some(outcome) = self.route.outcome() {
             self.route.clear();
-            self.counters().count_served_bytes(how, sent);
+            self.counters().count_served_bytes(outcome, sent);
         }
         let Some(way) = self.way() else { return };
         self.way.store(NO_WAY, Ordering::Relaxed);

@@ -38,6 +38,7 @@ mod samples;
 mod settings;
 #[path = "../support/mod.rs"]
 mod support;
+mod traffic;
 mod under_stress;
 mod upgrade;
 mod warm;

@@ -18,7 +18,7 @@ const COLUMNS: [Column; 13] = [
     ("misses", |now| now.cache.misses),
     ("bytes_served", |now| now.zero_copy.bytes_served),
     ("bytes_copied", |now| now.zero_copy.bytes_copied),
-    ("route_bytes", |now| now.routes.served.sent_bytes.iter().sum()),
+    ("route_bytes", |now| now.routes.served.total.sent_bytes.iter().sum()),
     ("route_cached_bytes", cached_bytes),
     ("origin_bytes", |now| of_origins(now, |origin| origin.received_bytes)),
     ("origin_requests", |now| of_origins(now, |origin| origin.requests)),
@@ -38,7 +38,7 @@ fn server_errors(now: &Snapshot) -> u64 {
 }
 
 fn cached_bytes(now: &Snapshot) -> u64 {
-    let sent = Served::ALL.into_iter().zip(now.routes.served.sent_bytes);
+    let sent = Served::ALL.into_iter().zip(now.routes.served.total.sent_bytes);
     sent.filter(|(how, _)| how.is_from_cache()).map(|(_, bytes)| bytes).sum()
 }
 
@@ -67,7 +67,7 @@ impl Figures {
             }
         }
         let columns = COLUMNS.iter().map(|(_, read)| read(now));
-        let results = now.routes.served.requests;
+        let results = now.routes.served.total.requests;
         let mut figures = Self::default();
         let values = columns.chain(results).chain(now.http.latency).chain(origins);
         for (figure, value) in figures.0.iter_mut().zip(values) {

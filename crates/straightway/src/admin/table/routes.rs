@@ -1,9 +1,13 @@
 //! Statistics of requests behind routes, and of the origins behind those.
 use serde_json::{Map, Value};
 
+use super::by_route::{self, NamedRoute};
 use super::stat::{self, Kind, Stat, counts, group};
-use crate::counters::{ORIGIN_BOUNDS_US, OriginFault, OriginStats, ServedStats, quantile};
+use crate::counters::{
+    ORIGIN_BOUNDS_US, OriginFault, OriginStats, RouteCounts, ServedStats, quantile,
+};
 use crate::served::Served;
+use crate::state::NodeState;
 
 /// Statistics of a node's routes at one moment.
 #[derive(Debug)]
@@ -12,6 +16,7 @@ pub(in crate::admin) struct Routed {
     pub(in crate::admin) configured: usize,
     pub(in crate::admin) wrong_digests: u64,
     pub(in crate::admin) served: ServedStats,
+    pub(in crate::admin) by_route: Vec<NamedRoute>,
 }
 
 /// Requests and sent bytes of one result.
@@ -29,6 +34,11 @@ pub(in crate::admin) const RESULT: &[Stat<Result>] = stats! {
     Counter sent_bytes "bytes" "Bytes sent to their clients, heads included, by result." |(_, bytes)| *bytes;
 };
 
+/// By reason: group `routes`, then the name, then the reason.
+pub(in crate::admin) const BY_REASON: &[Stat<u64>] = stats! {
+    Counter reasons "" "Responses behind routes that were no fresh hits, by the reason that `Cache-Status` names." |count| *count;
+};
+
 /// Statistics of one origin: group `routes.origins`, then its address. A node tells about 30 of them apart; further ones are
 /// `other`.
 pub(in crate::admin) const ORIGIN: &[Stat<OriginStats>] = stats! {
@@ -43,9 +53,20 @@ pub(in crate::admin) const ORIGIN_ERRORS: &[Stat<u64>] = stats! {
 };
 
 impl Routed {
+    pub(super) fn take(node: &NodeState) -> Self {
+        let (served, proxy) = (node.served_stats(), node.proxied());
+        let by_route = proxy.map(|proxy| by_route::named(&proxy.routes.load(), &served));
+        Self {
+            configured: node.routes(),
+            wrong_digests: proxy.map_or(0, |proxy| proxy.wrong_digests()),
+            served,
+            by_route: by_route.unwrap_or_default(),
+        }
+    }
+
     /// Requests and sent bytes, by result.
     pub(in crate::admin) fn results(&self) -> Vec<(String, Result)> {
-        let ServedStats { requests, sent_bytes, .. } = &self.served;
+        let RouteCounts { requests, sent_bytes, .. } = &self.served.total;
         let counts = requests.iter().copied().zip(sent_bytes.iter().copied());
         Served::ALL.into_iter().map(|how| how.name().to_owned()).zip(counts).collect()
     }
@@ -59,6 +80,9 @@ impl Routed {
                 results.iter().map(|(name, result)| (name.clone(), (stat.read)(result)));
             document.insert(stat.name.into(), by_result.collect());
         }
+        document.insert("reasons".into(), counts(&by_route::reasons(&self.served.total)));
+        let by_route = self.by_route.iter().map(|route| (route.name.to_string(), route.to_json()));
+        document.insert("by_route".into(), by_route.collect());
         let origins = self.served.origins.iter();
         let origins: Map<String, Value> =
             origins.map(|stats| (stats.origin.clone(), origin(stats))).collect();
@@ -88,6 +112,8 @@ pub(in crate::admin) fn errors(stats: &OriginStats) -> Vec<(&'static str, u64)> 
 pub(super) fn rows(out: &mut String) {
     stat::rows(out, "route", "routes", ROUTES);
     stat::rows_by(out, "route", "routes", "RESULT", RESULT);
+    stat::rows_by(out, "route", "routes", "REASON", BY_REASON);
+    by_route::rows(out);
     stat::rows(out, "origin", "routes.origins.ORIGIN", ORIGIN);
     stat::rows_by(out, "origin", "routes.origins.ORIGIN", "KIND", ORIGIN_ERRORS);
 }

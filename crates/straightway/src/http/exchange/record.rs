@@ -14,8 +14,9 @@ impl Exchange {
     /// Notes how a request behind a route was answered. To be called once for each of them, when the head of the answer is known.
     pub(crate) fn served(&self, route: RouteId, how: Served, reason: Option<Reason>) {
         let waited = how.waits_for_origin().then(|| self.elapsed());
-        self.route.set(Outcome { route, how, reason }, waited);
-        self.counters().count_served(how);
+        let outcome = Outcome { route, how, reason };
+        self.route.set(outcome, waited);
+        self.counters().count_served(outcome);
     }
 
     /// Begins the record of a request. `None`: records have no reader.

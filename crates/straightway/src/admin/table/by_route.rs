@@ -1,0 +1,95 @@
+//! Statistics of each route, under its name.
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use straightway_proxy::{Reason, RouteId, Routes};
+
+use super::stat::{self, Kind, Stat, counts};
+use crate::counters::{RouteCounts, ServedStats};
+use crate::served::Served;
+
+/// Counts, each with the value of its label.
+type Labelled = Vec<(&'static str, u64)>;
+
+/// The routes that have one name, at one moment.
+#[derive(Debug)]
+pub(in crate::admin) struct NamedRoute {
+    id: RouteId,
+    pub(in crate::admin) name: Arc<str>,
+    is_mirror: bool,
+    /// As the statistics of origins name them.
+    origins: Vec<String>,
+    pub(in crate::admin) counts: RouteCounts,
+}
+
+/// A counter that each route has, with one more label.
+pub(in crate::admin) struct Family {
+    pub(in crate::admin) stats: &'static [Stat<u64>],
+    pub(in crate::admin) label: &'static str,
+    pub(in crate::admin) read: fn(&RouteCounts) -> Labelled,
+}
+
+/// Group `routes.by_route`, then the route's name.
+pub(in crate::admin) const FAMILIES: [Family; 3] = [
+    Family {
+        stats: stats! { Counter requests "" "Requests behind one route, by result." |count| *count; },
+        label: "result",
+        read: |counts| Served::ALL.map(Served::name).into_iter().zip(counts.requests).collect(),
+    },
+    Family {
+        stats: stats! { Counter sent_bytes "bytes" "Bytes sent to its clients, heads included, by result." |count| *count; },
+        label: "result",
+        read: |counts| Served::ALL.map(Served::name).into_iter().zip(counts.sent_bytes).collect(),
+    },
+    Family {
+        stats: stats! { Counter reasons "" "Its responses that were no fresh hits, by reason." |count| *count; },
+        label: "reason",
+        read: reasons,
+    },
+];
+
+/// The routes to origins, one for each name that is counted apart.
+pub(in crate::admin) fn named(routes: &Routes, served: &ServedStats) -> Vec<NamedRoute> {
+    let mut named: Vec<NamedRoute> = Vec::new();
+    for route in routes.iter().filter(|route| !route.settings.origins.is_empty()) {
+        let (id, counts) = served.of(route.id());
+        let at = named.iter().position(|known| known.id == id).unwrap_or(named.len());
+        if at == named.len() {
+            let is_mirror = route.settings.mirror.is_some() && id != RouteId::OTHER;
+            let name = routes.name_of(id);
+            named.push(NamedRoute { id, name, is_mirror, origins: Vec::new(), counts });
+        }
+        for origin in &route.settings.origins {
+            let origin = origin.name_in_statistics();
+            if !named[at].origins.contains(&origin) {
+                named[at].origins.push(origin);
+            }
+        }
+    }
+    named
+}
+
+impl NamedRoute {
+    pub(super) fn to_json(&self) -> Value {
+        let kind = if self.is_mirror { "mirror" } else { "route" };
+        let mut document = json!({ "kind": kind, "origins": self.origins });
+        for Family { stats, read, .. } in FAMILIES {
+            for stat in stats {
+                document[stat.name] = counts(&read(&self.counts));
+            }
+        }
+        document
+    }
+}
+
+/// Responses that were no fresh hits, by reason.
+pub(in crate::admin) fn reasons(counts: &RouteCounts) -> Labelled {
+    Reason::ALL.map(Reason::name).into_iter().zip(counts.reasons).collect()
+}
+
+/// Rows for the documentation.
+pub(super) fn rows(out: &mut String) {
+    for Family { stats, label, .. } in FAMILIES {
+        stat::rows_by(out, "by_route", "routes.by_route.ROUTE", &label.to_uppercase(), stats);
+    }
+}
