@@ -50,7 +50,7 @@ pub mod usage;
 pub use bump::bump;
 pub use delivery::stream::Delivery;
 pub use error::ProxyError;
-pub use hot::HotHit;
+pub use hot::{HotHit, url_hash};
 pub use peers::FROM_MEMBER;
 pub use proxy::Proxy;
 pub use reason::Reason;

@@ -131,6 +131,11 @@ impl ProxyRequest {
         &self.route
     }
 
+    /// The host and the target, as the client has named them.
+    pub fn client_url(&self) -> (&str, &str) {
+        (self.original.host.to_str().unwrap_or_default(), self.original.path_and_query.as_str())
+    }
+
     /// The key of its responses in the cache.
     pub fn key(&self) -> &str {
         &self.target.key

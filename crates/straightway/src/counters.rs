@@ -13,6 +13,7 @@ pub(crate) use self::quantile::quantile;
 use self::served::ServedCounters;
 pub(crate) use self::served::{ORIGIN_STATUSES, RouteCounts, ServedStats};
 use crate::served::Outcome;
+use crate::top::Top;
 pub(crate) use straightway_proxy::{ORIGIN_BOUNDS_US, OriginFault, OriginStats, bump};
 
 /// Upper bounds of the latency histogram's buckets, in seconds. One more bucket counts slower requests.
@@ -83,6 +84,7 @@ pub(crate) struct Shard {
     pub(crate) sent_bytes: AtomicU64,
     pub(crate) aborted_responses: AtomicU64,
     pub(crate) tls_failures: AtomicU64,
+    pub(crate) top: Top,
     /// Last, because requests without a route do not use them.
     served: ServedCounters,
 }

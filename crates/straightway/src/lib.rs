@@ -26,6 +26,7 @@ mod served;
 pub mod server;
 pub mod state;
 mod storage;
+mod top;
 mod validators;
 
 use straightway_proxy::{boxed, clock, hex, media_type};

@@ -214,6 +214,11 @@ impl NodeState {
         &self.shards[worker % self.shards.len()]
     }
 
+    /// The counters of each network thread.
+    pub(crate) fn shards(&self) -> &[Shard] {
+        &self.shards
+    }
+
     /// The HTTP counters, added up over the network threads.
     pub fn http_stats(&self) -> HttpStats {
         let mut total = HttpStats::default();

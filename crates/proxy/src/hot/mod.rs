@@ -55,6 +55,8 @@ pub struct HotHit {
     pub range: Range<u64>,
     /// The route that leads to it.
     pub route: RouteId,
+    /// The [`url_hash`] of the request.
+    pub hash: u64,
 }
 
 /// A request that the table can answer.
@@ -100,7 +102,8 @@ impl Proxy {
         HOT.with_borrow_mut(|table| {
             // Before all other checks, because every request for an object of the node comes this far.
             let fits = |hot: &Hot| hot.is_for(host, target, headers, is_https);
-            let hot = table.as_mut()?.find(hash_of(host, target), fits)?;
+            let (table, hash) = (table.as_mut()?, url_hash(host.as_bytes(), target));
+            let hot = table.find(hash, fits)?;
             let kind = Kind::of(method, uri, headers)?;
             // A response that is found while the member is current cannot be covered by an earlier acknowledged purge.
             let is_current = self.members.as_ref().is_none_or(Peers::is_surely_current);
@@ -113,7 +116,7 @@ impl Proxy {
                 return None;
             }
             let object = self.store.find_again(&hot.known, hot.list.as_ref())?;
-            hot.answer(request, kind, object, now)
+            hot.answer(request, hash, kind, object, now)
         })
     }
 }
@@ -176,7 +179,7 @@ pub(crate) fn note(
     HOT.with_borrow_mut(|table| {
         let table = table.get_or_insert_with(|| Table::new(share()));
         let fits = |hot: &Hot| hot.is_for(host, target, &request.headers, is_https);
-        table.replace(hash_of(host, target), fits, weight(head, object, text), make);
+        table.replace(url_hash(host.as_bytes(), target), fits, weight(head, object, text), make);
     });
 }
 
@@ -231,6 +234,7 @@ impl Hot {
     fn answer(
         &self,
         request: &Parts,
+        hash: u64,
         kind: Kind,
         object: Object,
         now: Timestamp,
@@ -258,7 +262,7 @@ impl Hot {
             }
             Answer::Parts(_) | Answer::Unsatisfiable | Answer::Forward => return None,
         };
-        Some(HotHit { status, fields, object, range, route: self.route_id })
+        Some(HotHit { status, fields, object, range, route: self.route_id, hash })
     }
 
     /// Whether the client's directives let it have the response without a validation.
@@ -331,12 +335,12 @@ fn weight(head: &Stored, object: &Object, text: usize) -> u32 {
     u32::try_from(bytes as u64 + (object.len() >> 14)).unwrap_or(u32::MAX)
 }
 
-/// Not keyed: targets that collide only push each other out, and are then found the long way.
-fn hash_of(host: &HeaderValue, target: &str) -> u64 {
+/// The hash of a host and a target. Not keyed: targets that collide only push each other out, and are then found the long way.
+pub fn url_hash(host: &[u8], target: &str) -> u64 {
     let mut hash = 0_u64;
     let mut add =
         |word: u64| hash = (hash.rotate_left(5) ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    for text in [host.as_bytes(), target.as_bytes()] {
+    for text in [host, target.as_bytes()] {
         let (words, rest) = text.as_chunks::<8>();
         for word in words {
             add(u64::from_le_bytes(*word));

@@ -15,11 +15,11 @@ use super::explain;
 use super::history::History;
 use super::messages::{Answer, full, json, live, text};
 use super::table::Snapshot;
-use super::ticker;
 use super::{
     cache_watch, cluster, dashboard, events, metrics, objects, origin, purge, regions, resolve,
     settings,
 };
+use super::{ticker, top};
 use crate::clock::now_ms;
 use crate::http::date;
 use crate::http::problem::Problem;
@@ -38,6 +38,7 @@ straightway admin listener
                       serve lease in its cluster
 /api/stats            statistics as JSON, or some of them in rkyv (Accept: application/rkyv)
 /api/history          the figures of the last two hours as JSON: ?range_s=
+/api/top              the URLs with the most traffic in the last minute: ?by=requests, bytes or misses, ?limit=
 /api/regions          what the cache's regions hold
 /api/objects          stored objects as JSON: ?prefix=, ?limit=, ?cursor=
 /api/du               what takes the space, by route and next path segment: ?prefix=, ?host=, ?limit=
@@ -85,17 +86,19 @@ async fn route(
         "/api/config" if request.method() == Method::PATCH => settings::change(node, request).await,
         "/api/config" if request.method() == Method::POST => settings::reload(node, request).await,
         "/api/config" if !reads => Err(Problem::method("GET, HEAD, PATCH, POST")),
-        "/api/explain" if !reads => Err(Problem::method("GET, HEAD")),
-        "/api/explain" => {
-            json(&explain::answer(node, request.uri().query().unwrap_or_default()).await?)
-        }
         "/api" | "/api/regions" | "/metrics" | "/health/live" | "/health/ready" | "/api/stats"
-        | "/api/objects" | "/api/history" | "/api/resolve"
+        | "/api/objects" | "/api/history" | "/api/resolve" | "/api/top" | "/api/explain"
             if !reads =>
         {
             Err(Problem::method("GET, HEAD"))
         }
         "/api" => Ok(text(StatusCode::OK, "text/plain; charset=utf-8", INDEX.into())),
+        "/api/explain" => {
+            json(&explain::answer(node, request.uri().query().unwrap_or_default()).await?)
+        }
+        "/api/top" => {
+            json(&top::answer(node, request.headers(), request.uri().query().unwrap_or_default())?)
+        }
         "/api/regions" => json(&regions::current(node)),
         "/metrics" => render_metrics(node, request.headers()).await,
         "/health/live" => Ok(live()),

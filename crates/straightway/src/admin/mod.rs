@@ -23,6 +23,7 @@ mod settings;
 mod starting;
 pub mod table;
 mod ticker;
+mod top;
 
 use std::convert::Infallible;
 use std::sync::Arc;

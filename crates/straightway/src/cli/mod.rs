@@ -29,6 +29,7 @@ mod several;
 mod spans;
 mod stat;
 mod sync;
+mod top;
 mod typed_path;
 mod warm;
 mod watch;
@@ -83,6 +84,8 @@ enum Command {
     Reload(reload::Reload),
     /// Show the events of a node as they happen
     Watch(watch::Watch),
+    /// Show the URLs with the most requests, bytes or misses in the last minute
+    Top(top::Top),
     /// Show and change the cluster that a node belongs to
     Cluster(cluster::Cluster),
     /// Check a cache file that is not in use
@@ -117,6 +120,7 @@ pub fn main() -> ExitCode {
         Command::Purge(purge) => talk(purge.run(&global)),
         Command::Reload(reload) => talk(reload.run(&global)),
         Command::Watch(watch) => talk(watch.run(&global)),
+        Command::Top(top) => talk(top.run(&global)),
         Command::Cluster(cluster) => talk(cluster.run(&global)),
         Command::Fsck(fsck) => fsck.run(&global),
         Command::Probe(probe) => probe.run(&global),

@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn requests_and_bytes_are_added_up_over_threads_and_routes() {
-        let threads = [ServedCounters::default(), ServedCounters::default()];
+        let threads: Vec<_> = (0..2).map(|_| ServedCounters::default()).collect();
         let hit = Outcome { route: RouteId(0), how: Served::Hit, reason: None };
         for thread in &threads {
             thread.count_request(hit);

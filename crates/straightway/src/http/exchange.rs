@@ -7,6 +7,7 @@
 //! Only the thread of the connection writes these fields. They are atomic because the type must be `Sync`.
 mod pin;
 mod record;
+mod top;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -30,6 +31,7 @@ use crate::access_log::Record;
 use crate::counters::{Cut, Shard, bump};
 use crate::served::ServedNote;
 use crate::state::NodeState;
+use crate::top::Transfer;
 
 /// From this body length on, the cost of sending is always measured. Below it is sampled, because reading the clock twice takes
 /// 50 ns.
@@ -121,6 +123,10 @@ pub(crate) struct Exchange {
     /// Whether there is such a record.
     has_record: AtomicBool,
     route: ServedNote,
+    /// The current body, if it is counted among the hottest URLs while it is sent.
+    transfer: Mutex<Option<Transfer>>,
+    /// Whether there is such a body.
+    has_transfer: AtomicBool,
     /// Interim responses of an origin that are not sent yet.
     pub(crate) interim: Interim,
     pub(crate) presence: Presence,
@@ -168,6 +174,8 @@ impl Exchange {
             record: Mutex::new(None),
             has_record: AtomicBool::new(false),
             route: ServedNote::default(),
+            transfer: Mutex::new(None),
+            has_transfer: AtomicBool::new(false),
             interim: Interim::default(),
             presence: Presence::default(),
             parking: Parking::default(),
@@ -410,6 +418,7 @@ impl Exchange {
 
     /// Counts the sent bytes and releases the object.
     fn settle(&self) {
+        self.count_progress(true);
         let sent = self.sent.load(Ordering::Relaxed);
         self.sent.store(0, Ordering::Relaxed);
         if !self.is_stream {
@@ -485,6 +494,7 @@ impl Exchange {
         if self.cut().is_some() {
             return;
         }
+        self.count_progress(false);
         let limits = self.node.limits();
         let lasts = |since_ms: u64, limit: Duration| {
             let limit_ms = u64::try_from(limit.as_millis()).unwrap_or(u64::MAX);

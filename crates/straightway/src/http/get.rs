@@ -1,8 +1,11 @@
 //! GET and HEAD: the stored object or, if there is none, the answer of another protocol.
 use std::sync::Arc;
 
-use http::Response;
 use http::request::Parts;
+use http::uri::PathAndQuery;
+use http::{Response, StatusCode, Uri};
+use http_body::Body as _;
+use straightway_proxy::url_hash;
 
 use super::authorize::authorize;
 use super::body::Body;
@@ -35,5 +38,17 @@ pub(crate) async fn answer(
     match protocols::missing(exchange, method, uri, headers) {
         Some(answer) => answer.await,
         None => Err(missing),
+    }
+}
+
+/// Counts a read of one of the node's own objects among the hottest URLs.
+pub(super) fn count_url(exchange: &Exchange, uri: &Uri, answer: &Result<Response<Body>, Problem>) {
+    let (status, len) = match answer {
+        Ok(response) => (response.status(), response.body().size_hint().exact()),
+        Err(problem) => (problem.status(), Some(0)),
+    };
+    if let Some(sample) = exchange.sample(len, status == StatusCode::NOT_FOUND) {
+        let target = uri.path_and_query().map_or("", PathAndQuery::as_str);
+        exchange.count_url(sample, None, url_hash(b"", target), || ("", target));
     }
 }

@@ -110,7 +110,11 @@ async fn respond(
     }
     match (refused, &parts.method) {
         (Some(problem), _) => protocols::refusal(exchange.node(), parts, problem),
-        (None, &Method::GET | &Method::HEAD) => get::answer(exchange, parts).await,
+        (None, &Method::GET | &Method::HEAD) => {
+            let answer = get::answer(exchange, parts).await;
+            get::count_url(exchange, &parts.uri, &answer);
+            answer
+        }
         _ => change(exchange, take_head(parts), take(body)).await,
     }
 }

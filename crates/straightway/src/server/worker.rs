@@ -149,6 +149,7 @@ async fn sweep(pool: Arc<Pool>) {
         let now_ms =
             u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX).saturating_add(1);
         pool.clock_ms.store(now_ms, Ordering::Relaxed);
+        pool.node.shard(pool.index).top.tick(now_ms);
         for exchange in pool.open.lock().values() {
             exchange.check(now_ms, period_ms);
         }

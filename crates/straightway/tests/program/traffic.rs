@@ -1,7 +1,8 @@
-//! Statistics by route, and the JSON access log.
+//! Statistics by route, the JSON access log, and `top`.
 use serde_json::{Value, json};
 use straightway_testing::wait_until;
 
+use crate::behind_routes::run;
 use crate::mirrors::Setup;
 use crate::origins::{Origin, Reply, is_hit};
 use crate::process::Client;
@@ -81,4 +82,73 @@ fn routes_are_counted_and_logged_by_name_across_reloads() {
     assert_eq!((&passed["route"], &passed["user_agent"]), (&json!("/c/"), &json!(agent[0].1)));
     assert!(passed["host"].is_string(), "{passed}");
     assert_eq!(last_line("\"/own\"").get("route"), Some(&Value::Null));
+}
+
+#[test]
+fn top_has_exact_counts_on_a_quiet_node() {
+    let origin = start_origin();
+    let site = format!("[[route]]\nhost = 'site.example'\norigin = '{}'\n", origin.url());
+    let setup = Setup::start(&(site + &route("/a/", &origin)), &[]);
+    let mut client = setup.node.client();
+    assert_eq!(client.put("/large", &vec![7; 3 << 20]).unwrap(), 201);
+    assert_eq!(client.get("/large").unwrap().body.len(), 3 << 20);
+    let hot = heat(&mut client, "/a/x") + heat(&mut setup.node.client(), "/a/x");
+    for number in 0..4 {
+        client.get(&format!("/a/fleeting?sig=s3cret{number}")).unwrap();
+    }
+    assert_eq!(client.get(&format!("/{}", "long".repeat(200))).unwrap().status, 404);
+    client.get("http://site.example/fleeting").unwrap();
+
+    let printed = |words: &[&str]| String::from_utf8(run(&setup.node, words).stdout).unwrap();
+    let top = |by| -> Vec<Value> {
+        let mut all: Value =
+            serde_json::from_str(&printed(&["top", "--json", "--by", by])).unwrap();
+        serde_json::from_value(all["urls"].take()).unwrap()
+    };
+    let by_requests = top("requests");
+    assert_eq!(by_requests.len(), 5, "{by_requests:?}");
+    let first = ["url", "route", "requests", "bytes"].map(|name| by_requests[0][name].clone());
+    assert_eq!(first, [json!("/a/x"), json!("/a/"), json!(hot), json!(4 * hot)]);
+    let large =
+        json!({ "url": "/large", "route": null, "requests": 1, "bytes": 3 << 20, "misses": 0 });
+    assert_eq!(top("bytes")[0], large);
+    let by_misses = top("misses");
+    let misses =
+        |url: &str| by_misses.iter().find(|row| row["url"] == url).map(|row| &row["misses"]);
+    assert_eq!(misses("/a/fleeting?sig=REDACTED"), Some(&json!(4)));
+    assert_eq!(misses("http://site.example/fleeting"), Some(&json!(1)));
+    assert_eq!(misses(&format!("/{}lon…", "long".repeat(79))), Some(&json!(1)));
+    assert_eq!(misses("/large"), None);
+
+    let table = printed(&["top", "--by", "bytes", "-n", "1"]);
+    let words: Vec<_> = table.split_whitespace().collect();
+    assert_eq!(words.join(" "), "REQUESTS BYTES MISSES ROUTE URL 1 3.00 MiB 0 - /large");
+    assert_eq!(run(&setup.node, &["top", "-n", "0"]).status.code(), Some(2));
+    let mut admin = Client::connect(setup.node.admin).unwrap();
+    for query in ["by=size", "limit=-1", "page=2"] {
+        assert_eq!(admin.get(&format!("/api/top?{query}")).unwrap().status, 400, "{query}");
+    }
+}
+
+#[test]
+fn top_shows_a_download_while_it_runs_and_only_to_holders_of_the_token() {
+    let origin = Origin::start();
+    let (reply, hold) = Reply::ok(vec![7; 2 << 20]).with("cache-control: no-store").held_at(1000);
+    origin.answers("/large", [reply]);
+    let dir = tempfile::tempdir().unwrap();
+    let token = dir.path().join("token");
+    std::fs::write(&token, "a token for this test").unwrap();
+    let with_token = ["--token-file", token.to_str().unwrap()];
+    let setup = Setup::start(&route("/", &origin), &with_token);
+    assert_eq!(Client::connect(setup.node.admin).unwrap().get("/api/top").unwrap().status, 401);
+    let bytes = || {
+        let output = run(&setup.node, &[&["top", "--json"][..], &with_token].concat());
+        serde_json::from_slice::<Value>(&output.stdout).unwrap()["urls"][0]["bytes"].as_u64()
+    };
+    let mut client = setup.node.client();
+    client.send("GET", "/large", &[], None).unwrap();
+    wait_until("the first bytes", || bytes().is_some_and(|bytes| (1..2000).contains(&bytes)));
+    hold.release();
+    assert_eq!(client.answer("GET").unwrap().body.len(), 2 << 20);
+    wait_until("all bytes", || bytes() == Some(2 << 20));
 }

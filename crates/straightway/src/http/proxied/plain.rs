@@ -3,12 +3,13 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use http::request::Parts;
+use http::uri::PathAndQuery;
 use http::{Request, Response};
 use straightway_cache::Object;
 use straightway_proxy::{HotHit, Proxy, StoredBody};
 
 use super::reply::{stored_body, with_fallback};
-use super::request::{request, route};
+use super::request::{host_of, request, route};
 use crate::http::body::Body;
 use crate::http::exchange::Exchange;
 use crate::served::Served;
@@ -20,13 +21,18 @@ pub(in crate::http) async fn answer(
     origins: &Arc<Proxy>,
     parts: &mut Parts,
 ) -> Option<Response<Body>> {
-    let HotHit { status, fields, object, range, route } =
+    let HotHit { status, fields, object, range, route, hash } =
         origins.find_hot(parts, exchange.is_https())?;
     let mut body = if range.is_empty() {
         Body::Empty
     } else {
         stored_body(exchange, &object, range.clone()).await.ok()?
     };
+    if let Some(sample) = exchange.sample(Some(range.end - range.start), false) {
+        let Parts { uri, headers, .. } = &*parts;
+        let url = || (host_of(uri, headers), uri.path_and_query().map_or("", PathAndQuery::as_str));
+        exchange.count_url(sample, Some(route), hash, url);
+    }
     if matches!(body, Body::Object(_)) {
         body = with_lazy_fallback(exchange, origins, parts, object, range, body);
     }

@@ -6,10 +6,11 @@ use std::task::{Context, Poll, ready};
 use futures_util::StreamExt as _;
 use http::header::CONTENT_RANGE;
 use http::{Response, StatusCode};
+use http_body::Body as _;
 use straightway_cache::{CacheError, Object, ReadPath};
 use straightway_proxy::{
     DISK_TIMEOUT, Delivery, OriginError, ProxyBody, ProxyError, ProxyRequest, ProxyResponse,
-    StoredBody,
+    StoredBody, url_hash,
 };
 
 use crate::http::arriving::ArrivingBody;
@@ -59,6 +60,7 @@ pub(super) async fn respond(
         }
     };
     exchange.served(request.route().id(), result.served, result.reason);
+    count_url(exchange, request, result.served, response.body().size_hint().exact());
     Ok(Some(response))
 }
 
@@ -82,8 +84,18 @@ pub(super) fn with_fallback(
     Body::Arriving(Box::new(ArrivingBody::stored(exchange.clone(), body, fallback)))
 }
 
+/// Counts a request among the hottest URLs. `len` is that of the body, if it is known.
+fn count_url(exchange: &Exchange, request: &ProxyRequest, how: Served, len: Option<u64>) {
+    if let Some(sample) = exchange.sample(len, !how.is_from_cache()) {
+        let (host, target) = request.client_url();
+        let hash = url_hash(host.as_bytes(), target);
+        exchange.count_url(sample, Some(request.route().id()), hash, || (host, target));
+    }
+}
+
 fn failed(exchange: &Exchange, request: &ProxyRequest, error: &ProxyError) -> Problem {
     exchange.served(request.route().id(), Served::Failed, None);
+    count_url(exchange, request, Served::Failed, Some(0));
     tracing::debug!(%error, "a request behind a route failed");
     let status = match error {
         ProxyError::Origin(origin) => match **origin {

@@ -1,0 +1,78 @@
+//! `/api/top?by=&limit=`: the URLs with the most requests, bytes or misses in the last minute.
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+
+use http::{HeaderMap, StatusCode};
+use serde_json::{Value, json};
+use straightway_proxy::{Routes, redacted};
+
+use crate::auth::Act;
+use crate::config::settings::HostHeader;
+use crate::http::problem::Problem;
+use crate::state::NodeState;
+use crate::top::{Counts, KEPT, Url, WINDOW_S};
+
+/// URLs in an answer when the request does not say.
+const DEFAULT_LIMIT: usize = 20;
+
+type Measure = fn(&Counts) -> u64;
+
+/// Needs a token if the node has one, like the feed, because it also shows URLs that are never stored.
+pub(super) fn answer(node: &NodeState, headers: &HeaderMap, query: &str) -> Result<Value, Problem> {
+    node.tokens.judge(headers, Act::List("/")).map_err(|_| Problem::unauthorized())?;
+    let (measure, limit) = parse(query)?;
+    let routes = node.proxied().map(|proxy| proxy.routes.load_full()).unwrap_or_default();
+    let mut urls: Vec<_> =
+        add_up(node, &routes).into_iter().filter(|(_, counts)| measure(counts) > 0).collect();
+    urls.sort_by_key(|(_, counts)| Reverse((measure(counts), counts.requests, counts.bytes)));
+    let urls = urls.into_iter().take(limit).map(|((url, route), counts)| {
+        let (Counts { requests, bytes, misses }, route) = (counts, route.as_deref());
+        json!({ "url": url, "route": route, "requests": requests, "bytes": bytes, "misses": misses })
+    });
+    Ok(json!({ "window_s": WINDOW_S, "urls": urls.collect::<Value>() }))
+}
+
+/// The counts of all threads, by the URL as it is shown and the name of its route.
+fn add_up(node: &NodeState, routes: &Routes) -> BTreeMap<(String, Option<Arc<str>>), Counts> {
+    let for_any_host = routes.iter().filter(|route| {
+        route.settings.host.is_none() && route.settings.host_header != HostHeader::Client
+    });
+    let for_any_host: HashSet<_> = for_any_host.map(|route| route.id()).collect();
+    let mut sums = BTreeMap::<_, Counts>::new();
+    for (url, counts) in node.shards().iter().flat_map(|shard| shard.top.urls()) {
+        let with_host = url.route.is_some_and(|route| !for_any_host.contains(&route));
+        let route = url.route.map(|route| routes.name_of(route));
+        *sums.entry((shown(&url, with_host), route)).or_default() += counts;
+    }
+    sums
+}
+
+/// A URL in a form that the commands take.
+fn shown(url: &Url, with_host: bool) -> String {
+    let (host, target) = url.host_and_target();
+    let (target, end) = (redacted(target), if url.is_cut { "…" } else { "" });
+    if !with_host || host.is_empty() {
+        return format!("{target}{end}");
+    }
+    let scheme = if url.is_https { "https" } else { "http" };
+    format!("{scheme}://{}{target}{end}", host.to_ascii_lowercase())
+}
+
+fn parse(query: &str) -> Result<(Measure, usize), Problem> {
+    let bad = |detail: &str| Problem::new(StatusCode::BAD_REQUEST, detail.to_owned());
+    let (mut measure, mut limit): (Measure, _) = (|counts| counts.requests, DEFAULT_LIMIT);
+    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
+        match pair.split_once('=').unwrap_or((pair, "")) {
+            ("by", "requests") => measure = |counts| counts.requests,
+            ("by", "bytes") => measure = |counts| counts.bytes,
+            ("by", "misses") => measure = |counts| counts.misses,
+            ("by", _) => return Err(bad("by must be requests, bytes or misses")),
+            ("limit", number) => {
+                limit = number.parse().map_err(|_| bad("limit is not a number"))?;
+            }
+            (name, _) => return Err(bad(&format!("{name:?} is not known here; use by and limit"))),
+        }
+    }
+    Ok((measure, limit.clamp(1, KEPT)))
+}

@@ -1,0 +1,191 @@
+//! The URLs with the most requests, bytes and misses in the last minute.
+//!
+//! Each network thread has a [sampler] that chooses requests, and a [sketch] that counts the chosen ones. Readers add up the threads.
+mod sampler;
+mod sketch;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+use straightway_proxy::RouteId;
+
+use self::sampler::Sampler;
+pub(crate) use self::sketch::{Counts, KEPT};
+use self::sketch::{STEPS, Sketch};
+
+/// The window moves in steps of this length.
+const STEP_MS: u64 = 5000;
+/// The length of the window, in seconds.
+pub(crate) const WINDOW_S: u64 = STEP_MS * STEPS as u64 / 1000;
+/// How often the sampler adapts to the rate of requests.
+const PERIOD_MS: u64 = 1000;
+/// Most bytes of a URL's host and target that are kept.
+const MAX_URL_BYTES: usize = 320;
+/// A body of up to this length is counted whole when it begins. A longer one is counted as it is sent, because that may take longer
+/// than the window, and clients often stop in the middle.
+const SHORT_BODY_BYTES: u64 = 1 << 20;
+
+/// The hottest URLs of one network thread, in at most 0.4 MiB. Only that thread writes them.
+#[derive(Debug, Default)]
+pub(crate) struct Top {
+    sampler: Sampler,
+    /// Locked for chosen requests only. Readers hold it while they copy it.
+    sketch: Mutex<Sketch<Arc<Url>>>,
+    /// When the sampler's period began, by the thread's clock.
+    period_ms: AtomicU64,
+}
+
+/// What a client has asked for.
+#[derive(Debug)]
+pub(crate) struct Url {
+    /// `None`: one of the node's own objects.
+    pub(crate) route: Option<RouteId>,
+    pub(crate) is_https: bool,
+    /// Whether the end is missing.
+    pub(crate) is_cut: bool,
+    /// The host, and then the target.
+    text: String,
+    host_len: usize,
+}
+
+/// A request that was chosen to be counted.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Sample {
+    weight: u64,
+    len: Option<u64>,
+    is_miss: bool,
+}
+
+/// A long body of a chosen request, while it is sent.
+#[derive(Debug)]
+pub(crate) struct Transfer {
+    hash: u64,
+    url: Arc<Url>,
+    weight: u64,
+    /// `u64::MAX` if it is not known.
+    len: u64,
+    counted: u64,
+}
+
+impl Top {
+    /// Decides whether a request is counted. `len` is that of its answer's body, if it is known.
+    #[inline]
+    pub(crate) fn sample(&self, len: Option<u64>, is_miss: bool) -> Option<Sample> {
+        let weight = self.sampler.weight(len, is_miss)?;
+        Some(Sample { weight, len, is_miss })
+    }
+
+    /// Counts a request for the URL with this hash. Returns a transfer if the bytes are left to [`Self::count_progress`].
+    pub(crate) fn count(
+        &self,
+        Sample { weight, len, is_miss }: Sample,
+        hash: u64,
+        url: impl FnOnce() -> Url,
+    ) -> Option<Transfer> {
+        let len = len.unwrap_or(u64::MAX);
+        let is_short = len <= SHORT_BODY_BYTES;
+        let counts = Counts {
+            requests: weight,
+            bytes: if is_short { len * weight } else { 0 },
+            misses: if is_miss { weight } else { 0 },
+        };
+        let mut sketch = self.sketch.lock();
+        sketch.add(hash, counts, || Arc::new(url()));
+        if is_short {
+            return None;
+        }
+        Some(Transfer { hash, url: sketch.item(hash)?.clone(), weight, len, counted: 0 })
+    }
+
+    /// Counts the bytes since the last call. `sent` includes the head, so the length of the body limits it.
+    pub(crate) fn count_progress(&self, transfer: &mut Transfer, sent: u64) {
+        let more = sent.min(transfer.len).saturating_sub(transfer.counted);
+        if more > 0 {
+            transfer.counted += more;
+            let counts = Counts { bytes: more * transfer.weight, ..Counts::default() };
+            self.sketch.lock().add(transfer.hash, counts, || transfer.url.clone());
+        }
+    }
+
+    /// Moves the window and adapts the sampler. The thread calls this several times a second.
+    pub(crate) fn tick(&self, now_ms: u64) {
+        let began_ms = self.period_ms.load(Ordering::Relaxed);
+        if now_ms < began_ms + PERIOD_MS {
+            return;
+        }
+        self.period_ms.store(now_ms, Ordering::Relaxed);
+        self.sampler.end_period(now_ms - began_ms);
+        for _ in (began_ms / STEP_MS..now_ms / STEP_MS).take(STEPS) {
+            self.sketch.lock().advance();
+        }
+    }
+
+    /// The URLs, with their counts in the window.
+    pub(crate) fn urls(&self) -> Vec<(Arc<Url>, Counts)> {
+        self.sketch.lock().totals().map(|(url, counts)| (url.clone(), counts)).collect()
+    }
+}
+
+impl Url {
+    /// Keeps the start of a URL.
+    pub(crate) fn new(route: Option<RouteId>, is_https: bool, host: &str, target: &str) -> Self {
+        let is_cut = host.len() + target.len() > MAX_URL_BYTES;
+        let (mut host, mut target) = (host, target);
+        if is_cut {
+            host = &host[..host.floor_char_boundary(MAX_URL_BYTES / 2)];
+            target = &target[..target.floor_char_boundary(MAX_URL_BYTES - host.len())];
+        }
+        let mut text = String::with_capacity(host.len() + target.len());
+        text.push_str(host);
+        text.push_str(target);
+        Self { route, is_https, is_cut, text, host_len: host.len() }
+    }
+
+    /// The host, and the target with any secrets that it has.
+    pub(crate) fn host_and_target(&self) -> (&str, &str) {
+        self.text.split_at(self.host_len)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn count(top: &Top, len: u64) -> Option<Transfer> {
+        let sample = top.sample(Some(len), false).expect("a quiet thread");
+        top.count(sample, 1, || Url::new(None, false, "", "/a"))
+    }
+
+    fn counts(top: &Top) -> Vec<(u64, u64)> {
+        top.urls().into_iter().map(|(_, counts)| (counts.requests, counts.bytes)).collect()
+    }
+
+    #[test]
+    fn a_request_is_shown_for_a_minute() {
+        let top = Top::default();
+        assert!(count(&top, 10).is_none());
+        (1..60_000).step_by(250).for_each(|now_ms| top.tick(now_ms));
+        assert_eq!(counts(&top), [(1, 10)]);
+        top.tick(61_000);
+        assert_eq!(counts(&top), []);
+    }
+
+    #[test]
+    fn a_download_that_outlasts_the_window_shows_with_the_bytes_that_were_sent_in_it() {
+        let top = Top::default();
+        let mut transfer = count(&top, 1 << 30).expect("a long body");
+        top.count_progress(&mut transfer, 1000);
+        assert_eq!(counts(&top), [(1, 1000)]);
+        top.tick(3_600_000);
+        top.count_progress(&mut transfer, (1 << 30) + 200);
+        assert_eq!(counts(&top), [(0, (1 << 30) - 1000)]);
+    }
+
+    #[test]
+    fn a_long_url_is_cut_between_characters() {
+        let url = Url::new(None, false, &"h".repeat(1000), &format!("/{}", "ä".repeat(1000)));
+        let (host, target) = url.host_and_target();
+        assert!(url.is_cut && host.len() + target.len() <= MAX_URL_BYTES && target.ends_with('ä'));
+    }
+}

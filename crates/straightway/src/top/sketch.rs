@@ -1,0 +1,206 @@
+//! A table of bounded size that finds the heavy hitters of a sliding window: by requests, by bytes and by misses.
+//!
+//! It is the algorithm of Misra and Gries, with weights. Each entry has a score for each measure. When the table is full, all scores are
+//! lowered until at most [`KEPT`] of each measure are left, and entries without any are dropped. So an item loses at most one part in
+//! `KEPT` of the measure's total. The counts that are shown are those since the item entered, so they are never too high.
+use std::collections::BTreeMap;
+use std::ops::AddAssign;
+
+/// The number of steps in the window. The newest one is not complete.
+pub(super) const STEPS: usize = 12;
+/// Most entries that each measure keeps when the table is full.
+pub(crate) const KEPT: usize = 100;
+/// Most entries. The room beyond those that are kept makes pruning rare.
+const CAPACITY: usize = 450;
+
+/// What an item has caused.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Counts {
+    pub(crate) requests: u64,
+    pub(crate) bytes: u64,
+    pub(crate) misses: u64,
+}
+
+/// Items of the type `T`, by their hashes.
+#[derive(Debug)]
+pub(super) struct Sketch<T> {
+    entries: BTreeMap<u64, Box<Entry<T>>>,
+    /// The place of the newest step.
+    step: usize,
+}
+
+#[derive(Debug)]
+struct Entry<T> {
+    item: T,
+    steps: [Counts; STEPS],
+    score: Counts,
+}
+
+impl Counts {
+    fn combine(self, other: Self, each: fn(u64, u64) -> u64) -> Self {
+        Self {
+            requests: each(self.requests, other.requests),
+            bytes: each(self.bytes, other.bytes),
+            misses: each(self.misses, other.misses),
+        }
+    }
+}
+
+impl AddAssign for Counts {
+    fn add_assign(&mut self, more: Self) {
+        self.requests += more.requests;
+        self.bytes += more.bytes;
+        self.misses += more.misses;
+    }
+}
+
+impl<T> Default for Sketch<T> {
+    fn default() -> Self {
+        Self { entries: BTreeMap::new(), step: 0 }
+    }
+}
+
+impl<T> Sketch<T> {
+    /// Adds to the counts of an item, which is made only if the table lacks it.
+    pub(super) fn add(&mut self, hash: u64, counts: Counts, item: impl FnOnce() -> T) {
+        if let Some(entry) = self.entries.get_mut(&hash) {
+            entry.steps[self.step] += counts;
+            entry.score += counts;
+            return;
+        }
+        if self.entries.len() >= CAPACITY {
+            self.prune();
+        }
+        let mut steps = [Counts::default(); STEPS];
+        steps[self.step] = counts;
+        self.entries.insert(hash, Box::new(Entry { item: item(), steps, score: counts }));
+    }
+
+    /// The item with this hash.
+    pub(super) fn item(&self, hash: u64) -> Option<&T> {
+        self.entries.get(&hash).map(|entry| &entry.item)
+    }
+
+    /// Begins a new step, and forgets the oldest one.
+    pub(super) fn advance(&mut self) {
+        self.step = (self.step + 1) % STEPS;
+        self.entries.retain(|_, entry| {
+            entry.steps[self.step] = Counts::default();
+            // Otherwise an item that was heavy long ago would keep its place.
+            let total = entry.total();
+            entry.score = entry.score.combine(total, u64::min);
+            total != Counts::default()
+        });
+    }
+
+    /// All items, with their counts in the window.
+    pub(super) fn totals(&self) -> impl Iterator<Item = (&T, Counts)> {
+        self.entries.values().map(|entry| (&entry.item, entry.total()))
+    }
+
+    #[cold]
+    fn prune(&mut self) {
+        let first_dropped = |measure: fn(&Counts) -> u64| {
+            let mut scores: Vec<u64> =
+                self.entries.values().map(|entry| measure(&entry.score)).collect();
+            *scores.select_nth_unstable_by(KEPT, |one, other| other.cmp(one)).1
+        };
+        let floor = Counts {
+            requests: first_dropped(|score| score.requests),
+            bytes: first_dropped(|score| score.bytes),
+            misses: first_dropped(|score| score.misses),
+        };
+        self.entries.retain(|_, entry| {
+            entry.score = entry.score.combine(floor, u64::saturating_sub);
+            entry.score != Counts::default()
+        });
+    }
+}
+
+impl<T> Entry<T> {
+    fn total(&self) -> Counts {
+        self.steps.iter().fold(Counts::default(), |sum, step| sum.combine(*step, u64::wrapping_add))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cmp::Reverse;
+
+    use straightway_testing::Random;
+
+    use super::*;
+
+    const MEASURES: [fn(&Counts) -> u64; 3] = [|c| c.requests, |c| c.bytes, |c| c.misses];
+    const REQUEST: Counts = Counts { requests: 1, bytes: 10, misses: 0 };
+
+    /// One of 65,535 ranks, with a probability that halves when the rank doubles.
+    fn zipf(random: &mut Random) -> u64 {
+        let octave = 1 << random.below(16);
+        octave + random.below(octave)
+    }
+
+    #[test]
+    fn the_heavy_hitters_of_a_zipf_stream_are_found_in_bounded_memory() {
+        for seed in 0..4 {
+            let (mut random, mut sketch) = (Random::new(seed), Sketch::default());
+            let mut truth = BTreeMap::<u64, Counts>::new();
+            for request in 0..30_000 {
+                // Each measure has heavy hitters of its own, and those of bytes are asked for once.
+                let (item, bytes, misses) = match random.below(3000) {
+                    0 => (1 << 20 | request, (1 + random.below(8)) << 30, 0),
+                    1..300 => (1 << 21 | zipf(&mut random), 100, 1),
+                    _ => (zipf(&mut random), 1000, 0),
+                };
+                let counts = Counts { requests: 1, bytes, misses };
+                sketch.add(item, counts, || item);
+                *truth.entry(item).or_default() += counts;
+                assert!(sketch.entries.len() <= CAPACITY);
+                if request % 3000 == 0 {
+                    sketch.advance();
+                }
+            }
+            assert!(truth.len() > 10 * CAPACITY);
+            let found: BTreeMap<u64, Counts> =
+                sketch.totals().map(|(item, counts)| (*item, counts)).collect();
+            for measure in MEASURES {
+                let slack = truth.values().map(measure).sum::<u64>() / KEPT as u64;
+                let shown = |item| found.get(item).map_or(0, measure);
+                let mut ranked: Vec<_> = truth.iter().map(|(item, c)| (measure(c), item)).collect();
+                ranked.sort_by_key(|(count, _)| Reverse(*count));
+                for (rank, (count, item)) in ranked.into_iter().enumerate() {
+                    let slack = if rank < 7 { slack.min(count / 10) } else { slack };
+                    let lost = count.checked_sub(shown(item));
+                    assert!(lost.is_some_and(|lost| lost <= slack), "seed {seed}, rank {rank}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn counts_leave_with_their_step() {
+        let mut sketch = Sketch::default();
+        let requests = |sketch: &Sketch<()>| sketch.totals().map(|((), c)| c.requests).next();
+        sketch.add(1, REQUEST, || ());
+        sketch.advance();
+        sketch.add(1, REQUEST, || ());
+        (2..STEPS).for_each(|_| sketch.advance());
+        for left in [Some(2), Some(1), None] {
+            assert_eq!(requests(&sketch), left);
+            sketch.advance();
+        }
+    }
+
+    #[test]
+    fn a_newcomer_enters_a_table_that_is_full_of_heavy_items() {
+        let mut sketch = Sketch::default();
+        let heavy = Counts { requests: 20, bytes: 200, misses: 0 };
+        (0..CAPACITY as u64).for_each(|item| sketch.add(item, heavy, || item));
+        for other in 1000..3000 {
+            sketch.add(other, REQUEST, || other);
+            sketch.add(u64::MAX, REQUEST, || u64::MAX);
+        }
+        let first = sketch.totals().max_by_key(|(_, counts)| counts.requests);
+        assert_eq!(first.map(|(item, counts)| (*item, counts.requests)), Some((u64::MAX, 2000)));
+    }
+}
