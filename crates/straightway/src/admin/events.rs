@@ -1,7 +1,8 @@
 //! `/events`: the live feed, as a WebSocket (RFC 6455) or as server-sent events for clients that cannot upgrade.
 //!
 //! The query selects events: `kind`, `prefix`, `tag`, `from` (an offset), `epoch`, `on_lag`. A WebSocket is handed over to the
-//! feed's thread. A stream of server-sent events reads the ring itself.
+//! feed's thread. A stream of server-sent events reads the ring itself. With `requests=true`, both come from the feed of
+//! requests, and `prefix`, `status` and `result` select them.
 use std::convert::Infallible;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -23,6 +24,7 @@ use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
 use straightway_codec::event::{GapReason, Kind, Subscribe};
 use straightway_codec::ws::{accept_key, answer_deflate, check_key, tokens};
+use straightway_codec::{Agreed, Encoding, JSON_SUBPROTOCOL};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
@@ -30,7 +32,7 @@ use super::messages::{Answer, full};
 use super::origin;
 use super::pulse::Pulse;
 use crate::auth::Act;
-use crate::feed::{Filter, Reserved, StreamSeat, Subscriber, from_query};
+use crate::feed::{Feed, Filter, RequestFilter, StreamSeat, Subscriber, Watcher, from_query};
 use crate::http::problem::Problem;
 use crate::state::NodeState;
 
@@ -54,18 +56,69 @@ pub(super) fn answer(
     let headers = request.headers();
     origin::check(node, headers, peer)?;
     authorize(node, headers)?;
-    let wanted =
+    let (wanted, requests) =
         from_query(request.uri().query().unwrap_or_default()).map_err(|e| bad(e.to_string()))?;
     let upgrades = list(headers, &UPGRADE).any(|token| token.eq_ignore_ascii_case("websocket"));
     if upgrades {
-        return upgrade(node, request, wanted, peer);
+        return upgrade(Source::new(node, requests)?, request, wanted, peer);
     }
     if list(headers, &ACCEPT).any(|range| range.starts_with("text/event-stream")) {
         let pulse = request.extensions().get::<Arc<Pulse>>().cloned().unwrap_or_default();
-        return stream(node, headers, &wanted, pulse);
+        return stream(Source::new(node, requests)?, headers, &wanted, pulse);
     }
     let detail = "ask for a WebSocket (Upgrade: websocket), or for Accept: text/event-stream";
     Err(Problem::upgrade("websocket", detail))
+}
+
+/// The feed that a client has asked for.
+struct Source {
+    node: Arc<NodeState>,
+    requests: Option<(Arc<Feed>, RequestFilter)>,
+}
+
+impl Source {
+    fn new(node: &Arc<NodeState>, requests: Option<RequestFilter>) -> Result<Self, Problem> {
+        let node = node.clone();
+        let Some(filter) = requests else { return Ok(Self { node, requests: None }) };
+        let feed = node.feed.of_requests().map_err(|error| Problem::busy(error.to_string()))?;
+        let feed = feed.ok_or_else(|| Problem::busy("the node is stopping"))?;
+        Ok(Self { node, requests: Some((feed, filter)) })
+    }
+
+    fn feed(&self) -> &Feed {
+        self.requests.as_ref().map_or(&self.node.feed, |(feed, _)| feed)
+    }
+
+    fn filter(&self, wanted: &Subscribe) -> Result<Filter, Problem> {
+        match &self.requests {
+            Some((_, filter)) => Ok(Filter::of_requests(filter.clone())),
+            None => Filter::of(wanted).map_err(|error| bad(error.to_string())),
+        }
+    }
+
+    /// Starts the publishing of requests, if the client asked for them. The client's position must be fixed before, so that it
+    /// gets all of them.
+    fn watcher(&self) -> Result<Option<Watcher>, Problem> {
+        let Some((_, filter)) = &self.requests else { return Ok(None) };
+        let watcher = self.node.feed.add_watcher(filter);
+        watcher.map(Some).ok_or_else(|| Problem::busy("too many clients watch requests"))
+    }
+
+    fn negotiate<'a>(
+        &self,
+        offers: impl Iterator<Item = &'a str> + Clone,
+    ) -> Result<Agreed, Problem> {
+        let fallback = self.feed().fallback();
+        if self.requests.is_none() {
+            return fallback.negotiate(offers).ok_or_else(|| {
+                bad("none of these subprotocols is spoken; offer straightway.v1.json or straightway.v1.rkyv")
+            });
+        }
+        let json =
+            Agreed { subprotocol: Some(JSON_SUBPROTOCOL), encoding: Encoding::Json, zstd: false };
+        let agreed = fallback.negotiate_among(&[json], offers);
+        agreed.ok_or_else(|| bad("requests are sent only as JSON; offer straightway.v1.json"))
+    }
 }
 
 fn bad(detail: impl Into<String>) -> Problem {
@@ -91,7 +144,7 @@ fn authorize(node: &NodeState, headers: &HeaderMap) -> Result<(), Problem> {
 }
 
 fn upgrade(
-    node: &Arc<NodeState>,
+    source: Source,
     mut request: Request<Incoming>,
     wanted: Subscribe,
     peer: Option<IpAddr>,
@@ -111,9 +164,7 @@ fn upgrade(
     check_key(key).map_err(|error| bad(error.to_string()))?;
     let offers = list(headers, &SEC_WEBSOCKET_PROTOCOL)
         .filter(|offer| !offer.starts_with(BEARER_SUBPROTOCOL));
-    let agreed = node.feed.fallback().negotiate(offers).ok_or_else(|| {
-        bad("none of these subprotocols is spoken; offer straightway.v1.json or straightway.v1.rkyv")
-    })?;
+    let agreed = source.negotiate(offers)?;
     // A browser that offers subprotocols closes the connection unless the answer selects one of them, even if the only one is the
     // token.
     let subprotocol = agreed.subprotocol.map(HeaderValue::from_static).or_else(|| {
@@ -128,9 +179,10 @@ fn upgrade(
         .filter_map(|value| value.to_str().ok())
         .find_map(answer_deflate);
     let accept = accept_key(key);
-    let reserved = node.feed.reserve(&wanted, peer).map_err(|error| bad(error.to_string()))?;
-    let reserved =
+    let reserved = source.feed().reserve_for(source.filter(&wanted)?, peer);
+    let mut reserved =
         reserved.ok_or_else(|| Problem::busy("there is no room for another subscriber"))?;
+    reserved.keep(source.watcher()?);
     let upgrading = hyper::upgrade::on(&mut request);
     let mut response = Response::new(full(Bytes::new()));
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
@@ -147,17 +199,16 @@ fn upgrade(
         answer.insert(SEC_WEBSOCKET_EXTENSIONS, HeaderValue::from_static(deflate));
     }
     // JSON connections have no greeting that contains the position.
-    let place = format!("{}-{}", node.feed.epoch(), reserved.since().saturating_sub(1));
+    let place = format!("{}-{}", source.feed().epoch(), reserved.since().saturating_sub(1));
     if let Ok(place) = HeaderValue::try_from(place) {
         answer.insert(LAST_EVENT_ID, place);
     }
-    let node = node.clone();
     let deflate = deflate.is_some();
     tokio::spawn(async move {
         match take_over(upgrading).await {
             Ok((stream, unread)) => {
                 let subscriber = Subscriber { stream, unread, agreed, deflate, wanted };
-                hand_over(&node, reserved, subscriber);
+                source.feed().join(reserved, subscriber);
             }
             Err(error) => {
                 tracing::debug!(%error, "a subscriber disconnected during the WebSocket upgrade");
@@ -165,10 +216,6 @@ fn upgrade(
         }
     });
     Ok(response)
-}
-
-fn hand_over(node: &NodeState, reserved: Reserved, subscriber: Subscriber) {
-    node.feed.join(reserved, subscriber);
 }
 
 /// The socket, and the bytes that were read after the request.
@@ -184,12 +231,12 @@ async fn take_over(
 
 /// A stream of server-sent events: `id` is the offset, `event` the kind, `data` the JSON.
 fn stream(
-    node: &Arc<NodeState>,
+    source: Source,
     headers: &HeaderMap,
     wanted: &Subscribe,
     pulse: Arc<Pulse>,
 ) -> Result<Response<Answer>, Problem> {
-    let filter = Filter::of(wanted).map_err(|error| bad(error.to_string()))?;
+    let filter = source.filter(wanted)?;
     let last_seen = headers
         .get(LAST_EVENT_ID)
         .and_then(|id| id.to_str().ok())
@@ -197,7 +244,7 @@ fn stream(
         .and_then(|(epoch, offset)| {
             Some((epoch.parse::<u64>().ok()?, offset.parse::<u64>().ok()?))
         });
-    let feed = &node.feed;
+    let feed = source.feed();
     let resume = match last_seen {
         Some((epoch, offset)) => Some((Some(epoch), offset.saturating_add(1))),
         None => wanted.from.map(|from| (wanted.epoch, from)),
@@ -208,11 +255,11 @@ fn stream(
         // The same holds for a future offset.
         Some((_, from)) if from > feed.head() => (0, GapReason::Restarted),
         Some((_, from)) => (from, GapReason::Expired),
+        None if source.requests.is_some() => (feed.head(), GapReason::Lagging),
         None => (feed.head(), GapReason::Expired),
     };
     let seat = feed.stream().ok_or_else(|| Problem::busy("there is no room for another stream"))?;
     let reading = Reading {
-        node: node.clone(),
         filter,
         cursor,
         why,
@@ -221,6 +268,8 @@ fn stream(
         head: feed.watch(),
         pulse,
         _seat: seat,
+        _watcher: source.watcher()?,
+        source,
     };
     let pieces = futures_util::stream::unfold(reading, |mut reading| async move {
         let piece = reading.next().await?;
@@ -235,7 +284,7 @@ fn stream(
 
 /// One reader of the ring.
 struct Reading {
-    node: Arc<NodeState>,
+    source: Source,
     filter: Filter,
     cursor: u64,
     /// The reason to report for the next gap.
@@ -246,17 +295,18 @@ struct Reading {
     head: watch::Receiver<u64>,
     pulse: Arc<Pulse>,
     _seat: StreamSeat,
+    _watcher: Option<Watcher>,
 }
 
 impl Reading {
     /// The next piece of the stream; `None`: the node stops.
     async fn next(&mut self) -> Option<Bytes> {
-        let heartbeat = self.node.feed.limits().heartbeat;
+        let heartbeat = self.source.feed().limits().heartbeat;
         // The connection asks for the next piece once it has room, so the client is reading.
         self.pulse.beat();
         loop {
             self.head.borrow_and_update();
-            if self.node.feed.is_stopping() {
+            if self.source.feed().is_stopping() {
                 return None;
             }
             let (piece, more) = self.gather();
@@ -278,7 +328,7 @@ impl Reading {
 
     fn tell(&mut self, place: u64) -> Bytes {
         self.told = Some(place);
-        Bytes::from(format!("id: {}-{place}\n\n", self.node.feed.epoch()))
+        Bytes::from(format!("id: {}-{place}\n\n", self.source.feed().epoch()))
     }
 
     async fn changed_within(&mut self, time: Duration) -> Option<()> {
@@ -287,7 +337,7 @@ impl Reading {
 
     /// The pending events as text, and whether there may be more.
     fn gather(&mut self) -> (Bytes, bool) {
-        let feed = &self.node.feed;
+        let feed = self.source.feed();
         let mut out = BytesMut::new();
         let batch = feed.read(self.cursor, STREAM_BATCH);
         if let Some((from, to)) = batch.gap {
@@ -299,14 +349,20 @@ impl Reading {
                 &mut out,
                 feed.epoch(),
                 to.saturating_sub(1),
-                Kind::Gap,
+                Kind::Gap.name(),
                 gap.to_string().as_bytes(),
             );
         }
         for slot in &batch.slots {
             let lives = slot.expires_ms.is_none_or(|end| crate::clock::now_ms() < end);
             if lives && self.filter.matches(slot) {
-                put(&mut out, feed.epoch(), slot.offset, slot.kind, &slot.text(feed.forms()));
+                put(
+                    &mut out,
+                    feed.epoch(),
+                    slot.offset,
+                    slot.kind_name(),
+                    &slot.text(feed.forms()),
+                );
             }
         }
         self.cursor = batch.next;
@@ -326,8 +382,8 @@ impl Reading {
     }
 }
 
-fn put(out: &mut BytesMut, epoch: u64, offset: u64, kind: Kind, text: &[u8]) {
-    out.put_slice(format!("id: {epoch}-{offset}\nevent: {}\ndata: ", kind.name()).as_bytes());
+fn put(out: &mut BytesMut, epoch: u64, offset: u64, kind: &str, text: &[u8]) {
+    out.put_slice(format!("id: {epoch}-{offset}\nevent: {kind}\ndata: ").as_bytes());
     out.put_slice(text);
     out.put_slice(b"\n\n");
 }

@@ -95,6 +95,8 @@ pub const FEED: &[Stat<FeedStats>] = stats! {
     Counter zstd_encoded "" "Events compressed with Zstandard, once for all subscribers." |s| s.zstd_encoded;
     Counter fallbacks "" "Times that JSON was used in place of rkyv." |s| s.fallbacks;
     Counter fallbacks_recovered "" "Peers that went back to rkyv." |s| s.fallbacks_recovered;
+    Gauge request_watchers "" "Clients that watch requests. The other numbers of the feed leave them out." |s| s.request_watchers;
+    Counter request_events "" "Requests published for them." |s| s.request_events;
 };
 
 /// The feed optimizer's statistics and plan for one message type.

@@ -33,6 +33,7 @@ mod top;
 mod typed_path;
 mod warm;
 mod watch;
+mod watch_requests;
 
 use std::error::Error;
 use std::process::ExitCode;
@@ -82,7 +83,7 @@ enum Command {
     Purge(purge::Purge),
     /// Have a node read its configuration file and certificates again
     Reload(reload::Reload),
-    /// Show the events of a node as they happen
+    /// Show the events of a node, or its requests, as they happen
     Watch(watch::Watch),
     /// Show the URLs with the most requests, bytes or misses in the last minute
     Top(top::Top),

@@ -1,4 +1,4 @@
-//! `watch`: shows the events of a node as they happen.
+//! `watch`: shows the events of a node, or its requests, as they happen.
 use std::io::{IsTerminal, Write};
 use std::path::PathBuf;
 
@@ -12,16 +12,30 @@ use super::global::Global;
 use super::listeners;
 use super::output::harmless;
 use super::typed_path::typed_path;
+use super::watch_requests::describe;
 use crate::client::FeedClient;
 use crate::config::options::ConfigError;
 use crate::config::units::human_bytes;
+use crate::feed::RequestFilter;
 
 /// Arguments of `watch`.
 #[derive(Debug, Args)]
 pub(super) struct Watch {
-    /// Show only keys that begin with this
+    /// Show only keys that begin with this; with --requests, only such paths
     #[arg(default_value = "")]
     prefix: String,
+    /// The same as PREFIX
+    #[arg(long = "prefix", value_name = "PREFIX", conflicts_with = "prefix")]
+    named_prefix: Option<String>,
+    /// Show finished requests: time (UTC), status, result, reason, size, duration, method and target
+    #[arg(long, conflicts_with_all = ["kinds", "tags", "from", "lossless", "encoding"])]
+    requests: bool,
+    /// Show only requests with these statuses, such as 404 or 5xx
+    #[arg(long = "status", value_name = "STATUS", value_delimiter = ',')]
+    statuses: Vec<String>,
+    /// Show only requests with these results: hit, stale, revalidated, miss, joined, bypass, failed
+    #[arg(long = "result", value_name = "RESULT", value_delimiter = ',')]
+    results: Vec<String>,
     /// Show only these kinds: stored, removed, expired, evicted, purged, stats, member, leader [default: all but stats]
     #[arg(long = "kind", value_name = "KIND", value_delimiter = ',')]
     kinds: Vec<String>,
@@ -47,6 +61,15 @@ pub(super) struct Watch {
 
 impl Watch {
     pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let prefix = self.named_prefix.unwrap_or(self.prefix);
+        if !self.requests && (!self.statuses.is_empty() || !self.results.is_empty()) {
+            let message = "--status and --result select requests; add --requests".to_owned();
+            return Err(ConfigError::Value { key: "watch", message }.into());
+        }
+        if self.requests {
+            RequestFilter::new(&prefix, &self.statuses, &self.results)
+                .map_err(|message| ConfigError::Value { key: "watch", message })?;
+        }
         let node = listeners::admin(global, self.token_file.as_ref()).await?;
         if let Some(unknown) = self.kinds.iter().find(|kind| Kind::from_name(kind).is_none()) {
             let known: Vec<_> = Kind::ALL.into_iter().map(Kind::name).collect();
@@ -54,14 +77,14 @@ impl Watch {
             return Err(ConfigError::Value { key: "kind", message }.into());
         }
         let all = Kind::ALL.into_iter().filter(|kind| *kind != Kind::Stats);
-        let kinds = if self.kinds.is_empty() {
+        let kinds = if self.kinds.is_empty() && !self.requests {
             all.map(|kind| kind.name().to_owned()).collect()
         } else {
             self.kinds
         };
         let wanted = Subscribe {
             kinds,
-            prefix: self.prefix,
+            prefix,
             tags: self.tags,
             from: self.from,
             epoch: None,
@@ -69,12 +92,21 @@ impl Watch {
         };
         let encoding = if self.encoding == "json" { Encoding::Json } else { Encoding::Rkyv };
         let mut feed = FeedClient::new(node, wanted)?.with_encoding(encoding);
+        if self.requests {
+            feed = feed.for_requests(self.statuses, self.results);
+        }
         let no_color = std::env::var_os("NO_COLOR").is_some_and(|set| !set.is_empty());
         let color = std::io::stdout().is_terminal() && !no_color;
         let mut left = self.count.unwrap_or(u64::MAX);
         while left > 0 {
             let event = feed.next().await?.to_json()?;
-            let line = if global.json { event.to_string() } else { line(&event, color) };
+            let line = if global.json {
+                event.to_string()
+            } else if self.requests {
+                format!("{} {}", clock(&event), describe(&event, color))
+            } else {
+                line(&event, color)
+            };
             let mut out = std::io::stdout().lock();
             writeln!(out, "{line}")?;
             out.flush()?;
@@ -84,20 +116,17 @@ impl Watch {
     }
 }
 
+/// The time of day of an event, in UTC.
+fn clock(event: &Value) -> String {
+    let ms = event["timestamp"].as_u64().unwrap_or(0);
+    let seconds = ms / 1000 % 86_400;
+    format!("{:02}:{:02}:{:02}.{:03}", seconds / 3600, seconds / 60 % 60, seconds % 60, ms % 1000)
+}
+
 /// An event in one line: time, kind, key and details.
 fn line(event: &Value, color: bool) -> String {
     let kind = event["kind"].as_str().unwrap_or("?");
-    let clock = {
-        let ms = event["timestamp"].as_u64().unwrap_or(0);
-        let seconds = ms / 1000 % 86_400;
-        format!(
-            "{:02}:{:02}:{:02}.{:03}",
-            seconds / 3600,
-            seconds / 60 % 60,
-            seconds % 60,
-            ms % 1000
-        )
-    };
+    let clock = clock(event);
     let paint = match (color, kind) {
         (false, _) => ("", ""),
         (_, "stored") => ("\x1b[32m", "\x1b[0m"),

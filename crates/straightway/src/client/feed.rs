@@ -52,6 +52,8 @@ type Socket = WebSocketStream<Pin<Box<dyn Io>>>;
 pub struct FeedClient {
     client: Client,
     wanted: Subscribe,
+    /// Parameters of the query that a [`Subscribe`] cannot express.
+    parameters: Vec<(&'static str, String)>,
     registry: Arc<TypeRegistry>,
     pool: BufferPool,
     encoding: Encoding,
@@ -102,6 +104,7 @@ impl FeedClient {
         Ok(Self {
             client,
             wanted,
+            parameters: Vec::new(),
             registry: Arc::new(event::registry().map_err(ClientError::Codec)?),
             pool: pool.map_err(|error| ClientError::Codec(error.into()))?,
             encoding: Encoding::Rkyv,
@@ -119,6 +122,14 @@ impl FeedClient {
     pub fn with_encoding(mut self, encoding: Encoding) -> Self {
         self.encoding = encoding;
         self
+    }
+
+    /// Asks for finished requests with one of these statuses and results, in place of the events about objects.
+    pub(crate) fn for_requests(mut self, statuses: Vec<String>, results: Vec<String>) -> Self {
+        self.parameters.push(("requests", "true".to_owned()));
+        self.parameters.extend(statuses.into_iter().map(|status| ("status", status)));
+        self.parameters.extend(results.into_iter().map(|result| ("result", result)));
+        self.with_encoding(Encoding::Json)
     }
 
     /// After this time without a message, a connection counts as lost. After half of it, the client sends a ping. The default is
@@ -307,6 +318,7 @@ impl FeedClient {
         let mut add = |name: &str, value: &str| {
             query.push(format!("{name}={}", utf8_percent_encode(value, NON_ALPHANUMERIC)));
         };
+        self.parameters.iter().for_each(|(name, value)| add(name, value));
         self.wanted.kinds.iter().for_each(|kind| add("kind", kind));
         self.wanted.tags.iter().for_each(|tag| add("tag", tag));
         if !self.wanted.prefix.is_empty() {

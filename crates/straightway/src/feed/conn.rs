@@ -58,7 +58,7 @@ pub(super) struct Conn {
     pub(super) partial_for: u16,
     /// Commands and pings that it may still send before the next sweep.
     pub(super) budget: u16,
-    _seat: Seat,
+    pub(super) seat: Seat,
 }
 
 /// The state of the closing handshake.
@@ -117,7 +117,7 @@ impl Conn {
             pinged: false,
             partial_for: 0,
             budget: 0,
-            _seat: seat,
+            seat,
         }
     }
 

@@ -71,4 +71,8 @@ pub struct FeedStats {
     pub fallbacks: u64,
     /// Peers that went back to rkyv.
     pub fallbacks_recovered: u64,
+    /// Clients that watch requests now.
+    pub(crate) request_watchers: u64,
+    /// Requests published for them.
+    pub(crate) request_events: u64,
 }

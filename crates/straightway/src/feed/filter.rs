@@ -3,7 +3,8 @@ use percent_encoding::percent_decode_str;
 use straightway_codec::event::{Kind, OnLag, Scope, Subscribe};
 use thiserror::Error;
 
-use super::ring::Slot;
+use super::request::RequestFilter;
+use super::ring::{Content, Slot};
 
 /// Longest prefix, in bytes.
 const MAX_PREFIX_BYTES: usize = 512;
@@ -21,11 +22,12 @@ pub struct Filter {
     kinds: u16,
     prefix: String,
     tags: Vec<String>,
+    requests: Option<RequestFilter>,
 }
 
 impl Default for Filter {
     fn default() -> Self {
-        Self { kinds: u16::MAX, prefix: String::new(), tags: Vec::new() }
+        Self { kinds: u16::MAX, prefix: String::new(), tags: Vec::new(), requests: None }
     }
 }
 
@@ -50,7 +52,12 @@ impl Filter {
         }
         // Gaps are always reported. Otherwise a subscriber would take the following events for consecutive ones.
         let kinds = if kinds == 0 { u16::MAX } else { kinds | Kind::Gap.bit() };
-        Ok(Self { kinds, prefix: wanted.prefix.clone(), tags: wanted.tags.clone() })
+        Ok(Self { kinds, prefix: wanted.prefix.clone(), tags: wanted.tags.clone(), requests: None })
+    }
+
+    /// The filter of a subscriber of the feed of requests.
+    pub(crate) fn of_requests(requests: RequestFilter) -> Self {
+        Self { kinds: Kind::Gap.bit(), requests: Some(requests), ..Self::default() }
     }
 
     /// Whether the filter accepts this kind of event.
@@ -60,7 +67,13 @@ impl Filter {
 
     /// Whether the filter accepts this event.
     pub(crate) fn matches(&self, slot: &Slot) -> bool {
-        if !self.wants(slot.kind) {
+        let kind = match &slot.content {
+            Content::Archive(kind) => *kind,
+            Content::Request(request) => {
+                return self.requests.as_ref().is_some_and(|filter| filter.accepts(&request.event));
+            }
+        };
+        if !self.wants(kind) {
             return false;
         }
         if self.prefix.is_empty() && self.tags.is_empty() {
@@ -79,15 +92,17 @@ impl Filter {
             None => {
                 subject.key().starts_with(&self.prefix)
                     // Events about objects that left the cache have no tags.
-                    && (self.tags.is_empty() || slot.kind != Kind::Stored || subject.tags().any(tagged))
+                    && (self.tags.is_empty() || kind != Kind::Stored || subject.tags().any(tagged))
             }
         }
     }
 }
 
 /// Reads a subscription from a query: `kind` (several, or comma-separated), `prefix`, `tag`, `from`, `epoch`, `on_lag`.
-pub(crate) fn from_query(query: &str) -> Result<Subscribe, BadFilter> {
+/// With `requests=true` it also returns the filter that `prefix`, `status` and `result` describe.
+pub(crate) fn from_query(query: &str) -> Result<(Subscribe, Option<RequestFilter>), BadFilter> {
     let mut wanted = Subscribe::default();
+    let (mut wants_requests, mut statuses, mut results) = (false, Vec::new(), Vec::new());
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         let value = value.replace('+', " ");
@@ -98,8 +113,15 @@ pub(crate) fn from_query(query: &str) -> Result<Subscribe, BadFilter> {
         let number = |value: &str| {
             value.parse().map(Some).map_err(|_| BadFilter(format!("{name} is not a number")))
         };
+        let items = value.split(',').map(|item| item.trim().to_owned());
         match name {
-            "kind" => wanted.kinds.extend(value.split(',').map(|kind| kind.trim().to_owned())),
+            "kind" => wanted.kinds.extend(items),
+            "status" => statuses.extend(items),
+            "result" => results.extend(items),
+            "requests" => {
+                let wrong = |_| BadFilter("requests is true or false".to_owned());
+                wants_requests = value.parse().map_err(wrong)?;
+            }
             "prefix" => wanted.prefix = value,
             "tag" => wanted.tags.push(value),
             "from" => wanted.from = number(&value)?,
@@ -113,10 +135,24 @@ pub(crate) fn from_query(query: &str) -> Result<Subscribe, BadFilter> {
             }
             _ => {
                 return Err(BadFilter(format!(
-                    "{name:?} is not known here; use kind, prefix, tag, from, epoch and on_lag"
+                    "{name:?} is not known here; use kind, prefix, tag, from, epoch, on_lag, requests, status and result"
                 )));
             }
         }
     }
-    Ok(wanted)
+    if !wants_requests {
+        if !statuses.is_empty() || !results.is_empty() {
+            return Err(BadFilter(
+                "status and result select requests; add requests=true".to_owned(),
+            ));
+        }
+        return Ok((wanted, None));
+    }
+    if !wanted.kinds.is_empty() || !wanted.tags.is_empty() {
+        return Err(BadFilter(
+            "requests have no kind or tag; use prefix, status and result".to_owned(),
+        ));
+    }
+    let requests = RequestFilter::new(&wanted.prefix, &statuses, &results).map_err(BadFilter)?;
+    Ok((wanted, Some(requests)))
 }

@@ -1,7 +1,7 @@
 //! [`Feed`], the interface of the feed for the rest of the node: publish, read, subscribe.
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use parking_lot::{Mutex, RwLock};
@@ -20,6 +20,7 @@ use super::ring::{Forms, OBJECT_PRIORITY, Ring, Slot};
 use super::seats::Seats;
 use super::state::FeedState;
 use super::subscriber::{Joining, Reserved, Subscriber};
+use super::watchers::Watchers;
 use crate::clock::now_ms;
 
 /// Idle bytes that the feed's buffer pool keeps.
@@ -30,6 +31,11 @@ const POOL_BYTES: usize = 8 << 20;
 pub struct Feed {
     pub(super) shared: Arc<FeedState>,
     hub: Mutex<Option<std::thread::JoinHandle<()>>>,
+    /// The feed of requests, once a client has watched them.
+    pub(super) requests: OnceLock<Arc<Self>>,
+    /// Held while that feed starts, so that it starts once and [`Self::stop`] does not miss it.
+    pub(super) starting: Mutex<()>,
+    pub(super) watchers: Arc<Watchers>,
 }
 
 /// Why a feed could not be started.
@@ -73,7 +79,13 @@ impl Feed {
         let hub = Hub::new(shared.clone(), poll);
         let thread =
             std::thread::Builder::new().name("feed".to_owned()).spawn(move || hub.run())?;
-        Ok(Self { shared, hub: Mutex::new(Some(thread)) })
+        Ok(Self {
+            shared,
+            hub: Mutex::new(Some(thread)),
+            requests: OnceLock::new(),
+            starting: Mutex::new(()),
+            watchers: Arc::default(),
+        })
     }
 
     /// The observer that publishes the cache's changes.
@@ -113,7 +125,12 @@ impl Feed {
 
     /// Statistics of the feed.
     pub fn stats(&self) -> FeedStats {
-        self.shared.stats_now()
+        let published = |feed: &Arc<Self>| feed.shared.counts.events.load(Ordering::Relaxed);
+        FeedStats {
+            request_watchers: self.watchers.count() as u64,
+            request_events: self.requests.get().map_or(0, published),
+            ..self.shared.stats_now()
+        }
     }
 
     /// Asks all subscribers to reconnect later, and ends the thread.
@@ -121,6 +138,10 @@ impl Feed {
         self.shared.stopping.store(true, Ordering::Release);
         self.shared.head.send_modify(|_| {});
         self.shared.wake();
+        drop(self.starting.lock());
+        if let Some(requests) = self.requests.get() {
+            requests.stop();
+        }
         if let Some(thread) = self.hub.lock().take()
             && thread.join().is_err()
         {
@@ -214,12 +235,16 @@ impl Feed {
         wanted: &Subscribe,
         address: Option<IpAddr>,
     ) -> Result<Option<Reserved>, BadFilter> {
-        let filter = Filter::of(wanted)?;
+        Ok(self.reserve_for(Filter::of(wanted)?, address))
+    }
+
+    /// As [`Self::reserve`], with a checked filter.
+    pub(crate) fn reserve_for(&self, filter: Filter, address: Option<IpAddr>) -> Option<Reserved> {
         if self.is_stopping() {
-            return Ok(None);
+            return None;
         }
         let since = self.head();
-        Ok(self.shared.seats.take(address).map(|seat| Reserved { filter, since, seat }))
+        self.shared.seats.take(address).map(|seat| Reserved { filter, since, seat })
     }
 
     /// Hands a subscriber over to the feed's thread.

@@ -13,6 +13,7 @@ use straightway_codec::{
 };
 
 use super::counts::count;
+use super::request::RequestEvent;
 
 /// Priority of events about objects. The node's statistics have none.
 pub(super) const OBJECT_PRIORITY: u8 = 1;
@@ -23,7 +24,7 @@ pub(super) const URGENT_PRIORITY: u8 = 2;
 #[derive(Debug)]
 pub(crate) struct Slot {
     pub(crate) offset: u64,
-    pub(crate) kind: Kind,
+    pub(super) content: Content,
     pub(crate) priority: u8,
     /// When it expires, in milliseconds since the Unix epoch.
     pub(crate) expires_ms: Option<u64>,
@@ -39,6 +40,24 @@ pub(crate) struct Slot {
     /// The same event, marked as urgent for early delivery.
     ahead: OnceLock<Box<Slot>>,
     weight: Weight,
+}
+
+/// What a slot holds.
+#[derive(Debug)]
+pub(super) enum Content {
+    /// An archive, in the slot's frame.
+    Archive(Kind),
+    /// A request. Its only encoding is JSON, and the slot's frame is empty.
+    Request(Box<Finished>),
+}
+
+/// A request, with the time and the node at which it ended.
+#[derive(Debug, serde::Serialize)]
+pub(super) struct Finished {
+    pub(super) timestamp: u64,
+    pub(super) node: String,
+    #[serde(flatten)]
+    pub(super) event: RequestEvent,
 }
 
 /// Memory of the encodings that were made on request. Dropping the slot subtracts it from the total.
@@ -111,24 +130,46 @@ impl Slot {
         let mut message = message;
         put_head(&mut message, Opcode::Binary)?;
         Ok(Self {
-            offset: header.offset,
-            kind,
             priority: header.priority,
             expires_ms: header.expires_ms(),
-            at,
             head: message.len() - len,
             frame: message.share(),
+            ..Self::unencoded(header.offset, Content::Archive(kind), at, forms)
+        })
+    }
+
+    /// A slot without any encoding.
+    pub(super) fn unencoded(offset: u64, content: Content, at: Duration, forms: &Forms) -> Self {
+        Self {
+            offset,
+            content,
+            priority: OBJECT_PRIORITY,
+            expires_ms: None,
+            at,
+            head: 0,
+            frame: SharedPacket::default(),
             json: OnceLock::new(),
             deflated: OnceLock::new(),
             zstd: OnceLock::new(),
             ahead: OnceLock::new(),
             weight: Weight { all: forms.weight.clone(), own: AtomicUsize::new(0) },
-        })
+        }
     }
 
-    /// Length of the frame in rkyv, which always exists.
+    /// The `kind` in JSON.
+    pub(crate) fn kind_name(&self) -> &'static str {
+        match self.content {
+            Content::Archive(kind) => kind.name(),
+            Content::Request(_) => "request",
+        }
+    }
+
+    /// Length of the form that always exists: the frame in rkyv, or the request.
     pub(crate) fn len(&self) -> usize {
-        self.frame.len()
+        match &self.content {
+            Content::Archive(_) => self.frame.len(),
+            Content::Request(request) => request.event.weight(),
+        }
     }
 
     /// The message in rkyv, without a frame around it.
@@ -165,6 +206,7 @@ impl Slot {
 
     /// The event for early delivery. Its mark tells the subscriber not to move its position to this offset.
     pub(crate) fn ahead(&self, forms: &Forms) -> Result<&Slot, CodecError> {
+        let Content::Archive(kind) = self.content else { return Ok(self) };
         if let Some(ahead) = self.ahead.get() {
             return Ok(ahead);
         }
@@ -173,7 +215,7 @@ impl Slot {
         message.fill_from(self.message(), Reason::Gather);
         Header::set_flags(&mut message, Flags::URGENT);
         self.weight.add(message.capacity());
-        let slot = Self::new(message, self.kind, self.at, forms)?;
+        let slot = Self::new(message, kind, self.at, forms)?;
         Ok(self.ahead.get_or_init(|| Box::new(slot)))
     }
 
@@ -209,10 +251,28 @@ impl Slot {
         })
     }
 
-    fn try_json(&self, forms: &Forms) -> Result<Text, CodecError> {
+    fn write_json(&self, buffer: &mut PooledBuffer) -> Result<usize, CodecError> {
+        let (offset, kind) = (self.offset, self.kind_name());
+        if let Content::Request(body) = &self.content {
+            return JsonCodec.encode_any(&RequestLine { offset, kind, key: "", body }, buffer);
+        }
         let (header, payload) = Header::parse(self.message())?;
         let timestamp = header.time_us / 1000;
-        let offset = header.offset;
+        if header.type_id == type_id(Stats::NAME) {
+            let body: Stats = RkyvCodec.decode(payload)?;
+            JsonCodec.encode_any(&Line { offset, kind, key: Some(""), timestamp, body }, buffer)
+        } else if header.type_id == type_id(Gap::NAME) {
+            let body: Gap = RkyvCodec.decode(payload)?;
+            JsonCodec
+                .encode_any(&GapLine { offset, kind, key: "", timestamp, node: "", body }, buffer)
+        } else {
+            let body: Event = RkyvCodec.decode(payload)?;
+            let urgent = header.flags.has(Flags::URGENT);
+            JsonCodec.encode_any(&EventLine { offset, timestamp, urgent, body }, buffer)
+        }
+    }
+
+    fn try_json(&self, forms: &Forms) -> Result<Text, CodecError> {
         count(&forms.json, 1);
         let pool = forms.encoder.pool();
         // JSON is a little longer than the archive, unless many characters have to be escaped.
@@ -220,24 +280,7 @@ impl Slot {
         let mut buffer = loop {
             let mut buffer = pool.acquire(len)?;
             buffer.set_headroom(MAX_HEAD_BYTES)?;
-            let done = if header.type_id == type_id(Stats::NAME) {
-                let body: Stats = RkyvCodec.decode(payload)?;
-                JsonCodec.encode_any(
-                    &Line { offset, kind: self.kind, key: Some(""), timestamp, body },
-                    &mut buffer,
-                )
-            } else if header.type_id == type_id(Gap::NAME) {
-                let body: Gap = RkyvCodec.decode(payload)?;
-                JsonCodec.encode_any(
-                    &GapLine { offset, kind: self.kind, key: "", timestamp, node: "", body },
-                    &mut buffer,
-                )
-            } else {
-                let body: Event = RkyvCodec.decode(payload)?;
-                let urgent = header.flags.has(Flags::URGENT);
-                JsonCodec.encode_any(&EventLine { offset, timestamp, urgent, body }, &mut buffer)
-            };
-            match done {
+            match self.write_json(&mut buffer) {
                 Err(CodecError::Full { .. }) => len *= 4,
                 Err(error) => return Err(error),
                 Ok(_) => break buffer,
@@ -258,7 +301,7 @@ impl Slot {
 
     /// The fields of the event that filters use.
     pub(crate) fn subject(&self) -> Option<Subject<'_>> {
-        if matches!(self.kind, Kind::Stats | Kind::Gap) {
+        if matches!(self.content, Content::Archive(Kind::Stats | Kind::Gap) | Content::Request(_)) {
             return None;
         }
         let event = Codec::<Event>::access(&RkyvCodec, self.payload()).ok()?;
@@ -302,9 +345,18 @@ struct EventLine {
 }
 
 #[derive(serde::Serialize)]
+struct RequestLine<'a> {
+    offset: u64,
+    kind: &'static str,
+    key: &'static str,
+    #[serde(flatten)]
+    body: &'a Finished,
+}
+
+#[derive(serde::Serialize)]
 struct Line<T> {
     offset: u64,
-    kind: Kind,
+    kind: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<&'static str>,
     timestamp: u64,
@@ -315,7 +367,7 @@ struct Line<T> {
 #[derive(serde::Serialize)]
 struct GapLine {
     offset: u64,
-    kind: Kind,
+    kind: &'static str,
     key: &'static str,
     timestamp: u64,
     node: &'static str,

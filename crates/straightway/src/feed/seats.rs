@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 
 use super::counts::count;
 use super::limits::FeedLimits;
+use super::watchers::Watcher;
 
 /// The seats for subscribers.
 #[derive(Debug)]
@@ -25,6 +26,8 @@ pub(super) struct Seats {
 pub(super) struct Seat {
     seats: Arc<Seats>,
     address: Option<IpAddr>,
+    /// Present if the subscriber watches requests.
+    pub(super) watcher: Option<Box<Watcher>>,
 }
 
 impl Seats {
@@ -53,7 +56,7 @@ impl Seats {
         }
         // All subscribers on this machine share a few addresses, so the limit for each address does not apply to them.
         let address = address.filter(|address| !address.to_canonical().is_loopback());
-        let seat = Seat { seats: self.clone(), address };
+        let seat = Seat { seats: self.clone(), address, watcher: None };
         if let Some(address) = address {
             let mut by_address = self.by_address.lock();
             let taken = by_address.entry(address).or_default();

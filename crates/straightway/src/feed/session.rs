@@ -282,11 +282,15 @@ impl Hub {
         wanted: &Subscribe,
         encoding: Encoding,
     ) -> io::Result<()> {
-        let filter = match Filter::of(wanted) {
+        let filter = if conn.seat.watcher.is_some() {
+            Err("the filter for requests cannot change; connect with another query".to_owned())
+        } else {
+            Filter::of(wanted).map_err(|error| error.to_string())
+        };
+        let filter = match filter {
             Ok(filter) => filter,
             Err(error) => {
-                let refused =
-                    Subscribed { error: Some(error.to_string()), ..Subscribed::default() };
+                let refused = Subscribed { error: Some(error), ..Subscribed::default() };
                 return self.reply(conn, id, refused, encoding);
             }
         };

@@ -10,10 +10,11 @@ use tokio::sync::watch;
 
 use super::counts::{Counts, FeedStats, count};
 use super::limits::FeedLimits;
-use super::ring::{Forms, Ring, Slot};
+use super::request::RequestEvent;
+use super::ring::{Content, Finished, Forms, Ring, Slot};
 use super::seats::Seats;
 use super::subscriber::Joining;
-use crate::clock::now_us;
+use crate::clock::{now_ms, now_us};
 
 /// The node's statistics expire after this time, in milliseconds.
 const STATS_TTL_MS: u32 = 10_000;
@@ -70,6 +71,25 @@ impl FeedState {
             }
         }
         drop(ring);
+        self.announce(offset);
+    }
+
+    /// Appends a request. The first watcher that reads it encodes it, so the network thread does not.
+    pub(super) fn publish_request(&self, event: RequestEvent) {
+        let request = Box::new(Finished { timestamp: now_ms(), node: self.node.clone(), event });
+        let at = self.started.elapsed();
+        let mut ring = self.ring.write();
+        let offset = ring.next();
+        ring.push(
+            Arc::new(Slot::unencoded(offset, Content::Request(request), at, &self.forms)),
+            &self.forms,
+        );
+        drop(ring);
+        self.announce(offset);
+    }
+
+    /// Counts a new event, and wakes its readers.
+    fn announce(&self, offset: u64) {
         count(&self.counts.events, 1);
         self.head.send_if_modified(|head| {
             *head = offset + 1;
@@ -132,6 +152,7 @@ impl FeedState {
             zstd_encoded: read(&self.forms.zstd),
             fallbacks: fallback.no_offer + fallback.peer_lacks_rkyv + fallback.invalid_payload,
             fallbacks_recovered: fallback.recovered,
+            ..FeedStats::default()
         }
     }
 }

@@ -9,6 +9,7 @@ use straightway_codec::event::Subscribe;
 
 use super::filter::Filter;
 use super::seats::Seat;
+use super::watchers::Watcher;
 
 /// An upgraded connection with the result of the negotiation.
 #[derive(Debug)]
@@ -46,5 +47,10 @@ impl Reserved {
     /// The offset of the first event that the subscriber will get, unless it asks for earlier ones.
     pub(crate) fn since(&self) -> u64 {
         self.since
+    }
+
+    /// Keeps a watcher of requests for as long as the subscriber has its seat.
+    pub(crate) fn keep(&mut self, watcher: Option<Watcher>) {
+        self.seat.watcher = watcher.map(Box::new);
     }
 }

@@ -5,6 +5,7 @@
 //! (see `server::worker`) reads it to find connections that exceed a time limit, so requests need no timers.
 //!
 //! Only the thread of the connection writes these fields. They are atomic because the type must be `Sync`.
+mod event;
 mod pin;
 mod record;
 mod top;

@@ -43,3 +43,4 @@ mod under_stress;
 mod upgrade;
 mod warm;
 mod watching;
+mod watching_requests;

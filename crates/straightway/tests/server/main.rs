@@ -12,6 +12,7 @@ mod failures;
 mod feed;
 mod feed_client;
 mod feed_peers;
+mod feed_requests;
 mod flatten_is_zero;
 mod http2;
 mod http2_frames;

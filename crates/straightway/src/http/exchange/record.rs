@@ -7,6 +7,7 @@ use http::request::Parts;
 use straightway_proxy::{Reason, RouteId};
 
 use super::Exchange;
+use super::event::event_of;
 use crate::access_log::Record;
 use crate::served::{Outcome, Served};
 
@@ -21,7 +22,7 @@ impl Exchange {
 
     /// Begins the record of a request. `None`: records have no reader.
     pub(crate) fn begin_record(&self, request: &Parts) -> Option<Box<Record>> {
-        if !self.node.access.is_on() {
+        if !self.node.access.is_on() && !self.node.feed.has_watchers() {
             return None;
         }
         Some(Box::new(Record::new(request, self.is_stream)))
@@ -57,6 +58,9 @@ impl Exchange {
 
     /// The one place where the record of a finished request reaches its readers.
     fn hand_on(&self, record: Record) {
+        if self.node.feed.has_watchers() {
+            self.node.feed.publish_request(event_of(&record));
+        }
         if self.node.access.is_on() {
             self.node.access.tell(record);
         }

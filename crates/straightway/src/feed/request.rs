@@ -1,0 +1,179 @@
+//! The event for a finished request, and the filter for such events.
+use std::ops::RangeInclusive;
+
+use percent_encoding::{CONTROLS, percent_decode_str, utf8_percent_encode};
+use straightway_proxy::redacted;
+
+use crate::served::Served;
+
+/// Longer targets are cut.
+const MAX_TARGET_BYTES: usize = 2048;
+/// Longer methods and hosts are cut.
+const MAX_NAME_BYTES: usize = 256;
+/// Most statuses in a filter.
+const MAX_STATUSES: usize = 32;
+
+/// A finished request to a data listener.
+#[derive(Debug, Default, serde::Serialize)]
+pub(crate) struct RequestEvent {
+    pub(crate) method: String,
+    pub(crate) host: Option<String>,
+    /// Path and query.
+    pub(crate) target: String,
+    /// The name of the route. `None` for the node's own objects, like `result`.
+    pub(crate) route: Option<String>,
+    pub(crate) status: u16,
+    pub(crate) result: Option<&'static str>,
+    pub(crate) reason: Option<&'static str>,
+    /// Bytes handed to the kernel, as in the access log.
+    pub(crate) bytes: u64,
+    pub(crate) took_us: u64,
+    /// Whether the response was sent completely.
+    pub(crate) complete: bool,
+}
+
+impl RequestEvent {
+    /// Hides secrets and limits the client's texts. Filters see only the result, so a prefix cannot reveal a secret.
+    pub(super) fn fit_to_show(mut self) -> Self {
+        let cut = |text: &str, most| text[..text.floor_char_boundary(most)].to_owned();
+        // Encodes all but printable ASCII, because some terminals obey control characters that JSON does not escape.
+        let target = utf8_percent_encode(&redacted(&self.target), CONTROLS).to_string();
+        self.target = cut(&target, MAX_TARGET_BYTES);
+        for name in [Some(&mut self.method), self.host.as_mut()].into_iter().flatten() {
+            if name.len() > MAX_NAME_BYTES {
+                *name = cut(name, MAX_NAME_BYTES);
+            }
+        }
+        self
+    }
+
+    /// The memory that it takes.
+    pub(super) fn weight(&self) -> usize {
+        let texts =
+            [Some(&self.method), self.host.as_ref(), Some(&self.target), self.route.as_ref()];
+        size_of::<Self>() + texts.into_iter().flatten().map(String::capacity).sum::<usize>()
+    }
+}
+
+/// The requests that a watcher wants. An empty list accepts all.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub(crate) struct RequestFilter {
+    /// Percent-decoded, so that it matches however a client has encoded the path.
+    prefix: Vec<u8>,
+    statuses: Vec<RangeInclusive<u16>>,
+    results: Vec<&'static str>,
+}
+
+impl RequestFilter {
+    /// Checks the values that a user gave. The error names the valid ones.
+    pub(crate) fn new(
+        prefix: &str,
+        statuses: &[String],
+        results: &[String],
+    ) -> Result<Self, String> {
+        let path = prefix.strip_prefix('/').unwrap_or(prefix);
+        if prefix.len() > MAX_TARGET_BYTES {
+            return Err(format!("the prefix is longer than {MAX_TARGET_BYTES} bytes"));
+        }
+        if prefix.starts_with("http://") || prefix.starts_with("https://") {
+            return Err("the prefix is a URL; give only its path, such as /models/".to_owned());
+        }
+        if statuses.len() > MAX_STATUSES {
+            return Err(format!("more than {MAX_STATUSES} statuses; use a class such as 4xx"));
+        }
+        let start = (!prefix.is_empty()).then_some(b'/');
+        let mut results: Vec<_> =
+            results.iter().map(|name| result_named(name)).collect::<Result<_, _>>()?;
+        results.sort_unstable();
+        results.dedup();
+        Ok(Self {
+            prefix: start.into_iter().chain(percent_decode_str(path)).collect(),
+            statuses: statuses.iter().map(|text| statuses_of(text)).collect::<Result<_, _>>()?,
+            results,
+        })
+    }
+
+    pub(super) fn accepts(&self, request: &RequestEvent) -> bool {
+        let Self { prefix, statuses, results } = self;
+        (statuses.is_empty() || statuses.iter().any(|range| range.contains(&request.status)))
+            && (results.is_empty() || request.result.is_some_and(|name| results.contains(&name)))
+            && percent_decode_str(&request.target).take(prefix.len()).eq(prefix.iter().copied())
+    }
+}
+
+/// Reads `404` or `5xx`.
+fn statuses_of(text: &str) -> Result<RangeInclusive<u16>, String> {
+    let digit = |byte: u8| u16::from(byte - b'0');
+    match *text.as_bytes() {
+        [class @ b'1'..=b'5', b'x' | b'X', b'x' | b'X'] => {
+            Ok(digit(class) * 100..=digit(class) * 100 + 99)
+        }
+        [class @ b'1'..=b'5', tens @ b'0'..=b'9', ones @ b'0'..=b'9'] => {
+            let status = digit(class) * 100 + digit(tens) * 10 + digit(ones);
+            Ok(status..=status)
+        }
+        _ => Err(format!(
+            "{text:?} is no status; give a number from 100 to 599, or 1xx, 2xx, 3xx, 4xx or 5xx"
+        )),
+    }
+}
+
+fn result_named(name: &str) -> Result<&'static str, String> {
+    let known = Served::ALL.map(Served::name);
+    let found = known.into_iter().find(|known| *known == name);
+    found.ok_or_else(|| format!("{name:?} is no result; choose from {}", known.join(", ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn filter(prefix: &str, statuses: &str, results: &str) -> Result<RequestFilter, String> {
+        let list = |text: &str| text.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
+        RequestFilter::new(prefix, &list(statuses), &list(results))
+    }
+
+    #[test]
+    fn a_request_has_to_match_one_value_of_each_list() {
+        let target = "/a%20b/c?v=1&sig=s3cret".to_owned();
+        let request =
+            RequestEvent { target, status: 404, result: Some("miss"), ..RequestEvent::default() };
+        let request = request.fit_to_show();
+        for (prefix, statuses, results, is_accepted) in [
+            ("", "", "", true),
+            ("/a b/", "404", "miss", true),
+            ("a%20b/c?v=1", "5xx 4xx", "hit miss", true),
+            ("/b", "", "", false),
+            ("/a b/c?v=1&sig=s", "", "", false),
+            ("/a b/c?v=1&sig=REDACTED&more", "", "", false),
+            ("", "403 405 5xx", "", false),
+            ("", "404", "hit", false),
+        ] {
+            let filter = filter(prefix, statuses, results).expect("valid");
+            assert_eq!(filter.accepts(&request), is_accepted, "{filter:?}");
+        }
+        let own = RequestEvent { result: None, ..request };
+        assert!(!filter("", "", "miss").expect("valid").accepts(&own));
+    }
+
+    #[test]
+    fn wrong_values_are_refused() {
+        for status in ["4", "40", "4040", "099", "600", "6xx", "4x4", "+44", "ä4"] {
+            assert!(filter("", status, "").is_err(), "{status}");
+        }
+        assert!(filter("", &"404 ".repeat(MAX_STATUSES + 1), "").is_err());
+        assert!(filter("http://cache.example/a", "", "").is_err());
+        assert!(filter(&"a".repeat(MAX_TARGET_BYTES + 1), "", "").is_err());
+    }
+
+    #[test]
+    fn long_texts_are_cut_and_targets_are_ascii() {
+        let long = format!("/{}", "\u{9b}".repeat(30_000));
+        let (method, host) = (long.clone(), Some(long.clone()));
+        let request = RequestEvent { method, host, target: long, ..RequestEvent::default() };
+        let request = request.fit_to_show();
+        assert_eq!(request.target.len(), MAX_TARGET_BYTES);
+        assert!(request.target.starts_with("/%C2%9B") && request.target.is_ascii());
+        assert!(request.weight() < 3000);
+    }
+}

@@ -1,0 +1,59 @@
+//! The feed of requests: a second [`Feed`], which starts with the first watcher.
+//!
+//! It has its own ring, offsets and thread, so a flood of requests cannot displace or delay the events about objects.
+use std::sync::Arc;
+
+use straightway_codec::OptimizerMode;
+
+use super::handle::{Feed, FeedError};
+use super::limits::FeedLimits;
+use super::request::{RequestEvent, RequestFilter};
+use super::watchers::Watcher;
+
+/// Most requests that are kept for slow watchers.
+const HISTORY_EVENTS: usize = 8192;
+/// Most bytes of them.
+const HISTORY_BYTES: usize = 4 << 20;
+/// Most requests that a watcher may be behind.
+const MAX_LAG: u64 = 4096;
+
+impl Feed {
+    /// The feed of requests that belongs to this one. `Ok(None)`: the node stops.
+    pub(crate) fn of_requests(&self) -> Result<Option<Arc<Self>>, FeedError> {
+        let _starting = self.starting.lock();
+        if self.is_stopping() {
+            return Ok(None);
+        }
+        if let Some(feed) = self.requests.get() {
+            return Ok(Some(feed.clone()));
+        }
+        let limits = *self.limits();
+        let limits = FeedLimits {
+            history_bytes: HISTORY_BYTES,
+            history_events: HISTORY_EVENTS,
+            max_lag: limits.max_lag.min(MAX_LAG),
+            ..limits
+        };
+        let feed = Self::start(self.node().to_owned(), limits, OptimizerMode::Off)?;
+        Ok(Some(self.requests.get_or_init(|| Arc::new(feed)).clone()))
+    }
+
+    /// Has the requests that the filter accepts published. `None`: there are too many watchers.
+    pub(crate) fn add_watcher(&self, filter: &RequestFilter) -> Option<Watcher> {
+        self.watchers.add(filter)
+    }
+
+    /// Whether any client watches requests. Costs one relaxed load.
+    pub(crate) fn has_watchers(&self) -> bool {
+        self.watchers.count() > 0
+    }
+
+    /// Publishes a request if a watcher wants it. Never waits for a watcher.
+    pub(crate) fn publish_request(&self, request: RequestEvent) {
+        let Some(feed) = self.requests.get() else { return };
+        let request = request.fit_to_show();
+        if self.watchers.want(&request) {
+            feed.shared.publish_request(request);
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! The clients that watch requests. Their filters decide whether a request becomes an event at all.
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use parking_lot::RwLock;
+
+use super::request::{RequestEvent, RequestFilter};
+
+/// Most watchers at a time. A request is compared with the filter of each.
+const MAX_WATCHERS: usize = 64;
+
+/// The filters of all watchers.
+#[derive(Debug, Default)]
+pub(super) struct Watchers {
+    /// The length of `filters`, which every request reads.
+    count: AtomicUsize,
+    filters: RwLock<Vec<RequestFilter>>,
+}
+
+/// One watcher. The requests that it wants are published until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Watcher {
+    watchers: Arc<Watchers>,
+    filter: RequestFilter,
+}
+
+impl Watchers {
+    pub(super) fn count(&self) -> usize {
+        self.count.load(Ordering::Relaxed)
+    }
+
+    /// Adds a watcher. `None`: the limit is reached.
+    pub(super) fn add(self: &Arc<Self>, filter: &RequestFilter) -> Option<Watcher> {
+        let mut filters = self.filters.write();
+        if filters.len() == MAX_WATCHERS {
+            return None;
+        }
+        filters.push(filter.clone());
+        self.count.store(filters.len(), Ordering::Relaxed);
+        Some(Watcher { watchers: self.clone(), filter: filter.clone() })
+    }
+
+    /// Whether any watcher wants this request.
+    pub(super) fn want(&self, request: &RequestEvent) -> bool {
+        self.filters.read().iter().any(|filter| filter.accepts(request))
+    }
+}
+
+impl Drop for Watcher {
+    fn drop(&mut self) {
+        let mut filters = self.watchers.filters.write();
+        if let Some(at) = filters.iter().position(|filter| *filter == self.filter) {
+            filters.swap_remove(at);
+        }
+        self.watchers.count.store(filters.len(), Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn watchers_are_limited_and_equal_ones_leave_one_by_one() {
+        let (watchers, all) = (Arc::new(Watchers::default()), RequestFilter::default());
+        let mut added: Vec<_> = (0..=MAX_WATCHERS).filter_map(|_| watchers.add(&all)).collect();
+        assert_eq!((added.len(), watchers.count()), (MAX_WATCHERS, MAX_WATCHERS));
+        added.truncate(1);
+        assert!(watchers.count() == 1 && watchers.want(&RequestEvent::default()));
+        added.clear();
+        assert!(watchers.count() == 0 && !watchers.want(&RequestEvent::default()));
+    }
+}
