@@ -413,23 +413,39 @@ fn fuzz(tally: &mut Tally, manifest: &str, targets: &[&'static str]) {
         host.lines().find_map(|line| line.strip_prefix("host: ")).unwrap_or_default().to_owned();
     let build = ["build", "--manifest-path", manifest, "--target", &host];
     tally.cargo("fuzz build", &build, &environment);
-    for target in targets {
-        // New findings go to another folder, because the corpus in the repository is selected by hand.
-        let found = format!("target/fuzz/found/{target}");
-        let made = std::fs::create_dir_all(&found);
-        let seconds = format!("-max_total_time={FUZZ_SECONDS}");
-        let prefix = format!("-artifact_prefix=target/fuzz/found/{target}-");
-        let run = Command::new(format!("target/fuzz/{host}/debug/{target}"))
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    for together in targets.chunks(cores) {
+        let runs: Vec<_> = std::thread::scope(|scope| {
+            let threads: Vec<_> =
+                together.iter().map(|target| scope.spawn(|| run_fuzzer(&host, target))).collect();
+            threads.into_iter().map(|thread| thread.join().unwrap_or_default()).collect()
+        });
+        for (target, (good, said)) in together.iter().zip(runs) {
+            // After a failure all output, otherwise only the number of executions.
+            let shown = |line: &&str| !good || line.starts_with("stat::number_of_executed");
+            said.lines().filter(shown).for_each(|line| println!("{target}: {line}"));
+            tally.note(target, good);
+        }
+    }
+}
+
+/// Whether the target has found nothing, and its output.
+fn run_fuzzer(host: &str, target: &str) -> (bool, String) {
+    // New findings go to another folder, because the corpus in the repository is selected by hand.
+    let found = format!("target/fuzz/found/{target}");
+    let seconds = format!("-max_total_time={FUZZ_SECONDS}");
+    let prefix = format!("-artifact_prefix=target/fuzz/found/{target}-");
+    let run = std::fs::create_dir_all(&found).and_then(|()| {
+        Command::new(format!("target/fuzz/{host}/debug/{target}"))
             .args([&found, &format!("fuzz/corpus/{target}"), &seconds, &prefix])
             .args(["-max_len=2048", "-print_final_stats=1", "-verbosity=0"])
-            .output();
-        let good = run.as_ref().is_ok_and(|output| output.status.success());
-        let said = run.map(|output| String::from_utf8_lossy(&output.stderr).into_owned());
-        let said = said.unwrap_or_else(|error| error.to_string());
-        // After a failure all output, otherwise only the number of executions.
-        let shown = |line: &&str| !good || line.starts_with("stat::number_of_executed");
-        said.lines().filter(shown).for_each(|line| println!("{target}: {line}"));
-        tally.note(target, made.is_ok() && good);
+            .output()
+    });
+    match run {
+        Ok(output) => {
+            (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
+        }
+        Err(error) => (false, error.to_string()),
     }
 }
 
