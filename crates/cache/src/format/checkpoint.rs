@@ -262,10 +262,11 @@ mod tests {
         }
 
         #[test]
-        fn rules_fit_into_the_pages_that_are_kept_for_them(texts in proptest::collection::vec("[a-z]{1,2048}", 0..40), blocks in 2..16usize) {
+        fn rules_fit_into_the_pages_that_are_kept_for_them(lens in proptest::collection::vec(1..=2048usize, 0..40), blocks in 2..16usize) {
             let mut rules = Vec::new();
             let mut bytes = 0;
-            for (generation, text) in texts.into_iter().enumerate() {
+            for (generation, len) in lens.into_iter().enumerate() {
+                let text: String = ('a'..='z').cycle().skip(generation).take(len).collect();
                 let rule = Rule { generation: generation as u64, scope: RuleScope::Prefix(text.into()) };
                 bytes += rule.encoded_len();
                 if bytes > blocks * 2000 {
