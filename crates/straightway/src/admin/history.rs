@@ -2,6 +2,7 @@
 //!
 //! A sample holds the growth of the counters in a few seconds. An answer combines neighbouring samples into about 120 steps,
 //! whatever the range.
+mod record;
 mod sample;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -15,11 +16,10 @@ use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
+use self::record::Record;
 use self::sample::Figures;
 use super::table::Snapshot;
-use super::table::routes::origin;
 use crate::clock::now_ms;
-use crate::counters::OriginStats;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
 
@@ -27,10 +27,10 @@ use crate::state::NodeState;
 const PERIOD: Duration = Duration::from_secs(5);
 /// Samples that are kept: two hours, in less than 600 KiB.
 const SAMPLES: usize = 1440;
-/// Time between two records of the origins' counters, of which there can be many.
-const ORIGINS_EVERY_MS: u64 = 300_000;
-/// Records of the origins' counters that are kept: two hours and one.
-const ORIGINS_KEPT: usize = 25;
+/// Time between two records of origins and routes.
+const RECORD_EVERY_MS: u64 = 300_000;
+/// Records that are kept: two hours and one.
+const RECORDS: usize = 25;
 /// Steps of an answer, at most.
 const POINTS: u64 = 120;
 /// The range of an answer when the request names none.
@@ -47,8 +47,8 @@ struct Kept {
     samples: VecDeque<Sample>,
     /// The counters when the newest sample was taken.
     last: Option<(Instant, Figures)>,
-    /// The origins' counters at some moments, with their times in milliseconds since 1970.
-    origins: VecDeque<(u64, Vec<OriginStats>)>,
+    /// With their times in milliseconds since 1970.
+    records: VecDeque<(u64, Record)>,
 }
 
 /// The growth of the counters in one period.
@@ -65,7 +65,7 @@ struct Moment {
     at: Instant,
     unix_ms: u64,
     figures: Figures,
-    origins: Vec<OriginStats>,
+    record: Record,
 }
 
 /// An answer. All figures are increases of counters, except for the quantiles of latencies.
@@ -76,11 +76,15 @@ pub(super) struct Answer {
     step_s: u64,
     /// The last seconds, as many as `seconds` in it says.
     now: BTreeMap<&'static str, Value>,
+    /// The whole range, up to this moment.
+    total: BTreeMap<&'static str, Value>,
     /// By name, one number for each step. `time_s` is when the step began, in seconds since 1970; `seconds` is how much of it the
     /// numbers cover.
     steps: BTreeMap<&'static str, Vec<Value>>,
     /// Origins that were asked in this time.
     origins: BTreeMap<String, Value>,
+    /// All routes to origins, by name.
+    routes: BTreeMap<String, Value>,
 }
 
 /// Takes samples until `stop` changes.
@@ -130,8 +134,7 @@ impl Moment {
     async fn take(node: &NodeState) -> Self {
         let snapshot = Snapshot::take(node).await;
         let figures = Figures::of(&snapshot);
-        let origins = snapshot.routes.served.origins;
-        Self { at: Instant::now(), unix_ms: now_ms(), figures, origins }
+        Self { at: Instant::now(), unix_ms: now_ms(), figures, record: snapshot.routes.into() }
     }
 }
 
@@ -139,7 +142,7 @@ impl Default for Kept {
     fn default() -> Self {
         // A deque that grows doubles its memory.
         let samples = VecDeque::with_capacity(SAMPLES);
-        Self { samples, last: None, origins: VecDeque::with_capacity(ORIGINS_KEPT) }
+        Self { samples, last: None, records: VecDeque::with_capacity(RECORDS) }
     }
 }
 
@@ -156,12 +159,12 @@ impl Kept {
             });
         }
         self.last = Some((now.at, now.figures));
-        let is_due = |(then_ms, _): &(u64, _)| now.unix_ms.abs_diff(*then_ms) >= ORIGINS_EVERY_MS;
-        if self.origins.back().is_none_or(is_due) {
-            if self.origins.len() == ORIGINS_KEPT {
-                self.origins.pop_front();
+        let is_due = |(then_ms, _): &(u64, _)| now.unix_ms.abs_diff(*then_ms) >= RECORD_EVERY_MS;
+        if self.records.back().is_none_or(is_due) {
+            if self.records.len() == RECORDS {
+                self.records.pop_front();
             }
-            self.origins.push_back((now.unix_ms, now.origins));
+            self.records.push_back((now.unix_ms, now.record));
         }
     }
 
@@ -183,7 +186,10 @@ impl Kept {
             }
         }
         let mut columns: BTreeMap<&'static str, Vec<Value>> = BTreeMap::new();
+        let (mut covered, mut total) = self.unsampled(now);
         for (begins_s, lasted, sum) in &steps {
+            covered += *lasted;
+            total.add(sum);
             columns.entry("time_s").or_default().push((*begins_s).into());
             for (name, value) in named(*lasted, sum) {
                 columns.entry(name).or_default().push(value);
@@ -191,21 +197,30 @@ impl Kept {
         }
         let (lasted, sum) = self.latest(now);
         let now_is = named(lasted, &sum).collect();
+        let at_start = Record::default();
+        let before = self.records.iter().rev().find(|(then_ms, _)| *then_ms <= since_ms);
+        let before = before.map_or(&at_start, |(_, record)| record);
         Answer {
             now_ms: now.unix_ms,
             range_s,
             step_s,
             now: now_is,
+            total: named(covered, &total).collect(),
             steps: columns,
-            origins: self.origins(since_ms, now),
+            origins: now.record.origins_since(before),
+            routes: now.record.routes_since(before),
         }
+    }
+
+    /// The increase of the counters since the newest sample.
+    fn unsampled(&self, now: &Moment) -> (Duration, Figures) {
+        let Some((at, figures)) = &self.last else { return Default::default() };
+        (now.at.saturating_duration_since(*at), now.figures.since(figures))
     }
 
     /// The increase of the counters since the newest sample, and in as many samples before as make up [`NOW`].
     fn latest(&self, now: &Moment) -> (Duration, Figures) {
-        let Some((at, figures)) = &self.last else { return Default::default() };
-        let mut lasted = now.at.saturating_duration_since(*at);
-        let mut sum = now.figures.since(figures);
+        let (mut lasted, mut sum) = self.unsampled(now);
         for sample in self.samples.iter().rev() {
             if lasted >= NOW {
                 break;
@@ -214,17 +229,6 @@ impl Kept {
             sum.add(&sample.grown);
         }
         (lasted, sum)
-    }
-
-    fn origins(&self, since_ms: u64, now: &Moment) -> BTreeMap<String, Value> {
-        let before = self.origins.iter().rev().find(|(then_ms, _)| *then_ms <= since_ms);
-        let before = before.map_or(&[][..], |(_, origins)| origins);
-        let grown = now.origins.iter().map(|origin| {
-            let earlier = before.iter().find(|earlier| earlier.origin == origin.origin);
-            earlier.map_or_else(|| origin.clone(), |earlier| origin.since(earlier))
-        });
-        let asked = grown.filter(|origin| origin.requests > 0);
-        asked.map(|stats| (stats.origin.clone(), origin(&stats))).collect()
     }
 }
 
@@ -235,17 +239,23 @@ fn named(lasted: Duration, sum: &Figures) -> impl Iterator<Item = (&'static str,
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+    use crate::counters::{OriginStats, RouteCounts};
+    use crate::served::Served;
 
     /// A node that answers ten requests a second, one of them with an error.
     fn moment(started: Instant, second: u64) -> Moment {
         let requests = second * 10;
         let origin = OriginStats { origin: "o".into(), requests, ..OriginStats::default() };
+        let mut route: RouteCounts = RouteCounts::default();
+        route.requests[Served::Hit as usize] = requests;
         Moment {
             at: started + Duration::from_secs(second),
             unix_ms: 1_800_000_000_000 + second * 1000,
             figures: Figures::counted(requests),
-            origins: vec![origin],
+            record: Record { origins: vec![origin], routes: vec![("r".into(), route)] },
         }
     }
 
@@ -256,7 +266,7 @@ mod tests {
         for second in (0..=3 * 3600).step_by(5) {
             kept.keep(moment(started, second));
         }
-        assert_eq!((kept.samples.len(), kept.origins.len()), (SAMPLES, ORIGINS_KEPT));
+        assert_eq!((kept.samples.len(), kept.records.len()), (SAMPLES, RECORDS));
         let now = moment(started, 3 * 3600 + 2);
         for (range_s, step_s) in [(60, 5), (900, 10), (3600, 30), (7200, 60)] {
             let answer = kept.answer(range_s, &now);
@@ -272,6 +282,9 @@ mod tests {
             );
             let asked = answer.origins["o"]["requests"].as_u64().expect("a count");
             assert!((range_s * 10..=(range_s + 302) * 10).contains(&asked), "{asked}");
+            let route = json!({ "requests": { "hit": asked }, "sent_bytes": {}, "reasons": {} });
+            assert_eq!(answer.routes["r"], route);
+            assert_eq!(answer.total["requests"], (range_s + 2) * 10);
         }
     }
 

@@ -1,0 +1,57 @@
+//! The counters of each origin and each route at one moment. There can be many, so they are recorded less often than the sums.
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde_json::{Map, Value};
+
+use crate::admin::table::by_route::{FAMILIES, Family};
+use crate::admin::table::routes::{Routed, origin};
+use crate::counters::{OriginStats, RouteCounts};
+
+/// The default is the record of a node that has just started.
+#[derive(Debug, Default)]
+pub(super) struct Record {
+    pub(super) origins: Vec<OriginStats>,
+    pub(super) routes: Vec<(Arc<str>, RouteCounts)>,
+}
+
+impl From<Routed> for Record {
+    fn from(routed: Routed) -> Self {
+        let routes = routed.by_route.into_iter().map(|route| (route.name, route.counts));
+        Self { origins: routed.served.origins, routes: routes.collect() }
+    }
+}
+
+impl Record {
+    /// The growth of the counters of each origin that was asked since an earlier record.
+    pub(super) fn origins_since(&self, before: &Self) -> BTreeMap<String, Value> {
+        let grown = self.origins.iter().map(|origin| {
+            let earlier = before.origins.iter().find(|earlier| earlier.origin == origin.origin);
+            earlier.map_or_else(|| origin.clone(), |earlier| origin.since(earlier))
+        });
+        let asked = grown.filter(|origin| origin.requests > 0);
+        asked.map(|stats| (stats.origin.clone(), origin(&stats))).collect()
+    }
+
+    /// The growth of each route's counters since an earlier record. Counters that have not grown are left out.
+    pub(super) fn routes_since(&self, before: &Self) -> BTreeMap<String, Value> {
+        let none = RouteCounts::default();
+        let grown = self.routes.iter().map(|(name, counts)| {
+            let earlier = before.routes.iter().find(|(earlier, _)| earlier == name);
+            (name.to_string(), growth(counts, earlier.map_or(&none, |(_, counts)| counts)))
+        });
+        grown.collect()
+    }
+}
+
+fn growth(now: &RouteCounts, earlier: &RouteCounts) -> Value {
+    let mut document = Map::new();
+    for Family { stats, read, .. } in FAMILIES {
+        let pairs = read(now).into_iter().zip(read(earlier));
+        let grown = pairs.filter(|((_, now), (_, earlier))| now > earlier);
+        let counts: Value =
+            grown.map(|((label, now), (_, earlier))| (label, now - earlier)).collect();
+        document.extend(stats.iter().map(|stat| (stat.name.to_owned(), counts.clone())));
+    }
+    document.into()
+}
