@@ -16,24 +16,30 @@ const STYLE: &str = "text/css; charset=utf-8";
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; \
                       base-uri 'none'; form-action 'self'; frame-ancestors 'none'";
 
+/// Entries for files that are served under their names in the folder `dashboard`.
+macro_rules! files {
+    ($($media_type:ident: $($name:literal)*;)*) => {
+        &[$($((concat!("/", $name), $media_type, include_str!(concat!("dashboard/", $name))),)*)*]
+    };
+}
+
 /// Path, media type, content.
-const FILES: [(&str, &str, &str); 11] = [
-    ("/", HTML, include_str!("dashboard/index.html")),
-    ("/dashboard.js", SCRIPT, include_str!("dashboard/dashboard.js")),
-    ("/dashboard.css", STYLE, include_str!("dashboard/dashboard.css")),
-    ("/members.js", SCRIPT, include_str!("dashboard/members.js")),
-    ("/feed.js", SCRIPT, include_str!("dashboard/feed.js")),
-    ("/figures.js", SCRIPT, include_str!("dashboard/figures.js")),
-    ("/chart.js", SCRIPT, include_str!("dashboard/chart.js")),
-    ("/format.js", SCRIPT, include_str!("dashboard/format.js")),
-    ("/uplot/uPlot.iife.min.js", SCRIPT, include_str!("dashboard/uplot/uPlot.iife.min.js")),
-    ("/uplot/uPlot.min.css", STYLE, include_str!("dashboard/uplot/uPlot.min.css")),
-    ("/uplot/LICENSE", TEXT, include_str!("dashboard/uplot/LICENSE")),
-];
+const FILES: &[(&str, &str, &str)] = files! {
+    HTML: "index.html";
+    STYLE: "dashboard.css" "views.css" "uplot/uPlot.min.css";
+    // The frame of the page, and what all views use.
+    SCRIPT: "dashboard.js" "address.js" "api.js" "dom.js" "feed.js" "format.js" "poll.js" "results.js" "verdict.js";
+    // The overview.
+    SCRIPT: "overview.js" "figures.js" "routes.js" "reasons.js" "hottest.js" "charts.js" "chart.js" "uplot/uPlot.iife.min.js";
+    // The other views.
+    SCRIPT: "objects.js" "folders.js" "purge.js" "explain.js" "requests.js" "members.js" "internals.js" "events.js";
+    TEXT: "uplot/LICENSE";
+};
 
 /// The file of the dashboard with this path.
 pub(super) fn file(path: &str) -> Option<Response<Answer>> {
-    let (_, content_type, text) = FILES.into_iter().find(|(known, ..)| *known == path)?;
+    let path = if path == "/" { "/index.html" } else { path };
+    let &(_, content_type, text) = FILES.iter().find(|(known, ..)| *known == path)?;
     let mut response = Response::new(full(Bytes::from_static(text.as_bytes())));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
@@ -43,4 +49,21 @@ pub(super) fn file(path: &str) -> Option<Response<Answer>> {
     headers.insert(REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     Some(response)
+}
+
+#[cfg(test)]
+mod tests {
+    use straightway_proxy::{Reason, Served};
+
+    #[test]
+    fn the_page_knows_each_reason_and_result() {
+        let reasons = include_str!("dashboard/reasons.js");
+        for name in Reason::ALL.map(Reason::name) {
+            assert!(reasons.contains(&format!("\"{name}\": ")), "explain {name} in reasons.js");
+        }
+        let results = include_str!("dashboard/results.js");
+        for name in Served::ALL.map(Served::name) {
+            assert!(results.contains(&format!("\"{name}\"")), "add {name} to results.js");
+        }
+    }
 }

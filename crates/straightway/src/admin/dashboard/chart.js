@@ -1,14 +1,10 @@
 // One chart over time, drawn by uPlot: axes, a line for each series, and the values under the pointer.
+import { element } from "./dom.js";
+
 const HEIGHT = 168;
+const MINUTES = [1, 2, 5, 10, 15, 30, 60].map((minutes) => minutes * 60);
 const clock = new Intl.DateTimeFormat([], { hour: "numeric", minute: "2-digit" });
 const exact = new Intl.DateTimeFormat([], { hour: "numeric", minute: "2-digit", second: "2-digit" });
-
-function element(tag, name, text = "") {
-  const made = document.createElement(tag);
-  made.className = name;
-  made.textContent = text;
-  return made;
-}
 
 export class Chart {
   // `series`: an object { label, color, fill } for each line; `color` names a variable of the style sheet. `format` writes a
@@ -57,7 +53,7 @@ export class Chart {
         y: { range: (plot, low, high) => [0, Math.max(this.top, high ?? 0) * 1.05] },
       },
       axes: [
-        { ...axis, grid: { show: false }, size: 24, space: 56, values: (plot, times) => times.map((s) => clock.format(s * 1000)) },
+        { ...axis, grid: { show: false }, size: 24, space: 64, incrs: MINUTES, values: (plot, times) => times.map((s) => clock.format(s * 1000)) },
         { ...axis, grid: { stroke: color("--line"), width: 1 }, size: 62, space: 36, incrs: this.steps, values: (plot, values) => values.map(this.format) },
       ],
       series: [{}, ...this.series.map(({ label, color: name, fill }) => ({

@@ -44,6 +44,9 @@ export class Feed {
     const kinds = url.searchParams.getAll("kind").flatMap((kind) => kind.split(","));
     this.numbers = kinds.length === 0 || kinds.includes("stats");
     if (!this.numbers) url.searchParams.append("kind", "stats");
+    // The feed of requests has no statistics. So it may be silent for long, and has no known epoch to resume in.
+    this.isRequests = url.searchParams.get("requests") === "true";
+    if (this.isRequests) this.next = null;
     if (this.next !== null) {
       url.searchParams.set("from", this.next);
       if (this.epoch !== null) url.searchParams.set("epoch", this.epoch);
@@ -54,7 +57,7 @@ export class Feed {
     this.onState("connecting");
     const socket = new WebSocket(url, protocols);
     this.socket = socket;
-    this.heard(CONNECTING_MS);
+    this.expect(CONNECTING_MS);
     socket.onopen = () => {
       if (socket !== this.socket) return;
       this.opened = Date.now();
@@ -69,13 +72,18 @@ export class Feed {
     socket.onclose = () => this.lost(socket);
   }
 
-  heard(again = SILENCE_MS) {
+  heard() {
+    if (this.isRequests) clearTimeout(this.watchdog);
+    else this.expect(SILENCE_MS);
+  }
+
+  expect(withinMs) {
     clearTimeout(this.watchdog);
     const socket = this.socket;
     this.watchdog = setTimeout(() => {
       socket.close();
       this.lost(socket);
-    }, again);
+    }, withinMs);
   }
 
   lost(socket) {

@@ -1,4 +1,4 @@
-// Numbers as people read them: few digits, and a unit.
+// Numbers, keys and messages as people read them.
 const UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
 
 export function bytes(n) {
@@ -36,5 +36,14 @@ export function duration(ms) {
   if (s < 60) return `${s} s`;
   if (s < 3600) return `${Math.floor(s / 60)} min`;
   if (s < 86_400) return `${Math.floor(s / 3600)} h ${Math.floor((s % 3600) / 60)} min`;
+  if (s >= 730 * 86_400) return `${Math.round(s / 86_400 / 365)} years`;
   return `${Math.floor(s / 86_400)} d ${Math.floor((s % 86_400) / 3600)} h`;
 }
+
+// A key for the screen. Any value in a query may be a signature or a token.
+export const withoutValues = (key) => key.replace(/\?.*/s, (query) => query.replace(/=[^&]*/g, "=…"));
+
+export const count = (n, noun) => `${number(n)} ${noun}${n === 1 ? "" : "s"}`;
+
+// The node's messages begin in lower case and have no full stop. URLs and flags keep their case.
+export const sentence = (text) => text.replace(/^[a-z]+(?= )/, (word) => word[0].toUpperCase() + word.slice(1)).replace(/[^.?!]$/, "$&.");

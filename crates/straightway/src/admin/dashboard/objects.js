@@ -1,0 +1,105 @@
+// The browser of objects: a search, the folders below a prefix, and its objects page by page.
+import { go, here, link } from "./address.js";
+import { ask, missingFrom, resolve, withQuery } from "./api.js";
+import { $, badge, button, row, say } from "./dom.js";
+import { below, forgetFolders, loadFolders, placeOf, showCrumbs } from "./folders.js";
+import { bytes, duration, sentence, withoutValues } from "./format.js";
+import { confirmPurge } from "./purge.js";
+
+const PAGE = 50;
+// The node ends a page early if its prefix is rare. One page of the view takes at most this number of requests.
+const MOST_REQUESTS = 20;
+
+let loading = null;
+
+async function loadPage(prefix, first, signal) {
+  const table = $("list");
+  table.tBodies[0].replaceChildren();
+  $("pages").replaceChildren();
+  say($("list-said"), "Looking for objects…");
+  const found = [];
+  let [cursor, missing] = [first, ""];
+  try {
+    for (let asked = 0; cursor !== null && found.length < PAGE && asked < MOST_REQUESTS; asked += 1) {
+      const page = await ask(withQuery("/api/objects", { prefix, cursor, limit: PAGE - found.length }), { signal });
+      found.push(...page.objects);
+      missing ||= missingFrom(page);
+      cursor = page.cursor === null ? null : String(page.cursor);
+    }
+  } catch (error) {
+    if (!signal.aborted) say($("list-said"), sentence(error.message), "failing");
+    return;
+  }
+  found.sort((one, other) => one.key.localeCompare(other.key, "en", { numeric: true }));
+  table.tBodies[0].replaceChildren(...found.map((object) => row(table, cells(prefix, object))));
+  if (missing) say($("list-said"), missing, "degraded");
+  else say($("list-said"), found.length ? "" : whyEmpty(prefix, first, cursor));
+  if (first) $("pages").append(link("First page", "objects", ...placeOf(prefix)));
+  if (cursor !== null) $("pages").append(link("Next page", "objects", ...placeOf(prefix, cursor)));
+}
+
+function whyEmpty(prefix, first, next) {
+  if (next !== null) return "None so far. The search goes on with the next page.";
+  if (first) return "There are no more objects.";
+  return prefix ? "No key begins with this." : "The cache is empty.";
+}
+
+function cells(prefix, { key, len, content_type: type, stored_ms: stored, expires_ms: expires, tags }) {
+  const name = link(below(prefix, key), "explain", { url: withoutValues(key) }, { url: key });
+  name.title = "Explain";
+  const purge = button("Purge…", "risky", () => confirmPurge("key", [key]));
+  purge.setAttribute("aria-label", `Purge ${name.textContent}`);
+  const left = expires - Date.now();
+  const ends = left > 0 ? `in ${duration(left)}` : "stale";
+  const age = `${duration(Math.max(0, Date.now() - stored))} ago`;
+  return [[name, ...tags.map((tag) => badge(tag))], type ?? "", bytes(len), age, expires === null ? "never" : ends, purge];
+}
+
+// A path or a URL stands for the keys of its route. A short one may stand for those of several routes.
+async function search(typed) {
+  const prefixes = typed ? await resolve("prefix", typed) : [];
+  if (prefixes.length > 1) {
+    const links = prefixes.map((prefix) => link(withoutValues(prefix), "objects", ...placeOf(prefix)));
+    $("search-said").replaceChildren("Several routes have such paths:", ...links);
+  } else {
+    go("objects", ...placeOf(prefixes[0] ?? ownKey(typed)));
+  }
+}
+
+// The node's own objects have their decoded paths as keys.
+function ownKey(typed) {
+  if (!typed.startsWith("/")) return typed;
+  try {
+    return decodeURIComponent(typed.slice(1));
+  } catch {
+    return typed.slice(1);
+  }
+}
+
+$("search").onsubmit = (event) => {
+  event.preventDefault();
+  search($("search-text").value).catch((error) => say($("search-said"), sentence(error.message)));
+};
+
+$("objects-refresh").onclick = () => {
+  forgetFolders();
+  objects.enter(here());
+};
+
+export const objects = {
+  enter({ params, secrets }) {
+    const { prefix = "", cursor = "" } = { ...params, ...secrets };
+    this.leave();
+    loading = new AbortController();
+    $("search-text").value = "";
+    say($("search-said"), "");
+    say($("purge-prefix"), prefix ? "Purge these…" : "Purge all…");
+    $("purge-prefix").onclick = () => (prefix ? confirmPurge("prefix", [prefix]) : confirmPurge("all"));
+    showCrumbs(prefix);
+    loadFolders(prefix, loading.signal);
+    loadPage(prefix, cursor, loading.signal);
+  },
+  leave() {
+    loading?.abort();
+  },
+};

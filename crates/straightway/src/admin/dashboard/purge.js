@@ -1,0 +1,72 @@
+// Purges: the dialog that confirms one, and the form for a typed key, prefix or tag.
+import { ask, resolve } from "./api.js";
+import { $, element, say } from "./dom.js";
+import { number, sentence, withoutValues } from "./format.js";
+
+const NOTICE_MS = 6000;
+const QUESTIONS = { key: "Purge this object", prefix: "Purge all objects that begin with this", tag: "Purge all objects with this tag", all: "Purge everything" };
+
+let listener = () => {};
+let notice = null;
+
+export function onPurged(callback) {
+  listener = callback;
+}
+
+// Asks, and then purges each of `names`. `scope` is "key", "prefix", "tag" or "all".
+export function confirmPurge(scope, names = []) {
+  const where = document.body.classList.contains("clustered") ? " in the whole cluster" : "";
+  say($("confirm-h"), `${QUESTIONS[scope]}${where}?`);
+  $("confirm-names").replaceChildren(...names.map((name) => element("li", "", element("code", "command", withoutValues(name)))));
+  say($("confirm-said"), "");
+  $("confirm-hard").checked = true;
+  $("confirm-form").onsubmit = (event) => {
+    event.preventDefault();
+    purge(scope === "all" ? [{ all: true }] : names.map((name) => ({ [scope]: name })), $("confirm-soft").checked);
+  };
+  $("confirm").showModal();
+}
+
+async function purge(wanted, soft) {
+  $("confirm-yes").disabled = true;
+  let [purged, isComplete] = [0, true];
+  try {
+    for (const what of wanted) {
+      const answer = await ask("/api/purge", { method: "POST", body: soft ? { ...what, soft } : what });
+      purged += answer.purged;
+      isComplete &&= answer.complete !== false;
+    }
+    $("confirm").close();
+    tell(`${number(purged)}${isComplete ? "" : " or more"} ${soft ? "marked as stale" : "purged"}`);
+    listener();
+  } catch (error) {
+    // The dialog may have been closed while the node worked.
+    if ($("confirm").open) say($("confirm-said"), sentence(error.message), "failing");
+    else tell(sentence(error.message));
+  }
+  $("confirm-yes").disabled = false;
+}
+
+function tell(text) {
+  say($("purge-said"), text);
+  clearTimeout(notice);
+  notice = setTimeout(() => say($("purge-said"), ""), NOTICE_MS);
+}
+
+$("confirm-no").onclick = () => $("confirm").close();
+
+$("purge-scope").onchange = () => {
+  $("purge-value").disabled = $("purge-scope").value === "all";
+};
+
+$("purge").onsubmit = async (event) => {
+  event.preventDefault();
+  const [scope, typed] = [$("purge-scope").value, $("purge-value").value];
+  if (scope === "all") return confirmPurge(scope);
+  try {
+    const behindRoutes = scope === "tag" ? [] : await resolve(scope, typed);
+    confirmPurge(scope, [...new Set([...behindRoutes, typed])]);
+  } catch (error) {
+    tell(sentence(error.message));
+  }
+};
