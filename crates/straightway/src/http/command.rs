@@ -134,7 +134,7 @@ fn send_again(found: &Resolved) -> Result<Response<Body>, Problem> {
     Ok(response)
 }
 
-async fn remove(node: &NodeState, key: String) -> Result<Response<Body>, Problem> {
+async fn remove(node: &Arc<NodeState>, key: String) -> Result<Response<Body>, Problem> {
     let answer = purge::purge(node, Purge::Key(key)).await?;
     // A member that does not answer may have had it.
     if answer["purged"] != 0 || answer["complete"] == false {

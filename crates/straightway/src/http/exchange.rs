@@ -199,7 +199,7 @@ impl Exchange {
         stream
     }
 
-    pub(crate) fn node(&self) -> &NodeState {
+    pub(crate) fn node(&self) -> &Arc<NodeState> {
         &self.node
     }
 

@@ -1,5 +1,6 @@
 //! PURGE: answered once the object is permanently removed, or by a soft purge marked stale.
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
@@ -7,6 +8,8 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use serde_json::json;
 use straightway_cache::{MAX_KEY_BYTES, Purge, Purged};
+use tokio::sync::oneshot;
+use tokio::time::timeout;
 
 use super::authorize::authorize;
 use super::body::Body;
@@ -17,6 +20,8 @@ use crate::auth::Act;
 use crate::objects::Count;
 use crate::state::NodeState;
 
+/// How long a purge in a cluster waits for the count of the responses that it is about to remove.
+const MAX_DELAY: Duration = Duration::from_millis(500);
 /// The fields that ask for a soft purge, as users of Fastly and Varnish know them.
 const SOFT: [&str; 2] = ["fastly-soft-purge", "soft-purge"];
 /// Part of each answer to a soft purge.
@@ -51,18 +56,38 @@ pub(super) async fn answer_key(
 
 /// Purges on this node, or on all members of its cluster, and returns the answer for the client. If the key has no object, the
 /// resolved key is purged ([`key::resolved`]).
-pub(crate) async fn purge(node: &NodeState, what: Purge) -> Result<serde_json::Value, Problem> {
-    // The members do not count the responses that they remove, and could not tell copies apart.
-    let mut count = match node.cluster().zip(node.proxied()) {
-        Some(_) => node.objects.count_responses(&what).await,
-        None => Count::default(),
-    };
+pub(crate) async fn purge(
+    node: &Arc<NodeState>,
+    what: Purge,
+) -> Result<serde_json::Value, Problem> {
+    if node.cluster().is_none() || node.proxied().is_none() {
+        return Ok(document(&purge_with_forms(node, what).await?));
+    }
+    // The members do not count the responses that they remove, and could not tell copies apart. So the count comes first, and the purge
+    // is a task, which neither a long count nor a client that leaves can hold back.
+    let (counting, counted) = oneshot::channel::<()>();
+    let (for_task, covered) = (node.clone(), what.clone());
+    let purging = tokio::spawn(async move {
+        let cuts_count = timeout(MAX_DELAY, counted).await.is_err();
+        let count = purge_with_forms(&for_task, what).await?;
+        Ok::<_, Problem>(Count { is_partial: count.is_partial || cuts_count, ..count })
+    });
+    let mut count = node.objects.count_responses(&covered).await;
+    drop(counting);
+    let own = purging.await.map_err(|_| Problem::busy("the purge broke off; repeat it"))??;
+    count.found += own.found;
+    count.is_partial |= own.is_partial;
+    Ok(document(&count))
+}
+
+async fn purge_with_forms(node: &NodeState, what: Purge) -> Result<Count, Problem> {
+    let mut count = Count::default();
     for what in with_forms(node, what) {
         let purged = purge_exactly(node, what).await?;
         count.found += purged.objects;
         count.is_partial |= !purged.complete;
     }
-    Ok(document(&count))
+    Ok(count)
 }
 
 /// As [`purge`], but only makes responses of origins stale.
@@ -76,18 +101,17 @@ pub(crate) async fn purge_softly(
         let detail = format!("give a key, prefix or tag of 1 to {MAX_KEY_BYTES} bytes");
         return Err(Problem::new(StatusCode::BAD_REQUEST, detail));
     }
-    // Before the purge, because older members remove their responses.
-    let count = match node.proxied() {
-        Some(_) => node.objects.count_responses(&what).await,
-        None => Count::default(),
-    };
-    for what in with_forms(node, what) {
+    for what in with_forms(node, what.clone()) {
         let purged = node.objects.purge_softly(&what).await;
         if let Some(origins) = node.proxied() {
             origins.after_soft_purge(&what);
         }
         purged?;
     }
+    let count = match node.proxied() {
+        Some(_) => node.objects.count_responses(&what).await,
+        None => Count::default(),
+    };
     let mut document = document(&count);
     document["soft"] = true.into();
     document["note"] = OWN_OBJECTS_STAY.into();

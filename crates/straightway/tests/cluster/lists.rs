@@ -1,4 +1,7 @@
 //! Lists and counts include the responses of origins on all members, each of them once.
+use std::io::Write as _;
+use std::net::TcpStream;
+
 use serde_json::{Value, json};
 use straightway_testing::wait_until;
 
@@ -87,4 +90,28 @@ fn each_response_is_listed_and_counted_once_and_a_silent_member_is_named() {
     let named = &answer["missing_members"][0]["name"];
     assert_eq!((&answer["purged"], &answer["complete"]), (&3.into(), &false.into()), "{answer}");
     assert_eq!(named, &format!("node{silent}"));
+}
+
+#[test]
+fn a_purge_holds_although_its_client_leaves_during_the_count() {
+    let origin = Origin::start();
+    let folder = tempfile::tempdir().unwrap();
+    let config = folder.path().join("node.toml");
+    let route = format!("[[route]]\npath = \"/r/\"\norigin = \"{}\"\n", origin.url());
+    std::fs::write(&config, route).unwrap();
+    let nodes = Nodes::start_with(3, &["--config", config.to_str().unwrap()]);
+    let at = nodes.wait_for_leader();
+    let put = || nodes.client(at).request("PUT", "/own", &[("cache-tag", "leaves")], Some(b"own"));
+    insist("a PUT", || put().map(|answer| answer.status));
+
+    // The count waits for this member.
+    nodes.signal((at + 1) % 3, "STOP");
+    let (admin, body) = (nodes.node(at).admin, r#"{"tag": "leaves"}"#);
+    let mut client = TcpStream::connect(admin).unwrap();
+    let head =
+        format!("POST /api/purge HTTP/1.1\r\nhost: {admin}\r\ncontent-length: {}", body.len());
+    client.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).unwrap();
+    nodes.wait_for("the purge is logged", |nodes| nodes.log(at).contains("leaves"));
+    drop(client);
+    nodes.wait_for("the object is purged", |nodes| nodes.get(at, "/own", &[]).status == 404);
 }
