@@ -4,25 +4,25 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 
 use super::failure::Failure;
-use crate::client::Client;
-use crate::http::command::{ALL_TO_CACHE, COMMAND, OWN, PUT_GOES, TO_ORIGIN};
+use crate::client::{Client, ClientError};
+use crate::http::command::{COMMAND, OWN, PUT_GOES, ROUTED, TO_ORIGIN};
 
 /// Asks the node whether keys are those of its own objects.
 #[derive(Debug)]
 pub(super) struct OwnKeys<'a> {
     client: &'a Client,
-    /// Whether the node has said that it has no routes.
-    are_all: AtomicBool,
+    /// Whether the node is known to refuse other keys itself.
+    node_refuses: AtomicBool,
 }
 
 impl<'a> OwnKeys<'a> {
     pub(super) fn new(client: &'a Client) -> Self {
-        Self { client, are_all: AtomicBool::new(false) }
+        Self { client, node_refuses: AtomicBool::new(false) }
     }
 
-    /// Fails if a route takes the path of this key.
+    /// Fails if a route takes the path of this key, unless the node is known to see to that.
     pub(super) async fn check(&self, key: &str) -> Result<(), Failure> {
-        if self.are_all.load(Ordering::Relaxed) {
+        if self.node_refuses.load(Ordering::Relaxed) {
             return Ok(());
         }
         let (path, mut headers) = (Client::key_path(key), HeaderMap::new());
@@ -33,16 +33,23 @@ impl<'a> OwnKeys<'a> {
             reply = self.client.send(Method::OPTIONS, &path, HeaderMap::new(), None).await?;
         }
         let (status, put_goes) = (reply.status, reply.header(PUT_GOES));
-        let why = if reply.cache_status().is_some() || put_goes == Some(TO_ORIGIN) {
-            "a route takes this path, so the file would be sent to the origin; choose a key outside the routes".to_owned()
-        } else if status == StatusCode::TOO_MANY_REQUESTS
+        if reply.cache_status().is_some() || put_goes == Some(TO_ORIGIN) {
+            return Err(routed(key));
+        }
+        if status == StatusCode::TOO_MANY_REQUESTS
             || (status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED)
         {
-            format!("the node answers {status}; try again")
-        } else {
-            self.are_all.fetch_or(put_goes == Some(ALL_TO_CACHE), Ordering::Relaxed);
-            return Ok(());
-        };
-        Err(Failure::Error(format!("{key:?} is not stored: {why}").into()))
+            let (key, detail) = (key.to_owned(), "the file is not stored; try again".to_owned());
+            return Err(
+                ClientError::Refused { method: Method::OPTIONS, key, status, detail }.into()
+            );
+        }
+        self.node_refuses.fetch_or(put_goes.is_some(), Ordering::Relaxed);
+        Ok(())
     }
+}
+
+/// The failure for a key whose path a route takes.
+pub(super) fn routed(key: &str) -> Failure {
+    Failure::Error(format!("{key:?} is not stored: {ROUTED}").into())
 }

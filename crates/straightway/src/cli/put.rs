@@ -79,7 +79,7 @@ impl Described {
 
 impl Put {
     pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
-        let client = listeners::data(global, self.token_file.as_ref())?;
+        let client = listeners::data(global, self.token_file.as_ref())?.for_own_keys();
         if self.to.is_some() || self.recursive {
             return self.store_all(&client, global).await;
         }

@@ -16,7 +16,7 @@ use super::many::{Share, each, tell_skipped};
 use super::names::Remover;
 use super::objects::list;
 use super::output::{Bar, harmless, print_json, print_line};
-use super::own_keys::OwnKeys;
+use super::own_keys::{OwnKeys, routed};
 use super::put::Described;
 use super::typed_path::typed_path;
 use crate::client::{Client, ClientError, digest_of_file, put_file};
@@ -59,7 +59,7 @@ struct Tally {
 
 impl Sync {
     pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
-        let client = listeners::data(global, self.token_file.as_ref())?;
+        let client = listeners::data(global, self.token_file.as_ref())?.for_own_keys();
         let prefix = folder_prefix(&self.prefix);
         if !self.folder.is_dir() {
             let message =
@@ -197,6 +197,9 @@ async fn is_stored(client: &Client, file: &LocalFile) -> Result<bool, Failure> {
     let reply = client.expect_success(Method::HEAD, &file.key, &path, HeaderMap::new(), None).await;
     let reply = match reply {
         Err(ClientError::Refused { status: StatusCode::NOT_FOUND, .. }) => return Ok(false),
+        Err(ClientError::Refused { status: StatusCode::CONFLICT, .. }) => {
+            return Err(routed(&file.key));
+        }
         reply => reply?,
     };
     let len = reply.header(header::CONTENT_LENGTH).and_then(|len| len.parse::<u64>().ok());

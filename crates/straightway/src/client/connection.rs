@@ -19,7 +19,7 @@ use tokio::net::TcpStream;
 use super::trust::trust;
 use crate::config::settings::Secret;
 use crate::config::units::clean;
-use crate::http::command::{AT_HOST, AT_TARGET, COMMAND, NAME};
+use crate::http::command::{AT_HOST, AT_TARGET, COMMAND, NAME, OWN};
 
 /// Why a request to a node failed.
 #[derive(Debug, Error)]
@@ -221,6 +221,8 @@ pub struct Client {
     is_token_kept_back: bool,
     /// Whether the node is asked what the key of a read stands for behind its routes.
     is_key_typed: bool,
+    /// Whether the node is to refuse a `PUT` or `HEAD` that a route would pass on.
+    are_keys_own: bool,
     tls: Option<Arc<rustls::ClientConfig>>,
 }
 
@@ -255,7 +257,14 @@ impl Client {
             }
             _ => return Err(refuse("it must begin with http:// or https://".to_owned())),
         };
-        Ok(Self { base, token, is_token_kept_back: false, is_key_typed: false, tls })
+        Ok(Self {
+            base,
+            token,
+            is_token_kept_back: false,
+            is_key_typed: false,
+            are_keys_own: false,
+            tls,
+        })
     }
 
     /// Shows the token only to a node that asks for it. A node passes on the headers of a `GET` to the server behind a route.
@@ -271,6 +280,11 @@ impl Client {
         self.is_key_typed =
             name.starts_with('/') || Self::key_path(name).strip_prefix('/') != Some(name);
         self
+    }
+
+    /// A client to store the node's own objects.
+    pub(crate) fn for_own_keys(self) -> Self {
+        Self { are_keys_own: true, ..self }
     }
 
     /// The path under which a key is stored.
@@ -303,6 +317,8 @@ impl Client {
         asking.remove(header::HOST);
         if self.is_key_typed {
             asking.insert(COMMAND, HeaderValue::from_static(NAME));
+        } else if self.are_keys_own && matches!(method, Method::PUT | Method::HEAD) {
+            asking.insert(COMMAND, HeaderValue::from_static(OWN));
         }
         let reply = self.send_with_token(method.clone(), path, asking, body).await?;
         let is_of_node = self.is_key_typed && reply.cache_status().is_none();

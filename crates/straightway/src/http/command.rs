@@ -1,5 +1,5 @@
 //! Requests of the commands on a node with routes. Their path is that of one of the node's own objects, but the key in it may be a
-//! path, a URL or a key behind a route. Their `DELETE` never reaches an origin.
+//! path, a URL or a key behind a route. Their `PUT` and `DELETE` never reach an origin.
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -26,12 +26,13 @@ pub(crate) const COMMAND: &str = "straightway-command";
 pub(crate) const NAME: &str = "name";
 /// The key is that of one of the node's own objects.
 pub(crate) const OWN: &str = "own";
-/// In the answer to `OPTIONS`, where a `PUT` of the path would go: [`TO_CACHE`], [`TO_ORIGIN`] or [`ALL_TO_CACHE`].
+/// In the answer to `OPTIONS`, where a plain `PUT` of the path would go: [`TO_CACHE`] or [`TO_ORIGIN`]. A node that sends this field
+/// answers 409 to a `PUT` or `HEAD` with [`OWN`] whose path a route takes.
 pub(crate) const PUT_GOES: &str = "straightway-put";
 pub(crate) const TO_CACHE: &str = "cache";
 pub(crate) const TO_ORIGIN: &str = "origin";
-/// The node has no routes.
-pub(crate) const ALL_TO_CACHE: &str = "always-cache";
+/// Why such a `PUT` is refused.
+pub(crate) const ROUTED: &str = "a route takes this path, so the file would be sent to the origin; choose a key outside the routes";
 /// The `Host` with which a read is to be sent again.
 pub(crate) const AT_HOST: &str = "straightway-host";
 /// Its path and query.
@@ -60,6 +61,14 @@ pub(super) async fn answer(
         Method::OPTIONS => {
             let is_routed = matches!(proxied::route(exchange.node(), origins, parts), Ok(Some(_)));
             return Ok(Some(known(if is_routed { TO_ORIGIN } else { TO_CACHE })));
+        }
+        Method::PUT | Method::HEAD
+            if parts.headers.get(COMMAND).is_some_and(|kind| kind == OWN) =>
+        {
+            return match proxied::route(exchange.node(), origins, parts)? {
+                Some(_) => Err(Problem::new(StatusCode::CONFLICT, ROUTED)),
+                None => Ok(None),
+            };
         }
         Method::GET | Method::HEAD | Method::DELETE => {}
         _ => return Ok(None),

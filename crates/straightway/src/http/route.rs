@@ -179,7 +179,7 @@ fn change<'a>(
             Method::PUT => put::answer(exchange, parts, body).await,
             Method::DELETE => delete::answer(exchange, parts).await,
             Method::OPTIONS if parts.headers.contains_key(command::COMMAND) => {
-                Ok(command::known(command::ALL_TO_CACHE))
+                Ok(command::known(command::TO_CACHE))
             }
             // Not defined by an RFC, but other caches use the same name.
             ref method if method.as_str() == "PURGE" => purge::answer(exchange, parts).await,

@@ -171,7 +171,17 @@ fn put_and_sync_store_only_outside_the_routes() {
             assert_eq!((output.status.code(), is_refused), (Some(code), code == 1), "{output:?}");
         }
     }
-    assert_eq!((origin.lines().len(), run(&node, &["ls"]).stdout), (0, b"own/a\n".to_vec()));
+    // Only the first file is asked about, and a proxy in front may answer that itself. The node refuses the others.
+    let marked = [("straightway-command", "own")];
+    assert_eq!(node.client().request("PUT", "/d/a", &marked, Some(b"x")).unwrap().status, 409);
+    let routed = format!("{folder}/d");
+    std::fs::create_dir(&routed).unwrap();
+    std::fs::write(format!("{routed}/b"), "body").unwrap();
+    for words in [&["put", "-r", &file, &routed][..], &["sync", folder, "/"]] {
+        let output = run(&node, &[words, &["--jobs", "1"]].concat());
+        assert!(String::from_utf8_lossy(&output.stderr).contains("a route takes"), "{output:?}");
+    }
+    assert_eq!((origin.lines().len(), run(&node, &["ls", "own"]).stdout), (0, b"own/a\n".to_vec()));
 
     // An older node does not say where a `PUT` would go.
     let older = Origin::start();
