@@ -4,8 +4,9 @@ use std::time::Duration;
 use crate::route::{OriginAddress, Routes};
 use crate::upstream::counters::OriginStats;
 
-/// How long the failure of a server counts that is no origin, such as the target of a redirect. It may never be asked again.
-const LINKED_OUTAGE: Duration = Duration::from_mins(5);
+/// How long the failure of a server counts that may never be asked again: the target of a link or a redirect, or a backup behind an
+/// origin that works.
+const ASIDE_OUTAGE: Duration = Duration::from_mins(5);
 
 /// Drops the outages of servers that the routes no longer ask, and marks those that leave a route without an origin.
 pub(crate) fn judge(routes: &Routes, servers: &mut [OriginStats]) {
@@ -15,28 +16,22 @@ pub(crate) fn judge(routes: &Routes, servers: &mut [OriginStats]) {
         return;
     }
     let online = routes.iter().map(|route| &route.settings).filter(|route| !route.offline);
-    let origins: Vec<Vec<String>> =
-        online.map(|route| route.origins.iter().map(counted_as).collect()).collect();
+    let origins: Vec<Vec<String>> = online
+        .map(|route| route.origins.iter().map(OriginAddress::name_in_statistics).collect())
+        .collect();
     for server in servers {
         let Some(outage) = &mut server.outage else { continue };
         let asking = || origins.iter().filter(|of_route| of_route.contains(&server.origin));
         outage.stops_route =
             asking().any(|of_route| of_route.iter().all(|origin| failing.contains(origin)));
-        let is_linked = server.is_linked && outage.age < LINKED_OUTAGE && !origins.is_empty();
-        if asking().next().is_none() && !is_linked {
+        let is_next = asking().any(|of_route| {
+            let mut earlier = of_route.iter().take_while(|origin| **origin != server.origin);
+            earlier.all(|origin| failing.contains(origin))
+        });
+        let is_aside = asking().next().is_some() || server.is_linked && !origins.is_empty();
+        if !(is_next || is_aside && outage.age < ASIDE_OUTAGE) {
             server.outage = None;
         }
-    }
-}
-
-/// The name under which the requests to an origin are counted.
-fn counted_as(origin: &OriginAddress) -> String {
-    match origin {
-        OriginAddress::Server { scheme, authority, .. } => {
-            let usual = if scheme.as_str() == "https" { 443 } else { 80 };
-            format!("{scheme}://{}:{}", authority.host(), authority.port_u16().unwrap_or(usual))
-        }
-        OriginAddress::Folder(folder) => folder.to_string_lossy().into_owned(),
     }
 }
 
@@ -59,6 +54,8 @@ mod tests {
         for (origin, is_linked, age_s, stops_route) in [
             ("https://alone:443", false, 9999, Some(true)),
             ("http://[::1]:81", false, 9999, Some(false)),
+            ("http://spare:80", false, 0, Some(false)),
+            ("http://spare:80", false, 9999, None),
             ("http://offline:80", false, 0, None),
             ("http://former:80", false, 0, None),
             ("https://files:443", true, 0, Some(false)),
