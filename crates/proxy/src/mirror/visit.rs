@@ -7,7 +7,7 @@ use http::header::{
     ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONTENT_LENGTH, IF_MATCH, LINK, RANGE, VARY,
 };
 use http::{Extensions, HeaderMap, HeaderValue, Method, Response, StatusCode};
-use straightway_caching::{CACHE_STATUS, Forward};
+use straightway_caching::{CACHE_STATUS, CacheStatus, Forward, ResponseDirectives};
 use straightway_mirrors::{Class, Client, Form, Preset};
 
 use super::fields::{is_multipart, is_outage, map_links, stale_seconds};
@@ -341,7 +341,8 @@ fn joined(named: ProxyResponse, mut body: ProxyResponse) -> ProxyResponse {
     if is_multipart(status, &fields) {
         fields.extend(only(body.head.headers(), &["content-type"]));
     }
-    if named.result.served == Served::Stale && body.result.served == Served::Hit {
+    // The client may use the body for as long as the name is fresh.
+    if !named.result.served.waits_for_origin() && body.result.served == Served::Hit {
         body.result = named.result;
     } else {
         fields.extend(only(body.head.headers(), &[CACHE_STATUS.as_str()]));
@@ -351,6 +352,8 @@ fn joined(named: ProxyResponse, mut body: ProxyResponse) -> ProxyResponse {
         && body.result.served == Served::Hit
         && let Some(reason) = named.result.reason
     {
+        let lifetime = ResponseDirectives::of(body.head.headers(), &[]).max_age.unwrap_or_default();
+        body.result.status = CacheStatus::hit(lifetime.as_secs().cast_signed());
         body.restate(Served::Revalidated, reason);
     }
     body

@@ -160,3 +160,22 @@ fn paths_without_a_route_are_objects_of_the_node() {
     assert!(!printed(&setup, "/a%1B%5B2J").contains('\u{1b}'));
     assert_eq!(run(&setup.node, &["explain", "/a", "-H", "no colon"]).status.code(), Some(2));
 }
+
+#[test]
+fn a_file_of_a_branch_has_the_lifetime_of_its_name() {
+    let origin = Origin::start();
+    // The SHA-256 of "abc".
+    let tag = "etag: \"ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad\"";
+    origin.otherwise(move |_| Reply::ok("abc").with(tag));
+    let setup = Setup::start("", &["--mirror", &format!("huggingface={}", origin.url())]);
+    let (path, other) = ("/huggingface/a/b/resolve/main/c", "/huggingface/a/b/resolve/next/c");
+    wait_until("a hit", || is_hit(&get(&setup, path, &[])));
+    assert_eq!(explain(&setup, path, &[])["stored"]["lifetime_s"], 60);
+    // The second name is new, and its body is stored.
+    for path in [path, other] {
+        let answer = get(&setup, path, &[]);
+        assert_eq!(answer.header("cache-control"), Some("max-age=60"));
+        let (_, ttl) = answer.header("cache-status").unwrap().split_once("ttl=").unwrap();
+        assert!(ttl.parse::<i64>().unwrap() <= 60, "{answer:?}");
+    }
+}
