@@ -501,6 +501,7 @@ impl Fetch {
             .as_ref()
             .filter(|_| !error.is_some_and(|error| self.request.is_refused_by(error)));
         let grant = Grant::on_error(stale?, &self.request, how)?;
+        self.note_outage(how, error.map(Arc::as_ref));
         self.publish(FetchState::Failed(how, error.cloned()));
         let result = CacheResult::origin_error(grant.head(), now());
         Some(Step::cached(grant, result, None))

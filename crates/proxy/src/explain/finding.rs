@@ -28,6 +28,14 @@ pub struct Finding {
     pub largest_possible: u64,
 }
 
+impl Finding {
+    /// Whether the origin is asked only because of a soft purge.
+    pub fn follows_soft_purge(&self) -> bool {
+        self.reason == Some(Reason::Expired)
+            && self.stored.as_ref().is_some_and(|stored| stored.is_soft_purged)
+    }
+}
+
 /// Another member of the cluster.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Owner {
@@ -52,6 +60,8 @@ pub struct StoredFacts {
     pub lifetime_source: String,
     /// Whether it may be used without the origin.
     pub is_fresh: bool,
+    /// Whether it is stale only because of a soft purge.
+    pub is_soft_purged: bool,
     /// Its `ETag`.
     pub etag: Option<String>,
     /// Its `Last-Modified`.

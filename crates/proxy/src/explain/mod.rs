@@ -6,8 +6,8 @@ mod stored;
 
 use std::sync::Arc;
 
-use http::HeaderMap;
 use http::header::ETAG;
+use http::{HeaderMap, StatusCode};
 use straightway_caching::structured::members;
 use straightway_caching::{Answer, Failure, Forward};
 
@@ -190,6 +190,12 @@ fn foresee(
         _ => true,
     };
     if let Some(last) = last.filter(recurs) {
+        let status = last.status.and_then(|status| StatusCode::from_u16(status).ok());
+        let how = status.map_or(Failure::Unreachable, Failure::Status);
+        let stand_in = stale.and_then(|stale| Grant::on_error(stale, request, how));
+        if last.reason == Reason::OriginError && stand_in.is_some() {
+            return (Served::Stale, last.reason);
+        }
         return (if last.status.is_some() { Served::Bypass } else { Served::Failed }, last.reason);
     }
     if request.directives().no_store {

@@ -24,13 +24,16 @@ pub(super) fn facts(
     let (head, entry) = (&*response.head, response.entry());
     let (fields, freshness) = (head.headers(), head.freshness());
     let stated = request.mirrored.as_ref().and_then(|_| parsed(fields, &LENGTH));
+    // A soft purge raises the age, but not that of the head in the cache.
+    let unpurged = entry.map_or(freshness, |entry| entry.head.freshness());
     StoredFacts {
         status: head.status().as_u16(),
         len: stated.or(entry.map(StoredResponse::len)),
-        age_s: freshness.age(now).as_secs(),
+        age_s: unpurged.age(now).as_secs(),
         lifetime_s: Some(freshness.lifetime().as_secs()),
         lifetime_source: lifetime_source(request, head).to_owned(),
         is_fresh: freshness.is_fresh(now) && !freshness.must_validate(),
+        is_soft_purged: unpurged.is_fresh(now) && !freshness.is_fresh(now),
         etag: parsed(fields, &ETAG),
         last_modified: parsed(fields, &LAST_MODIFIED),
         cache_control: parsed(fields, &CACHE_CONTROL),

@@ -1,10 +1,12 @@
 //! Names the reason for a response that a fetch does not store, and notes it for `explain`.
-use straightway_caching::{NotStored, ResponseHead, Stored};
+use http::HeaderMap;
+use straightway_caching::{Failure, NotStored, ResponseHead, Stored};
 
 use super::{Fetch, Owner};
 use crate::collapse::in_flight::LeaderGuard;
 use crate::proxy::OriginResponse;
 use crate::reason::Reason;
+use crate::upstream::OriginError;
 
 /// What keeps a response out of the cache.
 #[derive(Debug, Clone, Copy)]
@@ -44,6 +46,16 @@ impl Fetch {
         self.refused = Some(reason);
         self.proxy.refusals.note(request, reason, head.status, &head.headers, response.extent().1);
         reason
+    }
+
+    /// Notes the failure of the origin for which a stale response stands in.
+    pub(super) fn note_outage(&self, how: Failure, error: Option<&OriginError>) {
+        let (refusals, request) = (&self.proxy.refusals, &*self.request);
+        if let Some(error) = error {
+            refusals.note_failure(request, error);
+        } else if let Failure::Status(status) = how {
+            refusals.note(request, Reason::OriginError, status, &HeaderMap::new(), None);
+        }
     }
 
     /// Why a 304 does not renew the stored response. `head` is what it would have made of it.

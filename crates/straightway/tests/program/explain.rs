@@ -179,3 +179,25 @@ fn a_file_of_a_branch_has_the_lifetime_of_its_name() {
         assert!(ttl.parse::<i64>().unwrap() <= 60, "{answer:?}");
     }
 }
+
+#[test]
+fn a_stale_response_is_explained_by_its_soft_purge_and_by_an_outage() {
+    let mut origin = Origin::start();
+    origin.otherwise(|_| Reply::ok("body").with(FRESH).with("etag: \"1\""));
+    let setup = Setup::start("", &["--origin", &origin.url()]);
+    wait_until("a hit", || is_hit(&get(&setup, "/a", &[])));
+    assert!(run(&setup.node, &["purge", "--soft", "--key", "/a"]).status.success());
+    let told = explain(&setup, "/a", &[]);
+    assert!(told["summary"].as_str().unwrap().contains("a soft purge"), "{told}");
+    assert!(told["stored"]["age_s"].as_u64().unwrap() < 3600, "{told}");
+
+    origin.stop();
+    assert!(get(&setup, "/a", &[]).header("cache-status").unwrap().ends_with("origin-error"));
+    let told = explain(&setup, "/a", &[]);
+    assert_eq!(json!([told["result"], told["reason"]]), json!(["stale", "origin-error"]));
+    origin.resume();
+    wait_until("a fresh hit", || {
+        get(&setup, "/a", &[]);
+        explain(&setup, "/a", &[])["result"] == "hit"
+    });
+}

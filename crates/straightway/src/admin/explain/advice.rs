@@ -84,6 +84,9 @@ impl Advisor<'_> {
                 self.say("Start the node without --offline.");
             }
             Reason::OriginError if self.finding.error.is_some() => {}
+            Reason::Expired if self.finding.follows_soft_purge() => {
+                self.say("The next request makes it fresh again.");
+            }
             Reason::Expired if self.route.settings.mirror.is_some() => self.say(
                 "That is usual for what may change. The mirror's ttl says for how long it is used, unless the origin names a lifetime.",
             ),

@@ -113,6 +113,7 @@ async fn of_own_object(node: &NodeState, typed: &str) -> Result<Explanation, Pro
         lifetime_s: meta.expires_ms.map(|end| end.saturating_sub(meta.stored_ms) / 1000),
         lifetime_source: "PUT".to_owned(),
         is_fresh: true,
+        is_soft_purged: false,
         etag: Some(etag::of(&meta)),
         last_modified: None,
         cache_control: None,

@@ -12,7 +12,9 @@ pub(super) fn of(finding: &Finding) -> String {
     match (&finding.error, finding.reason) {
         (Some(error), _) => sentences.push(format!("The request fails: {error}.")),
         (None, None) => sentences.push("The response comes from the cache.".to_owned()),
-        (None, Some(reason)) if last.is_some_and(|last| last.reason == reason) => {}
+        (None, Some(reason))
+            if finding.served != Served::Stale
+                && last.is_some_and(|last| last.reason == reason) => {}
         (None, Some(reason)) => {
             let course = match finding.served {
                 Served::Stale => "The stored response is served stale",
@@ -25,7 +27,9 @@ pub(super) fn of(finding: &Finding) -> String {
                 }
                 _ => "The request goes to the origin",
             };
-            sentences.push(format!("{course}, because {}.", cause(reason)));
+            let purged =
+                finding.follows_soft_purge().then_some("a soft purge has made the response stale");
+            sentences.push(format!("{course}, because {}.", purged.unwrap_or(cause(reason))));
         }
     }
     sentences.extend(last.map(|last| refusal(last, finding.max_object)));
