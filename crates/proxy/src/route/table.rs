@@ -1,6 +1,11 @@
 //! `[[route]]` tables for routes that come from flags, so that an operator can give them further keys.
-use super::Route;
-use super::settings::{HostHeader, OriginAddress};
+use percent_encoding::percent_decode_str;
+
+use super::settings::{FieldChanges, HostHeader, OriginAddress};
+use super::{Route, reading};
+
+/// Most bytes of a file's name in a pattern, whose length is limited.
+const MAX_NAME_BYTES: usize = 120;
 
 impl Route {
     /// Whether `--origin` or `--mirror` could have made the route.
@@ -11,6 +16,9 @@ impl Route {
             && settings.pattern.is_none()
             && settings.path == path
             && settings.cache
+            && settings.credentials.is_none()
+            && settings.request_headers == FieldChanges::default()
+            && settings.response_headers == FieldChanges::default()
     }
 
     /// The table that stands for the `--mirror` of this route.
@@ -33,11 +41,19 @@ impl Route {
     pub fn narrow_table(&self, path: &str) -> Option<String> {
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/-._~@+=,:".contains(&byte);
         let (folder, name) = path.split_at(path.rfind('/')? + 1);
-        let is_ambiguous =
-            path.contains("//") || path.split('/').any(|part| matches!(part, "." | ".."));
+        // A pattern holds no escapes, so the star takes the place of the first one.
+        let name =
+            &name[..name.bytes().take(MAX_NAME_BYTES).take_while(|byte| is_plain(*byte)).count()];
+        let decoded = percent_decode_str(path).decode_utf8().ok()?;
+        let is_ambiguous = decoded.matches('/').count() != path.matches('/').count()
+            || decoded.contains(char::is_control)
+            || reading::all(path).any(|read| read.path != decoded.as_bytes());
         // The files of a folder may be the mirror's.
         let takes_too_much = name.is_empty() && self.settings.mirror.is_some();
-        if !path.bytes().all(is_plain) || is_ambiguous || takes_too_much {
+        if !folder.bytes().all(|byte| is_plain(byte) || byte == b'%')
+            || is_ambiguous
+            || takes_too_much
+        {
             return None;
         }
         let rest = folder.strip_prefix(&self.settings.path)?.trim_start_matches('/');
@@ -48,14 +64,18 @@ impl Route {
             OriginAddress::Server { scheme, authority, path: Some(base) } => {
                 format!("{scheme}://{authority}{}/{rest}", base.trim_end_matches('/'))
             }
-            OriginAddress::Folder(base) => base.join(rest).display().to_string(),
+            OriginAddress::Folder(base) => {
+                base.join(&*percent_decode_str(rest).decode_utf8_lossy()).display().to_string()
+            }
         });
         let host_header = match &self.settings.host_header {
             HostHeader::Origin => String::new(),
             HostHeader::Client => "host_header = \"client\"\n".to_owned(),
             HostHeader::Fixed(host) => format!("host_header = \"{}\"\n", host.to_str().ok()?),
         };
-        Some(format!("[[route]]\npath = \"{path}*\"\n{}{host_header}", origin_line(urls)?))
+        let host = self.settings.host.as_ref().map(|host| format!("host = \"{host}\"\n"));
+        let (host, origin) = (host.unwrap_or_default(), origin_line(urls)?);
+        Some(format!("[[route]]\n{host}path = \"{folder}{name}*\"\n{origin}{host_header}"))
     }
 }
 

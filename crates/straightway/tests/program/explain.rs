@@ -201,3 +201,32 @@ fn a_stale_response_is_explained_by_its_soft_purge_and_by_an_outage() {
         explain(&setup, "/a", &[])["result"] == "hit"
     });
 }
+
+#[test]
+fn the_advice_works_for_odd_paths_and_keeps_the_keys_of_a_route() {
+    let (origin, folder) = (Origin::start(), tempfile::tempdir().unwrap());
+    origin.otherwise(|_| Reply::ok("body"));
+    let setup = Setup::start("", &["--origin", &(origin.url() + "/base/")]);
+    for path in ["/a%20b/c%22d.txt", &format!("/{}", "n".repeat(200))] {
+        follow_advice(&setup, path, &[], "no-lifetime");
+    }
+    get(&setup, "/a%2Fb", &[]);
+    let told = explain(&setup, "/a%2Fb", &[]);
+    assert!(told["table"].is_null() && told.to_string().contains("first write a"), "{told}");
+
+    origin.otherwise(|_| Reply::ok("body").with("cache-control: no-store"));
+    let url = origin.url();
+    setup.reload(&format!("[[route]]\norigin = '{url}'\nresponse_headers = {{ server = false }}"));
+    get(&setup, "/a", &[]);
+    let told = explain(&setup, "/a", &[]);
+    assert!(told["table"].is_null() && told.to_string().contains("add to its entries"), "{told}");
+
+    setup.reload(&format!("[[route]]\nhost = 'a.example'\nmirror = 'go'\norigin = '{url}'"));
+    let told = explain(&setup, "http://a.example/go/status.json", &[]);
+    assert!(told["table"].as_str().unwrap().contains("host = \"a.example\"\n"), "{told}");
+
+    std::fs::create_dir(folder.path().join("a \"b")).unwrap();
+    std::fs::write(folder.path().join("a \"b/c d"), "body").unwrap();
+    let setup = Setup::start("", &["--origin", folder.path().to_str().unwrap()]);
+    follow_advice(&setup, "/a%20%22b/c%20d", &[], "no-lifetime");
+}

@@ -1,7 +1,7 @@
 //! The setting that would turn a request into a hit, as it is typed.
 use serde::Serialize;
 use straightway_proxy::explain::Finding;
-use straightway_proxy::route::OriginAddress;
+use straightway_proxy::route::{FieldChanges, OriginAddress};
 use straightway_proxy::{Reason, Route};
 
 const MIB: u64 = 1 << 20;
@@ -9,6 +9,8 @@ const MIB: u64 = 1 << 20;
 const SIZE_PER_OBJECT: u64 = 4;
 const FOR_ALL: &str = "All clients then get the same response, also one that was fetched with a cookie or an API key, so do this only for \
                        paths that are the same for all users.";
+/// `/a*` takes `/account` too, which may be personal.
+const STAR: &str = " Check what else its path takes: the star stands for any text without a slash.";
 /// It overrides `Cache-Control` and `Expires` for the node alone.
 const LIFETIME: &str = "cdn-cache-control = \"max-age=600\"";
 
@@ -175,13 +177,29 @@ impl Advisor<'_> {
         self.say(format!(
             "Set {setting} in the [[route]] in straightway.toml, and run straightway reload."
         ));
+        let settings = &self.route.settings;
+        for (key, own) in [
+            ("request_headers", &settings.request_headers),
+            ("response_headers", &settings.response_headers),
+        ] {
+            if setting.starts_with(key) && *own != FieldChanges::default() {
+                self.say(format!("The route has {key} already, so add to its entries."));
+            }
+        }
         let (table, flag) = match self.route.mirror_table() {
             Some(table) => (Some(table), "--mirror"),
             None => (self.route.narrow_table(self.path), "--origin"),
         };
-        if let Some(table) = table.filter(|_| self.route.may_be_of_flags()) {
-            self.say(format!("If the route comes from {flag}, put this table into that file."));
-            self.advice.table = Some(format!("{table}{setting}\n"));
+        match table {
+            _ if !self.route.may_be_of_flags() => {}
+            Some(table) => {
+                let star = if flag == "--origin" { STAR } else { "" };
+                self.say(format!("If the route comes from {flag}, put this table into that file.{star}"));
+                self.advice.table = Some(format!("{table}{setting}\n"));
+            }
+            None => self.say(format!(
+                "If the route comes from {flag}, first write a [[route]] with the same origin, and a path that fits this one."
+            )),
         }
         self.advice.setting = Some(setting.to_owned());
     }
