@@ -42,10 +42,19 @@ impl Fetch {
             Obstacle::Cache => Reason::CannotStore,
         };
         // The range went to the origin unchanged only because of the earlier response.
-        let reason = self.refused.filter(|_| reason == Reason::Range).unwrap_or(reason);
+        let earlier =
+            (reason == Reason::Range).then(|| self.refused.or_else(|| self.lacked_lifetime()));
+        let reason = earlier.flatten().unwrap_or(reason);
         self.refused = Some(reason);
         self.proxy.refusals.note(request, reason, head.status, &head.headers, response.extent().1);
         reason
+    }
+
+    /// The reason of an earlier request whose response was never fresh. The rules refuse a range before they look at that.
+    fn lacked_lifetime(&self) -> Option<Reason> {
+        let last = self.proxy.refusals.last(&self.request).filter(|last| !last.is_outdated)?;
+        matches!(last.reason, Reason::NoLifetime | Reason::NoCache | Reason::StaleOnArrival)
+            .then_some(last.reason)
     }
 
     /// Notes the failure of the origin for which a stale response stands in.

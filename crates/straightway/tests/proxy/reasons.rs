@@ -168,6 +168,21 @@ fn variants_and_slices_are_told_apart() {
 }
 
 #[test]
+fn ranges_of_a_response_without_a_lifetime_keep_its_reason() {
+    let origin = Origin::start();
+    origin.otherwise(|asked| match asked.field("range") {
+        Some("bytes=1-2") => Reply::part("od").with("content-range: bytes 1-2/4"),
+        Some(_) => Reply::part("body").with("content-range: bytes 0-3/4"),
+        None => Reply::ok("body"),
+    });
+    let (node, range) = (Front::start(&origin), ["range: bytes=1-2"]);
+    for _ in 0..2 {
+        assert_eq!(detail(&node.get("/a", &range)), "no-lifetime");
+    }
+    assert_eq!(explain(&node, "/a", &range)["setting"], "ttl = \"10m\"");
+}
+
+#[test]
 fn a_wrong_question_is_refused() {
     let origin = Origin::start();
     let node = Front::start(&origin);
