@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use http::header::{HOST, USER_AGENT};
 use http::request::Parts;
+use http::uri::Authority;
 use http::{HeaderValue, Method, StatusCode};
 use serde::Serialize;
 use straightway_proxy::{Reason, redacted};
@@ -88,13 +89,16 @@ impl Record {
     pub(crate) fn new(request: &Parts, is_http2: bool) -> Self {
         let Parts { method, uri, headers, .. } = request;
         let field = |name| headers.get(name).map(HeaderValue::as_bytes);
+        let (mut target, mut named) = (uri.to_string(), uri.authority().map(Authority::as_str));
         // Without the user and password that an authority may begin with.
-        let named = uri.authority().and_then(|named| named.as_str().rsplit('@').next());
+        if let Some((user, host)) = named.and_then(|named| named.rsplit_once('@')) {
+            (target, named) = (target.replacen(&format!("{user}@"), "", 1), Some(host));
+        }
         Self {
             peer: None,
             method: method.clone(),
             host: named.map(str::as_bytes).or_else(|| field(HOST)).map(short_text),
-            target: uri.to_string(),
+            target,
             user_agent: field(USER_AGENT).map(short_text),
             is_http2,
             status: StatusCode::OK,
@@ -266,6 +270,7 @@ mod tests {
             write_line(&mut text, &record, AccessLog::Json).expect("written");
             let line: serde_json::Value = serde_json::from_slice(&text).expect("JSON");
             assert_eq!(line["host"], host);
+            assert_eq!(line["target"], target.replace("me:pw@", ""));
             assert_eq!(line["route"], "pypi");
             assert_eq!(line["reason"], Reason::ALL[0].name());
             let rest = "x".repeat(MAX_FIELD_BYTES - 6);
