@@ -65,6 +65,11 @@ fn all_other_pages() {
 }
 
 #[test]
+fn an_example_may_watch_requests() {
+    run_text("a page", "```sh\nstraightway watch --requests\n```\n");
+}
+
+#[test]
 #[should_panic(expected = "a page:2 failed")]
 fn an_error_status_fails_an_example() {
     run_text("a page", "```sh\ncurl http://127.0.0.1:8080/missing\necho done\n```\n");

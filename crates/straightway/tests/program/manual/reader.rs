@@ -133,7 +133,10 @@ impl Reader {
         let path = self.dir.path().join("output");
         let file = File::create(&path).unwrap();
         let output = || String::from_utf8_lossy(&fs::read(&path).unwrap()).into_owned();
-        let subscribers = || self.nodes[0].stats()["feed"]["subscribers"].as_u64().unwrap();
+        let subscribers = || -> u64 {
+            let feed = self.nodes[0].stats()["feed"].take();
+            ["subscribers", "request_watchers"].iter().map(|of| feed[of].as_u64().unwrap()).sum()
+        };
         if kind == Kind::Endless {
             wait_until("earlier subscribers to be gone", || subscribers() == 0);
         }
