@@ -47,7 +47,7 @@ enum Action {
         /// The member's number
         id: u64,
     },
-    /// Remove a member permanently; with an empty data folder, it can join again as a new one
+    /// Remove a member permanently; with an empty data directory, it can join again as a new one
     Remove {
         /// The member's number
         id: u64,

@@ -27,7 +27,7 @@ impl Completions {
 /// Arguments of `man`.
 #[derive(Debug, Args)]
 pub(super) struct Man {
-    /// Folder for the pages of all commands [default: print the main page]
+    /// Directory for the pages of all commands [default: print the main page]
     dir: Option<PathBuf>,
 }
 

@@ -63,7 +63,7 @@ enum Command {
     Check(check::Check),
     /// Store a file under a key, or several files below a prefix
     Put(put::Put),
-    /// Store the files of a folder that the node does not have yet
+    /// Store the files of a directory that the node does not have yet
     Sync(sync::Sync),
     /// Fetch an object, resume an interrupted download, and verify the digest
     Get(objects::Get),

@@ -32,7 +32,7 @@ pub(super) struct Put {
     /// Store all files below this prefix, under their names; / for none
     #[arg(long, value_name = "PREFIX/")]
     to: Option<String>,
-    /// Store the files of folders too, under the names of the folders
+    /// Store the files of directories too, under the names of the directories
     #[arg(long, short)]
     recursive: bool,
     #[command(flatten)]

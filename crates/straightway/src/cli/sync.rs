@@ -27,7 +27,7 @@ use crate::http::command::OWN;
 /// Arguments of `sync`.
 #[derive(Debug, Args)]
 pub(super) struct Sync {
-    /// Folder whose files are stored, including those of its subfolders
+    /// Directory whose files are stored, including those of its subdirectories
     folder: PathBuf,
     /// Prefix of their keys, such as web/; / for none
     #[arg(value_name = "PREFIX/")]

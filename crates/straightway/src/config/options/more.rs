@@ -21,7 +21,7 @@ options! {
     /// [`ServeOptions`](super::ServeOptions).
     #[non_exhaustive]
     pub struct MoreOptions into |more: MoreSettings, text| {
-        /// Be a caching reverse proxy for this server, such as `http://127.0.0.1:3000`, or for a folder, such as ./files; repeatable for failover
+        /// Be a caching reverse proxy for this server, such as `http://127.0.0.1:3000`, or for a directory, such as ./files; repeatable for failover
         #[arg(env = "STRAIGHTWAY_ORIGIN", value_name = "URL", value_delimiter = ',', display_order = 0)]
         origin: Vec<String>, Live => add_origin(&mut more.routes, text)?,
         /// Host header that the server of --origin is sent: origin, client (which many logins need) or a name [default: origin]
@@ -57,13 +57,13 @@ options! {
         /// Memory limit of the object index; near it, the oldest objects are evicted [default: 512MiB for each TiB of the cache, up to a quarter of the memory; at least 64MiB and what an existing cache needs]
         #[arg(env = "STRAIGHTWAY_INDEX_MEMORY", value_name = "SIZE")]
         index_memory: Option<String>, Restart => more.index_memory = Some(size(text)?),
-        /// Serve stored objects as a web server does: index pages, lists of folders, types by file extension, and KEY for KEY?query
+        /// Serve stored objects as a web server does: index pages, lists of directories, types by file extension, and KEY for KEY?query
         #[arg(env = "STRAIGHTWAY_WEB", value_name = "BOOL", num_args = 0..=1, default_missing_value = "yes")]
         web: Option<String>, Live => more.web = yes_or_no(text)?,
         /// Answer as the clients of a build tool expect: nx or bazel
         #[arg(env = "STRAIGHTWAY_PROTOCOL", value_name = "NAME")]
         protocol: Option<String>, Live => more.protocol = Some(text.parse()?),
-        /// Web page that may read answers of the data listener and use the admin listener, such as `https://tools.example`; with *, all
+        /// Web page that may read responses of the data listener and use the admin listener, such as `https://tools.example`; with *, all
         /// pages may read; repeatable. --origins is the older name
         #[arg(env = "STRAIGHTWAY_ALLOW_ORIGIN", value_name = "PAGE", value_delimiter = ',')]
         allow_origin: Vec<String>, Live => more.allow_origins.push(page_origin(clean(text))?),

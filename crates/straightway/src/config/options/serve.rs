@@ -115,7 +115,7 @@ options! {
         /// Log of requests on standard error: off, text or json [default: off]
         #[arg(env = "STRAIGHTWAY_ACCESS_LOG", value_name = "FORMAT")]
         access_log: Option<String>, Live => node.access_log = choice_or_switch(text, "format", ACCESS_LOGS, AccessLog::Off, Some(AccessLog::Text))?,
-        /// Start a new cluster, or continue as the member that the data folder names; prints a join ticket
+        /// Start a new cluster, or continue as the member that the data directory names; prints a join ticket
         #[arg(env = "STRAIGHTWAY_CLUSTER", value_name = "BOOL", num_args = 0..=1, default_missing_value = "yes")]
         cluster: Option<String>, Restart => if yes_or_no(text)? { member(node, Start::First) },
         /// Join the cluster that issued this ticket; a node that has joined before continues as the same member
@@ -142,7 +142,7 @@ options! {
         /// Entries at which the log of changes is truncated; a member that was away for longer takes a snapshot [default: 10000]
         #[arg(env = "STRAIGHTWAY_LOG_ENTRIES", value_name = "N")]
         log_entries: Option<String>, Restart => if let Some(cluster) = &mut node.cluster { cluster.log_entries = count(text)? as u64 },
-        /// Folder for the key, log and catalogue of a cluster member [default: beside the cache file, ending in .data]
+        /// Directory for the key, log and catalogue of a cluster member [default: beside the cache file, ending in .data]
         #[arg(env = "STRAIGHTWAY_DATA_DIR", value_name = "DIR")]
         data_dir: Option<String>, Restart => node.data_dir = path(text),
     }
