@@ -85,6 +85,17 @@ fn routes_are_counted_and_logged_by_name_across_reloads() {
 }
 
 #[test]
+fn a_failed_request_is_counted_and_logged_with_its_reason() {
+    let origin = Origin::start();
+    origin.otherwise(|_| Reply::ok("body").with("not a field"));
+    let setup = Setup::start(&route("/", &origin), &["--access-log", "json"]);
+    assert_eq!(setup.node.client().get("/a").unwrap().status, 502);
+    let counts = setup.node.stats()["routes"]["by_route"]["/"].take();
+    assert_eq!([&counts["requests"]["failed"], &counts["reasons"]["origin-error"]], [1, 1]);
+    wait_until("the line", || setup.log().contains(r#""reason":"origin-error""#));
+}
+
+#[test]
 fn top_has_exact_counts_on_a_quiet_node() {
     let origin = start_origin();
     let site = format!("[[route]]\nhost = 'site.example'\norigin = '{}'\n", origin.url());

@@ -94,7 +94,7 @@ fn count_url(exchange: &Exchange, request: &ProxyRequest, how: Served, len: Opti
 }
 
 fn failed(exchange: &Exchange, request: &ProxyRequest, error: &ProxyError) -> Problem {
-    exchange.served(request.route().id(), Served::Failed, None);
+    exchange.served(request.route().id(), Served::Failed, Some(error.reason()));
     count_url(exchange, request, Served::Failed, Some(0));
     tracing::debug!(%error, "a request behind a route failed");
     let status = match error {
