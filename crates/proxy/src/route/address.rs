@@ -10,6 +10,7 @@ use super::settings::OriginAddress;
 
 impl OriginAddress {
     /// The name under which its requests are counted: scheme, host and port, or the folder.
+    #[doc(hidden)]
     pub fn name_in_statistics(&self) -> String {
         match self {
             Self::Server { scheme, authority, .. } => {
