@@ -94,7 +94,8 @@ impl Purge {
             print_line(&if self.soft {
                 format!("{purged}{more} response{plural} marked stale; {OWN_OBJECTS_STAY}")
             } else {
-                format!("{purged}{more} object{plural} purged")
+                // Also "1 objects", because scripts parse this line.
+                format!("{purged}{more} objects purged")
             })?;
         }
         Ok(())

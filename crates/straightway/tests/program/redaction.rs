@@ -21,7 +21,7 @@ fn a_signature_is_only_in_the_list_for_programs() {
     let refused = run(&node, &["purge", "--key", printed(&["ls"]).trim()]);
     assert_eq!(refused.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&refused.stderr).contains("take the key from ls --json"));
-    assert_eq!(printed(&["purge", "--key", target]), "1 object purged\n");
+    assert_eq!(printed(&["purge", "--key", target]), "1 objects purged\n");
     let logged = || std::fs::read_to_string(&log).unwrap();
     wait_until("the line of the request", || logged().contains(&format!("GET {shown} ")));
     assert!(!logged().contains("s3cret"), "{}", logged());
