@@ -2,7 +2,7 @@
 import { go, here } from "./address.js";
 import { ask, withQuery } from "./api.js";
 import { $, element, say } from "./dom.js";
-import { bytes, duration, sentence } from "./format.js";
+import { bytes, duration, sentence, withoutValues } from "./format.js";
 import { confirmPurge } from "./purge.js";
 import { resultBadge } from "./results.js";
 
@@ -52,8 +52,8 @@ $("explain").onsubmit = (event) => {
   event.preventDefault();
   const { params, secrets } = here();
   const url = $("explain-url").value.trim();
-  // Headers may hold credentials.
-  go("explain", { url }, { ...(url === params.url && secrets), headers: $("explain-headers").value });
+  // The query and the headers may hold credentials.
+  go("explain", { url: withoutValues(url) }, { url: (url === params.url && secrets.url) || url, headers: $("explain-headers").value });
 };
 
 export const explain = {

@@ -60,7 +60,7 @@ function showRows(prefix, usage, limit = FIRST_ROWS) {
   const line = (title, route, one) => row(table, [title, route, number(one.objects), [bytes(one.bytes), meter(share(one.bytes, usage.bytes) ?? 0)]]);
   const lines = usage.rows.slice(0, limit).map((one) => {
     const name = below(prefix, one.prefix);
-    const title = one.prefix === prefix ? name : link(name, "objects", ...placeOf(one.prefix));
+    const title = one.prefix === prefix || one.kind === "digests" ? name : link(name, "objects", ...placeOf(one.prefix));
     const remark = REMARKS[one.kind] ?? (!prefix && one.path ? `at ${withoutValues(one.path)}` : "");
     return line([title, element("span", "note", remark)], one.route ?? "", one);
   });

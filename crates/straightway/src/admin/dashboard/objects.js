@@ -95,6 +95,8 @@ export const objects = {
     say($("search-said"), "");
     say($("purge-prefix"), prefix ? "Purge these…" : "Purge all…");
     $("purge-prefix").onclick = () => (prefix ? confirmPurge("prefix", [prefix]) : confirmPurge("all"));
+    // The sizes of a path are those of its route, but a purge would take it for the start of keys.
+    $("purge-prefix").hidden = prefix.startsWith("/");
     showCrumbs(prefix);
     loadFolders(prefix, loading.signal);
     loadPage(prefix, cursor, loading.signal);

@@ -15,10 +15,13 @@ export function onPurged(callback) {
 
 // Asks, and then purges each of `names`. `scope` is "key", "prefix", "tag" or "all".
 export function confirmPurge(scope, names = []) {
+  // A slow lookup must not change what an open dialog asks.
+  if ($("confirm").open) return;
   const where = document.body.classList.contains("clustered") ? " in the whole cluster" : "";
   say($("confirm-h"), `${QUESTIONS[scope]}${where}?`);
   $("confirm-names").replaceChildren(...names.map((name) => element("li", "", element("code", "command", withoutValues(name)))));
-  say($("confirm-said"), "");
+  const hasBlobs = scope === "prefix" && names.some((name) => name.endsWith("#sha256:"));
+  say($("confirm-said"), hasBlobs ? "This removes all blobs of this service, also those that have names." : "");
   $("confirm-hard").checked = true;
   $("confirm-form").onsubmit = (event) => {
     event.preventDefault();
@@ -63,6 +66,7 @@ $("purge").onsubmit = async (event) => {
   event.preventDefault();
   const [scope, typed] = [$("purge-scope").value, $("purge-value").value];
   if (scope === "all") return confirmPurge(scope);
+  if (scope !== "tag" && /=(REDACTED|…)(&|$)/.test(typed)) return tell("A value in this URL is hidden. Enter the whole URL.");
   try {
     const behindRoutes = scope === "tag" ? [] : await resolve(scope, typed);
     confirmPurge(scope, [...new Set([...behindRoutes, typed])]);

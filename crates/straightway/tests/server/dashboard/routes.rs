@@ -132,6 +132,8 @@ async fn an_operator_finds_explains_purges_and_watches() {
     browser.see("#explained-summary", "one user").await;
     browser.see("#explained-facts", &format!("http://{origin}/private")).await;
     browser.looks_right().await;
+    browser.submit(&[("explain-url", "/private?sig=s3cret")]).await;
+    browser.is_at("#/explain?url=/private%3Fsig%3D%E2%80%A6").await;
     browser.submit(&[("explain-headers", "no colon")]).await;
     browser.see("#explain-said", "header is not valid").await;
 
