@@ -67,6 +67,9 @@ async fn dropped_pages_are_not_read_by_network_threads() {
             assert_eq!(client.get(&key, "").await.status, 200);
         }
     }
+    // Some code runs only for a cold object, or once a second.
+    let mut program = fs::File::open("/proc/self/exe").unwrap();
+    std::io::copy(&mut program, &mut std::io::sink()).unwrap();
     drop_pages(&node);
     let (network, others) = (read_by("net-"), read_by("sw-io-"));
     for (way, config) in ways {
