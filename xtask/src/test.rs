@@ -39,6 +39,7 @@ const MAY_SKIP: &[(&str, &str)] = &[
         "needs Linux 5.18, pages of 4 KiB and transparent huge pages",
     ),
     ("SKIP the system counts no reads", "some systems do not tell what a thread read"),
+    ("SKIP this processor has no VPCLMULQDQ", "the library computes all checksums there"),
     ("SKIP this system does not say which pages", "some systems do not tell it"),
 ];
 

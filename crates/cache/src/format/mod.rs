@@ -34,6 +34,10 @@ pub(crate) enum FormatError {
 
 /// CRC-32C (Castagnoli, RFC 3720 appendix B.4), by the processor's own instruction where it has one.
 pub(crate) fn crc32c(bytes: &[u8]) -> u32 {
+    #[cfg(target_arch = "x86_64")]
+    if let Some(sum) = crate::sys::crc::of_chunk(bytes) {
+        return sum;
+    }
     let sum = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, bytes);
     // The algorithm is 32 bits wide; the crate answers in a wider type for all of its widths.
     u32::try_from(sum).unwrap_or(u32::MAX)

@@ -1,4 +1,6 @@
-//! All unsafe code of the crate: the mapping, and the system calls that no safe crate wraps.
+//! All unsafe code of the crate: the mapping, and the system calls and instructions that no safe crate wraps.
+#[cfg(target_arch = "x86_64")]
+pub(crate) mod crc;
 #[cfg(target_os = "linux")]
 pub(crate) mod huge_pages;
 #[cfg(unix)]

@@ -1,0 +1,139 @@
+//! CRC-32C of a whole chunk, for x86 processors that multiply without carries in 256 bits but not in 512.
+//!
+//! `crc-fast` uses only 128 bits there, and takes twice as long. Here, multiplications fold one half of the chunk while the `crc32`
+//! instruction, which runs on another port, takes the other half in four streams. The method is that of Intel's "Fast CRC Computation
+//! for Generic Polynomials Using PCLMULQDQ Instruction".
+use std::arch::x86_64::{
+    __m256i, _mm_clmulepi64_si128, _mm_crc32_u64, _mm_cvtsi64_si128, _mm_cvtsi128_si64,
+    _mm256_clmulepi64_epi128, _mm256_extract_epi64, _mm256_set_epi64x, _mm256_setzero_si256,
+    _mm256_xor_si256,
+};
+
+const CHUNK_BYTES: usize = 64 * 1024;
+/// Bytes of a register. Each stream advances by as many in a round.
+const BLOCK_BYTES: usize = 32;
+const STREAMS: usize = 4;
+/// Registers that are folded in a round.
+const LANES: usize = 4;
+const ROUNDS: usize = CHUNK_BYTES / BLOCK_BYTES / (STREAMS + LANES);
+/// Castagnoli's polynomial, with the lowest power in the highest bit.
+const POLYNOMIAL: u32 = 0x82f6_3b78;
+const ONE: u32 = 1 << 31;
+
+/// Moves the low and the high word of 128 bits on by one round.
+const FOLD: [i64; 2] = [shift(LANES * BLOCK_BYTES + 8), shift(LANES * BLOCK_BYTES)];
+/// Moves the result of each stream to the end of the chunk.
+const TO_END: [i64; STREAMS] = [to_end(0), to_end(1), to_end(2), to_end(3)];
+
+/// The checksum. `None`: the bytes are no whole chunk, or `crc-fast` is the faster way on this processor.
+pub(crate) fn of_chunk(bytes: &[u8]) -> Option<u32> {
+    let chunk = bytes.try_into().ok()?;
+    if is_x86_feature_detected!("avx512vl") { None } else { if_supported(chunk) }
+}
+
+fn if_supported(chunk: &[u8; CHUNK_BYTES]) -> Option<u32> {
+    let is_supported = is_x86_feature_detected!("avx2") && is_x86_feature_detected!("vpclmulqdq");
+    // SAFETY: the processor has the features that the function is compiled for. It has no other requirement.
+    is_supported.then(|| unsafe { checksum(chunk) })
+}
+
+#[target_feature(enable = "avx2,vpclmulqdq")]
+#[expect(clippy::cast_possible_truncation, reason = "`crc32` returns 32 bits in a word")]
+fn checksum(chunk: &[u8; CHUNK_BYTES]) -> u32 {
+    let (streamed, folded) = chunk.as_chunks::<BLOCK_BYTES>().0.split_at(STREAMS * ROUNDS);
+    let fold = _mm256_set_epi64x(FOLD[1], FOLD[0], FOLD[1], FOLD[0]);
+    let mut lanes = [_mm256_setzero_si256(); LANES];
+    let mut sums = [u64::from(u32::MAX), 0, 0, 0];
+    for round in 0..ROUNDS {
+        for (index, lane) in lanes.iter_mut().enumerate() {
+            let [a, b, c, d] = words(&folded[round * LANES + index]);
+            let low = _mm256_clmulepi64_epi128::<0x00>(*lane, fold);
+            let high = _mm256_clmulepi64_epi128::<0x11>(*lane, fold);
+            *lane = _mm256_xor_si256(_mm256_xor_si256(low, _mm256_set_epi64x(d, c, b, a)), high);
+        }
+        for (index, sum) in sums.iter_mut().enumerate() {
+            *sum = append(*sum, words(&streamed[index * ROUNDS + round]));
+        }
+    }
+    let mut total = 0;
+    for lane in lanes {
+        total = append(total, words_of_lane(lane));
+    }
+    for (sum, factor) in sums.into_iter().zip(TO_END) {
+        let (sum, factor) = (_mm_cvtsi64_si128(sum.cast_signed()), _mm_cvtsi64_si128(factor));
+        let product = _mm_cvtsi128_si64(_mm_clmulepi64_si128::<0>(sum, factor));
+        total ^= _mm_crc32_u64(0, product.cast_unsigned());
+    }
+    !(total as u32)
+}
+
+#[target_feature(enable = "sse4.2")]
+fn append(mut sum: u64, words: [i64; 4]) -> u64 {
+    for word in words {
+        sum = _mm_crc32_u64(sum, word.cast_unsigned());
+    }
+    sum
+}
+
+fn words(block: &[u8; BLOCK_BYTES]) -> [i64; 4] {
+    std::array::from_fn(|index| i64::from_le_bytes(block.as_chunks().0[index]))
+}
+
+#[target_feature(enable = "avx2")]
+fn words_of_lane(lane: __m256i) -> [i64; 4] {
+    [
+        _mm256_extract_epi64::<0>(lane),
+        _mm256_extract_epi64::<1>(lane),
+        _mm256_extract_epi64::<2>(lane),
+        _mm256_extract_epi64::<3>(lane),
+    ]
+}
+
+const fn to_end(stream: usize) -> i64 {
+    shift(CHUNK_BYTES - (stream + 1) * ROUNDS * BLOCK_BYTES)
+}
+
+/// The factor that has the effect of this many zero bytes: x to the power of their bits, modulo the polynomial. The multiplication and
+/// the reduction of its product supply 33 of these bits.
+const fn shift(bytes: usize) -> i64 {
+    let (mut power, mut square, mut bits) = (ONE, ONE >> 1, 8 * bytes - 33);
+    while bits > 0 {
+        if bits % 2 == 1 {
+            power = multiply(power, square);
+        }
+        (square, bits) = (multiply(square, square), bits / 2);
+    }
+    power as i64
+}
+
+/// The product of two polynomials, modulo [`POLYNOMIAL`].
+const fn multiply(mut left: u32, mut right: u32) -> u32 {
+    let mut product = 0;
+    while left != 0 {
+        product ^= (left / ONE) * right;
+        (left, right) = (left << 1, (right >> 1) ^ ((right & 1) * POLYNOMIAL));
+    }
+    product
+}
+
+#[cfg(test)]
+#[cfg(not(miri))]
+mod tests {
+    use crc_fast::CrcAlgorithm::Crc32Iscsi;
+    use straightway_testing::random_bytes;
+
+    use super::*;
+
+    #[test]
+    fn the_checksum_is_that_of_the_library_at_any_address() {
+        let random = random_bytes(1, CHUNK_BYTES + 64);
+        let (zeros, ones) = (vec![0; CHUNK_BYTES], vec![0xff; CHUNK_BYTES]);
+        for bytes in random.windows(CHUNK_BYTES).chain([&zeros[..], &ones[..]]) {
+            let Some(sum) = if_supported(bytes.try_into().expect("a chunk")) else {
+                return println!("SKIP this processor has no VPCLMULQDQ");
+            };
+            assert_eq!(u64::from(sum), crc_fast::checksum(Crc32Iscsi, bytes));
+        }
+        assert_eq!(of_chunk(&random), None);
+    }
+}
