@@ -1,17 +1,15 @@
 //! The body of an object, whether it lies in one extent or in parts.
 use std::ops::Range;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use straightway_buffer::Reason;
 
-use super::object::Object;
+use super::object::{HOT_READS, Object};
 use super::slices::Slices;
 use crate::error::CacheError;
 use crate::format::units::CHUNK_BYTES;
 use crate::observe::Removal;
 use crate::state::description::WINDOW_BYTES;
-use crate::sys::residency::tick_ms;
 use crate::zero_copy::FileRange;
 
 impl Object {
@@ -69,29 +67,31 @@ impl Object {
 
     /// Whether this range is verified and in memory, so that sending it now neither blocks nor risks wrong bytes. Where the
     /// system does not tell which pages it has dropped, no range of the mapping is ready: use [`Self::read`] then.
+    ///
+    /// For a body of up to 1 MiB that is read often, the answer may be one timer tick old (1 to 10 ms), except while memory is short.
     pub fn is_ready(&self, range: Range<u64>) -> bool {
-        // For a short body, asking the system would be a large share of a hit's cost.
-        if self.len() < CHUNK_BYTES as u64 && self.was_just_ready() {
-            return true;
-        }
         if self.check(&range).is_err() {
             return false;
+        }
+        // Asking the system takes a sixth of a hit of 64 KiB, and more of a shorter one. Pages in such demand are the last that it drops.
+        if self.was_just_ready(if self.len() < CHUNK_BYTES as u64 { 1 } else { HOT_READS }) {
+            return true;
         }
         let is_ready = match self.divided() {
             Some(divided) => self.are_parts_ready(divided, &range),
             None => self.0.is_ready(&range),
         };
-        if !is_ready || (range.end - range.start == self.len() && self.len() <= WINDOW_BYTES) {
-            let now_ms = if is_ready { tick_ms() } else { 0 };
-            self.description().ready_ms.store(now_ms, Ordering::Relaxed);
+        if !is_ready {
+            self.description().found_ready.clear();
+        } else if range.end - range.start == self.len() && self.len() <= WINDOW_BYTES {
+            self.description().found_ready.add();
         }
         is_ready
     }
 
-    /// Whether the whole body was found ready in this timer tick. Never while memory is short.
-    fn was_just_ready(&self) -> bool {
-        let ready_ms = self.description().ready_ms.load(Ordering::Relaxed);
-        ready_ms != 0 && ready_ms == tick_ms() && !self.is_memory_short()
+    /// Whether the whole body was found ready this many times in this timer tick. Never while memory is short.
+    fn was_just_ready(&self, times: u64) -> bool {
+        self.description().found_ready.get() >= times && !self.is_memory_short()
     }
 
     /// Whether this range was verified since the cache was opened. It need not be in memory any more, and the disk may have damaged
@@ -120,7 +120,7 @@ impl Object {
     /// Whether this part of the cache file is known to be in the very pages that were verified.
     pub(crate) fn is_sendable(&self, part: FileRange) -> bool {
         let reads = self.reads();
-        (self.was_just_ready() && self.owns(part))
+        (self.was_just_ready(1) && self.owns(part))
             || reads.joined.resolve(part).is_some_and(|part| reads.is_sendable(part))
     }
 
@@ -243,5 +243,37 @@ impl Object {
             return self.verify_parts_blocking(divided, go_on);
         }
         self.verify_inline_blocking(go_on)
+    }
+}
+
+#[cfg(test)]
+#[cfg(all(target_os = "linux", not(miri), not(loom)))]
+mod tests {
+    use straightway_testing::wait_until;
+
+    use super::*;
+    use crate::RawDiskCache;
+
+    #[tokio::test]
+    async fn the_pages_of_a_body_are_asked_for_until_it_is_hot() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let builder = RawDiskCache::builder(dir.path().join("cache")).size(128 << 20);
+        let cache = builder.open().await.expect("opens");
+        if !cache.engine().reads.tracks_pages() {
+            return println!("SKIP this system does not say which pages it has dropped");
+        }
+        for (len, asked) in [(1000, 1), (100_000, HOT_READS)] {
+            cache.store("k", vec![7; len].into()).await.expect("stored");
+            let object = cache.open("k").await.expect("looked up").expect("found");
+            wait_until("many reads fall into one tick", || {
+                let tick = crate::sys::residency::tick_ms();
+                let is_ready = (0..2 * HOT_READS).all(|_| object.is_ready(0..object.len()));
+                let found = object.description().found_ready.get();
+                let is_one_tick = tick == crate::sys::residency::tick_ms();
+                assert!(is_ready && (found == asked || !is_one_tick), "{found} of {asked}");
+                is_one_tick
+            });
+            assert!(!object.is_ready(0..object.len() + 1));
+        }
     }
 }

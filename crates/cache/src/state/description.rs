@@ -13,6 +13,7 @@ use crate::format::location::{Location, Role};
 use crate::format::units::{CHUNK_BYTES, UNIT_BYTES};
 use crate::meta::{ObjectMeta, Version};
 use crate::state::places::{PLACE_BYTES, Places};
+use crate::state::tick_count::TickCount;
 
 /// An extent's description in memory: where its header, body and checksums lie in the file, and which bytes were
 /// verified.
@@ -43,8 +44,8 @@ pub(crate) struct Description {
     unverified: AtomicU64,
     /// The last known locations of the parts of a divided body.
     pub(crate) places: Mutex<Option<Arc<Places>>>,
-    /// The timer tick in which the whole body was last found in verified pages; 0: it was not.
-    pub(crate) ready_ms: AtomicU64,
+    /// How often the whole body was found in verified pages.
+    pub(crate) found_ready: TickCount,
 }
 
 /// The body is verified in steps of this many bytes.
@@ -81,7 +82,7 @@ impl Description {
             verified,
             unverified: AtomicU64::new(windows),
             places: Mutex::default(),
-            ready_ms: AtomicU64::new(0),
+            found_ready: TickCount::default(),
         }
     }
 

@@ -10,3 +10,4 @@ pub(crate) mod overdue;
 pub(crate) mod places;
 pub(crate) mod progress;
 pub(crate) mod rules;
+pub(crate) mod tick_count;

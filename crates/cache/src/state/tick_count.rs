@@ -1,0 +1,51 @@
+//! [`TickCount`] counts events within one timer tick (1 to 10 ms).
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use crate::sys::residency::tick_ms;
+
+/// The count takes the lowest byte, and the tick the others.
+const MAX_COUNT: u64 = 0xff;
+
+/// A count that returns to 0 with each tick, and stays 0 on systems without ticks. Threads that add at once may count as one.
+#[derive(Debug, Default)]
+pub(crate) struct TickCount(AtomicU64);
+
+impl TickCount {
+    pub(crate) fn get(&self) -> u64 {
+        self.at(tick_ms())
+    }
+
+    /// Counts an event, and returns the new count.
+    pub(crate) fn add(&self) -> u64 {
+        self.add_at(tick_ms())
+    }
+
+    pub(crate) fn clear(&self) {
+        self.0.store(0, Ordering::Relaxed);
+    }
+
+    fn at(&self, tick_ms: u64) -> u64 {
+        let both = self.0.load(Ordering::Relaxed);
+        if tick_ms != 0 && both >> 8 == tick_ms { both & MAX_COUNT } else { 0 }
+    }
+
+    fn add_at(&self, tick_ms: u64) -> u64 {
+        let count = (self.at(tick_ms) + 1).min(MAX_COUNT);
+        self.0.store(tick_ms << 8 | count, Ordering::Relaxed);
+        count
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_count_saturates_and_ends_with_its_tick() {
+        let count = TickCount::default();
+        assert!((1..1000).all(|events| count.add_at(8) == events.min(MAX_COUNT)));
+        assert_eq!((count.at(8), count.at(9), count.add_at(12)), (MAX_COUNT, 0, 1));
+        count.add_at(0);
+        assert_eq!(count.at(0), 0, "a system without ticks");
+    }
+}
