@@ -6,7 +6,7 @@ use bytes::Bytes;
 use straightway_buffer::{Reason, copy_counted};
 
 use super::kept::KEPT_BODY_BYTES;
-use super::object::Object;
+use super::object::{HOT_READS, Object};
 use super::verify::Wait;
 use crate::error::CacheError;
 use crate::state::description::{Description, WINDOW_BYTES};
@@ -67,7 +67,8 @@ impl Object {
         if range.is_empty() {
             return self.check(&range).map(|()| Bytes::new());
         }
-        if self.is_better_copied()
+        let is_always_copied = reason == Reason::Encrypt && self.len() <= KEPT_BODY_BYTES;
+        if (is_always_copied || self.is_better_copied())
             && let Some(body) = self.kept(&range)
         {
             return Ok(body);
@@ -92,8 +93,9 @@ impl Object {
             let spent = u64::try_from(started.elapsed().as_nanos()).unwrap_or(u64::MAX);
             self.0.reads.zero_copy.observe_copy(self.len(), spent);
         }
+        let is_hot = || is_always_copied && self.description().copied.add() >= HOT_READS;
         // This read may have been the first to find dropped pages.
-        if whole && self.is_better_copied() {
+        if whole && (self.is_better_copied() || is_hot()) {
             let mut body = vec![0; len];
             copy_counted(&mut body, &buffer, reason);
             self.0.reads.kept.insert(self.version(), body.into());
@@ -161,6 +163,32 @@ impl Object {
 mod tests {
     use super::*;
     use crate::{RawDiskCache, ZeroCopyConfig};
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn a_small_object_is_copied_for_encryption_only_until_it_is_hot() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let builder = RawDiskCache::builder(dir.path().join("cache")).size(16 << 20);
+        let cache = builder.open().await.expect("opens");
+        let copied = || cache.zero_copy().stats().bytes_copied;
+        for byte in [1, 2] {
+            cache.store("k", vec![byte; 1000].into()).await.expect("stored");
+            let object = cache.open("k").await.expect("looked up").expect("found");
+            let is_copied = async |range: Range<u64>, reason| {
+                let (before, len) = (copied(), range.clone().count());
+                assert_eq!(object.read(range, reason).await.expect("read"), vec![byte; len]);
+                copied() > before
+            };
+            let mut copies = 0;
+            while is_copied(0..1000, Reason::Encrypt).await {
+                copies += 1;
+                assert!(copies < 100_000, "no copy is kept");
+            }
+            assert!(copies >= HOT_READS);
+            assert!(!is_copied(10..20, Reason::Encrypt).await);
+            assert!(is_copied(0..1000, Reason::SmallRead).await);
+        }
+    }
 
     #[tokio::test]
     async fn measured_costs_do_not_count_while_memory_is_short() {

@@ -2,7 +2,9 @@
 //!
 //! When more of the cache file is in use than fits into memory, the system drops pages of hot objects too. Their next reader
 //! would wait for the disk, behind all reads of cold objects. So while memory is short, small objects are copied when they are
-//! read, and later readers get the copy. At other times nothing is copied, and the mapping serves all of them.
+//! read, and later readers get the copy.
+//!
+//! TLS and HTTP/2 need a copy anyway. For them, that of a hot object is kept at any time, which saves a read and a checksum for each hit.
 use std::sync::OnceLock;
 
 use bytes::Bytes;

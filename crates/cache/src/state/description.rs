@@ -46,6 +46,8 @@ pub(crate) struct Description {
     pub(crate) places: Mutex<Option<Arc<Places>>>,
     /// How often the whole body was found in verified pages.
     pub(crate) found_ready: TickCount,
+    /// How often the whole body was copied to be encrypted.
+    pub(crate) copied: TickCount,
 }
 
 /// The body is verified in steps of this many bytes.
@@ -83,6 +85,7 @@ impl Description {
             unverified: AtomicU64::new(windows),
             places: Mutex::default(),
             found_ready: TickCount::default(),
+            copied: TickCount::default(),
         }
     }
 
