@@ -67,7 +67,7 @@ impl RawDiskCache {
         let divided = claim.as_ref().map(|claim| claim.divided).or(description.annex.divided);
         let mut meta = ObjectMeta { tags, ..description.meta.clone() };
         meta.expires_ms = engine.writes.expires_ms(engine.catalog.clock.now_ms(), ttl);
-        let content = Content {
+        let content = Box::new(Content {
             meta,
             annex: Annex { attributes, divided, ..description.annex.clone() },
             hash: description.hash,
@@ -75,11 +75,10 @@ impl RawDiskCache {
             body,
             part: None,
             renews: true,
-        };
+        });
         let current = Current::Is(Some(object.location()));
-        let (committed, version) =
-            engine.writes.packer.store(content, current, upload, claim, true).await?;
-        if committed.applied { Ok(version) } else { Err(changed()) }
+        let committed = engine.writes.packer.store(content, current, upload, claim, true).await?;
+        committed.version.ok_or_else(changed)
     }
 
     /// As [`Self::open`], but also finds an object whose lifetime has ended, if its writer

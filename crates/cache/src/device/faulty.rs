@@ -1,9 +1,9 @@
-//! A device for tests, which refuses writes where a test asks for it.
+//! A device for tests, which refuses or holds up writes where a test asks for it.
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
+use parking_lot::{Condvar, Mutex};
 
 use crate::device::file::{CacheFile, Device};
 
@@ -11,17 +11,35 @@ use crate::device::file::{CacheFile, Device};
 pub(crate) struct Faulty {
     inner: Arc<dyn Device>,
     refused: Mutex<Range<u64>>,
+    /// The range in which writes wait, and whether one does.
+    held: Mutex<(Range<u64>, bool)>,
+    released: Condvar,
 }
 
 impl Faulty {
     /// A device that writes everywhere until [`Self::refuse`].
     pub(crate) fn new(inner: Arc<dyn Device>) -> Arc<Self> {
-        Arc::new(Self { inner, refused: Mutex::default() })
+        Arc::new(Self {
+            inner,
+            refused: Mutex::default(),
+            held: Mutex::default(),
+            released: Condvar::new(),
+        })
     }
 
     /// Fails writes that begin in this range, and no others.
     pub(crate) fn refuse(&self, range: Range<u64>) {
         *self.refused.lock() = range;
+    }
+
+    /// Holds up writes that begin in this range, and lets all others go on.
+    pub(crate) fn hold(&self, range: Range<u64>) {
+        *self.held.lock() = (range, false);
+        self.released.notify_all();
+    }
+
+    pub(crate) fn is_holding(&self) -> bool {
+        self.held.lock().1
     }
 }
 
@@ -38,6 +56,12 @@ impl Device for Faulty {
         if self.refused.lock().contains(&offset) {
             return Err(io::Error::other("refused by the test"));
         }
+        let mut held = self.held.lock();
+        while held.0.contains(&offset) {
+            held.1 = true;
+            self.released.wait(&mut held);
+        }
+        drop(held);
         self.inner.write_at(buffer, offset)
     }
 

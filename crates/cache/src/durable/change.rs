@@ -6,6 +6,7 @@ use tokio::sync::oneshot;
 use crate::error::CacheError;
 use crate::format::location::Location;
 use crate::format::rule::Rule;
+use crate::meta::Version;
 use crate::state::claim::{Claim, NewPart};
 use crate::state::description::Description;
 use crate::state::rules::{Tally, Upload};
@@ -24,6 +25,8 @@ pub(crate) struct Committed {
     pub(crate) applied: bool,
     /// The previous location in the index.
     pub(crate) previous: Option<Location>,
+    /// The version of the new object, if an insert took effect.
+    pub(crate) version: Option<Version>,
 }
 
 /// The sending end for the outcome of a change.
@@ -66,6 +69,16 @@ pub(crate) enum Change {
         rule: Rule,
         tally: Arc<Tally>,
     },
+}
+
+impl Change {
+    pub(super) fn outcome(&self, applied: bool, previous: Option<Location>) -> Committed {
+        let version = match self {
+            Self::Insert { description, .. } if applied => Some(description.version),
+            _ => None,
+        };
+        Committed { applied, previous, version }
+    }
 }
 
 /// Why an object leaves the index. The committer itself flushes, counts and reports a requested removal. If the caller

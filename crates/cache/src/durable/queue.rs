@@ -28,6 +28,20 @@ pub(crate) struct Committer {
 }
 
 impl Op {
+    /// A change whose `permit` is from the sender's own limit.
+    pub(crate) fn new(
+        change: Change,
+        held: Held,
+        reply: Reply,
+        permit: OwnedSemaphorePermit,
+    ) -> Self {
+        Self { change, reply, held: Some(held), _permit: Some(permit) }
+    }
+
+    pub(crate) fn refuse(self, error: CacheError) {
+        drop(self.reply.send(Err(error)));
+    }
+
     /// A change of the committer's own, for which no caller waits.
     pub(super) fn unanswered(change: Change) -> Self {
         Self { change, reply: oneshot::channel().0, held: None, _permit: None }
@@ -101,9 +115,8 @@ impl Committer {
     }
 
     /// Queues several changes, which share a batch. If the committer has stopped, their replies are dropped.
-    pub(crate) fn hand_in_all(&self, changes: Vec<(Change, Held, Reply)>) {
-        let op = |(change, held, reply)| Op { change, reply, held: Some(held), _permit: None };
-        self.sender.send_all(changes.into_iter().map(op).collect());
+    pub(crate) fn hand_in_all(&self, ops: Vec<Op>) {
+        self.sender.send_all(ops);
     }
 
     /// Commits changes in their order and in as few batches as possible, from a thread that may block. Returns whether

@@ -254,14 +254,20 @@ impl ObjectWriter {
         let divided = claim.as_ref().map(|claim| claim.divided);
         let annex = Annex { divided, ..self.annex };
         let generation = self.upload.generation;
-        let content =
-            Content { meta, annex, hash: self.hash, generation, body, part, renews: false };
+        let content = Box::new(Content {
+            meta,
+            annex,
+            hash: self.hash,
+            generation,
+            body,
+            part,
+            renews: false,
+        });
         let (packer, is_urgent) = (&self.writes.packer, !self.shares_writes);
-        let (committed, version) =
-            packer.store(content, current, self.upload, claim, is_urgent).await?;
-        if !committed.applied {
+        let committed = packer.store(content, current, self.upload, claim, is_urgent).await?;
+        let Some(version) = committed.version else {
             return Err(CacheError::PreconditionFailed { key: self.key });
-        }
+        };
         Ok(Stored {
             replaced: replaces && committed.previous.is_some(),
             len: self.written,

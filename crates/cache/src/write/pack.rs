@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use straightway_buffer::PooledBuffer;
-use tokio::sync::oneshot;
 
 use crate::device::Device;
-use crate::durable::change::{Change, Committed, Current, Reply};
+use crate::durable::change::Change;
+use crate::durable::queue::Op;
 use crate::error::CacheError;
 use crate::format::extent::{self, ExtentHeader, MAX_HEADER_BYTES};
 use crate::format::units::{BLOCK, BLOCK_BYTES, UNIT_BYTES};
@@ -19,10 +19,8 @@ use crate::meta::Version;
 use crate::queue::Receiver;
 use crate::segment::reserve::Held;
 use crate::segment::space::Kind;
-use crate::state::claim::Claim;
 use crate::state::description::{Description, Parts};
 use crate::state::disk::Disk;
-use crate::state::rules::Upload;
 use crate::write::pending;
 use crate::write::queue::{Content, Needle};
 use crate::write::side::WriteSide;
@@ -31,11 +29,11 @@ use crate::write::side::WriteSide;
 const GATHER: Duration = Duration::from_millis(8);
 
 /// Limit on the bytes of a batch, so that a slow one does not delay the next for long.
-const BATCH_BYTES: usize = 1024 * 1024;
+const BATCH_BYTES: usize = 4 << 20;
 /// Size of the buffer for small objects, without the room for two of the largest extents.
 const PACK_BYTES: usize = 256 * 1024;
 
-/// The packer's thread: returns when [`PackQueue::stop`](super::queue::PackQueue::stop) was called and the queue is empty.
+/// The packer's thread: returns when [`PackQueue::stop`](super::queue::PackQueue::stop) was called and all objects are committed.
 pub(crate) fn run(writes: &Arc<WriteSide>, queue: &Receiver<Needle>) {
     let mut pack = match Pack::new(&writes.disk) {
         Ok(pack) => pack,
@@ -55,16 +53,13 @@ pub(crate) fn run(writes: &Arc<WriteSide>, queue: &Receiver<Needle>) {
         }
         store_batch(writes, &mut pack, batch);
     }
+    // The sorted keys are closed next, and the committer adds to them.
+    wait_for_commits(writes);
 }
 
-struct Packed {
-    held: Held,
-    description: Arc<Description>,
-    current: Current,
-    upload: Upload,
-    claim: Option<Claim>,
-    renews: bool,
-    reply: oneshot::Sender<Result<(Committed, Version), CacheError>>,
+/// Returns once the committer has applied or refused all objects that it was given.
+fn wait_for_commits(writes: &WriteSide) {
+    drop(writes.committer.commit_blocking(Change::Parts(Vec::new()), None));
 }
 
 fn store_batch(writes: &Arc<WriteSide>, pack: &mut Pack, batch: Vec<Needle>) {
@@ -76,57 +71,40 @@ fn store_batch(writes: &Arc<WriteSide>, pack: &mut Pack, batch: Vec<Needle>) {
             drop(needle.reply.send(Err(writes.disk.io_error("writing an object", copy_of(error)))));
             continue;
         }
-        let len = header(&needle).needle_shape().extent_len;
+        let len = header(&needle.content).needle_shape().extent_len;
         let reserved = writes.catalog.segments.try_reserve(Kind::SmallProbation, len, UNIT_BYTES);
         let held = if let Some(held) = reserved {
             Ok(held)
         } else {
-            // Write the packed objects before waiting for space, because the reclaimer may need the segments that they
+            // Commit the packed objects before waiting for space, because the reclaimer may need the segments that they
             // pin.
             settle(writes, pack, std::mem::take(&mut packed));
+            wait_for_commits(writes);
             let at_most = writes.pin_wait.saturating_sub(needle.since.elapsed());
             writes.reserve_blocking(at_most, Kind::SmallProbation, len, UNIT_BYTES)
         };
-        match held.and_then(|held| place(writes, pack, &needle, held)) {
-            Ok((held, description)) => {
-                let Needle { current, upload, claim, reply, content, .. } = needle;
-                let renews = content.renews;
-                packed.push(Packed { held, description, current, upload, claim, renews, reply });
+        let Needle { content, current, upload, claim, reply, permit, .. } = needle;
+        let renews = content.renews;
+        match held.and_then(|held| Ok((place(writes, pack, *content, &held)?, held))) {
+            Ok((description, held)) => {
+                let change = Change::Insert { description, current, upload, claim, renews };
+                packed.push(Op::new(change, held, reply, permit));
             }
-            Err(error) => drop(needle.reply.send(Err(error))),
+            Err(error) => drop(reply.send(Err(error))),
         }
     }
     settle(writes, pack, packed);
-    writes.catalog.free_ahead_if_low();
 }
 
-/// Writes the packed objects, commits them, and answers their callers.
-fn settle(writes: &WriteSide, pack: &mut Pack, packed: Vec<Packed>) {
-    if let Err(error) = pack.flush(&*writes.disk.device) {
-        for one in packed {
-            drop(
-                one.reply.send(Err(writes.disk.io_error("writing small objects", copy_of(&error)))),
-            );
+/// Writes the packed objects, and leaves them to the committer, which answers their callers while the next ones are written.
+fn settle(writes: &WriteSide, pack: &mut Pack, packed: Vec<Op>) {
+    match pack.flush(&*writes.disk.device) {
+        Ok(()) => writes.committer.hand_in_all(packed),
+        Err(error) => {
+            for op in packed {
+                op.refuse(writes.disk.io_error("writing small objects", copy_of(&error)));
+            }
         }
-        return;
-    }
-    let mut waiting = Vec::with_capacity(packed.len());
-    let mut changes = Vec::with_capacity(packed.len());
-    for Packed { held, description, current, upload, claim, renews, reply } in packed {
-        let version = description.version;
-        let (committed, answer): (Reply, _) = oneshot::channel();
-        changes.push((
-            Change::Insert { description, current, upload, claim, renews },
-            held,
-            committed,
-        ));
-        waiting.push((answer, version, reply));
-    }
-    writes.committer.hand_in_all(changes);
-    // The last object is mostly answered last. To wait for it first wakes this thread only once.
-    for (answer, version, reply) in waiting.into_iter().rev() {
-        let outcome = answer.blocking_recv().unwrap_or(Err(CacheError::Closed));
-        drop(reply.send(outcome.map(|committed| (committed, version))));
     }
 }
 
@@ -139,10 +117,10 @@ fn copy_of(error: &io::Error) -> io::Error {
 fn place(
     writes: &WriteSide,
     pack: &mut Pack,
-    needle: &Needle,
-    held: Held,
-) -> Result<(Held, Arc<Description>), CacheError> {
-    let header = header(needle);
+    content: Content,
+    held: &Held,
+) -> Result<Arc<Description>, CacheError> {
+    let header = header(&content);
     let shape = header.needle_shape();
     let reservation = held.reservation;
     let parts = Parts {
@@ -154,19 +132,17 @@ fn place(
     let room = pack.room(&*writes.disk.device, reservation.offset, shape.extent_len);
     room.and_then(|room| {
         header.encode_into(room, reservation.seq, &shape).map_err(io::Error::other)?;
-        extent::put_body(room, &shape, &needle.content.body, header.stamp());
+        extent::put_body(room, &shape, &content.body, header.stamp());
         Ok(())
     })
     .map_err(|source| writes.disk.io_error("packing a small object", source))?;
     let version = Version { unit: reservation.offset / UNIT_BYTES, seq: reservation.seq };
-    let Content { meta, annex, hash, generation, .. } = &needle.content;
-    let description =
-        Description::new(meta.clone(), *hash, *generation, version, parts, annex.clone());
-    Ok((held, Arc::new(description)))
+    let Content { meta, annex, hash, generation, .. } = content;
+    Ok(Arc::new(Description::new(meta, hash, generation, version, parts, annex)))
 }
 
-fn header(needle: &Needle) -> ExtentHeader<'_> {
-    let Content { meta, annex, hash, generation, .. } = &needle.content;
+fn header(content: &Content) -> ExtentHeader<'_> {
+    let Content { meta, annex, hash, generation, .. } = content;
     ExtentHeader::new(meta, *hash, *generation, annex)
 }
 
@@ -253,17 +229,18 @@ mod tests {
 
     use bytes::Bytes;
     use futures_util::FutureExt;
-    use straightway_testing::PATIENCE;
-    use tokio::sync::Semaphore;
+    use straightway_testing::{PATIENCE, wait_until};
+    use tokio::sync::{Semaphore, oneshot};
 
     use super::*;
     use crate::RawDiskCache;
+    use crate::durable::change::Current;
     use crate::format::extent::Annex;
     use crate::meta::ObjectMeta;
     use crate::state::rules::Rules;
     use crate::write::queue::PackQueue;
 
-    fn content() -> Content {
+    fn content() -> Box<Content> {
         let meta = ObjectMeta {
             key: "key".to_owned(),
             len: 5,
@@ -275,7 +252,7 @@ mod tests {
             digest: None,
         };
         let body = Bytes::from_static(b"bytes");
-        Content {
+        Box::new(Content {
             meta,
             annex: Annex::default(),
             hash: 7,
@@ -283,7 +260,7 @@ mod tests {
             body,
             part: None,
             renews: false,
-        }
+        })
     }
 
     #[test]
@@ -301,6 +278,45 @@ mod tests {
         });
         reports.recv_timeout(PATIENCE).expect("no store blocks");
         drop(receiver);
+    }
+
+    #[tokio::test]
+    async fn the_next_object_is_written_while_the_journal_is_busy() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let builder = RawDiskCache::builder(dir.path().join("cache")).size(16 << 20);
+        let (cache, device) = RawDiskCache::on_faulty_device(builder).expect("opens");
+        let layout = &cache.engine().disk.layout;
+        device.hold(layout.journal[0]..layout.checkpoint[0]);
+        let mut first = std::pin::pin!(cache.store("first", "1".into()));
+        assert!(first.as_mut().now_or_never().is_none());
+        wait_until("the committer writes", || device.is_holding());
+
+        // Only the packer's write can bring this error.
+        device.refuse(layout.data_offset..u64::MAX);
+        let second = tokio::time::timeout(PATIENCE, cache.store("second", "2".into())).await;
+        device.refuse(0..0);
+        device.hold(0..0);
+        assert!(matches!(second, Ok(Err(CacheError::Io { .. }))), "{second:?}");
+        first.await.expect("stored");
+    }
+
+    #[tokio::test]
+    async fn the_packer_ends_only_after_its_objects_are_committed() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let builder = RawDiskCache::builder(dir.path().join("cache")).size(16 << 20);
+        let (cache, device) = RawDiskCache::on_faulty_device(builder).expect("opens");
+        let (writes, (queue, receiver)) = (cache.engine().writes.clone(), PackQueue::new());
+        device.hold(writes.disk.layout.journal[0]..writes.disk.layout.checkpoint[0]);
+        let store = queue.store(content(), Current::Any, writes.catalog.rules.begin(7), None, true);
+        assert!(store.now_or_never().is_none());
+        queue.stop();
+        let packer = std::thread::spawn(move || {
+            run(&writes, &receiver);
+            writes.catalog.index.find(7)
+        });
+        wait_until("the committer writes", || device.is_holding());
+        device.hold(0..0);
+        assert!(packer.join().expect("no panic").is_some());
     }
 
     #[tokio::test]
@@ -324,7 +340,7 @@ mod tests {
             claim: None,
             since: Instant::now().checked_sub(hour).expect("the clock goes back so far"),
             reply,
-            _permit: permit,
+            permit,
         };
         std::thread::spawn(move || {
             let mut pack = Pack::new(&writes.disk).expect("a buffer");

@@ -5,10 +5,10 @@ use std::time::Instant;
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-use crate::durable::change::{Committed, Current};
+use crate::durable::change::{Committed, Current, Reply};
 use crate::error::CacheError;
 use crate::format::extent::Annex;
-use crate::meta::{ObjectMeta, Version};
+use crate::meta::ObjectMeta;
 use crate::queue::{self, Receiver, Sender};
 use crate::state::claim::Claim;
 use crate::state::rules::Upload;
@@ -17,15 +17,16 @@ use crate::write::pending::PendingPart;
 /// A small object on its way to the device.
 #[derive(Debug)]
 pub(crate) struct Needle {
-    pub(crate) content: Content,
+    /// Boxed, because it is moved from queue to queue.
+    pub(crate) content: Box<Content>,
     pub(crate) current: Current,
     pub(crate) upload: Upload,
     pub(crate) claim: Option<Claim>,
     /// When it was handed in. The time that it waited for those before it counts as waiting for space.
     pub(super) since: Instant,
-    pub(super) reply: oneshot::Sender<Result<(Committed, Version), CacheError>>,
-    /// Belongs to the object and not to its caller, who may give up while the object is queued.
-    pub(super) _permit: OwnedSemaphorePermit,
+    pub(super) reply: Reply,
+    /// Belongs to the object until its commit, and not to its caller, who may give up earlier.
+    pub(super) permit: OwnedSemaphorePermit,
 }
 
 /// The content of a small extent.
@@ -57,7 +58,7 @@ pub(crate) struct PackQueue {
     permits: Arc<Semaphore>,
 }
 
-/// Limit on the small objects in the queue, so that no sender blocks. With 64 KiB each, they take at most 16 MiB,
+/// Limit on the small objects that wait for the packer or the committer, so that no sender blocks. With 64 KiB each, they take at most 16 MiB,
 /// and four times as much if all have a pending part.
 const MAX_NEEDLES: usize = 256;
 
@@ -71,17 +72,17 @@ impl PackQueue {
     /// Stores a small object; waits until it is committed.
     pub(crate) async fn store(
         &self,
-        content: Content,
+        content: Box<Content>,
         current: Current,
         upload: Upload,
         claim: Option<Claim>,
         is_urgent: bool,
-    ) -> Result<(Committed, Version), CacheError> {
+    ) -> Result<Committed, CacheError> {
         let since = Instant::now();
         let permits = self.permits.clone();
         let permit = permits.acquire_owned().await.map_err(|_| CacheError::Closed)?;
         let (reply, answer) = oneshot::channel();
-        let needle = Needle { content, current, upload, claim, since, reply, _permit: permit };
+        let needle = Needle { content, current, upload, claim, since, reply, permit };
         self.sender.send_as(needle, is_urgent).map_err(|_| CacheError::Closed)?;
         answer.await.map_err(|_| CacheError::Closed)?
     }

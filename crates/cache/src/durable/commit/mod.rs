@@ -95,13 +95,16 @@ fn commit_batch(
     writer.displaced.clear();
     let mut answers = decided.rejected;
     for (op, previous) in decided.accepted {
+        answers.push((op.reply, op.change.outcome(true, previous)));
         writer.displaced.extend(durable.apply(op.change, previous));
         drop(op.held);
-        answers.push((op.reply, Committed { applied: true, previous }));
     }
     durable.catalog.rules.remove_overdue(&overdue);
     // Published once all changes before it are applied, because the replay of a checkpoint starts here.
     durable.committer.journal.applied_below(head);
+    if answers.iter().any(|(_, committed)| committed.version.is_some()) {
+        durable.catalog.free_ahead_if_low();
+    }
     for (reply, committed) in answers {
         answer(reply, Ok(committed));
     }
@@ -161,7 +164,7 @@ impl Decided {
                 if applied && upload.is_purged() {
                     // The upload began before the purge, so it counts as stored before it. It is not inserted, and
                     // nothing can come back.
-                    return self.rejected.push((op.reply, Committed { applied, previous: None }));
+                    return self.rejected.push((op.reply, op.change.outcome(true, None)));
                 }
                 if applied {
                     // Journaled before the record, so that no crash can leave a record without its parts.
@@ -231,7 +234,7 @@ impl Decided {
             self.records.push(record);
             self.accepted.push((op, previous));
         } else {
-            self.rejected.push((op.reply, Committed { applied: false, previous }));
+            self.rejected.push((op.reply, op.change.outcome(false, previous)));
         }
     }
 
