@@ -178,6 +178,14 @@ impl Arrival {
         Reader { arrival: self.clone(), id, at: start, end, stays: false, copying: None }
     }
 
+    /// The whole body, if it is complete and in memory in one piece. It then needs no [`Reader`].
+    #[doc(hidden)]
+    pub fn whole(&self) -> Option<Bytes> {
+        let progress = self.progress.lock();
+        let is_whole = progress.end == Some(End::Whole) && progress.recent.len() == 1;
+        progress.piece_at(0).filter(|_| is_whole)
+    }
+
     /// Keeps all bytes in memory that are here or will arrive, for a reader that comes later. The caller limits their number.
     #[doc(hidden)]
     pub fn keep(self: &Arc<Self>) -> KeptBytes {

@@ -234,3 +234,21 @@ async fn kept_bytes_stay_in_memory_after_the_store_until_they_are_released() {
     let mut late = publisher.arrival().reader(11 * CHUNK as u64, None);
     assert!(matches!(read(&mut late, 1).await.1, Some(Next::Elsewhere)));
 }
+
+#[tokio::test]
+async fn only_a_complete_body_in_one_piece_needs_no_reader() {
+    let whole = async |pieces: &[Result<Bytes, &'static str>]| {
+        let (publisher, (sender, receiver)) = (Publisher::default(), mpsc::channel(4));
+        let _kept = publisher.arrival().keep();
+        for piece in pieces {
+            sender.send(piece.clone()).await.expect("room");
+        }
+        drop(sender);
+        let store = Memory::with_room(usize::MAX);
+        drop(fill(&publisher, &mut Scripted::<false>(receiver), store).await);
+        publisher.arrival().whole()
+    };
+    assert_eq!(whole(&[Ok(chunk(1))]).await, Some(chunk(1)));
+    assert_eq!(whole(&[Ok(chunk(1)), Ok(chunk(2))]).await, None);
+    assert_eq!(whole(&[Ok(chunk(1)), Err("broken")]).await, None);
+}

@@ -108,6 +108,12 @@ impl Responder<'_> {
                 request,
             }));
         }
+        if let CachedBody::Arriving(body) = self.grant.body()
+            && let Some(bytes) = body.whole()
+            && (start, end) == (0, Some(bytes.len() as u64))
+        {
+            return Ok(ProxyBody::Bytes(bytes));
+        }
         let mut reader = self.open(start..end.unwrap_or(u64::MAX)).await?;
         reader.keep_checksum();
         Ok(ProxyBody::Stream(Delivery::new(reader, end.map(|end| end - start))))

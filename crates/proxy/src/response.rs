@@ -2,6 +2,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use http::header::{Entry, LOCATION};
 use http::{Method, Response, Version};
 use http_body::Body as _;
@@ -38,6 +39,8 @@ pub enum ProxyBody {
     Unsatisfiable(u64),
     /// A range of an object in the cache, which the server can send without a copy.
     Stored(StoredBody),
+    /// Bytes that are all in memory.
+    Bytes(Bytes),
     /// Bytes from any source.
     Stream(Delivery),
 }
@@ -158,6 +161,7 @@ impl ProxyBody {
         match self {
             Self::Empty | Self::Unsatisfiable(_) => None,
             Self::Stored(body) => body.rest(0),
+            Self::Bytes(bytes) => Some(Delivery::of(bytes)),
             Self::Stream(delivery) => Some(delivery),
         }
     }

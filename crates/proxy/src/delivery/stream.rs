@@ -21,7 +21,6 @@ impl Delivery {
         Self { bytes: Box::pin(read(reader)), len }
     }
 
-    /// Bytes that the node has made.
     pub(crate) fn of(bytes: Bytes) -> Self {
         Self { len: Some(bytes.len() as u64), bytes: Box::pin(stream::iter([Ok(bytes)])) }
     }

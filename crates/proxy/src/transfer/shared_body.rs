@@ -2,6 +2,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use bytes::Bytes;
 use http::header::ETAG;
 use straightway_arrival::{Arrival, KeptBytes, Reader};
 use straightway_cache::{CacheError, Object};
@@ -58,6 +59,11 @@ impl SharedBody {
     /// A reader of this range of the body; the end is left out if it is not known yet.
     pub(crate) fn reader(&self, start: u64, end: Option<u64>) -> Reader {
         self.arrival.reader(start, end)
+    }
+
+    /// See [`Arrival::whole`].
+    pub(crate) fn whole(&self) -> Option<Bytes> {
+        self.arrival.whole()
     }
 
     /// See [`Arrival::keep`].

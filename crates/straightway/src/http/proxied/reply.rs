@@ -52,6 +52,10 @@ pub(super) async fn respond(
                 }
             }
         }
+        ProxyBody::Bytes(bytes) => {
+            exchange.start_body(ReadPath::Pread, bytes.len() as u64, None);
+            head.map(|()| Body::from(bytes))
+        }
         ProxyBody::Stream(delivery) => {
             let len = delivery.content_length();
             exchange.start_body(ReadPath::Pread, len.unwrap_or_default(), None);
