@@ -276,7 +276,10 @@ impl Miss {
         guard: LeaderGuard,
         stale: Option<&CachedResponse>,
     ) -> Option<LeaderGuard> {
-        let again = self.proxy.look_up(&self.request, false).await;
+        if !self.proxy.store.may_hold(self.request.key()) {
+            return Some(guard);
+        }
+        let again = Box::pin(self.proxy.look_up(&self.request, false)).await;
         let asked_at = |response: &CachedResponse| response.head.times().requested;
         let is_newer = again.response.is_some_and(|response| {
             stale.is_none_or(|stale| {

@@ -26,7 +26,7 @@ use crate::too_large::TooLarge;
 use crate::upstream::counters::OriginStats;
 use crate::upstream::{
     OriginBody, OriginClient, OriginError, RequestBody, SignedIn, Tokens, fields,
-    keep_refusal_private, make_immutable, signs_in,
+    keep_refusal_private, make_immutable,
 };
 
 /// The origins of a node, and their stored responses.
@@ -233,7 +233,7 @@ impl Proxy {
 
     /// The cluster, if this request may go to another member of it.
     pub(crate) fn members_for(&self, request: &ProxyRequest) -> Option<&Peers> {
-        self.members.as_ref().filter(|_| !request.client.is_member && !signs_in(&request.headers))
+        self.members.as_ref().filter(|_| !request.client.is_member && !request.signs_in())
     }
 
     /// The number of network threads.

@@ -16,7 +16,7 @@ use straightway_mirrors::{Hasher, Preset};
 use crate::cookies::Cookies;
 use crate::mirrored::{self, Mirrored, Step};
 use crate::route::{OriginAddress, Route, Target, has_host_characters};
-use crate::upstream::{ForwardedFor, OriginError, RequestBody, fields, no_body};
+use crate::upstream::{ForwardedFor, OriginError, RequestBody, fields, no_body, signs_in};
 
 /// The fields that make a request conditional.
 pub(crate) static CONDITIONS: [HeaderName; 4] =
@@ -139,6 +139,11 @@ impl ProxyRequest {
     /// The key of its responses in the cache.
     pub fn key(&self) -> &str {
         &self.target.key
+    }
+
+    /// Whether it is a step of a login that holds for a connection, and so needs a [`Handshake`](crate::Handshake).
+    pub fn signs_in(&self) -> bool {
+        signs_in(&self.headers)
     }
 
     /// The request that revalidates a stored response in the background, for no client.

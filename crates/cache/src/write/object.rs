@@ -80,7 +80,7 @@ pub struct ObjectWriter {
     tail: Tail,
     /// The buffer for the next chunks of a long body. If it ends inside a chunk, `tail` is that part of it.
     long: Option<AppendBuffer>,
-    large: Option<PartWriter>,
+    large: Option<Box<PartWriter>>,
     /// The state that readers of the unfinished body share, if there are any.
     reporter: Option<Reporter>,
     shares_writes: bool,
@@ -241,15 +241,16 @@ impl ObjectWriter {
         {
             return Err(self.mismatch(expected, self.written));
         }
-        let meta = self.meta(digest);
+        let meta = self.take_meta(digest);
         let (current, replaces) = self.judge().await?;
+        // Boxed, because a short body would otherwise carry the state of a long one while it waits.
         let (body, claim, part) = match self.large.take() {
             None => (self.tail.into_bytes(), None, None),
             Some(large) if self.shares_writes => {
-                let (claim, part) = large.finish_shared(self.tail).await?;
+                let (claim, part) = Box::pin(large.finish_shared(self.tail)).await?;
                 (Bytes::new(), Some(claim), part)
             }
-            Some(large) => (Bytes::new(), Some(large.finish(self.tail).await?), None),
+            Some(large) => (Bytes::new(), Some(Box::pin(large.finish(self.tail)).await?), None),
         };
         let divided = claim.as_ref().map(|claim| claim.divided);
         let annex = Annex { divided, ..self.annex };
@@ -341,7 +342,7 @@ impl ObjectWriter {
                     self.reporter.as_ref().map(|reporter| reporter.0.clone()).unwrap_or_default();
                 let generation = self.upload.generation;
                 let large = PartWriter::new(&self.writes, self.hash, generation, progress)?;
-                none.insert(large.with_len(self.announced))
+                none.insert(Box::new(large.with_len(self.announced)))
             }
         };
         large.put(chunk).await
@@ -351,14 +352,14 @@ impl ObjectWriter {
         CacheError::LengthMismatch { key: self.key.clone(), expected, actual }
     }
 
-    fn meta(&self, digest: Option<[u8; 32]>) -> ObjectMeta {
+    fn take_meta(&mut self, digest: Option<[u8; 32]>) -> ObjectMeta {
         let now_ms = self.writes.catalog.clock.now_ms();
         let expires_ms = self.writes.expires_ms(now_ms, self.options.ttl);
         ObjectMeta {
             key: self.key.clone(),
             len: self.written,
-            content_type: self.options.content_type.clone(),
-            tags: self.options.tags.clone(),
+            content_type: self.options.content_type.take(),
+            tags: std::mem::take(&mut self.options.tags),
             stored_ms: now_ms,
             expires_ms,
             last_modified_ms: self.options.last_modified_ms.unwrap_or(now_ms),
@@ -369,7 +370,9 @@ impl ObjectWriter {
     /// Converts the precondition for the committer, and returns whether a live object will be replaced.
     async fn judge(&self) -> Result<(Current, bool), CacheError> {
         let seen = self.writes.catalog.index.find(self.hash);
-        let live = self.writes.reads.peek(&self.key).await?;
+        // Boxed, because most keys are new.
+        let live =
+            if seen.is_some() { Box::pin(self.writes.reads.peek(&self.key)).await? } else { None };
         let failed = || Err(CacheError::PreconditionFailed { key: self.key.clone() });
         match self.options.expect {
             Expect::Any => Ok((Current::Any, live.is_some())),

@@ -182,10 +182,11 @@ impl LeaderGuard {
     /// Tells the followers the result. A purged response is not for them, because they may have come after the purge of its tag.
     pub(crate) fn publish(&self, state: FetchState) {
         let is_response = matches!(state, FetchState::Arriving(..) | FetchState::Stored(..));
-        self.flight.state.send_replace(if is_response && self.is_outdated() {
-            FetchState::Retry
-        } else {
-            state
+        let state = if is_response && self.is_outdated() { FetchState::Retry } else { state };
+        self.flight.state.send_if_modified(|known| {
+            *known = state;
+            // Mostly there is none to wake. A later follower finds the state without being notified.
+            self.flight.has_followers()
         });
     }
 

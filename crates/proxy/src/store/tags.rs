@@ -15,6 +15,7 @@ const CACHE_TAG: HeaderName = HeaderName::from_static("cache-tag");
 const SURROGATE_KEY: HeaderName = HeaderName::from_static("surrogate-key");
 /// Tags as Varnish takes them, separated by white space or commas.
 const XKEY: HeaderName = HeaderName::from_static("xkey");
+static FIELDS: [HeaderName; 3] = [CACHE_TAG, SURROGATE_KEY, XKEY];
 /// At most this many URLs are named in a period, each of them once.
 const MAX_WARNINGS: usize = 10;
 const PERIOD: Duration = Duration::from_mins(1);
@@ -33,6 +34,10 @@ pub(crate) fn tags(head: &Stored) -> impl Iterator<Item = &str> {
 
 /// The tags, and whether some are left out. Fields for other caches have other limits, so they never keep a response from being stored.
 fn fitting(head: &Stored) -> (Vec<&str>, bool) {
+    // Most responses have none, and one pass over their names is cheaper than a search for each.
+    if !head.headers().keys().any(|name| FIELDS.contains(name)) {
+        return (Vec::new(), false);
+    }
     let mut seen = BTreeSet::new();
     let mut tags: Vec<&str> =
         words(head, CACHE_TAG, b",").filter(|tag| seen.insert(*tag)).collect();
@@ -84,11 +89,7 @@ impl Oversized {
 
     /// Warns if a response is stored without some of its tags.
     pub(super) fn note_tags(&self, key: &str, head: &Stored) {
-        let headers = head.headers();
-        if (headers.contains_key(SURROGATE_KEY) || headers.contains_key(XKEY))
-            && fitting(head).1
-            && self.admits(key, Instant::now())
-        {
+        if fitting(head).1 && self.admits(key, Instant::now()) {
             tracing::warn!(
                 url = &*redacted(key),
                 "a response is stored without some tags of Surrogate-Key or xkey, so a purge by those will miss it; have the origin send fewer or shorter tags"

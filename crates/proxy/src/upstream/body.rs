@@ -31,7 +31,8 @@ pub struct OriginBody {
 /// Where a body comes from.
 #[derive(Debug)]
 pub(super) enum Source {
-    Server(ServerBody),
+    /// Boxed, because a response is moved through many calls.
+    Server(Box<ServerBody>),
     Folder(FileBody),
     Filtered(Box<Filtered<OriginBody>>),
     Empty,

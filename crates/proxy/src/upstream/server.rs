@@ -190,5 +190,5 @@ fn receive(
         // A connection that ends without a notice is an error there.
         || lease.address().is_encrypted();
     let body = ServerBody::new(incoming, has_certain_end, lease, settings.stall_timeout);
-    Ok(Response::from_parts(head, Source::Server(body)))
+    Ok(Response::from_parts(head, Source::Server(Box::new(body))))
 }

@@ -93,7 +93,7 @@ impl FeedState {
         count(&self.counts.events, 1);
         self.head.send_if_modified(|head| {
             *head = offset + 1;
-            true
+            self.head.receiver_count() > 0
         });
         if self.seats.taken() > 0 {
             self.wake();

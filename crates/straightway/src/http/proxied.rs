@@ -99,11 +99,13 @@ fn is_supported(parts: &Parts) -> Result<(), Problem> {
 }
 
 /// What ties a request to an origin to the client's connection: the receiver of interim responses, and the state of a login.
-fn extensions(exchange: &Arc<Exchange>, version: Version) -> Extensions {
+fn extensions(exchange: &Arc<Exchange>, request: &ProxyRequest, version: Version) -> Extensions {
     // Older clients do not know them (RFC 9110 §15.2).
     let mut extensions =
         if version == Version::HTTP_11 { exchange.interim_responses() } else { Extensions::new() };
-    if let Some(handshake) = exchange.client.handshake() {
+    if request.signs_in()
+        && let Some(handshake) = exchange.client.handshake()
+    {
         extensions.insert(handshake);
     }
     extensions
@@ -117,14 +119,15 @@ async fn get(
     version: Version,
 ) -> Result<Response<Body>, Problem> {
     for _ in 0..TRIES {
-        let response = origins.get(request, || extensions(exchange, version)).await;
+        let response = origins.get(request, || extensions(exchange, request, version)).await;
         // The cache drops a response that it cannot read, so the next try fetches it anew.
         if let Some(response) = respond(exchange, request, response).await? {
             return Ok(response);
         }
     }
     let response =
-        Box::pin(origins.pass(request, Forward::Miss, extensions(exchange, version))).await;
+        Box::pin(origins.pass(request, Forward::Miss, extensions(exchange, request, version)))
+            .await;
     Box::pin(respond(exchange, request, response)).await?.ok_or_else(unreadable)
 }
 
@@ -142,7 +145,7 @@ async fn forward(
     }
     let (present, has_left) = oneshot::channel();
     let body = Upload { exchange: exchange.clone(), body, has_left: Some(has_left) }.boxed_unsync();
-    let response = origins.forward(request, body, extensions(exchange, version)).await;
+    let response = origins.forward(request, body, extensions(exchange, request, version)).await;
     // The rest of the body may still be on its way.
     let _ = present.send(());
     respond(exchange, request, response).await?.ok_or_else(unreadable)
