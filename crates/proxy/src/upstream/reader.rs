@@ -20,7 +20,7 @@ use super::pool::Lease;
 use crate::upstream::counters::OriginCounter;
 
 /// Shortest body that is read from the socket. Copying a shorter one costs less than giving the socket back to hyper.
-const MIN_DIRECT_BYTES: u64 = 128 * 1024;
+const MIN_DIRECT_BYTES: u64 = 64 * 1024;
 
 /// The body of a response as a stream of bytes. Like [`OriginBody`], it ends with an error unless it is complete.
 pub(crate) struct BodyReader {

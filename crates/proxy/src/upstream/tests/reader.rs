@@ -25,7 +25,7 @@ fn chunked(body: &str) -> Act {
 
 #[tokio::test]
 async fn bodies_of_every_kind_arrive_whole_over_one_connection() -> Result {
-    let bodies = [300_000, 0, 128 * 1024, 128 * 1024 - 1, 1_000_000, 140_000, 10].map(text);
+    let bodies = [300_000, 0, 64 * 1024, 64 * 1024 - 1, 1_000_000, 140_000, 10].map(text);
     let mut script: Vec<_> = bodies.iter().map(|body| ok(body)).collect();
     // It enlarges hyper's buffer, so that hyper may read all of the next body together with its head.
     script[4] = chunked(&bodies[4]);
