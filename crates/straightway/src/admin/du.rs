@@ -1,11 +1,10 @@
 //! `/api/du?prefix=&host=&limit=`: what takes the space, by route and by the next segment of the path.
 use std::time::Duration;
 
-use http::StatusCode;
-use percent_encoding::percent_decode_str;
 use serde::Serialize;
 use straightway_proxy::usage::{MAX_ROWS, Usage};
 
+use super::query::{number, parameters, unknown};
 use crate::http::problem::Problem;
 use crate::objects::cluster::questions::MissingMember;
 use crate::objects::cluster::usage::surveys;
@@ -47,21 +46,13 @@ pub(super) async fn answer(node: &NodeState, query: &str) -> Result<Answer, Prob
 
 /// The prefix with the host, and the limit.
 fn parse(query: &str) -> Result<((String, String), usize), Problem> {
-    let bad = |detail: String| Problem::new(StatusCode::BAD_REQUEST, detail);
     let (mut prefix, mut host, mut limit) = (String::new(), String::new(), DEFAULT_LIMIT);
-    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
-        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        // HTML forms encode a space as a plus sign.
-        let value = value.replace('+', " ");
-        let value = percent_decode_str(&value).decode_utf8();
-        let value = value.map_err(|_| bad("a value is not UTF-8".into()))?.into_owned();
-        match name {
-            "prefix" => prefix = value,
-            "host" => host = value,
-            "limit" => limit = value.parse().map_err(|_| bad("limit is not a number".into()))?,
-            _ => {
-                return Err(bad(format!("{name:?} is not known here; use prefix, host and limit")));
-            }
+    for parameter in parameters(query) {
+        match parameter? {
+            ("prefix", value) => prefix = value,
+            ("host", value) => host = value,
+            (name @ "limit", value) => limit = number(name, &value)?,
+            (name, _) => return Err(unknown(name, "prefix, host and limit")),
         }
     }
     Ok(((prefix, host), limit.clamp(1, MAX_ROWS)))

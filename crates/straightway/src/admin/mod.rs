@@ -17,6 +17,7 @@ mod objects;
 mod origin;
 mod pulse;
 pub(crate) mod purge;
+mod query;
 mod regions;
 mod resolve;
 mod settings;

@@ -4,11 +4,10 @@
 //! A page ends when it has `limit` objects, or when looking for them takes long: a rare prefix then gives short, even empty, pages
 //! with a `cursor` to go on from. No cursor means that the end was reached. Objects that are stored or removed meanwhile may or may
 //! not be seen. Members of a cluster that do not answer are named in `missing_members`.
-use http::StatusCode;
-use percent_encoding::percent_decode_str;
 use serde::Serialize;
 use straightway_cache::ObjectMeta;
 
+use super::query::{number, parameters, unknown};
 use crate::http::etag;
 use crate::http::problem::Problem;
 use crate::objects::{self, Cursor, MissingMember};
@@ -76,35 +75,17 @@ struct Query {
 impl Query {
     fn parse(query: &str) -> Result<Self, Problem> {
         let mut parsed = Self { prefix: String::new(), limit: DEFAULT_LIMIT, cursor: None };
-        for pair in query.split('&').filter(|pair| !pair.is_empty()) {
-            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            // HTML forms encode a space as a plus sign.
-            let value = value.replace('+', " ");
-            let value = percent_decode_str(&value)
-                .decode_utf8()
-                .map_err(|_| bad("a value is not UTF-8"))?;
-            match name {
-                "prefix" => parsed.prefix = value.into_owned(),
-                "limit" => parsed.limit = number(name, &value)?,
-                "cursor" => parsed.cursor = Some(value.into_owned()),
-                _ => {
-                    return Err(bad(format!(
-                        "{name:?} is not known here; use prefix, limit and cursor"
-                    )));
-                }
+        for parameter in parameters(query) {
+            match parameter? {
+                ("prefix", value) => parsed.prefix = value,
+                (name @ "limit", value) => parsed.limit = number(name, &value)?,
+                ("cursor", value) => parsed.cursor = Some(value),
+                (name, _) => return Err(unknown(name, "prefix, limit and cursor")),
             }
         }
         parsed.limit = parsed.limit.clamp(1, MAX_LIMIT);
         Ok(parsed)
     }
-}
-
-fn number<N: std::str::FromStr>(name: &str, value: &str) -> Result<N, Problem> {
-    value.parse().map_err(|_| bad(format!("{name} is not a number")))
-}
-
-fn bad(detail: impl Into<String>) -> Problem {
-    Problem::new(StatusCode::BAD_REQUEST, detail)
 }
 
 #[cfg(test)]

@@ -3,10 +3,11 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use http::{HeaderMap, StatusCode};
+use http::HeaderMap;
 use serde_json::{Value, json};
 use straightway_proxy::{Routes, redacted};
 
+use super::query::{bad, number, parameters, unknown};
 use crate::auth::Act;
 use crate::config::settings::HostHeader;
 use crate::http::problem::Problem;
@@ -60,18 +61,16 @@ fn shown(url: &Url, with_host: bool) -> String {
 }
 
 fn parse(query: &str) -> Result<(Measure, usize), Problem> {
-    let bad = |detail: &str| Problem::new(StatusCode::BAD_REQUEST, detail.to_owned());
     let (mut measure, mut limit): (Measure, _) = (|counts| counts.requests, DEFAULT_LIMIT);
-    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
-        match pair.split_once('=').unwrap_or((pair, "")) {
+    for parameter in parameters(query) {
+        let (name, value) = parameter?;
+        match (name, value.as_str()) {
             ("by", "requests") => measure = |counts| counts.requests,
             ("by", "bytes") => measure = |counts| counts.bytes,
             ("by", "misses") => measure = |counts| counts.misses,
             ("by", _) => return Err(bad("by must be requests, bytes or misses")),
-            ("limit", number) => {
-                limit = number.parse().map_err(|_| bad("limit is not a number"))?;
-            }
-            (name, _) => return Err(bad(&format!("{name:?} is not known here; use by and limit"))),
+            ("limit", value) => limit = number(name, value)?,
+            _ => return Err(unknown(name, "by and limit")),
         }
     }
     Ok((measure, limit.clamp(1, KEPT)))

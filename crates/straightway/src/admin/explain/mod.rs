@@ -14,7 +14,8 @@ use straightway_proxy::route::Resolved;
 use straightway_proxy::{ClientInfo, FROM_MEMBER, Proxy, ProxyRequest, Reason, Served, redacted};
 
 use self::advice::Advice;
-use self::question::{Question, bad, host_in};
+use self::question::{Question, host_in};
+use super::query::bad;
 use crate::clock::now_ms;
 use crate::http::problem::Problem;
 use crate::http::{etag, key};

@@ -1,8 +1,8 @@
 //! The request that an operator asks about, from the query of `/api/explain`.
 use http::header::HOST;
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri};
-use percent_encoding::percent_decode_str;
+use http::{HeaderMap, HeaderName, HeaderValue, Uri};
 
+use crate::admin::query::{bad, parameters, unknown};
 use crate::http::problem::Problem;
 use crate::objects::names::is_url;
 
@@ -22,16 +22,11 @@ impl Question {
     /// `node` is the URL of the node's data listener.
     pub(super) fn parse(query: &str, node: &str) -> Result<Self, Problem> {
         let (mut typed, mut host, mut fields) = (String::new(), host_in(node), HeaderMap::new());
-        for pair in query.split('&').filter(|pair| !pair.is_empty()) {
-            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            // HTML forms encode a space as a plus sign.
-            let value = value.replace('+', " ");
-            let value = percent_decode_str(&value)
-                .decode_utf8()
-                .map_err(|_| bad("a value is not UTF-8"))?;
+        for parameter in parameters(query) {
+            let (name, value) = parameter?;
             match name {
-                "url" => typed = value.into_owned(),
-                "host" => host = Some(value.into_owned()),
+                "url" => typed = value,
+                "host" => host = Some(value),
                 "header" if fields.len() >= MAX_FIELDS => {
                     return Err(bad(format!("give at most {MAX_FIELDS} headers")));
                 }
@@ -39,11 +34,7 @@ impl Question {
                     let (name, value) = field(&value).map_err(bad)?;
                     fields.append(name, value);
                 }
-                _ => {
-                    return Err(bad(format!(
-                        "{name:?} is not known here; use url, header and host"
-                    )));
-                }
+                _ => return Err(unknown(name, "url, header and host")),
             }
         }
         if let Some((url, form)) = typed.split_once('#').filter(|_| is_url(&typed)) {
@@ -77,8 +68,4 @@ pub(super) fn host_in(url: &str) -> Option<String> {
     let (scheme, rest) = url.split_once("://")?;
     let start: Uri = format!("{scheme}://{}", rest.split(['/', '?']).next()?).parse().ok()?;
     start.authority()?.as_str().rsplit('@').next().map(str::to_owned)
-}
-
-pub(super) fn bad(detail: impl Into<String>) -> Problem {
-    Problem::new(StatusCode::BAD_REQUEST, detail)
 }

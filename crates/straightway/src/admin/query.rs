@@ -1,0 +1,29 @@
+//! The parameters in the query of a request to the admin listener.
+use http::StatusCode;
+use percent_encoding::percent_decode_str;
+
+use crate::http::problem::Problem;
+
+/// Each name with its decoded value. A name alone has an empty one.
+pub(super) fn parameters(query: &str) -> impl Iterator<Item = Result<(&str, String), Problem>> {
+    query.split('&').filter(|pair| !pair.is_empty()).map(|pair| {
+        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+        // HTML forms encode a space as a plus sign.
+        let value = value.replace('+', " ");
+        let value = percent_decode_str(&value).decode_utf8();
+        Ok((name, value.map_err(|_| bad("a value is not UTF-8"))?.into_owned()))
+    })
+}
+
+pub(super) fn number(name: &str, value: &str) -> Result<usize, Problem> {
+    value.parse().map_err(|_| bad(format!("{name} is not a number")))
+}
+
+/// The answer to a parameter that is not among the `known` ones.
+pub(super) fn unknown(name: &str, known: &str) -> Problem {
+    bad(format!("{name:?} is not known here; use {known}"))
+}
+
+pub(super) fn bad(detail: impl Into<String>) -> Problem {
+    Problem::new(StatusCode::BAD_REQUEST, detail)
+}
