@@ -1,4 +1,4 @@
-//! URLs for logs and screens, without the signatures and tokens of their queries.
+//! URLs for logs and screens, without their passwords, signatures and tokens.
 use std::borrow::Cow;
 
 use percent_encoding::percent_decode_str;
@@ -22,8 +22,27 @@ const WORDS: [&str; 10] = [
 const NAMES: [&str; 10] =
     ["sig", "sign", "key", "auth", "authkey", "code", "pwd", "md5", "hdnts", "verify"];
 
-/// A URL or a request's target in which the values of secret parameters are replaced. Borrows if there are none.
+/// A URL or a request's target in which a user with a password and the values of secret parameters are replaced. Borrows if there
+/// are none.
 pub fn redacted(url: &str) -> Cow<'_, str> {
+    match around_user(url) {
+        Some((scheme, rest)) => {
+            Cow::Owned(format!("{scheme}://{HIDDEN}@{}", without_parameters(rest)))
+        }
+        None => without_parameters(url),
+    }
+}
+
+/// The scheme of a URL that names a user, and all from its host on.
+fn around_user(url: &str) -> Option<(&str, &str)> {
+    let is_of_scheme = |letter: char| letter.is_ascii_alphanumeric() || "+-.".contains(letter);
+    let (scheme, rest) = url.split_at(url.find(|letter| !is_of_scheme(letter))?);
+    let rest = rest.strip_prefix("://")?;
+    let at = rest.split(['/', '?']).next()?.rfind('@')?;
+    Some((scheme, &rest[at + 1..]))
+}
+
+fn without_parameters(url: &str) -> Cow<'_, str> {
     let Some((path, query)) = url.split_once('?') else { return Cow::Borrowed(url) };
     if query.split('&').all(|pair| secret_name(pair).is_none()) {
         return Cow::Borrowed(url);
@@ -58,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_values_of_secret_parameters_are_hidden() {
+    fn only_users_and_the_values_of_secret_parameters_are_hidden() {
         for (url, shown) in [
             ("/token=a", "/token=a"),
             ("/a?", "/a?"),
@@ -69,6 +88,10 @@ mod tests {
             ),
             ("http://h/a?sig=s==&se=2030", "http://h/a?sig=*&se=2030"),
             ("/a?access_token=s&&API-Key=s", "/a?access_token=*&&API-Key=*"),
+            ("https://me:p@ss@h/a@b?sig=s", "https://*@h/a@b?sig=*"),
+            ("http://h/@scope/a?b@c", "http://h/@scope/a?b@c"),
+            ("git+https://me:p@h", "git+https://*@h"),
+            ("/a://b@c", "/a://b@c"),
             ("/a?%74oken=s", "/a?%74oken=*"),
             ("/a?v=1;token=s", "/a?v=*"),
             ("/a?next=%2Fb%3Fsig%3Ds&ä=ö", "/a?next=*&ä=ö"),
