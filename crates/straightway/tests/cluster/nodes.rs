@@ -83,6 +83,17 @@ impl Nodes {
                 })
             })
         });
+        if nodes.extra.iter().any(|flag| flag == "--origin") {
+            // Until then, they may take different members for the owner of a response, and each would ask the origin.
+            nodes.wait_for("all hear each other", |nodes| {
+                (0..count).all(|at| {
+                    nodes.status(at).is_some_and(|status| {
+                        let members = status["members"].as_array().expect("members");
+                        members.iter().all(|member| member["healthy"] == true)
+                    })
+                })
+            });
+        }
         nodes
     }
 
