@@ -49,7 +49,12 @@ impl Load {
         // Each connection is accepted and has its buffers before the measurement.
         client.run(self.requests, Until::Seconds(rig.options.seconds / 8.0))?;
         let work = || client.run(self.requests, Until::Seconds(rig.options.seconds));
-        from_cache(rig, 0, || rig.meter.measure(&contestant.server.pids(), self.cost, work))
+        let sample =
+            from_cache(rig, 0, || rig.meter.measure(&contestant.server.pids(), self.cost, work));
+        // The server closes the connections before it is stopped. Otherwise they would count against its limit in the next round.
+        drop(client);
+        sleep(Duration::from_micros(50 * self.connections as u64));
+        sample
     }
 
     fn case(
