@@ -175,7 +175,9 @@ impl Core {
             max_committed_size_per_ready: MAX_COMMITTED_BYTES,
             check_quorum: true,
             pre_vote: true,
-            batch_append: true,
+            // With batching, raft-rs adds entries to a queued append message that has none, even if they do not follow its index
+            // (`is_continuous_ents`). That message is invalid. The driver proposes the commands of a round together anyway.
+            batch_append: false,
             read_only_option: ReadOnlyOption::Safe,
             ..Config::default()
         };
