@@ -63,7 +63,8 @@ pub(super) struct Worker<'a> {
     blobs: &'a dyn Blobs,
     objects: &'a dyn Objects,
     merging: Option<Merging<'a>>,
-    /// Whether a merge dropped names of objects whose absence may not be durable yet.
+    /// Whether a merge dropped the names of removed objects. Those removals must be made durable before the next list is written,
+    /// because a crash could otherwise bring back an object that no run names.
     is_unsettled: bool,
     /// See [`next_merge`].
     fruitless: u64,

@@ -39,7 +39,7 @@ pub struct PeerStats {
     pub key: NodeKey,
     /// Round-trip time on the control lane, as QUIC measures it.
     pub round_trip: Option<Duration>,
-    /// The start of the peer from which the last hello came; 0: none yet.
+    /// The peer's boot counter, which grows with each of its restarts, from its latest handshake. 0 before the first handshake.
     pub boot: u64,
     /// The control lane.
     pub control: LaneStats,

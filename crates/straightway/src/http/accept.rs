@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_named_types_count() {
+    fn quality_is_the_weight_of_the_exact_type_and_ignores_wildcards() {
         let accept = "text/html, Text/Plain;version=0.0.4;q=0.5,a/b;q=0,c/d; q=1.0,*/*;q=0.8";
         let headers = HeaderMap::from_iter([(ACCEPT, HeaderValue::from_static(accept))]);
         for (media_type, expected) in
