@@ -62,7 +62,10 @@ mod tests {
     /// A cache with regions of two folios, in which objects of these lengths lie side by side. Their keys count from 0.
     async fn cache_with(lengths: &[usize]) -> Option<(TempDir, RawDiskCache)> {
         let dir = tempfile::tempdir().expect("a folder");
-        let builder = RawDiskCache::builder(dir.path().join("cache")).size(1 << 30);
+        // Only a file of 1 GiB has such regions. The cache takes a blank one as it is, so a sparse one saves the disk space.
+        let path = dir.path().join("cache");
+        std::fs::File::create(&path).and_then(|file| file.set_len(1 << 30)).expect("a sparse file");
+        let builder = RawDiskCache::builder(path).size(1 << 30);
         let cache = builder.verify_ahead(0).open().await.expect("opens");
         if !cache.info().sendfile {
             println!("SKIP sendfile is not safe in the folder for temporary files");
@@ -73,6 +76,8 @@ mod tests {
             println!("SKIP this system reads no whole folios");
             return None;
         }
+        // The blob takes a region, which would otherwise lie between those of the objects.
+        wait_until("the list of key runs is written", || cache.engine().catalog.index.len() > 0);
         for (key, len) in (0..).zip(lengths) {
             cache.store(&key.to_string(), random_bytes(key, *len).into()).await.expect("stored");
         }
