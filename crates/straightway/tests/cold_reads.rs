@@ -38,6 +38,29 @@ fn count(name: &str, counter: &str) -> u64 {
     total
 }
 
+// SAFETY: the signature is that of mlock(2), which neither reads nor writes the memory.
+#[allow(unsafe_code, reason = "the standard library cannot lock memory")]
+unsafe extern "C" {
+    safe fn mlock(address: usize, len: usize) -> std::ffi::c_int;
+}
+
+/// Locks this program and its libraries in memory, so that only reads of the cache file are counted. The system may otherwise drop
+/// their pages at any time, and counts it as a read of the thread that runs the code next.
+fn lock_program() -> bool {
+    let maps = fs::read_to_string("/proc/self/maps").unwrap();
+    let of_program =
+        |line: &&str| line.contains(" /") && line.contains("p ") && line.contains(" r");
+    let is_locked = maps.lines().filter(of_program).all(|line| {
+        let (start, end) = line.split(' ').next().unwrap().split_once('-').unwrap();
+        let [start, end] = [start, end].map(|hex| usize::from_str_radix(hex, 16).unwrap());
+        mlock(start, end - start) == 0
+    });
+    if !is_locked {
+        println!("SKIP the system counts no reads of the cache file alone: `ulimit -l` is too low");
+    }
+    is_locked
+}
+
 fn drop_pages(node: &TestNode) {
     straightway_testing::drop_pages(&node.cache_path());
 }
@@ -45,6 +68,9 @@ fn drop_pages(node: &TestNode) {
 #[tokio::test]
 async fn dropped_pages_are_not_read_by_network_threads() {
     let _alone = ONE_AT_A_TIME.lock().await;
+    if !lock_program() {
+        return;
+    }
     let copied = ZeroCopyConfig { mmap_threshold: usize::MAX, ..mapped(false) };
     let ways = [("sendfile", mapped(true)), ("writev", mapped(false)), ("copy", copied)];
     let node = TestNode::start_with(|settings| settings.io = IoMode::Standard).await;
@@ -58,18 +84,6 @@ async fn dropped_pages_are_not_read_by_network_threads() {
             assert_eq!(client.head(&key, "").await.status, 200);
         }
     }
-    // The system reads the program's own pages when they are first run: not while reads are counted.
-    for (way, config) in ways {
-        node.set_zero_copy(config);
-        for size in sizes(way) {
-            let key = format!("other-{way}-{size}");
-            assert_eq!(client.put(&key, "", &pattern(1, size)).await.status, 201);
-            assert_eq!(client.get(&key, "").await.status, 200);
-        }
-    }
-    // Some code runs only for a cold object, or once a second.
-    let mut program = fs::File::open("/proc/self/exe").unwrap();
-    std::io::copy(&mut program, &mut std::io::sink()).unwrap();
     drop_pages(&node);
     let (network, others) = (read_by("net-"), read_by("sw-io-"));
     for (way, config) in ways {
@@ -116,6 +130,9 @@ async fn dropped_pages_are_sent_by_the_thread_that_reads_them() {
 #[tokio::test]
 async fn small_objects_in_use_are_read_once_while_memory_is_short() {
     let _alone = ONE_AT_A_TIME.lock().await;
+    if !lock_program() {
+        return;
+    }
     let node = TestNode::start_with(|settings| settings.io = IoMode::Standard).await;
     let mut client = node.client().await;
     for (seed, key) in (1..).zip(["hot", "cold", "first"]) {
@@ -128,7 +145,6 @@ async fn small_objects_in_use_are_read_once_while_memory_is_short() {
         assert!(client.get("hot", "").await.body == pattern(1, 10_000));
     }
     let part = "range: bytes=5000-5999\r\n";
-    // The system reads the program's own pages when they are first run: not while reads are counted.
     for headers in ["", "", part] {
         assert!(matches!(client.get("first", headers).await.status, 200 | 206));
     }
