@@ -57,7 +57,8 @@ fn judge(program: &Path, folder: &Path, accept: bool) -> io::Result<Outcome> {
         let path = path.display();
         return Ok(Outcome::Skipped(format!("SKIP ratchet baseline: there is no {path}")));
     }
-    let mut node = Node::start(program, folder, requests::start_origin()?)?;
+    let origin = requests::origin();
+    let mut node = Node::start(program, folder, origin.address)?;
     if !node.has_usual_ways() {
         let line = "SKIP ratchet system: needs Linux 6.7, and direct writes below target/";
         return Ok(Outcome::Skipped(line.into()));

@@ -6,11 +6,16 @@
 #![allow(
     clippy::expect_used,
     clippy::missing_panics_doc,
+    clippy::unwrap_used,
     reason = "a test that cannot go on says so"
 )]
 mod allocations;
 mod bodies;
 pub mod http;
+#[cfg(feature = "servers")]
+mod node;
+#[cfg(feature = "servers")]
+pub mod origin;
 #[cfg(target_os = "linux")]
 #[allow(unsafe_code, reason = "two system calls, which std does not wrap")]
 mod pages;
@@ -21,11 +26,15 @@ mod waiting;
 
 pub use allocations::{CountingAllocator, Watch, allocations, allocations_and_bytes};
 pub use bodies::DescribedBody;
+#[cfg(feature = "servers")]
+pub use node::Node;
 #[cfg(target_os = "linux")]
 pub use pages::{drop_pages, flip_on_disk, offset_of};
+#[cfg(feature = "servers")]
+pub use ports::HeldPort;
 pub use ports::quiet_port;
-pub use processes::process_status;
+pub use processes::{Process, process_status};
 pub use random::{Random, random_bytes};
+pub use waiting::{EVENT_TIMEOUT, PATIENCE, holds_within, wait_until};
 #[cfg(feature = "tokio")]
-pub use waiting::until;
-pub use waiting::{PATIENCE, wait_until};
+pub use waiting::{until, within};

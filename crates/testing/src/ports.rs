@@ -22,3 +22,28 @@ pub fn quiet_port() -> u16 {
         }
     }
 }
+
+/// A port that is bound, but not listening. While this exists, the system gives the port to no socket that asks for a free one. A server can
+/// listen there if it sets `SO_REUSEADDR`.
+#[cfg(feature = "servers")]
+#[derive(Debug)]
+pub struct HeldPort {
+    /// On loopback.
+    pub address: std::net::SocketAddr,
+    _socket: std::os::fd::OwnedFd,
+}
+
+#[cfg(feature = "servers")]
+impl HeldPort {
+    /// Holds a port that the system chooses.
+    pub fn any() -> Self {
+        use rustix::net::{self, AddressFamily, SocketFlags, SocketType};
+        let socket =
+            net::socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None);
+        let socket = socket.expect("a socket");
+        net::sockopt::set_socket_reuseaddr(&socket, true).expect("SO_REUSEADDR");
+        net::bind(&socket, &net::SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0)).expect("a port");
+        let address = net::getsockname(&socket).expect("bound").try_into().expect("an address");
+        Self { address, _socket: socket }
+    }
+}

@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -33,7 +33,7 @@ pub(super) struct Sample {
 pub(super) struct Node {
     pub(super) plain: SocketAddr,
     pub(super) tls: SocketAddr,
-    process: Child,
+    running: straightway_testing::Node,
     folder: PathBuf,
     /// valgrind's log of system calls, read up to the last sample.
     trace: File,
@@ -73,11 +73,12 @@ impl Node {
         command.arg("--admin=127.0.0.1:0").current_dir(&folder);
         command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
         command.env("LD_PRELOAD", "./clock.so");
-        let process = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn();
-        let process = process.map_err(|error| io::Error::other(format!("valgrind: {error}")))?;
-        let mut node = Self { plain, tls, process, folder, trace, samples: 0 };
-        node.wait_until("become ready", |node| node.log().lines().any(|line| line == "READY"))?;
-        Ok(node)
+        command.stderr(log);
+        let running = straightway_testing::Node::spawn(command).map_err(|error| {
+            let log = fs::read_to_string(folder.join("log")).unwrap_or_default();
+            io::Error::other(format!("valgrind: {error}\n{log}"))
+        })?;
+        Ok(Self { plain, tls, running, folder, trace, samples: 0 })
     }
 
     /// Whether the node takes the ways that the baselines were counted with: `sendfile`, and `PAGEMAP_SCAN` of Linux 6.7.
@@ -94,7 +95,7 @@ impl Node {
         self.wait_until("become idle", Self::is_idle)?;
         let mut dump = Command::new("vgdb");
         dump.arg(format!("--vgdb-prefix={}", self.folder.join("vgdb").display()));
-        dump.arg(format!("--pid={}", self.process.id()));
+        dump.arg(format!("--pid={}", self.running.child.id()));
         dump.args(["--max-invoke-ms=1", &format!("--cmd-time-out={}", PATIENCE.as_secs()), "dump"]);
         let output = dump.stdin(Stdio::null()).output()?;
         if !output.status.success() {
@@ -116,7 +117,7 @@ impl Node {
     /// Whether all threads sleep. They are read twice, because one may wake another in the middle of a pass.
     fn is_idle(&self) -> bool {
         let pass = || -> Option<Vec<String>> {
-            let threads = fs::read_dir(format!("/proc/{}/task", self.process.id())).ok()?;
+            let threads = fs::read_dir(format!("/proc/{}/task", self.running.child.id())).ok()?;
             let switches = threads.map(|thread| {
                 let status = fs::read_to_string(thread.ok()?.path().join("status")).ok()?;
                 let switches = status.lines().filter(|line| line.contains("ctxt_switches"));
@@ -130,7 +131,7 @@ impl Node {
     fn wait_until(&mut self, what: &str, holds: impl Fn(&Self) -> bool) -> io::Result<()> {
         let began = Instant::now();
         while !holds(self) {
-            if self.process.try_wait()?.is_some() || began.elapsed() > PATIENCE {
+            if self.running.child.exit().is_some() || began.elapsed() > PATIENCE {
                 return Err(io::Error::other(format!("the node did not {what}:\n{}", self.log())));
             }
             sleep(Duration::from_millis(2) + began.elapsed() / 16);
@@ -139,14 +140,8 @@ impl Node {
     }
 
     fn log(&self) -> String {
-        fs::read_to_string(self.folder.join("log")).unwrap_or_default()
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        drop(self.process.kill());
-        drop(self.process.wait());
+        let errors = fs::read_to_string(self.folder.join("log")).unwrap_or_default();
+        format!("{}\n{errors}", self.running.lines.join("\n"))
     }
 }
 

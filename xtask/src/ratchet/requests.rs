@@ -1,13 +1,13 @@
 //! The counted requests, their clients and their origin.
 use std::io::{self, BufRead, BufReader, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::process::{Child, Command, Stdio};
-use std::thread;
+use std::process::{Command, Stdio};
 
 use straightway_testing::http::{Client, field, read_head};
-use straightway_testing::{PATIENCE, random_bytes};
+use straightway_testing::origin::{Origin, Reply};
+use straightway_testing::{PATIENCE, Process, random_bytes};
 
 /// One kind of request.
 #[derive(Debug)]
@@ -38,7 +38,7 @@ pub(super) const CASES: &[Case] = &[
 #[derive(Debug)]
 pub(super) struct Clients {
     plain: BufReader<TcpStream>,
-    openssl: Child,
+    _openssl: Process,
     /// Its input and output. A socket, because a pipe has no timeout.
     tls: BufReader<UnixStream>,
     /// Makes new keys.
@@ -54,8 +54,8 @@ impl Clients {
         let (ours, theirs) = UnixStream::pair()?;
         ours.set_read_timeout(Some(PATIENCE))?;
         command.stdin(OwnedFd::from(theirs.try_clone()?)).stdout(OwnedFd::from(theirs));
-        let openssl = command.stderr(Stdio::null()).spawn()?;
-        Ok(Self { plain, openssl, tls: BufReader::new(ours), requests: 0 })
+        let openssl = Process::spawn(command.stderr(Stdio::null()))?;
+        Ok(Self { plain, _openssl: openssl, tls: BufReader::new(ours), requests: 0 })
     }
 
     /// Like [`Self::ask`], after the warm-up: fails if a hit was none.
@@ -100,39 +100,15 @@ impl Clients {
     }
 }
 
-impl Drop for Clients {
-    fn drop(&mut self) {
-        drop(self.openssl.kill());
-        drop(self.openssl.wait());
-    }
-}
-
 fn body(len: usize) -> Vec<u8> {
     random_bytes(1, len)
 }
 
-/// Starts an origin that has a body for any path that ends with its length. It serves until the process ends.
-pub(super) fn start_origin() -> io::Result<SocketAddr> {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-    let address = listener.local_addr()?;
-    thread::spawn(move || {
-        for stream in listener.incoming().flatten() {
-            thread::spawn(move || serve(&stream));
-        }
-    });
-    Ok(address)
-}
-
-fn serve(mut stream: &TcpStream) -> io::Result<()> {
-    stream.set_nodelay(true)?;
-    let mut requests = BufReader::new(stream);
-    loop {
-        let (line, _) = read_head(&mut requests)?;
-        let len = line.split(' ').nth(1).and_then(|path| path.rsplit('/').next()?.parse().ok());
-        let len: usize = len.ok_or(io::ErrorKind::InvalidData)?;
-        let head = format!(
-            "HTTP/1.1 200 OK\r\ncontent-length: {len}\r\ncache-control: max-age=3600\r\netag: \"1\"\r\n\r\n"
-        );
-        stream.write_all(&[head.as_bytes(), &body(len)].concat())?;
-    }
+/// An origin that has a body for any path that ends with its length.
+pub(super) fn origin() -> Origin {
+    Origin::unrecorded(|asked| {
+        let len = asked.target.rsplit('/').next().and_then(|len| len.parse().ok());
+        let reply = len.map_or(Reply::status(404), |len| Reply::ok(body(len)));
+        reply.with("cache-control: max-age=3600").with("etag: \"1\"")
+    })
 }

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use straightway_testing::Random;
 use straightway_testing::http::Answer;
+use straightway_testing::origin::Origin;
 
 use super::node::{Node, holds_in_time};
 use super::origin;
@@ -21,7 +22,7 @@ const SETTLING: Duration = Duration::from_secs(3);
 pub(super) struct Deployment {
     pub(super) nodes: Vec<Node>,
     pub(super) site: Arc<Site>,
-    pub(super) origin_url: String,
+    pub(super) origin: Origin,
 }
 
 impl Deployment {
@@ -33,8 +34,8 @@ impl Deployment {
         random: &mut Random,
     ) -> io::Result<Self> {
         let site = Arc::new(Site::new(random));
-        let origin_url = origin::start(site.clone(), Random::new(random.next_u64()))?;
-        let mut deployment = Self { nodes: Vec::new(), site, origin_url };
+        let origin = origin::start(site.clone(), random);
+        let mut deployment = Self { nodes: Vec::new(), site, origin };
         for name in names {
             let ticket = deployment.nodes.first().map(|first| {
                 let ask = || first.api("POST", "/api/cluster/ticket", Some(&serde_json::json!({})));
@@ -64,7 +65,7 @@ impl Deployment {
     /// The settings file. Each `edition` has other routes and limits, which do not change any response.
     pub(super) fn settings(&self, edition: u64) -> String {
         let route =
-            |path: &str| format!("[[route]]\npath = {path:?}\norigin = {:?}\n", self.origin_url);
+            |path: &str| format!("[[route]]\npath = {path:?}\norigin = {:?}\n", self.origin.url());
         let unused: String =
             (0..edition % 5).map(|n| route(&format!("/unused-{edition}-{n}/"))).collect();
         let (idle, ttl, stall) =

@@ -3,13 +3,13 @@ use std::fs::{self, File};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Output, Stdio};
+use std::process::{Command, ExitStatus, Output, Stdio};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use straightway_testing::http::Client;
-use straightway_testing::{PATIENCE, quiet_port};
+use straightway_testing::{PATIENCE, Process, holds_within, quiet_port};
 
 use super::cgroup::MemoryLimit;
 use super::report::lock;
@@ -27,7 +27,7 @@ pub(super) struct Node {
     /// How it founds or joins a cluster.
     flags: Vec<String>,
     limit: Option<MemoryLimit>,
-    process: Mutex<Option<Child>>,
+    process: Mutex<Option<Process>>,
     /// The end of the last trouble, which is in the future while it lasts.
     troubled_until: Mutex<Option<Instant>>,
 }
@@ -76,7 +76,7 @@ impl Node {
         command.args(&self.flags).current_dir(&self.folder).env_clear();
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         self.kill();
-        *lock(&self.process) = Some(command.spawn()?);
+        *lock(&self.process) = Some(Process::spawn(&mut command)?);
         self.wait_until_ready()
     }
 
@@ -92,10 +92,7 @@ impl Node {
 
     /// Sends SIGKILL, and waits for the process.
     pub(super) fn kill(&self) {
-        if let Some(mut process) = lock(&self.process).take() {
-            drop(process.kill());
-            drop(process.wait());
-        }
+        *lock(&self.process) = None;
     }
 
     /// Sends SIGTERM. Fails unless the process ends in time, with success.
@@ -110,22 +107,21 @@ impl Node {
     }
 
     pub(super) fn signal(&self, signal: &str) -> io::Result<()> {
-        let pid = self.pid().ok_or_else(|| self.failure("does not run"))?;
-        // The shell's own `kill`, since small systems lack the program.
-        let sent = Command::new("sh").args(["-c", &format!("kill -{signal} {pid}")]).status()?;
-        if sent.success() { Ok(()) } else { Err(self.failure("could not be signalled")) }
+        let mut process = lock(&self.process);
+        let running = process.as_mut().and_then(|it| it.exit().is_none().then_some(it));
+        running.ok_or_else(|| self.failure("does not run"))?.signal(signal)
     }
 
     /// The id of the process, while it runs.
     pub(super) fn pid(&self) -> Option<u32> {
         let mut process = lock(&self.process);
         let process = process.as_mut()?;
-        matches!(process.try_wait(), Ok(None)).then(|| process.id())
+        process.exit().is_none().then(|| process.id())
     }
 
     /// How the process has ended, unless it runs or was killed by [`Self::kill`].
     pub(super) fn exit(&self) -> Option<ExitStatus> {
-        lock(&self.process).as_mut()?.try_wait().ok()?
+        lock(&self.process).as_mut()?.exit()
     }
 
     /// Runs `trouble`, during which requests to this node may fail.
@@ -176,20 +172,7 @@ impl Node {
     }
 }
 
-impl Drop for Node {
-    fn drop(&mut self) {
-        self.kill();
-    }
-}
-
 /// Asks until `holds` returns `true`, for at most [`PATIENCE`].
-pub(super) fn holds_in_time(mut holds: impl FnMut() -> bool) -> bool {
-    let began = Instant::now();
-    while !holds() {
-        if began.elapsed() > PATIENCE {
-            return false;
-        }
-        std::thread::sleep(Duration::from_millis(20) + began.elapsed() / 8);
-    }
-    true
+pub(super) fn holds_in_time(holds: impl FnMut() -> bool) -> bool {
+    holds_within(PATIENCE, holds)
 }

@@ -15,7 +15,7 @@ const REMOVAL_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) fn run(deployment: &Deployment, report: &Report, mut random: Random) {
     while report.pause_about(400, &mut random) {
         let (file, node) = (deployment.site.pick(&mut random), deployment.pick(&mut random));
-        let url = |path: &str| format!("{}{path}", deployment.origin_url);
+        let url = |path: &str| format!("{}{path}", deployment.origin.url());
         let purge = |what: serde_json::Value| (node.admin, "POST", "/api/purge", what.to_string());
         let is_file = |other: &File| other.path == file.path;
         let (request, covers): (_, &dyn Fn(&File) -> bool) = match random.below(1000) {
@@ -33,7 +33,7 @@ pub(super) fn run(deployment: &Deployment, report: &Report, mut random: Random) 
             _ => (purge(json!({ "all": true })), &|_| true),
         };
         let covered = deployment.site.files.iter().filter(|other| covers(other));
-        let changes: Vec<(&File, u32)> = covered.map(|other| (other, other.change())).collect();
+        let changes: Vec<(&File, u32)> = covered.map(|other| (&**other, other.change())).collect();
 
         let (to, method, path, body) = request;
         let began = Instant::now();

@@ -6,12 +6,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use straightway_testing::Random;
-use straightway_testing::http::{Answer, Client};
+use straightway_testing::http::{Answer, Client, content_range, selected};
 
 use super::deployment::{Deployment, is_timeout};
 use super::node::Node;
 use super::report::Report;
-use super::site::{File, MIB, SLICE, content_range, selected};
+use super::site::{File, MIB, SLICE};
 
 /// The average rate of one client.
 const BYTES_PER_SECOND: f64 = 4e6;
@@ -103,9 +103,7 @@ impl<'a> Download<'a> {
         headers.extend(self.revalidates.then_some(("cache-control", "no-cache")));
         client.send(self.method, &self.file.path, &headers, None)?;
         let mut head = client.head()?;
-        let lines =
-            head.headers.iter().filter(|(name, _)| name.eq_ignore_ascii_case("cache-status"));
-        let status = lines.map(|(_, value)| value.as_str()).collect::<Vec<_>>().join(", ");
+        let status = head.values("cache-status").join(", ");
         report.count(if status.contains("; hit") { "hits" } else { "misses" });
         self.cache_status = Some(status);
         let mut body = client.body(self.method, &head)?;

@@ -1,7 +1,6 @@
 //! The files of an origin: how they are served, their current versions, and which versions have been purged.
-use std::ops::Range;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use straightway_testing::{DescribedBody, Random};
@@ -20,7 +19,7 @@ const GROUPS: u64 = 8;
 
 #[derive(Debug)]
 pub(super) struct Site {
-    pub(super) files: Vec<File>,
+    pub(super) files: Vec<Arc<File>>,
     /// Set after the load: the origin no longer fails.
     pub(super) is_calm: AtomicBool,
 }
@@ -54,7 +53,7 @@ pub(super) struct File {
 
 impl Site {
     pub(super) fn new(random: &mut Random) -> Self {
-        let files = (0..FILES).map(|number| File::new(number, random)).collect();
+        let files = (0..FILES).map(|number| Arc::new(File::new(number, random))).collect();
         Self { files, is_calm: AtomicBool::new(false) }
     }
 
@@ -145,18 +144,4 @@ impl File {
     pub(super) fn has_failed_since(&self, since: Instant) -> bool {
         *lock(&self.failed_until) >= Some(since)
     }
-}
-
-/// The bytes that a `Range` with one range selects from a body of `len` bytes. Empty if it cannot be satisfied.
-pub(super) fn selected(range: &str, len: u64) -> Option<Range<u64>> {
-    Some(match range.strip_prefix("bytes=")?.split_once('-')? {
-        ("", suffix) => len.saturating_sub(suffix.parse().ok()?)..len,
-        (first, "") => first.parse().ok()?..len,
-        (first, last) => first.parse().ok()?..len.min(last.parse::<u64>().ok()?.saturating_add(1)),
-    })
-}
-
-/// The `Content-Range` for these bytes, which must not be empty.
-pub(super) fn content_range(bytes: &Range<u64>, len: u64) -> String {
-    format!("bytes {}-{}/{len}", bytes.start, bytes.end - 1)
 }

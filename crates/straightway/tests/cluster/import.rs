@@ -2,8 +2,10 @@
 #![allow(clippy::expect_used, reason = "a test that cannot go on says so")]
 use std::fs::File;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
+
+use straightway_testing::Process;
 
 use crate::nodes::{Nodes, Setup};
 use crate::process::{Node, body_of};
@@ -22,13 +24,7 @@ fn fill_as(folder: &Path, at: usize, (size, tag): (&str, &str), paths: &[(&str, 
         let answer = node.client().request("PUT", path, &headers, Some(&body));
         assert_eq!(answer.expect("an answer").status, 201);
     }
-    tell(&node.child, "TERM");
-    assert!(node.child.wait().expect("its end").success());
-}
-
-fn tell(child: &Child, signal: &str) {
-    let told = Command::new("kill").args([&format!("-{signal}"), &child.id().to_string()]).status();
-    assert!(told.expect("kill runs").success());
+    node.child.terminate();
 }
 
 #[test]
@@ -97,16 +93,10 @@ fn an_interrupted_import_is_resumed() {
     let own: Vec<_> = paths.iter().map(|path| (path.as_str(), 100_000)).collect();
     fill(folder.path(), 0, &own);
     let log = folder.path().join("first.log");
-    let args = ["serve", "--cluster", "--cluster-listen", "127.0.0.1:0", "--size", "256MiB"];
-    let mut first = Command::new(env!("CARGO_BIN_EXE_straightway"))
-        .args(args)
-        .args(["--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--cache"])
-        .arg(folder.path().join("node0.cache"))
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(File::create(&log).expect("a log"))
-        .spawn()
-        .expect("it starts");
+    let flags = ["--cluster", "--cluster-listen", "127.0.0.1:0", "--size", "256MiB"];
+    let mut command = Node::command(&folder.path().join("node0.cache"), &flags);
+    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(File::create(&log).expect("a log"));
+    let mut first = Process::spawn(&mut command).expect("it starts");
     let logged = || std::fs::read_to_string(&log).unwrap_or_default();
     while !logged().contains("the cluster has a leader") {
         assert!(first.try_wait().expect("a child").is_none(), "{}", logged());
@@ -114,7 +104,7 @@ fn an_interrupted_import_is_resumed() {
         std::thread::sleep(Duration::from_millis(1));
     }
     // Wherever it is by now.
-    tell(&first, "TERM");
+    first.signal("TERM").expect("it runs");
     assert!(first.wait().expect("its end").success(), "{}", logged());
 
     let there = Setup { folder: Some(folder.path().to_owned()), ..Setup::default() };

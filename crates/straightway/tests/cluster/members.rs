@@ -1,12 +1,13 @@
 //! Nodes that join and leave: valid and invalid tickets, the commands of `straightway cluster`, and a member whose disk was replaced.
 #![allow(clippy::expect_used, reason = "a test that cannot go on says so")]
 use std::path::Path;
-use std::process::{Command, Output, Stdio};
+use std::process::{Output, Stdio};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use serde_json::Value;
 use straightway_cluster::net::TicketSecret;
 use straightway_cluster::{ClusterId, JoinRole, Ticket};
+use straightway_testing::{Node, PATIENCE, holds_within};
 
 use crate::load::{Load, serves};
 use crate::nodes::{Nodes, insist, wipe};
@@ -25,25 +26,14 @@ fn json(output: &Output) -> Value {
 
 /// Runs a node that cannot start, to its end.
 fn serve(cache: &Path, how: &[&str]) -> Output {
-    let mut child = Command::new(env!("CARGO_BIN_EXE_straightway"))
-        .args(["serve", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--size", "256MiB"])
-        .args(["--cluster-listen", "127.0.0.1:0", "--cache"])
-        .arg(cache)
-        .args(how)
-        .env("STRAIGHTWAY_LOG", "off")
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("the program runs");
-    let deadline = Instant::now() + crate::nodes::PATIENCE;
-    while child.try_wait().expect("a child").is_none() {
-        if Instant::now() > deadline {
-            drop(child.kill());
-            panic!("it goes on: {:?}", child.wait_with_output());
-        }
-        // Pause: another process is asked again.
-        std::thread::sleep(Duration::from_millis(20));
+    let mut command =
+        Node::command(cache, &["--size", "256MiB", "--cluster-listen", "127.0.0.1:0"]);
+    command.args(how).env("STRAIGHTWAY_LOG", "off");
+    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().expect("the program runs");
+    if !holds_within(PATIENCE, || child.try_wait().expect("a child").is_some()) {
+        drop(child.kill());
+        panic!("it goes on: {:?}", child.wait_with_output());
     }
     child.wait_with_output().expect("its output")
 }
@@ -218,11 +208,8 @@ fn a_renamed_cache_or_data_folder_is_noticed_before_anything_changes() {
     // Without --cluster it serves its own objects, and says so, also if it does not find its folder.
     for folder in [&data, &other_data] {
         let log = nodes.folder.path().join("alone.log");
-        let mut alone = Command::new(env!("CARGO_BIN_EXE_straightway"));
-        alone.args(["serve", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--cache"]);
-        alone.arg(&cache).arg("--data-dir").arg(folder);
-        alone.stderr(std::fs::File::create(&log).expect("a log"));
-        let alone = crate::process::Node::spawn(alone).expect("it starts");
+        let flags = ["--data-dir", folder.to_str().expect("a path")];
+        let alone = Node::start_logged(&cache, &flags, &log);
         assert_eq!(alone.client().get("/kept").expect("an answer").status, 404);
         alone.kill();
         let said = std::fs::read_to_string(&log).expect("a log");

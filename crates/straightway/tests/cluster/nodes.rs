@@ -165,9 +165,7 @@ impl Nodes {
 
     /// Sends a signal to a node: `STOP`, `CONT`.
     pub fn signal(&self, at: usize, signal: &str) {
-        let pid = self.node(at).child.id().to_string();
-        let sent = Command::new("kill").args([&format!("-{signal}"), &pid]).status();
-        assert!(sent.expect("kill runs").success(), "node {at} can be sent {signal}");
+        self.node(at).child.signal(signal).expect("the node runs");
     }
 
     pub fn kill(&mut self, at: usize) {

@@ -1,11 +1,10 @@
 //! Members relay the large responses of other members, and copy only small and hot ones.
-use std::io::{self, BufReader, Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Barrier};
+use std::io::Read as _;
+use std::sync::Barrier;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use straightway_testing::DescribedBody;
-use straightway_testing::http::{field, read_head};
+use straightway_testing::origin::{Asked, Origin, Reply};
 
 use crate::nodes::Nodes;
 use crate::process::Answer;
@@ -19,26 +18,20 @@ static HOLD: Barrier = Barrier::new(2);
 /// Names that begin with `stalls` have no validator, and the first `GET` of the origin stalls after half of the body.
 struct Fixture {
     nodes: Nodes,
-    gets: Arc<AtomicUsize>,
+    origin: Origin,
 }
 
 impl Fixture {
     fn start() -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let url = format!("http://{}", listener.local_addr().unwrap());
-        let gets = Arc::new(AtomicUsize::new(0));
-        let counter = gets.clone();
-        std::thread::spawn(move || {
-            for stream in listener.incoming().flatten() {
-                let counter = counter.clone();
-                std::thread::spawn(move || serve(&stream, &counter));
-            }
+        let had_get = AtomicBool::new(false);
+        let origin = Origin::answering(move |asked| {
+            reply(asked, asked.method == "GET" && !had_get.swap(true, Ordering::SeqCst))
         });
-        Self { nodes: Nodes::start_with(3, &["--origin", &url]), gets }
+        Self { nodes: Nodes::start_with(3, &["--origin", &origin.url()]), origin }
     }
 
     fn gets(&self) -> usize {
-        self.gets.load(Ordering::SeqCst)
+        self.origin.count(|asked| asked.method == "GET")
     }
 
     /// The owner of a path, and another member. A `HEAD` stores nothing and makes nothing hot.
@@ -63,38 +56,22 @@ impl Fixture {
 
 const ONLY_IF_CACHED: (&str, &str) = ("cache-control", "only-if-cached");
 
-fn serve(mut stream: &TcpStream, gets: &AtomicUsize) -> io::Result<()> {
-    let mut requests = BufReader::new(stream);
-    loop {
-        let (line, fields) = read_head(&mut requests)?;
-        let (is_get, path) = (line.starts_with("GET"), line.split(' ').nth(1).unwrap());
-        let is_first = is_get && gets.fetch_add(1, Ordering::SeqCst) == 0;
-        if is_first && path.starts_with("/held") {
-            HOLD.wait();
-            HOLD.wait();
-        }
-        let (whole, stalls) = (body(path), path.starts_with("/stalls"));
-        let range = field(&fields, "range").and_then(|range| range[6..].split_once('-'));
-        let (mut head, bytes) = match range {
-            Some((first, last)) => {
-                let (first, len) = (first.parse().unwrap(), whole.len());
-                let last = last.parse().unwrap_or(len).min(len - 1);
-                (
-                    format!("206 Part\r\ncontent-range: bytes {first}-{last}/{len}"),
-                    &whole[first..=last],
-                )
+fn reply(asked: &Asked, is_first_get: bool) -> Reply {
+    if is_first_get && asked.target.starts_with("/held") {
+        HOLD.wait();
+        HOLD.wait();
+    }
+    let whole = body(&asked.target);
+    let reply = Reply::ranged(asked.field("range"), whole.len(), |part| whole[part].to_vec());
+    let (half, reply) = (reply.body_len() / 2, reply.with("cache-control: max-age=600"));
+    match (asked.target.starts_with("/stalls"), is_first_get) {
+        (true, true) => reply.calls_at(half, || {
+            loop {
+                std::thread::park();
             }
-            None => ("200 OK".to_owned(), &whole[..]),
-        };
-        head += if stalls { "" } else { "\r\netag: \"1\"" };
-        let len = bytes.len();
-        write!(
-            stream,
-            "HTTP/1.1 {head}\r\ncache-control: max-age=600\r\ncontent-length: {len}\r\n\r\n"
-        )?;
-        if !line.starts_with("HEAD") {
-            stream.write_all(if stalls && is_first { &bytes[..len / 2] } else { bytes })?;
-        }
+        }),
+        (true, false) => reply,
+        (false, _) => reply.with("etag: \"1\""),
     }
 }
 
@@ -104,8 +81,7 @@ fn body(path: &str) -> Vec<u8> {
 
 /// The entries of `Cache-Status`: that of the owner first, if it is another member.
 fn statuses(answer: &Answer) -> Vec<&str> {
-    let lines = answer.headers.iter().filter(|(name, _)| name.eq_ignore_ascii_case("cache-status"));
-    lines.map(|(_, status)| status.as_str()).collect()
+    answer.values("cache-status")
 }
 
 fn is_own_hit(answer: &Answer) -> bool {

@@ -7,8 +7,6 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process};
-
 use crate::process::{Client, Node};
 
 /// Starts a node with these two sockets, as systemd would.
@@ -31,11 +29,6 @@ fn start_with(data: &TcpListener, admin: &TcpListener, cache: &Path) -> Node {
     Node::spawn_with_stdin(command, fd(data)).unwrap()
 }
 
-fn stop(node: &mut Node) {
-    kill_process(Pid::from_child(&node.child), Signal::TERM).unwrap();
-    assert!(node.child.wait().unwrap().success());
-}
-
 #[test]
 fn clients_wait_while_a_node_with_inherited_sockets_restarts() {
     let dir = tempfile::tempdir().unwrap();
@@ -48,13 +41,13 @@ fn clients_wait_while_a_node_with_inherited_sockets_restarts() {
         (data.local_addr().unwrap(), admin.local_addr().unwrap())
     );
     assert_eq!(first.client().put("/k", b"body").unwrap(), 201);
-    stop(&mut first);
+    first.child.terminate();
 
     let mut waiting = Client::connect(data.local_addr().unwrap()).expect("nothing is refused");
     let waiter = std::thread::spawn(move || waiting.get("/k").unwrap().body);
     let mut second = start_with(&data, &admin, &cache);
     assert_eq!(waiter.join().unwrap(), b"body");
-    stop(&mut second);
+    second.child.terminate();
 }
 
 #[test]
@@ -74,21 +67,15 @@ fn the_service_manager_is_notified_of_the_node_state() {
             }
         }
     };
-    let mut command = Command::new(env!("CARGO_BIN_EXE_straightway"));
-    command
-        .args(["serve", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--size", "64MiB"])
-        .arg("--cache")
-        .arg(dir.path().join("cache"))
-        .env("NOTIFY_SOCKET", &path)
-        .env("WATCHDOG_USEC", "3000000")
-        .stderr(Stdio::null());
+    let mut command = Node::command(&dir.path().join("cache"), &["--size", "64MiB"]);
+    command.env("NOTIFY_SOCKET", &path).env("WATCHDOG_USEC", "3000000");
     let mut node = Node::spawn(command).unwrap();
     hear("READY=1");
     hear("WATCHDOG=1");
-    kill_process(Pid::from_child(&node.child), Signal::HUP).unwrap();
+    node.child.signal("HUP").unwrap();
     let reloading = hear("RELOADING=1");
     assert!(reloading.contains("\nMONOTONIC_USEC="), "{reloading}");
     hear("READY=1");
-    stop(&mut node);
+    node.child.terminate();
     hear("STOPPING=1");
 }

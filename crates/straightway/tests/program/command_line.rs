@@ -7,6 +7,7 @@ use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use straightway_testing::origin::{Origin, Reply};
 
 use crate::process::{Node, body_of};
 
@@ -284,15 +285,9 @@ fn an_interrupted_download_goes_on_where_it_broke_and_is_verified() {
 #[test]
 fn bytes_that_do_not_match_their_digest_are_refused() {
     let dir = tempfile::tempdir().expect("a folder");
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let liar = listener.local_addr().expect("an address");
-    std::thread::spawn(move || {
-        while let Ok((mut client, _)) = listener.accept() {
-            drop(request_head(&mut client));
-            let answer = "HTTP/1.1 200 OK\r\netag: \"00000000000000000000000000000000\"\r\ncontent-length: 4\r\n\r\nlies";
-            drop(client.write_all(answer.as_bytes()));
-        }
-    });
+    let tag = format!("etag: \"{:032}\"", 0);
+    let server = Origin::answering(move |_| Reply::ok("lies").with(&tag));
+    let liar = server.address;
     let got = run(dir.path(), liar, liar, &["get", "anything", "-o", "out.bin"]);
     assert_eq!(got.status.code(), Some(1));
     assert!(text(&got).contains("digest"), "{}", text(&got));

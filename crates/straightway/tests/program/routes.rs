@@ -1,44 +1,27 @@
 //! Routes of a running node: which requests an origin gets, and what it is sent.
 #![allow(clippy::expect_used, reason = "a test that cannot go on says so")]
-use std::io::{BufRead, BufReader, Write};
-use std::net::{SocketAddr, TcpListener};
+use straightway_testing::origin::{Asked, Origin, Reply};
 
 use crate::process::Node;
 
 /// Answers every request with its own head, which may be stored for an hour.
-fn echo() -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let address = listener.local_addr().expect("an address");
-    std::thread::spawn(move || {
-        for stream in listener.incoming() {
-            let Ok(stream) = stream else { return };
-            let mut head = String::new();
-            for line in BufReader::new(&stream).lines() {
-                match line {
-                    Ok(line) if !line.is_empty() => head.extend([line.as_str(), "\n"]),
-                    _ => break,
-                }
-            }
-            let answer = format!(
-                "HTTP/1.1 200 OK\r\ncache-control: max-age=3600\r\nserver: echo\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{head}",
-                head.len(),
-            );
-            // A client that has gone is no fault of the origin.
-            drop((&stream).write_all(answer.as_bytes()));
-        }
-    });
-    address
+fn echo(asked: &Asked) -> Reply {
+    let mut head = format!("{} {} {}\n", asked.method, asked.target, asked.version);
+    asked.fields.iter().for_each(|(name, value)| head.extend([name, ": ", value, "\n"]));
+    Reply::ok(head).with("cache-control: max-age=3600").with("server: echo")
 }
 
 /// A node with these routes; `ORIGIN` stands for the address of an [`echo`].
-fn front(routes: &str, extra: &[&str]) -> (tempfile::TempDir, Node) {
+fn front(routes: &str, extra: &[&str]) -> ((tempfile::TempDir, Origin), Node) {
+    let origin = Origin::answering(echo);
     let dir = tempfile::TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).expect("a scratch folder");
     let config = dir.path().join("routes.toml");
-    std::fs::write(&config, routes.replace("ORIGIN", &echo().to_string())).expect("written");
+    std::fs::write(&config, routes.replace("ORIGIN", &origin.address.to_string()))
+        .expect("written");
     let config = config.to_str().expect("text");
     let args = [&["--size", "64MiB", "--config", config], extra].concat();
     let node = Node::start(&dir.path().join("routes.cache"), &args);
-    (dir, node)
+    ((dir, origin), node)
 }
 
 /// The status, and the head that the origin got.
@@ -49,7 +32,7 @@ fn ask(node: &Node, target: &str) -> (u16, String) {
 
 #[test]
 fn an_origin_is_sent_what_its_route_says() {
-    let (_dir, node) = front(
+    let (_kept, node) = front(
         r#"
         [[route]]
         host = "other.example"
@@ -87,7 +70,7 @@ fn an_origin_is_sent_what_its_route_says() {
 
 #[test]
 fn changed_response_headers_decide_what_is_stored() {
-    let (_dir, node) = front(
+    let (_kept, node) = front(
         r#"
         [[route]]
         path = "/never/"
@@ -112,7 +95,7 @@ fn a_folder_is_an_origin_under_the_path_of_its_route() {
     let files = tempfile::tempdir().expect("a folder");
     std::fs::write(files.path().join("a b.txt"), "text").expect("written");
     let route = format!("[[route]]\npath = \"/files/\"\norigin = {:?}\n", files.path());
-    let (_dir, node) = front(&route, &[]);
+    let (_kept, node) = front(&route, &[]);
     assert_eq!(ask(&node, "/files/a%20b.txt"), (200, "text".to_owned()));
     assert_eq!(ask(&node, "/files/files/a%20b.txt").0, 404);
     assert_eq!(ask(&node, "/files/%2e%2e/files/a%20b.txt").0, 400);
@@ -128,14 +111,9 @@ fn an_https_origin_needs_a_certificate_that_the_system_trusts() {
     let origin = Node::start(&dir.path().join("origin.cache"), &tls);
     let url = format!("https://localhost:{}", origin.data.port());
     for (trusted, status) in [("tls-cert.pem", 404), ("tls-renewed-cert.pem", 502)] {
-        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_straightway"));
-        command
-            .args(["serve", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0"])
-            .args(["--size", "64MiB", "--origin", &url, "--cache"])
-            .arg(dir.path().join(trusted))
-            .env_remove("SSL_CERT_DIR")
-            .env("SSL_CERT_FILE", fixture(trusted))
-            .stderr(std::process::Stdio::null());
+        let flags = ["--size", "64MiB", "--origin", &url];
+        let mut command = Node::command(&dir.path().join(trusted), &flags);
+        command.env_remove("SSL_CERT_DIR").env("SSL_CERT_FILE", fixture(trusted));
         let node = Node::spawn(command).expect("the node starts");
         assert_eq!(ask(&node, "/none").0, status, "{trusted}");
     }
@@ -144,7 +122,7 @@ fn an_https_origin_needs_a_certificate_that_the_system_trusts() {
 #[test]
 fn the_node_is_a_proxy_for_named_hosts_only() {
     let routes = "origin = \"ORIGIN\"\n[[route]]\nhost = \"*.deb.example\"\npath = \"/debian/\"\norigin = \"ORIGIN\"\n";
-    let (_dir, node) = front(routes, &[]);
+    let (_kept, node) = front(routes, &[]);
     for (target, status) in [
         ("http://a.deb.example/debian/x", 200),
         ("http://A.DEB.example:80/debian/x", 200),

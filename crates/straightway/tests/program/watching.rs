@@ -146,36 +146,15 @@ fn purge_by_key_prefix_tag_and_all_from_the_command_line_and_http() {
 fn requests_are_logged_as_text_and_as_json() {
     for format in ["text", "json"] {
         let dir = tempfile::TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
-        let mut child = Command::new(env!("CARGO_BIN_EXE_straightway"))
-            .args([
-                "serve",
-                "--listen",
-                "127.0.0.1:0",
-                "--admin",
-                "127.0.0.1:0",
-                "--size",
-                "64MiB",
-                "--access-log",
-                format,
-            ])
-            .arg("--cache")
-            .arg(dir.path().join("c"))
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .expect("it runs");
-        let mut said =
-            BufReader::new(child.stdout.take().expect("piped")).lines().map_while(Result::ok);
-        let data =
-            said.find_map(|line| line.strip_prefix("listening data http://").map(str::to_owned));
-        said.find(|line| line == "READY");
-        let mut client =
-            crate::process::Client::connect(data.expect("a line").parse().expect("an address"))
-                .expect("connected");
+        let flags = ["--size", "64MiB", "--access-log", format];
+        let mut command = Node::command(&dir.path().join("c"), &flags);
+        command.stderr(Stdio::piped());
+        let mut node = Node::spawn(command).expect("it runs");
+        let mut client = node.client();
         assert_eq!(client.put("/a%20b", b"x").expect("stored"), 201);
         assert_eq!(client.get("/missing").expect("an answer").status, 404);
         let mut log =
-            BufReader::new(child.stderr.take().expect("piped")).lines().map_while(Result::ok);
+            BufReader::new(node.child.stderr.take().expect("piped")).lines().map_while(Result::ok);
         let mut next = || {
             log.find(|line| line.contains("/a%20b") || line.contains("/missing")).expect("a line")
         };
@@ -199,8 +178,6 @@ fn requests_are_logged_as_text_and_as_json() {
                     && line["bytes"].as_u64() > Some(0)
             );
         }
-        drop(child.kill());
-        drop(child.wait());
     }
 }
 
@@ -210,37 +187,14 @@ fn requests_are_logged_as_text_and_as_json() {
 fn spans_reach_a_collector() {
     let collector = std::net::TcpListener::bind("127.0.0.1:0").expect("bound");
     let dir = tempfile::TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
-    let mut child = Command::new(env!("CARGO_BIN_EXE_straightway"))
-        .args([
-            "serve",
-            "--listen",
-            "127.0.0.1:0",
-            "--admin",
-            "127.0.0.1:0",
-            "--size",
-            "64MiB",
-            "--cache",
-        ])
-        .arg(dir.path().join("c"))
-        .env(
-            "OTEL_EXPORTER_OTLP_ENDPOINT",
-            format!("http://{}", collector.local_addr().expect("an address")),
-        )
-        .stdout(Stdio::piped())
-        .stderr(Stdio::null())
-        .spawn()
-        .expect("it runs");
-    let mut said =
-        BufReader::new(child.stdout.take().expect("piped")).lines().map_while(Result::ok);
-    let data = said.find_map(|line| line.strip_prefix("listening data http://").map(str::to_owned));
-    said.find(|line| line == "READY");
-    let mut client =
-        crate::process::Client::connect(data.expect("a line").parse().expect("an address"))
-            .expect("connected");
+    let mut command = Node::command(&dir.path().join("c"), &["--size", "64MiB"]);
+    let endpoint = format!("http://{}", collector.local_addr().expect("an address"));
+    command.env("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint);
+    let mut node = Node::spawn(command).expect("it runs");
+    let mut client = node.client();
     assert_eq!(client.put("/traced", b"x").expect("stored"), 201);
     // Spans are sent in batches, the last one when the node ends.
-    let terminated = Command::new("kill").arg(child.id().to_string()).status();
-    assert!(terminated.expect("kill runs").success());
+    node.child.signal("TERM").expect("it runs");
     let (mut stream, _) = collector.accept().expect("the collector is called");
     let mut request = Vec::new();
     let mut chunk = [0; 4096];
@@ -257,5 +211,5 @@ fn spans_reach_a_collector() {
         String::from_utf8_lossy(&request[..100])
     );
     stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").expect("answered");
-    assert!(child.wait().expect("it ends").success());
+    assert!(node.child.wait().expect("it ends").success());
 }

@@ -2,14 +2,13 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{Read, Write};
-use std::net::TcpStream;
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant, SystemTime};
+use std::process::Command;
+use std::time::{Duration, SystemTime};
 
+use straightway_testing::Process;
 use tempfile::TempDir;
 
 use crate::clients::are_there;
-use crate::origins::PATIENCE;
 use crate::process::{Answer, Node, body_of};
 use crate::support::Addresses;
 
@@ -17,20 +16,10 @@ const PASSWORD: &str = "s3cret";
 /// The site as the browser knows it. The tests' client names the host `node`.
 const SITE: &str = "http://node";
 
-/// The application's process; killed when dropped.
-struct Jupyter(Child);
-
-impl Drop for Jupyter {
-    fn drop(&mut self) {
-        drop(self.0.kill());
-        drop(self.0.wait());
-    }
-}
-
 /// Jupyter, and a node in front of it.
 struct Site {
     node: Node,
-    _jupyter: Jupyter,
+    _jupyter: Process,
     _addresses: Addresses,
     dir: TempDir,
 }
@@ -45,16 +34,7 @@ impl Site {
         command.env("HOME", dir.path()).env("JUPYTER_TOKEN", PASSWORD);
         command.args(["--ip=127.0.0.1", &format!("--port={}", addresses.data.port())]);
         command.args(["--port-retries=0", "--allow-root", "--ServerApp.local_hostnames=node"]);
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(File::create(&log).unwrap());
-        let mut jupyter = Jupyter(command.spawn().unwrap());
-        let started = Instant::now();
-        while TcpStream::connect(addresses.data).is_err() {
-            let is_starting =
-                jupyter.0.try_wait().unwrap().is_none() && started.elapsed() < 4 * PATIENCE;
-            assert!(is_starting, "Jupyter does not listen: {}", fs::read_to_string(&log).unwrap());
-            // Pause: it is another process, and it logs its address before it listens.
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        let jupyter = Process::listening(&mut command, addresses.data, &log);
         let origin = format!("http://{}", addresses.data);
         let arguments = ["--size", "64MiB", "--origin", &origin, "--host-header", "client"];
         let node = Node::start(&dir.path().join("node.cache"), &arguments);

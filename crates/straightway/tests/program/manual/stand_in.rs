@@ -11,9 +11,7 @@ const SMALL: &str = "{}";
 const MODEL_BYTES: usize = 5 << 20;
 
 pub(super) fn start() -> Origin {
-    let origin = Origin::start();
-    origin.otherwise(|asked| reply(&asked.target));
-    origin
+    Origin::answering(|asked| reply(&asked.target))
 }
 
 pub(super) fn image_digest() -> String {

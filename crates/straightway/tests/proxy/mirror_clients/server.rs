@@ -1,18 +1,18 @@
 //! The servers behind a mirror. Each is reached through a relay, which counts its bytes and changes none.
 use std::fs;
 use std::io;
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
 
-use sha2::{Digest, Sha256};
+use straightway_testing::Process;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::{Builder, Runtime};
 
-use crate::origins::{Asked, Origin, PATIENCE, Reply};
+pub(super) use crate::origins::kinds::sha256;
+use crate::origins::{Asked, Origin, Reply};
 use crate::support::Addresses;
 
 /// A server, and the relay in front of it.
@@ -29,14 +29,10 @@ enum Backend {
     Real(Process),
 }
 
-/// Killed when dropped.
-struct Process(Child);
-
 impl Server {
     /// A server whose replies a function computes.
     pub(super) fn scripted(script: impl Fn(&Asked) -> Reply + Send + Sync + 'static) -> Self {
-        let origin = Origin::start();
-        origin.otherwise(script);
+        let origin = Origin::answering(script);
         Self::relayed(Addresses::hold(), origin.address, Backend::Scripted(origin))
     }
 
@@ -48,17 +44,9 @@ impl Server {
     /// Starts a program that listens on `$PORT`, and waits for that.
     pub(super) fn spawn(mut command: Command, log: &Path) -> Self {
         let addresses = Addresses::hold();
-        let (address, output) = (addresses.data, fs::File::create(log).unwrap());
-        command.env("PORT", address.port().to_string()).stdin(Stdio::null());
-        command.stdout(output.try_clone().unwrap()).stderr(output);
-        let (mut process, started) = (Process(command.spawn().unwrap()), Instant::now());
-        while TcpStream::connect(address).is_err() {
-            let is_starting =
-                process.0.try_wait().unwrap().is_none() && started.elapsed() < 4 * PATIENCE;
-            assert!(is_starting, "the server does not listen: {:?}", fs::read_to_string(log));
-            // Pause: it is another process, and some log their address before they listen.
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        let address = addresses.data;
+        let process =
+            Process::listening(command.env("PORT", address.port().to_string()), address, log);
         Self::relayed(addresses, address, Backend::Real(process))
     }
 
@@ -92,17 +80,6 @@ impl Server {
         });
         Self { addresses, sent_bytes, running: Some((runtime, backend)) }
     }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        drop(self.0.kill());
-        drop(self.0.wait());
-    }
-}
-
-pub(super) fn sha256(bytes: &[u8]) -> String {
-    Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat()
 }
 
 /// Passes bytes on in both directions until one side closes.

@@ -1,7 +1,6 @@
 //! A process that mirrors services, and its clients.
 use std::io;
 
-use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use crate::origins::Incoming;
@@ -40,8 +39,7 @@ impl Mirror {
     }
 
     pub(super) fn restart(&mut self) {
-        kill_process(Pid::from_child(&self.node.child), Signal::TERM).unwrap();
-        assert!(self.node.child.wait().unwrap().success());
+        self.node.child.terminate();
         self.node = spawn(&self.dir, &self.flags);
     }
 

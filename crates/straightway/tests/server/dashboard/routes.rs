@@ -1,44 +1,21 @@
 //! The dashboard of a node in front of origins.
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use serde_json::json;
 use straightway::config::settings::RouteSettings;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpListener;
+use straightway_testing::origin::{Origin, Reply};
 
 use super::browser::Browser;
 use crate::support::{Addresses, TestNode, within};
 
-/// An origin whose responses are for the cache, except for `/broken` and `/private`. Also returns its count of revalidations.
-async fn origin() -> (SocketAddr, Arc<AtomicUsize>) {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let (address, revalidations) = (listener.local_addr().unwrap(), Arc::<AtomicUsize>::default());
-    let counted = revalidations.clone();
-    tokio::spawn(async move {
-        while let Ok((mut stream, _)) = listener.accept().await {
-            let counted = counted.clone();
-            tokio::spawn(async move {
-                let mut head = Vec::new();
-                while stream.read_buf(&mut head).await.is_ok_and(|read| read > 0) {
-                    if !head.ends_with(b"\r\n\r\n") {
-                        continue;
-                    }
-                    let head = String::from_utf8(std::mem::take(&mut head)).unwrap();
-                    counted.fetch_add(head.matches("if-none-match").count(), Ordering::SeqCst);
-                    let status = if head.starts_with("GET /broken ") { 500 } else { 200 };
-                    let rule =
-                        if head.starts_with("GET /private ") { "private" } else { "max-age=600" };
-                    let fields =
-                        format!("cache-control: {rule}\r\netag: \"1\"\r\ncontent-length: 4");
-                    let answer = format!("HTTP/1.1 {status} status\r\n{fields}\r\n\r\nbody");
-                    stream.write_all(answer.as_bytes()).await.expect("sent");
-                }
-            });
-        }
-    });
-    (address, revalidations)
+/// An origin whose responses are for the cache, except for `/broken` and `/private`.
+fn origin() -> Origin {
+    Origin::answering(|asked| {
+        let status = if asked.target == "/broken" { 500 } else { 200 };
+        let rule = if asked.target == "/private" { "private" } else { "max-age=600" };
+        let reply = Reply::ok("body").with_status(status).with(format!("cache-control: {rule}"));
+        reply.with("etag: \"1\"")
+    })
 }
 
 async fn in_front_of(origins: &[(&str, SocketAddr)]) -> TestNode {
@@ -53,7 +30,8 @@ async fn in_front_of(origins: &[(&str, SocketAddr)]) -> TestNode {
 #[tokio::test]
 async fn an_operator_sees_what_the_origins_are_spared_and_which_one_fails() {
     let Some(browser) = Browser::start().await else { return };
-    let (origin, _) = origin().await;
+    let server = origin();
+    let origin = server.address;
     // No server listens there.
     let dead = Addresses::hold();
     let node = in_front_of(&[("/dead/", dead.data), ("", origin)]).await;
@@ -110,7 +88,8 @@ async fn an_operator_sees_what_the_origins_are_spared_and_which_one_fails() {
 #[tokio::test]
 async fn an_operator_finds_explains_purges_and_watches() {
     let Some(browser) = Browser::start().await else { return };
-    let (origin, revalidations) = origin().await;
+    let server = origin();
+    let origin = server.address;
     let node = in_front_of(&[("", origin)]).await;
     let long = format!("pool/{}", "0123456789".repeat(30));
     for path in ["pool/a", "pool/b?sig=s3cret", "pool/deep/c", &long, "other", "private"] {
@@ -124,7 +103,7 @@ async fn an_operator_finds_explains_purges_and_watches() {
     let page = format!("http://{}/", node.admin());
     browser.open(&format!("{page}#/objects")).await;
     browse(&browser, origin).await;
-    purge(&browser, &node, &revalidations).await;
+    purge(&browser, &node, &server).await;
 
     browser.open(&format!("{page}#/explain")).await;
     browser.submit(&[("explain-headers", "Cookie: id=s3cret"), ("explain-url", "/private")]).await;
@@ -175,7 +154,8 @@ async fn browse(browser: &Browser, origin: SocketAddr) {
 }
 
 /// Begins in the folder `pool/`.
-async fn purge(browser: &Browser, node: &TestNode, revalidations: &AtomicUsize) {
+async fn purge(browser: &Browser, node: &TestNode, origin: &Origin) {
+    let revalidations = || origin.count(|asked| asked.field("if-none-match").is_some());
     let is_hit =
         async |path| node.get(path, "").await.header("cache-status").unwrap().contains("hit");
     browser.click("#list button[aria-label='Purge a']", "").await;
@@ -188,7 +168,7 @@ async fn purge(browser: &Browser, node: &TestNode, revalidations: &AtomicUsize) 
     browser.click("#confirm button", "Purge").await;
     browser.see("#purge-said", "1 marked as stale").await;
     assert!(!is_hit("pool/a").await);
-    assert_eq!(revalidations.load(Ordering::SeqCst), 1);
+    assert_eq!(revalidations(), 1);
 
     browser.click("#list button[aria-label^='Purge b?']", "").await;
     browser.click("#confirm button", "Purge").await;
@@ -200,7 +180,7 @@ async fn purge(browser: &Browser, node: &TestNode, revalidations: &AtomicUsize) 
     browser.see("#list-said", "No key begins with this").await;
     assert!(!is_hit("pool/deep/c").await);
     assert!(is_hit("other").await);
-    assert_eq!(revalidations.load(Ordering::SeqCst), 1);
+    assert_eq!(revalidations(), 1);
 }
 
 async fn watch(browser: &Browser, node: &TestNode) {

@@ -1,16 +1,20 @@
 //! Scripted replies of an origin, including stalls and broken connections.
+use std::fmt;
 use std::io::{self, BufWriter, Write};
 use std::net::TcpStream;
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::ops::Range;
+use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::Asked;
+use super::request::Asked;
+use crate::http::{content_range, selected};
 
 /// A response as the origin sends it.
 #[derive(Debug, Clone)]
+#[must_use]
 pub struct Reply {
     status: u16,
     /// Lines of the head, without their ends.
@@ -31,9 +35,9 @@ enum Framing {
     Close,
 }
 
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 enum Event {
-    Wait(Arc<Mutex<Receiver<()>>>),
+    Call(Arc<dyn Fn() + Send + Sync>),
     Cut,
     Reset,
 }
@@ -50,6 +54,7 @@ impl Hold {
 }
 
 impl Reply {
+    /// A 200 with this body.
     pub fn ok(body: impl Into<Bytes>) -> Self {
         Self { body: body.into(), ..Self::status(200) }
     }
@@ -59,11 +64,42 @@ impl Reply {
         Self { body: body.into(), ..Self::status(206) }
     }
 
+    /// The 200, 206 or 416 for a request with this `Range`, and a body of `len` bytes. `bytes` makes the part that is sent.
+    ///
+    /// As most stores do, it ignores several ranges.
+    pub fn ranged<B: Into<Bytes>>(
+        range: Option<&str>,
+        len: usize,
+        bytes: impl FnOnce(Range<usize>) -> B,
+    ) -> Self {
+        match range.and_then(|range| selected(range, len as u64)) {
+            None => Self::ok(bytes(0..len)),
+            Some(part) if part.is_empty() => {
+                Self::status(416).with(format!("content-range: bytes */{len}"))
+            }
+            Some(part) => {
+                let [start, end] = [part.start, part.end].map(|at| usize::try_from(at).unwrap());
+                let field = format!("content-range: {}", content_range(&part, len as u64));
+                Self::part(bytes(start..end)).with(field)
+            }
+        }
+    }
+
     /// A response without a body.
     pub fn status(status: u16) -> Self {
         let (fields, interim, events) = (Vec::new(), Vec::new(), Vec::new());
         let framing = Framing::Length(None);
         Self { status, fields, interim, body: Bytes::new(), framing, events }
+    }
+
+    /// The length of the body.
+    pub fn body_len(&self) -> usize {
+        self.body.len()
+    }
+
+    /// Replaces the status.
+    pub fn with_status(self, status: u16) -> Self {
+        Self { status, ..self }
     }
 
     /// Adds a field: `name: value`.
@@ -78,6 +114,7 @@ impl Reply {
         self
     }
 
+    /// The body is sent in chunks.
     pub fn chunked(mut self) -> Self {
         self.framing = Framing::Chunked;
         self
@@ -105,6 +142,18 @@ impl Reply {
         self.wait(Some(offset))
     }
 
+    /// Calls a function after this many bytes of the body have been written. The response waits for it.
+    pub fn calls_at(mut self, offset: usize, call: impl Fn() + Send + Sync + 'static) -> Self {
+        self.events.push((Some(offset), Event::Call(Arc::new(call))));
+        self
+    }
+
+    /// Closes the connection in place of a response.
+    pub fn cut(mut self) -> Self {
+        self.events.push((None, Event::Cut));
+        self
+    }
+
     /// Closes the connection after this many bytes of the body.
     pub fn cut_at(mut self, offset: usize) -> Self {
         self.events.push((Some(offset), Event::Cut));
@@ -125,7 +174,10 @@ impl Reply {
 
     fn wait(mut self, offset: Option<usize>) -> (Self, Hold) {
         let (sender, receiver) = channel();
-        self.events.push((offset, Event::Wait(Arc::new(Mutex::new(receiver)))));
+        let released = Mutex::new(receiver);
+        // An error is the release: the other end was dropped.
+        let wait = move || released.lock().unwrap().recv().unwrap_or_default();
+        self.events.push((offset, Event::Call(Arc::new(wait))));
         (self, Hold(sender))
     }
 
@@ -166,7 +218,9 @@ impl Reply {
     }
 
     fn head(&self) -> String {
-        let mut lines = vec![format!("HTTP/1.1 {} status", self.status)];
+        // hyper copies an unusual reason phrase, which would show in counts of allocations.
+        let reason = if self.status == 200 { "OK" } else { "status" };
+        let mut lines = vec![format!("HTTP/1.1 {} {reason}", self.status)];
         lines.extend_from_slice(&self.fields);
         match self.framing {
             Framing::Length(_) if matches!(self.status, 204 | 304) => {}
@@ -198,9 +252,8 @@ impl Event {
     fn happen(&self, writer: &mut BufWriter<&TcpStream>) -> io::Result<bool> {
         writer.flush()?;
         match self {
-            Self::Wait(released) => {
-                // An error is the release: the other end was dropped.
-                let _released = released.lock().unwrap().recv();
+            Self::Call(call) => {
+                call();
                 Ok(true)
             }
             Self::Cut => Ok(false),
@@ -209,5 +262,15 @@ impl Event {
                 Ok(false)
             }
         }
+    }
+}
+
+impl fmt::Debug for Event {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Call(_) => "Call",
+            Self::Cut => "Cut",
+            Self::Reset => "Reset",
+        })
     }
 }
