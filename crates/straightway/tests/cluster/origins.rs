@@ -208,6 +208,57 @@ fn a_member_that_is_cut_off_lets_no_client_join_an_earlier_fetch() {
 }
 
 #[test]
+fn a_response_that_its_owner_began_before_a_purge_is_not_used_after_it() {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let url = format!("http://{}", listener.local_addr().expect("an address"));
+    let nodes = Nodes::start_with(3, &["--origin", &url]);
+    // While this is set, the next request is left to the test. All others get the new version.
+    let hold = Arc::new(std::sync::atomic::AtomicBool::new(false));
+    let (held, arrived) = std::sync::mpsc::channel();
+    let answer = |mut stream: TcpStream, body: &str| {
+        let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+        lines.take_while(|line| !line.is_empty()).for_each(drop);
+        let head = "HTTP/1.1 200 OK\r\nCache-Control: max-age=600\r\nConnection: close\r\n";
+        let _ = write!(stream, "{head}Content-Length: 3\r\n\r\n{body}");
+    };
+    let holds = hold.clone();
+    std::thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            if holds.swap(false, Ordering::SeqCst) {
+                let _ = held.send(stream);
+            } else {
+                std::thread::spawn(move || answer(stream, "new"));
+            }
+        }
+    });
+    let mut number = 0;
+    nodes.wait_for("a path that another member owns", |nodes| {
+        number += 1;
+        let (path, mut client) = (format!("/{number}"), nodes.client(0));
+        hold.store(true, Ordering::SeqCst);
+        let first = std::thread::spawn(move || client.get(&path).expect("an answer"));
+        let earlier = arrived.recv_timeout(PATIENCE).expect("a request");
+        assert_eq!(nodes.purge(0, r#"{"all": true}"#).expect("an answer").0, 200);
+        answer(earlier, "old");
+        let first = first.join().expect("no panic");
+        let caches =
+            first.headers.iter().filter(|(name, _)| name.eq_ignore_ascii_case("cache-status"));
+        // An owner gives its own client the old version, because that request began before the purge.
+        assert!(
+            first.body == b"new" || caches.count() == 1,
+            "the owner's purged response was used"
+        );
+        for at in 0..3 {
+            assert_eq!(
+                nodes.client(at).get(&format!("/{number}")).expect("an answer").body,
+                b"new"
+            );
+        }
+        first.body == b"new"
+    });
+}
+
+#[test]
 fn a_request_to_a_frozen_member_is_given_up_before_its_time_limit() {
     let origin = Counting::start();
     let file = tempfile::NamedTempFile::new().expect("a file");
