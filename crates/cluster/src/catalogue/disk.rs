@@ -22,7 +22,7 @@ pub const FILE: &str = "catalogue.redb";
 /// A snapshot that is being received, beside it.
 const FILE_BESIDE: &str = "catalogue.redb.new";
 /// Page cache of redb. Only writing needs it, because reads are answered from the index in memory.
-const PAGE_CACHE: usize = 32 << 20;
+const PAGE_CACHE: usize = 8 << 20;
 
 /// The location of the database.
 #[derive(Debug, Clone)]

@@ -9,13 +9,32 @@ use crate::ids::{ObjectId, RaftId};
 /// Number of content types and tags that entries share, because the same few are used again and again.
 const SHARED_TEXTS: usize = 4096;
 
-/// All entries by key, object, tag, expiry and missing copies.
+/// An upper estimate of the memory of an entry with its places in the index, from the lengths of its key, content type and coding, and
+/// of its tags. Shared texts count each time, so that the result depends on the entry alone.
+pub(crate) fn entry_memory(texts: [usize; 3], tags: impl Iterator<Item = usize>) -> u64 {
+    const ENTRY_BYTES: usize = 512;
+    const TAG_BYTES: usize = 80;
+    // A text has two reference counts, and the allocator rounds it up by at most a quarter.
+    let text = |len: usize| (len + 16) * 5 / 4;
+    let tags: usize = tags.map(|len| TAG_BYTES + text(len)).sum();
+    (ENTRY_BYTES + texts.map(text).iter().sum::<usize>() + tags) as u64
+}
+
+fn memory_of(entry: &ObjectEntry) -> u64 {
+    let texts = [entry.key.len(), entry.content_type.len(), entry.content_encoding.len()];
+    entry_memory(texts, entry.tags.iter().map(|tag| tag.len()))
+}
+
+/// All entries by key, object, age, tag, expiry and missing copies.
 #[derive(Debug, Default)]
 pub(super) struct Index {
     by_key: BTreeMap<Arc<str>, Arc<ObjectEntry>>,
     /// The same entries for exact lookups, which take a third of the time here. Never iterated over.
     by_name: HashMap<Arc<str>, Arc<ObjectEntry>>,
-    by_tag: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
+    /// Pairs of tag and key. A set for each tag would take 200 bytes more for a tag that only one object has.
+    by_tag: BTreeSet<(Arc<str>, Arc<str>)>,
+    /// By the index of the command that put them.
+    by_age: BTreeMap<u64, ObjectId>,
     /// Never iterated over, because its order differs from member to member.
     by_object: HashMap<ObjectId, Arc<str>>,
     by_expiry: BTreeSet<(u64, ObjectId)>,
@@ -24,6 +43,7 @@ pub(super) struct Index {
     /// Number of times that an entry's count of missing copies has grown.
     fell_short: u64,
     bytes: u64,
+    memory: u64,
     texts: BTreeSet<Arc<str>>,
 }
 
@@ -43,6 +63,20 @@ impl Index {
     /// Body bytes of all entries.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    /// The sum of [`entry_memory`] over all entries.
+    pub(super) fn memory(&self) -> u64 {
+        self.memory
+    }
+
+    /// The entries that were put first, until they take `memory` bytes.
+    pub(super) fn oldest(&self, mut memory: u64) -> impl Iterator<Item = &Arc<ObjectEntry>> {
+        self.by_age.values().filter_map(|object| self.by_object(*object)).take_while(move |entry| {
+            let is_needed = memory > 0;
+            memory = memory.saturating_sub(memory_of(entry));
+            is_needed
+        })
     }
 
     pub(super) fn values(&self) -> impl Iterator<Item = &Arc<ObjectEntry>> {
@@ -66,9 +100,10 @@ impl Index {
     }
 
     /// Keys of the objects that bear a tag.
-    pub(super) fn tagged(&self, tag: &str) -> impl ExactSizeIterator<Item = &Arc<str>> {
-        static NONE: BTreeSet<Arc<str>> = BTreeSet::new();
-        self.by_tag.get(tag).unwrap_or(&NONE).iter()
+    pub(super) fn tagged(&self, tag: &str) -> impl Iterator<Item = &Arc<str>> {
+        let tag: Arc<str> = tag.into();
+        let from = self.by_tag.range((Arc::clone(&tag), Arc::<str>::from(""))..);
+        from.take_while(move |(found, _)| *found == tag).map(|(_, key)| key)
     }
 
     /// Expired objects, the longest expired first.
@@ -114,7 +149,7 @@ impl Index {
         let key = &entry.key;
         self.by_object.insert(entry.object, Arc::clone(key));
         for tag in entry.tags.iter() {
-            self.by_tag.entry(Arc::clone(tag)).or_default().insert(Arc::clone(key));
+            self.by_tag.insert((Arc::clone(tag), Arc::clone(key)));
         }
         if entry.expires_ms != 0 {
             self.by_expiry.insert((entry.expires_ms, entry.object));
@@ -123,6 +158,8 @@ impl Index {
             self.short.insert(entry.index, entry.object);
         }
         self.bytes = self.bytes.wrapping_add(entry.len);
+        self.memory += memory_of(&entry);
+        self.by_age.insert(entry.index, entry.object);
         self.by_name.insert(Arc::clone(key), Arc::clone(&entry));
         self.by_key.insert(Arc::clone(key), entry);
     }
@@ -133,18 +170,15 @@ impl Index {
         self.by_name.remove(key);
         self.by_object.remove(&entry.object);
         for tag in entry.tags.iter() {
-            if let Some(keys) = self.by_tag.get_mut(tag) {
-                keys.remove(key);
-                if keys.is_empty() {
-                    self.by_tag.remove(tag);
-                }
-            }
+            self.by_tag.remove(&(Arc::clone(tag), Arc::clone(&entry.key)));
         }
         if entry.expires_ms != 0 {
             self.by_expiry.remove(&(entry.expires_ms, entry.object));
         }
         self.short.remove(&entry.index);
         self.bytes = self.bytes.wrapping_sub(entry.len);
+        self.memory -= memory_of(&entry);
+        self.by_age.remove(&entry.index);
         Some(entry)
     }
 

@@ -37,6 +37,7 @@ pub use disk::FILE;
 pub use entry::ObjectEntry;
 #[doc(hidden)]
 pub use entry::ObjectEntry as Entry;
+pub(crate) use index::entry_memory;
 #[doc(hidden)]
 pub use op::PurgeScope as Scope;
 pub(crate) use op::SOFT_BOOT;

@@ -84,6 +84,16 @@ impl Catalogue {
         self.shared.state.read().index.bytes()
     }
 
+    /// An upper estimate of the memory that all entries take, in bytes. It is the same on all members.
+    pub fn memory(&self) -> u64 {
+        self.shared.state.read().index.memory()
+    }
+
+    /// The entries that were put first, until they take `memory` bytes, but at most `limit`.
+    pub(crate) fn oldest(&self, memory: u64, limit: usize) -> Vec<Arc<ObjectEntry>> {
+        self.shared.state.read().index.oldest(memory).take(limit).cloned().collect()
+    }
+
     /// All members, in the order of their numbers.
     pub fn members(&self) -> Vec<Arc<Member>> {
         self.shared.state.read().members.values().cloned().collect()

@@ -138,6 +138,12 @@ impl Cluster {
         self.0.unannounced.number(ObjectId::ATTRIBUTES)
     }
 
+    /// Limits [`Catalogue::memory`]. While it is exceeded, each put of this member first evicts the oldest objects from the whole
+    /// cluster. There is no limit until this is called.
+    pub fn set_catalogue_limit(&self, bytes: u64) {
+        self.0.writes.room.set_limit(bytes);
+    }
+
     /// Whether an object of this description can be announced.
     ///
     /// # Errors

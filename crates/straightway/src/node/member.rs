@@ -158,3 +158,33 @@ async fn member(
     let membership = Membership { id: cluster.id(), address: cluster.local_addr(), ticket };
     Ok((cluster, membership))
 }
+
+/// Limits the catalogue. Called after the import, so that the default has room for the imported objects too.
+pub(super) fn limit_catalogue(cluster: &Cluster, setting: Option<u64>, storage: &Storage) {
+    let default = || default_catalogue_limit(storage.info().capacity, cluster.catalogue().memory());
+    cluster.set_catalogue_limit(setting.unwrap_or_else(default));
+}
+
+/// A larger catalogue than the cache's share is kept whole. Its size is rounded up, so that members that start at different times
+/// get the same limit.
+fn default_catalogue_limit(capacity: u64, found: u64) -> u64 {
+    // Puts in flight exceed the limit a little, which must not raise it at the next start.
+    const EXCESS_BYTES: u64 = 4 << 20;
+    let share = (capacity / 16).clamp(16 << 20, 1 << 30);
+    let needed = found.saturating_sub(EXCESS_BYTES);
+    if needed > share { needed.next_power_of_two() } else { share }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::default_catalogue_limit;
+
+    #[test]
+    fn the_default_limit_follows_the_cache_and_keeps_a_larger_catalogue() {
+        for (cache, found, limit) in
+            [(64, 0, 16), (1024, 66, 64), (1024, 300, 512), (1 << 20, 0, 1024)]
+        {
+            assert_eq!(default_catalogue_limit(cache << 20, found << 20), limit << 20);
+        }
+    }
+}

@@ -8,7 +8,7 @@ use straightway_cluster::Start;
 
 use super::checks::check_exposure;
 use super::error::NodeError;
-use super::member::{ClusterRuntime, Membership, cluster_config, join};
+use super::member::{ClusterRuntime, Membership, cluster_config, join, limit_catalogue};
 use super::names::{host_name, url};
 use super::reload::Reloader;
 use super::sockets::{Sockets, bind, local};
@@ -126,7 +126,10 @@ impl Node {
                 }
                 let config = cluster_config(&settings, cluster, &data_addresses, is_encrypted);
                 let has_routes = live.routing.has_origins();
-                Some(join(config, has_routes, &storage, &observer).await?)
+                let joined = join(config, has_routes, &storage, &observer).await?;
+                let (_, (cluster, _)) = &joined;
+                limit_catalogue(cluster, files.catalogue_memory, &storage);
+                Some(joined)
             }
             None => None,
         };

@@ -38,6 +38,7 @@ use crate::node::objects::holdings::{self, Holdings};
 use crate::node::objects::put::Writes;
 use crate::node::objects::repair::{self, RepairProgress, Repairer};
 use crate::node::objects::replicas::Replicas;
+use crate::node::objects::room::CatalogueRoom;
 use crate::node::objects::unannounced::Unannounced;
 use crate::node::objects::unlogged::Unlogged;
 use crate::node::observer::Observer;
@@ -330,6 +331,7 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
             replicas: replicas.clone(),
             copies: config.copies,
             late: Arc::new(Semaphore::new(LATE)),
+            room: CatalogueRoom::new(),
         },
         fetches: Arc::new(Fetches::new(replicas.clone(), attributes.clone())),
         unannounced: Arc::new(Unannounced::new(leader.clone(), boot)),

@@ -15,6 +15,7 @@ use crate::node::agreement::leader::{LeaderClient, encode, refused};
 use crate::node::clock::now_ms;
 use crate::node::objects::copying::Copying;
 use crate::node::objects::replicas::Replicas;
+use crate::node::objects::room::CatalogueRoom;
 use crate::node::threads::pending::Settled;
 use crate::store::ObjectInfo;
 
@@ -40,6 +41,7 @@ pub(crate) struct Writes {
     pub(crate) copies: usize,
     /// Permits of puts whose last copies are made after the answer.
     pub(crate) late: Arc<Semaphore>,
+    pub(crate) room: CatalogueRoom,
 }
 
 impl Writes {
@@ -62,7 +64,13 @@ impl Writes {
             }
         };
         let put = put_of(object, &info, condition, copying.holders().to_vec(), copying.due());
-        let announced = self.announce(put).await;
+        let announced = match self.room.admit(&self.leader, &put).await {
+            Ok(_permit) => self.announce(put).await,
+            Err(error) => {
+                self.replicas.forget_unless_known(vec![object]).await;
+                return Err(error);
+            }
+        };
         let stored = match announced {
             Ok(PutOutcome::Failed) => {
                 self.replicas.forget_unless_known(vec![object]).await;

@@ -18,9 +18,9 @@ use crate::node::threads::lease::ServeLease;
 use crate::node::threads::pending::Pending;
 use crate::node::threads::wake::Wake;
 
-/// The catalogue is made durable after this time, or after this many bytes of commands.
+/// The catalogue is made durable after this time, or after this many bytes of commands. The log in memory is cut only up to there.
 const SYNC_EVERY: Duration = Duration::from_secs(5);
-const SYNC_BYTES: u64 = 64 << 20;
+const SYNC_BYTES: u64 = 8 << 20;
 /// Rows that are written in one transaction. Until then, the log has them.
 const WRITE_ROWS: usize = 1024;
 

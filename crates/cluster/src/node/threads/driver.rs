@@ -33,8 +33,9 @@ pub(crate) const TICK: Duration = Duration::from_millis(100);
 const MAX_INPUTS: usize = 1024;
 /// When the log is cut, this fraction of `cut_entries` is kept, for followers that are a little late.
 const KEEP_ONE_IN: u64 = 10;
-/// The log is also cut when its entries take this many bytes.
-const CUT_BYTES: u64 = 64 << 20;
+/// The log is also cut when its entries take 1 KiB for each of `cut_entries`, within these limits.
+const MIN_CUT_BYTES: u64 = 16 << 20;
+const MAX_CUT_BYTES: u64 = 64 << 20;
 
 /// Starts to fetch the snapshot that a message announces. The result arrives as [`Input::Snapshot`].
 pub(crate) type FetchSnapshot = Box<dyn Fn(Message) + Send>;
@@ -364,7 +365,8 @@ impl Driver {
         let durable = self.marks.durable.load(Ordering::Acquire);
         let first = self.storage.first();
         let behind = durable.saturating_sub(first);
-        if behind < self.cut_entries && self.storage.bytes() < CUT_BYTES {
+        let cut_bytes = self.cut_entries.saturating_mul(1024).clamp(MIN_CUT_BYTES, MAX_CUT_BYTES);
+        if behind < self.cut_entries && self.storage.bytes() < cut_bytes {
             return Ok(());
         }
         let through = durable.saturating_sub((self.cut_entries / KEEP_ONE_IN).min(behind / 2));

@@ -57,6 +57,9 @@ options! {
         /// Memory limit of the object index; near it, the oldest objects are evicted [default: 512MiB for each TiB of the cache, up to a quarter of the memory; at least 64MiB and what an existing cache needs]
         #[arg(env = "STRAIGHTWAY_INDEX_MEMORY", value_name = "SIZE")]
         index_memory: Option<String>, Restart => more.index_memory = Some(size(text)?),
+        /// Memory limit of a cluster's catalogue; above it, a PUT evicts the oldest objects from all members [default: a sixteenth of the cache, from 16MiB to 1GiB, and what an existing catalogue needs]
+        #[arg(env = "STRAIGHTWAY_CATALOGUE_MEMORY", value_name = "SIZE")]
+        catalogue_memory: Option<String>, Restart => more.catalogue_memory = Some(size(text)?),
         /// Serve stored objects as a web server does: index pages, lists of directories, types by file extension, and KEY for KEY?query
         #[arg(env = "STRAIGHTWAY_WEB", value_name = "BOOL", num_args = 0..=1, default_missing_value = "yes")]
         web: Option<String>, Live => more.web = yes_or_no(text)?,

@@ -28,6 +28,8 @@ pub struct MoreSettings {
     pub keep_size: bool,
     /// Most memory that the cache's index may take, in bytes; `None`: the default of the cache, which follows its size.
     pub index_memory: Option<u64>,
+    /// Most memory that a cluster's catalogue may take, in bytes; `None`: the default, which follows the size of the cache.
+    pub catalogue_memory: Option<u64>,
     /// Requests that go to origins, or to the node's own objects with answers of their own; the first route that fits counts.
     pub routes: Vec<RouteSettings>,
     /// Whether no origin is asked. Stale responses are then served without a limit, unless their origin forbade that.

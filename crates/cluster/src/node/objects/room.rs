@@ -1,0 +1,87 @@
+//! Keeps the catalogue within its memory limit: before a put, its member evicts the oldest objects if the limit is exceeded.
+//!
+//! The state machine knows no limit. Evictions are ordinary reports of lost copies in the log, so members with different limits or
+//! versions keep equal catalogues.
+use std::collections::BTreeMap;
+use std::sync::Once;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
+use tokio::time::timeout;
+
+use crate::catalogue::{Holders, Op, Put, entry_memory, limits};
+use crate::error::ClusterError;
+use crate::node::agreement::leader::{DEADLINE, LeaderClient};
+
+/// Memory of the entries that a member may have proposed and not applied yet. Each member can exceed the limit by this.
+const IN_FLIGHT_BYTES: u32 = 1 << 20;
+/// An eviction frees this much more than it must, so that not every put needs one.
+const SPARE_BYTES: u64 = 512 << 10;
+
+/// Admits this member's puts to the catalogue.
+pub(crate) struct CatalogueRoom {
+    limit: AtomicU64,
+    in_flight: Semaphore,
+    evicting: Mutex<()>,
+    warned: Once,
+}
+
+impl CatalogueRoom {
+    pub(crate) fn new() -> Self {
+        Self {
+            limit: AtomicU64::new(u64::MAX),
+            in_flight: Semaphore::new(IN_FLIGHT_BYTES as usize),
+            evicting: Mutex::new(()),
+            warned: Once::new(),
+        }
+    }
+
+    pub(crate) fn set_limit(&self, bytes: u64) {
+        self.limit.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Makes room for a put. Keep the permit until the put is applied.
+    pub(crate) async fn admit(
+        &self,
+        leader: &LeaderClient,
+        put: &Put,
+    ) -> Result<SemaphorePermit<'_>, ClusterError> {
+        let busy = || ClusterError::Busy { what: "the catalogue" };
+        let texts = [&put.key, &put.content_type, &put.content_encoding].map(String::len);
+        let bytes = entry_memory(texts, put.tags.iter().map(String::len));
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(IN_FLIGHT_BYTES);
+        let admitted = async {
+            let permit = self.in_flight.acquire_many(bytes).await.map_err(|_| busy())?;
+            self.evict(leader).await.map(|()| permit)
+        };
+        timeout(DEADLINE, admitted).await.unwrap_or_else(|_| Err(busy()))
+    }
+
+    /// Evicts one batch of the oldest objects if the catalogue is over its limit. A batch frees more than any put adds.
+    async fn evict(&self, leader: &LeaderClient) -> Result<(), ClusterError> {
+        let (catalogue, limit) = (&leader.peers.catalogue, self.limit.load(Ordering::Relaxed));
+        if catalogue.memory() <= limit {
+            return Ok(());
+        }
+        let _turn = self.evicting.lock().await;
+        let excess = catalogue.memory().saturating_sub(limit);
+        if excess == 0 {
+            return Ok(());
+        }
+        self.warned.call_once(|| {
+            tracing::warn!(limit, "the catalogue has reached its memory limit, so the oldest objects are evicted; raise --catalogue-memory on all members to keep more");
+        });
+        let mut by_holder = BTreeMap::<_, Vec<_>>::new();
+        for entry in catalogue.oldest(excess + SPARE_BYTES.min(limit / 16), limits::IDS) {
+            for holder in entry.holders.iter() {
+                by_holder.entry(*holder).or_default().push(entry.object);
+            }
+        }
+        // An entry is removed with its last holder, and all members then delete its bytes.
+        for (node, lost) in by_holder {
+            let holders = Holders { node, gained: Vec::new(), lost, damaged: Vec::new() };
+            leader.change(Op::Holders(holders)).await?;
+        }
+        Ok(())
+    }
+}
