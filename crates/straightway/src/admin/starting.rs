@@ -70,8 +70,9 @@ async fn accept(listener: TcpListener, mut stop: watch::Receiver<bool>) -> TcpLi
 }
 
 async fn serve(stream: TcpStream) {
-    let service = service_fn(async |request: Request<Incoming>| {
-        Ok::<_, Infallible>(answer(request.uri().path()))
+    // Not an async closure, on which incremental builds of rustc 1.95 crash.
+    let service = service_fn(|request: Request<Incoming>| {
+        std::future::ready(Ok::<_, Infallible>(answer(request.uri().path())))
     });
     let served = Builder::new()
         .timer(TokioTimer::new())
