@@ -102,6 +102,17 @@ impl Tokens {
             .map_or(Err(Refused::Unknown), |secret| rules.judge(&secret, act))
     }
 
+    /// Checks whether a request has a token that allows one of these operations, even if they need none.
+    pub(crate) fn judge_any<'a>(
+        &self,
+        headers: &HeaderMap,
+        acts: impl Iterator<Item = Act<'a>>,
+    ) -> Result<(), Refused> {
+        let (secret, rules) =
+            (credentials::secret(headers).ok_or(Refused::Unknown)?, self.rules.read());
+        acts.map(|act| rules.judge(&secret, act)).reduce(Result::or).unwrap_or(Ok(()))
+    }
+
     /// Whether this secret allows this.
     pub(crate) fn allow(&self, secret: &[u8], act: Act<'_>) -> bool {
         self.rules.read().judge(secret, act).is_ok()

@@ -195,7 +195,7 @@ impl Route {
     }
 
     /// What follows the path of an origin in a URL. The scheme does not count, because a server behind a proxy may not know its own.
-    fn below_origin<'a>(&self, url: &'a Uri) -> Option<&'a str> {
+    pub(super) fn below_origin<'a>(&self, url: &'a Uri) -> Option<&'a str> {
         let (scheme, target) = (url.scheme()?, url.path_and_query()?.as_str());
         let named = without_default_port(url.authority()?.as_str(), scheme.as_str());
         let is_named = |host: &HeaderValue| host.as_bytes().eq_ignore_ascii_case(named.as_bytes());

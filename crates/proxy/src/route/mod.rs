@@ -3,6 +3,7 @@
 //! A path is matched byte for byte as the client sent it. Origins decode and resolve paths, each in its own manner
 //! ([`reading`]), so `/public/%2e%2e/private` may mean another route's `/private`. Such a request goes to no route.
 mod address;
+mod aliases;
 mod allow;
 mod hosts;
 mod location;

@@ -6,7 +6,7 @@ use http::request::Parts;
 use http::{HeaderMap, StatusCode};
 use straightway_cluster::Cluster;
 
-use super::authorize::authorize;
+use super::authorize::{authorize, authorize_aliases};
 use super::client::Forwarded;
 use super::exchange::Exchange;
 use super::problem::Problem;
@@ -73,7 +73,11 @@ fn private(node: &NodeState, parts: &Parts) -> Option<Problem> {
         return None;
     }
     let path = parts.uri.path();
-    let problem = authorize(node, &parts.headers, Act::Read(path)).err()?;
+    let Err(problem) = authorize(node, &parts.headers, Act::Read(path)) else {
+        let routes = node.proxied()?.routes.load();
+        let route = routes.choose(proxied::host_of(&parts.uri, &parts.headers), path).ok()??;
+        return authorize_aliases(node, &parts.headers, &route.aliases(&parts.uri)).err();
+    };
     let is_health = path == health::PATH
         && node.proxied().is_none_or(|origins| {
             proxied::route(node, origins, parts).is_ok_and(|route| route.is_none())

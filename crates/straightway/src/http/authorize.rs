@@ -18,7 +18,24 @@ pub(crate) fn authorize(
         let detail = "this page may not change objects; list its origin with --allow-origin, or its host with --host if that is a name of the node";
         return Err(Problem::new(StatusCode::FORBIDDEN, detail));
     }
-    judge(node, headers, act).map_err(|refused| match (refused, act) {
+    judge(node, headers, act).map_err(|refused| refusal(node, refused, act))
+}
+
+/// Refuses to read a resource that has several paths if one of them is private, unless the token is valid for one of them.
+pub(super) fn authorize_aliases(
+    node: &NodeState,
+    headers: &HeaderMap,
+    paths: &[String],
+) -> Result<(), Problem> {
+    let Some(private) = paths.iter().find(|path| node.tokens.make_private(path)) else {
+        return Ok(());
+    };
+    let judged = node.tokens.judge_any(headers, paths.iter().map(|path| Act::Read(path)));
+    judged.map_err(|refused| refusal(node, refused, Act::Read(private)))
+}
+
+fn refusal(node: &NodeState, refused: Refused, act: Act<'_>) -> Problem {
+    match (refused, act) {
         // Container tools would take the realm of a `Bearer` challenge for the URL of a token service.
         (Refused::Unknown, Act::Read(path))
             if path.starts_with("/v2/")
@@ -32,7 +49,7 @@ pub(crate) fn authorize(
             let detail = "the token does not allow this; use one whose path and access do";
             Problem::new(StatusCode::FORBIDDEN, detail)
         }
-    })
+    }
 }
 
 /// Whether a request may read the object with this key. For answers about other objects than the one that the request names.

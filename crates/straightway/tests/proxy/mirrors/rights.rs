@@ -154,3 +154,40 @@ fn a_private_registry_asks_for_the_token_of_the_node_as_a_password() {
     mirror.check(&service.path(0), &[&login(ANN)], b"layer");
     assert!(service.state().tokens.values().all(Option::is_none), "the origin got the token");
 }
+
+#[test]
+fn a_private_path_needs_its_token_under_every_name() {
+    let (origin, backup, other) = (Origin::start(), Origin::start(), Origin::start());
+    for server in [&origin, &other] {
+        server.otherwise(|_| Reply::ok("{}").with("content-type: application/json"));
+    }
+    let [url, second, third] = [&origin, &backup, &other].map(Origin::url);
+    let [host, backup, other] = [&url, &second, &third].map(|url| url.replace("http://", ""));
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "a").unwrap();
+    let private = format!("['/npm/@corp', '/v2/corp/', '/v2/{host}/own/', '/v2/{other}/far/']");
+    let text = format!(
+        "private = {private}\n[[token]]\nfile = '{}'\naccess = 'read'\npath = '/npm/@corp'\n\
+         [[route]]\nmirror = 'npm'\norigin = ['{url}', '{second}']\n\
+         [[route]]\nmirror = 'docker'\norigin = '{url}'\nallow_hosts = ['{third}']\n",
+        file.path().display()
+    );
+    let mirror = Mirror::start(&text, &SIZE);
+    let by_host = format!("/npm/-/{host}/@corp/app");
+    assert_eq!(mirror.get(&by_host, &[&login(ANN)]).status, 200);
+    for target in [
+        by_host,
+        format!("/npm/-/{backup}/%40corp%2fapp"),
+        format!("/npm/-/{}/@corp/app", host.replace(':', "%3A")),
+        format!("/v2/{host}/corp/app/tags/list"),
+        "/v2/Docker.IO/corp/app/tags/list".to_owned(),
+        "/v2/own/app/tags/list".to_owned(),
+        format!("/v2/far/app/tags/list?ns={other}"),
+    ] {
+        for method in ["GET", "HEAD"] {
+            assert_eq!(mirror.request(method, &target, &[]).status, 401, "{method} {target}");
+        }
+    }
+    assert_eq!(mirror.get(&format!("/v2/{host}/corp/app/tags/list"), &[&login(ANN)]).status, 403);
+    assert_eq!(mirror.get(&format!("/v2/{other}/corp/app/tags/list"), &[]).status, 200);
+}

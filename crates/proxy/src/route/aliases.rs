@@ -1,0 +1,72 @@
+//! The paths under which a mirror serves one resource, so that rights do not depend on a client's spelling.
+use http::Uri;
+use straightway_mirrors::Origin;
+
+use super::{Route, Routed, without_default_port};
+
+impl Route {
+    /// The paths at this node that stand for the same resource as `uri`, beginning with the one that the mirror uses. Empty if the
+    /// origin is sent the path as it is.
+    pub fn aliases(&self, uri: &Uri) -> Vec<String> {
+        let (Some(mirror), Routed::Cached(located)) = (&self.settings.mirror, self.locate(uri, ""))
+        else {
+            return Vec::new();
+        };
+        let (preset, path) = (mirror.preset, located.place.path.as_str());
+        let mut names = match &located.elsewhere {
+            None => self.aliases_at_origin(path),
+            Some(url) => match self.below_origin(url) {
+                Some(rest) => self.aliases_at_origin(rest.split('?').next().unwrap_or_default()),
+                None => vec![preset.path_on(&plain_host(url), path)],
+            },
+        };
+        // The origin's index vouches for the file, so it belongs to the package that its path names.
+        if located.needs_link {
+            names.push(path.to_owned());
+        }
+        let own = &self.settings.path;
+        let typed = uri.path().strip_prefix(own).unwrap_or_default();
+        // Unless the query has chosen the host.
+        if self.place_of(typed) == Some((located.place.host.clone(), path.to_owned())) {
+            names.push(typed.to_owned());
+        }
+        names.iter().map(|name| format!("{own}{name}")).collect()
+    }
+
+    /// The names of a path below the origins, without the route's path.
+    fn aliases_at_origin(&self, path: &str) -> Vec<String> {
+        let Some(mirror) = &self.settings.mirror else { return Vec::new() };
+        let (preset, mut names) = (mirror.preset, vec![path.to_owned()]);
+        // Presets add or rename a first folder (`library/`, `simple/`), and know the default registry by name.
+        if let Some((_, rest)) = path.split_once('/') {
+            let others = [
+                rest.to_owned(),
+                format!("simple/{rest}"),
+                format!("docker.io/{path}"),
+                format!("docker.io/{rest}"),
+            ];
+            let place = Some((None, path.to_owned()));
+            names.extend(others.into_iter().filter(|other| self.place_of(other) == place));
+        }
+        names.extend(self.places.iter().filter_map(|place| {
+            let base = place.base.strip_prefix(preset.base_of_others())?;
+            Some(preset.path_on(place.host.to_str().ok()?, &format!("{base}{path}")))
+        }));
+        names
+    }
+
+    /// The host and the path that the preset reads in a path below the mirror's.
+    fn place_of(&self, path: &str) -> Option<(Option<String>, String)> {
+        let mirror = self.settings.mirror.as_ref()?;
+        let host = self.places.first()?.host.to_str().ok()?;
+        let place = mirror.preset.locate(path, None, Origin { host, path: &mirror.origin_path });
+        Some((place.host, place.path))
+    }
+}
+
+/// The host of a URL without a final dot, a default port, or zeros before its port.
+fn plain_host(url: &Uri) -> String {
+    let name = url.host().unwrap_or_default().trim_end_matches('.');
+    let host = url.port_u16().map_or_else(|| name.to_owned(), |port| format!("{name}:{port}"));
+    without_default_port(&host, url.scheme_str().unwrap_or_default()).to_owned()
+}
