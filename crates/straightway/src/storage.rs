@@ -25,6 +25,10 @@ const LONG_UPLOAD_TIMEOUT: Duration = Duration::from_secs(30);
 const PURGE_MARKER: &str = "overdue-purges";
 /// That of the file with the soft purges.
 const SOFT_PURGES: &str = "soft-purges";
+/// The key of their copy in the cache file of a stopped node, so that a backup of that file has them. No client's key begins like it.
+const SOFT_PURGES_KEY: &str = "\u{1}soft-purges";
+/// The lifetime of that copy, in the place of `--ttl`.
+const SOFT_PURGES_TTL: Duration = Duration::from_hours(100 * 365 * 24);
 
 /// One cache file or block device.
 pub(crate) type Disk = RawDiskCache;
@@ -75,13 +79,43 @@ impl Storage {
         let marker = files.data_dir.join(PURGE_MARKER);
         let responses = ResponseStore::new(disk.clone()).with_marker(marker).await;
         let responses = responses.with_soft_purges(files.data_dir.join(SOFT_PURGES)).await;
-        Ok(Self { watch: disk.disk_watch(), disk, responses })
+        let storage = Self { watch: disk.disk_watch(), disk, responses };
+        storage.take_soft_purges().await;
+        Ok(storage)
+    }
+
+    /// Applies the soft purges that the last stop has left in the cache file, and removes them there.
+    async fn take_soft_purges(&self) {
+        let copy = match self.disk.contains(SOFT_PURGES_KEY).await {
+            Ok(false) => return,
+            // A copy that cannot be read makes all responses stale.
+            _ => self.disk.lookup(SOFT_PURGES_KEY).await.ok().flatten().unwrap_or_default(),
+        };
+        if let Err(error) = self.responses.import_soft_purges(&copy).await {
+            tracing::warn!(%error, "a crash would undo the soft purges; check --data-dir");
+        }
+        if let Err(error) = self.disk.discard(&[SOFT_PURGES_KEY.to_owned()]).await {
+            tracing::debug!(%error, "the copy of the soft purges stays in the cache file");
+        }
+    }
+
+    /// Copies the soft purges into the cache file. Not done earlier, because the copy could be evicted or purged.
+    async fn leave_soft_purges(&self) -> Result<(), CacheError> {
+        let Some(copy) = self.responses.export_soft_purges() else { return Ok(()) };
+        let options = StoreOptions { ttl: Some(SOFT_PURGES_TTL), ..StoreOptions::default() };
+        let len = Some(copy.len() as u64);
+        let mut writer = self.disk.writer_up_to(u64::MAX, SOFT_PURGES_KEY, len, options).await?;
+        writer.write(&copy).await?;
+        writer.finish(None).await.map(drop)
     }
 
     /// Writes a last checkpoint and stops the background threads.
     pub(crate) async fn close(&self) -> Result<(), CacheError> {
         let is_settled =
             self.watch.limit(STALL_TIMEOUT, || self.disk.settle_purges()).await.is_ok();
+        if let Err(error) = self.watch.limit(STALL_TIMEOUT, || self.leave_soft_purges()).await {
+            tracing::warn!(%error, "the cache file lacks the soft purges; back up their file in --data-dir too");
+        }
         self.disk.close().await?;
         if is_settled {
             self.responses.remove_marker().await;

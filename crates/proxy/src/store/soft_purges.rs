@@ -15,6 +15,7 @@ use straightway_caching::{Stored, Timestamp};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
+use super::responses::ResponseStore;
 use super::soft_rules::SoftRules;
 use super::tags::tags;
 use crate::clock::now_ms;
@@ -60,6 +61,10 @@ impl SoftPurges {
     /// Puts a rule in force, and writes it to the file. After an error it holds until the process ends.
     pub(super) async fn add(&self, what: &Purge) -> io::Result<()> {
         self.change(|rules| rules.add(what, now_ms()));
+        self.save().await
+    }
+
+    async fn save(&self) -> io::Result<()> {
         let written = timeout(FILE_TIMEOUT, self.write(self.count())).await;
         written.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()))
     }
@@ -106,6 +111,30 @@ impl SoftPurges {
             Ok(())
         };
         spawn_blocking(work).await?
+    }
+}
+
+impl ResponseStore {
+    /// The soft purges in force, for [`Self::import_soft_purges`]. `None`: there are none.
+    pub fn export_soft_purges(&self) -> Option<Vec<u8>> {
+        let rules = self.soft_purges.rules.load();
+        serde_json::to_vec(&**rules).ok().filter(|_| rules.newest() > 0)
+    }
+
+    /// Adds exported soft purges to those in force. If they cannot be read, all responses are stale.
+    ///
+    /// # Errors
+    /// They hold, but are not in the file.
+    pub async fn import_soft_purges(&self, exported: &[u8]) -> io::Result<()> {
+        let purges = &self.soft_purges;
+        let Ok(found) = serde_json::from_slice(exported) else {
+            return purges.add(&Purge::All).await;
+        };
+        purges.change(|rules| {
+            rules.merge(found);
+            rules.correct_clock(now_ms());
+        });
+        purges.save().await
     }
 }
 

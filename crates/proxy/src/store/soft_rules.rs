@@ -33,6 +33,24 @@ impl SoftRules {
             _ => &mut self.all,
         };
         *time = now_ms.max(*time);
+        self.fold();
+    }
+
+    /// Adds the rules of `other`. Of two for the same responses, the later one stays.
+    pub(super) fn merge(&mut self, other: Self) {
+        self.all = self.all.max(other.all);
+        let own = [&mut self.keys, &mut self.prefixes, &mut self.tags];
+        for (own, other) in own.into_iter().zip([other.keys, other.prefixes, other.tags]) {
+            for (text, time) in other {
+                let known = own.entry(text).or_default();
+                *known = time.max(*known);
+            }
+        }
+        self.fold();
+    }
+
+    /// Folds the oldest rules into that for all responses, until the rest is within the limits.
+    fn fold(&mut self) {
         loop {
             let all = self.all;
             for rules in [&mut self.keys, &mut self.prefixes, &mut self.tags] {

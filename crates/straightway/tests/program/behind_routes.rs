@@ -233,3 +233,16 @@ fn a_soft_purge_outlasts_a_crash_and_leaves_own_objects_alone() {
     let refused = run(&node, &["purge", "--soft", "--all"]);
     assert!(String::from_utf8_lossy(&refused.stderr).contains("--data-dir"), "{refused:?}");
 }
+
+#[test]
+fn a_restored_cache_file_has_the_soft_purges_from_before_the_backup() {
+    let (dir, _origin, mut node) = start("[[route]]\npath = \"/d/\"\norigin = \"ORIGIN\"\n");
+    let hits = |node: &Node| ["/d/a", "/d/b"].map(|path| is_hit(&node.client().get(path).unwrap()));
+    wait_until("hits", || hits(&node) == [true; 2]);
+    assert!(run(&node, &["purge", "--soft", "--key", "/d/a"]).status.success());
+    node.child.terminate();
+    let [copy, config] = ["copy", "node.toml"].map(|name| dir.path().join(name));
+    std::fs::copy(dir.path().join("cache"), &copy).unwrap();
+    let restored = Node::start(&copy, &["--config", config.to_str().unwrap()]);
+    assert_eq!(hits(&restored), [false, true]);
+}
