@@ -114,6 +114,8 @@ pub(crate) struct Exchange {
     measured: AtomicBool,
     turns: AtomicU64,
     linger: AtomicBool,
+    /// Whether the current body has no stated length, and ends with the connection.
+    pub(crate) ends_with_close: AtomicBool,
     /// Whether part of the current body had to be read from the disk.
     cold: AtomicBool,
     sending: Mutex<Option<Object>>,
@@ -169,6 +171,7 @@ impl Exchange {
             measured: AtomicBool::new(false),
             turns: AtomicU64::new(0),
             linger: AtomicBool::new(false),
+            ends_with_close: AtomicBool::new(false),
             cold: AtomicBool::new(false),
             sending: Mutex::new(None),
             unpin: AtomicBool::new(false),

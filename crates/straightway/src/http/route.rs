@@ -40,7 +40,7 @@ pub(crate) fn handle(
         let span = (!span.is_disabled()).then_some(span);
         let is_first = exchange.start_request();
         let record = exchange.begin_record(&parts);
-        let method = parts.method.clone();
+        let (method, is_http10) = (parts.method.clone(), parts.version == http::Version::HTTP_10);
         let page = Page::of(exchange.node(), &parts);
         let mut responding = pin!(respond(exchange, is_first, &mut parts, &mut body));
         let result = poll_fn(|cx| {
@@ -52,6 +52,10 @@ pub(crate) fn handle(
             page.add_to(&mut response);
         }
         finish(exchange, &method, record, &mut response);
+        if is_http10 {
+            let is_open = method != Method::HEAD && response.body().size_hint().exact().is_none();
+            exchange.ends_with_close.store(is_open, std::sync::atomic::Ordering::Relaxed);
+        }
         if let Some(span) = span {
             span.record("status", response.status().as_u16());
         }

@@ -2,10 +2,10 @@
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::task::Poll;
 
-use http::{Request, Version};
+use http::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::http1::{Builder, Parts};
 use hyper::service::service_fn;
@@ -75,8 +75,6 @@ fn is_to_drain(exchange: &Exchange) -> bool {
 enum End {
     Cut,
     Closed,
-    /// A body broke off, and the client would take a close for its end.
-    Reset,
     Parked,
     /// The client knows that the node speaks HTTP/2 (RFC 9113 §3.3).
     Http2,
@@ -88,10 +86,8 @@ async fn answer<T: Transport>(
     socket: Socket<T>,
     exchange: &Arc<Exchange>,
 ) -> Option<Socket<T>> {
-    let is_http10 = AtomicBool::new(false);
     let service = service_fn(|request: Request<Incoming>| {
         let (parts, body) = request.into_parts();
-        is_http10.store(parts.version == Version::HTTP_10, Ordering::Relaxed);
         route::handle(exchange, parts, RequestBody::of_connection(body, exchange))
     });
     let mut connection = pool.http.serve_connection(socket, service);
@@ -112,11 +108,7 @@ async fn answer<T: Transport>(
             Poll::Ready(Err(error)) => {
                 tracing::debug!(%error, "a connection ended early");
                 let is_http2 = error.is_parse_version_h2() && pool.speaks_http2();
-                Poll::Ready(match () {
-                    () if is_http2 => End::Http2,
-                    () if error.is_user() && is_http10.load(Ordering::Relaxed) => End::Reset,
-                    () => End::Closed,
-                })
+                Poll::Ready(if is_http2 { End::Http2 } else { End::Closed })
             }
             // After parking, hyper takes the connection for a new one, and would wait for the rest of a head.
             Poll::Pending
@@ -137,10 +129,6 @@ async fn answer<T: Transport>(
     // Both are boxed, so that other connections do not carry their state.
     match (end, exchange.take_tunnel()) {
         (End::Parked, _) => return Some(socket),
-        (End::Reset, _) => {
-            socket.reset();
-            None
-        }
         (End::Http2, _) => Box::pin(http2::serve(pool, socket, exchange.clone())).await,
         (End::Closed, Some(origin)) => Box::pin(tunnel::run(exchange, socket, origin)).await,
         (End::Closed | End::Cut, _) => None,

@@ -19,6 +19,7 @@ use std::io::{self, IoSlice};
 use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
@@ -57,6 +58,8 @@ pub(crate) struct Socket<T: Transport> {
     early: Bytes,
     ack: Ack,
     cork: Cork,
+    /// Whether the kernel resets the connection when it is closed, even by the end of the process.
+    resets_on_close: bool,
     /// Whether the connection speaks HTTP/2, which reads all the time.
     pub(super) is_http2: bool,
 }
@@ -73,6 +76,7 @@ impl<T: Transport> Socket<T> {
             early: Bytes::new(),
             ack: Ack::Sent,
             cork: Cork::default(),
+            resets_on_close: false,
             is_http2: false,
         }
     }
@@ -153,6 +157,11 @@ impl<T: Transport> Socket<T> {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        // The client would take any close for the end of such a body, so only a shutdown after its last byte may close.
+        if self.exchange.ends_with_close.load(Ordering::Relaxed) && !self.resets_on_close {
+            self.resets_on_close = true;
+            self.set_linger(Some(Duration::ZERO));
+        }
         let Some(tcp) = self.io.inner().bare() else {
             ready!(self.poll_records(cx))?;
             return in_steps(slices, |steps| Pin::new(&mut self.io).poll_write_vectored(cx, steps));
@@ -366,6 +375,9 @@ impl<T: Transport> Write for Socket<T> {
         if this.exchange.phase() != Phase::Lingering {
             ready!(this.poll_backlog(cx))?;
             ready!(Pin::new(&mut this.io).poll_shutdown(cx))?;
+            if std::mem::take(&mut this.resets_on_close) {
+                this.set_linger(None);
+            }
             if !this.exchange.lingers() {
                 return Poll::Ready(Ok(()));
             }
@@ -408,11 +420,10 @@ impl<T: Transport> Read for Socket<T> {
 }
 
 impl<T: Transport> Socket<T> {
-    /// Has the connection end with a reset.
-    pub(super) fn reset(&self) {
-        if let Err(error) = sockopt::set_socket_linger(self.io.inner().tcp(), Some(Duration::ZERO))
-        {
-            tracing::debug!(%error, "a connection could not be reset");
+    /// With a time of zero, the connection ends with a reset.
+    fn set_linger(&self, time: Option<Duration>) {
+        if let Err(error) = sockopt::set_socket_linger(self.io.inner().tcp(), time) {
+            tracing::debug!(%error, "SO_LINGER could not be set");
         }
     }
 }
@@ -421,7 +432,7 @@ impl<T: Transport> Drop for Socket<T> {
     fn drop(&mut self) {
         // A client that does not read leaves megabytes in the kernel; a reset gives them back at once.
         if matches!(self.exchange.cut(), Some(Cut::Stalled | Cut::Revoked)) {
-            self.reset();
+            self.set_linger(Some(Duration::ZERO));
         }
     }
 }

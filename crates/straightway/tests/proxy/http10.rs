@@ -21,3 +21,20 @@ fn a_body_that_breaks_off_ends_with_a_reset_and_a_whole_one_does_not() {
     let end = client.stream.read_to_end(&mut Vec::new());
     assert_eq!(end.map_err(|error| error.kind()), Err(ErrorKind::ConnectionReset));
 }
+
+#[test]
+fn a_body_that_the_end_of_the_node_cuts_ends_with_a_reset() {
+    let origin = Origin::start();
+    let whole = Reply::ok(vec![b'x'; 2000]).chunked().with("cache-control: no-store");
+    let (held, _hold) = whole.held_at(1000);
+    origin.answers("/held", [held]);
+    let dir = tempfile::tempdir().unwrap();
+    let flags = ["--size", "16MiB", "--origin", &origin.url()];
+    let node = crate::process::Node::start(&dir.path().join("cache"), &flags);
+    let mut client = node.client();
+    client.stream.get_mut().write_all(b"GET /held HTTP/1.0\r\nhost: t\r\n\r\n").unwrap();
+    assert_eq!(client.head().unwrap().status, 200);
+    node.kill();
+    let end = client.stream.read_to_end(&mut Vec::new());
+    assert_eq!(end.map_err(|error| error.kind()), Err(ErrorKind::ConnectionReset));
+}
