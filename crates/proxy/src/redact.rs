@@ -21,10 +21,42 @@ const WORDS: [&str; 10] = [
 /// Or if its name is one of these.
 const NAMES: [&str; 10] =
     ["sig", "sign", "key", "auth", "authkey", "code", "pwd", "md5", "hdnts", "verify"];
+/// Folders and files of a conda channel.
+const OF_CONDA: [&str; 9] = [
+    "/noarch/",
+    "/linux-64/",
+    "/linux-aarch64/",
+    "/osx-64/",
+    "/osx-arm64/",
+    "/win-64/",
+    "/repodata",
+    "/channeldata",
+    ".conda",
+];
 
-/// A URL or a request's target in which a user with a password and the values of secret parameters are replaced. Borrows if there
-/// are none.
+/// A URL or a request's target in which a user with a password, conda's token and the values of secret parameters are replaced.
+/// Borrows if there are none.
 pub fn redacted(url: &str) -> Cow<'_, str> {
+    match around_conda_token(url) {
+        Some((before, after)) => {
+            Cow::Owned(without_login(&format!("{before}/t/{HIDDEN}{after}")).into_owned())
+        }
+        None => without_login(url),
+    }
+}
+
+/// The parts of a URL before and after `/t/TOKEN`. Other services have a folder `t` too, such as Debian's pool, so the URL must look
+/// like one of conda.
+fn around_conda_token(url: &str) -> Option<(&str, &str)> {
+    let (before, rest) = url.split('?').next()?.split_once("/t/")?;
+    let (token, after) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    let is_of_conda =
+        before.contains("conda") || OF_CONDA.into_iter().any(|part| after.contains(part));
+    (is_of_conda && !token.is_empty())
+        .then(|| (before, &url[before.len() + "/t/".len() + token.len()..]))
+}
+
+fn without_login(url: &str) -> Cow<'_, str> {
     match around_user(url) {
         Some((scheme, rest)) => {
             Cow::Owned(format!("{scheme}://{HIDDEN}@{}", without_parameters(rest)))
@@ -81,6 +113,9 @@ mod tests {
         for (url, shown) in [
             ("/token=a", "/token=a"),
             ("/a?", "/a?"),
+            ("/conda/t/s/main/a?sig=s", "/conda/t/*/main/a?sig=*"),
+            ("http://u:p@h/t/s/main/noarch/a.tar.bz2", "http://*@h/t/*/main/noarch/a.tar.bz2"),
+            ("/debian/pool/main/t/tar/tar.deb", "/debian/pool/main/t/tar/tar.deb"),
             ("/a?v=1&token&design=x&author=y", "/a?v=1&token&design=x&author=y"),
             (
                 "/a?v=1&X-Amz-Signature=s&X-Amz-Credential=c",

@@ -40,8 +40,11 @@ export function duration(ms) {
   return `${Math.floor(s / 86_400)} d ${Math.floor((s % 86_400) / 3600)} h`;
 }
 
+// As in the node's logs: after the word conda, or before one of conda's folders and files.
+const CONDA_TOKEN = /(?<=conda[^?]*)\/t\/[^/?]+|\/t\/[^/?]+(?=(\/[^?]*)?(\/(noarch|linux-64|linux-aarch64|osx-64|osx-arm64|win-64)\/|\/repodata|\/channeldata|\.conda))/;
+
 // A key for the screen. Any value in a query may be a signature or a token.
-export const withoutValues = (key) => key.replace(/\?.*/s, (query) => query.replace(/=[^&]*/g, "=…"));
+export const withoutValues = (key) => key.replace(CONDA_TOKEN, "/t/REDACTED").replace(/\?.*/s, (query) => query.replace(/=[^&]*/g, "=…"));
 
 export const count = (n, noun) => `${number(n)} ${noun}${n === 1 ? "" : "s"}`;
 
