@@ -19,6 +19,7 @@ use straightway_proxy::{Reason, redacted};
 use crate::clock::now_ms;
 use crate::config::settings::AccessLog;
 use crate::served::Served;
+use crate::shown::harmless_json;
 use crate::validators::conditional::format_date;
 
 /// Most lines in the queue.
@@ -195,7 +196,7 @@ fn write_line(out: &mut impl Write, record: &Record, format: AccessLog) -> io::R
             origin_seconds: origin.map(|took| took.as_secs_f64()),
             reason: record.reason.map(Reason::name),
         };
-        serde_json::to_writer(&mut *out, &line)?;
+        out.write_all(harmless_json(&serde_json::to_string(&line)?).as_bytes())?;
         return out.write_all(b"\n");
     }
     let peer = peer.map_or_else(|| "-".to_owned(), |peer| peer.ip().to_string());

@@ -24,6 +24,7 @@ pub mod probe;
 mod rates;
 mod served;
 pub mod server;
+mod shown;
 pub mod state;
 mod storage;
 mod top;

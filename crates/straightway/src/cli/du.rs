@@ -5,7 +5,6 @@ use clap::Args;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::Value;
-use straightway_proxy::redacted;
 use straightway_proxy::usage::{Amount, Kind, Label, Usage};
 
 use super::failure::Failure;
@@ -17,6 +16,7 @@ use super::{listeners, names};
 use crate::client::authority_of;
 use crate::config::units::human_bytes;
 use crate::objects::cluster::questions::MissingMember;
+use crate::shown::redacted_key;
 
 /// Arguments of `du`.
 #[derive(Debug, Args)]
@@ -98,8 +98,6 @@ fn path(label: &Label) -> String {
     match label.kind {
         Kind::Own => label.prefix.clone(),
         Kind::Digests => format!("{} (known only by digest)", label.prefix),
-        Kind::Route | Kind::Unrouted => {
-            redacted(label.path.as_ref().unwrap_or(&label.prefix)).into_owned()
-        }
+        Kind::Route | Kind::Unrouted => redacted_key(label.path.as_ref().unwrap_or(&label.prefix)),
     }
 }

@@ -10,6 +10,7 @@ mod fsck;
 mod global;
 mod help;
 mod listeners;
+mod log_escapes;
 mod manual;
 mod many;
 mod mirrors;

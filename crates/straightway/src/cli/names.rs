@@ -18,8 +18,13 @@ struct Resolved {
 
 /// Refuses a key from the text form of `ls` that lacks its secrets, and therefore names nothing.
 pub(super) fn refuse_redacted(typed: &str) -> Result<(), Failure> {
-    if is_url(typed) && typed.contains("=REDACTED") {
-        let why = "a value in this URL is hidden as REDACTED; take the key from ls --json";
+    if is_url(typed)
+        && ["=REDACTED", "//REDACTED@", "/t/REDACTED", "\\u{"]
+            .iter()
+            .any(|mark| typed.contains(mark))
+    {
+        let why =
+            "a part of this URL is hidden as REDACTED, or escaped; take the key from ls --json";
         return Err(Failure::Error(why.into()));
     }
     Ok(())

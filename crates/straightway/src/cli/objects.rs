@@ -9,7 +9,6 @@ use http::{HeaderMap, Method};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use straightway_proxy::redacted;
 
 use super::failure::Failure;
 use super::global::Global;
@@ -23,6 +22,7 @@ use crate::clock::now_ms;
 use crate::config::units::{human_bytes, human_duration};
 use crate::http::command::NAME;
 use crate::objects::names::is_url;
+use crate::shown::redacted_key;
 
 /// Arguments of `get`.
 #[derive(Debug, Args)]
@@ -109,7 +109,7 @@ impl Ls {
             use std::io::Write;
             let mut out = std::io::stdout().lock();
             for object in &objects {
-                writeln!(out, "{}", shown_key(object))?;
+                writeln!(out, "{}", harmless(&shown_key(object)))?;
             }
         }
         Ok(())
@@ -161,7 +161,7 @@ pub(super) async fn fetch_json<T: for<'de> Deserialize<'de>>(
 /// The keys of the node's own objects stay whole, because scripts pass them to other commands.
 fn shown_key(object: &Value) -> Cow<'_, str> {
     let key = object["key"].as_str().unwrap_or_default();
-    if is_url(key) { redacted(key) } else { Cow::Borrowed(key) }
+    if is_url(key) { Cow::Owned(redacted_key(key)) } else { Cow::Borrowed(key) }
 }
 
 fn row(object: &Value, now_ms: u64) -> Vec<String> {

@@ -7,18 +7,8 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::Serialize;
 
 use crate::client::Progress;
-
-/// Escapes control characters in untrusted text, such as a key, so that it cannot control the terminal.
-pub(super) fn harmless(text: &str) -> String {
-    text.chars().fold(String::with_capacity(text.len()), |mut safe, char| {
-        if char.is_control() {
-            safe.extend(char.escape_default());
-        } else {
-            safe.push(char);
-        }
-        safe
-    })
-}
+pub(super) use crate::shown::harmless;
+use crate::shown::harmless_json;
 
 /// Prints an error and its causes: one a line for people, a list for programs.
 pub(super) fn print_error(error: &(dyn Error + 'static), json: bool) {
@@ -29,7 +19,7 @@ pub(super) fn print_error(error: &(dyn Error + 'static), json: bool) {
         cause = error.source();
     }
     if json {
-        eprintln!("{}", serde_json::json!({ "error": chain }));
+        eprintln!("{}", harmless_json(&serde_json::json!({ "error": chain }).to_string()));
         return;
     }
     for (depth, line) in chain.iter().enumerate() {
@@ -40,9 +30,7 @@ pub(super) fn print_error(error: &(dyn Error + 'static), json: bool) {
 
 /// Prints a value as JSON on one line.
 pub(super) fn print_json(value: &impl Serialize) -> io::Result<()> {
-    let mut out = io::stdout().lock();
-    serde_json::to_writer(&mut out, value)?;
-    writeln!(out)
+    print_line(&harmless_json(&serde_json::to_string(value)?))
 }
 
 /// Prints a line; unlike `println!`, a closed pipe is an error and not a panic.
@@ -78,7 +66,7 @@ impl Bar {
         }
         let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr_with_hz(10));
         bar.set_style(Self::style("{msg} {bytes} {binary_bytes_per_sec} {elapsed}"));
-        bar.set_message(what.to_owned());
+        bar.set_message(harmless(what));
         bar.enable_steady_tick(Duration::from_millis(200));
         Self(bar)
     }

@@ -9,6 +9,7 @@ use tracing_subscriber::EnvFilter;
 
 use super::failure::Failure;
 use super::global::Global;
+use super::log_escapes::{EscapedFields, EscapedJson};
 use super::mirrors;
 use super::output::{harmless, print_line};
 use super::several::TypedOptions;
@@ -182,7 +183,11 @@ fn log_to_stderr(json: bool) -> Tracing {
         // Escape codes for colours belong on a terminal, not in a file or a journal. Without NO_COLOR they are on.
         lines.set_ansi(false);
     }
-    let lines = if json { lines.json().boxed() } else { lines.boxed() };
+    let lines = if json {
+        lines.json().with_writer(|| EscapedJson).boxed()
+    } else {
+        lines.fmt_fields(EscapedFields).boxed()
+    };
     let registry = tracing_subscriber::registry().with(lines.with_filter(filter));
     #[cfg(feature = "otel")]
     {
@@ -256,7 +261,7 @@ fn announce(ready: &Ready, size: (u64, u64), routes: &[RouteSettings]) -> std::i
         ready.workers,
     )?;
     for line in super::routes::lines(routes) {
-        writeln!(out, "{}", harmless(&line))?;
+        writeln!(out, "{}", harmless(&straightway_proxy::redacted(&line)))?;
     }
     let listener = ready.data.first().map(|address| (scheme, address));
     if let Some((scheme, address)) = listener.or(ready.plain.first().map(|plain| ("http", plain))) {

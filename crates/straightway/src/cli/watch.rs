@@ -101,7 +101,7 @@ impl Watch {
         while left > 0 {
             let event = feed.next().await?.to_json()?;
             let line = if global.json {
-                event.to_string()
+                crate::shown::harmless_json(&event.to_string())
             } else if self.requests {
                 format!("{} {}", clock(&event), describe(&event, color))
             } else {

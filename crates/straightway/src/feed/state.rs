@@ -66,7 +66,7 @@ impl FeedState {
         match slot {
             Ok(slot) => ring.push(Arc::new(slot), &self.forms),
             Err(error) => {
-                let key = straightway_proxy::redacted(event.key);
+                let key = crate::shown::redacted_key(event.key);
                 return tracing::warn!(%error, key = &*key, "an event could not be published");
             }
         }

@@ -1,10 +1,14 @@
 // Builds the parts of the page. Strings become text nodes, so keys and URLs are never read as HTML.
 export const $ = (id) => document.getElementById(id);
 
+// Control and direction characters could make one URL look like another. Line feeds stay, because settings span lines.
+const CONTROLS = /[\0-\x09\x0b-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069]/g;
+export const harmless = (text) => text.replace(CONTROLS, (one) => `\\u{${one.charCodeAt(0).toString(16)}}`);
+
 export function element(tag, className = "", ...children) {
   const made = document.createElement(tag);
   if (className) made.className = className;
-  made.append(...children);
+  made.append(...children.map((child) => (typeof child === "string" ? harmless(child) : child)));
   return made;
 }
 
@@ -30,7 +34,8 @@ export function button(text, className, onclick) {
 
 // Unchanged text is not read out again, and stays selected.
 export function say(place, text, state = undefined) {
-  if (place.textContent !== text) place.textContent = text;
+  const shown = typeof text === "string" ? harmless(text) : text;
+  if (place.textContent !== shown) place.textContent = shown;
   toned(state, place);
 }
 

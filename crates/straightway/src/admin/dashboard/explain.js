@@ -8,7 +8,7 @@ import { resultBadge } from "./results.js";
 
 const INVITATION = "Says whether a request would be a hit, and which setting would change that. No origin is asked.";
 // The node hides secrets, and cuts long URLs.
-const SHORTENED = /=(REDACTED|…)(&|$)|…$/;
+const SHORTENED = /=(REDACTED|…)(&|$)|\/t\/REDACTED|…$/;
 
 let loading = null;
 

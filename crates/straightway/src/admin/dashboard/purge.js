@@ -66,7 +66,7 @@ $("purge").onsubmit = async (event) => {
   event.preventDefault();
   const [scope, typed] = [$("purge-scope").value, $("purge-value").value];
   if (scope === "all") return confirmPurge(scope);
-  if (scope !== "tag" && /=(REDACTED|…)(&|$)/.test(typed)) return tell("A value in this URL is hidden. Enter the whole URL.");
+  if (scope !== "tag" && /=(REDACTED|…)(&|$)|\/\/REDACTED@|\/t\/REDACTED|\\u\{/.test(typed)) return tell("A value in this URL is hidden. Enter the whole URL.");
   try {
     const behindRoutes = scope === "tag" ? [] : await resolve(scope, typed);
     confirmPurge(scope, [...new Set([...behindRoutes, typed])]);

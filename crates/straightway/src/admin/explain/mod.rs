@@ -20,6 +20,7 @@ use crate::clock::now_ms;
 use crate::http::problem::Problem;
 use crate::http::{etag, key};
 use crate::objects::names::is_url;
+use crate::shown::redacted_key;
 use crate::state::NodeState;
 
 /// The answer.
@@ -83,7 +84,7 @@ async fn of_route(
     Ok(Explanation {
         url: redacted(&format!("{scheme}://{host}{target}")).into_owned(),
         route: Some(route.name().to_string()),
-        key: redacted(&key).into_owned(),
+        key: redacted_key(&key),
         result: finding.served,
         reason: finding.reason,
         summary: summary::of(&finding),
@@ -132,7 +133,7 @@ async fn of_own_object(node: &NodeState, typed: &str) -> Result<Explanation, Pro
     Ok(Explanation {
         url: redacted(typed).into_owned(),
         route: None,
-        key: redacted(&key).into_owned(),
+        key: redacted_key(&key),
         result,
         reason: stored.is_none().then_some(Reason::NotYetStored),
         summary: summary.to_owned(),

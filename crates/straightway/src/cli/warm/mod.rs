@@ -187,7 +187,10 @@ fn warn_not_stored(path: &str, json: bool) {
         "{path} was delivered but not stored; it is too large for the cache, or its route does not store it"
     );
     if json {
-        eprintln!("{}", serde_json::json!({ "warning": text }));
+        eprintln!(
+            "{}",
+            crate::shown::harmless_json(&serde_json::json!({ "warning": text }).to_string())
+        );
     } else {
         eprintln!("warning: {}", harmless(&text));
     }

@@ -1,0 +1,57 @@
+//! Untrusted text, such as a key, in a form that is safe to show.
+use std::fmt::Write as _;
+
+use straightway_proxy::redacted;
+
+/// Whether a character controls a terminal, ends a line, or changes the direction of the text around it.
+fn is_control(char: char) -> bool {
+    char.is_control()
+        || matches!(char, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// Escapes control and direction characters.
+pub(crate) fn harmless(text: &str) -> String {
+    text.chars().fold(String::with_capacity(text.len()), |mut safe, char| {
+        if is_control(char) {
+            safe.extend(char.escape_default());
+        } else {
+            safe.push(char);
+        }
+        safe
+    })
+}
+
+/// Escapes those that JSON allows in its strings. The value stays the same.
+pub(crate) fn harmless_json(json: &str) -> String {
+    json.chars().fold(String::with_capacity(json.len()), |mut safe, char| {
+        if char > ' ' && is_control(char) {
+            // A string takes every write.
+            let _ = write!(safe, "\\u{:04x}", u32::from(char));
+        } else {
+            safe.push(char);
+        }
+        safe
+    })
+}
+
+/// A key without its secrets. The place of a URL's user holds the origin's address there, which is no secret and is needed to purge.
+pub(crate) fn redacted_key(key: &str) -> String {
+    match key.split_once("://").filter(|(scheme, _)| matches!(*scheme, "http" | "https")) {
+        Some((scheme, rest)) => format!("{scheme}://{}", redacted(rest)),
+        None => redacted(key).into_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn control_and_direction_characters_are_escaped_and_json_keeps_its_value() {
+        let text = "ä\n\u{7f}\u{9b}\u{200f}\u{202e}\u{2066}";
+        assert_eq!(harmless(text), r"ä\n\u{7f}\u{9b}\u{200f}\u{202e}\u{2066}");
+        let json = harmless_json(&serde_json::Value::from(text).to_string());
+        assert!(!json.contains(is_control), "{json}");
+        assert_eq!(serde_json::from_str::<String>(&json).expect("JSON"), text);
+    }
+}
