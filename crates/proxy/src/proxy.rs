@@ -236,6 +236,11 @@ impl Proxy {
         self.members.as_ref().filter(|_| !request.client.is_member && !request.signs_in())
     }
 
+    /// Returns once the responses whose bytes have arrived are stored. The caller limits the wait.
+    pub async fn stores_finished(&self) {
+        self.memory.stores_finished().await;
+    }
+
     /// The number of network threads.
     pub(crate) fn threads(&self) -> usize {
         self.clients.len().max(1)

@@ -28,6 +28,9 @@ const MAX_WAIT: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(5);
 /// After a wait has timed out, responses do not wait during this period, because slow origins hold the memory and not the device.
 const PAUSE: Duration = Duration::from_secs(10);
+/// How long a stop waits for responses that are not in the backlog. Their last bytes may be on the way to the cache, or still at the
+/// origin.
+const LAST_BYTES_WAIT: Duration = Duration::from_secs(2);
 
 /// The memory that is left.
 #[derive(Debug)]
@@ -139,13 +142,23 @@ impl MemoryBudget {
         self.ahead_units.clone().try_acquire_many_owned(units).ok()
     }
 
-    /// Counts a complete body of this length as waiting for the device, until the result is dropped.
+    /// Counts a complete body of this length as waiting for the device, until the result is dropped. A stop waits for that.
     pub(crate) fn add_to_backlog(&self, len: u64) -> Backlog<'_> {
         // The earlier parts of a long body are written already.
         let bytes = len.min(1 << 20);
         self.backlog_bytes.add(bytes);
         self.backlog_bodies.add(1);
         Backlog { budget: self, bytes }
+    }
+
+    /// Returns once the bodies that have arrived are stored.
+    pub(crate) async fn stores_finished(&self) {
+        let begun = tokio::time::Instant::now();
+        while self.backlog_bodies.amount.load(Ordering::SeqCst) > 0
+            || self.units.available_permits() < ALL_UNITS && begun.elapsed() < LAST_BYTES_WAIT
+        {
+            tokio::time::sleep(RETRY).await;
+        }
     }
 
     fn try_take(&self, units: u32) -> Option<OwnedSemaphorePermit> {
@@ -209,6 +222,20 @@ mod tests {
         let mut next = std::pin::pin!(next);
         assert!(matches!(futures_util::poll!(&mut next), std::task::Poll::Ready(None)));
         drop(taken);
+    }
+
+    #[tokio::test]
+    async fn a_stop_waits_for_the_backlog_and_for_responses_before_it() {
+        let budget = MemoryBudget::default();
+        let is_finished =
+            || futures_util::FutureExt::now_or_never(budget.stores_finished()).is_some();
+        let memory = budget.take(Some(1)).await;
+        assert!(!is_finished());
+        let backlog = budget.add_to_backlog(1);
+        drop(memory);
+        assert!(!is_finished());
+        drop(backlog);
+        assert!(is_finished());
     }
 
     #[test]

@@ -122,7 +122,13 @@ async fn run(
         adopt(&pool, accepted);
     }
     pool.wake_all();
-    let finished = pool.finished();
+    let finished = async {
+        pool.finished().await;
+        // Stores are tasks of this thread, and go on after their clients have the last byte.
+        if let Some(proxy) = pool.node.proxied() {
+            proxy.stores_finished().await;
+        }
+    };
     tokio::pin!(finished);
     loop {
         tokio::select! {
