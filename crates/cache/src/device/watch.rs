@@ -15,11 +15,29 @@ use crate::error::CacheError;
 const GRACE: Duration = Duration::from_millis(100);
 /// A wait ends after this many times its timeout even if the disk answers, because its queue is then too long.
 const QUEUE_FACTOR: u32 = 5;
+/// The most that the time between two readings of a [`RunningClock`] counts.
+const MAX_STEP: Duration = Duration::from_millis(300);
+
+/// A clock that stands still while its readers do not run, as in a stopped process, a paused virtual machine or a busy thread.
+#[derive(Debug, Default)]
+struct RunningClock {
+    last_read: Option<Instant>,
+    time: Duration,
+}
+
+impl RunningClock {
+    fn read(&mut self) -> Duration {
+        let now = Instant::now();
+        let step = self.last_read.replace(now).map(|last| now.duration_since(last));
+        self.time += step.unwrap_or_default().min(MAX_STEP);
+        self.time
+    }
+}
 
 /// The unfinished reads, writes and flushes of a cache file. Clones share them.
 ///
 /// The disk is *stalled* for a caller if one of them is older than the caller's timeout. So the first callers wait for the timeout, and
-/// later ones do not.
+/// later ones do not. Operations age only while a caller waits or calls [`Self::tick`], so a pause of the process is no stall.
 #[doc(hidden)]
 #[derive(Debug, Clone, Default)]
 pub struct DiskWatch(Arc<Mutex<Unfinished>>);
@@ -27,8 +45,9 @@ pub struct DiskWatch(Arc<Mutex<Unfinished>>);
 #[derive(Debug, Default)]
 struct Unfinished {
     /// When each began, by its number. Threads and the depth of the ring limit how many there are.
-    began: BTreeMap<u64, Instant>,
+    began: BTreeMap<u64, Duration>,
     next: u64,
+    clock: RunningClock,
 }
 
 /// An operation of the disk, until this is dropped.
@@ -47,24 +66,33 @@ impl Drop for Watched {
 /// One wait for the disk, for callers that poll. It begins at its first [`DiskWatch::poll_stalled`].
 #[doc(hidden)]
 #[derive(Debug, Default)]
-pub struct DiskWait(Option<(Instant, Pin<Box<Sleep>>)>);
+pub struct DiskWait(Option<(RunningClock, Pin<Box<Sleep>>)>);
 
 impl DiskWatch {
     pub(crate) fn begin(&self) -> Watched {
         let mut unfinished = self.0.lock();
         let number = unfinished.next;
         unfinished.next += 1;
-        unfinished.began.insert(number, Instant::now());
+        let now = unfinished.clock.read();
+        unfinished.began.insert(number, now);
         Watched { watch: self.clone(), number }
     }
 
-    pub(crate) fn oldest(&self) -> Option<Instant> {
-        self.0.lock().began.first_key_value().map(|(_, began)| *began)
+    /// The age of the oldest unfinished operation.
+    pub(crate) fn oldest(&self) -> Option<Duration> {
+        let mut unfinished = self.0.lock();
+        let began = *unfinished.began.first_key_value()?.1;
+        Some(unfinished.clock.read().saturating_sub(began))
+    }
+
+    /// Lets operations age while no caller waits for them. To be called four times a second.
+    pub fn tick(&self) {
+        self.0.lock().clock.read();
     }
 
     /// Whether an operation has been unfinished for `timeout`.
     pub fn is_stalled(&self, timeout: Duration) -> bool {
-        self.oldest().is_some_and(|began| began.elapsed() >= timeout)
+        self.oldest().is_some_and(|age| age >= timeout)
     }
 
     /// Awaits the future that `work` makes, and drops it if the disk is stalled. A change that it has queued may still take effect.
@@ -95,16 +123,18 @@ impl DiskWatch {
         timeout: Duration,
         cx: &mut Context<'_>,
     ) -> Poll<()> {
-        let (began, timer) = wait.0.get_or_insert_with(|| (Instant::now(), Box::pin(sleep(GRACE))));
+        let (waited, timer) = wait.0.get_or_insert_with(|| {
+            let clock = RunningClock { last_read: Some(Instant::now()), time: Duration::ZERO };
+            (clock, Box::pin(sleep(GRACE)))
+        });
         loop {
             ready!(timer.as_mut().poll(cx));
             // The timer only wakes. The disk's threads do not share the runtime's clock, which a test may move.
-            let oldest = self.oldest().map(|oldest| oldest.elapsed());
-            let left = time_left(began.elapsed(), oldest.unwrap_or_default(), timeout);
+            let left = time_left(waited.read(), self.oldest().unwrap_or_default(), timeout);
             if left.is_zero() {
                 return Poll::Ready(());
             }
-            timer.set(sleep(left));
+            timer.set(sleep(left.min(GRACE)));
         }
     }
 }
@@ -129,6 +159,15 @@ mod tests {
         {
             assert_eq!(time_left(ms(waited), ms(oldest), ms(2000)), ms(left), "{waited} {oldest}");
         }
+    }
+
+    #[test]
+    fn a_pause_of_the_process_is_no_stall() {
+        let (watch, pause) = (DiskWatch::default(), Duration::from_secs(3));
+        let _unfinished = watch.begin();
+        watch.0.lock().clock.last_read = Instant::now().checked_sub(pause);
+        assert_eq!(watch.oldest(), Some(MAX_STEP));
+        assert!(!watch.is_stalled(Duration::from_secs(2)));
     }
 
     #[tokio::test]

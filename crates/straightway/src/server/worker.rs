@@ -147,6 +147,7 @@ async fn run(
 async fn sweep(pool: Arc<Pool>) {
     let started = Instant::now();
     loop {
+        pool.node.storage.watch().tick();
         // The limits may have changed.
         let limits = pool.node.limits();
         let shortest = limits.header_timeout.min(limits.idle_timeout).min(limits.send_timeout);
