@@ -1,5 +1,6 @@
 //! Commands for developers: `cargo xtask test|tidy|stress|soak|ratchet|bench`.
 #![forbid(unsafe_code)]
+mod digest;
 mod ratchet;
 mod soak;
 mod stress;
@@ -69,7 +70,7 @@ enum Task {
     },
     /// Run one node and a cluster of three under load, kills, stops and reloads, and check every response
     Soak(soak::Options),
-    /// Count the instructions and system calls of five kinds of requests, and compare them with the baseline
+    /// Count the instructions and system calls of several kinds of requests, and compare them with the baseline
     Ratchet(ratchet::Options),
     /// Run the benchmarks, each beside other programs or libraries
     Bench {
@@ -93,7 +94,7 @@ enum Bench {
     Cold,
     /// 1.5 million small objects: memory, restart, lists and purges
     Keys,
-    /// A model of 4 GiB behind a mirror: eight clients at once, a second pull, and the cost of verification
+    /// A model of 4 GiB behind a mirror: eight clients at once, a second pull, the cost of verification, and a cold pull from a slow origin
     Mirror,
     /// Acquiring and releasing buffers, beside malloc, mimalloc and other pools
     Pool,

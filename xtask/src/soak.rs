@@ -1,10 +1,12 @@
 //! `cargo xtask soak`: one node and a cluster of three, as real processes under load and trouble, with every response checked.
 //!
-//! Each of the two [deployments](deployment) has its own [origin], [readers], [purges], [uploads] and [trouble]. [`usage`] samples the
+//! Each of the two [deployments](deployment) has its own [origin], [hub], [readers], [purges], [uploads] and [trouble]. [`usage`] samples the
 //! processes meanwhile, and [`aftermath`] checks them at rest.
 mod aftermath;
 mod cgroup;
 mod deployment;
+mod excuses;
+mod hub;
 mod node;
 mod origin;
 mod purges;

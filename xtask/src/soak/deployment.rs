@@ -1,4 +1,4 @@
-//! A single node or a cluster, in front of an origin of its own.
+//! A single node or a cluster, in front of an origin and a hub of its own.
 use std::fmt::Display;
 use std::io;
 use std::ops::Range;
@@ -10,9 +10,11 @@ use straightway_testing::Random;
 use straightway_testing::http::Answer;
 use straightway_testing::origin::Origin;
 
+use super::excuses::Excuse;
+use super::hub::Hub;
 use super::node::{Node, holds_in_time};
 use super::origin;
-use super::report::Report;
+use super::report::{REQUESTS, Report};
 use super::site::Site;
 
 /// How long the other members may take to notice that a member is back.
@@ -23,6 +25,7 @@ pub(super) struct Deployment {
     pub(super) nodes: Vec<Node>,
     pub(super) site: Arc<Site>,
     pub(super) origin: Origin,
+    pub(super) hub: Hub,
 }
 
 impl Deployment {
@@ -35,7 +38,8 @@ impl Deployment {
     ) -> io::Result<Self> {
         let site = Arc::new(Site::new(random));
         let origin = origin::start(site.clone(), random);
-        let mut deployment = Self { nodes: Vec::new(), site, origin };
+        let hub = Hub::start(&site, random);
+        let mut deployment = Self { nodes: Vec::new(), site, origin, hub };
         for name in names {
             let ticket = deployment.nodes.first().map(|first| {
                 let ask = || first.api("POST", "/api/cluster/ticket", Some(&serde_json::json!({})));
@@ -70,10 +74,9 @@ impl Deployment {
             (0..edition % 5).map(|n| route(&format!("/unused-{edition}-{n}/"))).collect();
         let (idle, ttl, stall) =
             (120 + edition % 7, 1 + edition % 9, origin::STALL_TIMEOUT.as_secs());
-        let site = route("/site/");
-        format!(
-            "idle_timeout = \"{idle}s\"\n{unused}{site}stall_timeout = \"{stall}s\"\nttl = \"{ttl}m\"\n"
-        )
+        let (site, mirror) = (route("/site/"), self.hub.route());
+        let times = format!("stall_timeout = \"{stall}s\"\nttl = \"{ttl}m\"\n");
+        format!("idle_timeout = \"{idle}s\"\n{unused}{site}{times}{mirror}{times}")
     }
 
     pub(super) fn is_cluster(&self) -> bool {
@@ -106,13 +109,14 @@ impl Deployment {
         what: impl Display,
         report: &Report,
     ) -> Option<Answer> {
+        report.count(REQUESTS);
         match result {
             Ok(answer) if expected.contains(&answer.status) => return Some(answer),
             Err(error) if is_timeout(&error) => report.violation("hang", what),
-            _ if self.was_troubled_since(since) => report.count("errors with a cause"),
+            _ if self.was_troubled_since(since) => report.excuse(Excuse::NodeInTrouble),
             // On a busy machine, a majority may miss its deadline at any time. `aftermath` checks that the cluster recovers.
             Ok(answer) if answer.status == 503 && self.is_cluster() => {
-                report.count("refusals of the cluster");
+                report.excuse(Excuse::NoMajority);
             }
             // Likewise a disk that all nodes share (docs/running.md, "A disk that fails or does not answer").
             Ok(answer)
@@ -120,7 +124,7 @@ impl Deployment {
                     && String::from_utf8_lossy(&answer.body)
                         .contains("the disk does not answer") =>
             {
-                report.count("refusals because of a slow disk");
+                report.excuse(Excuse::SlowDisk);
             }
             Ok(answer) => {
                 let detail = String::from_utf8_lossy(&answer.body);

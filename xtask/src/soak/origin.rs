@@ -18,17 +18,26 @@ const ECHO: Duration = Duration::from_secs(2);
 
 /// Starts the server.
 pub(super) fn start(site: Arc<Site>, random: &mut Random) -> Origin {
+    serve(site, random, |exchange| exchange.reply())
+}
+
+/// Starts a server whose script can delay and fail as this one's does.
+pub(super) fn serve(
+    site: Arc<Site>,
+    random: &mut Random,
+    script: impl Fn(&mut Exchange) -> Reply + Send + Sync + 'static,
+) -> Origin {
     let seeds = AtomicU64::new(random.next_u64());
     Origin::unrecorded(move |asked| {
         let random = Random::new(seeds.fetch_add(1, SeqCst));
-        Exchange { asked, site: &site, random }.reply()
+        script(&mut Exchange { asked, site: &site, random })
     })
 }
 
 /// One request.
-struct Exchange<'a> {
-    asked: &'a Asked,
-    site: &'a Site,
+pub(super) struct Exchange<'a> {
+    pub(super) asked: &'a Asked,
+    pub(super) site: &'a Site,
     random: Random,
 }
 
@@ -49,7 +58,7 @@ impl Exchange<'_> {
     }
 
     /// The failure, if there is one.
-    fn delay_or_fail(&mut self, file: &File) -> Option<Reply> {
+    pub(super) fn delay_or_fail(&mut self, file: &File) -> Option<Reply> {
         if self.random.one_in(4) {
             thread::sleep(Duration::from_millis(self.random.below(150)));
         }
@@ -59,7 +68,8 @@ impl Exchange<'_> {
         })
     }
 
-    fn file(&mut self, file: &Arc<File>, version: u32) -> Reply {
+    /// A version of a file, as the request asks for it.
+    pub(super) fn file(&mut self, file: &Arc<File>, version: u32) -> Reply {
         let asked = self.asked;
         let kind = asked.field("x-kind").unwrap_or_default();
         let etag = match file.validator {

@@ -15,7 +15,7 @@ const REMOVAL_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) fn run(deployment: &Deployment, report: &Report, mut random: Random) {
     while report.pause_about(400, &mut random) {
         let (file, node) = (deployment.site.pick(&mut random), deployment.pick(&mut random));
-        let url = |path: &str| format!("{}{path}", deployment.origin.url());
+        let url = |path: &str| deployment.hub.url(path).unwrap_or(deployment.origin.url() + path);
         let purge = |what: serde_json::Value| (node.admin, "POST", "/api/purge", what.to_string());
         let is_file = |other: &File| other.path == file.path;
         let (request, covers): (_, &dyn Fn(&File) -> bool) = match random.below(1000) {
@@ -23,13 +23,19 @@ pub(super) fn run(deployment: &Deployment, report: &Report, mut random: Random) 
                 file.change();
                 continue;
             }
+            // A mirror has no tags, and keys of its own for one URL.
+            250..970 | 985..999 if file.is_model() => {
+                ((node.data, "PURGE", file.path.as_str(), String::new()), &is_file)
+            }
             250..480 => (purge(json!({ "key": url(&file.path) })), &is_file),
             480..710 => ((node.data, "PURGE", file.path.as_str(), String::new()), &is_file),
             710..970 => ((node.data, "POST", file.path.as_str(), String::new()), &is_file),
             970..985 => (purge(json!({ "prefix": url(&file.folder) })), &|other| {
                 other.folder == file.folder
             }),
-            985..999 => (purge(json!({ "tag": file.tag })), &|other| other.tag == file.tag),
+            985..999 => (purge(json!({ "tag": file.tag })), &|other| {
+                other.tag == file.tag && !other.is_model()
+            }),
             _ => (purge(json!({ "all": true })), &|_| true),
         };
         let covered = deployment.site.files.iter().filter(|other| covers(other));

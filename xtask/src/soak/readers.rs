@@ -9,8 +9,10 @@ use straightway_testing::Random;
 use straightway_testing::http::{Answer, Client, content_range, selected};
 
 use super::deployment::{Deployment, is_timeout};
+use super::excuses::Excuse;
+use super::hub;
 use super::node::Node;
-use super::report::Report;
+use super::report::{REQUESTS, Report};
 use super::site::{File, MIB, SLICE};
 
 /// The average rate of one client.
@@ -119,8 +121,12 @@ impl<'a> Download<'a> {
     /// Returns the version of the response, and the bytes of it that the body must have.
     fn check_head(&mut self, head: &Answer) -> Result<(u32, Range<u64>), End> {
         let wrong = || End::Violation("wrong head", format!("{head:?}"));
-        let version =
-            head.header("x-version").and_then(|text| text.parse().ok()).ok_or_else(wrong)?;
+        let version = if self.file.is_model() {
+            hub::version_of(head)
+        } else {
+            head.header("x-version").and_then(|text| text.parse().ok())
+        };
+        let version = version.ok_or_else(wrong)?;
         if version < self.floor {
             let detail = format!("version {version}, though all below {} were purged", self.floor);
             return Err(End::Violation("purged version", detail));
@@ -180,19 +186,19 @@ impl<'a> Download<'a> {
         report: &Report,
     ) -> bool {
         report.add("bytes checked", self.received);
+        report.add("bytes checked of models", self.received * u64::from(self.file.is_model()));
+        report.count(REQUESTS);
         let Err(end) = result else { return true };
-        // Trouble of another member is no cause, because the node can ask the origin itself.
-        let has_cause =
-            self.node.was_troubled_since(opened) || self.file.has_failed_since(self.began);
         match end {
             End::Left => report.count("clients that left"),
             End::Violation(kind, detail) => {
                 report.violation(kind, format_args!("{self}: {detail}"));
             }
             End::Broken(error) if is_timeout(&error) => report.violation("hang", self),
-            End::Status(_) | End::Broken(_) if has_cause => report.count("errors with a cause"),
-            End::Broken(_) if self.may_be_cut(deployment) => {
-                report.count("transfers that could not be resumed");
+            End::Status(_) | End::Broken(_)
+                if let Some(excuse) = self.excuse(&end, opened, deployment) =>
+            {
+                report.excuse(excuse);
             }
             End::Broken(error) => {
                 report
@@ -209,11 +215,24 @@ impl<'a> Download<'a> {
         false
     }
 
-    /// Whether the body may have lost its source when the origin could not resume it (docs/origins.md, "Delivery").
-    fn may_be_cut(&self, deployment: &Deployment) -> bool {
-        let has_changed = self.file.version() > self.version;
-        let has_lost_member = deployment.was_troubled_since(self.began);
-        self.cache_status.is_some() && (has_changed || has_lost_member && !self.file.can_resume())
+    fn excuse(&self, end: &End, opened: Instant, deployment: &Deployment) -> Option<Excuse> {
+        // Trouble of another member is no cause, because the node can ask the origin itself.
+        if self.node.was_troubled_since(opened) {
+            return Some(Excuse::NodeInTrouble);
+        }
+        if self.file.has_failed_since(self.began) {
+            return Some(Excuse::OriginFailed);
+        }
+        // A body may lose its source when the origin cannot resume it (docs/origins.md, "Delivery").
+        let status = self.cache_status.as_deref().filter(|_| matches!(end, End::Broken(_)))?;
+        if is_plain_hit(status, self.file.len(self.version)) {
+            None
+        } else if self.file.version() > self.version {
+            Some(Excuse::FileChanged)
+        } else {
+            let has_lost_member = deployment.was_troubled_since(self.began);
+            (has_lost_member && !self.file.can_resume()).then_some(Excuse::MemberLost)
+        }
     }
 }
 
@@ -229,6 +248,11 @@ impl fmt::Display for Download<'_> {
     }
 }
 
+/// Whether the node that was asked had the whole body. Its entry is the last one. A hit of several slices may lack the later ones.
+fn is_plain_hit(cache_status: &str, len: u64) -> bool {
+    len <= SLICE && cache_status.rsplit(", ").next().is_some_and(|own| own.contains("; hit"))
+}
+
 /// A range that a body of at least `len` bytes can satisfy. Many begin at or just before the border of a slice.
 fn any_range(len: u64, random: &mut Random) -> String {
     let anywhere = random.below(len);
@@ -237,5 +261,18 @@ fn any_range(len: u64, random: &mut Random) -> String {
         0 => format!("bytes={first}-"),
         1 => "bytes=-5000".to_owned(),
         _ => format!("bytes={first}-{}", first + random.one_of(&[0, 999, 70_000, MIB, 9 * MIB])),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn misses_relayed_hits_and_slices_are_no_plain_hits() {
+        assert!(is_plain_hit("straightway; hit; ttl=1", SLICE));
+        assert!(!is_plain_hit("straightway; hit; ttl=1", SLICE + 1));
+        assert!(!is_plain_hit("straightway; fwd=uri-miss", 1));
+        assert!(!is_plain_hit("straightway; hit, straightway; fwd=uri-miss", 1));
     }
 }

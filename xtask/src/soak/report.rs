@@ -6,6 +6,10 @@ use std::time::{Duration, Instant};
 
 use straightway_testing::Random;
 
+use super::excuses::Excuse;
+
+/// The counter that the limits of excuses refer to.
+pub(super) const REQUESTS: &str = "requests";
 /// Violations of one kind that are printed. Further ones are only counted.
 const SHOWN: u64 = 10;
 
@@ -15,14 +19,15 @@ pub(super) struct Report {
     began: Instant,
     pub(super) duration: Duration,
     counters: Mutex<BTreeMap<&'static str, u64>>,
+    excuses: Mutex<BTreeMap<Excuse, u64>>,
     /// For each kind: how many there were, and the first one.
     violations: Mutex<BTreeMap<&'static str, (u64, String)>>,
 }
 
 impl Report {
     pub(super) fn new(duration: Duration) -> Self {
-        let (counters, violations) = Default::default();
-        Self { began: Instant::now(), duration, counters, violations }
+        let (counters, excuses, violations) = Default::default();
+        Self { began: Instant::now(), duration, counters, excuses, violations }
     }
 
     /// The share of the run that has passed, from 0 to 1 and beyond.
@@ -53,6 +58,10 @@ impl Report {
         self.add(counter, 1);
     }
 
+    pub(super) fn excuse(&self, excuse: Excuse) {
+        *lock(&self.excuses).entry(excuse).or_default() += 1;
+    }
+
     pub(super) fn violation(&self, kind: &'static str, detail: impl Display) {
         let mut violations = lock(&self.violations);
         let (count, _) = violations.entry(kind).or_insert_with(|| (0, detail.to_string()));
@@ -62,10 +71,18 @@ impl Report {
         }
     }
 
-    /// Prints the counters. Returns a line for each kind of violation.
+    /// Prints the counters and the excuses. Returns a line for each kind of violation.
     pub(super) fn close(self) -> Vec<String> {
         for (counter, count) in lock(&self.counters).iter() {
             println!("{count:>14} {counter}");
+        }
+        let requests = lock(&self.counters).get(REQUESTS).copied().unwrap_or_default();
+        for (excuse, &count) in lock(&self.excuses).iter() {
+            let (name, limit) = (excuse.name(), excuse.limit(requests));
+            println!("{count:>14} excused, of at most {limit}: {name}");
+            if count > limit {
+                self.violation("too many excuses", format_args!("{count} {name}"));
+            }
         }
         let line = |(kind, (count, first)): (_, &(u64, String))| {
             format!("VIOLATION {kind} ({count} in all): {first}")
@@ -77,4 +94,20 @@ impl Report {
 /// Locks even after a panic of another thread, which fails the run when that thread is joined.
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_excuse_that_applies_too_often_is_a_violation() {
+        let violations = |times| {
+            let report = Report::new(Duration::ZERO);
+            report.add(REQUESTS, 1000);
+            (0..times).for_each(|_| report.excuse(Excuse::FileChanged));
+            report.close().len()
+        };
+        assert_eq!([violations(20), violations(21)], [0, 1]);
+    }
 }

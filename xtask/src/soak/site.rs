@@ -10,8 +10,12 @@ use super::report::lock;
 pub(super) const MIB: u64 = 1 << 20;
 /// A node fetches ranges in slices of this length.
 pub(super) const SLICE: u64 = 8 * MIB;
-/// Together about three times a node's cache.
+/// Together about four times a node's cache.
 const FILES: u64 = 240;
+/// One in this many files is a model behind the mirror.
+const MODELS_ONE_IN: u64 = 10;
+/// The path of the mirror at a node.
+pub(super) const MIRROR: &str = "/huggingface";
 /// The files that get half of all requests.
 const HOT: u64 = 24;
 /// The number of folders, and of tags.
@@ -75,10 +79,18 @@ impl File {
             70..95 => random.below(3 * MIB),
             _ => SLICE + random.below(12 * MIB),
         };
+        let is_model = number % MODELS_ONE_IN == 3;
+        let longest = match (is_model, number / MODELS_ONE_IN % 4) {
+            // Three or four slices, which a node may fetch side by side.
+            (true, 1) => 2 * SLICE + 6 * MIB + random.below(8 * MIB),
+            // Shorter bodies would not differ between versions.
+            (true, _) => longest.max(100),
+            (false, _) => longest,
+        };
         let lifetime = random.one_of(&[1, 2, 3600, 3600]);
         let more = random.one_of(&["", "", ", stale-while-revalidate=3", ", must-revalidate"]);
         let folder = format!("/site/{}/", number % GROUPS);
-        Self {
+        let file = Self {
             path: format!("{folder}{number}"),
             folder,
             tag: format!("tag{}", number / GROUPS % GROUPS),
@@ -91,7 +103,18 @@ impl File {
             version: AtomicU32::new(1),
             floor: AtomicU32::new(1),
             failed_until: Mutex::new(None),
+        };
+        if !is_model {
+            return file;
         }
+        let folder = format!("{MIRROR}/owner{}/", number % GROUPS);
+        let path = format!("{folder}model{number}/resolve/main/weights");
+        Self { folder, path, validator: Strong, is_chunked: false, varies: false, ..file }
+    }
+
+    /// Whether the hub has it, and clients get it through the mirror.
+    pub(super) fn is_model(&self) -> bool {
+        self.path.starts_with(MIRROR)
     }
 
     pub(super) fn len(&self, version: u32) -> u64 {
