@@ -1,4 +1,4 @@
-//! `cargo xtask ratchet`: counts the instructions and system calls of five kinds of requests, and compares them with a baseline.
+//! `cargo xtask ratchet`: counts the instructions and system calls of several kinds of requests, and compares them with a baseline.
 //!
 //! The [node] runs under callgrind, with clocks that stand still, and gets the [requests] one at a time. Each is counted by itself, from
 //! an idle node to an idle node. The typical counts of these samples are compared with the [baseline].

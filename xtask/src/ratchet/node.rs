@@ -41,12 +41,13 @@ pub(super) struct Node {
 }
 
 impl Node {
-    /// Starts a node in a new folder, with a route from `/origin/` to `origin`, and waits until it is ready.
+    /// Starts a node in a new folder, with a route from `/origin/` to `origin` and a mirror of it, and waits until it is ready.
     pub(super) fn start(program: &Path, folder: &Path, origin: SocketAddr) -> io::Result<Self> {
         fs::create_dir_all(folder)?;
         let folder = fs::canonicalize(folder)?;
         let route = format!("[[route]]\npath = \"/origin/\"\norigin = \"http://{origin}\"\n");
-        fs::write(folder.join("straightway.toml"), route)?;
+        let mirror = format!("[[route]]\nmirror = \"huggingface\"\norigin = \"http://{origin}\"\n");
+        fs::write(folder.join("straightway.toml"), route + &mirror)?;
         for name in ["tls-cert.pem", "tls-key.pem"] {
             fs::copy(Path::new("crates/straightway/tests/fixtures").join(name), folder.join(name))?;
         }

@@ -9,6 +9,8 @@ use straightway_testing::http::{Client, field, read_head};
 use straightway_testing::origin::{Origin, Reply};
 use straightway_testing::{PATIENCE, Process, random_bytes};
 
+const COMMIT: &str = "0123456789abcdef0123456789abcdef01234567";
+
 /// One kind of request.
 #[derive(Debug)]
 pub(super) struct Case {
@@ -21,6 +23,7 @@ pub(super) struct Case {
 enum Kind {
     Hit,
     TlsHit,
+    MirrorHit,
     Miss,
     Put,
 }
@@ -29,9 +32,13 @@ enum Kind {
 pub(super) const CASES: &[Case] = &[
     Case { name: "hit of 1 KiB", kind: Kind::Hit, body_bytes: 1 << 10 },
     Case { name: "hit of 1 MiB", kind: Kind::Hit, body_bytes: 1 << 20 },
+    // A body above 1 MiB never counts as hot, so each hit checks its pages.
+    Case { name: "hit of 1088 KiB", kind: Kind::Hit, body_bytes: 1088 << 10 },
     Case { name: "TLS hit of 64 KiB", kind: Kind::TlsHit, body_bytes: 64 << 10 },
     Case { name: "miss of 1 KiB", kind: Kind::Miss, body_bytes: 1 << 10 },
     Case { name: "PUT of 1 KiB", kind: Kind::Put, body_bytes: 1 << 10 },
+    Case { name: "mirror's hit of 1 KiB", kind: Kind::MirrorHit, body_bytes: 1 << 10 },
+    Case { name: "miss of 1 MiB", kind: Kind::Miss, body_bytes: 1 << 20 },
 ];
 
 /// One plain connection, and one over TLS through `openssl s_client`.
@@ -61,7 +68,8 @@ impl Clients {
     /// Like [`Self::ask`], after the warm-up: fails if a hit was none.
     pub(super) fn ask_again(&mut self, case: &Case) -> io::Result<()> {
         let status = self.ask(case)?;
-        if status.contains("hit") != matches!(case.kind, Kind::Hit | Kind::TlsHit) {
+        if status.contains("hit") != matches!(case.kind, Kind::Hit | Kind::TlsHit | Kind::MirrorHit)
+        {
             return Err(io::Error::other(format!("{}: Cache-Status is `{status}`", case.name)));
         }
         Ok(())
@@ -74,6 +82,7 @@ impl Clients {
         let mut body = body(len);
         let line = match case.kind {
             Kind::Hit | Kind::TlsHit => format!("GET /origin/hit/{len} HTTP/1.1"),
+            Kind::MirrorHit => format!("GET /huggingface/a/b/resolve/{COMMIT}/{len} HTTP/1.1"),
             Kind::Miss => format!("GET /origin/{number:06}/{len} HTTP/1.1"),
             Kind::Put => format!("PUT /{number:06} HTTP/1.1\r\ncontent-length: {len}"),
         };
@@ -104,11 +113,15 @@ fn body(len: usize) -> Vec<u8> {
     random_bytes(1, len)
 }
 
-/// An origin that has a body for any path that ends with its length.
+/// An origin that has a body for any path that ends with its length. It is also the hub of the mirror.
 pub(super) fn origin() -> Origin {
     Origin::unrecorded(|asked| {
         let len = asked.target.rsplit('/').next().and_then(|len| len.parse().ok());
-        let reply = len.map_or(Reply::status(404), |len| Reply::ok(body(len)));
-        reply.with("cache-control: max-age=3600").with("etag: \"1\"")
+        let Some(body) = len.map(body) else { return Reply::status(404) };
+        if asked.target.contains(COMMIT) {
+            let digest = format!("x-linked-etag: \"{}\"", crate::digest::sha256(&body));
+            return Reply::ok(body).with(digest).with(format!("x-repo-commit: {COMMIT}"));
+        }
+        Reply::ok(body).with("cache-control: max-age=3600").with("etag: \"1\"")
     })
 }
