@@ -4,6 +4,9 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 fn has(program: &str) -> bool {
+    if Path::new(program).is_absolute() {
+        return Path::new(program).exists();
+    }
     Command::new("which")
         .arg(program)
         .stdout(Stdio::null())
@@ -11,7 +14,7 @@ fn has(program: &str) -> bool {
         .is_ok_and(|status| status.success())
 }
 
-/// Installs the packages whose program is missing, each given as program and package.
+/// Installs the packages whose program is missing, each given as program and package. A plugin is given by its path.
 pub fn packages(packages: &[(&str, &str)]) {
     let missing: Vec<&str> =
         packages.iter().filter(|(program, _)| !has(program)).map(|(_, package)| *package).collect();

@@ -2,6 +2,7 @@
 pub mod install;
 pub mod processes;
 pub mod sys;
+pub mod traffic_server;
 
 use tempfile::TempDir;
 

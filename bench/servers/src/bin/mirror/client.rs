@@ -1,6 +1,7 @@
 //! A client that pulls the model as the Python client does: `HEAD`, then `GET` on the same connection.
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use bench_servers::sys;
@@ -60,4 +61,52 @@ pub fn pull(node: SocketAddr, path: &str, model: &Model, body: Body) -> io::Resu
         received += len as u64;
     }
     Ok(Pulled { first_byte, last_byte: began.elapsed().as_secs_f64() })
+}
+
+/// Sends a `HEAD`, and waits for any answer.
+pub fn ask_head(server: SocketAddr, path: &str) -> io::Result<()> {
+    Head::read(&mut send(server, "HEAD", path, "")?).map(drop)
+}
+
+/// Compares the model or a range of it as it arrives, for at most `limit`. Returns the number of bytes that arrived.
+pub fn pull_for(
+    server: SocketAddr,
+    path: &str,
+    model: &Model,
+    range: Option<Range<u64>>,
+    limit: Duration,
+) -> io::Result<u64> {
+    let began = Instant::now();
+    let field = range.as_ref().map(|it| format!("Range: bytes={}-{}\r\n", it.start, it.end - 1));
+    let mut reader = send(server, "GET", path, &field.unwrap_or_default())?;
+    let (head, Range { start, end }) = (Head::read(&mut reader)?, range.unwrap_or(0..model.len));
+    let (status, len) = (head.word(1), head.field("content-length").unwrap_or("no"));
+    if len.parse() != Ok(end - start) {
+        return Err(io::Error::other(format!("GET {path}: {status} with {len} bytes")));
+    }
+    let mut at = start;
+    while at < end && began.elapsed() < limit {
+        sys::check_interrupt()?;
+        let bytes = reader.fill_buf()?;
+        let len = bytes.len();
+        if len == 0 || !model.has_at(at, bytes) {
+            return Err(io::Error::other(format!("{path}: no or wrong bytes after {at}")));
+        }
+        reader.consume(len);
+        at += len as u64;
+    }
+    Ok(at - start)
+}
+
+fn send(
+    to: SocketAddr,
+    method: &str,
+    path: &str,
+    fields: &str,
+) -> io::Result<impl BufRead + use<>> {
+    let mut socket = TcpStream::connect(to)?;
+    socket.set_read_timeout(Some(PATIENCE))?;
+    socket
+        .write_all(format!("{method} {path} HTTP/1.1\r\nHost: {to}\r\n{fields}\r\n").as_bytes())?;
+    Ok(BufReader::with_capacity(READ_BYTES, socket))
 }

@@ -4,6 +4,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 use crate::head::Head;
 use crate::model::Model;
@@ -18,14 +19,17 @@ pub const UNVERIFIED: &str = "unverified";
 pub struct Hub {
     pub address: SocketAddr,
     pub storage: SocketAddr,
-    transfers: Arc<AtomicU64>,
+    model_bytes: u64,
+    sent_bytes: Arc<AtomicU64>,
 }
 
 impl Hub {
-    pub fn start(model: &Arc<Model>) -> io::Result<Self> {
-        let transfers = Arc::<AtomicU64>::default();
-        let (own, counter) = (model.clone(), transfers.clone());
-        let storage = serve(move |request, socket| send_file(&own, &counter, request, socket))?;
+    /// `rate` is the most bytes a second that the storage gives one connection.
+    pub fn start(model: &Arc<Model>, rate: Option<u64>) -> io::Result<Self> {
+        let sent_bytes = Arc::<AtomicU64>::default();
+        let (own, counter) = (model.clone(), sent_bytes.clone());
+        let storage =
+            serve(move |request, socket| send_file(&own, rate, &counter, request, socket))?;
         let (digest, len) = (model.sha256(), model.len);
         let address = serve(move |request, mut socket| {
             let promise = match request.word(1) {
@@ -42,12 +46,12 @@ impl Hub {
             );
             socket.write_all(head.as_bytes())
         })?;
-        Ok(Self { address, storage, transfers })
+        Ok(Self { address, storage, model_bytes: len, sent_bytes })
     }
 
-    /// The responses with more than one byte that the storage has begun since the last call.
+    /// How often the storage has sent the model since the last call, whole or in ranges, rounded.
     pub fn take_transfers(&self) -> u64 {
-        self.transfers.swap(0, Ordering::SeqCst)
+        (self.sent_bytes.swap(0, Ordering::SeqCst) + self.model_bytes / 2) / self.model_bytes
     }
 }
 
@@ -80,7 +84,8 @@ fn serve(
 
 fn send_file(
     model: &Model,
-    transfers: &AtomicU64,
+    rate: Option<u64>,
+    sent_bytes: &AtomicU64,
     request: &Head,
     mut socket: &TcpStream,
 ) -> io::Result<()> {
@@ -100,8 +105,18 @@ fn send_file(
     if request.word(0) == "HEAD" {
         return Ok(());
     }
-    transfers.fetch_add(u64::from(len > 1), Ordering::SeqCst);
-    model.send(range, socket)
+    let (began, step) = (Instant::now(), if rate.is_some() { 64 << 10 } else { 4 << 20 });
+    for at in range.clone().step_by(step) {
+        let end = range.end.min(at + step as u64);
+        if let Some(rate) = rate {
+            let due = Duration::from_secs_f64((end - range.start) as f64 / rate as f64);
+            std::thread::sleep(due.saturating_sub(began.elapsed()));
+        }
+        // Counted first, so that a client cannot end before its bytes are counted.
+        sent_bytes.fetch_add(end - at, Ordering::SeqCst);
+        model.send(at..end, socket)?;
+    }
+    Ok(())
 }
 
 /// The bytes of `bytes=FIRST-[LAST]`.

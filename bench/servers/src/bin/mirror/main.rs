@@ -1,12 +1,14 @@
-//! A model behind a mirror: eight clients at once, a second pull, and the cost of verification.
+//! A model behind a mirror: eight clients at once, a second pull, the cost of verification, and a cold pull from a slow origin.
 //!
 //! bench/README.md has the method and the goals.
 mod client;
+mod cold_pull;
 mod head;
 mod hub;
 mod model;
 mod node;
 mod options;
+mod rivals;
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -19,7 +21,7 @@ use client::{Body, Pulled};
 use hub::{Hub, UNVERIFIED, VERIFIED};
 use model::Model;
 use node::{Node, PLAIN, mirrored};
-use options::Options;
+use options::{Options, Part};
 
 const CLIENTS: usize = 8;
 /// The ratio up to which two hits cost the same. Differences below a tenth are noise.
@@ -51,9 +53,19 @@ fn main() -> ExitCode {
 
 fn run(options: Options) -> io::Result<()> {
     sys::catch_interrupts();
+    if options.only != Some(Part::ColdPull) {
+        large_model(options.clone())?;
+    }
+    if options.only != Some(Part::LargeModel) {
+        cold_pull::run(&options)?;
+    }
+    Ok(())
+}
+
+fn large_model(options: Options) -> io::Result<()> {
     let model = Arc::new(Model::new(options.model_bytes)?);
-    let rig = Rig { hub: Hub::start(&model)?, model, options };
-    let node = Node::start(&rig.options, &rig.hub)?;
+    let rig = Rig { hub: Hub::start(&model, None)?, model, options };
+    let node = Node::start(&rig.options, &rig.hub, rig.model.len)?;
     let mut rows = Vec::from(rig.herd(&node)?);
     rows.extend(rig.second_pull(&node)?);
     drop(node);
@@ -146,7 +158,7 @@ impl Rig {
         let mut rounds = Vec::new();
         for round in 0..self.options.rounds {
             let [with, without] = in_turn(round, |which| {
-                let node = Node::start(&self.options, &self.hub)?;
+                let node = Node::start(&self.options, &self.hub, self.model.len)?;
                 self.pull(&node, &mirrored([VERIFIED, UNVERIFIED][which]), Body::Discard, 1)
             })?;
             let began = Instant::now();

@@ -21,7 +21,7 @@ pub struct Node {
 }
 
 impl Node {
-    pub fn start(options: &Options, hub: &Hub) -> io::Result<Self> {
+    pub fn start(options: &Options, hub: &Hub, model: u64) -> io::Result<Self> {
         let (folder, Hub { address: origin, storage, .. }) = (bench_servers::folder(), hub);
         let routes = format!(
             "[[route]]\nmirror = 'huggingface'\norigin = 'http://{origin}'\nallow_hosts = ['{storage}']\n\
@@ -30,7 +30,7 @@ impl Node {
         fs::write(folder.path().join("straightway.toml"), routes)?;
         let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
         // It holds the model twice, without evicting.
-        let (model, cache) = (options.model_bytes, (3 * options.model_bytes).max(256 << 20));
+        let cache = (3 * model).max(256 << 20);
         let arguments = format!(
             "serve --listen {address} --admin 127.0.0.1:0 --cache cache --size {cache} --max-object {model}"
         );

@@ -2,24 +2,33 @@
 use std::path::PathBuf;
 use std::{fs, io};
 
-const USAGE: &str = "usage: cargo xtask bench mirror [--binary PATH] [--size 4GiB] [--rounds N]";
+const USAGE: &str = "usage: cargo xtask bench mirror [--binary PATH] [--size 4GiB] [--rounds N] [--only large-model|cold-pull]";
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Part {
+    LargeModel,
+    ColdPull,
+}
+
+#[derive(Clone)]
 pub struct Options {
     pub binary: PathBuf,
     pub model_bytes: u64,
     pub rounds: usize,
+    pub only: Option<Part>,
 }
 
 impl Options {
     pub fn parse(mut arguments: impl Iterator<Item = String>) -> io::Result<Self> {
         let wrong = |what: String| io::Error::other(format!("{what}\n{USAGE}"));
         let binary = bench_servers::straightway().into();
-        let mut options = Self { binary, model_bytes: 4 << 30, rounds: 3 };
+        let mut options = Self { binary, model_bytes: 4 << 30, rounds: 3, only: None };
         while let Some(argument) = arguments.next() {
             let understood = arguments.next().and_then(|value| match argument.as_str() {
                 "--binary" => value.parse().ok().map(|path| options.binary = path),
                 "--size" => bytes(&value).map(|bytes| options.model_bytes = bytes),
                 "--rounds" => value.parse().ok().filter(|n| *n > 0).map(|n| options.rounds = n),
+                "--only" => part(&value).map(|part| options.only = Some(part)),
                 _ => None,
             });
             understood
@@ -28,6 +37,14 @@ impl Options {
         options.binary = fs::canonicalize(&options.binary)
             .map_err(|error| wrong(format!("{}: {error}", options.binary.display())))?;
         Ok(options)
+    }
+}
+
+fn part(name: &str) -> Option<Part> {
+    match name {
+        "large-model" => Some(Part::LargeModel),
+        "cold-pull" => Some(Part::ColdPull),
+        _ => None,
     }
 }
 

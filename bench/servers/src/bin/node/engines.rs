@@ -106,28 +106,15 @@ pub fn varnish(rig: &Rig, workers: usize) -> io::Result<Contestant> {
 fn traffic_server(rig: &Rig, workers: usize) -> io::Result<Contestant> {
     let folder = rig.new_folder()?;
     let (root, etc) = (folder.path().display().to_string(), folder.path().join("etc"));
-    fs::create_dir(&etc)?;
-    for file in fs::read_dir("/etc/trafficserver")?.flatten().filter(|file| file.path().is_file()) {
-        fs::copy(file.path(), etc.join(file.file_name()))?;
-    }
-    let records = include_str!("../../../engines/trafficserver/records.config");
-    fs::write(etc.join("records.config"), records.replace("WORKERS", &workers.to_string()))?;
     let origin = format!("http://127.0.0.1:{ORIGIN_PORT}");
     let remap = format!(
         "map http://bench/range/ {origin}/range/ @plugin=cache_range_requests.so\nmap http://bench/ {origin}/\nmap https://bench/ {origin}/\n"
     );
-    fs::write(etc.join("remap.config"), remap)?;
+    bench_servers::traffic_server::configure(folder.path(), workers, cache_bytes(rig), &remap, "")?;
     fs::write(
         etc.join("ssl_multicert.config"),
         format!("dest_ip=* ssl_cert_name={root}/../cert.pem ssl_key_name={root}/../key.pem\n"),
     )?;
-    fs::write(etc.join("storage.config"), format!("{root} {}\n", cache_bytes(rig)))?;
-    let places = format!(
-        "prefix: /usr\nexec_prefix: /usr\nbindir: /usr/bin\nsbindir: /usr/sbin\nincludedir: /usr/include\nlibdir: /usr/lib\n\
-         libexecdir: /usr/lib/trafficserver/modules\nsysconfdir: {root}/etc\ndatadir: {root}\nlocalstatedir: {root}\n\
-         runtimedir: {root}\nlogdir: {root}\ncachedir: {root}\n"
-    );
-    fs::write(folder.path().join("runroot.yaml"), places)?;
     let server = Server::start(
         folder,
         &["env", &format!("TS_RUNROOT={root}"), "traffic_server"],
