@@ -1,51 +1,31 @@
 //! Three members in front of one origin: it is asked once for all of them, a purge holds on each, and a member that is cut off serves
 //! nothing that may have been purged.
 #![allow(clippy::expect_used, reason = "a test that cannot go on says so")]
-use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::{TcpListener, TcpStream};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use straightway_testing::origin::{Asked, Origin, Reply};
+
 use crate::disk::Disk;
-use crate::nodes::{Nodes, PATIENCE, Setup};
+use crate::nodes::{Nodes, Setup};
 
 /// An origin whose every response says how many there have been.
 struct Counting {
     url: String,
-    requests: Arc<AtomicUsize>,
+    origin: Origin,
 }
 
 impl Counting {
     fn start() -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let url = format!("http://{}", listener.local_addr().expect("an address"));
-        let requests = Arc::new(AtomicUsize::new(0));
-        let counter = requests.clone();
-        std::thread::spawn(move || {
-            for stream in listener.incoming().flatten() {
-                let counter = counter.clone();
-                std::thread::spawn(move || serve(stream, &counter));
-            }
+        let responses = AtomicUsize::new(0);
+        let origin = Origin::answering(move |_| {
+            let body = format!("response {}", responses.fetch_add(1, Ordering::SeqCst) + 1);
+            Reply::ok(body).with("Cache-Control: max-age=600").with("Cache-Tag: t")
         });
-        Self { url, requests }
+        Self { url: origin.url(), origin }
     }
 
     fn requests(&self) -> usize {
-        self.requests.load(Ordering::SeqCst)
-    }
-}
-
-fn serve(mut stream: TcpStream, counter: &AtomicUsize) {
-    let mut lines = BufReader::new(stream.try_clone().expect("a socket")).lines();
-    while let Some(Ok(line)) = lines.next() {
-        if line.is_empty() {
-            let body = format!("response {}", counter.fetch_add(1, Ordering::SeqCst) + 1);
-            let head = "HTTP/1.1 200 OK\r\nCache-Control: max-age=600\r\nCache-Tag: t\r\n";
-            let answer = format!("{head}Content-Length: {}\r\n\r\n{body}", body.len());
-            if stream.write_all(answer.as_bytes()).is_err() {
-                return;
-            }
-        }
+        self.origin.count(|_| true)
     }
 }
 
@@ -175,32 +155,24 @@ fn a_purge_that_the_cache_of_a_member_refused_holds_after_its_restart() {
 
 #[test]
 fn a_member_that_is_cut_off_lets_no_client_join_an_earlier_fetch() {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let url = format!("http://{}", listener.local_addr().expect("an address"));
-    let mut nodes = Nodes::start_with(3, &["--origin", &url]);
+    let origin = Origin::start();
+    let fresh = |body| Reply::ok(body).with("Cache-Control: max-age=600");
+    let (old, earlier) = fresh("old").held();
+    origin.answers("/a", [old, fresh("new")]);
+    let mut nodes = Nodes::start_with(3, &["--origin", &origin.url()]);
     nodes.kill(1);
     nodes.kill(2);
     nodes.wait_for("its lease is over", |nodes| nodes.ready(0) == Some(503));
-    let (requests, arrived) = std::sync::mpsc::channel();
-    std::thread::spawn(move || {
-        listener.incoming().flatten().try_for_each(|one| requests.send(one))
-    });
     let get = || {
         let mut client = nodes.client(0);
         std::thread::spawn(move || client.get("/a").expect("an answer"))
     };
-    let answer = |mut stream: TcpStream, body: &str| {
-        let lines = BufReader::new(&stream).lines().map_while(Result::ok);
-        lines.take_while(|line| !line.is_empty()).for_each(drop);
-        let head = "HTTP/1.1 200 OK\r\nCache-Control: max-age=600\r\nContent-Length: 3\r\n";
-        write!(stream, "{head}\r\n{body}").expect("sent");
-    };
     let first = get();
-    let earlier = arrived.recv_timeout(PATIENCE).expect("the first request");
+    origin.wait_for("/a", |asked| asked.len() == 1);
     // The other members may purge the response here, without this one's knowledge.
     let second = get();
-    answer(arrived.recv_timeout(PATIENCE).expect("a request of its own"), "new");
-    answer(earlier, "old");
+    origin.wait_for("/a", |asked| asked.get(1).is_some_and(|own| own.answered.is_some()));
+    earlier.release();
     let [first, second] = [first, second].map(|client| client.join().expect("no panic"));
     assert_eq!([&first.body, &second.body], [b"old", b"new"]);
     // A client that had joined would ask by itself too, after a wait in vain.
@@ -209,37 +181,19 @@ fn a_member_that_is_cut_off_lets_no_client_join_an_earlier_fetch() {
 
 #[test]
 fn a_response_that_its_owner_began_before_a_purge_is_not_used_after_it() {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let url = format!("http://{}", listener.local_addr().expect("an address"));
-    let nodes = Nodes::start_with(3, &["--origin", &url]);
-    // While this is set, the next request is left to the test. All others get the new version.
-    let hold = Arc::new(std::sync::atomic::AtomicBool::new(false));
-    let (held, arrived) = std::sync::mpsc::channel();
-    let answer = |mut stream: TcpStream, body: &str| {
-        let lines = BufReader::new(&stream).lines().map_while(Result::ok);
-        lines.take_while(|line| !line.is_empty()).for_each(drop);
-        let head = "HTTP/1.1 200 OK\r\nCache-Control: max-age=600\r\nConnection: close\r\n";
-        let _ = write!(stream, "{head}Content-Length: 3\r\n\r\n{body}");
-    };
-    let holds = hold.clone();
-    std::thread::spawn(move || {
-        for stream in listener.incoming().flatten() {
-            if holds.swap(false, Ordering::SeqCst) {
-                let _ = held.send(stream);
-            } else {
-                std::thread::spawn(move || answer(stream, "new"));
-            }
-        }
-    });
+    let origin = Origin::start();
+    let nodes = Nodes::start_with(3, &["--origin", &origin.url()]);
+    let fresh = |body| Reply::ok(body).with("Cache-Control: max-age=600");
     let mut number = 0;
     nodes.wait_for("a path that another member owns", |nodes| {
         number += 1;
         let (path, mut client) = (format!("/{number}"), nodes.client(0));
-        hold.store(true, Ordering::SeqCst);
+        let (old, earlier) = fresh("old").held();
+        origin.answers(&path, [old, fresh("new")]);
         let first = std::thread::spawn(move || client.get(&path).expect("an answer"));
-        let earlier = arrived.recv_timeout(PATIENCE).expect("a request");
+        origin.wait_for(&format!("/{number}"), |asked| !asked.is_empty());
         assert_eq!(nodes.purge(0, r#"{"all": true}"#).expect("an answer").0, 200);
-        answer(earlier, "old");
+        earlier.release();
         let first = first.join().expect("no panic");
         let caches =
             first.headers.iter().filter(|(name, _)| name.eq_ignore_ascii_case("cache-status"));
@@ -292,33 +246,19 @@ fn a_client_that_claims_to_be_a_member_is_limited() {
 }
 
 /// Answers each request with the address and the scheme of its client, and with any field of members.
-fn name_clients(mut stream: TcpStream) {
-    let lines = BufReader::new(stream.try_clone().expect("a socket")).lines();
-    let mut told = Vec::new();
-    for line in lines.map_while(Result::ok) {
-        if line.is_empty() {
-            told.sort();
-            let body = std::mem::take(&mut told).join(", ");
-            let head = "HTTP/1.1 200 OK\r\nCache-Control: no-store\r\n";
-            let _ = write!(stream, "{head}Content-Length: {}\r\n\r\n{body}", body.len());
-        } else if ["x-forwarded-for", "x-forwarded-proto", "straightway-"]
-            .iter()
-            .any(|name| line.starts_with(name))
-        {
-            told.push(line);
-        }
-    }
+fn name_client(asked: &Asked) -> Reply {
+    let names = ["x-forwarded-for", "x-forwarded-proto", "straightway-"];
+    let lines = asked.fields.iter().map(|(name, value)| format!("{name}: {value}"));
+    let mut told: Vec<_> =
+        lines.filter(|line| names.iter().any(|name| line.starts_with(name))).collect();
+    told.sort();
+    Reply::ok(told.join(", ")).with("Cache-Control: no-store")
 }
 
 #[test]
 fn the_origin_learns_the_client_through_any_member() {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let url = format!("http://{}", listener.local_addr().expect("an address"));
-    std::thread::spawn(move || {
-        for stream in listener.incoming().flatten() {
-            std::thread::spawn(move || name_clients(stream));
-        }
-    });
+    let origin = Origin::answering(name_client);
+    let url = origin.url();
     // Only the first member trusts the proxy. The others believe that member for its proof.
     let args = vec!["--trust-proxy".into(), "127.0.0.1".into()];
     let nodes = Nodes::start_as(3, &["--origin", &url], vec![Setup { args, ..Setup::default() }]);
