@@ -220,7 +220,11 @@ impl Fallback {
         // Without a validator, equal first bytes say nothing about the length.
         let is_as_long = match (self.len, len) {
             (Some(own), Some(new)) => own == new,
-            (Some(_), None) => self.head.has_safe_validator(),
+            // A mirror's filter hides the length of a document, and makes its tag weak.
+            (Some(_), None) => {
+                self.head.has_safe_validator()
+                    || self.request.mirrored.is_some() && own.contains_key(ETAG)
+            }
             (None, _) => true,
         };
         let is_same = is_equal(ETAG)

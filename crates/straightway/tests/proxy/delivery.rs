@@ -92,7 +92,7 @@ fn a_body_never_goes_on_with_other_bytes() {
 }
 
 /// Flips a bit in the cache file, within a page after the place where `bytes` begin.
-fn damage(cache: &Path, bytes: &[u8]) {
+pub(crate) fn damage(cache: &Path, bytes: &[u8]) {
     const PAGE: usize = 4096;
     let wanted: HashSet<&[u8]> = bytes.windows(16).take(PAGE).collect();
     let file = std::fs::File::options().read(true).write(true).open(cache).unwrap();

@@ -3,11 +3,13 @@ use std::io::Write as _;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use straightway_testing::wait_until;
 
 use super::node::{ALWAYS_ASKS, Mirror};
-use crate::origins::Reply;
+use crate::delivery::damage;
 use crate::origins::kinds::Kind;
 use crate::origins::service::Service;
+use crate::origins::{Reply, is_hit};
 
 fn gzip(bytes: &[u8]) -> Vec<u8> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
@@ -57,6 +59,20 @@ fn a_compressed_document_is_stored_decoded_and_a_bomb_is_not_stored() {
         assert_eq!(mirror.check(&service.index(), &[], b"{}").header("content-encoding"), None);
     }
     assert_eq!(service.origin.lines().len(), before + 1);
+}
+
+#[test]
+fn a_stored_document_that_is_damaged_goes_on_from_the_origin() {
+    let words: Vec<_> = (0..500_000).map(|number| format!("\"{number:09}\"")).collect();
+    let document = format!("[{}]", words.join(",")).into_bytes();
+    let service = Service::start(Kind::Npm, b"tarball");
+    service.origin.answers("/demo", [json(document.clone())]);
+    let mut mirror =
+        Mirror::start(&service.route(), &["--size", "64MiB", "--verify-ahead", "1MiB"]);
+    wait_until("a hit", || is_hit(&mirror.check("/npm/demo", &[], &document)));
+    mirror.restart_after(|cache| damage(cache, &document[5_000_000..]));
+    assert!(is_hit(&mirror.check("/npm/demo", &[], &document)));
+    assert!(service.origin.lines().len() > 1);
 }
 
 #[test]

@@ -39,7 +39,13 @@ impl Mirror {
     }
 
     pub(super) fn restart(&mut self) {
+        self.restart_after(|_| ());
+    }
+
+    /// `change` gets the cache file while the node is stopped.
+    pub(super) fn restart_after(&mut self, change: impl FnOnce(&std::path::Path)) {
         self.node.child.terminate();
+        change(&self.dir.path().join("mirror.cache"));
         self.node = spawn(&self.dir, &self.flags);
     }
 
