@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 /// How long a hint holds.
 const LIFETIME: Duration = Duration::from_mins(2);
-/// Hints that are remembered. All are forgotten when there are more.
+/// Hints in one table. All of them are forgotten when there are more.
 const MAX_HINTS: usize = 64 * 1024;
 
 /// A fact about the responses with one key.
@@ -24,16 +24,25 @@ pub(crate) enum Hint {
     WrongDigest,
 }
 
-/// The hints, by a keyed hash. A collision costs an origin some requests, and changes no response.
+/// The hints, by a keyed hash. A collision costs an origin some requests, or a client its range.
 #[derive(Debug, Default)]
 pub(crate) struct Hints {
     hasher: RandomState,
-    noted: Mutex<HashMap<u64, Instant>>,
+    /// Those that only save requests. Any client can fill this table.
+    savings: Table,
+    /// Those without which a client could complete a wrong file.
+    wrong_digests: Table,
 }
 
+type Table = Mutex<HashMap<u64, Instant>>;
+
 impl Hints {
+    fn table(&self, hint: Hint) -> &Table {
+        if hint == Hint::WrongDigest { &self.wrong_digests } else { &self.savings }
+    }
+
     pub(crate) fn note(&self, key: &str, hint: Hint) {
-        let mut noted = self.noted.lock();
+        let mut noted = self.table(hint).lock();
         if noted.len() >= MAX_HINTS {
             noted.clear();
         }
@@ -41,7 +50,7 @@ impl Hints {
     }
 
     pub(crate) fn has(&self, key: &str, hint: Hint) -> bool {
-        let noted = self.noted.lock();
+        let noted = self.table(hint).lock();
         !noted.is_empty()
             && noted
                 .get(&self.hasher.hash_one((key, hint)))
@@ -49,9 +58,24 @@ impl Hints {
     }
 
     pub(crate) fn forget(&self, key: &str, hint: Hint) {
-        let mut noted = self.noted.lock();
+        let mut noted = self.table(hint).lock();
         if !noted.is_empty() {
             noted.remove(&self.hasher.hash_one((key, hint)));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn other_hints_do_not_displace_a_wrong_digest() {
+        let hints = Hints::default();
+        hints.note("file", Hint::WrongDigest);
+        for number in 0..=MAX_HINTS {
+            hints.note(&number.to_string(), Hint::KeepRange);
+        }
+        assert!(hints.has("file", Hint::WrongDigest) && !hints.has("0", Hint::KeepRange));
     }
 }
