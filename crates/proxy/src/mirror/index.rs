@@ -2,7 +2,7 @@
 use std::sync::Arc;
 
 use futures_util::StreamExt as _;
-use http::header::{AGE, CACHE_CONTROL};
+use http::header::{AGE, CACHE_CONTROL, ETAG};
 use http::uri::PathAndQuery;
 use http::{Extensions, HeaderValue, Method, StatusCode};
 use straightway_caching::Forward;
@@ -75,7 +75,7 @@ enum Source {
     Stored,
     /// The stored one, after a revalidation.
     Confirmed,
-    /// The origin's, because the stored one has no validator.
+    /// The origin's, because no revalidation has shown that the stored one is current.
     Fetched,
 }
 
@@ -113,15 +113,20 @@ async fn search(
     } else {
         proxy.get(&request, Extensions::new).await?
     };
-    let (status, was_stored) = (response.head.status(), !response.result.served.waits_for_origin());
+    let (status, served) = (response.head.status(), response.result.served);
     if is_outage(status) || matches!(status.as_u16(), 401 | 403) {
         return Err(Unread::Status(status));
     }
     // Another member does not say where its response comes from.
-    let was_stored = was_stored || response.head.headers().contains_key(AGE);
-    if source == Source::Confirmed && response.result.served == Served::Hit {
+    let may_be_older = !served.waits_for_origin()
+        || served == Served::Joined
+        || response.head.headers().contains_key(AGE);
+    if source == Source::Confirmed && served == Served::Hit {
         return Ok(Some(Source::Fetched));
     }
+    // A date does not show a change within its own second.
+    let is_unconfirmed = served == Served::Stale
+        || served == Served::Revalidated && !response.head.headers().contains_key(ETAG);
     if let Some(mut body) = response.body.into_delivery().filter(|_| status == StatusCode::OK) {
         while let Some(bytes) = body.next().await {
             search.feed(&bytes?);
@@ -130,5 +135,11 @@ async fn search(
         }
     }
     let is_found = status == StatusCode::OK && search.finish(entry);
-    Ok((was_stored && !is_found && source == Source::Stored).then_some(Source::Confirmed))
+    Ok(match source {
+        _ if is_found => None,
+        Source::Stored if may_be_older => Some(Source::Confirmed),
+        // A document that is older than a file does not show that the file has no digest.
+        Source::Confirmed if is_unconfirmed => Some(Source::Fetched),
+        _ => None,
+    })
 }
