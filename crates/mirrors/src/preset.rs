@@ -149,6 +149,16 @@ pub trait Preset: fmt::Debug + Sync {
         None
     }
 
+    /// The path that a file of a branch has in the version which these headers of the origin name.
+    fn versioned_path(&self, _path: &str, _headers: &HeaderMap) -> Option<String> {
+        None
+    }
+
+    /// As [`Self::versioned_path`], for the version that the client has learned from a `HEAD` and names in its query.
+    fn bound_path(&self, _client: &Client<'_>) -> Option<String> {
+        None
+    }
+
     /// The answer to a request that the origin is not asked for.
     fn answer(&self, _client: &Client<'_>) -> Option<Response<String>> {
         None

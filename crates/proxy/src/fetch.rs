@@ -21,6 +21,7 @@ use crate::collapse::in_flight::{Collapse, FetchState, LeaderGuard};
 use crate::error::ProxyError;
 use crate::fallback::Fallback;
 use crate::heat::SMALL_BYTES;
+use crate::mirrored::ends_access;
 use crate::plan::Plan;
 use crate::proxy::{OriginResponse, Proxy, Via};
 use crate::reason::Reason;
@@ -122,7 +123,11 @@ impl Fetch {
             let is_shared = self.guard.is_some() || self.request.method == Method::HEAD;
             let via =
                 if is_shared && self.owner != Owner::Failed { Via::Owner } else { Via::Origin };
-            let step = match self.proxy.send(&self.request, outgoing, via).await {
+            let answer = self.proxy.send(&self.request, outgoing, via).await;
+            if ends_access(&self.request, answer.as_ref().map(|response| response.head.status)) {
+                self.proxy.invalidate_stale(&self.request).await;
+            }
+            let step = match answer {
                 Ok(response) => self.examine(response).await,
                 Err(error) => self.failed(error)?,
             };

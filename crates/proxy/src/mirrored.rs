@@ -2,11 +2,13 @@
 use std::sync::Arc;
 
 use http::header::{AUTHORIZATION, ETAG};
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use straightway_mirrors::{Digest, Entry, Form, Hasher};
 use tokio::sync::OnceCell;
 
+use crate::request::ProxyRequest;
 use crate::route::Located;
+use crate::upstream::OriginError;
 
 /// The digest that the origin promises for the body.
 pub(crate) const DIGEST: HeaderName = HeaderName::from_static("straightway-digest");
@@ -14,6 +16,9 @@ pub(crate) const DIGEST: HeaderName = HeaderName::from_static("straightway-diges
 pub(crate) const LENGTH: HeaderName = HeaderName::from_static("straightway-length");
 /// On the head of a sliced body: the slices that were stored until this time, in milliseconds, have the promised digest together.
 pub(crate) const VERIFIED: HeaderName = HeaderName::from_static("straightway-verified");
+/// What the origin's message called the bytes. A name has it if that message lacked the digest, and then opens only a body with the same
+/// value. A status of 200 alone proves nothing, because login pages have it too.
+pub(crate) const WITNESS: HeaderName = HeaderName::from_static("straightway-witness");
 /// In a request to another member: the [`Step`].
 const STEP: HeaderName = HeaderName::from_static("straightway-step");
 /// In such a request: the `ETag` of the [`Name`].
@@ -94,6 +99,14 @@ impl Mirrored {
 }
 
 impl Step {
+    /// The digest of the body that a name has led to.
+    pub(crate) fn digest(&self) -> Option<&Digest> {
+        match self {
+            Self::Body(name) => name.digest.as_ref(),
+            Self::Whole | Self::Name => None,
+        }
+    }
+
     /// What another member has asked for. It may want a document without its rewriting.
     pub(crate) fn of_member(fields: &HeaderMap, located: &mut Located) -> Option<Self> {
         match fields.get(STEP)?.as_bytes() {
@@ -106,6 +119,22 @@ impl Step {
             b"body" => Name::with(fields.get(VERSION)?, fields).map(Self::Body),
             _ => None,
         }
+    }
+}
+
+/// Whether an answer ends the access to the stored response. The rules of caching keep the response after these, so it would be served
+/// while it is revalidated, and in the next outage.
+pub(crate) fn ends_access(
+    request: &ProxyRequest,
+    answer: Result<StatusCode, &OriginError>,
+) -> bool {
+    match answer {
+        Ok(status) => {
+            status == StatusCode::UNAUTHORIZED
+                && request.mirrored.is_some()
+                && !request.is_for_shared_body()
+        }
+        Err(error) => request.is_refused_by(error),
     }
 }
 

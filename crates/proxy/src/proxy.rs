@@ -297,6 +297,10 @@ impl Proxy {
         self.wrong_digests.fetch_add(1, Ordering::Relaxed);
         if let Some(mirrored) = &request.mirrored {
             self.hints.note(&mirrored.located.target.key, Hint::WrongDigest);
+            // Clients of the same transfer may know the body by other names.
+            if let Some(digest) = mirrored.step.digest() {
+                self.hints.note(&digest.to_string(), Hint::WrongDigest);
+            }
         }
         OriginError::WrongDigest
     }

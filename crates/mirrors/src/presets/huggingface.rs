@@ -1,8 +1,8 @@
 //! The Hugging Face hub: models, datasets and spaces.
 //!
 //! Clients that learn of Xet, the hub's storage, fetch their bytes from there and past the node. So its traces are removed.
-use http::header::{CONTENT_LENGTH, CONTENT_RANGE, LINK};
-use http::{HeaderMap, Response};
+use http::header::{CONTENT_LENGTH, CONTENT_RANGE, LINK, LOCATION};
+use http::{HeaderMap, HeaderValue, Method, Response};
 
 use crate::digest::{Algorithm, Digest};
 use crate::document::Rewrite;
@@ -13,6 +13,10 @@ use crate::resource::{Class, Form, Resource};
 const MAX_BYTES_WITHOUT_XET: u64 = 50_000_000_000;
 /// With it, a client skips the `HEAD` that would tell it to do without Xet.
 const HIDE_XET: Rewrite = Rewrite::Rename("xetHash", "unusedHash");
+/// The header with the commit of a file.
+const COMMIT: &str = "x-repo-commit";
+/// Begins the query by which the node binds a download to the commit that its `HEAD` has named.
+const BOUND: &str = "?commit=";
 /// Endpoints of a repository that do not describe its content. Their paths can look like those of a repository without an owner.
 const NOT_CONTENT: [&str; 12] = [
     "auth-check",
@@ -41,7 +45,7 @@ impl Preset for HuggingFace {
             service: Service::Public { origin: "https://huggingface.co", hosts: &[] },
             has_large_files: true,
             kept_headers: &[
-                "x-repo-commit",
+                COMMIT,
                 "x-linked-etag",
                 "x-linked-size",
                 "x-error-code",
@@ -98,8 +102,20 @@ impl Preset for HuggingFace {
             .or_else(|| Digest::from_hex(Algorithm::GitSha1, digits))
     }
 
+    fn versioned_path(&self, path: &str, headers: &HeaderMap) -> Option<String> {
+        at_commit(path, header(headers, COMMIT)?)
+    }
+
+    fn bound_path(&self, client: &Client<'_>) -> Option<String> {
+        at_commit(client.path, client.target.split_once(BOUND)?.1)
+    }
+
     fn finish(&self, client: &Client<'_>, head: &mut Response<()>) -> Option<String> {
+        let is_found = client.method == Method::HEAD && head.status().is_success();
         let headers = head.headers_mut();
+        if let Some(url) = is_found.then(|| download_url(client, headers)).flatten() {
+            headers.insert(LOCATION, url);
+        }
         let len = header(headers, "x-linked-size")
             .or_else(|| header(headers, CONTENT_RANGE.as_str())?.rsplit('/').next())
             .or_else(|| header(headers, CONTENT_LENGTH.as_str()));
@@ -110,6 +126,22 @@ impl Preset for HuggingFace {
         }
         None
     }
+}
+
+/// The `Location` from which the Python client downloads a file of a branch after its `HEAD`. It keeps the path of the branch, because
+/// the node may have stored the file under no other.
+fn download_url(client: &Client<'_>, headers: &HeaderMap) -> Option<HeaderValue> {
+    let commit = header(headers, COMMIT)?;
+    at_commit(client.path, commit)?;
+    let path = client.target.split('?').next()?;
+    format!("{}{path}{BOUND}{commit}", client.node).try_into().ok()
+}
+
+/// The path that a file of a branch or tag has in a commit.
+fn at_commit(path: &str, commit: &str) -> Option<String> {
+    let revision = revision_of_file(path).filter(|own| !is_hex(own, 40) && is_hex(commit, 40))?;
+    let moved = path.replacen(&format!("/resolve/{revision}/"), &format!("/resolve/{commit}/"), 1);
+    (revision_of_file(&moved) == Some(commit)).then_some(moved)
 }
 
 /// Whether this is the name of an owner or a repository. It has no escapes, behind which an endpoint could hide.

@@ -12,11 +12,11 @@ use http::{
 use http_body::Body as _;
 use percent_encoding::percent_decode_str;
 use straightway_caching::resolve_reference;
-use straightway_mirrors::{Form, Preset};
+use straightway_mirrors::{Digest, Form, Preset};
 
 use super::index::{self, Unread};
 use super::{document, fields, keys};
-use crate::mirrored::{DIGEST, LENGTH, Mirrored, Name, Step, set};
+use crate::mirrored::{DIGEST, LENGTH, Mirrored, Name, Step, WITNESS, set};
 use crate::proxy::Proxy;
 use crate::request::{CONDITIONS, ProxyRequest};
 use crate::route::{Located, Target};
@@ -94,14 +94,9 @@ impl Ask<'_> {
         };
         let followed = followed.map_err(Unread::Error)?;
         let mut kept = fields::kept(&self.request.route, self.preset, self.mirrored, &followed);
-        let has_body = match resource.form {
-            Form::Document(_) => false,
-            // Without credentials, the name of a plain file only answers a `HEAD`.
-            Form::File => !matches!(step, Step::Name) || self.mirrored.credentials.is_some(),
-            Form::Blob => true,
-        };
-        if has_body && followed.response.status().is_success() && method == Method::GET {
-            self.identify(&followed, &mut kept).await?;
+        let is_file = !matches!(resource.form, Form::Document(_));
+        if is_file && followed.response.status().is_success() && method == Method::GET {
+            self.examine_file(&followed, &mut kept).await?;
         }
         if matches!(step, Step::Name) && followed.response.status() == StatusCode::OK {
             self.fetch_moved(&kept, asked_tag.as_ref()).await?;
@@ -148,12 +143,9 @@ impl Ask<'_> {
             let host = located.place.host.clone().unwrap_or_default();
             return Err(Unread::Error(OriginError::NotLinked(host)));
         }
-        let lasting = match &self.mirrored.step {
-            Step::Body(name) => name.digest.as_ref(),
-            _ => None,
-        };
+        let digest = self.mirrored.step.digest();
         let lasting =
-            lasting.and_then(|digest| self.preset.lasting_path(&located.place.path, digest));
+            digest.and_then(|digest| self.preset.lasting_path(&located.place.path, digest));
         let moved = lasting.and_then(|path| route.moved(located, path));
         let Located { elsewhere, target, .. } = moved.as_ref().unwrap_or(located);
         Ok(elsewhere.clone().map_or_else(|| Destination::Origin(target.clone()), Destination::Url))
@@ -252,16 +244,38 @@ impl Ask<'_> {
         }
     }
 
-    /// Adds the digest of a file to its fields. Fails with 409 if the file is not the one that its name stands for.
-    async fn identify(&self, followed: &Followed, kept: &mut HeaderMap) -> Result<(), Unread> {
+    /// Decides what a successful response says about a file, and keeps a page from taking its place.
+    async fn examine_file(&self, followed: &Followed, kept: &mut HeaderMap) -> Result<(), Unread> {
+        let Mirrored { located, step, credentials, .. } = self.mirrored;
         let stated = followed.own_fields().find_map(|own| self.preset.promised_digest(own));
-        let is_name = matches!(self.mirrored.step, Step::Name);
-        // A login page shows no right to a shared body. Without a tag, the client gets a response of its own.
-        if is_name && stated.is_none() && fields::is_page(followed) {
-            kept.remove(ETAG);
-            return Ok(());
+        let is_page = stated.is_none() && fields::is_page(located, followed);
+        match step {
+            // Without a tag, the client gets a response of its own.
+            Step::Name if is_page => drop(kept.remove(ETAG)),
+            // Without credentials, the name of a plain file only answers a `HEAD`.
+            Step::Name if located.resource.form == Form::File && credentials.is_none() => {}
+            _ => self.identify(followed, stated, kept).await?,
         }
-        let promised = self.mirrored.located.resource.digest.clone().or(stated);
+        // A file may have a wrong type. Its digest tells it from a page before it is stored.
+        let is_verified = kept.contains_key(DIGEST) && followed.response.status() == StatusCode::OK;
+        if is_page && !is_verified {
+            fields::forbid_storing(kept);
+        }
+        Ok(())
+    }
+
+    /// Adds the digest of a file to its fields. `stated` is the one in the origin's own messages. Fails with 409 if the file is not the
+    /// one that its name stands for.
+    async fn identify(
+        &self,
+        followed: &Followed,
+        stated: Option<Digest>,
+        kept: &mut HeaderMap,
+    ) -> Result<(), Unread> {
+        let (message, in_path) =
+            (followed.response.headers(), &self.mirrored.located.resource.digest);
+        let is_name = matches!(self.mirrored.step, Step::Name);
+        let promised = in_path.clone().or_else(|| stated.clone());
         if let Step::Body(name) = &self.mirrored.step {
             let is_other = match (&name.digest, promised) {
                 (Some(named), Some(promised)) => {
@@ -271,6 +285,7 @@ impl Ask<'_> {
                 (None, _) => kept.get(ETAG) != Some(&name.etag),
             };
             kept.insert(ETAG, name.etag.clone());
+            kept.insert(WITNESS, fields::witness(message));
             name.describe(kept);
             return if is_other { Err(Unread::Status(StatusCode::CONFLICT)) } else { Ok(()) };
         }
@@ -290,12 +305,18 @@ impl Ask<'_> {
                 }
             },
         };
-        if let Some(digest) = digest {
-            set(kept, DIGEST, digest.to_string());
-            if is_name {
-                set(kept, ETAG, format!("\"{}\"", digest.hex()));
+        let Some(digest) = digest else { return Ok(()) };
+        if is_name {
+            if stated.as_ref() != Some(&digest) {
+                // The client has chosen this digest, and might choose the length of a page too. It gets a response of its own.
+                if in_path.is_some() && !message.contains_key(ETAG) {
+                    return Ok(());
+                }
+                kept.insert(WITNESS, fields::witness(message));
             }
+            set(kept, ETAG, format!("\"{}\"", digest.hex()));
         }
+        set(kept, DIGEST, digest.to_string());
         Ok(())
     }
 

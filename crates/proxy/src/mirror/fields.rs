@@ -1,14 +1,16 @@
 //! The head of a service's response, as a mirror stores it.
 use std::time::Duration;
 
-use http::header::{CACHE_CONTROL, CONTENT_RANGE, CONTENT_TYPE, LINK};
+use http::header::{
+    CACHE_CONTROL, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, ETAG, LAST_MODIFIED, LINK,
+};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use straightway_caching::{Policy, ResponseDirectives, resolve_reference};
-use straightway_mirrors::{Class, Preset};
+use straightway_mirrors::{Class, Form, Preset};
 
 use super::keys::only;
 use crate::mirrored::{Mirrored, Step, set};
-use crate::route::Route;
+use crate::route::{Located, Route};
 use crate::upstream::{FOREVER, Followed};
 
 /// The fields that are kept of the last response. All others describe a server or a session.
@@ -29,6 +31,12 @@ const TAGS: [&str; 3] = ["cache-tag", "surrogate-key", "xkey"];
 /// The fields of a body that names share. They tell nothing about the name that fetched it.
 const OF_SHARED_BODY: [&str; 6] =
     ["accept-ranges", "content-encoding", "content-length", "content-range", "etag", "retry-after"];
+
+/// The endings of files that are never text.
+const ARCHIVES: [&str; 16] = [
+    "aar", "bz2", "conda", "crate", "deb", "egg", "gz", "jar", "tar", "tgz", "udeb", "war", "whl",
+    "xz", "zip", "zst",
+];
 
 /// A lifetime below this may be over before the response is here.
 const SHORT: Duration = Duration::from_secs(30);
@@ -99,9 +107,9 @@ fn lifetime(policy: &Policy, mirrored: &Mirrored, followed: &Followed) -> Option
         StatusCode::NOT_FOUND | StatusCode::GONE if !is_body => return policy.not_found_lifetime,
         _ => return None,
     }
-    // A 304 does not say what it confirms.
-    let may_be_page = is_page(followed) || response.status() == StatusCode::NOT_MODIFIED;
-    let is_page = may_be_page && !followed.redirects.is_empty();
+    // A 304 does not say what it confirms, and an earlier version may have stored a login page.
+    let may_be_page =
+        response.status() == StatusCode::NOT_MODIFIED && !followed.redirects.is_empty();
     let stated = || {
         let directives = ResponseDirectives::of(followed.own_fields().next()?, &[]);
         directives.s_maxage.or(directives.max_age).filter(|stated| !stated.is_zero())
@@ -110,17 +118,43 @@ fn lifetime(policy: &Policy, mirrored: &Mirrored, followed: &Followed) -> Option
         _ if is_body => Some(FOREVER),
         // So that lost access ends.
         _ if mirrored.is_personal() => policy.default_lifetime,
-        // A login page must not stay for ever in the place of a package.
-        Class::Immutable if is_page => policy.default_lifetime,
+        Class::Immutable if may_be_page => policy.default_lifetime,
         Class::Immutable => Some(FOREVER),
         Class::Revalidate => stated().or(policy.default_lifetime),
     }
 }
 
-/// Whether the response is a web page, as a login in front of the service sends it for any path.
-pub(super) fn is_page(followed: &Followed) -> bool {
-    let content_type = followed.response.headers().get(CONTENT_TYPE);
-    content_type.is_some_and(|own| own.as_bytes().to_ascii_lowercase().starts_with(b"text/html"))
+/// Whether the response for a file is a page, as a login in front of the service sends it for any path.
+pub(super) fn is_page(located: &Located, followed: &Followed) -> bool {
+    let fields = followed.response.headers();
+    let content_type = fields.get(CONTENT_TYPE).and_then(|own| own.to_str().ok());
+    let media_type = content_type.and_then(|own| own.split(';').next()).unwrap_or_default();
+    match &*media_type.trim().to_ascii_lowercase() {
+        "text/html" | "application/xhtml+xml" => return true,
+        "application/json" | "application/problem+json" | "application/xml" => {}
+        other if other.starts_with("text/") => {}
+        _ => return false,
+    }
+    // Some servers call every unknown file text, so one sign is not enough.
+    let wanted = ending(&located.place.path);
+    let is_archive =
+        located.resource.form == Form::Blob || wanted.is_some_and(|own| ARCHIVES.contains(&own));
+    let is_diverted = !followed.redirects.is_empty() && ending(followed.url.path()) != wanted;
+    let is_generated = !fields.contains_key(LAST_MODIFIED);
+    [is_archive, is_diverted, is_generated].into_iter().filter(|sign| *sign).count() >= 2
+}
+
+fn ending(path: &str) -> Option<&str> {
+    Some(path.rsplit('/').next()?.rsplit_once('.')?.1)
+}
+
+/// The value of [`WITNESS`](crate::mirrored::WITNESS) for a message: its tag, or else the length of the whole body.
+pub(super) fn witness(message: &HeaderMap) -> HeaderValue {
+    let of_range = || message.get(CONTENT_RANGE)?.to_str().ok()?.rsplit('/').next()?.parse().ok();
+    (message.get(ETAG).cloned())
+        .or_else(of_range)
+        .or_else(|| message.get(CONTENT_LENGTH).cloned())
+        .unwrap_or(HeaderValue::from_static("none"))
 }
 
 /// Whether the body has several ranges, so that its `Content-Type` holds their boundary.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use http::header::{
-    ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONTENT_LENGTH, IF_MATCH, LINK, RANGE, VARY,
+    ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONTENT_LENGTH, IF_MATCH, LINK, LOCATION, RANGE, VARY,
 };
 use http::{Extensions, HeaderMap, HeaderValue, Method, Response, StatusCode};
 use straightway_caching::{CACHE_STATUS, CacheStatus, Forward, ResponseDirectives};
@@ -15,7 +15,7 @@ use super::keys::{self, only};
 use crate::collapse::hints::Hint;
 use crate::delivery::stream::Delivery;
 use crate::error::ProxyError;
-use crate::mirrored::{DIGEST, LENGTH, Mirrored, Name, Step, VERIFIED};
+use crate::mirrored::{DIGEST, LENGTH, Mirrored, Name, Step, VERIFIED, WITNESS};
 use crate::proxy::Proxy;
 use crate::reason::Reason;
 use crate::request::ProxyRequest;
@@ -187,6 +187,9 @@ impl<'a> Visit<'a> {
     async fn by_name(&self, mut named: ProxyResponse) -> Answer {
         let mut is_confirmed = false;
         loop {
+            if let Some(redirect) = self.to_bound_version(&named) {
+                return Ok(redirect);
+            }
             if named.head.status() != StatusCode::OK {
                 return Ok(named);
             }
@@ -204,10 +207,13 @@ impl<'a> Visit<'a> {
                 *named.head.status_mut() = StatusCode::PRECONDITION_FAILED;
                 return Ok(named);
             }
-            let body = self.get(&self.request(Step::Body(name), None)).await?;
-            // The origin has another version than the name says, or refuses it.
-            let is_outdated = matches!(body.head.status().as_u16(), 401 | 403 | 404 | 409 | 410);
-            if !is_outdated {
+            let is_stored = !named.result.served.waits_for_origin();
+            let body = self.body_of(name, is_stored.then(|| named.head.headers())).await?;
+            if !opens(&named, &body) {
+                drop(body);
+                return self.get_in_time(Step::Whole).await;
+            }
+            if !is_outdated(&body) {
                 return Ok(joined(named, body));
             }
             if std::mem::replace(&mut is_confirmed, true) {
@@ -216,6 +222,45 @@ impl<'a> Visit<'a> {
             }
             named = self.get(&self.request(Step::Name, Some("no-cache"))).await?;
         }
+    }
+
+    /// Gets the body of a name. `stored` are its fields if it comes from the cache. It may then have answered a `HEAD`, so its version
+    /// counts although the branch has moved since.
+    async fn body_of(&self, name: Name, stored: Option<&HeaderMap>) -> Answer {
+        let body = self.get(&self.request(Step::Body(name.clone()), None)).await?;
+        let bound = stored.filter(|_| is_outdated(&body));
+        let Some(request) = bound.and_then(|named| self.at_version(named, name)) else {
+            return Ok(body);
+        };
+        // After a failure, the current version is better than none.
+        let former = self.get(&request).await.ok();
+        Ok(former.filter(|former| !is_outage(former.head.status())).unwrap_or(body))
+    }
+
+    /// The request for a body by the path that it has in the version of its name.
+    fn at_version(&self, named: &HeaderMap, name: Name) -> Option<Arc<ProxyRequest>> {
+        let (route, located) = (&self.client.route, &self.own.located);
+        let path = self.client.preset()?.versioned_path(&located.place.path, named);
+        let path = path.filter(|_| located.elsewhere.is_none())?;
+        let at = format!("{}{path}", route.settings.path).parse().ok()?;
+        let (located, step) = (Arc::new(route.moved(located, path)?), Step::Body(name));
+        let fields = self.selection(&step);
+        let mirrored = Mirrored { located, step, ..self.own.clone() };
+        Some(Arc::new(keys::request(self.proxy, self.client, at, mirrored, Method::GET, fields)))
+    }
+
+    /// Redirects a client whose `HEAD` has named another version than this name does.
+    fn to_bound_version(&self, named: &ProxyResponse) -> Option<ProxyResponse> {
+        let (preset, client) = (self.client.preset()?, as_client(self.client, ""));
+        let current = || preset.versioned_path(client.path, named.head.headers());
+        let bound = preset.bound_path(&client).filter(|bound| current().as_ref() != Some(bound))?;
+        let location = format!("{}{bound}", self.client.route.settings.path).try_into().ok()?;
+        let result = CacheResult::bypass(Forward::Bypass, Reason::OwnAnswer);
+        let mut response =
+            ProxyResponse::new(self.client, Response::new(()), ProxyBody::Empty, result);
+        *response.head.status_mut() = StatusCode::TEMPORARY_REDIRECT;
+        response.head.headers_mut().extend([(LOCATION, location), (CONTENT_LENGTH, 0.into())]);
+        Some(response)
     }
 
     fn expects(&self, name: &Name) -> bool {
@@ -283,10 +328,11 @@ impl<'a> Visit<'a> {
             Step::Whole => only(sent, [BY_TAG, BY_DATE].as_flattened()),
         };
         // A client that was cut off for a wrong digest must not complete its wrong bytes, so it gets the whole file.
+        let was_wrong = |key: &str| self.proxy.hints.has(key, Hint::WrongDigest);
         let resumes_wrong_bytes = fields.get(RANGE).is_some_and(|range| {
-            range.as_bytes().ends_with(b"-")
-                && range != "bytes=0-"
-                && self.proxy.hints.has(&located.target.key, Hint::WrongDigest)
+            (!range.as_bytes().starts_with(b"bytes=0-") || range.as_bytes().contains(&b','))
+                && (was_wrong(&located.target.key)
+                    || step.digest().is_some_and(|digest| was_wrong(&digest.to_string())))
         });
         if resumes_wrong_bytes || matches!(located.resource.form, Form::Document(_)) {
             fields.remove(RANGE);
@@ -300,21 +346,7 @@ async fn get(proxy: Arc<Proxy>, request: Arc<ProxyRequest>, reads_cache: bool) -
     if !reads_cache && !is_name {
         return proxy.pass_on(&request, Forward::Miss, Extensions::new()).await;
     }
-    let answer = proxy.get(&request, Extensions::new).await;
-    // The rules of caching keep the stored response after these, so the next outage would restore the access.
-    let is_refused = match &answer {
-        Ok(response) => {
-            response.head.status() == StatusCode::UNAUTHORIZED && !request.is_for_shared_body()
-        }
-        Err(ProxyError::Origin(error) | ProxyError::Unconfirmed(error)) => {
-            request.is_refused_by(error)
-        }
-        Err(ProxyError::NotStored) => false,
-    };
-    if is_refused {
-        proxy.invalidate_stale(&request).await;
-    }
-    answer
+    proxy.get(&request, Extensions::new).await
 }
 
 /// What the mirror does with a client's `GET` or `HEAD`.
@@ -325,6 +357,17 @@ pub(super) fn locate(request: &ProxyRequest) -> Routed {
 
 fn is_missing(response: &ProxyResponse) -> bool {
     matches!(response.head.status(), StatusCode::NOT_FOUND | StatusCode::GONE)
+}
+
+/// Whether the origin has another version than the name of this body says, or refuses it.
+fn is_outdated(body: &ProxyResponse) -> bool {
+    matches!(body.head.status().as_u16(), 401 | 403 | 404 | 409 | 410)
+}
+
+/// Whether a name proves the right to the bytes in this response.
+fn opens(named: &ProxyResponse, body: &ProxyResponse) -> bool {
+    let [of_name, of_body] = [named, body].map(|response| response.head.headers().get(WITNESS));
+    of_name.is_none() || of_name == of_body || !body.head.status().is_success()
 }
 
 /// The body's status and bytes with the name's fields.
@@ -391,7 +434,7 @@ fn finish(
     mut response: ProxyResponse,
 ) -> ProxyResponse {
     let (fields, node) = (response.head.headers_mut(), request.node_url());
-    for name in [DIGEST, LENGTH, VERIFIED] {
+    for name in [DIGEST, LENGTH, VERIFIED, WITNESS] {
         fields.remove(name);
     }
     // Some clients do not resolve relative links.

@@ -173,8 +173,56 @@ fn a_client_that_resumes_after_a_wrong_digest_gets_the_whole_file() {
         let mirror = Mirror::of(&service);
         service.state().wrong_downloads = 1;
         mirror.check_cut(&service.path(0));
-        mirror.check(&service.path(0), &["range: bytes=1000-"], &body);
+        for range in ["1000-", &format!("1000-{}", LEN - 1), "1000-1999", "-1000"] {
+            mirror.check(&service.path(0), &[&format!("range: bytes={range}")], &body);
+        }
+        assert_eq!(mirror.get(&service.path(0), &["range: bytes=0-9"]).body, body[..10]);
     }
+}
+
+#[test]
+fn a_client_that_resumes_under_another_name_gets_the_whole_file() {
+    let body = pattern(1, LEN);
+    let service = Service::start(Kind::HuggingFace, &body);
+    let mirror = Mirror::of(&service);
+    service.state().wrong_downloads = 1;
+    mirror.check_cut(&service.path(0));
+    mirror.check("/huggingface/org/demo/resolve/main/weights", &["range: bytes=1000-"], &body);
+}
+
+#[test]
+fn a_file_is_verified_if_its_index_has_changed_within_the_second_of_its_date() {
+    let body = pattern(1, LEN);
+    let service = Service::start(Kind::PyPiOneHost, b"old");
+    let (mirror, index) = (Mirror::of(&service), service.kind.index());
+    let serve = |release| {
+        let page = Reply::ok(service.mention(release).replace("/pypi/", "/"))
+            .with("content-type: text/html")
+            .with("last-modified: Mon, 01 Jan 2024 00:00:00 GMT");
+        service.origin.decides(index, move |asked| match asked.field("if-modified-since") {
+            Some(_) => Reply::status(304),
+            None => page.clone(),
+        });
+    };
+    serve(0);
+    wait_until("a hit", || is_hit(&mirror.get(&service.index(), &[])));
+    service.publish(&body);
+    serve(1);
+    service.state().wrong_downloads = 1;
+    mirror.check_cut(&service.path(1));
+    mirror.check(&service.path(1), &[], &body);
+}
+
+#[test]
+fn a_file_is_not_stored_while_an_older_index_stands_in() {
+    let service = Service::start(Kind::PyPiOneHost, b"old");
+    let mirror = Mirror::of(&service);
+    wait_until("a hit", || is_hit(&mirror.get(&service.index(), &[])));
+    service.publish(b"new");
+    service.origin.answers(service.kind.index(), [Reply::status(503)]);
+    service.state().wrong_downloads = 1;
+    drop(mirror.try_get(&service.path(1), &[]));
+    mirror.check(&service.path(1), &[], b"new");
 }
 
 #[test]

@@ -1,4 +1,6 @@
 //! Private content is fetched once, and reaches only clients that the service lets read it. The node logs in for them.
+use straightway_testing::wait_until;
+
 use super::node::{ALWAYS_ASKS, LEN, Mirror, login};
 use crate::origins::kinds::{Kind, sha256};
 use crate::origins::service::{ANN, BOB, EVE, Login, Service};
@@ -95,6 +97,23 @@ fn lost_access_ends_and_an_outage_does_not_restore_it() {
             mirror.restart();
         }
         assert_eq!(service.downloads(), ["whole"], "{kind:?}");
+    }
+}
+
+#[test]
+fn a_refusal_in_the_background_ends_the_access() {
+    for kind in KINDS {
+        let service = Service::private(kind, b"file");
+        let keys = format!("{ALWAYS_ASKS}stale_while_revalidate = '1h'\n");
+        let (mirror, user) = (Mirror::with(&service, &keys), login(BOB));
+        let paths = [service.index(), service.path(0)];
+        for path in paths.iter().chain(&paths) {
+            mirror.text(path, &[&user]);
+        }
+        service.state().readers = Some(vec![ANN]);
+        for path in &paths {
+            wait_until("the refusal", || mirror.get(path, &[&user]).status == 401);
+        }
     }
 }
 

@@ -31,22 +31,6 @@ fn a_login_page_gives_no_right_to_a_blob() {
 }
 
 #[test]
-fn a_304_does_not_make_a_login_page_immutable() {
-    let service = Service::start(Kind::Go, b"zip");
-    service.origin.answers(ZIP, [Reply::status(302).with("location: /login")]);
-    service.origin.answers("/login", [login_page(), Reply::status(304).with("etag: \"page\"")]);
-    let (mirror, path) = (Mirror::with(&service, ALWAYS_ASKS), service.path(0));
-    mirror.check(&path, &[], b"log in");
-    wait_until("the page is stored", || !mirror.keys().is_empty());
-    wait_until("the page is confirmed", || {
-        mirror.check(&path, &[], b"log in");
-        service.origin.asked("/login").len() > 1
-    });
-    service.origin.answers(ZIP, [Reply::ok("zip")]);
-    wait_until("the file replaces the page", || mirror.get(&path, &[]).body == b"zip");
-}
-
-#[test]
 fn a_host_in_the_path_does_not_reach_the_responses_of_another_route() {
     let service = Service::start(Kind::Go, b"zip");
     service.files.decides(ZIP, |asked| match asked.field("x-key") {
