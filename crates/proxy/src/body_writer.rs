@@ -1,9 +1,9 @@
 //! Receives the body of a response and passes it on to the cache and to its readers.
 //!
 //! The body is read into buffers that suit the device. Readers get each read as a slice of its buffer, and the cache gets each full buffer.
-use std::future::poll_fn;
+use std::fmt::Display;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::{Buf as _, Bytes};
 use futures_util::FutureExt as _;
@@ -12,19 +12,22 @@ use straightway_buffer::{AppendBuffer, BufferError};
 use straightway_cache::{CacheError, Following};
 use straightway_mirrors::Hasher;
 use thiserror::Error;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use crate::boxed;
 use crate::collapse::budget::UNIT_BYTES;
 use crate::collapse::hints::Hint;
 use crate::collapse::in_flight::{FetchState, LeaderGuard};
-use crate::fallback::{Continuation, Fallback};
+use crate::fallback::Fallback;
+use crate::origin_stream::OriginStream;
 use crate::proxy::{OriginResponse, Proxy};
 use crate::reason::Reason;
+use crate::request::ProxyRequest;
 use crate::store::timed::TimedWriter;
 use crate::transfer::shared_body::SharedBody;
-use crate::upstream::{BodyReader, OriginError};
+use crate::upstream::OriginError;
 
 /// How often a body of unknown length checks that it still has a reader. It may be a stream that never ends.
 const READER_CHECK: Duration = Duration::from_secs(1);
@@ -35,6 +38,22 @@ const MAX_UNCERTAIN_BYTES: u64 = 1 << 20;
 /// Bytes after which other tasks get a turn. Without that, a fast origin would outrun the clients on the same thread, and they would
 /// have to read from the disk.
 const BURST_BYTES: u64 = 256 * 1024;
+
+/// The log names one dropped store in this time, because a disk that fails drops all of them.
+const WARNING_PAUSE: Duration = Duration::from_secs(1);
+
+/// Logs that a response which may be stored is not.
+pub(crate) fn warn_of_dropped_store(proxy: &Proxy, request: &ProxyRequest, why: &dyn Display) {
+    let mut last = proxy.dropped_store.lock();
+    if last.is_none_or(|last| last.elapsed() >= WARNING_PAUSE) {
+        *last = Some(Instant::now());
+        drop(last);
+        tracing::warn!(
+            url = &*request.logged_url(),
+            "a response is delivered but not stored: {why}"
+        );
+    }
+}
 
 /// A body that is about to arrive.
 pub(crate) struct BodyWriter {
@@ -83,28 +102,38 @@ impl BodyWriter {
     pub(crate) fn start(self, response: OriginResponse, is_for_client: bool) {
         self.guard.publish(FetchState::Arriving(self.shared.clone()));
         let is_short = self.shared.len.is_some_and(|len| len <= UNIT_BYTES);
-        let mut run = boxed::in_place(|| self.run(response, None, is_for_client));
+        let (Fallback { proxy, request, head, .. }, len) = (&self.fallback, self.shared.len);
+        let mut limit = proxy.max_object(request, len);
+        if len.is_none() && !response.body.has_certain_end() {
+            limit = limit.min(MAX_UNCERTAIN_BYTES);
+        }
+        let hasher = request.hasher(head.headers(), len);
+        let stream =
+            OriginStream::new(Fallback::new(proxy, request, head.clone(), len), response, 0, len);
+        let transfer = Transfer { hasher, ..Transfer::new(stream, len) };
+        let mut run = boxed::in_place(|| self.run(transfer, limit, is_for_client));
         // A short body mostly comes with its head. If it is taken at once, the client gets both in one write.
         if !is_short || run.as_mut().now_or_never().is_none() {
             tokio::spawn(run);
         }
     }
 
-    /// As [`Self::start`], for the slice at this offset.
-    pub(crate) fn start_slice(self, response: OriginResponse, offset: u64) -> Arc<SharedBody> {
-        let shared = self.shared.clone();
-        self.guard.publish(FetchState::Arriving(shared.clone()));
-        tokio::spawn(boxed::in_place(|| self.run(response, Some(offset), false)));
-        shared
+    /// Receives the next slice of a stream in a task of its own. The stream comes back behind the slice's last byte, and the task ends
+    /// once the slice is stored or refused.
+    pub(crate) fn start_slice(
+        self,
+        stream: OriginStream,
+    ) -> (oneshot::Receiver<OriginStream>, JoinHandle<()>) {
+        let (sender, rest) = oneshot::channel();
+        let transfer = Transfer { rest: Some(sender), ..Transfer::new(stream, self.shared.len) };
+        (rest, tokio::spawn(boxed::in_place(|| self.run(transfer, u64::MAX, false))))
     }
 
-    async fn run(self, response: OriginResponse, slice_at: Option<u64>, is_for_client: bool) {
+    /// Stores at most `left` bytes.
+    async fn run(self, mut upstream: Transfer, left: u64, is_for_client: bool) {
         let Self { shared, publisher, following, writer, guard, fallback, mut memory } = self;
-        let (proxy, request) = (fallback.proxy.clone(), fallback.request.clone());
-        let mut left = proxy.max_object(&request);
-        if shared.len.is_none() && !response.body.has_certain_end() {
-            left = left.min(MAX_UNCERTAIN_BYTES);
-        }
+        let Fallback { proxy, request, .. } = fallback;
+        let (len, is_whole) = (shared.len, upstream.rest.is_none());
         let sink = Storing {
             writer: Some(writer),
             left,
@@ -113,15 +142,9 @@ impl BodyWriter {
             first_memory: shared.len.is_none().then_some(&mut memory),
             last: Bytes::new(),
         };
-        let (body, owner) = (BodyReader::new(response.body), response.owner);
-        let (len, offset) = (shared.len, slice_at.unwrap_or(0));
-        let hasher = request.hasher(shared.head.headers(), len).filter(|_| slice_at.is_none());
-        let mut upstream =
-            Transfer { fallback, len, body, owner, offset, skip: 0, buffer: None, hasher };
         let filled = tokio::select! {
             biased;
             filled = fill(&publisher, &mut upstream, sink) => filled,
-            () = shared.superseded() => return,
             () = keep_refused_readable(&following, publisher.arrival()), if shared.len.is_none() => return,
             () = unread(publisher.arrival()), if is_for_client && shared.len.is_none() => return,
         };
@@ -132,28 +155,31 @@ impl BodyWriter {
                 if matches!(error, OriginError::WrongDigest | OriginError::Refused(_)) {
                     shared.refuse();
                 }
-                if slice_at.is_none() {
+                if is_whole {
                     proxy.refusals.note_failure(&request, &error);
                 }
                 if matches!(error, OriginError::Refused(_)) {
-                    tracing::warn!(url = request.logged_url(), "{error}");
+                    tracing::warn!(url = &*request.logged_url(), "{error}");
                 }
                 tracing::debug!(key, %error, "a response is incomplete");
             }
             Err(Unfilled::Store(error)) => {
                 if matches!(error, NotStored::TooLong) {
                     // Only a body of unknown length comes this far.
-                    proxy.note_too_large(&request, left.saturating_add(1));
+                    proxy.note_too_large(&request, left.saturating_add(1), left);
                     proxy.hints.note(
                         key,
                         Hint::HitForPass { with_credentials: request.head().has_credentials() },
                     );
                 }
-                if slice_at.is_none() {
+                if is_whole {
                     let (status, fields) = (shared.head.status(), shared.head.headers());
                     let len = len
                         .or(matches!(error, NotStored::TooLong).then_some(left.saturating_add(1)));
                     proxy.refusals.note(&request, error.reason(), status, fields, len);
+                }
+                if error.reason() == Reason::CannotStore {
+                    warn_of_dropped_store(&proxy, &request, &error);
                 }
                 tracing::debug!(key, %error, "a response is not stored");
             }
@@ -211,73 +237,70 @@ impl From<Received> for Bytes {
     }
 }
 
-/// The origin, as long as it sends the body.
+/// Reads one object from a stream: a whole body, or a slice.
 struct Transfer {
-    fallback: Fallback,
-    len: Option<u64>,
-    body: BodyReader,
-    /// The member that sends `body`.
-    owner: Option<u64>,
-    /// The offset of the first byte in the whole response.
-    offset: u64,
-    /// Bytes at the start of `body` that have arrived before.
-    skip: u64,
+    /// `None`: it has gone on to the next slice.
+    stream: Option<OriginStream>,
+    /// Bytes that are missing, if that is known.
+    left: Option<u64>,
+    /// Bytes that were read.
+    read: u64,
     /// The buffer that is partly filled.
     buffer: Option<AppendBuffer>,
     /// Of the bytes so far, if they are a whole body with a promised digest.
     hasher: Option<Box<Hasher>>,
+    /// The last read of a body that is hashed and has no length. Only the next read tells whether it ends the body.
+    withheld: Option<Received>,
+    /// Takes the stream behind a slice.
+    rest: Option<oneshot::Sender<OriginStream>>,
 }
 
 impl Transfer {
-    /// Hashes the bytes from `at` on. The last ones are only passed on if the digest is right.
-    fn verified(
-        &mut self,
-        received: Option<Received>,
-        at: u64,
-    ) -> Result<Option<Received>, OriginError> {
-        let Some(hasher) = &mut self.hasher else { return Ok(received) };
-        let new = received.as_ref().map_or(&[][..], |received| &received.buffer[received.from..]);
-        hasher.update(new);
-        let is_end = received.is_none() || self.len == Some(at + new.len() as u64);
-        if self.hasher.take_if(|_| is_end).is_some_and(|hasher| !hasher.matches()) {
-            return Err(self.fallback.proxy.note_wrong_digest(&self.fallback.request));
+    fn new(stream: OriginStream, left: Option<u64>) -> Self {
+        Self {
+            stream: Some(stream),
+            left,
+            read: 0,
+            buffer: None,
+            hasher: None,
+            withheld: None,
+            rest: None,
         }
-        Ok(received)
     }
 
-    /// Reads into the current buffer or a new one. `at` bytes of the body have been read.
-    async fn read(&mut self, at: u64) -> Result<Option<Received>, OriginError> {
-        let left = self.len.map(|len| len - at);
-        if left == Some(0) || self.skip == 0 && self.body.is_at_end() {
-            return Ok(None);
-        }
-        let Fallback { proxy, request, .. } = &self.fallback;
+    /// Reads into the current buffer or a new one.
+    async fn read(&mut self) -> Result<Option<Received>, OriginError> {
+        let is_open = |stream: &&mut OriginStream| self.left != Some(0) && !stream.is_at_end();
+        let Some(stream) = self.stream.as_mut().filter(is_open) else { return Ok(None) };
         let buffer = match &mut self.buffer {
             Some(buffer) => buffer,
             none => {
-                if at > 0 && at.is_multiple_of(BURST_BYTES) {
+                if self.read > 0 && self.read.is_multiple_of(BURST_BYTES) {
                     tokio::task::yield_now().await;
                 }
-                none.insert(proxy.store.receive_buffer(left).map_err(no_buffer)?.into())
+                none.insert(
+                    stream
+                        .fallback
+                        .proxy
+                        .store
+                        .receive_buffer(self.left)
+                        .map_err(no_buffer)?
+                        .into(),
+                )
             }
         };
         let from = buffer.len();
-        let read = loop {
-            let most = if self.skip > 0 { self.skip } else { left.unwrap_or(u64::MAX) };
-            let most = usize::try_from(most).unwrap_or(usize::MAX).min(buffer.unfilled().len());
-            let reading = poll_fn(|cx| self.body.poll_read(cx, &mut buffer.unfilled()[..most]));
-            match proxy.while_owner(request, self.owner, reading).await? {
-                read if self.skip == 0 => break read,
-                0 => return Err(OriginError::Replaced),
-                skipped => self.skip -= skipped as u64,
-            }
-        };
+        let most = usize::try_from(self.left.unwrap_or(u64::MAX)).unwrap_or(usize::MAX);
+        let most = most.min(buffer.unfilled().len());
+        let read = stream.read(&mut buffer.unfilled()[..most]).await?;
         buffer.advance(read).map_err(no_buffer)?;
         let is_full = buffer.unfilled().is_empty();
         let received = (read > 0).then(|| Received { buffer: buffer.filled(), from, is_full });
         if is_full {
             self.buffer = None;
         }
+        self.read += read as u64;
+        self.left = self.left.map(|left| left - read as u64);
         Ok(received)
     }
 }
@@ -290,28 +313,36 @@ impl Upstream<Received> for Transfer {
     type Error = OriginError;
     const HAS_DIGEST: bool = false;
 
-    async fn next(&mut self, at: u64) -> Result<Option<Received>, OriginError> {
+    /// The last bytes of a body with a digest are only passed on if that is right.
+    async fn next(&mut self, _at: u64) -> Result<Option<Received>, OriginError> {
         loop {
-            let len = self.len.or(self.fallback.complete_len());
-            let error = match self.read(at).await {
-                Ok(None) if len.is_some_and(|len| at < len) => {
-                    OriginError::Broken("it sent a shorter range than it was asked for".into())
+            let received = self.read().await?;
+            let (Some(hasher), Some(stream)) = (&mut self.hasher, &self.stream) else {
+                if received.is_none()
+                    && let Some((rest, stream)) = self.rest.take().zip(self.stream.take())
+                {
+                    drop(rest.send(stream));
                 }
-                Err(error) => error,
-                Ok(received) => return self.verified(received, at),
+                return Ok(received);
             };
-            tracing::debug!(key = self.fallback.request.key(), %error, at, "a response broke off");
-            if error.is_final() || !self.fallback.head.has_safe_validator() {
-                return Err(error);
+            if let Some(received) = &received {
+                hasher.update(&received.buffer[received.from..]);
             }
-            let missing = self.offset + at..self.len.map_or(u64::MAX, |len| self.offset + len);
-            let Continuation { body, start, is_shareable, .. } =
-                Box::pin(self.fallback.resume(missing.clone(), missing.start, true)).await?;
-            if !is_shareable {
-                return Err(error);
+            if received.is_none() || self.left == Some(0) {
+                if !hasher.matches() {
+                    return Err(stream.fallback.proxy.note_wrong_digest(&stream.fallback.request));
+                }
+                (self.hasher, self.left) = (None, Some(0));
+                return Ok(received.or(self.withheld.take()));
             }
-            (self.body, self.owner, self.skip) =
-                (BodyReader::new(body), None, missing.start - start);
+            let certain = if self.left.is_some() {
+                received
+            } else {
+                std::mem::replace(&mut self.withheld, received)
+            };
+            if certain.is_some() {
+                return Ok(certain);
+            }
         }
     }
 }

@@ -13,6 +13,7 @@ use straightway_caching::etag::EntityTag;
 use straightway_caching::{ContentRange, Stored};
 
 use crate::collapse::hints::Hint;
+use crate::mirrored::DIGEST;
 use crate::proxy::{OriginResponse, Proxy, Via};
 use crate::ranges::range_field;
 use crate::request::{CONDITIONS, ProxyRequest};
@@ -186,7 +187,12 @@ impl Fallback {
             Way::Rest => {
                 fields.insert(RANGE, range_field(wanted));
                 // Many origins ignore the range beside a date, so that is only compared in the response.
-                if let Some(tag) = self.head.headers().get(ETAG).filter(|_| self.has_strong_tag()) {
+                if let Some(tag) = self
+                    .head
+                    .headers()
+                    .get(ETAG)
+                    .filter(|_| self.has_strong_tag() && self.digest().is_none())
+                {
                     fields.insert(IF_RANGE, tag.clone());
                 }
             }
@@ -227,8 +233,10 @@ impl Fallback {
             }
             (None, _) => true,
         };
-        let is_same = is_equal(ETAG)
-            && (self.has_strong_tag() || is_equal(LAST_MODIFIED))
+        // The servers of a CDN may each have their own tag for a file.
+        let has_digest = self.digest().is_some() && is_equal(DIGEST);
+        let is_same = (has_digest
+            || is_equal(ETAG) && (self.has_strong_tag() || is_equal(LAST_MODIFIED)))
             && (is_left_out || is_equal(CONTENT_ENCODING))
             && is_as_long;
         is_same.then_some(bytes)
@@ -249,6 +257,12 @@ impl Fallback {
         let (own, new) = (self.head.headers(), &response.head.headers);
         own.get(ETAG) != new.get(ETAG)
             && own.get(LAST_MODIFIED).is_some_and(|date| Some(date) == new.get(LAST_MODIFIED))
+    }
+
+    /// The digest against which the body is checked.
+    fn digest(&self) -> Option<&http::HeaderValue> {
+        let fields = self.head.headers();
+        fields.get(DIGEST).filter(|_| self.request.hasher(fields, self.len).is_some())
     }
 
     fn has_strong_tag(&self) -> bool {

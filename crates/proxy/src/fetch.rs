@@ -1,27 +1,25 @@
 //! One client's request to the origin, and what its response does to the cache.
 //!
-//! [`Fetch::run`] sends the request as its [`Plan`] says. The response confirms the stale one, is stored whole or as a first slice, or
+//! [`Fetch::run`] sends the request as its [`Plan`] says. The response confirms the stale one, is stored whole or begins a fill, or
 //! is passed on. If a change to the request has made it useless for the client, the request is repeated as the client sent it.
 mod refused;
+mod sliced;
 mod step;
 
 use std::sync::Arc;
 
 use http::header::HeaderMap;
 use http::{Extensions, Method, StatusCode};
-use straightway_caching::{
-    CacheStatus, ContentRange, Failure, Forward, NotStored, Outcome, Storable, Stored,
-};
+use straightway_caching::{CacheStatus, Failure, Forward, NotStored, Outcome, Storable, Stored};
 
 use self::refused::Obstacle;
-use self::step::{Obtained, Step};
-use crate::body_writer::BodyWriter;
+use self::step::{FirstBytes, Obtained, Step};
+use crate::body_writer::{BodyWriter, warn_of_dropped_store};
 use crate::collapse::hints::Hint;
 use crate::collapse::in_flight::{Collapse, FetchState, LeaderGuard};
 use crate::error::ProxyError;
 use crate::fallback::Fallback;
 use crate::heat::SMALL_BYTES;
-use crate::mirrored::ends_access;
 use crate::plan::Plan;
 use crate::proxy::{OriginResponse, Proxy, Via};
 use crate::reason::Reason;
@@ -30,7 +28,6 @@ use crate::respond::respond;
 use crate::response::{CacheResult, ProxyResponse};
 use crate::served::Served;
 use crate::sharing::{CachedResponse, Grant};
-use crate::slice;
 use crate::store::responses::now;
 use crate::store::stored_response::StoredResponse;
 use crate::upstream::{OriginError, no_body};
@@ -112,7 +109,7 @@ impl Fetch {
         self.finish(obtained).await
     }
 
-    /// Asks the origin until its response is of use. Each repeat has fewer changes, so there are at most three.
+    /// Asks the origin until its response is of use. Each repeat has fewer changes, so there are only a few.
     async fn obtain(&mut self) -> Result<Obtained, ProxyError> {
         loop {
             let mut fields = self.request.forwarded();
@@ -124,7 +121,7 @@ impl Fetch {
             let via =
                 if is_shared && self.owner != Owner::Failed { Via::Owner } else { Via::Origin };
             let answer = self.proxy.send(&self.request, outgoing, via).await;
-            if ends_access(&self.request, answer.as_ref().map(|response| response.head.status)) {
+            if self.request.loses_access(answer.as_ref().map(|response| response.head.status)) {
                 self.proxy.invalidate_stale(&self.request).await;
             }
             let step = match answer {
@@ -178,6 +175,9 @@ impl Fetch {
         let (request, status) = (self.request.clone(), response.head.status);
         if let Some(step) = self.serve_stale(Failure::Status(status), None) {
             return step;
+        }
+        if let Some(plan) = self.plan.in_slices(&request, status, self.proxy.store.slice_len()) {
+            return Step::Repeat(plan);
         }
         if let Some(hint) = self.plan.blame(&request, status) {
             self.blamed = Some(hint);
@@ -277,13 +277,13 @@ impl Fetch {
                 response.times.received,
             )
         };
-        let limit = self.proxy.max_object(&request);
         let (part, len) = response.extent();
+        let limit = self.proxy.max_object(&request, len);
         let is_too_long = len.map_or(limit == 0, |len| len > limit);
         if storable.is_ok() && !is_too_long {
             self.proxy.hints.forget(request.key(), self.hit_for_pass());
         } else if let Some(len) = len.filter(|_| storable.is_ok()) {
-            self.proxy.note_too_large(&request, len);
+            self.proxy.note_too_large(&request, len, limit);
         }
         // A copy of a personal response would outlast a refusal that only the owner has seen.
         let is_left_to_owner = self.owner == Owner::Relays
@@ -291,6 +291,14 @@ impl Fetch {
             && len.is_none_or(|len| len > SMALL_BYTES)
             || response.owner.is_some() && request.is_personal();
         let (response, obstacle) = match storable {
+            Ok(Storable::Whole(head) | Storable::Part(head, _))
+                if !is_left_to_owner && self.is_sliced(&head, &response, is_too_long) =>
+            {
+                match Box::pin(self.store_sliced(head, response, is_too_long)).await {
+                    Ok(step) => return step,
+                    Err(response) => (*response, Obstacle::Cache),
+                }
+            }
             Ok(_) if is_left_to_owner && !is_too_long => (response, Obstacle::Owner),
             // Without a length, the client's range cannot be cut from it.
             Ok(Storable::Whole(_))
@@ -300,12 +308,6 @@ impl Fetch {
             }
             Ok(Storable::Whole(head)) if !is_too_long => {
                 match self.store_whole(head, len, response).await {
-                    Ok(step) => return step,
-                    Err(response) => (*response, Obstacle::Cache),
-                }
-            }
-            Ok(Storable::Part(head, range)) if !is_too_long && self.plan.slices() => {
-                match Box::pin(self.store_sliced(head, range, response)).await {
                     Ok(step) => return step,
                     Err(response) => (*response, Obstacle::Cache),
                 }
@@ -343,7 +345,7 @@ impl Fetch {
         let Some(writer) = self.begin_body(head, len).await else { return Err(Box::new(response)) };
         let (shared, fields) =
             (writer.shared().clone(), std::mem::take(&mut response.head.headers));
-        let first_bytes = shared.reader(0, None);
+        let first_bytes = FirstBytes::Whole(shared.reader(0, None));
         let (status, last) =
             (self.status(response.head.status), self.proxy.refusals.forget(&self.request));
         // Without a length, only the last response tells that this one will outgrow the limit too.
@@ -359,53 +361,21 @@ impl Fetch {
 
     async fn begin_body(&mut self, head: Stored, len: Option<u64>) -> Option<BodyWriter> {
         self.claim(&head)?;
+        let dropped =
+            |why: &dyn std::fmt::Display| warn_of_dropped_store(&self.proxy, &self.request, why);
         if self.proxy.store.is_stalled() {
+            dropped(&"the disk does not answer");
             return None;
         }
-        let memory = self.proxy.memory.take_first(len).await?;
+        let Some(memory) = self.proxy.memory.take_first(len).await else {
+            dropped(&"too many others are being stored");
+            return None;
+        };
         let begun = self.proxy.store.begin(&self.request, &head, len).await;
-        let failed = |error: &_| tracing::debug!(key = self.request.key(), %error, "a response cannot be stored");
-        let (writer, own_key) = begun.inspect_err(failed).ok()?;
+        let (writer, own_key) = begun.inspect_err(|error| dropped(error)).ok()?;
         self.replace_stale(&own_key).await;
         let fallback = Fallback::new(&self.proxy, &self.request, Arc::new(head), len);
         Some(BodyWriter::new(self.guard.take()?, fallback, len, (writer, own_key), memory))
-    }
-
-    /// Stores the head of a large response, and the body of the message as its first slice.
-    async fn store_sliced(
-        &mut self,
-        head: Stored,
-        range: ContentRange,
-        response: OriginResponse,
-    ) -> Result<Step, Box<OriginResponse>> {
-        let Some(mark) = self.claim(&head).map(LeaderGuard::mark) else {
-            return Err(Box::new(response));
-        };
-        let Ok(Some(entry)) =
-            self.proxy.store.store_head(&self.request, &head, || mark.is_purged()).await
-        else {
-            return Err(Box::new(response));
-        };
-        self.replace_stale(&entry.object.meta().key).await;
-        let status = CacheStatus::forwarded(self.why).status(response.head.status).stored();
-        let fields = response.head.headers.clone();
-        self.proxy.refusals.forget(&self.request);
-        let reason = Reason::of_fetched(&self.request, self.why, &head);
-        // In this order, so that the followers find the slice in flight.
-        let unused =
-            slice::fill_first(&self.proxy, &self.request, &entry, response, range.bytes().start)
-                .await;
-        self.publish(FetchState::Stored(entry.clone().into(), status));
-        Ok(match unused {
-            Some(suffix) if self.plan.suits(&self.request, suffix.head.status) => {
-                Step::own(suffix, Reason::Range)
-            }
-            _ => Step::cached(
-                Grant::caused(entry.into(), fields),
-                CacheResult::new(status, Served::Miss, reason),
-                None,
-            ),
-        })
     }
 
     /// The right to store a response. `None`: a purge may cover it, or another client stores the same one.

@@ -2,13 +2,11 @@
 use std::sync::Arc;
 
 use http::header::{AUTHORIZATION, ETAG};
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use http::{HeaderMap, HeaderName, HeaderValue};
 use straightway_mirrors::{Digest, Entry, Form, Hasher};
 use tokio::sync::OnceCell;
 
-use crate::request::ProxyRequest;
 use crate::route::Located;
-use crate::upstream::OriginError;
 
 /// The digest that the origin promises for the body.
 pub(crate) const DIGEST: HeaderName = HeaderName::from_static("straightway-digest");
@@ -119,22 +117,6 @@ impl Step {
             b"body" => Name::with(fields.get(VERSION)?, fields).map(Self::Body),
             _ => None,
         }
-    }
-}
-
-/// Whether an answer ends the access to the stored response. The rules of caching keep the response after these, so it would be served
-/// while it is revalidated, and in the next outage.
-pub(crate) fn ends_access(
-    request: &ProxyRequest,
-    answer: Result<StatusCode, &OriginError>,
-) -> bool {
-    match answer {
-        Ok(status) => {
-            status == StatusCode::UNAUTHORIZED
-                && request.mirrored.is_some()
-                && !request.is_for_shared_body()
-        }
-        Err(error) => request.is_refused_by(error),
     }
 }
 

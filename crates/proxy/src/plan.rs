@@ -4,6 +4,7 @@ use http::{HeaderValue, StatusCode};
 use straightway_caching::Stored;
 
 use crate::collapse::hints::Hint;
+use crate::fill::reader::SHORT_RANGE_BYTES;
 use crate::proxy::Proxy;
 use crate::ranges::range_field;
 use crate::request::{CONDITIONS, ProxyRequest};
@@ -93,6 +94,24 @@ impl Plan {
         Self { range: RangePlan::Whole, ..self.clone() }
     }
 
+    /// The plan that asks for the first slice of a large body, whose storage has refused to send all of it at once.
+    pub(crate) fn in_slices(
+        &self,
+        request: &ProxyRequest,
+        status: StatusCode,
+        slice_len: u64,
+    ) -> Option<Self> {
+        let is_whole = request.method == http::Method::GET
+            && request.range().is_none_or(|range| range == "bytes=0-")
+            && request.expected_len().is_some_and(|len| len > slice_len);
+        let first = RangePlan::Slice(range_field(&(0..slice_len)));
+        (is_whole
+            && matches!(status.as_u16(), 400 | 413)
+            && self.is_shareable
+            && self.range != first)
+            .then(|| Self { range: first, ..self.clone() })
+    }
+
     pub(crate) fn without_revalidation(&self) -> Self {
         Self { conditions: Conditions::AsSent, ..self.clone() }
     }
@@ -173,7 +192,17 @@ fn first_slice(field: &HeaderValue, len: u64) -> Option<HeaderValue> {
     if ranges == "0-" || first.starts_with('-') {
         return HeaderValue::try_from(format!("bytes={first}")).ok();
     }
-    let start = first.split_once('-')?.0.parse::<u64>().ok()? / len * len;
+    let (from, to) = first.split_once('-')?;
+    let from = from.parse::<u64>().ok()?;
+    let start = from / len * len;
+    // A short range would wait for all bytes before it, so its slice is fetched behind it.
+    let is_short = |to: u64| {
+        to.checked_sub(from).is_some_and(|more| more < SHORT_RANGE_BYTES)
+            && to - start >= SHORT_RANGE_BYTES
+    };
+    if first == ranges && to.parse().is_ok_and(is_short) {
+        return Some(field.clone());
+    }
     Some(range_field(&(start..start.checked_add(len)?)))
 }
 

@@ -23,6 +23,7 @@ use crate::request::ProxyRequest;
 use crate::route::{RouteSettings, Routes};
 use crate::store::responses::{ResponseStore, now};
 use crate::too_large::TooLarge;
+use crate::transfer::fill_table::FillTable;
 use crate::upstream::counters::OriginStats;
 use crate::upstream::{
     OriginBody, OriginClient, OriginError, RequestBody, SignedIn, Tokens, fields,
@@ -38,6 +39,7 @@ pub struct Proxy {
     clients: Box<[OriginClient]>,
     pub(crate) store: ResponseStore,
     pub(crate) in_flight: Arc<InFlightTable>,
+    pub(crate) fills: FillTable,
     pub(crate) hints: Hints,
     pub(crate) refusals: Refusals,
     pub(crate) memory: MemoryBudget,
@@ -47,6 +49,8 @@ pub struct Proxy {
     pub(crate) heat: Heat,
     pub(crate) tokens: Tokens,
     too_large: TooLarge,
+    /// When the log last named a store that was dropped.
+    pub(crate) dropped_store: parking_lot::Mutex<Option<std::time::Instant>>,
     wrong_digests: AtomicU64,
 }
 
@@ -137,6 +141,7 @@ impl Proxy {
             heat: Heat::new(store.capacity()),
             store,
             in_flight: Arc::default(),
+            fills: FillTable::default(),
             hints: Hints::default(),
             refusals: Refusals::default(),
             memory: MemoryBudget::default(),
@@ -144,6 +149,7 @@ impl Proxy {
             members: cluster.map(Peers::new),
             tokens: Tokens::default(),
             too_large: TooLarge::default(),
+            dropped_store: parking_lot::Mutex::default(),
             wrong_digests: AtomicU64::new(0),
         }
     }
@@ -201,7 +207,9 @@ impl Proxy {
         }
         let mut response = if route.settings.follow_redirects {
             let had_credentials = request.head().has_credentials();
-            client.send_and_follow(route, outgoing, had_credentials, now()).await?
+            client
+                .send_and_follow(route, outgoing, &request.redirect, had_credentials, now())
+                .await?
         } else {
             client.send(route, outgoing).await?
         };
@@ -272,26 +280,29 @@ impl Proxy {
         }
     }
 
-    /// The length of the largest body that is stored for a request, whole or in slices.
-    pub(crate) fn max_object(&self, request: &ProxyRequest) -> u64 {
+    /// The length of the largest body that is stored for a request, whole or in slices. `len` is that of the body, if it is known. One of
+    /// unknown length may never end, so by default it gets less of the cache.
+    pub(crate) fn max_object(&self, request: &ProxyRequest, len: Option<u64>) -> u64 {
         match request.route.settings.max_object {
             Some(own) => own.min(self.store.largest_possible()),
+            None if len.is_some() && self.store.has_default_limit() => {
+                self.store.largest_possible()
+            }
             None => self.store.max_object(),
         }
     }
 
     /// Warns of a response of at least `len` bytes, if it is the size of the cache that keeps it from being stored.
-    pub(crate) fn note_too_large(&self, request: &ProxyRequest, len: u64) {
-        let limit = self.max_object(request);
+    pub(crate) fn note_too_large(&self, request: &ProxyRequest, len: u64, limit: u64) {
         if len > limit && request.route.settings.max_object.is_none_or(|own| len <= own) {
-            self.too_large.note(request.logged_url(), len, limit);
+            self.too_large.note(&request.logged_url(), len, limit, self.store.capacity());
         }
     }
 
     /// Logs and counts that the body for a request does not have its digest.
     pub(crate) fn note_wrong_digest(&self, request: &ProxyRequest) -> OriginError {
         tracing::error!(
-            url = request.logged_url(),
+            url = &*request.logged_url(),
             "a file does not have the digest that the origin promises; it is not stored, and its downloads are cut"
         );
         self.wrong_digests.fetch_add(1, Ordering::Relaxed);

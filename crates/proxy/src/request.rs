@@ -1,4 +1,5 @@
 //! [`ProxyRequest`]: a client's request, and the one place where it is changed for the origin.
+use std::borrow::Cow;
 use std::net::IpAddr;
 use std::sync::{Arc, LazyLock, OnceLock};
 
@@ -7,7 +8,7 @@ use http::header::{
     IF_UNMODIFIED_SINCE, RANGE,
 };
 use http::uri::{PathAndQuery, Scheme};
-use http::{HeaderName, HeaderValue, Method, Request, Uri};
+use http::{HeaderName, HeaderValue, Method, Request, StatusCode, Uri};
 use straightway_caching::{
     NotStored, Policy, RequestDirectives, RequestHead, ResponseHead, Stored,
 };
@@ -15,8 +16,11 @@ use straightway_mirrors::{Hasher, Preset};
 
 use crate::cookies::Cookies;
 use crate::mirrored::{self, Mirrored, Step};
+use crate::redact::redacted;
 use crate::route::{OriginAddress, Route, Target, has_host_characters};
-use crate::upstream::{ForwardedFor, OriginError, RequestBody, fields, no_body, signs_in};
+use crate::upstream::{
+    ForwardedFor, LastRedirect, OriginError, RequestBody, fields, no_body, signs_in,
+};
 
 /// The fields that make a request conditional.
 pub(crate) static CONDITIONS: [HeaderName; 4] =
@@ -44,6 +48,8 @@ pub struct ProxyRequest {
     pub(crate) cookies: Cookies,
     /// Set if a mirror makes the request on behalf of a client.
     pub(crate) mirrored: Option<Box<Mirrored>>,
+    /// Where the origin has redirected it to.
+    pub(crate) redirect: LastRedirect,
     /// Made on first use, because most hits do not need them.
     upstream: OnceLock<UpstreamFields>,
 }
@@ -122,6 +128,7 @@ impl ProxyRequest {
             is_signed,
             cookies: Cookies::default(),
             mirrored: None,
+            redirect: LastRedirect::default(),
             upstream: OnceLock::new(),
         }
     }
@@ -185,7 +192,25 @@ impl ProxyRequest {
             is_signed: false,
             cookies: Cookies::default(),
             mirrored: self.mirrored.clone(),
+            redirect: LastRedirect::default(),
             upstream: OnceLock::new(),
+        }
+    }
+
+    /// Whether the origin would get both requests for the same URL, and with the same credentials.
+    pub(crate) fn asks_like(&self, other: &Self) -> bool {
+        let credentials =
+            |request: &Self| request.mirrored.as_ref().and_then(|own| own.credentials.clone());
+        self.target.path_and_query == other.target.path_and_query
+            && credentials(self) == credentials(other)
+            && self.head().has_same_credentials(&other.head())
+    }
+
+    /// The length of a body that a mirror has learned before it asks for it.
+    pub(crate) fn expected_len(&self) -> Option<u64> {
+        match &self.mirrored.as_ref()?.step {
+            Step::Body(name) => name.len,
+            _ => None,
         }
     }
 
@@ -209,6 +234,19 @@ impl ProxyRequest {
         matches!(error, OriginError::NotLinked(_) | OriginError::Forbidden(_)) && self.is_personal()
     }
 
+    /// Whether an answer ends the access to the stored response. The rules of caching keep the response after these, so it would be
+    /// served while it is revalidated, and in the next outage.
+    pub(crate) fn loses_access(&self, answer: Result<StatusCode, &OriginError>) -> bool {
+        match answer {
+            Ok(status) => {
+                status == StatusCode::UNAUTHORIZED
+                    && self.mirrored.is_some()
+                    && !self.is_for_shared_body()
+            }
+            Err(error) => self.is_refused_by(error),
+        }
+    }
+
     /// The key by which a member of a cluster owns the response. Members hash the rest of a mirror's keys each with its own secret.
     pub(crate) fn placement(&self) -> &str {
         match &self.mirrored {
@@ -218,9 +256,9 @@ impl ProxyRequest {
     }
 
     /// The URL for the log: without the query, which may hold a signature.
-    pub(crate) fn logged_url(&self) -> &str {
+    pub(crate) fn logged_url(&self) -> Cow<'_, str> {
         let url = self.mirrored.as_ref().map_or(self.key(), |own| &own.located.target.key);
-        url.split('?').next().unwrap_or(url)
+        redacted(url.split('?').next().unwrap_or(url))
     }
 
     /// The scheme and host by which the client reaches the node.

@@ -8,6 +8,7 @@ use straightway_caching::{Answer, CacheStatus, Forward};
 
 use crate::delivery::reader::Reader;
 use crate::delivery::stream::Delivery;
+use crate::fill::reader::SliceSource;
 use crate::proxy::Proxy;
 use crate::ranges::{Multipart, content_range};
 use crate::reason::Reason;
@@ -15,7 +16,6 @@ use crate::request::ProxyRequest;
 use crate::response::{CacheResult, ProxyBody, ProxyResponse, StoredBody};
 use crate::served::Served;
 use crate::sharing::{CachedBody, Grant};
-use crate::slice::{self, SliceSource};
 use crate::store::responses::now;
 
 /// A response cannot answer the request after all. Nothing has been sent, so the origin can.
@@ -162,18 +162,13 @@ impl Responder<'_> {
 
     /// A reader that has found its first bytes. Until the head is sent, the client can get another response in place of a cut one.
     async fn open(&mut self, range: Range<u64>) -> Result<Reader, Unusable> {
-        let mut body = self.grant.body().clone();
+        let body = self.grant.body().clone();
         if let CachedBody::Arriving(arriving) = &body {
-            if !arriving.is_far(range.start) {
-                let place = arriving.reader(range.start, arriving.len.map(|_| range.end));
-                if place.is_too_late() {
-                    return Err(Unusable);
-                }
-                return Ok(self.reader(body.clone(), range).reading(arriving.clone(), place));
+            let place = arriving.reader(range.start, arriving.len.map(|_| range.end));
+            if arriving.is_far(range.start) || place.is_too_late() {
+                return Err(Unusable);
             }
-            let sliced =
-                Box::pin(slice::take_over(self.proxy, self.request, arriving, &range)).await;
-            body = CachedBody::Stored(sliced.ok_or(Unusable)?);
+            return Ok(self.reader(body.clone(), range).reading(arriving.clone(), place));
         }
         let mut reader = self.reader(body, range);
         let has_asked = matches!(self.result.served, Served::Miss | Served::Revalidated);
@@ -182,8 +177,14 @@ impl Responder<'_> {
         let status = CacheStatus::forwarded(Forward::Partial).stored();
         let fetched = match source {
             SliceSource::Cache => return Ok(reader),
+            // To a client that wants all of it, a body that is being filled is one that is not stored yet.
+            SliceSource::Joined if self.request.range().is_none() => {
+                CacheResult::joined(CacheStatus::forwarded(Forward::UriMiss), Reason::NotYetStored)
+            }
             SliceSource::Joined => CacheResult::joined(status, Reason::MissingSlice),
-            SliceSource::Origin => CacheResult::new(status, Served::Miss, Reason::MissingSlice),
+            SliceSource::Origin | SliceSource::Passed => {
+                CacheResult::new(status, Served::Miss, Reason::MissingSlice)
+            }
         };
         if self.result.served.is_from_cache() {
             self.result = fetched;

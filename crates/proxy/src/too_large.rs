@@ -6,8 +6,6 @@ use parking_lot::Mutex;
 
 /// Most responses that the log names.
 const MAX_WARNINGS: usize = 1024;
-/// By default, the largest object is this part of the cache.
-const SIZE_PER_OBJECT: u64 = 4;
 
 /// The responses that the log has named, by a hash of their keys.
 #[derive(Debug, Default)]
@@ -17,8 +15,8 @@ pub(crate) struct TooLarge {
 }
 
 impl TooLarge {
-    /// Says once that a response of `len` bytes is not stored, because objects may have `limit` bytes.
-    pub(crate) fn note(&self, url: &str, len: u64, limit: u64) {
+    /// Says once that a response of `len` bytes is not stored, because objects may have `limit` of the cache's `capacity`.
+    pub(crate) fn note(&self, url: &str, len: u64, limit: u64, capacity: u64) {
         let mut named = self.named.lock();
         if named.len() < MAX_WARNINGS && named.insert(self.hasher.hash_one(url)) {
             drop(named);
@@ -27,7 +25,8 @@ impl TooLarge {
                 "a file of {} MiB or more is delivered but not stored, because the cache takes objects of up to {} MiB; --size {}GiB would hold it, unless --max-object is set",
                 len.div_ceil(1 << 20),
                 limit >> 20,
-                len.saturating_mul(SIZE_PER_OBJECT).div_ceil(1 << 30),
+                // Twice the length leaves room for other objects. A body of unknown length may take only a quarter.
+                len.saturating_mul(if limit > capacity / 2 { 2 } else { 4 }).div_ceil(1 << 30),
             );
         }
     }

@@ -77,7 +77,9 @@ impl Storage {
         }
         let disk = builder.open().await?;
         let marker = files.data_dir.join(PURGE_MARKER);
-        let responses = ResponseStore::new(disk.clone()).with_marker(marker).await;
+        let responses =
+            ResponseStore::new(disk.clone()).with_default_limit(files.max_object.is_none());
+        let responses = responses.with_marker(marker).await;
         let responses = responses.with_soft_purges(files.data_dir.join(SOFT_PURGES)).await;
         let storage = Self { watch: disk.disk_watch(), disk, responses };
         storage.take_soft_purges().await;

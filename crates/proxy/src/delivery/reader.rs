@@ -6,7 +6,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
-use crc_fast::{CrcAlgorithm, Digest};
+use crc_fast::Digest;
 use http::header::{CONTENT_RANGE, ETAG, LAST_MODIFIED};
 use http::{Method, StatusCode, response};
 use http_body::Body as _;
@@ -19,13 +19,13 @@ use straightway_mirrors::Hasher;
 use tokio::time::{Instant, timeout};
 
 use crate::fallback::{Continuation, Fallback};
+use crate::fill::reader::{OpenSlice, SliceReader, SliceSource};
 use crate::proxy::Proxy;
 use crate::request::ProxyRequest;
 use crate::sharing::CachedBody;
-use crate::slice::{self, ReadAhead, Slice, SliceSource};
-use crate::slice_check;
 use crate::store::stored_response::StoredResponse;
 use crate::store::timed::DISK_TIMEOUT;
+use crate::transfer::fill_table::DigestCheck;
 use crate::transfer::shared_body::SharedBody;
 use crate::upstream::{OriginBody, OriginError};
 
@@ -33,8 +33,6 @@ use crate::upstream::{OriginBody, OriginError};
 const COPY_BYTES: u64 = 64 * 1024;
 /// Equal bytes that show two responses to be the same, although they have no validator and their fields differ.
 const MIN_COMPARED_BYTES: u64 = 1024;
-/// Slices of other clients that a reader passes over before its response begins, in search of one that confirms the version.
-const MAX_JOINED_SLICES: usize = 3;
 /// How long in all a reader lets slower ones hold back a body that is not stored.
 const PATIENCE: Duration = Duration::from_millis(250);
 /// The same, after the origin was unavailable when the reader wanted to leave.
@@ -46,10 +44,13 @@ pub(crate) struct Reader {
     request: Arc<ProxyRequest>,
     /// `None`: the response is for this client alone, and cannot be resumed.
     fallback: Option<Fallback>,
-    /// The body in the cache or in flight. `None`: only the origin has the rest.
+    /// The body in the cache or in flight. `None`: it lies in slices, or only the origin has the rest.
     cached: Option<CachedBody>,
     source: Source,
-    ahead: ReadAhead,
+    /// Set while the bytes come from slices.
+    slices: Option<Box<SliceReader>>,
+    /// The offset in the current object up to which the cache was asked to read ahead.
+    read_ahead: u64,
     /// The offset of the client's first byte.
     start: u64,
     /// The bytes that are still to be read. Ends with [`u64::MAX`] if the length is unknown.
@@ -59,6 +60,8 @@ pub(crate) struct Reader {
     /// Whether the client got its first bytes straight from the cache, and a checksum of them would be needed to resume.
     lacks_checksum: bool,
     verifier: Verifier,
+    /// The last bytes so far of a body that the reader hashes and that has no length. They may be its end.
+    withheld: Option<Bytes>,
 }
 
 /// What checks the digest of a body that the reader delivers whole.
@@ -122,7 +125,15 @@ impl Reader {
             range == (0..len.unwrap_or(u64::MAX)) && request.hasher(head.headers(), len).is_some();
         let verifier = if is_verified { Verifier::Source } else { Verifier::None };
         let fallback = Some(Fallback::new(proxy, request, head, len));
-        Self { fallback, cached: Some(body), verifier, ..Self::of(proxy, request, range) }
+        let sliced = match &body {
+            CachedBody::Stored(entry) => entry.sliced(),
+            CachedBody::Arriving(_) => None,
+        };
+        let slices =
+            sliced.map(|sliced| Box::new(SliceReader::new(proxy, request, sliced, &range)));
+        // The head of a sliced body need not stay pinned.
+        let cached = slices.is_none().then_some(body);
+        Self { fallback, cached, slices, verifier, ..Self::of(proxy, request, range) }
     }
 
     fn of(proxy: &Arc<Proxy>, request: &Arc<ProxyRequest>, rest: Range<u64>) -> Self {
@@ -133,12 +144,14 @@ impl Reader {
             fallback: None,
             cached: None,
             source: Source::None,
-            ahead: ReadAhead::default(),
+            slices: None,
+            read_ahead: 0,
             start,
             rest,
             checksum: None,
             lacks_checksum: false,
             verifier: Verifier::None,
+            withheld: None,
         }
     }
 
@@ -221,6 +234,7 @@ impl Reader {
             (Verifier::Source, Some(CachedBody::Arriving(_)))
         );
         if is_unverified
+            || self.slices.as_ref().is_some_and(|slices| slices.awaits_digest())
             || self.fallback.as_ref().is_some_and(|fallback| !fallback.head.has_safe_validator())
         {
             self.checksum = Some(new_checksum());
@@ -230,63 +244,29 @@ impl Reader {
     /// Opens the first slice, if the body lies in slices. Returns where the range comes from, or `None` if it cannot be had.
     /// `has_asked`: the origin has named this version in its response to this very request.
     pub(crate) async fn open_first(&mut self, has_asked: bool) -> Option<SliceSource> {
-        let Some(CachedBody::Stored(entry @ StoredResponse { slices: Some(_), .. })) = &self.cached
-        else {
-            return Some(SliceSource::Cache);
-        };
-        if matches!(self.verifier, Verifier::Source)
-            && !Box::pin(slice_check::is_verified(&self.proxy, entry)).await
-        {
-            let hasher = self.request.hasher(entry.head.headers(), Some(entry.len()));
-            self.verifier = hasher.map_or(Verifier::None, Verifier::Reader);
-            // For later readers, in case that the check after the last slice did not come to its end.
-            let (proxy, request, entry) = (self.proxy.clone(), self.request.clone(), entry.clone());
-            self.proxy.background.spawn(async move {
-                slice_check::check_if_complete(&proxy, &request, &entry, 0).await;
-            });
+        let Some(slices) = &mut self.slices else { return Some(SliceSource::Cache) };
+        let source = slices.prepare(&self.rest, has_asked).await?;
+        if source == SliceSource::Passed {
+            self.resume(false).await.ok()?;
+        } else {
+            self.open().await?;
         }
-        let missing = slice::first_missing(&self.proxy, entry, &self.rest).await;
-        let later = match missing {
-            Some(_) if self.request.directives().only_if_cached => return None,
-            // It cannot ask for a slice, and the origin may send less of its own range than the head would promise.
-            Some(_) if self.request.is_signed => return None,
-            Some(at) if at > self.rest.start => {
-                Some(Box::pin(slice::confirm(&self.proxy, &self.request, entry, at)).await?)
-            }
-            _ => None,
-        };
-        let is_confirmed = has_asked || matches!(later, Some(SliceSource::Origin));
-        let unconfirmed = missing.filter(|_| !is_confirmed).map(|at| (entry.clone(), at));
-        let first = self.open().await?;
-        // A slice that another client has asked for may be older than this request, so it confirms nothing. The next one may.
-        if let Some((entry, mut at)) = unconfirmed.filter(|_| !matches!(first, SliceSource::Origin))
-        {
-            for _ in 0..MAX_JOINED_SLICES {
-                let Some((_, bytes)) = entry.slice_at(at) else { break };
-                let behind = bytes.end..self.rest.end;
-                let Some(next) = slice::first_missing(&self.proxy, &entry, &behind).await else {
-                    break;
-                };
-                let source =
-                    Box::pin(slice::confirm(&self.proxy, &self.request, &entry, next)).await?;
-                if matches!(source, SliceSource::Origin) {
-                    break;
-                }
-                at = next;
-            }
-        }
-        Some(match (first, later) {
-            (_, Some(SliceSource::Origin)) => SliceSource::Origin,
-            (SliceSource::Cache, Some(SliceSource::Joined)) => SliceSource::Joined,
-            (SliceSource::Cache, _) if missing.is_some() => SliceSource::Origin,
-            (source, _) => source,
-        })
+        Some(source)
     }
 
     /// The next bytes, or `None` at the end.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, OriginError> {
         while !self.rest.is_empty() {
-            let lost = match self.step().await {
+            let step = match self.step().await {
+                Step::Bytes(last)
+                    if self.slices.is_some()
+                        && last.len() as u64 == self.rest.end - self.rest.start =>
+                {
+                    Box::pin(self.await_verdict(last)).await
+                }
+                step => step,
+            };
+            let lost = match step {
                 Step::Bytes(bytes) => {
                     self.rest.start += bytes.len() as u64;
                     if let Some(checksum) = &mut self.checksum {
@@ -295,10 +275,17 @@ impl Reader {
                     if let Verifier::Reader(hasher) = &mut self.verifier {
                         hasher.update(&bytes);
                         if self.rest.is_empty() {
-                            Box::pin(self.verify()).await?;
+                            self.verify()?;
+                        } else if self.rest.end == u64::MAX {
+                            match self.withheld.replace(bytes) {
+                                Some(earlier) => return Ok(Some(earlier)),
+                                None => continue,
+                            }
                         }
                     }
-                    return Ok(Some(bytes));
+                    let Some(earlier) = self.withheld.take() else { return Ok(Some(bytes)) };
+                    // The length has become known meanwhile.
+                    return Ok(Some([earlier, bytes].concat().into()));
                 }
                 Step::Again => continue,
                 Step::End if self.rest.end == u64::MAX => break,
@@ -314,7 +301,7 @@ impl Reader {
                 self.checksum = Box::pin(self.checksum_of_stored()).await;
             }
             // The object is unpinned and the shared transfer goes on, however long the origin takes.
-            (self.source, self.cached, self.ahead) = (Source::None, None, ReadAhead::default());
+            (self.source, self.cached, self.slices) = (Source::None, None, None);
             tracing::debug!(
                 key = self.request.key(),
                 at = self.rest.start,
@@ -324,24 +311,35 @@ impl Reader {
             // Boxed, as are all rare steps, so that each response does not carry their state.
             Box::pin(self.resume(true)).await.map_err(|error| lost.unwrap_or(error))?;
         }
-        if matches!(self.verifier, Verifier::Reader(_)) {
-            Box::pin(self.verify()).await?;
+        self.verify()?;
+        Ok(self.withheld.take())
+    }
+
+    /// Passes on the last bytes of a range of slices, unless the fill finds that the body does not have its digest.
+    async fn await_verdict(&mut self, last: Bytes) -> Step {
+        let Some(slices) = &self.slices else { return Step::Bytes(last) };
+        let own = || {
+            let mut checksum = self.checksum.clone()?;
+            checksum.update(&last);
+            Some(checksum.finalize())
+        };
+        match slices.verdict().await {
+            None => Step::Bytes(last),
+            Some(DigestCheck::Right(checksum)) if own() == Some(checksum) => Step::Bytes(last),
+            Some(DigestCheck::Wrong) => Step::Lost(Some(OriginError::WrongDigest)),
+            // The origin's body is hashed instead, and compared with what the client has.
+            Some(_) => Step::Lost(None),
         }
-        Ok(None)
     }
 
     /// After the last byte: fails if the reader has hashed a body that does not have its digest.
-    async fn verify(&mut self) -> Result<(), OriginError> {
-        let Verifier::Reader(hasher) = std::mem::replace(&mut self.verifier, Verifier::None) else {
-            return Ok(());
-        };
-        if hasher.matches() {
-            return Ok(());
+    fn verify(&mut self) -> Result<(), OriginError> {
+        match std::mem::replace(&mut self.verifier, Verifier::None) {
+            Verifier::Reader(hasher) if !hasher.matches() => {
+                Err(self.proxy.note_wrong_digest(&self.request))
+            }
+            _ => Ok(()),
         }
-        if let Some(CachedBody::Stored(entry)) = &self.cached {
-            self.proxy.store.remove_sliced(entry).await;
-        }
-        Err(self.proxy.note_wrong_digest(&self.request))
     }
 
     /// Reads the bytes that the client has from the cache again, for their checksum. `None`: they cannot be read either.
@@ -395,30 +393,22 @@ impl Reader {
         }
         self.rest.end = self.rest.end.min(fallback.complete_len().unwrap_or(u64::MAX));
         (self.source, self.cached) = (Source::Origin { body, unread, owner: None }, None);
-        self.ahead = ReadAhead::default();
+        self.slices = None;
         Ok(())
     }
 
     /// Finds the source of the next byte in the cache or in flight.
-    async fn open(&mut self) -> Option<SliceSource> {
-        let (slice, base, source) = match self.cached.as_ref()? {
-            CachedBody::Arriving(body) => (Slice::Arriving(body.clone()), 0, SliceSource::Joined),
-            CachedBody::Stored(entry) if entry.slices.is_none() => {
-                (Slice::Stored(entry.object.clone()), 0, SliceSource::Cache)
-            }
-            CachedBody::Stored(entry) => {
-                let opened =
-                    slice::open_at(&self.proxy, &self.request, entry, &self.rest, &mut self.ahead)
-                        .await?;
-                // A slice that was fetched again since the check is not covered by it.
-                let is_checked = !matches!(self.verifier, Verifier::Source)
-                    || matches!(&opened.0, Slice::Stored(slice) if slice_check::covers(entry, slice));
-                is_checked.then_some(opened)?
-            }
+    async fn open(&mut self) -> Option<()> {
+        let (slice, base) = match (&mut self.slices, &self.cached) {
+            (Some(slices), _) => slices.open(self.rest.start).await?,
+            (None, Some(CachedBody::Arriving(body))) => (OpenSlice::Arriving(body.clone()), 0),
+            (None, Some(CachedBody::Stored(entry))) => (OpenSlice::Stored(entry.object.clone()), 0),
+            (None, None) => return None,
         };
+        self.read_ahead = 0;
         self.source = match slice {
-            Slice::Stored(object) => Source::Object { object, base, stays: false },
-            Slice::Arriving(body) => {
+            OpenSlice::Stored(object) => Source::Object { object, base, stays: false },
+            OpenSlice::Arriving(body) => {
                 let reader = body.reader(
                     self.rest.start - base,
                     body.len.map(|len| len.min(self.rest.end - base)),
@@ -426,12 +416,12 @@ impl Reader {
                 Source::shared(body, reader, base)
             }
         };
-        Some(source)
+        Some(())
     }
 
     async fn step(&mut self) -> Step {
         match &mut self.source {
-            Source::None => Box::pin(self.open()).await.map_or(Step::Lost(None), |_| Step::Again),
+            Source::None => Box::pin(self.open()).await.map_or(Step::Lost(None), |()| Step::Again),
             Source::Object { object, stays: stays @ false, .. } if object.is_revoked() => {
                 *stays = true;
                 drop(Box::pin(self.resume(false)).await);
@@ -446,6 +436,13 @@ impl Reader {
                 let takes_mapped = self.request.client.takes_mapped
                     && self.checksum.is_none()
                     && !matches!(self.verifier, Verifier::Reader(_));
+                let window = wanted.start..wanted.end.min(object.window_at(wanted.start).end);
+                let is_cold = !takes_mapped || !object.is_ready(window.clone());
+                self.read_ahead =
+                    object.read_ahead(&(window.end..wanted.end), self.read_ahead, is_cold);
+                if let Some(bytes) = object.slice(window).filter(|_| !is_cold) {
+                    return Step::Bytes(bytes);
+                }
                 let read = || read_object(object, wanted, takes_mapped);
                 let read = if *stays {
                     Box::pin(read()).await
@@ -488,11 +485,8 @@ impl Reader {
                         "the shared transfer was ended".into(),
                     )));
                 }
-                if let Some(sliced) = body.successor() {
-                    (self.source, self.cached) =
-                        (Source::None, Some(CachedBody::Stored(sliced.clone())));
-                } else if let Some(object) = Box::pin(body.object()).await {
-                    if matches!(self.verifier, Verifier::Source) {
+                if let Some(object) = Box::pin(body.object()).await {
+                    if matches!(self.verifier, Verifier::Source) && self.slices.is_none() {
                         self.checksum = None;
                     }
                     self.source = Source::Object { object, base: *base, stays: false };
@@ -528,7 +522,7 @@ impl Source {
 }
 
 fn new_checksum() -> Box<Digest> {
-    Box::new(Digest::new(CrcAlgorithm::Crc64Nvme))
+    Box::new(crate::fill::reader::new_checksum())
 }
 
 /// Reads a body that begins at offset `at` up to the end of `known`. Returns the bytes that were read beyond it, and the checksum of
@@ -579,11 +573,8 @@ async fn read_object(
 ) -> Result<Bytes, CacheError> {
     let start = wanted.start;
     let window = start..wanted.end.min(object.window_at(start).end);
-    if takes_mapped
-        && object.is_ready(window.clone())
-        && let Some(bytes) = object.slice(window)
-    {
-        return Ok(bytes);
+    if let Some(bytes) = takes_mapped.then(|| object.slice(window.clone())).flatten() {
+        return object.prepare(window).await.map(|()| bytes);
     }
     object.read(start..wanted.end.min(start + COPY_BYTES), Reason::SmallRead).await
 }

@@ -127,6 +127,11 @@ impl Proxy {
         finding.stored = (found.response.as_ref())
             .map(|response| stored::facts(&self.store, request, response, found.now));
         finding.varies_by = varies_by(&found);
+        // A body without a length has a limit of its own, and is only known to have outgrown that.
+        let of_unknown_len = self.max_object(request, None);
+        if last.as_ref().is_some_and(|last| last.len == Some(of_unknown_len + 1)) {
+            finding.max_object = of_unknown_len;
+        }
         Finding { last, ..finding }
     }
 
@@ -169,7 +174,7 @@ impl Proxy {
             last: None,
             error: None,
             owner: None,
-            max_object: self.max_object(request),
+            max_object: self.max_object(request, Some(0)),
             largest_possible: self.store.largest_possible(),
         }
     }

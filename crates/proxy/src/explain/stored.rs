@@ -48,10 +48,10 @@ pub(super) fn slices(
     entry: &StoredResponse,
     range: &Range<u64>,
 ) -> Option<SliceCount> {
-    let len = entry.slices?.len.max(1);
-    let total = range.end.div_ceil(len).saturating_sub(range.start / len);
-    let most = usize::try_from(total).unwrap_or(MAX_SLICES).min(MAX_SLICES);
-    let held = entry.slice_keys(range.start).take(most).filter(|key| store.may_hold(key));
+    let body = entry.sliced()?;
+    let indices = body.indices(range);
+    let total = indices.end.saturating_sub(indices.start);
+    let held = indices.take(MAX_SLICES).filter(|index| store.may_hold(&body.key(*index)));
     Some(SliceCount { stored: held.count() as u64, total })
 }
 

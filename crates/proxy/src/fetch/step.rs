@@ -1,4 +1,5 @@
 //! The results of one request to the origin.
+use crate::fill::Enrolment;
 use crate::plan::Plan;
 use crate::proxy::OriginResponse;
 use crate::reason::Reason;
@@ -15,17 +16,24 @@ pub(super) enum Step {
 /// The response for the client.
 #[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
 pub(super) enum Obtained {
-    /// One that other clients may get as well. The reader keeps the first bytes of an arriving one.
-    Cached(Grant, CacheResult, Option<straightway_arrival::Reader>),
+    /// One that other clients may get as well.
+    Cached(Grant, CacheResult, Option<FirstBytes>),
     /// One for this client alone.
     Own(Box<OriginResponse>, Reason),
+}
+
+/// Keeps the first bytes of a new response for its client, until that has a reader.
+#[expect(dead_code, reason = "held, and not read")]
+pub(super) enum FirstBytes {
+    Whole(straightway_arrival::Reader),
+    Sliced(Enrolment),
 }
 
 impl Step {
     pub(super) fn cached(
         grant: Grant,
         result: CacheResult,
-        first_bytes: Option<straightway_arrival::Reader>,
+        first_bytes: Option<FirstBytes>,
     ) -> Self {
         Self::Done(Obtained::Cached(grant, result, first_bytes))
     }

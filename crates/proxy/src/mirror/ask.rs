@@ -90,7 +90,11 @@ impl Ask<'_> {
         let destination = self.destination().await?;
         let followed = match step {
             Step::Name => self.probe(&destination, sent).await,
-            _ => self.send(&destination, &method, sent).await,
+            _ => {
+                let (last, ask) =
+                    (&self.request.redirect, self.send(&destination, &method, sent.clone()));
+                last.send(self.client, &self.request.route, (&method, &sent), ask).await
+            }
         };
         let followed = followed.map_err(Unread::Error)?;
         let mut kept = fields::kept(&self.request.route, self.preset, self.mirrored, &followed);
@@ -175,8 +179,9 @@ impl Ask<'_> {
             return Ok(followed);
         }
         ask_for_first_byte(&mut sent);
-        let followed = self.send(destination, &Method::GET, sent).await?;
-        Ok(Followed { response: as_head(followed.response).await, ..followed })
+        let mut followed = self.send(destination, &Method::GET, sent).await?;
+        followed.response = as_head(followed.response).await;
+        Ok(followed)
     }
 
     /// Logs in if the service wants that, and follows its redirects.

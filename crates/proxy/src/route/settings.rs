@@ -88,6 +88,9 @@ pub struct RouteSettings {
     /// The answers after which the next origin is asked.
     #[doc(hidden)]
     pub next_origin: NextOrigin,
+    /// Most requests at a time for the slices of one body. `None`: as the node's settings say.
+    #[doc(hidden)]
+    pub fill_connections: Option<usize>,
 }
 
 /// The answers after which the next origin of a route is asked.
@@ -213,6 +216,11 @@ fn policy() -> Policy {
 }
 
 impl RouteSettings {
+    /// Most requests at a time for the slices of one body.
+    pub(crate) fn fill_connections(&self) -> usize {
+        self.fill_connections.unwrap_or(16)
+    }
+
     /// Whether the route is for requests to this host, written as for [`HostPattern::fits`].
     pub fn is_for(&self, host: &str) -> bool {
         self.host.as_ref().is_none_or(|pattern| pattern.fits(host))
@@ -354,6 +362,7 @@ impl RouteSettings {
             tls: None,
             proxy: None,
             no_proxy: None,
+            fill_connections: None,
             next_origin: NextOrigin { after_failure: true, after_not_found: false },
         }
     }

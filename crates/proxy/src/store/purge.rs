@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use super::marker::PurgeMarker;
 use super::responses::ResponseStore;
 use super::soft_purges::SoftPurges;
-use super::stored_response::StoredResponse;
+use super::stored_response::SlicedBody;
 use super::timed::DISK_TIMEOUT;
 use crate::redact::redacted;
 
@@ -21,6 +21,8 @@ use crate::redact::redacted;
 const SCHEMES: [&str; 3] = ["http://", "https://", "file://"];
 /// After this many purges of prefixes and tags have failed, the next one purges all responses, because the cache keeps a limited number of them.
 const MAX_FAILURES: usize = 512;
+/// Most slices that are looked for to remove them. An origin may state any length.
+const MAX_DISCARDED: usize = 64 * 1024;
 /// How long a purge of the cluster waits for the marker. The member applies nothing meanwhile, and loses its serve lease.
 const MARKER_TIMEOUT: Duration = Duration::from_mins(1);
 
@@ -56,6 +58,19 @@ impl ResponseStore {
     /// The purge holds, but a restart would undo it.
     pub async fn purge_softly(&self, what: &Purge) -> io::Result<()> {
         self.soft_purges.add(what).await
+    }
+
+    /// The soft purges in force, for [`Self::import_soft_purges`]. `None`: there are none.
+    pub fn export_soft_purges(&self) -> Option<Vec<u8>> {
+        self.soft_purges.export()
+    }
+
+    /// Adds exported soft purges to those in force. If they cannot be read, all responses are stale.
+    ///
+    /// # Errors
+    /// They hold, but are not in the file.
+    pub async fn import_soft_purges(&self, exported: &[u8]) -> io::Result<()> {
+        self.soft_purges.import(exported).await
     }
 
     /// Removes the record of overdue purges. Only for a cache that was closed with none.
@@ -130,10 +145,31 @@ impl ResponseStore {
     }
 
     /// Removes a response and its slices.
-    pub(crate) async fn remove_sliced(&self, entry: &StoredResponse) {
-        self.remove(&entry.object.meta().key).await;
-        if let Err(error) = self.cache.discard(&entry.slice_keys(0).collect::<Vec<_>>()).await {
-            tracing::debug!(%error, "the slices of a removed response stay until they are evicted");
+    pub(crate) async fn remove_sliced(&self, body: &SlicedBody) {
+        self.remove_head_of(body).await;
+        self.discard_slices(body, 0..body.count()).await;
+    }
+
+    /// Removes the head of a sliced body, unless another response has taken its key.
+    pub(crate) async fn remove_head_of(&self, body: &SlicedBody) {
+        if self.has_head_of(body).await {
+            self.remove(&body.head_key).await;
+        }
+    }
+
+    /// Frees the space of slices. Those beyond [`MAX_DISCARDED`] stay until they are evicted.
+    pub(crate) async fn discard_slices(
+        &self,
+        body: &SlicedBody,
+        indices: impl IntoIterator<Item = u64>,
+    ) {
+        let keys = indices.into_iter().take(MAX_DISCARDED).map(|index| body.key(index));
+        let keys: Vec<_> = keys.filter(|key| self.may_hold(key)).collect();
+        for keys in keys.chunks(64) {
+            if let Err(error) = self.cache.discard(keys).await {
+                tracing::debug!(%error, "the slices of a removed response stay until they are evicted");
+                return;
+            }
         }
     }
 

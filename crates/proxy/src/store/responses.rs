@@ -10,7 +10,9 @@ use std::time::Duration;
 
 use http::header::{ACCEPT_LANGUAGE, CONTENT_LANGUAGE, CONTENT_TYPE, HeaderMap, VARY};
 use straightway_buffer::{BufferError, PooledBuffer};
-use straightway_cache::{CacheError, DiskWatch, Known, Object, RawDiskCache, StoreOptions};
+use straightway_cache::{
+    CacheError, DiskWatch, Known, Object, ObjectMeta, RawDiskCache, StoreOptions,
+};
 use straightway_caching::{Stored, Timestamp};
 use tokio::sync::Mutex;
 
@@ -18,7 +20,7 @@ use crate::request::ProxyRequest;
 use crate::store::attributes::{self, ALIAS, Described, Slices, describe};
 use crate::store::marker::PurgeMarker;
 use crate::store::soft_purges::SoftPurges;
-use crate::store::stored_response::{StoredResponse, slice_len};
+use crate::store::stored_response::{SlicedBody, StoredResponse, slice_len};
 use crate::store::tags::{Oversized, tags};
 use crate::store::timed::{DISK_TIMEOUT, TimedCache, TimedWriter};
 use crate::store::variants::{Variants, joined, name_by_coding};
@@ -40,6 +42,8 @@ pub struct ResponseStore {
     pub(crate) soft_purges: Arc<SoftPurges>,
     oversized: Arc<Oversized>,
     max_object: u64,
+    /// Whether `max_object` is the cache's default, and no setting.
+    has_default_limit: bool,
     /// One of them, chosen by the key, is held while a list of variants is read and changed.
     list_locks: Arc<[Mutex<()>]>,
 }
@@ -50,7 +54,25 @@ impl ResponseStore {
         let list_locks = (0..LIST_LOCKS).map(|_| Mutex::new(())).collect();
         let (max_object, cache) = (cache.info().max_object, TimedCache::new(cache));
         let (soft_purges, oversized) = (Arc::default(), Arc::default());
-        Self { cache, marker: None, soft_purges, oversized, max_object, list_locks }
+        Self {
+            cache,
+            marker: None,
+            soft_purges,
+            oversized,
+            max_object,
+            has_default_limit: false,
+            list_locks,
+        }
+    }
+
+    /// Says that no setting limits the length of objects. A body of known length may then take 7/8 of the cache.
+    #[must_use]
+    pub fn with_default_limit(self, has_default_limit: bool) -> Self {
+        Self { has_default_limit, ..self }
+    }
+
+    pub(crate) fn has_default_limit(&self) -> bool {
+        self.has_default_limit
     }
 
     /// The same store, whose lookups count neither as hits nor as uses.
@@ -202,17 +224,22 @@ impl ResponseStore {
         &self,
         request: &ProxyRequest,
         head: &Stored,
+        slices: Slices,
         is_outdated: impl Fn() -> bool,
     ) -> Result<Option<StoredResponse>, CacheError> {
         let (mut writer, own_key) = self.begin(request, head, Some(0)).await?;
         if is_outdated() {
             return Ok(None);
         }
-        let slices = Slices { number: random()?, len: self.slice_len() };
         writer.set_attributes(attributes::of_response(head, Some(slices)))?;
         writer.finish(None).await?;
         // Another response may have taken the key meanwhile, and the caller's bytes must not become a slice of that one.
         Ok(self.reopen(&own_key).await?.filter(|entry| entry.slices == Some(slices)))
+    }
+
+    /// The slices for a new response. No other one has their number, so the slices of a purged response never come back.
+    pub(crate) fn new_slices(&self) -> Option<Slices> {
+        Some(Slices { number: random().ok()?, len: self.slice_len() })
     }
 
     /// Begins to store a slice. Lists do not show it.
@@ -228,6 +255,32 @@ impl ResponseStore {
         writer.set_attributes(attributes::of_response(head, None))?;
         writer.keep_when_expired();
         Ok(writer)
+    }
+
+    /// Opens a slice. A cache that fails has none.
+    pub(crate) async fn open_slice(&self, body: &SlicedBody, index: u64) -> Option<Object> {
+        let (object, bytes) =
+            (self.cache.open_expired(&body.key(index)).await.ok()??, body.bytes(index));
+        (object.len() == bytes.end - bytes.start).then_some(object)
+    }
+
+    /// The head of a sliced body as it is stored now. `None`: it was removed or replaced.
+    pub(crate) async fn head_of(&self, body: &SlicedBody) -> Option<StoredResponse> {
+        self.reopen(&body.head_key).await.ok()?.filter(|entry| entry.slices == Some(body.slices))
+    }
+
+    pub(crate) async fn has_head_of(&self, body: &SlicedBody) -> bool {
+        self.head_of(body).await.is_some()
+    }
+
+    /// Gives the listed head of a sliced body the length of that body.
+    pub async fn add_sliced_len(&self, meta: &mut ObjectMeta) {
+        if meta.len == 0
+            && meta.key.contains("://")
+            && let Ok(Some(entry)) = self.uncounted().reopen(&meta.key).await
+        {
+            meta.len = entry.len();
+        }
     }
 
     /// Random bytes that last as long as the stored responses.

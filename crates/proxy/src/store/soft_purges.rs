@@ -15,7 +15,6 @@ use straightway_caching::{Stored, Timestamp};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use super::responses::ResponseStore;
 use super::soft_rules::SoftRules;
 use super::tags::tags;
 use crate::clock::now_ms;
@@ -114,27 +113,21 @@ impl SoftPurges {
     }
 }
 
-impl ResponseStore {
-    /// The soft purges in force, for [`Self::import_soft_purges`]. `None`: there are none.
-    pub fn export_soft_purges(&self) -> Option<Vec<u8>> {
-        let rules = self.soft_purges.rules.load();
+impl SoftPurges {
+    pub(super) fn export(&self) -> Option<Vec<u8>> {
+        let rules = self.rules.load();
         serde_json::to_vec(&**rules).ok().filter(|_| rules.newest() > 0)
     }
 
-    /// Adds exported soft purges to those in force. If they cannot be read, all responses are stale.
-    ///
-    /// # Errors
-    /// They hold, but are not in the file.
-    pub async fn import_soft_purges(&self, exported: &[u8]) -> io::Result<()> {
-        let purges = &self.soft_purges;
+    pub(super) async fn import(&self, exported: &[u8]) -> io::Result<()> {
         let Ok(found) = serde_json::from_slice(exported) else {
-            return purges.add(&Purge::All).await;
+            return self.add(&Purge::All).await;
         };
-        purges.change(|rules| {
+        self.change(|rules| {
             rules.merge(found);
             rules.correct_clock(now_ms());
         });
-        purges.save().await
+        self.save().await
     }
 }
 

@@ -1,5 +1,4 @@
 //! Stored responses as they are found in the cache.
-use std::iter::successors;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -19,7 +18,7 @@ pub(crate) struct StoredResponse {
     pub(crate) head: Arc<Stored>,
     /// The body, unless it lies in slices.
     pub(crate) object: Object,
-    /// Where the slices of the body are, if a client asked for a part of it first.
+    /// Where the slices of the body are, if it is large or a client asked for a part of it first.
     pub(crate) slices: Option<Slices>,
 }
 
@@ -41,24 +40,52 @@ impl StoredResponse {
         tags(head).eq(self.object.meta().tags.iter().map(String::as_str))
     }
 
-    /// The key and the bytes of the slice that holds this offset. `None`: the body is not sliced, or ends before.
-    pub(crate) fn slice_at(&self, offset: u64) -> Option<(String, Range<u64>)> {
-        let slices = self.slices.filter(|_| offset < self.len())?;
-        let index = offset / slices.len;
-        let key = format!("{}#{:016x}.{index:x}", self.object.meta().key, slices.number);
-        Some((key, slices.range(index, self.len())))
-    }
-
-    /// The keys of the slices from the one that holds this offset to the last.
-    pub(crate) fn slice_keys(&self, offset: u64) -> impl Iterator<Item = String> {
-        let slices = successors(self.slice_at(offset), |(_, bytes)| self.slice_at(bytes.end));
-        slices.map(|(key, _)| key)
+    /// The body, if it lies in slices.
+    pub(crate) fn sliced(&self) -> Option<SlicedBody> {
+        let (slices, head) = (self.slices?, self.head.clone());
+        Some(SlicedBody {
+            head_key: self.object.meta().key.as_str().into(),
+            head,
+            slices,
+            len: self.len(),
+        })
     }
 
     /// Length of the body in bytes.
     pub(crate) fn len(&self) -> u64 {
         let announced = || self.head.headers().get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok();
         self.slices.and_then(|_| announced()).unwrap_or_else(|| self.object.len())
+    }
+}
+
+/// Where the slices of a body are. Unlike its [`StoredResponse`], it pins nothing.
+#[derive(Debug, Clone)]
+pub(crate) struct SlicedBody {
+    pub(crate) head_key: Arc<str>,
+    pub(crate) head: Arc<Stored>,
+    pub(crate) slices: Slices,
+    /// Length of the whole body in bytes.
+    pub(crate) len: u64,
+}
+
+impl SlicedBody {
+    /// The number of slices.
+    pub(crate) fn count(&self) -> u64 {
+        self.len.div_ceil(self.slices.len)
+    }
+
+    pub(crate) fn key(&self, index: u64) -> String {
+        format!("{}#{:016x}.{index:x}", self.head_key, self.slices.number)
+    }
+
+    /// The bytes of a slice.
+    pub(crate) fn bytes(&self, index: u64) -> Range<u64> {
+        self.slices.range(index, self.len)
+    }
+
+    /// The slices that hold these bytes.
+    pub(crate) fn indices(&self, bytes: &Range<u64>) -> Range<u64> {
+        bytes.start / self.slices.len..bytes.end.min(self.len).div_ceil(self.slices.len)
     }
 }
 

@@ -1,3 +1,6 @@
 //! A response on its way from the origin into the cache, as its readers see it.
+mod connection_limit;
+pub(crate) mod fill_table;
 pub(crate) mod purge_mark;
+pub(crate) mod schedule;
 pub(crate) mod shared_body;

@@ -5,13 +5,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use http::header::ETAG;
 use straightway_arrival::{Arrival, KeptBytes, Reader};
-use straightway_cache::{CacheError, Object};
+use straightway_cache::Object;
 use straightway_caching::Stored;
-use tokio::sync::{Notify, OnceCell};
 
 use super::purge_mark::PurgeMark;
 use crate::store::responses::ResponseStore;
-use crate::store::stored_response::StoredResponse;
 
 /// Bytes that arrive sooner than the response to another request.
 const FAR_BYTES: u64 = 16 << 20;
@@ -27,9 +25,6 @@ pub(crate) struct SharedBody {
     mark: Arc<PurgeMark>,
     store: ResponseStore,
     own_key: String,
-    /// The same response in slices, which has taken the place of this transfer.
-    successor: OnceCell<StoredResponse>,
-    superseded: Notify,
     is_refused: AtomicBool,
 }
 
@@ -43,17 +38,7 @@ impl SharedBody {
         store: ResponseStore,
         own_key: String,
     ) -> Self {
-        Self {
-            head,
-            len,
-            arrival,
-            mark,
-            store,
-            own_key,
-            successor: OnceCell::new(),
-            superseded: Notify::new(),
-            is_refused: AtomicBool::new(false),
-        }
+        Self { head, len, arrival, mark, store, own_key, is_refused: AtomicBool::new(false) }
     }
 
     /// A reader of this range of the body; the end is left out if it is not known yet.
@@ -121,28 +106,5 @@ impl SharedBody {
             && entry.head.headers().get(ETAG) == self.head.headers().get(ETAG)
             && entry.object.len() == self.arrived();
         is_this.then_some(entry.object)
-    }
-
-    pub(crate) fn successor(&self) -> Option<&StoredResponse> {
-        self.successor.get()
-    }
-
-    /// Ends the transfer in favour of the sliced response that `store` makes, unless that has happened already.
-    pub(crate) async fn supersede(
-        &self,
-        store: impl Future<Output = Result<Option<StoredResponse>, CacheError>>,
-    ) -> Option<&StoredResponse> {
-        let sliced = self
-            .successor
-            .get_or_try_init(|| async { store.await.ok().flatten().ok_or(()) })
-            .await
-            .ok()?;
-        self.superseded.notify_one();
-        Some(sliced)
-    }
-
-    /// Returns once slices have taken the place of the transfer.
-    pub(crate) async fn superseded(&self) {
-        self.superseded.notified().await;
     }
 }

@@ -1,17 +1,17 @@
 //! Requests to URLs that an origin names, and the following of its redirects.
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE, HOST, IF_RANGE, LOCATION, RANGE};
 use http::uri::Authority;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt as _, Limited};
-use straightway_caching::{Timestamp, resolve_reference};
+use straightway_caching::resolve_reference;
 
-use super::lifetime::Redirects;
 use super::server::Outgoing;
 use super::upload::no_body;
-use super::{OriginBody, OriginClient, OriginError, RequestBody, SignedIn, fields};
-use crate::route::{FieldChanges, HostHeader, OriginAddress, Reach, Route, RouteSettings};
+use super::{OriginBody, OriginClient, OriginError, fields};
+use crate::route::{HostHeader, OriginAddress, Reach, Route, RouteSettings};
 
 const MAX_REDIRECTS: usize = 10;
 /// The body of a redirect is read so that its connection can be used again, unless it is longer or slower than this.
@@ -46,6 +46,30 @@ pub(crate) struct Followed {
     pub(crate) redirects: Vec<HeaderMap>,
     /// Whether a redirect has led to another server.
     pub(crate) has_left: bool,
+    /// Set if redirects have led a `GET` to a body.
+    pub(super) target: Option<Arc<RedirectTarget>>,
+}
+
+/// The last request of a chain of redirects.
+pub(super) struct RedirectTarget {
+    pub(super) url: Uri,
+    pub(super) fields: HeaderMap,
+    pub(super) has_left: bool,
+    redirects: Vec<HeaderMap>,
+}
+
+impl std::fmt::Debug for RedirectTarget {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("RedirectTarget").finish_non_exhaustive()
+    }
+}
+
+impl RedirectTarget {
+    /// A further response of the target, as if the same redirects had led to it.
+    pub(super) fn followed(&self, response: Response<OriginBody>) -> Followed {
+        let (url, redirects) = (without_query(&self.url), self.redirects.clone());
+        Followed { response, url, redirects, has_left: self.has_left, target: None }
+    }
 }
 
 impl Followed {
@@ -110,34 +134,6 @@ impl OriginClient {
         }
     }
 
-    /// As [`Self::send`] for a `GET` or `HEAD` without a body, and follows redirects. The result has the fields with which it may be
-    /// stored under the first URL. `had_credentials`: the origin gets credentials of the client.
-    pub(crate) async fn send_and_follow(
-        &self,
-        route: &Route,
-        request: Request<RequestBody>,
-        had_credentials: bool,
-        now: Timestamp,
-    ) -> Result<Response<OriginBody>, OriginError> {
-        let (method, headers) = (request.method().clone(), request.headers().clone());
-        let first = self.ask_origins(route, request, &FieldChanges::default()).await?;
-        let signed_in = first.extensions().get::<SignedIn>().copied();
-        let Followed { mut response, redirects, has_left, .. } =
-            self.follow(route, &method, headers, first).await?;
-        if let Some(signed_in) = signed_in {
-            response.extensions_mut().insert(signed_in);
-        }
-        let (status, settings) = (response.status(), &route.settings);
-        if !redirects.is_empty() {
-            // Otherwise `Connection` could name the fields that carry the limits.
-            straightway_caching::remove_hop_by_hop(response.headers_mut());
-            let redirects = Redirects { fields: &redirects, has_left, had_credentials };
-            redirects.limit(&settings.policy, status, response.headers_mut(), now);
-        }
-        fields::change_response(status, response.headers_mut(), &settings.response_headers);
-        Ok(response)
-    }
-
     /// Follows the redirects that begin with `response`, the answer to a `GET` or `HEAD` with these fields.
     ///
     /// Credentials stay with the first server: once a redirect has left it, not even one that leads back gets them.
@@ -156,8 +152,13 @@ impl OriginClient {
                 if has_left && method == Method::HEAD {
                     response = as_head(response).await;
                 }
-                let url = if redirects.is_empty() { url } else { without_query(&url) };
-                return Ok(Followed { response, url, redirects, has_left });
+                if redirects.is_empty() {
+                    return Ok(Followed { response, url, redirects, has_left, target: None });
+                }
+                let has_body = method == Method::GET && response.status().is_success();
+                let target = RedirectTarget { url, fields: headers, has_left, redirects };
+                let followed = target.followed(response);
+                return Ok(Followed { target: has_body.then(|| Arc::new(target)), ..followed });
             };
             if followed == MAX_REDIRECTS {
                 break;

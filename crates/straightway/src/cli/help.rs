@@ -9,7 +9,7 @@ const COMMON: &str =
 const GROUPS: &[(&str, &str)] = &[
     (
         "Origins and protocols",
-        "origin mirror offline host-header origin-ca-file proxy no-proxy web protocol",
+        "origin mirror offline host-header origin-ca-file proxy no-proxy fill-connections web protocol",
     ),
     (
         "Listeners and connections",

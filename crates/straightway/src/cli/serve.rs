@@ -96,7 +96,9 @@ impl Serve {
         let has_max_object = loaded.settings.storage.max_object.is_some();
         let ended = runtime.block_on(node::run_from(loaded, sources, inherited, |ready| {
             let size = (size_before, file_len(&cache_file));
-            mirrors::warn_of_small_cache(&routes, ready.cache.max_object, has_max_object);
+            let limit =
+                if has_max_object { ready.cache.max_object } else { ready.cache.capacity / 8 * 7 };
+            mirrors::warn_of_small_cache(&routes, limit, has_max_object);
             told = announce(ready, size, &routes);
         }));
         tracing.end();

@@ -199,10 +199,14 @@ impl Settings {
             client_limits,
             proxy,
             no_proxy,
+            fill_connections,
             origin_tls,
         } = more;
-        let routes =
+        let mut routes =
             trusting(through_proxy(routes, proxy.as_ref(), &no_proxy), origin_tls.as_ref());
+        for route in &mut routes {
+            route.fill_connections = route.fill_connections.or(fill_connections);
+        }
         let routes = if offline { taken_offline(routes) } else { routes };
         let own_token = token.map(|secret| TokenSettings::new(secret, TokenAccess::Admin));
         let tokens = own_token.into_iter().chain(tokens).collect();

@@ -43,6 +43,15 @@ pub(super) fn count(text: &str) -> Result<usize, String> {
     clean(text).parse().map_err(|_| format!("{text:?} is not a number; write a whole number"))
 }
 
+/// Reads the number of requests at a time for one body.
+pub(super) fn fill_connections(text: &str) -> Result<usize, String> {
+    let is_allowed = |count: &usize| (1..=64).contains(count);
+    count(text)
+        .ok()
+        .filter(is_allowed)
+        .ok_or_else(|| format!("{text:?} is not a number from 1 to 64"))
+}
+
 /// Reads a size that is kept in a smaller type.
 pub(super) fn size_of<T: TryFrom<u64, Error: Display>>(text: &str) -> Result<T, String> {
     T::try_from(size(text)?).map_err(|error| error.to_string())

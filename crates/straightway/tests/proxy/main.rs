@@ -11,6 +11,7 @@ mod delivery;
 mod disk;
 mod disks;
 mod failures;
+mod fills;
 mod herd;
 mod hits;
 mod http10;

@@ -53,11 +53,16 @@ fn a_range_fetches_and_keeps_the_pieces_that_it_touches() {
     let body = pattern(1, 2 * PIECE + 4 * MIB);
     serves(&origin, "/a", &body, "\"v1\"");
     let node = start(&origin);
-    for (first, requests) in [(PIECE + MIB, 1), (PIECE + 2 * MIB, 1), (2 * PIECE - 10, 2)] {
+    for (first, requests) in [(PIECE + 1000, 1), (PIECE + 2 * MIB, 1), (2 * PIECE - 10, 2)] {
         let part = node.get("/a", &[&range(first, 100)]);
         assert_eq!(part.status, 206, "{first}: {:?}", part.headers);
         assert!(part.body == body[first..first + 100], "{first}: other bytes");
         assert_eq!(origin.asked("/a").len(), requests, "{first}");
+        // A short range would not wait for the rest of its piece.
+        let stored = [&*range(first, 100), "cache-control: only-if-cached"];
+        straightway_testing::wait_until("the piece is stored", || {
+            node.get("/a", &stored).status == 206
+        });
     }
     let whole = node.get("/a", &[]);
     assert_eq!(whole.status, 200, "{:?}", whole.headers);

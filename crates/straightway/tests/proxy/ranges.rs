@@ -325,7 +325,7 @@ fn an_origin_that_shortens_or_refuses_wide_ranges_still_gives_the_client_its_own
 }
 
 #[test]
-fn a_long_range_far_ahead_turns_a_whole_transfer_into_slices() {
+fn a_long_range_far_ahead_shares_the_fill_of_a_whole_transfer() {
     let origin = Origin::start();
     let node = large_node(&origin);
     let file = File::new(9, 4 * SLICE, &[FRESH, TAG]);
@@ -340,8 +340,8 @@ fn a_long_range_far_ahead_turns_a_whole_transfer_into_slices() {
     assert!(whole.rest().unwrap() == file.body[MIB..], "other bytes");
     assert!(node.hit("/a", &[]).body == file.body, "other bytes");
     let asked = origin.asked("/a");
-    let mut slices: Vec<_> =
-        asked[1..].iter().flat_map(|asked| file.ranges(asked.field("range").unwrap())).collect();
-    slices.sort_by_key(|slice| slice.start);
-    assert_eq!(slices, [0, 1, 2, 3].map(|number| number * SLICE..(number + 1) * SLICE));
+    let ranges = asked[1..].iter().flat_map(|asked| file.ranges(asked.field("range").unwrap()));
+    let starts: Vec<_> = ranges.map(|range| range.start).collect();
+    assert!(!starts.contains(&0), "the bytes that had arrived were asked for again: {starts:?}");
+    assert_eq!(starts.iter().filter(|start| **start == 3 * SLICE).count(), 1, "{starts:?}");
 }

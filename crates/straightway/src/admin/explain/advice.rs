@@ -5,7 +5,7 @@ use straightway_proxy::route::{FieldChanges, OriginAddress};
 use straightway_proxy::{Reason, Route};
 
 const MIB: u64 = 1 << 20;
-/// By default, the largest object is this part of the cache.
+/// The advised cache is this many times as large as the object, which leaves room for others.
 const SIZE_PER_OBJECT: u64 = 4;
 const FOR_ALL: &str = "All clients then get the same response, also one that was fetched with a cookie or an API key, so do this only for \
                        paths that are the same for all users.";

@@ -110,6 +110,11 @@ const KEYS: &[(&str, Reader)] = &[
     ("max_object", |route, value, found| {
         assign(&mut route.max_object, value, found, |text| size(text).map(Some));
     }),
+    ("fill_connections", |route, value, found| {
+        assign(&mut route.fill_connections, value, found, |text| {
+            crate::config::values::fill_connections(text).map(Some)
+        });
+    }),
     ("connect_timeout", |route, value, found| {
         assign(&mut route.connect_timeout, value, found, patience);
     }),
@@ -135,6 +140,7 @@ const STORING_KEYS: &[&str] = &[
     "keep_set_cookie",
     "match_language",
     "max_object",
+    "fill_connections",
 ];
 
 /// Fields that frame a message or belong to one connection (RFC 9110 §7.6.1). No setting can change them.

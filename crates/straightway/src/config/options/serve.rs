@@ -42,7 +42,7 @@ options! {
         /// Lifetime of objects whose PUT sets none, not of responses of origins; 0: they do not expire [default: 0]
         #[arg(env = "STRAIGHTWAY_TTL", value_name = "DURATION")]
         ttl: Option<String>, Restart => node.ttl = duration(text)?,
-        /// Size of the largest object that is stored [default: a quarter of the cache]
+        /// Size of the largest object that is stored [default: a quarter of the cache; 7/8 for a response of known length]
         #[arg(env = "STRAIGHTWAY_MAX_OBJECT", value_name = "SIZE")]
         max_object: Option<String>, Restart => node.max_object = Some(size(text)?),
         /// Serve objects of at least this size from the memory-mapped cache file [default: 64KiB]

@@ -60,6 +60,9 @@ pub struct MoreSettings {
     /// The servers that are reached without a proxy, for routes that name none.
     #[doc(hidden)]
     pub no_proxy: Vec<NoProxy>,
+    /// Most requests at a time for the slices of one body, for routes that name no number. `None`: 16.
+    #[doc(hidden)]
+    pub fill_connections: Option<usize>,
     /// The certificates that routes trust if they name none.
     #[doc(hidden)]
     pub origin_tls: Option<Arc<RouteTls>>,

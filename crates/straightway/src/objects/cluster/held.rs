@@ -110,7 +110,9 @@ pub(super) async fn page(
 async fn describe(storage: &Storage, family: &[String]) -> Result<Vec<Response>, ObjectError> {
     let mut found = Vec::new();
     for key in family {
-        found.extend(storage.listed(key).await?.map(|meta| Response::new(common_key(key), meta)));
+        let Some(mut meta) = storage.listed(key).await? else { continue };
+        storage.responses().add_sliced_len(&mut meta).await;
+        found.push(Response::new(common_key(key), meta));
     }
     found.sort_by(|one, other| (&one.place, one.len).cmp(&(&other.place, other.len)));
     if family.first().is_some_and(|key| family_of_key(key).is_some()) {

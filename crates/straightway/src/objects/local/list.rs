@@ -38,6 +38,7 @@ impl Local {
                 // From the time when this node was a member of a cluster. No client can request it.
                 Some(Ok(meta)) if is_object_key(&meta.key) => {}
                 Some(Ok(mut meta)) if meta.key.starts_with(prefix) => {
+                    self.storage.responses().add_sliced_len(&mut meta).await;
                     meta.key.truncate(url_of_key(&meta.key).len());
                     objects.push(meta);
                 }

@@ -1,7 +1,7 @@
 //! Changes an example so that it stays on loopback, within a temporary folder, and small.
 use super::stand_in;
 
-/// Of every node. It takes objects of 4 MiB, and so not the stand-in's model.
+/// Of every node. It takes the stand-in's model.
 pub(super) const CACHE_SIZE: &str = "16MiB";
 /// For every `--max-object`. It takes that model.
 const MAX_OBJECT: &str = "6MiB";

@@ -7,7 +7,7 @@ use crate::origins::{Origin, Reply};
 
 const COMMIT: &str = "0123456789abcdef0123456789abcdef01234567";
 const SMALL: &str = "{}";
-/// More than a quarter of the cache, as real models are with the default size.
+/// More than a quarter of the cache and less than 7/8, as the README's model is with the default size.
 const MODEL_BYTES: usize = 5 << 20;
 
 pub(super) fn start() -> Origin {

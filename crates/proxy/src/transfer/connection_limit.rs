@@ -1,0 +1,141 @@
+//! How many requests a fill runs at a time: more only while they raise its speed, and no more after the origin has refused one.
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// The shortest time over which a speed is measured.
+const MIN_SAMPLE: Duration = Duration::from_millis(200);
+/// How long further connections may take to show a gain, because TCP starts slowly.
+const MAX_SAMPLE: Duration = Duration::from_secs(2);
+/// The pause after further connections have shown no gain.
+const PAUSE: Duration = Duration::from_secs(30);
+/// A fill that ends within this time is not worth further connections.
+const MIN_TIME_LEFT: Duration = Duration::from_secs(1);
+/// Each step multiplies the connections by this factor, and has to multiply the speed by [`MIN_GAIN`].
+const STEP: usize = 4;
+const MIN_GAIN: f64 = 1.5;
+/// Requests for single slices overlap at least in pairs, so that the origin is not idle between two of them.
+const MIN_FOR_RANGES: usize = 2;
+
+/// What a fill has done so far.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct FillProgress {
+    /// Bytes that have arrived.
+    pub(crate) received: u64,
+    /// Bytes that are still wanted.
+    pub(crate) left: u64,
+    /// Responses whose bodies are arriving.
+    pub(crate) responses: usize,
+}
+
+/// The number of requests at a time for one body.
+#[derive(Debug)]
+pub(crate) struct ConnectionLimit {
+    current: usize,
+    ceiling: usize,
+    /// The limit before the last step, and the bytes a second that it gave. `None`: no step is on trial.
+    before: Option<(usize, f64)>,
+    /// When the current sample began, and the bytes that had arrived by then.
+    sample: Option<(Instant, u64)>,
+    paused_until: Option<Instant>,
+}
+
+impl ConnectionLimit {
+    /// `has_whole_response`: one response brings the whole body.
+    pub(crate) fn new(ceiling: usize, has_whole_response: bool) -> Self {
+        let current = if has_whole_response { 1 } else { MIN_FOR_RANGES };
+        Self { current, ceiling: ceiling.max(1), before: None, sample: None, paused_until: None }
+    }
+
+    /// The limit for slices that no client waits for yet.
+    pub(crate) fn current(&self) -> usize {
+        self.current.min(self.ceiling)
+    }
+
+    /// The limit for all slices.
+    pub(crate) fn ceiling(&self) -> usize {
+        self.ceiling
+    }
+
+    /// Lowers the ceiling for good, to the requests that still run.
+    pub(crate) fn lower_to(&mut self, running: usize) {
+        self.ceiling = running.clamp(1, self.ceiling);
+    }
+
+    /// Raises the limit, or takes back a step that has not raised the speed.
+    pub(crate) fn observe(&mut self, now: Instant, progress: FillProgress) {
+        let is_settled = self.before.is_none() && self.current >= self.ceiling;
+        if is_settled || self.paused_until.is_some_and(|until| now < until) {
+            return;
+        }
+        let Some((began, received)) = self.sample.filter(|_| progress.responses > 0) else {
+            self.sample =
+                (progress.responses >= self.current()).then_some((now, progress.received));
+            return;
+        };
+        let elapsed = now - began;
+        if elapsed < MIN_SAMPLE {
+            return;
+        }
+        let speed = (progress.received - received) as f64 / elapsed.as_secs_f64();
+        match self.before {
+            Some((limit, former)) if speed <= former * MIN_GAIN => {
+                if elapsed < MAX_SAMPLE {
+                    return;
+                }
+                (self.current, self.before) = (limit.max(MIN_FOR_RANGES), None);
+                self.paused_until = Some(now + PAUSE);
+            }
+            _ if self.current >= self.ceiling
+                || progress.left as f64 <= speed * MIN_TIME_LEFT.as_secs_f64() =>
+            {
+                self.before = None;
+            }
+            _ => {
+                self.before = Some((self.current, speed));
+                self.current = (self.current * STEP).min(self.ceiling);
+            }
+        }
+        self.sample = None;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The limits that follow each other in ten seconds, if `speed` gives the MiB a second for a number of connections.
+    fn limits(mut limit: ConnectionLimit, len: u64, speed: impl Fn(usize) -> usize) -> Vec<usize> {
+        let (start, mut received, mut seen) = (Instant::now(), 0, vec![limit.current()]);
+        for tick in 0..200 {
+            let responses = limit.current();
+            let progress = FillProgress { received, left: len.saturating_sub(received), responses };
+            limit.observe(start + Duration::from_millis(50) * tick, progress);
+            received += ((speed(responses) as u64) << 20) / 20;
+            seen.push(limit.current());
+        }
+        seen.dedup();
+        seen
+    }
+
+    #[test]
+    fn connections_are_added_only_while_they_raise_the_speed() {
+        let new = |ceiling| ConnectionLimit::new(ceiling, true);
+        assert_eq!(limits(new(16), 1 << 40, |connections| 4 * connections), [1, 4, 16]);
+        assert_eq!(limits(new(16), 1 << 40, |connections| 4 * connections.min(4)), [1, 4, 16, 4]);
+        assert_eq!(limits(new(16), 1 << 40, |_| 100), [1, 4, 2]);
+        assert_eq!(limits(new(1), 1 << 40, |connections| 4 * connections), [1]);
+    }
+
+    #[test]
+    fn a_body_that_is_nearly_here_keeps_its_one_connection() {
+        assert_eq!(limits(ConnectionLimit::new(16, true), 1 << 30, |_| 1000), [1]);
+    }
+
+    #[test]
+    fn a_refusal_ends_the_growth() {
+        let mut limit = ConnectionLimit::new(16, true);
+        limit.lower_to(3);
+        assert_eq!(limits(limit, 1 << 40, |connections| 4 * connections), [1, 3]);
+    }
+}

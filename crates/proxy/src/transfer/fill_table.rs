@@ -1,0 +1,180 @@
+//! The fills in progress, and the state that the readers and tasks of one fill share.
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use straightway_arrival::KeptBytes;
+use straightway_cache::Object;
+use tokio::runtime::Handle;
+use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
+use tokio::time::Instant;
+
+use super::schedule::Schedule;
+use super::shared_body::SharedBody;
+use crate::request::ProxyRequest;
+use crate::route::RouteId;
+use crate::store::stored_response::SlicedBody;
+
+/// Most requests of the node for slices at which no client waits.
+const MAX_AHEAD: usize = 64;
+/// How long new fills keep to the number of requests that an origin has accepted.
+const THROTTLE_LIFETIME: Duration = Duration::from_mins(2);
+
+/// The work on the missing slices of one body.
+#[derive(Debug)]
+pub(crate) struct Fill {
+    pub(crate) body: SlicedBody,
+    /// Whether the body is too large for the cache, so that each slice is removed once the readers have passed it.
+    pub(crate) is_transient: bool,
+    /// Most slices that are fetched ahead of a reader, and by which a reader may be ahead of the check of the digest.
+    pub(crate) window: u64,
+    /// Most slices that stay pinned ahead of a reader. A faster reader may have had more fetched.
+    pub(crate) reach: u64,
+    pub(crate) state: Mutex<FillState>,
+    /// Notified after each change of the state.
+    pub(crate) changed: Notify,
+}
+
+#[derive(Debug)]
+pub(crate) struct FillState {
+    pub(crate) schedule: Schedule,
+    /// The request of each interest, and the thread on which its connections live.
+    pub(crate) requesters: BTreeMap<u64, (Arc<ProxyRequest>, Handle)>,
+    pub(crate) next_reader: u64,
+    /// The slices that this fill has fetched, until the readers have passed them.
+    pub(crate) fetched: BTreeMap<u64, FetchedSlice>,
+    /// Bytes of the slices that are no longer arriving.
+    pub(crate) received: u64,
+    pub(crate) check: DigestCheck,
+    /// Whether a slice was fetched again after it was hashed, so that the verdict is not one on the stored slices.
+    pub(crate) has_unhashed_slice: bool,
+}
+
+/// A slice that a fill has fetched, or is fetching.
+#[derive(Debug)]
+pub(crate) struct FetchedSlice {
+    pub(crate) body: Arc<SharedBody>,
+    /// Its bytes, if there was memory to spare the readers the disk.
+    pub(crate) kept: Option<(KeptBytes, OwnedSemaphorePermit)>,
+    /// Pins it once it is stored, because the origin may have another version by the time that a reader is there.
+    pub(crate) object: Option<Object>,
+    /// Whether it is known if it is stored.
+    pub(crate) is_settled: bool,
+    /// Set while it arrives: since when.
+    pub(crate) began: Option<Instant>,
+    /// Has the rest requested on a new connection. `None`: that has happened.
+    pub(crate) repeat: Option<Arc<Notify>>,
+}
+
+/// How far the check of a sliced body against its digest is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum DigestCheck {
+    NotBegun,
+    /// The slices before this one are hashed.
+    At(u64),
+    /// The slices have the digest. They have this CRC-64 together, by which a reader knows that it got the same bytes.
+    Right(u64),
+    Wrong,
+    /// A slice could not be had.
+    GivenUp,
+}
+
+impl Fill {
+    /// Changes the state, and wakes all that wait for a change.
+    pub(crate) fn change<T>(&self, change: impl FnOnce(&mut FillState) -> T) -> T {
+        let result = change(&mut self.state.lock());
+        self.changed.notify_waiters();
+        result
+    }
+
+    /// Waits until `look` finds something in the state.
+    pub(crate) async fn until<T>(&self, mut look: impl FnMut(&mut FillState) -> Option<T>) -> T {
+        loop {
+            let changed = self.changed.notified();
+            if let Some(found) = look(&mut self.state.lock()) {
+                return found;
+            }
+            changed.await;
+        }
+    }
+}
+
+/// The fills of a node.
+#[derive(Debug, Default)]
+pub(crate) struct FillTable {
+    /// By the number of their slices. Locked before the state of a fill.
+    pub(crate) fills: Mutex<HashMap<u64, Arc<Fill>>>,
+    /// The fills whose heads are being stored, by the same number. Each channel closes once its fill has begun.
+    announced: Mutex<HashMap<u64, watch::Receiver<()>>>,
+    /// Fills that have requests running.
+    busy: AtomicUsize,
+    /// Requests of all fills.
+    running: AtomicUsize,
+    /// The routes whose origins have refused requests: how many they accepted, and when.
+    throttled: Mutex<HashMap<RouteId, (usize, Instant)>>,
+}
+
+/// Makes readers wait for a fill that is about to begin.
+pub(crate) struct Announcement<'a> {
+    table: &'a FillTable,
+    number: u64,
+    _open: watch::Sender<()>,
+}
+
+impl Drop for Announcement<'_> {
+    fn drop(&mut self) {
+        self.table.announced.lock().remove(&self.number);
+    }
+}
+
+impl FillTable {
+    /// To be held from before a head is stored until its fill has begun. A client that finds the head meanwhile would otherwise ask for
+    /// the slices of the response that has brought it.
+    pub(crate) fn announce(&self, number: u64) -> Announcement<'_> {
+        let (open, closed) = watch::channel(());
+        self.announced.lock().insert(number, closed);
+        Announcement { table: self, number, _open: open }
+    }
+
+    /// The fill of the slices with this number, if one runs.
+    pub(crate) async fn find(&self, number: u64) -> Option<Arc<Fill>> {
+        let announced = self.announced.lock().get(&number).cloned();
+        if let Some(mut announced) = announced {
+            drop(announced.changed().await);
+        }
+        self.fills.lock().get(&number).cloned()
+    }
+
+    /// Notes that a fill has `now` requests running in place of `before`.
+    pub(crate) fn count(&self, before: usize, now: usize) {
+        for (total, before, now) in
+            [(&self.running, before, now), (&self.busy, before.min(1), now.min(1))]
+        {
+            total.fetch_add(now, Ordering::Relaxed);
+            total.fetch_sub(before, Ordering::Relaxed);
+        }
+    }
+
+    /// The most requests for a fill that has `own` running, beyond those for which clients wait. Busy fills get equal shares.
+    pub(crate) fn share(&self, own: usize) -> usize {
+        let of_others = self.running.load(Ordering::Relaxed).saturating_sub(own);
+        let equal = MAX_AHEAD.div_ceil(self.busy.load(Ordering::Relaxed).max(1));
+        equal.min(MAX_AHEAD.saturating_sub(of_others))
+    }
+
+    /// The most requests at a time for a new fill.
+    pub(crate) fn connections_for(&self, request: &ProxyRequest) -> usize {
+        let wanted = request.route.settings.fill_connections();
+        let throttled = self.throttled.lock().get(&request.route.id()).copied();
+        let recent = throttled.filter(|(_, since)| since.elapsed() < THROTTLE_LIFETIME);
+        recent.map_or(wanted, |(accepted, _)| accepted.min(wanted))
+    }
+
+    pub(crate) fn note_throttled(&self, request: &ProxyRequest, accepted: usize) {
+        let mut throttled = self.throttled.lock();
+        throttled.retain(|_, (_, since)| since.elapsed() < THROTTLE_LIFETIME);
+        throttled.insert(request.route.id(), (accepted, Instant::now()));
+    }
+}

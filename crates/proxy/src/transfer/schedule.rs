@@ -1,0 +1,382 @@
+//! Which slices of a body are requested next. It has no I/O: it takes the readers' places, the slices' states and a clock.
+//!
+//! The *stream* is the response that began the fill, if that has the whole body. It takes one slice after the other, and gives way only
+//! once a range has brought its next slice. So an origin without usable ranges needs no second path.
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::connection_limit::{ConnectionLimit, FillProgress};
+
+/// Refusals in a row, with no request running, after which the readers ask the origin themselves.
+const MAX_REFUSALS: u32 = 3;
+/// The longest `Retry-After` for which readers wait while no request runs.
+const MAX_IDLE_PAUSE: Duration = Duration::from_secs(5);
+/// Times that a slice is requested again after a failure, and the pause before that.
+const MAX_RETRIES: u32 = 3;
+const RETRY_PAUSE: Duration = Duration::from_millis(400);
+/// Finished slices whose median time tells what is slow.
+const TIMED_SLICES: usize = 15;
+/// A shorter delay is not worth a new connection.
+const MIN_DELAY: Duration = Duration::from_millis(500);
+
+/// How far a slice is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SliceState {
+    Missing,
+    Requested,
+    Arriving,
+    /// It has arrived, or was stored before.
+    Complete,
+    /// The fill does not try it again unless another client needs it.
+    Failed,
+}
+
+/// The slices that one reader has yet to read.
+#[derive(Debug, Clone)]
+pub(crate) struct Interest {
+    pub(crate) slices: Range<u64>,
+    /// Whether it began as one in the whole body.
+    pub(crate) is_whole: bool,
+    /// Whether no client reads them. It moves on by itself, and ends at the first failure.
+    pub(crate) is_background: bool,
+}
+
+/// What the stream does next.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum StreamTurn {
+    /// It skips to this slice, and receives it.
+    Take(u64),
+    Wait,
+    End,
+}
+
+/// Why a request has brought no slice.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SliceFailure {
+    /// The origin has too many requests, and wants this pause.
+    Throttled(Duration),
+    /// The origin or the cache has failed.
+    Unavailable,
+    /// The origin sends no range of this version.
+    OtherVersion,
+}
+
+#[derive(Debug)]
+struct Stream {
+    /// The slice at its place, or behind the one that it receives.
+    next: u64,
+    /// Whether it is kept unread once ranges have taken over, in case that one of them is of another version.
+    is_reserve: bool,
+}
+
+/// The state of one fill.
+#[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
+pub(crate) struct Schedule {
+    /// The states that are known, by the index of the slice.
+    states: BTreeMap<u64, SliceState>,
+    /// By the number of the reader.
+    pub(crate) interests: BTreeMap<u64, Interest>,
+    /// Most slices that are fetched ahead of a reader.
+    window: u64,
+    limit: ConnectionLimit,
+    stream: Option<Stream>,
+    /// Requests for ranges that wait for their response or receive it.
+    ranges: usize,
+    /// Whether ranges are of no use.
+    are_ranges_useless: bool,
+    paused_until: Option<Instant>,
+    refusals: u32,
+    was_throttled: bool,
+    /// Whether the origin has sent a slice.
+    has_begun: bool,
+    /// The requests that have failed for each slice that is still missing.
+    failures: BTreeMap<u64, u32>,
+    /// Whether the schedule has changed by itself since [`Self::take_news`].
+    has_news: bool,
+    times: Vec<Duration>,
+}
+
+impl Schedule {
+    pub(crate) fn new(connections: usize, window: u64) -> Self {
+        Self {
+            states: BTreeMap::new(),
+            interests: BTreeMap::new(),
+            window,
+            limit: ConnectionLimit::new(connections, false),
+            stream: None,
+            ranges: 0,
+            are_ranges_useless: false,
+            paused_until: None,
+            refusals: 0,
+            was_throttled: false,
+            has_begun: false,
+            failures: BTreeMap::new(),
+            has_news: false,
+            times: Vec::new(),
+        }
+    }
+
+    /// Notes that a response has the whole body. `is_reserve`: nothing but its validator tells whether ranges fit it.
+    pub(crate) fn begin_stream(&mut self, is_reserve: bool) {
+        self.limit = ConnectionLimit::new(self.limit.ceiling(), true);
+        self.stream = Some(Stream { next: 0, is_reserve });
+    }
+
+    pub(crate) fn end_stream(&mut self) {
+        self.stream = None;
+    }
+
+    pub(crate) fn has_stream(&self) -> bool {
+        self.stream.is_some()
+    }
+
+    pub(crate) fn are_ranges_useless(&self) -> bool {
+        self.are_ranges_useless
+    }
+
+    /// The state of a slice, if it is known.
+    pub(crate) fn known(&self, index: u64) -> Option<SliceState> {
+        self.states.get(&index).copied()
+    }
+
+    fn state(&self, index: u64) -> SliceState {
+        self.known(index).unwrap_or(SliceState::Missing)
+    }
+
+    pub(crate) fn set(&mut self, index: u64, state: SliceState) {
+        self.states.insert(index, state);
+        self.has_news |= state == SliceState::Failed;
+    }
+
+    /// Whether a slice was found or has failed, or an interest has moved, since the last call. The tasks that wait must then be woken.
+    pub(crate) fn take_news(&mut self) -> bool {
+        std::mem::take(&mut self.has_news)
+    }
+
+    /// Learns the states of the slices ahead of the readers, and moves the interests of the background past those that need no request.
+    pub(crate) fn survey(&mut self, is_stored: impl Fn(u64) -> bool) {
+        let places = |own: &Self| {
+            (own.states.len(), own.interests.values().map(|own| own.slices.start + 1).sum::<u64>())
+        };
+        let before = places(self);
+        let (states, window) = (&mut self.states, self.window);
+        let mut state = |index| {
+            let first =
+                || if is_stored(index) { SliceState::Complete } else { SliceState::Missing };
+            *states.entry(index).or_insert_with(first)
+        };
+        self.interests.retain(|_, interest| {
+            let is_background = interest.is_background;
+            let slices = &mut interest.slices;
+            while is_background && !slices.is_empty() && state(slices.start) == SliceState::Complete
+            {
+                slices.start += 1;
+            }
+            let failed = ahead(slices, window).filter(|index| state(*index) == SliceState::Failed);
+            let has_failed = failed.count() > 0;
+            !(is_background && (has_failed || slices.is_empty()))
+        });
+        self.has_news |= places(self) != before;
+    }
+
+    /// The slices to request now, each with the reader for which it is. At most `most_ahead` requests may run for slices at which no
+    /// client waits.
+    pub(crate) fn next_requests(&mut self, now: Instant, most_ahead: usize) -> Vec<(u64, u64)> {
+        let is_long_pause = self.paused_until.is_some_and(|until| until > now + MAX_IDLE_PAUSE);
+        self.are_ranges_useless |= is_long_pause && self.running() == 0;
+        let mut wanted = Vec::new();
+        for (reader, interest) in &self.interests {
+            let behind_clients = if interest.is_background { self.window } else { 0 };
+            let missing = ahead(&interest.slices, self.window)
+                .filter(|index| self.state(*index) == SliceState::Missing);
+            wanted.extend(missing.map(|index| {
+                (index - interest.slices.start + behind_clients, index, *reader, interest.is_whole)
+            }));
+        }
+        wanted.sort_unstable();
+        let mut requests = Vec::new();
+        for (distance, index, reader, is_whole) in wanted {
+            let next = self.stream.as_ref().map(|stream| stream.next);
+            if self.state(index) != SliceState::Missing {
+                continue;
+            }
+            if self.are_ranges_useless {
+                // A client that wants a range gets it sooner by itself than from a stream that is far away.
+                let will_come =
+                    next.is_some_and(|next| next <= index && (is_whole || index <= next + 1));
+                if distance == 0 && !will_come || next.is_none() {
+                    self.set(index, SliceState::Failed);
+                }
+                continue;
+            }
+            let is_streamed = next == Some(index) && self.is_streaming();
+            let has_place = if distance == 0 && !is_streamed {
+                self.ranges == 0 || self.running() < self.limit.ceiling()
+            } else {
+                self.running() < self.limit.current().min(most_ahead)
+            };
+            if has_place && self.paused_until.is_none_or(|until| until <= now) {
+                self.begin_request(index);
+                requests.push((index, reader));
+            }
+        }
+        requests
+    }
+
+    /// Notes that a range is requested for a slice.
+    pub(crate) fn begin_request(&mut self, index: u64) {
+        self.set(index, SliceState::Requested);
+        self.ranges += 1;
+    }
+
+    /// Notes that a request for a range is over.
+    pub(crate) fn end_request(&mut self) {
+        self.ranges -= 1;
+    }
+
+    /// Takes a slice for a response that begins with it. `false`: another one was first.
+    pub(crate) fn claim(&mut self, index: u64) -> bool {
+        let is_free = !matches!(self.state(index), SliceState::Arriving | SliceState::Complete);
+        if is_free {
+            self.set(index, SliceState::Arriving);
+            (self.refusals, self.has_begun) = (0, true);
+            self.failures.remove(&index);
+        }
+        is_free
+    }
+
+    /// Notes that a request has brought no slice. To be called after [`Self::end_request`].
+    pub(crate) fn fail(&mut self, index: u64, failure: SliceFailure, now: Instant) {
+        let running = self.running();
+        let is_retried = match failure {
+            SliceFailure::Throttled(pause) => {
+                self.limit.lower_to(running);
+                self.paused_until = Some(now + pause);
+                self.refusals += u32::from(running == 0);
+                if let Some(stream) = &mut self.stream {
+                    // It would take one of the few places.
+                    stream.is_reserve = false;
+                }
+                self.was_throttled = true;
+                let is_retried = running > 0 || self.refusals < MAX_REFUSALS;
+                self.are_ranges_useless |= !is_retried;
+                is_retried
+            }
+            // Before the first slice, the readers have not begun, and can ask the origin as their clients did.
+            SliceFailure::Unavailable
+                if self.has_begun && self.count_failure(index) <= MAX_RETRIES =>
+            {
+                self.paused_until = self.paused_until.max(Some(now + RETRY_PAUSE));
+                true
+            }
+            _ => {
+                self.are_ranges_useless |=
+                    failure == SliceFailure::OtherVersion || self.has_stream();
+                self.has_stream()
+            }
+        };
+        if self.state(index) == SliceState::Requested {
+            self.set(index, if is_retried { SliceState::Missing } else { SliceState::Failed });
+        }
+    }
+
+    /// Returns how many requests for this slice have failed.
+    fn count_failure(&mut self, index: u64) -> u32 {
+        let failures = self.failures.entry(index).or_default();
+        *failures += 1;
+        *failures
+    }
+
+    /// Decides for the stream between two slices, and claims the one that it takes.
+    pub(crate) fn stream_turn(&mut self) -> StreamTurn {
+        let Some(Stream { next, is_reserve }) = self.stream else { return StreamTurn::End };
+        let is_overtaken = !self.is_streaming();
+        let is_open = |index: &u64| self.state(*index) != SliceState::Complete;
+        let rests = self.interests.values().map(|own| own.slices.start.max(next)..own.slices.end);
+        if is_overtaken && !is_reserve && !self.are_ranges_useless
+            || !rests.flatten().any(|index| is_open(&index))
+        {
+            return StreamTurn::End;
+        }
+        let wanted = self.interests.values().flat_map(|own| ahead(&own.slices, self.window));
+        let mut free =
+            wanted.filter(|index| is_open(index) && self.state(*index) != SliceState::Arriving);
+        let taken = if self.are_ranges_useless {
+            free.filter(|index| *index >= next).min()
+        } else {
+            free.find(|index| *index == next)
+        };
+        let Some(index) = taken else { return StreamTurn::Wait };
+        self.claim(index);
+        self.stream = Some(Stream { next: index + 1, is_reserve });
+        StreamTurn::Take(index)
+    }
+
+    /// Whether there is a stream, and no range has brought its next slice.
+    fn is_streaming(&self) -> bool {
+        self.stream.as_ref().is_some_and(|stream| {
+            !matches!(self.state(stream.next), SliceState::Arriving | SliceState::Complete)
+        })
+    }
+
+    /// The requests that take a place at the origin.
+    pub(crate) fn running(&self) -> usize {
+        let is_receiving = |stream: &Stream| {
+            stream.next.checked_sub(1).is_some_and(|own| self.state(own) == SliceState::Arriving)
+        };
+        let has_stream = self.is_streaming() || self.stream.as_ref().is_some_and(is_receiving);
+        self.ranges + usize::from(has_stream)
+    }
+
+    /// Lets the number of connections follow the speed. `slice_len` is in bytes.
+    pub(crate) fn observe(
+        &mut self,
+        now: Instant,
+        received: u64,
+        responses: usize,
+        slice_len: u64,
+    ) {
+        let left =
+            self.interests.values().map(|own| own.slices.end.saturating_sub(own.slices.start));
+        let left = left.max().unwrap_or(0).saturating_mul(slice_len);
+        self.limit.observe(now, FillProgress { received, left, responses });
+    }
+
+    pub(crate) fn ceiling(&self) -> usize {
+        self.limit.ceiling()
+    }
+
+    /// Notes how long a slice of the full length took.
+    pub(crate) fn note_time(&mut self, time: Duration) {
+        if self.times.len() == TIMED_SLICES {
+            self.times.remove(0);
+        }
+        self.times.push(time);
+    }
+
+    /// Whether a slice of which this share has arrived after this time would come sooner on a new connection.
+    pub(crate) fn is_straggler(&self, elapsed: Duration, share: f64) -> bool {
+        let mut times = self.times.clone();
+        times.sort_unstable();
+        let Some(median) = times.get(times.len() / 2) else { return false };
+        let has_place = !self.was_throttled && self.limit.ceiling() > 1;
+        has_place
+            && !self.are_ranges_useless
+            && elapsed >= median.mul_f64(1.5).max(*median + MIN_DELAY)
+            // It has less than half the usual speed.
+            && share * 2.0 < elapsed.div_duration_f64(*median)
+            && share < 0.9
+    }
+}
+
+/// The first `window` of these slices.
+fn ahead(slices: &Range<u64>, window: u64) -> Range<u64> {
+    slices.start..slices.end.min(slices.start.saturating_add(window))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,105 @@
+//! The decisions of a schedule.
+use super::*;
+
+fn reading(places: &[Range<u64>], stream: Option<bool>) -> Schedule {
+    let mut schedule = Schedule::new(4, 8);
+    for (reader, slices) in (0..).zip(places.iter().cloned()) {
+        let interest = Interest { is_whole: slices.start == 0, slices, is_background: false };
+        schedule.interests.insert(reader, interest);
+    }
+    if let Some(is_reserve) = stream {
+        schedule.begin_stream(is_reserve);
+        assert_eq!(schedule.stream_turn(), StreamTurn::Take(0));
+    }
+    schedule
+}
+
+fn requested(schedule: &mut Schedule, now: Instant) -> Vec<u64> {
+    schedule.next_requests(now, 64).into_iter().map(|(index, _)| index).collect()
+}
+
+#[test]
+fn slices_at_which_clients_wait_come_first_up_to_the_ceiling() {
+    let mut schedule = reading(&[0..9, 20..29, 40..49, 60..69, 80..89], None);
+    assert_eq!(requested(&mut schedule, Instant::now()), [0, 20, 40, 60]);
+}
+
+#[test]
+fn the_stream_goes_on_alone_up_to_the_end_of_the_window() {
+    let mut schedule = reading(&[0..100, 0..100], Some(false));
+    for index in 1..8 {
+        assert!(requested(&mut schedule, Instant::now()).is_empty());
+        schedule.set(index - 1, SliceState::Complete);
+        assert_eq!(schedule.stream_turn(), StreamTurn::Take(index));
+    }
+    assert_eq!(schedule.stream_turn(), StreamTurn::Wait);
+}
+
+#[test]
+fn the_stream_gives_way_only_to_a_range_that_has_arrived() {
+    let mut schedule = reading(&[0..9, 0..9], Some(false));
+    schedule.begin_request(1);
+    assert_eq!(schedule.stream_turn(), StreamTurn::Take(1));
+    assert!(!schedule.claim(1));
+    assert!(schedule.claim(2));
+    assert_eq!(schedule.stream_turn(), StreamTurn::End);
+}
+
+#[test]
+fn a_stream_in_reserve_takes_over_from_a_range_of_another_version() {
+    let (mut schedule, now) = (reading(&[0..9, 0..9], Some(true)), Instant::now());
+    schedule.claim(1);
+    assert_eq!(schedule.stream_turn(), StreamTurn::Wait);
+    schedule.begin_request(2);
+    schedule.end_request();
+    schedule.fail(2, SliceFailure::OtherVersion, now);
+    assert!(requested(&mut schedule, now).is_empty());
+    assert_eq!(schedule.stream_turn(), StreamTurn::Take(2));
+}
+
+#[test]
+fn a_refusal_pauses_the_requests_and_lowers_their_number() {
+    let (mut schedule, now) = (reading(&[0..9, 20..29, 40..49], None), Instant::now());
+    let pause = Duration::from_secs(1);
+    assert_eq!(requested(&mut schedule, now), [0, 20, 40]);
+    schedule.end_request();
+    schedule.fail(40, SliceFailure::Throttled(pause), now);
+    schedule.end_request();
+    assert!(requested(&mut schedule, now).is_empty());
+    assert_eq!(requested(&mut schedule, now + pause), [40]);
+}
+
+#[test]
+fn a_failed_request_is_repeated_a_few_times() {
+    let (mut schedule, mut now) = (reading(&[0..2, 0..2], None), Instant::now());
+    schedule.claim(0);
+    for _ in 0..=MAX_RETRIES {
+        assert_eq!(requested(&mut schedule, now), [1]);
+        schedule.end_request();
+        schedule.fail(1, SliceFailure::Unavailable, now);
+        now += RETRY_PAUSE;
+    }
+    assert_eq!(schedule.known(1), Some(SliceState::Failed));
+}
+
+#[test]
+fn the_background_passes_stored_slices_and_ends_at_a_failure() {
+    let mut schedule = Schedule::new(4, 8);
+    schedule.interests.insert(0, Interest { slices: 0..50, is_whole: true, is_background: true });
+    schedule.survey(|index| index < 30);
+    assert_eq!(requested(&mut schedule, Instant::now()), [30, 31]);
+    schedule.end_request();
+    schedule.fail(31, SliceFailure::Unavailable, Instant::now());
+    schedule.survey(|_| false);
+    assert!(schedule.interests.is_empty());
+}
+
+#[test]
+fn only_a_slice_far_behind_the_usual_speed_is_a_straggler() {
+    let (mut schedule, seconds) = (Schedule::new(4, 8), Duration::from_secs);
+    assert!(!schedule.is_straggler(seconds(100), 0.0));
+    schedule.note_time(seconds(2));
+    assert!(!schedule.is_straggler(seconds(2), 0.0));
+    assert!(!schedule.is_straggler(seconds(3), 0.8));
+    assert!(schedule.is_straggler(seconds(3), 0.3));
+}

@@ -1,0 +1,138 @@
+//! Where the origin has redirected a request to. Further ranges go straight there, because hubs limit how often they sign a URL.
+use std::sync::Arc;
+
+use http::header::{IF_RANGE, RANGE};
+use http::{HeaderMap, Method, Request, Response, StatusCode};
+use straightway_caching::Timestamp;
+use tokio::sync::Mutex;
+
+use super::follow::{Followed, RedirectTarget, drain};
+use super::lifetime::Redirects;
+use super::{OriginBody, OriginClient, OriginError, RequestBody, SignedIn, fields};
+use crate::route::{FieldChanges, Route};
+
+/// The end of the redirects of one request. The URL may be a signature, so it is only kept in memory.
+#[derive(Default)]
+pub(crate) struct LastRedirect(Mutex<Destination>);
+
+#[derive(Default, Clone)]
+enum Destination {
+    #[default]
+    Unknown,
+    /// The origin has answered itself, or has failed.
+    Origin,
+    Target(Arc<RedirectTarget>),
+}
+
+impl std::fmt::Debug for LastRedirect {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("LastRedirect").finish_non_exhaustive()
+    }
+}
+
+impl LastRedirect {
+    /// The response to a request with these fields: from the last target if they ask for a range, and otherwise by `ask`, which begins at
+    /// the origin. If the target refuses, one request asks the origin for a new one while the others wait.
+    pub(crate) async fn send(
+        &self,
+        client: &OriginClient,
+        route: &Route,
+        (method, fields): (&Method, &HeaderMap),
+        ask: impl Future<Output = Result<Followed, OriginError>>,
+    ) -> Result<Followed, OriginError> {
+        let mut held = None;
+        let mut refused: Option<Arc<RedirectTarget>> = None;
+        let tries = if method == Method::GET && fields.contains_key(RANGE) { 3 } else { 0 };
+        for _ in 0..tries {
+            let last = self.0.lock().await;
+            let target = match &*last {
+                Destination::Origin => break,
+                Destination::Target(target)
+                    if !refused.as_ref().is_some_and(|old| Arc::ptr_eq(old, target)) =>
+                {
+                    target.clone()
+                }
+                _ => {
+                    held = Some(last);
+                    break;
+                }
+            };
+            drop(last);
+            if let Some(followed) = Box::pin(ask_target(client, route, &target, fields)).await {
+                return Ok(followed);
+            }
+            refused = Some(target);
+        }
+        let mut followed = ask.await;
+        let target = followed.as_mut().ok().and_then(|followed| followed.target.take());
+        let next = target.map_or(Destination::Origin, Destination::Target);
+        if let Some(mut last) = held.or_else(|| self.0.try_lock().ok()) {
+            *last = next;
+        }
+        followed
+    }
+}
+
+impl OriginClient {
+    /// As [`Self::send`] for a `GET` or `HEAD` without a body, and follows redirects. The result has the fields with which it may be
+    /// stored under the first URL. `had_credentials`: the origin gets credentials of the client.
+    pub(crate) async fn send_and_follow(
+        &self,
+        route: &Route,
+        request: Request<RequestBody>,
+        last: &LastRedirect,
+        had_credentials: bool,
+        now: Timestamp,
+    ) -> Result<Response<OriginBody>, OriginError> {
+        let (method, headers) = (request.method().clone(), request.headers().clone());
+        let ask = async {
+            let first = self.ask_origins(route, request, &FieldChanges::default()).await?;
+            let signed_in = first.extensions().get::<SignedIn>().copied();
+            let mut followed = self.follow(route, &method, headers.clone(), first).await?;
+            if let Some(signed_in) = signed_in {
+                followed.response.extensions_mut().insert(signed_in);
+                followed.target = None;
+            }
+            Ok(followed)
+        };
+        let Followed { mut response, redirects, has_left, .. } =
+            last.send(self, route, (&method, &headers), ask).await?;
+        let (status, settings) = (response.status(), &route.settings);
+        if !redirects.is_empty() {
+            // Otherwise `Connection` could name the fields that carry the limits.
+            straightway_caching::remove_hop_by_hop(response.headers_mut());
+            let redirects = Redirects { fields: &redirects, has_left, had_credentials };
+            redirects.limit(&settings.policy, status, response.headers_mut(), now);
+        }
+        fields::change_response(status, response.headers_mut(), &settings.response_headers);
+        Ok(response)
+    }
+}
+
+/// `None`: the target is no longer valid.
+async fn ask_target(
+    client: &OriginClient,
+    route: &Route,
+    target: &RedirectTarget,
+    fields: &HeaderMap,
+) -> Option<Followed> {
+    let mut sent = target.fields.clone();
+    let selecting = ["if-match", "if-modified-since", "if-none-match", "if-unmodified-since"];
+    for name in selecting.map(http::HeaderName::from_static).into_iter().chain([RANGE, IF_RANGE]) {
+        sent.remove(&name);
+        sent.extend(fields.get(&name).cloned().map(|value| (name, value)));
+    }
+    let response =
+        client.send_to(route, &target.url, Method::GET, sent, !target.has_left).await.ok()?;
+    // A new URL would not be throttled less. A 200 may be a login page.
+    if !matches!(
+        response.status(),
+        StatusCode::PARTIAL_CONTENT
+            | StatusCode::TOO_MANY_REQUESTS
+            | StatusCode::SERVICE_UNAVAILABLE
+    ) {
+        drain(response.into_body()).await;
+        return None;
+    }
+    Some(target.followed(response))
+}

@@ -1,0 +1,126 @@
+//! Large bodies: one fill fetches their slices side by side, for all clients.
+use straightway_testing::wait_until;
+
+use crate::origins::{Asked, Front, Origin, Reply};
+use crate::ranges::{FRESH, File, MIB, SLICE, TAG};
+
+fn start(origin: &Origin, size: usize) -> Front {
+    Front::start_with(origin, |settings, _| settings.size = size as u64)
+}
+
+/// The offset at which a request's range begins.
+fn offset(asked: &Asked) -> Option<usize> {
+    asked.field("range")?.strip_prefix("bytes=")?.split_once('-')?.0.parse().ok()
+}
+
+#[test]
+fn ranges_are_asked_for_beside_a_slow_response_and_its_rest_is_repeated() {
+    let origin = Origin::start();
+    let node = start(&origin, 256 * MIB);
+    let file = File::new(1, 4 * SLICE, &[FRESH, TAG]);
+    let (served, (stalled, _hold)) = (file.clone(), file.whole().held_at(MIB));
+    origin
+        .decides("/a", move |asked| offset(asked).map_or(stalled.clone(), |_| served.reply(asked)));
+    assert!(node.get("/a", &[]).body == file.body, "other bytes");
+    let mut offsets: Vec<_> = origin.asked("/a").iter().filter_map(offset).collect();
+    offsets.sort_unstable();
+    assert_eq!(offsets, [MIB, SLICE, 2 * SLICE, 3 * SLICE]);
+    assert!(node.hit("/a", &[]).body == file.body, "other bytes");
+}
+
+#[test]
+fn the_first_response_completes_a_body_whose_ranges_are_refused_or_of_another_version() {
+    let origin = Origin::start();
+    let node = start(&origin, 256 * MIB);
+    let (file, newer) =
+        (File::new(1, 3 * SLICE, &[FRESH, TAG]), File::new(2, 3 * SLICE, &[FRESH, "etag: \"2\""]));
+    for (target, to_ranges) in
+        [("/429", Reply::status(429)), ("/500", Reply::status(500)), ("/new", newer.whole())]
+    {
+        let (stalled, hold) = file.whole().held_at(MIB);
+        origin.decides(target, move |asked| {
+            offset(asked).map_or(stalled.clone(), |_| to_ranges.clone())
+        });
+        let client = node.open("GET", target, &[]);
+        origin.wait_for(target, |asked| asked.len() > 1);
+        hold.release();
+        assert!(client.rest().unwrap() == file.body, "{target}: other bytes");
+        assert!(node.hit(target, &[]).body == file.body, "{target}: other bytes");
+    }
+}
+
+#[test]
+fn a_body_above_a_quarter_of_the_cache_is_stored_and_listed_with_its_length() {
+    let origin = Origin::start();
+    let node = start(&origin, 128 * MIB);
+    let file = File::new(1, 6 * SLICE, &[FRESH, TAG]);
+    file.serve(&origin, "/a");
+    // The fill goes on without its client.
+    drop(node.open("GET", "/a", &[]));
+    let is_stored = || node.get("/a", &["cache-control: only-if-cached"]).status == 200;
+    wait_until("the body is stored", is_stored);
+    assert!(node.hit("/a", &[]).body == file.body, "other bytes");
+    assert_eq!(node.admin("/api/objects")["objects"][0]["len"], 6 * SLICE);
+}
+
+#[test]
+fn the_readers_of_a_body_above_the_cache_share_it_and_leave_nothing_behind() {
+    let origin = Origin::start();
+    let node = start(&origin, 64 * MIB);
+    let file = File::new(1, 9 * SLICE, &[FRESH, TAG]);
+    let (served, (first, hold)) = (file.clone(), file.whole().held_at(1000));
+    origin.decides("/a", move |asked| offset(asked).map_or(first.clone(), |_| served.reply(asked)));
+    let mut clients = [(); 3].map(|()| node.open("GET", "/a", &[]));
+    hold.release();
+    for piece in file.body.chunks(MIB) {
+        for client in &mut clients {
+            assert!(client.next(MIB) == piece, "other bytes");
+        }
+    }
+    let mut offsets: Vec<_> = origin.asked("/a").iter().map(offset).collect();
+    offsets.sort_unstable();
+    assert!(offsets.windows(2).all(|pair| pair[0] != pair[1]), "{offsets:?}");
+    wait_until("the cache is empty", || node.admin("/api/stats")["cache"]["bytes"] == 0);
+}
+
+#[test]
+fn a_short_range_does_not_wait_for_its_slice() {
+    let origin = Origin::start();
+    let node = start(&origin, 256 * MIB);
+    let file = File::new(1, 2 * SLICE, &[FRESH, TAG]);
+    let served = file.clone();
+    let (slice, hold) = Reply::part(file.body.slice(..SLICE))
+        .with(format!("content-range: bytes 0-{}/{}", SLICE - 1, 2 * SLICE))
+        .with(FRESH)
+        .with(TAG)
+        .held_at(1000);
+    origin.decides("/a", move |asked| {
+        if offset(asked) == Some(0) { slice.clone() } else { served.reply(asked) }
+    });
+    let range = |first: usize| format!("{first}-{}", first + 99);
+    file.check(&node, "/a", &range(3 * MIB), &[]);
+    file.check(&node, "/a", &range(5 * MIB), &[]);
+    hold.release();
+    let stored = [&*format!("range: bytes={}", range(7 * MIB)), "cache-control: only-if-cached"];
+    wait_until("the slice is stored", || node.get("/a", &stored).status == 206);
+    assert_eq!(origin.asked("/a").iter().filter(|asked| offset(asked) == Some(0)).count(), 1);
+}
+
+#[test]
+fn a_signed_url_is_asked_for_once_and_renewed_once() {
+    let origin = Origin::start();
+    let node = Front::start_with(&origin, |settings, route| {
+        (settings.size, route.follow_redirects) = (256 << 20, true);
+    });
+    let file = File::new(1, 6 * SLICE, &[FRESH, TAG]);
+    let redirect = |to: &str| Reply::status(302).with(format!("location: {to}")).with(FRESH);
+    origin.answers("/a", [redirect("/first"), redirect("/second")]);
+    let served = file.clone();
+    origin.decides("/first", move |asked| match offset(asked) {
+        Some(offset) if offset >= 2 * SLICE => Reply::status(403),
+        _ => served.reply(asked),
+    });
+    file.serve(&origin, "/second");
+    file.check(&node, "/a", "1-", &[]);
+    assert_eq!(origin.asked("/a").len(), 2);
+}
