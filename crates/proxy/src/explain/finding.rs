@@ -2,8 +2,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::reason::Reason;
-use crate::refusals::Refusal;
-use crate::served::Served;
+use crate::reason::refusals::Refusal;
+use crate::reason::served::Served;
 
 /// What a `GET` would get now.
 #[derive(Debug, Clone, Serialize, Deserialize)]

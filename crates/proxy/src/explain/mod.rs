@@ -13,28 +13,39 @@ use straightway_caching::{Answer, Failure, Forward};
 
 pub use self::finding::{Finding, Owner, SliceCount, StoredFacts};
 pub use self::owner::QUESTION;
-use crate::get::Decision;
-use crate::lookup::Candidate;
+use crate::body::service::BodyService;
+use crate::cache::get::Decision;
+use crate::cache::lookup::Candidate;
+use crate::mirror::service::MirrorService;
 use crate::mirror::steps::{Course, Steps};
-use crate::mirrored::{DIGEST, Step, set};
-use crate::proxy::Proxy;
 use crate::reason::Reason;
-pub use crate::refusals::Refusal;
+pub use crate::reason::refusals::Refusal;
+use crate::reason::served::Served;
 use crate::request::ProxyRequest;
-use crate::served::Served;
-use crate::sharing::{CachedResponse, Grant};
+use crate::request::mirrored::{DIGEST, Step, set};
+use crate::shared::sharing::{CachedResponse, Grant};
 use crate::upstream::OriginError;
 
-impl Proxy {
+/// Foresees the way of a request through the layers.
+pub(crate) struct Explainer<'a> {
+    mirrors: &'a Arc<MirrorService>,
+    bodies: &'a BodyService,
+}
+
+impl<'a> Explainer<'a> {
+    pub(crate) fn new(mirrors: &'a Arc<MirrorService>) -> Self {
+        Self { mirrors, bodies: &mirrors.cache.bodies }
+    }
+
     /// What this `GET` would get now.
-    pub async fn explain(self: &Arc<Self>, request: &ProxyRequest) -> Finding {
+    pub(crate) async fn explain(&self, request: &ProxyRequest) -> Finding {
         let Some(preset) = request.preset() else {
             if !request.route.settings.cache {
                 return self.uncached(request, Reason::CacheOff);
             }
             return self.explain_step(request).await;
         };
-        match Course::of(self, request, preset) {
+        match Course::of(self.mirrors, request, preset) {
             Course::Uncached(reason) => self.uncached(request, reason),
             Course::Refused(error) => self.failing(request, &error),
             Course::Single(step) => self.explain_step(&step).await,
@@ -82,6 +93,8 @@ impl Proxy {
     async fn explain_step(&self, request: &ProxyRequest) -> Finding {
         let own = self.explain_here(request).await;
         let Some((members, name)) = self
+            .bodies
+            .origins
             .members_for(request)
             .and_then(|members| Some((members, members.owner_name(request.placement())?)))
         else {
@@ -89,7 +102,7 @@ impl Proxy {
         };
         let told = match own.stored {
             Some(_) => None,
-            None => owner::ask(self, members, request).await,
+            None => owner::ask(&self.bodies.origins, members, request).await,
         };
         let owner = Some(Owner { name, has_answered: told.is_some() });
         match told {
@@ -101,8 +114,9 @@ impl Proxy {
     }
 
     async fn explain_here(&self, request: &ProxyRequest) -> Finding {
-        let found = self.look_up_in(&self.store.uncounted(), request, true).await;
-        let last = self.refusals.last(request);
+        let found =
+            self.mirrors.cache.look_up_in(&self.bodies.store.uncounted(), request, true).await;
+        let last = self.bodies.refusals.last(request);
         let mut finding = match Decision::of(request, &found, |_| {}) {
             Decision::Serve(_, result) => match self.obstacle_in(request, &found) {
                 Some((served, reason)) => self.finding(request, served, Some(reason)),
@@ -125,10 +139,10 @@ impl Proxy {
             }
         };
         finding.stored = (found.response.as_ref())
-            .map(|response| stored::facts(&self.store, request, response, found.now));
+            .map(|response| stored::facts(&self.bodies.store, request, response, found.now));
         finding.varies_by = varies_by(&found);
         // A body without a length has a limit of its own, and is only known to have outgrown that.
-        let of_unknown_len = self.max_object(request, None);
+        let of_unknown_len = self.bodies.max_object(request, None);
         if last.as_ref().is_some_and(|last| last.len == Some(of_unknown_len + 1)) {
             finding.max_object = of_unknown_len;
         }
@@ -147,7 +161,7 @@ impl Proxy {
             Answer::Parts(ranges) => ranges,
         };
         let mut counts =
-            ranges.iter().filter_map(|range| stored::slices(&self.store, entry, range));
+            ranges.iter().filter_map(|range| stored::slices(&self.bodies.store, entry, range));
         counts
             .any(|count| count.stored < count.total)
             .then_some((Served::Miss, Reason::MissingSlice))
@@ -174,8 +188,8 @@ impl Proxy {
             last: None,
             error: None,
             owner: None,
-            max_object: self.max_object(request, Some(0)),
-            largest_possible: self.store.largest_possible(),
+            max_object: self.bodies.max_object(request, Some(0)),
+            largest_possible: self.bodies.store.largest_possible(),
         }
     }
 }

@@ -6,8 +6,8 @@ use http_body_util::{BodyExt as _, Limited};
 use tokio::time::timeout;
 
 use super::finding::Finding;
-use crate::peers::Peers;
-use crate::proxy::Proxy;
+use crate::origin::peers::Peers;
+use crate::origin::service::OriginService;
 use crate::request::ProxyRequest;
 use crate::upstream::no_body;
 
@@ -18,14 +18,18 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_ANSWER_BYTES: usize = 256 * 1024;
 
 /// `None`: the owner does not answer, or wants a token.
-pub(super) async fn ask(proxy: &Proxy, members: &Peers, request: &ProxyRequest) -> Option<Finding> {
+pub(super) async fn ask(
+    origins: &OriginService,
+    members: &Peers,
+    request: &ProxyRequest,
+) -> Option<Finding> {
     let (owner, way) = members.owner(request.placement(), &request.route.settings)?;
     let mut question =
         request.to_member(&request.to_origin(Method::OPTIONS, request.forwarded(), no_body()));
     question.headers_mut().insert(QUESTION.0, HeaderValue::from_static(QUESTION.1));
     members.mark(owner, question.headers_mut());
     // Connections live on the event loop that opened them, and this is no network thread.
-    let client = proxy.client_for(request).another();
+    let client = origins.client_for(request).another();
     let answer = async {
         let response = client.send(&way, question).await.ok()?;
         let body = (response.status() == StatusCode::OK).then(|| response.into_body())?;

@@ -5,9 +5,9 @@ use http::header::{CACHE_CONTROL, ETAG, LAST_MODIFIED};
 use straightway_caching::{LifetimeSource, Stored, Timestamp};
 
 use super::finding::{SliceCount, StoredFacts};
-use crate::mirrored::{DIGEST, LENGTH, parsed};
 use crate::request::ProxyRequest;
-use crate::sharing::CachedResponse;
+use crate::request::mirrored::{DIGEST, LENGTH, parsed};
+use crate::shared::sharing::CachedResponse;
 use crate::store::responses::ResponseStore;
 use crate::store::stored_response::StoredResponse;
 use crate::upstream::FOREVER;

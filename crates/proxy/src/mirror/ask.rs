@@ -16,9 +16,9 @@ use straightway_mirrors::{Digest, Form, Preset};
 
 use super::index::{self, Unread};
 use super::{document, fields, keys};
-use crate::mirrored::{DIGEST, LENGTH, Mirrored, Name, Step, WITNESS, set};
-use crate::proxy::Proxy;
-use crate::request::{CONDITIONS, ProxyRequest};
+use crate::mirror::service::MirrorService;
+use crate::request::mirrored::{DIGEST, LENGTH, Mirrored, Name, Step, WITNESS, set};
+use crate::request::{CONDITIONS, Origin, ProxyRequest};
 use crate::route::{Located, Target};
 use crate::upstream::fields::change_response;
 use crate::upstream::{
@@ -30,7 +30,7 @@ type Answer = Result<Response<OriginBody>, OriginError>;
 
 /// One request of the cache.
 struct Ask<'a> {
-    proxy: &'a Arc<Proxy>,
+    mirrors: &'a Arc<MirrorService>,
     client: &'a OriginClient,
     request: &'a ProxyRequest,
     mirrored: &'a Mirrored,
@@ -44,17 +44,18 @@ enum Destination {
     Url(Uri),
 }
 
-impl Proxy {
-    /// Sends the request of a mirror's step. Boxed, because the index of the service comes from [`Self::get`].
-    pub(crate) fn ask_service<'a>(
-        self: &'a Arc<Self>,
-        request: &'a ProxyRequest,
-        (preset, mirrored): (&'static dyn Preset, &'a Mirrored),
+impl Origin for MirrorService {
+    fn send(
+        self: Arc<Self>,
+        request: &ProxyRequest,
         request::Parts { method, headers, .. }: request::Parts,
-    ) -> BoxFuture<'a, Answer> {
+    ) -> BoxFuture<'_, Answer> {
         Box::pin(async move {
-            let ask =
-                Ask { proxy: self, client: self.client_for(request), request, mirrored, preset };
+            let Some((preset, mirrored)) = request.preset().zip(request.mirrored.as_deref()) else {
+                return Err(OriginError::Refused("the request is not a step of a mirror".into()));
+            };
+            let client = self.cache.bodies.origins.client_for(request);
+            let ask = Ask { mirrors: &self, client, request, mirrored, preset };
             let mut response = match ask.run(method, headers).await {
                 Ok(response) => response,
                 Err(Unread::Status(status)) => bare(status),
@@ -156,7 +157,7 @@ impl Ask<'_> {
     }
 
     async fn entry(&self) -> Result<&straightway_mirrors::Entry, Unread> {
-        index::entry(self.proxy, self.request, self.mirrored, self.preset).await
+        index::entry(self.mirrors, self.request, self.mirrored, self.preset).await
     }
 
     /// Whether the origin's index links to the path that the client has asked for.
@@ -206,14 +207,14 @@ impl Ask<'_> {
         });
         let first = login
             .as_ref()
-            .map_or_else(|| credentials.cloned(), |login| self.proxy.tokens.find(login));
+            .map_or_else(|| credentials.cloned(), |login| self.mirrors.tokens.find(login));
         sent.extend(first.map(|value| (AUTHORIZATION, value)));
         let mut response = self.send_once(destination, method, sent.clone()).await?;
         if let Some(login) = login.filter(|_| response.status() == StatusCode::UNAUTHORIZED) {
             let (challenge, body) = response.into_parts();
             drain(body).await;
             response = match self
-                .proxy
+                .mirrors
                 .tokens
                 .renew(self.client, route, &login, &challenge.headers)
                 .await?
@@ -344,8 +345,9 @@ impl Ask<'_> {
         let body = Mirrored { step: Step::Body(name), ..self.mirrored.clone() };
         let at = self.request.original.path_and_query.clone();
         let request =
-            keys::request(self.proxy, self.request, at, body, Method::GET, HeaderMap::new());
-        let status = self.proxy.get(&Arc::new(request), Extensions::new).await?.head.status();
+            keys::request(self.mirrors, self.request, at, body, Method::GET, HeaderMap::new());
+        let status =
+            self.mirrors.cache.get(&Arc::new(request), Extensions::new).await?.head.status();
         if fields::is_outage(status) { Err(Unread::Status(status)) } else { Ok(()) }
     }
 
@@ -354,7 +356,7 @@ impl Ask<'_> {
         let is_empty = method == Method::GET && response.body().size_hint().exact() == Some(0);
         let hasher = is_empty.then(|| self.request.hasher(response.headers(), Some(0))).flatten();
         if hasher.is_some_and(|hasher| !hasher.matches()) {
-            return Err(self.proxy.note_wrong_digest(self.request));
+            return Err(self.mirrors.cache.bodies.note_wrong_digest(self.request));
         }
         Ok(response)
     }

@@ -9,7 +9,7 @@ use straightway_caching::{Policy, ResponseDirectives, resolve_reference};
 use straightway_mirrors::{Class, Form, Preset};
 
 use super::keys::only;
-use crate::mirrored::{Mirrored, Step, set};
+use crate::request::mirrored::{Mirrored, Step, set};
 use crate::route::{Located, Route};
 use crate::upstream::{FOREVER, Followed};
 
@@ -148,7 +148,7 @@ fn ending(path: &str) -> Option<&str> {
     Some(path.rsplit('/').next()?.rsplit_once('.')?.1)
 }
 
-/// The value of [`WITNESS`](crate::mirrored::WITNESS) for a message: its tag, or else the length of the whole body.
+/// The value of [`WITNESS`](crate::request::mirrored::WITNESS) for a message: its tag, or else the length of the whole body.
 pub(super) fn witness(message: &HeaderMap) -> HeaderValue {
     let of_range = || message.get(CONTENT_RANGE)?.to_str().ok()?.rsplit('/').next()?.parse().ok();
     (message.get(ETAG).cloned())

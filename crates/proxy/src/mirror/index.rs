@@ -10,13 +10,13 @@ use straightway_mirrors::{Entry, Lookup, Preset};
 
 use super::fields::is_outage;
 use super::keys;
-use crate::collapse::hints::Hint;
 use crate::error::ProxyError;
-use crate::mirrored::{Mirrored, Step};
-use crate::proxy::Proxy;
+use crate::mirror::service::MirrorService;
+use crate::reason::served::Served;
 use crate::request::ProxyRequest;
+use crate::request::mirrored::{Mirrored, Step};
 use crate::route::{Located, Routed};
-use crate::served::Served;
+use crate::shared::collapse::hints::Hint;
 use crate::upstream::OriginError;
 
 /// Why the index cannot be read now.
@@ -39,7 +39,7 @@ impl From<ProxyError> for Unread {
 
 /// What the index says about the file of a request. The entry is empty if it says nothing.
 pub(super) async fn entry<'a>(
-    proxy: &Arc<Proxy>,
+    mirrors: &Arc<MirrorService>,
     request: &ProxyRequest,
     mirrored: &'a Mirrored,
     preset: &dyn Preset,
@@ -48,12 +48,13 @@ pub(super) async fn entry<'a>(
         || preset.lookups(&mirrored.located.place.path, request.original.path_and_query.path());
     let search = || async {
         // After a wrong digest, the stored document may be what is wrong.
-        let is_doubted = proxy.hints.has(&mirrored.located.target.key, Hint::WrongDigest);
+        let is_doubted =
+            mirrors.cache.bodies.hints.has(&mirrored.located.target.key, Hint::WrongDigest);
         let (mut entry, mut refusal) = (Entry::default(), None);
         for number in 0..lookups().len() {
             let mut next = Some(if is_doubted { Source::Confirmed } else { Source::Stored });
             while let Some((source, lookup)) = next.zip(lookups().into_iter().nth(number)) {
-                next = search(proxy, request, mirrored, lookup, &mut entry, source)
+                next = search(mirrors, request, mirrored, lookup, &mut entry, source)
                     .await
                     .unwrap_or_else(|unread| {
                         refusal.get_or_insert(unread);
@@ -81,7 +82,7 @@ enum Source {
 
 /// Adds to `entry`. Returns where to search next, if the file may be newer than this document.
 async fn search(
-    proxy: &Arc<Proxy>,
+    mirrors: &Arc<MirrorService>,
     client: &ProxyRequest,
     mirrored: &Mirrored,
     Lookup { path, resource, mut search }: Lookup,
@@ -104,14 +105,14 @@ async fn search(
     let no_cache = (source == Source::Confirmed)
         .then(|| (CACHE_CONTROL, HeaderValue::from_static("no-cache")));
     let mut request =
-        keys::request(proxy, client, at, document, Method::GET, no_cache.into_iter().collect());
+        keys::request(mirrors, client, at, document, Method::GET, no_cache.into_iter().collect());
     // This thread reads the bytes, and must not touch the mapping.
     request.client.takes_mapped = false;
     let request = Arc::new(request);
     let response = if source == Source::Fetched {
-        proxy.pass_on(&request, Forward::Miss, Extensions::new()).await?
+        mirrors.cache.pass(&request, Forward::Miss, Extensions::new()).await?
     } else {
-        proxy.get(&request, Extensions::new).await?
+        mirrors.cache.get(&request, Extensions::new).await?
     };
     let (status, served) = (response.head.status(), response.result.served);
     if is_outage(status) || matches!(status.as_u16(), 401 | 403) {

@@ -7,6 +7,8 @@
 //! | a name | `URL#name`, `URL#name-HASH` |
 //! | a blob | `ORIGIN/#sha256:HEX` |
 //! | another body behind names | `URL#body-HASH` |
+use std::sync::Arc;
+
 use http::header::{ACCEPT, USER_AGENT};
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue, Method};
@@ -14,16 +16,16 @@ use sha2::{Digest as _, Sha256};
 use straightway_mirrors::{Algorithm, Form, Resource, Rewrite};
 
 use crate::hex;
-use crate::mirrored::{Mirrored, Step};
-use crate::proxy::Proxy;
+use crate::mirror::service::MirrorService;
 use crate::request::ProxyRequest;
+use crate::request::mirrored::{Mirrored, Step};
 use crate::route::Target;
 use crate::upstream::OWN_AGENT;
 
 /// The request for one step, on behalf of `client`. `at` is the path of the resource at this node. `fields` are its range, conditions
 /// and directives.
 pub(super) fn request(
-    proxy: &Proxy,
+    mirrors: &Arc<MirrorService>,
     client: &ProxyRequest,
     at: PathAndQuery,
     mirrored: Mirrored,
@@ -34,8 +36,8 @@ pub(super) fn request(
     // Not the client's: with one that the origin refuses, it could have the responses of all others removed.
     fields.insert(USER_AGENT, OWN_AGENT);
     fields.insert(ACCEPT, HeaderValue::from_static(mirrored.located.resource.accept));
-    let target = Target { key: key(proxy, client, &mirrored), ..mirrored.located.target.clone() };
-    client.for_mirror(at, target, mirrored, method, fields)
+    let target = Target { key: key(mirrors, client, &mirrored), ..mirrored.located.target.clone() };
+    client.for_mirror(at, target, (mirrored, mirrors.clone()), method, fields)
 }
 
 /// The fields with these names.
@@ -44,7 +46,7 @@ pub(super) fn only(fields: &HeaderMap, names: &[&str]) -> HeaderMap {
     named.map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
-fn key(proxy: &Proxy, client: &ProxyRequest, mirrored: &Mirrored) -> String {
+fn key(mirrors: &MirrorService, client: &ProxyRequest, mirrored: &Mirrored) -> String {
     let (url, resource) = (&mirrored.located.target.key, &mirrored.located.resource);
     match &mirrored.step {
         Step::Body(name) => match &name.digest {
@@ -53,10 +55,10 @@ fn key(proxy: &Proxy, client: &ProxyRequest, mirrored: &Mirrored) -> String {
             {
                 format!("{}#{digest}", mirrored.located.root)
             }
-            _ => format!("{url}#body-{}", hash(proxy, &[name.etag.as_bytes()])),
+            _ => format!("{url}#body-{}", hash(mirrors, &[name.etag.as_bytes()])),
         },
         Step::Name => match reader(client, mirrored) {
-            Some(reader) => format!("{url}#name-{}", hash(proxy, &[&reader])),
+            Some(reader) => format!("{url}#name-{}", hash(mirrors, &[&reader])),
             None => format!("{url}#name"),
         },
         Step::Whole => match reader(client, mirrored) {
@@ -66,7 +68,7 @@ fn key(proxy: &Proxy, client: &ProxyRequest, mirrored: &Mirrored) -> String {
                     resource.rewrite().map(|rewrite| links(client, rewrite)).unwrap_or_default();
                 let parts =
                     [&reader.unwrap_or_default()[..], resource.accept.as_bytes(), links.as_bytes()];
-                format!("{url}#{}", hash(proxy, &parts))
+                format!("{url}#{}", hash(mirrors, &parts))
             }
         },
     }
@@ -103,8 +105,8 @@ fn has_one_form(resource: &Resource) -> bool {
 }
 
 /// Keyed, so that a list of keys does not help to guess a password.
-fn hash(proxy: &Proxy, parts: &[&[u8]]) -> String {
-    let mut hasher = Sha256::new_with_prefix(proxy.store.secret());
+fn hash(mirrors: &MirrorService, parts: &[&[u8]]) -> String {
+    let mut hasher = Sha256::new_with_prefix(mirrors.cache.bodies.store.secret());
     for part in parts {
         hasher.update((part.len() as u64).to_le_bytes());
         hasher.update(part);

@@ -5,13 +5,14 @@
 //! collapsing, slices, stale responses and the cluster work as for any route.
 //!
 //! ```text
-//!   client --> visit --> Proxy::get (name) --+--> cache --> ask --> login --> origin --> redirects
-//!                 +----> Proxy::get (body) --+               +----> index (Proxy::get)
+//!   client --> visit --> Cache::get (name) --+--> cache --> ask --> login --> origin --> redirects
+//!                 +----> Cache::get (body) --+               +----> index (Cache::get)
 //! ```
 mod ask;
 mod document;
 mod fields;
 mod index;
 mod keys;
+pub(crate) mod service;
 pub(crate) mod steps;
-mod visit;
+pub(crate) mod visit;

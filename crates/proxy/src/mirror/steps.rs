@@ -4,11 +4,11 @@ use std::sync::Arc;
 use http::HeaderMap;
 use straightway_mirrors::Preset;
 
-use super::visit::{Visit, locate};
-use crate::mirrored::{Name, Step};
-use crate::proxy::Proxy;
+use super::visit::{Visit, answer_without_origin, locate};
+use crate::mirror::service::MirrorService;
 use crate::reason::Reason;
 use crate::request::ProxyRequest;
+use crate::request::mirrored::{Name, Step};
 use crate::route::Routed;
 use crate::upstream::OriginError;
 
@@ -28,11 +28,11 @@ pub(crate) struct Steps<'a>(Visit<'a>);
 
 impl<'a> Course<'a> {
     pub(crate) fn of(
-        proxy: &'a Arc<Proxy>,
+        mirrors: &'a Arc<MirrorService>,
         request: &'a ProxyRequest,
         preset: &dyn Preset,
     ) -> Self {
-        if proxy.answer_for_mirror(request).is_some() {
+        if answer_without_origin(request).is_some() {
             return Self::Uncached(Reason::OwnAnswer);
         }
         match locate(request) {
@@ -41,7 +41,7 @@ impl<'a> Course<'a> {
                 Self::Uncached(Reason::OwnAnswer)
             }
             Routed::Refused(host) => Self::Refused(OriginError::NotLinked(host)),
-            Routed::Cached(located) => match Visit::new(proxy, request, preset, *located, true) {
+            Routed::Cached(located) => match Visit::new(mirrors, request, preset, *located, true) {
                 (visit, Some(step)) => Self::Single(visit.request(step, None)),
                 (visit, None) => Self::Cached(Steps(visit)),
             },

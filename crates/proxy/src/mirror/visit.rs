@@ -12,16 +12,16 @@ use straightway_mirrors::{Class, Client, Form, Preset};
 
 use super::fields::{is_multipart, is_outage, map_links, stale_seconds};
 use super::keys::{self, only};
-use crate::collapse::hints::Hint;
-use crate::delivery::stream::Delivery;
+use crate::body::delivery::stream::Delivery;
+use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
 use crate::error::ProxyError;
-use crate::mirrored::{DIGEST, LENGTH, Mirrored, Name, Step, VERIFIED, WITNESS};
-use crate::proxy::Proxy;
+use crate::mirror::service::MirrorService;
 use crate::reason::Reason;
+use crate::reason::served::Served;
 use crate::request::ProxyRequest;
-use crate::response::{CacheResult, ProxyBody, ProxyResponse};
+use crate::request::mirrored::{DIGEST, LENGTH, Mirrored, Name, Step, VERIFIED, WITNESS};
 use crate::route::{Located, Routed};
-use crate::served::Served;
+use crate::shared::collapse::hints::Hint;
 use crate::upstream::OriginError;
 
 /// How long a client waits for a silent origin while an earlier answer is stored. Some clients give up after ten seconds.
@@ -36,7 +36,7 @@ type Answer = Result<ProxyResponse, ProxyError>;
 
 /// A request for a resource that the mirror caches.
 pub(super) struct Visit<'a> {
-    proxy: &'a Arc<Proxy>,
+    mirrors: &'a Arc<MirrorService>,
     client: &'a ProxyRequest,
     /// With the client's credentials, and any step.
     own: Mirrored,
@@ -44,22 +44,23 @@ pub(super) struct Visit<'a> {
     reads_cache: bool,
 }
 
-impl Proxy {
-    /// Answers a client's `GET` or `HEAD` behind a mirror. Boxed, because it asks [`Self::get`] in turn.
-    pub(crate) fn get_mirrored<'a>(
+impl MirrorService {
+    /// Answers a client's `GET` or `HEAD` behind a mirror. `reads_cache`: stored bodies can be read. Boxed, so that other requests do not carry its state.
+    pub(crate) fn get<'a>(
         self: &'a Arc<Self>,
         request: &'a Arc<ProxyRequest>,
         preset: &'static dyn Preset,
         reads_cache: bool,
     ) -> BoxFuture<'a, Answer> {
         Box::pin(async move {
-            if let Some(response) = self.answer_for_mirror(request) {
+            if let Some(response) = answer_without_origin(request) {
                 return Ok(response);
             }
             let located = match locate(request) {
                 Routed::Cached(located) => *located,
                 Routed::Passed => {
-                    let passed = self.pass_on(request, Forward::Bypass, Extensions::new()).await?;
+                    let passed =
+                        self.cache.pass(request, Forward::Bypass, Extensions::new()).await?;
                     return Ok(finish(request, preset, passed));
                 }
                 Routed::Refused(host) => {
@@ -74,23 +75,19 @@ impl Proxy {
             }
         })
     }
+}
 
-    /// The response to a request that a mirror answers without its origin.
-    #[expect(
-        clippy::unused_self,
-        reason = "the steps of a request find it here without an import of this folder"
-    )]
-    pub(crate) fn answer_for_mirror(&self, request: &ProxyRequest) -> Option<ProxyResponse> {
-        let preset = request.preset()?;
-        let answer = preset.answer(&as_client(request, &request.node_url()))?;
-        Some(own_answer(request, preset, answer))
-    }
+/// The response to a request that a mirror answers without its origin.
+pub(crate) fn answer_without_origin(request: &ProxyRequest) -> Option<ProxyResponse> {
+    let preset = request.preset()?;
+    let answer = preset.answer(&as_client(request, &request.node_url()))?;
+    Some(own_answer(request, preset, answer))
 }
 
 impl<'a> Visit<'a> {
     /// Also returns the one step that another member asks for.
     pub(super) fn new(
-        proxy: &'a Arc<Proxy>,
+        mirrors: &'a Arc<MirrorService>,
         client: &'a ProxyRequest,
         preset: &dyn Preset,
         mut located: Located,
@@ -112,7 +109,7 @@ impl<'a> Visit<'a> {
             credentials,
             listed: Arc::default(),
         };
-        (Self { proxy, client, own, reads_cache }, of_member.flatten())
+        (Self { mirrors, client, own, reads_cache }, of_member.flatten())
     }
 
     /// Answers one step for another member, which makes the client's response itself.
@@ -246,7 +243,7 @@ impl<'a> Visit<'a> {
         let (located, step) = (Arc::new(route.moved(located, path)?), Step::Body(name));
         let fields = self.selection(&step);
         let mirrored = Mirrored { located, step, ..self.own.clone() };
-        Some(Arc::new(keys::request(self.proxy, self.client, at, mirrored, Method::GET, fields)))
+        Some(Arc::new(keys::request(self.mirrors, self.client, at, mirrored, Method::GET, fields)))
     }
 
     /// Redirects a client whose `HEAD` has named another version than this name does.
@@ -274,14 +271,14 @@ impl<'a> Visit<'a> {
     /// As [`Self::get`], but takes the stored response if the origin is silent. The revalidation then goes on without the client.
     async fn get_in_time(&self, step: Step) -> Answer {
         let request = self.request(step.clone(), None);
-        let mut getting = Box::pin(get(self.proxy.clone(), request, self.reads_cache));
+        let mut getting = Box::pin(get(self.mirrors.clone(), request, self.reads_cache));
         if let Ok(answer) = tokio::time::timeout(PATIENCE, getting.as_mut()).await {
             return answer;
         }
         let Some(stored) = self.stored(Mirrored { step, ..self.own.clone() }, true).await else {
             return getting.await;
         };
-        self.proxy.background.spawn(async move { drop(getting.await) });
+        self.mirrors.cache.bodies.background.spawn(async move { drop(getting.await) });
         Ok(stored)
     }
 
@@ -300,7 +297,7 @@ impl<'a> Visit<'a> {
     }
 
     async fn get(&self, request: &Arc<ProxyRequest>) -> Answer {
-        get(self.proxy.clone(), request.clone(), self.reads_cache).await
+        get(self.mirrors.clone(), request.clone(), self.reads_cache).await
     }
 
     pub(super) fn request(&self, step: Step, directive: Option<&'static str>) -> Arc<ProxyRequest> {
@@ -316,7 +313,7 @@ impl<'a> Visit<'a> {
         let is_name = matches!(mirrored.step, Step::Name);
         let method = if is_name { Method::GET } else { self.client.method.clone() };
         let at = self.client.original.path_and_query.clone();
-        Arc::new(keys::request(self.proxy, self.client, at, mirrored, method, fields))
+        Arc::new(keys::request(self.mirrors, self.client, at, mirrored, method, fields))
     }
 
     /// The client's range and conditions, as far as they apply to a step.
@@ -328,7 +325,7 @@ impl<'a> Visit<'a> {
             Step::Whole => only(sent, [BY_TAG, BY_DATE].as_flattened()),
         };
         // A client that was cut off for a wrong digest must not complete its wrong bytes, so it gets the whole file.
-        let was_wrong = |key: &str| self.proxy.hints.has(key, Hint::WrongDigest);
+        let was_wrong = |key: &str| self.mirrors.cache.bodies.hints.has(key, Hint::WrongDigest);
         let resumes_wrong_bytes = fields.get(RANGE).is_some_and(|range| {
             (!range.as_bytes().starts_with(b"bytes=0-") || range.as_bytes().contains(&b','))
                 && (was_wrong(&located.target.key)
@@ -341,12 +338,12 @@ impl<'a> Visit<'a> {
     }
 }
 
-async fn get(proxy: Arc<Proxy>, request: Arc<ProxyRequest>, reads_cache: bool) -> Answer {
+async fn get(mirrors: Arc<MirrorService>, request: Arc<ProxyRequest>, reads_cache: bool) -> Answer {
     let is_name = request.mirrored.as_ref().is_some_and(|own| matches!(own.step, Step::Name));
     if !reads_cache && !is_name {
-        return proxy.pass_on(&request, Forward::Miss, Extensions::new()).await;
+        return mirrors.cache.pass(&request, Forward::Miss, Extensions::new()).await;
     }
-    proxy.get(&request, Extensions::new).await
+    mirrors.cache.get(&request, Extensions::new).await
 }
 
 /// What the mirror does with a client's `GET` or `HEAD`.

@@ -65,7 +65,7 @@ const MAX_KEY_BYTES: usize = straightway_cache::MAX_KEY_BYTES - 100;
 #[derive(Debug, Clone, Default)]
 pub struct Routes {
     all: Vec<Arc<Route>>,
-    /// Identifies this set of routes in the threads' caches ([`hot`](crate::hot)).
+    /// Identifies this set of routes in the threads' caches ([`hot`](crate::cache::hot)).
     pub(crate) number: u64,
     /// How many bytes of a path can decide on its route.
     longest_path: usize,

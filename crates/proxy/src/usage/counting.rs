@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use super::largest::Largest;
 use super::survey::{Amount, Kind, Label, MAX_ROWS, Row, Survey};
-use crate::mirrored::{DIGEST, LENGTH, parsed};
+use crate::request::mirrored::{DIGEST, LENGTH, parsed};
 use crate::route::{Owner, Owners, Routes};
 use crate::store::attributes::{Described, decode};
 

@@ -8,7 +8,7 @@ use straightway_cache::{CacheError, Purge, RawDiskCache};
 use straightway_caching::CacheStatus;
 use straightway_proxy::{
     CacheResult, ClientInfo, HotHit, Proxy, ProxyBody, ProxyError, ProxyRequest, ProxyResponse,
-    ResponseStore, Route, Served, StoredBody,
+    ResponseStore, Route, Served,
 };
 use tokio::sync::watch;
 
@@ -99,7 +99,7 @@ impl Node {
         };
         let mut head = Response::new(());
         (*head.status_mut(), *head.headers_mut()) = (status, fields);
-        let body = ProxyBody::Stored(StoredBody { object, range, proxy, request });
+        let body = ProxyBody::Stored(proxy.stored_body(request, object, range));
         let result = CacheResult { status: CacheStatus::hit(0), served: Served::Hit, reason: None };
         Ok(ProxyResponse { head, body, result })
     }

@@ -6,7 +6,7 @@ use http::request::Parts;
 use http::uri::PathAndQuery;
 use http::{Request, Response};
 use straightway_cache::Object;
-use straightway_proxy::{HotHit, Proxy, StoredBody};
+use straightway_proxy::{HotHit, Proxy};
 
 use super::reply::{stored_body, with_fallback};
 use super::request::{host_of, request, route};
@@ -57,6 +57,6 @@ fn with_lazy_fallback(
     with_fallback(exchange, body, move || {
         let route = route(client.node(), &proxy, &parts).ok()??;
         let request = request(&client, route, parts);
-        Some(StoredBody { object, range, proxy, request })
+        Some(proxy.stored_body(request, object, range))
     })
 }

@@ -1,0 +1,279 @@
+//! The one fallback: asks the origin for the rest of a body whose source is lost.
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::header::{
+    ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_RANGE, ETAG, HeaderMap, IF_RANGE, LAST_MODIFIED,
+    RANGE,
+};
+use http::{Method, StatusCode};
+use http_body::Body as _;
+use straightway_caching::etag::EntityTag;
+use straightway_caching::{ContentRange, Stored};
+
+use crate::body::service::BodyService;
+use crate::origin::response::OriginResponse;
+use crate::origin::service::Via;
+use crate::ranges::range_field;
+use crate::request::mirrored::DIGEST;
+use crate::request::{CONDITIONS, ProxyRequest};
+use crate::shared::collapse::hints::Hint;
+use crate::upstream::{OriginBody, OriginError, no_body};
+
+/// Most times that a body is resumed at the same offset.
+const MAX_ATTEMPTS: u32 = 3;
+/// Most times that all ways are tried while servers with other tags answer.
+const MAX_ROUNDS: usize = 3;
+/// The pauses between requests while the origin is unavailable: enough for a restart, and less than clients wait for a byte.
+const PAUSES_MS: [u64; 6] = [100, 400, 700, 1300, 2500, 3000];
+
+/// Fields that differ between two responses with the same content.
+const VOLATILE: [&str; 9] = [
+    "age",
+    "cache-control",
+    "cache-status",
+    "content-length",
+    "content-range",
+    "date",
+    "expires",
+    "set-cookie",
+    "via",
+];
+
+/// The way to the rest of one version of a response.
+#[derive(Debug)]
+pub(crate) struct Fallback {
+    pub(crate) bodies: Arc<BodyService>,
+    pub(crate) request: Arc<ProxyRequest>,
+    pub(crate) head: Arc<Stored>,
+    /// The length of the whole body, if it is known.
+    len: Option<u64>,
+    /// The offset at which the body was last resumed, and how often.
+    attempts: (u64, u32),
+}
+
+/// A body of the origin that holds the wanted byte.
+#[derive(Debug)]
+pub(crate) struct Continuation {
+    pub(crate) body: OriginBody,
+    /// The offset of its first byte. The bytes before the wanted one are to be skipped.
+    pub(crate) start: u64,
+    /// Whether its bytes may be stored and given to other clients.
+    pub(crate) is_shareable: bool,
+    /// Whether its head fits the first one: by a validator, even a weak one, or else by all fields that both have.
+    pub(crate) has_same_head: bool,
+}
+
+/// How the origin is asked, from the cheapest way to the surest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Way {
+    /// For the missing bytes.
+    Rest,
+    /// For the client's own range. A balancer may choose the server, and with it the tag, by the range.
+    AsSent,
+    Whole,
+}
+
+impl Fallback {
+    pub(crate) fn new(
+        bodies: &Arc<BodyService>,
+        request: &Arc<ProxyRequest>,
+        head: Arc<Stored>,
+        len: Option<u64>,
+    ) -> Self {
+        Self { bodies: bodies.clone(), request: request.clone(), head, len, attempts: (0, 0) }
+    }
+
+    /// The length of the whole body, if the first response or a later range has named it.
+    pub(crate) fn complete_len(&self) -> Option<u64> {
+        self.len
+    }
+
+    /// Asks for a body that holds `wanted` from its start up to and including `at`, where the reader is. `is_patient`: waits while the
+    /// origin is unavailable.
+    ///
+    /// Without a [safe validator](Stored::has_safe_validator) the result may have other bytes, and the caller has to compare them.
+    pub(crate) async fn resume(
+        &mut self,
+        wanted: Range<u64>,
+        at: u64,
+        is_patient: bool,
+    ) -> Result<Continuation, OriginError> {
+        let attempts = if self.attempts.0 == at { self.attempts.1 } else { 0 };
+        if attempts >= MAX_ATTEMPTS {
+            return Err(OriginError::Broken("it breaks off at the same place each time".into()));
+        }
+        let (is_signed, has_range) = (self.request.is_signed, self.request.range().is_some());
+        let has_ranges = self.head.status() == StatusCode::OK && self.head.has_safe_validator();
+        let ways = [
+            (Way::Rest, has_ranges && !is_signed),
+            (Way::AsSent, has_range || is_signed),
+            (Way::Whole, !is_signed),
+        ];
+        let mut pauses = PAUSES_MS.into_iter().filter(|_| is_patient);
+        let ways = ways.into_iter().filter_map(|(way, is_open)| is_open.then_some(way));
+        let mut has_other_servers = false;
+        for (round, way) in
+            (0..MAX_ROUNDS).flat_map(|round| ways.clone().map(move |way| (round, way)))
+        {
+            if round > 0 && !has_other_servers {
+                break;
+            }
+            let response = loop {
+                let error = match self.ask(self.fields(way, &wanted), Via::Origin).await {
+                    Ok(response) if !is_unavailable(response.head.status) => break response,
+                    Ok(response) => {
+                        OriginError::Broken(format!("it answers {}", response.head.status).into())
+                    }
+                    Err(error @ OriginError::TimedOut) => return Err(error),
+                    Err(error) if error.is_final() => return Err(error),
+                    Err(error) => error,
+                };
+                tokio::time::sleep(Duration::from_millis(pauses.next().ok_or(error)?)).await;
+            };
+            // A range that the origin has shortened may end before the reader's place.
+            let is_of_use = |bytes: &Range<u64>| bytes.start <= wanted.start && at < bytes.end;
+            if let Some(bytes) = self.bytes_in(&response).filter(is_of_use) {
+                if way != Way::Rest && has_ranges {
+                    self.bodies.hints.note(self.request.key(), Hint::KeepRange);
+                }
+                // The origin may have shortened the range, so its end need not be that of the body.
+                let range = response.head.headers.get(CONTENT_RANGE);
+                let range = range.and_then(|range| ContentRange::parse(range.as_bytes()));
+                self.len = self.len.or(range.map(|range| range.complete_len()));
+                let is_shareable = response.may_extend(&self.request, &self.head);
+                self.attempts = (at, attempts + 1);
+                let has_same_head = self.has_same_head(&response.head.headers);
+                return Ok(Continuation {
+                    body: response.body,
+                    start: bytes.start,
+                    is_shareable,
+                    has_same_head,
+                });
+            }
+            has_other_servers |= self.differs_only_in_tag(&response);
+        }
+        Err(OriginError::Replaced)
+    }
+
+    /// Asks once for exactly these bytes.
+    pub(crate) async fn ask_for(
+        &self,
+        wanted: &Range<u64>,
+        via: Via,
+    ) -> Result<OriginResponse, OriginError> {
+        self.ask(self.fields(Way::Rest, wanted), via).await
+    }
+
+    async fn ask(&self, fields: HeaderMap, via: Via) -> Result<OriginResponse, OriginError> {
+        // The request may have been a POST.
+        self.bodies
+            .origins
+            .send(&self.request, self.request.to_origin(Method::GET, fields, no_body()), via)
+            .await
+    }
+
+    fn fields(&self, way: Way, wanted: &Range<u64>) -> HeaderMap {
+        let mut fields = self.request.forwarded();
+        if self.request.is_signed {
+            return fields;
+        }
+        for name in CONDITIONS.iter().chain([&IF_RANGE, &http::header::CONTENT_LENGTH]) {
+            fields.remove(name);
+        }
+        // The client may share a coding that the origin chose from another list.
+        if let Some(codings) = self.head.selecting().remove(ACCEPT_ENCODING) {
+            fields.insert(ACCEPT_ENCODING, codings);
+        }
+        match way {
+            Way::Rest => {
+                fields.insert(RANGE, range_field(wanted));
+                // Many origins ignore the range beside a date, so that is only compared in the response.
+                if let Some(tag) = self
+                    .head
+                    .headers()
+                    .get(ETAG)
+                    .filter(|_| self.has_strong_tag() && self.digest().is_none())
+                {
+                    fields.insert(IF_RANGE, tag.clone());
+                }
+            }
+            Way::AsSent => {}
+            Way::Whole => drop(fields.remove(RANGE)),
+        }
+        fields
+    }
+
+    /// The bytes of this version that a response carries. `None`: it is of another version, or an error.
+    pub(crate) fn bytes_in(&self, response: &OriginResponse) -> Option<Range<u64>> {
+        let (own, new) = (self.head.headers(), &response.head.headers);
+        let is_part = response.head.status == StatusCode::PARTIAL_CONTENT;
+        let (bytes, len) = if is_part && self.head.status() == StatusCode::OK {
+            let range = ContentRange::parse(new.get(CONTENT_RANGE)?.as_bytes())?;
+            let bytes = range.bytes();
+            let is_as_long =
+                response.body.size_hint().exact().is_none_or(|len| len == bytes.end - bytes.start);
+            is_as_long.then_some((bytes, Some(range.complete_len())))?
+        } else {
+            (response.head.status == self.head.status())
+                .then(|| (0..u64::MAX, response.body.size_hint().exact()))?
+        };
+        let is_equal = |name| own.get(&name) == new.get(&name);
+        // The response to `If-Range` may leave out fields that the client has already (RFC 9110 §15.3.7).
+        // Only the length then tells it from a range of another coding with the same tag.
+        let is_left_out = is_part
+            && self.has_strong_tag()
+            && self.len.is_some()
+            && !new.contains_key(CONTENT_ENCODING);
+        // Without a validator, equal first bytes say nothing about the length.
+        let is_as_long = match (self.len, len) {
+            (Some(own), Some(new)) => own == new,
+            // A mirror's filter hides the length of a document, and makes its tag weak.
+            (Some(_), None) => {
+                self.head.has_safe_validator() || self.request.is_step() && own.contains_key(ETAG)
+            }
+            (None, _) => true,
+        };
+        // The servers of a CDN may each have their own tag for a file.
+        let has_digest = self.digest().is_some() && is_equal(DIGEST);
+        let is_same = (has_digest
+            || is_equal(ETAG) && (self.has_strong_tag() || is_equal(LAST_MODIFIED)))
+            && (is_left_out || is_equal(CONTENT_ENCODING))
+            && is_as_long;
+        is_same.then_some(bytes)
+    }
+
+    /// For a response that has passed [`Self::bytes_in`], which compares the validators.
+    fn has_same_head(&self, new: &HeaderMap) -> bool {
+        let own = self.head.headers();
+        let mut shared =
+            own.keys().filter(|name| new.contains_key(*name) && !VOLATILE.contains(&name.as_str()));
+        own.contains_key(ETAG)
+            || own.contains_key(LAST_MODIFIED)
+            || shared.all(|name| own.get_all(name) == new.get_all(name))
+    }
+
+    /// Whether a response seems to be the same file from another server. The next request may reach the first server again.
+    fn differs_only_in_tag(&self, response: &OriginResponse) -> bool {
+        let (own, new) = (self.head.headers(), &response.head.headers);
+        own.get(ETAG) != new.get(ETAG)
+            && own.get(LAST_MODIFIED).is_some_and(|date| Some(date) == new.get(LAST_MODIFIED))
+    }
+
+    /// The digest against which the body is checked.
+    fn digest(&self) -> Option<&http::HeaderValue> {
+        let fields = self.head.headers();
+        fields.get(DIGEST).filter(|_| self.request.hasher(fields, self.len).is_some())
+    }
+
+    fn has_strong_tag(&self) -> bool {
+        let tag = self.head.headers().get(ETAG);
+        tag.and_then(|tag| EntityTag::parse(tag.as_bytes())).is_some_and(|tag| !tag.weak)
+    }
+}
+
+/// Whether a status says that the same request may succeed in a moment.
+fn is_unavailable(status: StatusCode) -> bool {
+    matches!(status.as_u16(), 408 | 429 | 500 | 502 | 503 | 504)
+}

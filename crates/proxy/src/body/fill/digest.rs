@@ -1,0 +1,176 @@
+//! Checks a sliced body against its digest: one task hashes the slices in order, off the network threads.
+//!
+//! The head then records until when the checked slices were stored. A slice that is evicted and fetched again is younger than that.
+use std::future::poll_fn;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use crc_fast::{CrcAlgorithm, Digest};
+use http::HeaderMap;
+use straightway_arrival::Next;
+use straightway_buffer::Reason;
+use straightway_cache::Object;
+use straightway_caching::Stored;
+use straightway_mirrors::Hasher;
+
+use crate::body::service::BodyService;
+use crate::request::ProxyRequest;
+use crate::request::mirrored::{VERIFIED, parsed};
+use crate::shared::transfer::fill_table::{DigestCheck, Fill, FillState};
+use crate::shared::transfer::schedule::SliceState;
+use crate::shared::transfer::shared_body::SharedBody;
+use crate::store::stored_response::SlicedBody;
+use crate::store::timed::DISK_TIMEOUT;
+
+/// Bytes that are read from the disk and hashed at a time.
+const STEP_BYTES: u64 = 1 << 20;
+
+/// The digest and the checksum of the bytes so far.
+type Sums = Box<(Hasher, Digest)>;
+
+/// The checksum by which two readers of a body know that they got the same bytes.
+pub(crate) fn new_checksum() -> Digest {
+    Digest::new(CrcAlgorithm::Crc64Nvme)
+}
+
+pub(super) fn is_promised(request: &ProxyRequest, body: &SlicedBody) -> bool {
+    request.hasher(body.head.headers(), Some(body.len)).is_some()
+}
+
+/// Whether a slice is one of those that were found to have the digest together.
+pub(super) fn covers(body: &SlicedBody, slice: &Object) -> bool {
+    parsed::<u64>(body.head.headers(), &VERIFIED)
+        .is_some_and(|until| slice.meta().stored_ms <= until)
+}
+
+/// Whether the check can be expected to reach the end: a reader wants the whole body, or ranges have left no slice missing.
+pub(super) fn is_due(
+    bodies: &BodyService,
+    request: &ProxyRequest,
+    fill: &Fill,
+    state: &FillState,
+) -> bool {
+    let (body, schedule) = (&fill.body, &state.schedule);
+    let is_there = |index| match schedule.known(index) {
+        Some(state) => !matches!(state, SliceState::Missing | SliceState::Failed),
+        None => bodies.store.may_hold(&body.key(index)),
+    };
+    is_promised(request, body)
+        && (schedule.interests.values().any(|interest| interest.is_whole)
+            || !state.fetched.is_empty() && (0..body.count()).rev().all(is_there))
+}
+
+/// Hashes the body, and tells its readers the verdict. A wrong body is removed.
+pub(super) async fn check(bodies: Arc<BodyService>, request: Arc<ProxyRequest>, fill: Arc<Fill>) {
+    let verdict = match hash(&bodies, &request, &fill).await {
+        Some((sums, newest_ms)) if sums.0.matches() => {
+            if let Some(newest_ms) = newest_ms.filter(|_| !fill.state.lock().has_unhashed_slice) {
+                record(&bodies, &request, &fill.body, newest_ms).await;
+            }
+            DigestCheck::Right(sums.1.finalize())
+        }
+        Some(_) => {
+            bodies.note_wrong_digest(&request);
+            bodies.store.remove_sliced(&fill.body).await;
+            DigestCheck::Wrong
+        }
+        None => DigestCheck::GivenUp,
+    };
+    fill.change(|state| state.check = verdict);
+}
+
+/// Also returns when the newest slice was stored, if all are.
+async fn hash(
+    bodies: &BodyService,
+    request: &ProxyRequest,
+    fill: &Fill,
+) -> Option<(Sums, Option<u64>)> {
+    let (body, store) = (&fill.body, bodies.store.uncounted());
+    let hasher = request.hasher(body.head.headers(), Some(body.len))?;
+    let (mut sums, mut newest_ms) = (Box::new((*hasher, new_checksum())), Some(0));
+    for index in 0..body.count() {
+        let (kept, mut object) = fill.until(|state| arrived(bodies, fill, state, index)).await?;
+        if kept.is_none() && object.is_none() {
+            object = store.open_slice(body, index).await;
+        }
+        newest_ms = newest_ms.zip(object.as_ref()).map(|(ms, own)| ms.max(own.meta().stored_ms));
+        sums = match kept {
+            Some(kept) => add(sums, pieces(&kept).await?).await?,
+            None => add_stored(bodies, sums, &object?).await?,
+        };
+        fill.change(|state| state.check = DigestCheck::At(index + 1));
+    }
+    Some((sums, newest_ms))
+}
+
+/// A slice in memory and in the cache, as far as the fill holds it.
+type Held = (Option<Arc<SharedBody>>, Option<Object>);
+
+/// `None`: the slice is yet to come. `Some(None)`: it will not.
+#[expect(clippy::option_option, reason = "the outer one ends a wait")]
+fn arrived(
+    bodies: &BodyService,
+    fill: &Fill,
+    state: &FillState,
+    index: u64,
+) -> Option<Option<Held>> {
+    if let Some(slice) = state.fetched.get(&index) {
+        let is_kept = slice.kept.as_ref().is_some_and(|(bytes, _)| bytes.is_whole());
+        return slice
+            .is_settled
+            .then(|| Some((is_kept.then(|| slice.body.clone()), slice.object.clone())));
+    }
+    let is_wanted = state.schedule.interests.values().any(|own| own.slices.contains(&index));
+    match state.schedule.known(index) {
+        Some(SliceState::Requested | SliceState::Arriving) => None,
+        Some(SliceState::Missing) if is_wanted => None,
+        None if is_wanted && !bodies.store.may_hold(&fill.body.key(index)) => None,
+        Some(SliceState::Failed) if is_wanted => None,
+        _ => Some(Some((None, None))),
+    }
+}
+
+/// The bytes of a slice that is in memory.
+async fn pieces(slice: &SharedBody) -> Option<Vec<Bytes>> {
+    let (mut reader, mut pieces) = (slice.reader(0, slice.len), Vec::new());
+    loop {
+        match poll_fn(|cx| reader.poll_next(cx)).await {
+            Next::Bytes(bytes) => pieces.push(bytes),
+            Next::End => return Some(pieces),
+            Next::Elsewhere | Next::Broken => return None,
+        }
+    }
+}
+
+async fn add_stored(bodies: &BodyService, mut sums: Sums, slice: &Object) -> Option<Sums> {
+    let (mut at, mut ahead) = (0, 0);
+    while at < slice.len() {
+        let read = || slice.read(at..slice.len().min(at + STEP_BYTES), Reason::SmallRead);
+        let bytes = bodies.store.disk_watch().limit(DISK_TIMEOUT, read).await.ok()?;
+        at += bytes.len() as u64;
+        ahead = slice.read_ahead(&(at..slice.len()), ahead, true);
+        sums = add(sums, vec![bytes]).await?;
+    }
+    Some(sums)
+}
+
+async fn add(mut sums: Sums, pieces: Vec<Bytes>) -> Option<Sums> {
+    let hashing = tokio::task::spawn_blocking(move || {
+        for piece in pieces {
+            sums.0.update(&piece);
+            sums.1.update(&piece);
+        }
+        sums
+    });
+    hashing.await.ok()
+}
+
+/// Notes in the head that the slices which were stored until `newest_ms` are right.
+async fn record(bodies: &BodyService, request: &ProxyRequest, body: &SlicedBody, newest_ms: u64) {
+    let Some(current) = bodies.store.head_of(body).await else { return };
+    let (head, mut fields) = (&current.head, current.head.headers().clone());
+    fields.insert(VERIFIED, newest_ms.into());
+    let marked =
+        Stored::restore(request.policy(), head.status(), fields, &HeaderMap::new(), head.times());
+    bodies.store.renew(&current, &marked).await;
+}

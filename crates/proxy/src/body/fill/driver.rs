@@ -1,0 +1,154 @@
+//! The task of a fill: starts the requests that its schedule names, and releases the slices that the readers have passed.
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout};
+
+use super::digest;
+use super::request::SliceJob;
+use crate::body::service::BodyService;
+use crate::request::ProxyRequest;
+use crate::shared::transfer::fill_table::{DigestCheck, Fill, FillState};
+use crate::shared::transfer::schedule::SliceFailure;
+
+/// How often speeds, pauses and revoked pins are looked at.
+const TICK: Duration = Duration::from_millis(50);
+
+struct Driver {
+    bodies: Arc<BodyService>,
+    /// The request that began the fill. It says which digest the body has.
+    cause: Arc<ProxyRequest>,
+    fill: Arc<Fill>,
+    /// The requests that the table counts for this fill.
+    counted: usize,
+    has_fetched: bool,
+}
+
+/// Runs a fill until it has no reader and no request.
+pub(super) async fn drive(bodies: Arc<BodyService>, cause: Arc<ProxyRequest>, fill: Arc<Fill>) {
+    let mut driver = Driver { bodies, cause, fill: fill.clone(), counted: 0, has_fetched: false };
+    loop {
+        let changed = fill.changed.notified();
+        let passed = driver.step(&mut fill.state.lock());
+        if fill.is_transient && !passed.is_empty() {
+            driver.bodies.store.discard_slices(&fill.body, passed).await;
+        }
+        if driver.leave_table() {
+            break;
+        }
+        drop(timeout(TICK, changed).await);
+    }
+    let store = &driver.bodies.store;
+    if fill.is_transient {
+        store.remove_sliced(&fill.body).await;
+    } else if driver.has_fetched && !store.has_head_of(&fill.body).await {
+        // No request finds the slices that were stored after a purge.
+        store.discard_slices(&fill.body, 0..fill.body.count()).await;
+    }
+}
+
+impl Driver {
+    /// Returns the slices that were released.
+    fn step(&mut self, state: &mut FillState) -> BTreeSet<u64> {
+        let (now, body) = (Instant::now(), &self.fill.body);
+        state.schedule.survey(|index| self.bodies.store.may_hold(&body.key(index)));
+        state.requesters.retain(|reader, _| state.schedule.interests.contains_key(reader));
+        self.has_fetched |= !state.fetched.is_empty();
+        self.watch_speed(state, now);
+        let share = self.bodies.fills.share(self.counted);
+        for (index, reader) in state.schedule.next_requests(now, share) {
+            // The oldest request knows where the origin redirects to. One with a signature cannot ask for a slice.
+            let own = state.requesters.get(&reader);
+            let oldest = state.requesters.values().next();
+            let is_alike = |(other, _): &&(Arc<ProxyRequest>, _)| {
+                own.is_none_or(|(own, _)| own.asks_like(other))
+            };
+            if let Some((request, thread)) = oldest.filter(is_alike).or(own) {
+                let job = SliceJob::new(&self.bodies, request, &self.fill);
+                thread.spawn(Box::pin(job.range(index, None)));
+            } else {
+                state.schedule.end_request();
+                state.schedule.fail(index, SliceFailure::Unavailable, now);
+            }
+        }
+        if state.schedule.take_news() {
+            self.fill.changed.notify_waiters();
+        }
+        let running = state.schedule.running();
+        self.bodies.fills.count(std::mem::replace(&mut self.counted, running), running);
+        if state.check == DigestCheck::NotBegun
+            && digest::is_due(&self.bodies, &self.cause, &self.fill, state)
+        {
+            state.check = DigestCheck::At(0);
+            let check = digest::check(self.bodies.clone(), self.cause.clone(), self.fill.clone());
+            tokio::spawn(Box::pin(check));
+        }
+        self.release(state)
+    }
+
+    /// Adapts the number of connections, and has stragglers repeated.
+    fn watch_speed(&self, state: &mut FillState, now: Instant) {
+        let FillState { schedule, fetched, received, .. } = state;
+        let (mut received, mut responses) = (*received, 0);
+        for slice in fetched.values_mut() {
+            let Some(began) = slice.began else { continue };
+            let arrived = slice.body.arrived();
+            (received, responses) = (received + arrived, responses + 1);
+            let share = arrived as f64 / slice.body.len.unwrap_or(1) as f64;
+            if let Some(repeat) =
+                slice.repeat.take_if(|_| schedule.is_straggler(now - began, share))
+            {
+                repeat.notify_one();
+            }
+        }
+        schedule.observe(now, received, responses, self.fill.body.slices.len);
+    }
+
+    /// Gives up the memory and the pins of the slices that no reader is about to read.
+    fn release(&self, state: &mut FillState) -> BTreeSet<u64> {
+        let FillState { schedule, fetched, check, .. } = state;
+        let (body, reach) = (&self.fill.body, self.fill.reach);
+        let clients = schedule.interests.values().filter(|own| !own.is_background);
+        let mut places: Vec<_> = clients.map(|own| own.slices.clone()).collect();
+        if let DigestCheck::At(index) = *check {
+            places.push(index..body.count());
+        }
+        let mut passed = BTreeSet::new();
+        fetched.retain(|index, slice| {
+            let is_near = places.iter().any(|own| own.contains(index) && index - own.start < reach);
+            let is_revoked =
+                slice.object.as_ref().is_some_and(straightway_cache::Object::is_revoked);
+            let stays = !slice.is_settled || is_near && !is_revoked;
+            if !stays {
+                passed.insert(*index);
+            }
+            stays
+        });
+        passed
+    }
+
+    /// Ends the fill if it has nothing to do. The next reader then begins another one.
+    fn leave_table(&self) -> bool {
+        let is_idle = |state: &FillState| {
+            state.schedule.interests.is_empty()
+                && state.schedule.running() == 0
+                && !state.schedule.has_stream()
+                && state.fetched.is_empty()
+                && !matches!(state.check, DigestCheck::At(_))
+        };
+        if !is_idle(&self.fill.state.lock()) {
+            return false;
+        }
+        let mut fills = self.bodies.fills.fills.lock();
+        is_idle(&self.fill.state.lock()) && fills.remove(&self.fill.body.slices.number).is_some()
+    }
+}
+
+impl Drop for Driver {
+    fn drop(&mut self) {
+        self.bodies.fills.count(self.counted, 0);
+        // The task may have ended with its thread.
+        self.bodies.fills.fills.lock().retain(|_, fill| !Arc::ptr_eq(fill, &self.fill));
+    }
+}

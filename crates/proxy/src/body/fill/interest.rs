@@ -1,0 +1,172 @@
+//! A reader's part in a fill: joining it, beginning it with a response, and leaving it.
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::sync::Notify;
+
+use super::{digest, driver, request};
+use crate::body::service::BodyService;
+use crate::origin::response::OriginResponse;
+use crate::request::ProxyRequest;
+use crate::shared::transfer::fill_table::{DigestCheck, Fill, FillState};
+use crate::shared::transfer::schedule::{Interest, Schedule};
+use crate::store::stored_response::SlicedBody;
+
+/// Most slices that are fetched ahead of a reader.
+const WINDOW: u64 = 32;
+/// Slices that are pinned ahead of a reader, so that neither a purge nor an eviction cuts its download.
+pub(super) const MAX_PINNED: u64 = 128;
+/// The window of a body that is too large is at most this part of the cache. Twice as much is held for slower readers.
+const TRANSIENT_PART: u64 = 8;
+/// Most interests without a client in one fill.
+const MAX_BACKGROUND: usize = 64;
+
+/// Keeps a fill working on the slices that one reader has yet to read.
+#[derive(Debug)]
+pub(crate) struct Enrolment {
+    pub(super) fill: Arc<Fill>,
+    number: u64,
+    /// Whether the slices are fetched even if the reader leaves.
+    pub(super) outlives_reader: bool,
+}
+
+/// Begins a fill with the response that has brought its head. That has the body from `start` up to `end`, or further.
+///
+/// The result keeps the first slices for the client until it has a reader.
+pub(crate) fn begin(
+    bodies: &Arc<BodyService>,
+    request: &Arc<ProxyRequest>,
+    body: &SlicedBody,
+    bytes: Range<u64>,
+    response: Option<OriginResponse>,
+) -> Enrolment {
+    let slices = body.indices(&bytes);
+    let is_whole = slices == (0..body.count()) && bytes.end - bytes.start == body.len;
+    // In one step, so that the driver does not request the slice of the response again.
+    let mut enrolment =
+        Enrolment::with(bodies, request, body, slices.clone(), is_whole, |state| match &response {
+            Some(_) if is_whole && !state.schedule.has_stream() => {
+                state.schedule.begin_stream(!digest::is_promised(request, body));
+                true
+            }
+            Some(_) => {
+                state.schedule.begin_request(slices.start);
+                false
+            }
+            None => false,
+        });
+    enrolment.0.outlives_reader = true;
+    let (enrolment, is_stream) = enrolment;
+    if let Some(response) = response {
+        let job = request::SliceJob::new(bodies, request, &enrolment.fill);
+        if is_stream {
+            tokio::spawn(Box::pin(job.stream(response)));
+        } else {
+            tokio::spawn(Box::pin(job.range(slices.start, Some(response))));
+        }
+    }
+    enrolment
+}
+
+impl Enrolment {
+    /// Joins the fill of a body for these slices, or begins one. `is_whole`: the client wants all of the body.
+    pub(super) fn new(
+        bodies: &Arc<BodyService>,
+        request: &Arc<ProxyRequest>,
+        body: &SlicedBody,
+        slices: Range<u64>,
+        is_whole: bool,
+    ) -> Self {
+        Self::with(bodies, request, body, slices, is_whole, |_| ()).0
+    }
+
+    fn with<T>(
+        bodies: &Arc<BodyService>,
+        request: &Arc<ProxyRequest>,
+        body: &SlicedBody,
+        slices: Range<u64>,
+        is_whole: bool,
+        prepare: impl FnOnce(&mut FillState) -> T,
+    ) -> (Self, T) {
+        let mut fills = bodies.fills.fills.lock();
+        let fill = fills.entry(body.slices.number).or_insert_with(|| {
+            let fill = Arc::new(new_fill(bodies, request, body));
+            tokio::spawn(Box::pin(driver::drive(bodies.clone(), request.clone(), fill.clone())));
+            fill
+        });
+        let (number, prepared) = fill.change(|state| {
+            let number = state.next_reader;
+            state.next_reader += 1;
+            let interest = Interest { slices, is_whole, is_background: false };
+            state.schedule.interests.insert(number, interest);
+            if !request.is_signed
+                && !request.directives().only_if_cached
+                && request.may_store(&body.head)
+            {
+                state.requesters.insert(number, (request.clone(), Handle::current()));
+            }
+            (number, prepare(state))
+        });
+        (Self { fill: fill.clone(), number, outlives_reader: is_whole }, prepared)
+    }
+
+    /// Notes that the reader has passed the slices before this one.
+    pub(super) fn move_to(&self, index: u64) {
+        self.fill.change(|state| {
+            if let Some(interest) = state.schedule.interests.get_mut(&self.number) {
+                interest.slices.start = index;
+            }
+        });
+    }
+}
+
+impl Drop for Enrolment {
+    fn drop(&mut self) {
+        let goes_on = self.outlives_reader && !self.fill.is_transient;
+        self.fill.change(|state| {
+            let interests = &mut state.schedule.interests;
+            let Some(own) = interests.remove(&self.number) else { return };
+            let covers = |other: &Interest| {
+                (other.is_background || other.is_whole)
+                    && other.slices.start <= own.slices.start
+                    && own.slices.end <= other.slices.end
+            };
+            if goes_on
+                && !interests.values().any(covers)
+                && interests.values().filter(|other| other.is_background).count() < MAX_BACKGROUND
+            {
+                interests.insert(self.number, Interest { is_background: true, ..own });
+            }
+        });
+    }
+}
+
+fn new_fill(bodies: &BodyService, request: &ProxyRequest, body: &SlicedBody) -> Fill {
+    let is_transient = body.len > bodies.max_object(request, Some(body.len));
+    let window = if is_transient {
+        (bodies.store.capacity() / TRANSIENT_PART / body.slices.len).clamp(2, WINDOW)
+    } else {
+        WINDOW
+    };
+    let state = FillState {
+        schedule: Schedule::new(bodies.fills.connections_for(request), window),
+        requesters: BTreeMap::new(),
+        next_reader: 0,
+        fetched: BTreeMap::new(),
+        received: 0,
+        check: DigestCheck::NotBegun,
+        has_unhashed_slice: false,
+    };
+    let reach = if is_transient { 2 * window + 1 } else { MAX_PINNED };
+    Fill {
+        body: body.clone(),
+        is_transient,
+        window,
+        reach,
+        state: Mutex::new(state),
+        changed: Notify::new(),
+    }
+}

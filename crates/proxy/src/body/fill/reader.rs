@@ -1,0 +1,318 @@
+//! One reader's way through the slices of a body. It joins the fill only if a slice is missing or unverified, so a hit needs none.
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use straightway_cache::Object;
+use tokio::time::timeout;
+
+use super::digest;
+pub(crate) use super::digest::new_checksum;
+use super::interest::{Enrolment, MAX_PINNED};
+use crate::body::service::BodyService;
+use crate::request::ProxyRequest;
+use crate::shared::transfer::fill_table::{DigestCheck, Fill, FillState};
+use crate::shared::transfer::schedule::SliceState;
+use crate::shared::transfer::shared_body::SharedBody;
+use crate::store::stored_response::SlicedBody;
+
+/// Times that a slice may disappear before it is read.
+const TRIES: usize = 3;
+/// Slices that are looked for before a response begins, to tell whether it is a hit: 64 GiB at their usual length.
+const MAX_LOOKED_FOR: usize = 8192;
+/// How long stored slices wait for the origin to confirm their version.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the last bytes of a range wait for the verdict on the whole body. Some clients give up after ten seconds.
+const RANGE_VERDICT_TIMEOUT: Duration = Duration::from_secs(8);
+/// The longest range that is passed on while its slice is fetched, and the most bytes before its end that it waits for.
+pub(crate) const SHORT_RANGE_BYTES: u64 = 1 << 20;
+
+/// An open slice.
+pub(crate) enum OpenSlice {
+    Stored(Object),
+    Arriving(Arc<SharedBody>),
+}
+
+/// Where a client gets a range.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SliceSource {
+    Cache,
+    /// From the requests of other clients.
+    Joined,
+    /// From requests that it causes.
+    Origin,
+    /// From a request of its own for just this range, while the slice is filled behind it.
+    Passed,
+}
+
+/// Opens the slices of one range, one after the other.
+pub(crate) struct SliceReader {
+    bodies: Arc<BodyService>,
+    request: Arc<ProxyRequest>,
+    body: SlicedBody,
+    /// The slices that it has yet to open.
+    rest: Range<u64>,
+    is_whole: bool,
+    /// Whether it delivers the whole body on the word of the head, which says that all slices have the digest.
+    trusts_head: bool,
+    /// Stored slices from the first of `rest` on.
+    pinned: VecDeque<Object>,
+    enrolment: Option<Enrolment>,
+}
+
+impl SliceReader {
+    pub(crate) fn new(
+        bodies: &Arc<BodyService>,
+        request: &Arc<ProxyRequest>,
+        body: SlicedBody,
+        range: &Range<u64>,
+    ) -> Self {
+        Self {
+            bodies: bodies.clone(),
+            request: request.clone(),
+            rest: body.indices(range),
+            is_whole: *range == (0..body.len),
+            body,
+            trusts_head: false,
+            pinned: VecDeque::new(),
+            enrolment: None,
+        }
+    }
+
+    /// Finds out where `range` comes from, before the response begins. `None`: it cannot be completed.
+    /// `has_asked`: the origin has named this version in its response to this very request.
+    pub(crate) async fn prepare(
+        &mut self,
+        range: &Range<u64>,
+        has_asked: bool,
+    ) -> Option<SliceSource> {
+        let running = self.bodies.fills.find(self.body.slices.number).await;
+        if let Some(fill) = &running {
+            self.wait_for_commits(fill).await;
+        }
+        let has_gap = self.pin_ahead().await;
+        let unpinned = self.rest.clone().skip(self.pinned.len()).take(MAX_LOOKED_FOR);
+        let is_missing = |index: &u64| {
+            has_gap && *index == self.rest.start + self.pinned.len() as u64
+                || !self.bodies.store.may_hold(&self.body.key(*index))
+        };
+        let missing: Vec<u64> = unpinned.filter(is_missing).collect();
+        let has_digest = self.is_whole && digest::is_promised(&self.request, &self.body);
+        self.trusts_head = has_digest && missing.is_empty() && self.is_verified().await;
+        let Some(&first) = missing.first() else {
+            if has_digest && !self.trusts_head {
+                self.enrol();
+            }
+            return Some(SliceSource::Cache);
+        };
+        // A signed request cannot ask for a slice, and the origin may send less of its own range than the head would promise.
+        if self.request.directives().only_if_cached || self.request.is_signed {
+            return None;
+        }
+        let (unasked, unanswered, has_stream, arrived) =
+            running.map_or((Some(first), None, false, 0), |fill| {
+                let state = fill.state.lock();
+                let with = |wanted: &[Option<SliceState>]| {
+                    missing
+                        .iter()
+                        .copied()
+                        .find(|index| wanted.contains(&state.schedule.known(*index)))
+                };
+                let unasked = with(&[None, Some(SliceState::Missing), Some(SliceState::Failed)]);
+                let arrived = state.fetched.get(&first).map_or(0, |slice| slice.body.arrived());
+                (
+                    unasked,
+                    with(&[Some(SliceState::Requested)]),
+                    state.schedule.has_stream(),
+                    arrived,
+                )
+            });
+        let is_far = range.end - self.body.bytes(first).start > arrived + SHORT_RANGE_BYTES;
+        if range.end - range.start <= SHORT_RANGE_BYTES && is_far {
+            self.enrol().outlives_reader = true;
+            return Some(SliceSource::Passed);
+        }
+        self.enrol();
+        // Once a client has the stored slices, another version could only cut its download. A stream brings the rest of this one.
+        if let Some(index) = unasked.or(unanswered)
+            && index > self.rest.start
+            && !has_asked
+            && !has_stream
+        {
+            self.confirm(index).await?;
+        }
+        let is_joined = unasked.is_none() || has_stream && self.is_whole;
+        Some(if is_joined && !has_asked { SliceSource::Joined } else { SliceSource::Origin })
+    }
+
+    /// Waits for the slices that have arrived and lack only the last step of storing them, so that a client's next request is a hit.
+    async fn wait_for_commits(&self, fill: &Fill) {
+        let ended: Vec<_> = {
+            let fetched = &fill.state.lock().fetched;
+            let bodies = fetched.range(self.rest.clone()).map(|(_, slice)| &slice.body);
+            bodies.filter(|body| body.has_ended()).cloned().collect()
+        };
+        for body in ended {
+            body.is_stored().await;
+        }
+    }
+
+    /// Pins the next slices. Returns whether that has ended at one that is not stored.
+    async fn pin_ahead(&mut self) -> bool {
+        let end = self.rest.end.min(self.rest.start + MAX_PINNED);
+        for index in (self.rest.start..end).skip(self.pinned.len()) {
+            match self.bodies.store.open_slice(&self.body, index).await {
+                Some(object) => self.pinned.push_back(object),
+                None => return true,
+            }
+        }
+        false
+    }
+
+    async fn is_verified(&self) -> bool {
+        for index in self.rest.clone().skip(self.pinned.len()) {
+            let slice = self.bodies.store.open_slice(&self.body, index).await;
+            if !slice.is_some_and(|slice| digest::covers(&self.body, &slice)) {
+                return false;
+            }
+        }
+        self.pinned.iter().all(|slice| digest::covers(&self.body, slice))
+    }
+
+    /// Has a missing slice fetched, to learn whether the origin still has this version. `None`: it has not.
+    async fn confirm(&self, index: u64) -> Option<()> {
+        let probe =
+            Enrolment::new(&self.bodies, &self.request, &self.body, index..index + 1, false);
+        let opened = timeout(CONFIRM_TIMEOUT, self.fetch(&probe.fill, index)).await;
+        if matches!(opened, Ok(Some(_))) {
+            return Some(());
+        }
+        // While the origin is only unavailable, the stored slices are still of use.
+        let are_ranges_useless = probe.fill.state.lock().schedule.are_ranges_useless();
+        (!are_ranges_useless && !self.bodies.store.is_stalled()).then_some(())
+    }
+
+    fn enrol(&mut self) -> &mut Enrolment {
+        let Self { bodies, request, body, rest, is_whole, .. } = self;
+        self.enrolment
+            .get_or_insert_with(|| Enrolment::new(bodies, request, body, rest.clone(), *is_whole))
+    }
+
+    /// Whether the reader has to keep a checksum for [`Self::verdict`].
+    pub(crate) fn awaits_digest(&self) -> bool {
+        self.is_whole && !self.trusts_head && digest::is_promised(&self.request, &self.body)
+    }
+
+    /// Opens the slice that holds `offset`, and also returns the offset of its first byte. `None`: it is not stored, and cannot be now.
+    pub(crate) async fn open(&mut self, offset: u64) -> Option<(OpenSlice, u64)> {
+        let index = offset / self.body.slices.len;
+        self.rest.start = index;
+        let stored = match self.pinned.pop_front() {
+            Some(object) if !object.is_revoked() => Some(object),
+            None if self.enrolment.is_some() => None,
+            _ => self.bodies.store.open_slice(&self.body, index).await,
+        };
+        // A slice that was fetched again since the check is not covered by it.
+        if self.trusts_head
+            && !stored.as_ref().is_some_and(|slice| digest::covers(&self.body, slice))
+        {
+            return None;
+        }
+        if let Some(enrolment) = &self.enrolment {
+            enrolment.move_to(index);
+        }
+        if self.awaits_digest() {
+            let fill = self.enrol().fill.clone();
+            // The verdict is then never far off when the reader has to wait for it.
+            let is_near = |state: &mut FillState| {
+                (!matches!(state.check, DigestCheck::At(at) if at + fill.window < index))
+                    .then_some(())
+            };
+            timeout(self.request.route.settings.response_timeout, fill.until(is_near))
+                .await
+                .ok()?;
+        }
+        let slice = if let Some(object) = stored {
+            OpenSlice::Stored(object)
+        } else {
+            let fill = self.enrol().fill.clone();
+            let settings = &self.request.route.settings;
+            let limit =
+                settings.connect_timeout + settings.response_timeout + settings.stall_timeout;
+            timeout(limit, self.fetch(&fill, index)).await.ok()??
+        };
+        self.rest.start = index + 1;
+        if !self.pinned.is_empty() && self.enrolment.is_none() {
+            self.pin_ahead().await;
+        }
+        Some((slice, self.body.bytes(index).start))
+    }
+
+    /// Waits until the fill has a slice, in which the reader has an interest.
+    async fn fetch(&self, fill: &Fill, index: u64) -> Option<OpenSlice> {
+        // An earlier failure may have been for another reader, or long ago.
+        let mut outdated = SliceState::Failed;
+        for _ in 0..TRIES {
+            fill.change(|state| {
+                if state.schedule.known(index) == Some(outdated)
+                    && !state.fetched.contains_key(&index)
+                {
+                    state.schedule.set(index, SliceState::Missing);
+                }
+            });
+            let found = fill.until(|state| {
+                match (state.fetched.get(&index), state.schedule.known(index)) {
+                    (Some(slice), _) => Some(Ok(match &slice.object {
+                        Some(object) if slice.kept.is_none() => OpenSlice::Stored(object.clone()),
+                        _ => OpenSlice::Arriving(slice.body.clone()),
+                    })),
+                    (None, Some(state @ (SliceState::Complete | SliceState::Failed))) => {
+                        Some(Err(state))
+                    }
+                    _ => None,
+                }
+            });
+            outdated = match found.await {
+                Ok(slice) => return Some(slice),
+                Err(SliceState::Failed) => return None,
+                Err(state) => state,
+            };
+            if let Some(object) = self.bodies.store.open_slice(&self.body, index).await {
+                return Some(OpenSlice::Stored(object));
+            }
+        }
+        None
+    }
+
+    /// Before the last bytes of the range: waits for the check of the whole body, if one runs. `None`: the reader needs none.
+    pub(crate) async fn verdict(&self) -> Option<DigestCheck> {
+        let enrolment = self.enrolment.as_ref()?;
+        let fill = &enrolment.fill;
+        let is_over =
+            |check: DigestCheck| !matches!(check, DigestCheck::NotBegun | DigestCheck::At(_));
+        if self.awaits_digest() {
+            self.bodies.store.hurry();
+            let verdict = fill.until(|state| Some(state.check).filter(|check| is_over(*check)));
+            let verdict = timeout(self.request.route.settings.stall_timeout, verdict).await;
+            return Some(verdict.unwrap_or(DigestCheck::GivenUp));
+        }
+        // A client that puts the body together from ranges must not get the last of them, if they are wrong together.
+        let verdict = fill.until(|state| {
+            let is_coming = |index| match state.schedule.known(index) {
+                Some(state) => matches!(state, SliceState::Arriving | SliceState::Complete),
+                None => self.bodies.store.may_hold(&self.body.key(index)),
+            };
+            let is_awaited = !is_over(state.check)
+                && state.fetched.values().all(|slice| slice.body.has_ended())
+                && (state.check != DigestCheck::NotBegun
+                    || digest::is_due(&self.bodies, &self.request, fill, state))
+                && (0..self.body.count()).rev().all(is_coming);
+            (!is_awaited).then_some(state.check)
+        });
+        timeout(RANGE_VERDICT_TIMEOUT, verdict)
+            .await
+            .ok()
+            .filter(|check| *check == DigestCheck::Wrong)
+    }
+}

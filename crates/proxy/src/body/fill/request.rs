@@ -1,0 +1,251 @@
+//! The requests of a fill: the stream that has the whole body, and a range for one slice.
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::StatusCode;
+use http::header::RETRY_AFTER;
+use tokio::sync::{Notify, OwnedSemaphorePermit};
+use tokio::time::Instant;
+
+use crate::body::fallback::Fallback;
+use crate::body::origin_stream::OriginStream;
+use crate::body::service::BodyService;
+use crate::body::writer::{BodyWriter, warn_of_dropped_store};
+use crate::origin::response::OriginResponse;
+use crate::origin::service::Via;
+use crate::request::ProxyRequest;
+use crate::request::mirrored::parsed;
+use crate::shared::collapse::hints::Hint;
+use crate::shared::collapse::in_flight::Collapse;
+use crate::shared::transfer::fill_table::{DigestCheck, FetchedSlice, Fill};
+use crate::shared::transfer::schedule::{SliceFailure, SliceState, StreamTurn};
+use crate::shared::transfer::shared_body::SharedBody;
+
+/// The pause after a refusal that names none, and the longest one.
+const DEFAULT_PAUSE: Duration = Duration::from_secs(1);
+const MAX_PAUSE: Duration = Duration::from_mins(5);
+/// Slices stay in memory for a reader that is at most this many behind.
+const MAX_KEPT_DISTANCE: u64 = 8;
+
+/// Fetches slices of a fill with one reader's request.
+#[derive(Clone)]
+pub(super) struct SliceJob {
+    bodies: Arc<BodyService>,
+    request: Arc<ProxyRequest>,
+    fill: Arc<Fill>,
+}
+
+impl SliceJob {
+    pub(super) fn new(
+        bodies: &Arc<BodyService>,
+        request: &Arc<ProxyRequest>,
+        fill: &Arc<Fill>,
+    ) -> Self {
+        Self { bodies: bodies.clone(), request: request.clone(), fill: fill.clone() }
+    }
+
+    /// Receives one slice after the other from a response that has the whole body, for as long as the schedule says.
+    pub(super) async fn stream(self, response: OriginResponse) {
+        let mut stream = OriginStream::new(self.fallback(), response, 0, Some(self.fill.body.len));
+        loop {
+            let turn = self.fill.until(|state| {
+                Some(state.schedule.stream_turn()).filter(|turn| *turn != StreamTurn::Wait)
+            });
+            let StreamTurn::Take(index) = turn.await else { break };
+            stream.skip_to(self.fill.body.bytes(index).start);
+            let memory = self.memory(index).await;
+            match self.receive(index, stream, memory, false).await {
+                Some(rest) => stream = rest,
+                None => break,
+            }
+        }
+        self.fill.change(|state| state.schedule.end_stream());
+    }
+
+    /// Fetches one slice, from `response` if that is given. The schedule counts the request already.
+    pub(super) async fn range(self, index: u64, response: Option<OriginResponse>) {
+        let fetched = self.fetch(index, response).await;
+        self.fill.change(|state| {
+            state.schedule.end_request();
+            if let Err(failure) = fetched {
+                state.schedule.fail(index, failure, Instant::now());
+            }
+        });
+        if matches!(fetched, Err(SliceFailure::Throttled(_))) {
+            let accepted = self.fill.state.lock().schedule.ceiling();
+            self.bodies.fills.note_throttled(&self.request, accepted);
+        }
+    }
+
+    async fn fetch(
+        &self,
+        index: u64,
+        response: Option<OriginResponse>,
+    ) -> Result<(), SliceFailure> {
+        let bytes = self.fill.body.bytes(index);
+        // Before the origin is asked, because its response would be useless without it.
+        let memory = self.memory(index).await.ok_or(SliceFailure::Unavailable)?;
+        let response = match response {
+            Some(response) => response,
+            None => self.ask(index).await?,
+        };
+        if self.fill.change(|state| state.schedule.claim(index)) {
+            let stream = OriginStream::new(self.fallback(), response, bytes.start, Some(bytes.end));
+            self.receive(index, stream, Some(memory), true).await;
+        }
+        Ok(())
+    }
+
+    /// The origin's response, if it begins with the slice and may be stored for all clients.
+    async fn ask(&self, index: u64) -> Result<OriginResponse, SliceFailure> {
+        let (body, fallback) = (&self.fill.body, self.fallback());
+        let wanted = body.bytes(index);
+        let response =
+            fallback.ask_for(&wanted, Via::Owner).await.map_err(|_| SliceFailure::Unavailable)?;
+        let (status, bytes) = (response.head.status, fallback.bytes_in(&response));
+        if status == StatusCode::PARTIAL_CONTENT
+            && bytes.as_ref().is_some_and(|bytes| bytes.start == wanted.start)
+        {
+            let may_store = response.may_extend(&self.request, &body.head);
+            return may_store.then_some(response).ok_or(SliceFailure::OtherVersion);
+        }
+        let (others, has_stream) = {
+            let schedule = &self.fill.state.lock().schedule;
+            (schedule.running() - 1, schedule.has_stream())
+        };
+        // Without other requests, a 503 is an outage and not the answer to too many.
+        if status == StatusCode::TOO_MANY_REQUESTS
+            || status == StatusCode::SERVICE_UNAVAILABLE && others > 0
+        {
+            let asked = parsed(&response.head.headers, &RETRY_AFTER).map(Duration::from_secs);
+            return Err(SliceFailure::Throttled(asked.unwrap_or(DEFAULT_PAUSE).min(MAX_PAUSE)));
+        }
+        if !status.is_success() && !matches!(status.as_u16(), 404 | 409 | 410 | 416) {
+            return Err(SliceFailure::Unavailable);
+        }
+        if bytes.is_some() {
+            self.bodies.hints.note(self.request.key(), Hint::KeepRange);
+        }
+        // The origin has another version or sends no slices any more, so only a stream can complete the stored ones.
+        if !has_stream {
+            self.bodies.store.remove_head_of(body).await;
+        }
+        Err(SliceFailure::OtherVersion)
+    }
+
+    /// Receives a claimed slice. Returns the stream behind its last byte, while it is still being committed.
+    async fn receive(
+        &self,
+        index: u64,
+        mut stream: OriginStream,
+        memory: Option<OwnedSemaphorePermit>,
+        is_range: bool,
+    ) -> Option<OriginStream> {
+        let Some(writer) = self.writer(index, memory).await else {
+            self.fill.change(|state| state.schedule.set(index, SliceState::Failed));
+            return None;
+        };
+        let (body, repeat) = (writer.shared().clone(), Arc::new(Notify::new()));
+        stream.repeat_on(repeat.clone());
+        let len = body.len.unwrap_or_default();
+        self.fill.change(|state| {
+            // The readers of a stream are right behind it, whereas ranges arrive side by side.
+            let is_near =
+                |start: u64| index.checked_sub(start).is_some_and(|by| by <= MAX_KEPT_DISTANCE);
+            let mut clients = state.schedule.interests.values().filter(|own| !own.is_background);
+            let is_kept = matches!(state.check, DigestCheck::At(at) if is_near(at))
+                || is_range
+                    && clients.any(|own| own.slices.start < index && is_near(own.slices.start));
+            let memory = is_kept.then(|| self.bodies.memory.take_ahead(len)).flatten();
+            let slice = FetchedSlice {
+                kept: memory.map(|memory| (body.keep(), memory)),
+                body: body.clone(),
+                object: None,
+                is_settled: false,
+                began: Some(Instant::now()),
+                repeat: Some(repeat),
+            };
+            state.fetched.insert(index, slice);
+            state.has_unhashed_slice |= matches!(state.check, DigestCheck::At(at) if index < at);
+        });
+        let (rest, written) = writer.start_slice(stream);
+        let rest = rest.await.ok();
+        self.fill.change(|state| {
+            state.received += body.arrived();
+            let began = state.fetched.get_mut(&index).and_then(|slice| slice.began.take());
+            if let Some(began) =
+                began.filter(|_| rest.is_some() && len == self.fill.body.slices.len)
+            {
+                state.schedule.note_time(began.elapsed());
+            }
+            if rest.is_some() {
+                state.schedule.set(index, SliceState::Complete);
+            } else {
+                state.fetched.remove(&index);
+                state.schedule.set(index, SliceState::Failed);
+            }
+        });
+        if rest.is_some() {
+            tokio::spawn(self.clone().settle(index, body, written));
+        }
+        rest
+    }
+
+    /// Waits until a slice that has arrived is stored, and pins it.
+    async fn settle(self, index: u64, body: Arc<SharedBody>, written: impl Future) {
+        written.await;
+        let (store, sliced) = (&self.bodies.store, &self.fill.body);
+        let object = store.uncounted().open_slice(sliced, index).await;
+        // A head is older than its slices, and would be evicted before them unless it is used.
+        let is_of_use = store.has_head_of(sliced).await && object.is_some();
+        self.fill.change(|state| {
+            if !is_of_use {
+                state.schedule.interests.retain(|_, interest| !interest.is_background);
+            }
+            let slice = state.fetched.get_mut(&index);
+            if let Some(slice) = slice.filter(|slice| Arc::ptr_eq(&slice.body, &body)) {
+                (slice.object, slice.is_settled) = (object, true);
+            }
+        });
+    }
+
+    async fn memory(&self, index: u64) -> Option<OwnedSemaphorePermit> {
+        let bytes = self.fill.body.bytes(index);
+        if self.bodies.store.is_stalled() {
+            return None;
+        }
+        self.bodies.memory.take(Some(bytes.end - bytes.start)).await
+    }
+
+    async fn writer(&self, index: u64, memory: Option<OwnedSemaphorePermit>) -> Option<BodyWriter> {
+        let body = &self.fill.body;
+        let (key, bytes) = (body.key(index), body.bytes(index));
+        let len = bytes.end - bytes.start;
+        // A client that has begun to read a response may finish, so purges before this moment do not count.
+        let Collapse::Leader(guard) =
+            self.bodies.in_flight.enter(&key, &self.request, None, |_| false)
+        else {
+            return None;
+        };
+        guard.learn_tags(&body.head);
+        let Some(memory) = memory else {
+            warn_of_dropped_store(
+                &self.bodies,
+                &self.request,
+                &"the disk or the memory is too busy",
+            );
+            return None;
+        };
+        let begun = self.bodies.store.begin_slice(&key, &body.head, len).await;
+        let failed = |error: &straightway_cache::CacheError| {
+            warn_of_dropped_store(&self.bodies, &self.request, error)
+        };
+        let writer = begun.inspect_err(failed).ok()?;
+        Some(BodyWriter::new(guard, self.fallback(), Some(len), (writer, key), memory))
+    }
+
+    fn fallback(&self) -> Fallback {
+        let body = &self.fill.body;
+        Fallback::new(&self.bodies, &self.request, body.head.clone(), Some(body.len))
+    }
+}

@@ -1,0 +1,90 @@
+//! [`BodyService`]: what bodies need on their way from an origin to the store and to clients.
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
+
+use parking_lot::Mutex;
+
+use crate::origin::service::OriginService;
+use crate::reason::refusals::Refusals;
+use crate::reason::too_large::TooLarge;
+use crate::request::ProxyRequest;
+use crate::shared::background::Background;
+use crate::shared::collapse::budget::MemoryBudget;
+use crate::shared::collapse::hints::{Hint, Hints};
+use crate::shared::collapse::in_flight::InFlightTable;
+use crate::shared::transfer::fill_table::FillTable;
+use crate::store::responses::ResponseStore;
+use crate::upstream::OriginError;
+
+/// The layer between the cache and the origins. It moves bytes, and does not decide which response answers a request.
+#[derive(Debug)]
+pub(crate) struct BodyService {
+    pub(crate) origins: OriginService,
+    pub(crate) store: ResponseStore,
+    pub(crate) in_flight: Arc<InFlightTable>,
+    pub(crate) fills: FillTable,
+    pub(crate) hints: Hints,
+    pub(crate) refusals: Refusals,
+    pub(crate) memory: MemoryBudget,
+    pub(crate) background: Background,
+    too_large: TooLarge,
+    /// When the log last named a store that was dropped.
+    pub(super) dropped_store: Mutex<Option<Instant>>,
+    wrong_digests: AtomicU64,
+}
+
+impl BodyService {
+    pub(crate) fn new(origins: OriginService, store: ResponseStore) -> Self {
+        Self {
+            origins,
+            store,
+            in_flight: Arc::default(),
+            fills: FillTable::default(),
+            hints: Hints::default(),
+            refusals: Refusals::default(),
+            memory: MemoryBudget::default(),
+            background: Background::default(),
+            too_large: TooLarge::default(),
+            dropped_store: Mutex::default(),
+            wrong_digests: AtomicU64::new(0),
+        }
+    }
+
+    /// The length of the largest body that is stored for a request, whole or in slices. `len` is that of the body, if it is known. One of
+    /// unknown length may never end, so by default it gets less of the cache.
+    pub(crate) fn max_object(&self, request: &ProxyRequest, len: Option<u64>) -> u64 {
+        match request.route.settings.max_object {
+            Some(own) => own.min(self.store.largest_possible()),
+            None if len.is_some() && self.store.has_default_limit() => {
+                self.store.largest_possible()
+            }
+            None => self.store.max_object(),
+        }
+    }
+
+    /// Warns of a response of at least `len` bytes, if it is the size of the cache that keeps it from being stored.
+    pub(crate) fn note_too_large(&self, request: &ProxyRequest, len: u64, limit: u64) {
+        if len > limit && request.route.settings.max_object.is_none_or(|own| len <= own) {
+            self.too_large.note(&request.logged_url(), len, limit, self.store.capacity());
+        }
+    }
+
+    /// Logs and counts that the body for a request does not have its digest.
+    pub(crate) fn note_wrong_digest(&self, request: &ProxyRequest) -> OriginError {
+        tracing::error!(
+            url = &*request.logged_url(),
+            "a file does not have the digest that the origin promises; it is not stored, and its downloads are cut"
+        );
+        self.wrong_digests.fetch_add(1, Ordering::Relaxed);
+        for name in request.names_of_body() {
+            self.hints.note(&name, Hint::WrongDigest);
+        }
+        OriginError::WrongDigest
+    }
+
+    /// The number of bodies that did not have the digest which their origin promised.
+    pub(crate) fn wrong_digests(&self) -> u64 {
+        self.wrong_digests.load(Ordering::Relaxed)
+    }
+}

@@ -1,0 +1,427 @@
+//! Receives the body of a response and passes it on to the cache and to its readers.
+//!
+//! The body is read into buffers that suit the device. Readers get each read as a slice of its buffer, and the cache gets each full buffer.
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::{Buf as _, Bytes};
+use futures_util::FutureExt as _;
+use straightway_arrival::{Arrival, Publisher, Sink, Unfilled, Upstream, fill};
+use straightway_buffer::{AppendBuffer, BufferError};
+use straightway_cache::{CacheError, Following};
+use straightway_mirrors::Hasher;
+use thiserror::Error;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+
+use crate::body::fallback::Fallback;
+use crate::body::origin_stream::OriginStream;
+use crate::body::service::BodyService;
+use crate::boxed;
+use crate::origin::response::OriginResponse;
+use crate::reason::Reason;
+use crate::request::ProxyRequest;
+use crate::shared::collapse::budget::UNIT_BYTES;
+use crate::shared::collapse::hints::Hint;
+use crate::shared::collapse::in_flight::{FetchState, LeaderGuard};
+use crate::shared::transfer::shared_body::SharedBody;
+use crate::store::timed::TimedWriter;
+use crate::upstream::OriginError;
+
+/// How often a body of unknown length checks that it still has a reader. It may be a stream that never ends.
+const READER_CHECK: Duration = Duration::from_secs(1);
+/// A body that ends with its connection counts as whole (RFC 9112 §8), although nothing tells its end from a server that died. So
+/// only a short one is stored.
+const MAX_UNCERTAIN_BYTES: u64 = 1 << 20;
+
+/// Bytes after which other tasks get a turn. Without that, a fast origin would outrun the clients on the same thread, and they would
+/// have to read from the disk.
+const BURST_BYTES: u64 = 256 * 1024;
+
+/// The log names one dropped store in this time, because a disk that fails drops all of them.
+const WARNING_PAUSE: Duration = Duration::from_secs(1);
+
+/// Logs that a response which may be stored is not.
+pub(crate) fn warn_of_dropped_store(
+    bodies: &BodyService,
+    request: &ProxyRequest,
+    why: &dyn Display,
+) {
+    let mut last = bodies.dropped_store.lock();
+    if last.is_none_or(|last| last.elapsed() >= WARNING_PAUSE) {
+        *last = Some(Instant::now());
+        drop(last);
+        tracing::warn!(
+            url = &*request.logged_url(),
+            "a response is delivered but not stored: {why}"
+        );
+    }
+}
+
+/// A body that is about to arrive.
+pub(crate) struct BodyWriter {
+    shared: Arc<SharedBody>,
+    publisher: Publisher,
+    following: Following,
+    writer: TimedWriter,
+    guard: LeaderGuard,
+    fallback: Fallback,
+    /// Held until the body is stored.
+    memory: OwnedSemaphorePermit,
+}
+
+impl BodyWriter {
+    /// Prepares for `len` bytes of the response of `fallback`, which `writer` stores under `own_key`.
+    pub(crate) fn new(
+        guard: LeaderGuard,
+        fallback: Fallback,
+        len: Option<u64>,
+        (mut writer, own_key): (TimedWriter, String),
+        memory: OwnedSemaphorePermit,
+    ) -> Self {
+        // No client waits for the end of the store.
+        writer.share_writes();
+        let publisher = Publisher::default();
+        let in_cache = writer.follow();
+        let following = in_cache.following.clone();
+        publisher.read_along(Some(Arc::new(in_cache)));
+        let (arrival, store) = (publisher.arrival().clone(), fallback.bodies.store.clone());
+        let shared = Arc::new(SharedBody::new(
+            fallback.head.clone(),
+            len,
+            arrival,
+            guard.mark(),
+            store,
+            own_key,
+        ));
+        Self { shared, publisher, following, writer, guard, fallback, memory }
+    }
+
+    pub(crate) fn shared(&self) -> &Arc<SharedBody> {
+        &self.shared
+    }
+
+    /// Receives a whole body in a task of its own, and lets the followers read it. `is_for_client`: a client's request caused it.
+    pub(crate) fn start(self, response: OriginResponse, is_for_client: bool) {
+        self.guard.publish(FetchState::Arriving(self.shared.clone()));
+        let is_short = self.shared.len.is_some_and(|len| len <= UNIT_BYTES);
+        let (Fallback { bodies, request, head, .. }, len) = (&self.fallback, self.shared.len);
+        let mut limit = bodies.max_object(request, len);
+        if len.is_none() && !response.body.has_certain_end() {
+            limit = limit.min(MAX_UNCERTAIN_BYTES);
+        }
+        let hasher = request.hasher(head.headers(), len);
+        let stream =
+            OriginStream::new(Fallback::new(bodies, request, head.clone(), len), response, 0, len);
+        let transfer = Transfer { hasher, ..Transfer::new(stream, len) };
+        let mut run = boxed::in_place(|| self.run(transfer, limit, is_for_client));
+        // A short body mostly comes with its head. If it is taken at once, the client gets both in one write.
+        if !is_short || run.as_mut().now_or_never().is_none() {
+            tokio::spawn(run);
+        }
+    }
+
+    /// Receives the next slice of a stream in a task of its own. The stream comes back behind the slice's last byte, and the task ends
+    /// once the slice is stored or refused.
+    pub(crate) fn start_slice(
+        self,
+        stream: OriginStream,
+    ) -> (oneshot::Receiver<OriginStream>, JoinHandle<()>) {
+        let (sender, rest) = oneshot::channel();
+        let transfer = Transfer { rest: Some(sender), ..Transfer::new(stream, self.shared.len) };
+        (rest, tokio::spawn(boxed::in_place(|| self.run(transfer, u64::MAX, false))))
+    }
+
+    /// Stores at most `left` bytes.
+    async fn run(self, mut upstream: Transfer, left: u64, is_for_client: bool) {
+        let Self { shared, publisher, following, writer, guard, fallback, mut memory } = self;
+        let Fallback { bodies, request, .. } = fallback;
+        let (len, is_whole) = (shared.len, upstream.rest.is_none());
+        let sink = Storing {
+            writer: Some(writer),
+            left,
+            guard: &guard,
+            bodies: &bodies,
+            first_memory: shared.len.is_none().then_some(&mut memory),
+            last: Bytes::new(),
+        };
+        let filled = tokio::select! {
+            biased;
+            filled = fill(&publisher, &mut upstream, sink) => filled,
+            () = keep_refused_readable(&following, publisher.arrival()), if shared.len.is_none() => return,
+            () = unread(publisher.arrival()), if is_for_client && shared.len.is_none() => return,
+        };
+        let key = request.key();
+        match filled {
+            Ok(()) => {}
+            Err(Unfilled::Upstream(error)) => {
+                if matches!(error, OriginError::WrongDigest | OriginError::Refused(_)) {
+                    shared.refuse();
+                }
+                if is_whole {
+                    bodies.refusals.note_failure(&request, &error);
+                }
+                if matches!(error, OriginError::Refused(_)) {
+                    tracing::warn!(url = &*request.logged_url(), "{error}");
+                }
+                tracing::debug!(key, %error, "a response is incomplete");
+            }
+            Err(Unfilled::Store(error)) => {
+                if matches!(error, NotStored::TooLong) {
+                    // Only a body of unknown length comes this far.
+                    bodies.note_too_large(&request, left.saturating_add(1), left);
+                    bodies.hints.note(
+                        key,
+                        Hint::HitForPass { with_credentials: request.head().has_credentials() },
+                    );
+                }
+                if is_whole {
+                    let (status, fields) = (shared.head.status(), shared.head.headers());
+                    let len = len
+                        .or(matches!(error, NotStored::TooLong).then_some(left.saturating_add(1)));
+                    bodies.refusals.note(&request, error.reason(), status, fields, len);
+                }
+                if error.reason() == Reason::CannotStore {
+                    warn_of_dropped_store(&bodies, &request, &error);
+                }
+                tracing::debug!(key, %error, "a response is not stored");
+            }
+        }
+        if publisher.arrival().has_lagging_readers() {
+            tokio::spawn(keep_readable(&following, publisher.arrival().clone()));
+        }
+    }
+}
+
+/// Pins an ended body for the readers that are behind. After a purge its space is the first to be reused, and the origin then usually has
+/// other bytes. The pins are taken at the call.
+fn keep_readable(following: &Following, arrival: Arc<Arrival>) -> impl Future<Output = ()> + use<> {
+    let pinned = following.pin_parts();
+    async move {
+        while timeout(READER_CHECK, arrival.readers_gone()).await.is_err() && !pinned.is_revoked() {
+        }
+    }
+}
+
+/// Likewise for the written part of a body that outgrows the cache, while its transfer goes on. Never returns.
+async fn keep_refused_readable(following: &Following, arrival: &Arrival) {
+    if !arrival.is_stored().await {
+        let pinned = following.pin_parts();
+        while arrival.has_lagging_readers() && !pinned.is_revoked() {
+            Box::pin(tokio::time::sleep(READER_CHECK)).await;
+        }
+    }
+    std::future::pending::<()>().await;
+}
+
+/// Returns once an unfinished body has had no reader at two checks in a row.
+async fn unread(arrival: &Arrival) {
+    let mut checks = 0;
+    while checks < 2 {
+        Box::pin(tokio::time::sleep(READER_CHECK)).await;
+        checks = if arrival.has_readers() || arrival.has_ended() { 0 } else { checks + 1 };
+    }
+}
+
+/// The result of one read from the origin.
+struct Received {
+    /// The bytes of the buffer that it went into. They end with the new ones.
+    buffer: Bytes,
+    /// Offset of the new bytes in `buffer`.
+    from: usize,
+    /// Whether the next read goes into another buffer.
+    is_full: bool,
+}
+
+impl From<Received> for Bytes {
+    fn from(Received { mut buffer, from, .. }: Received) -> Self {
+        buffer.advance(from);
+        buffer
+    }
+}
+
+/// Reads one object from a stream: a whole body, or a slice.
+struct Transfer {
+    /// `None`: it has gone on to the next slice.
+    stream: Option<OriginStream>,
+    /// Bytes that are missing, if that is known.
+    left: Option<u64>,
+    /// Bytes that were read.
+    read: u64,
+    /// The buffer that is partly filled.
+    buffer: Option<AppendBuffer>,
+    /// Of the bytes so far, if they are a whole body with a promised digest.
+    hasher: Option<Box<Hasher>>,
+    /// The last read of a body that is hashed and has no length. Only the next read tells whether it ends the body.
+    withheld: Option<Received>,
+    /// Takes the stream behind a slice.
+    rest: Option<oneshot::Sender<OriginStream>>,
+}
+
+impl Transfer {
+    fn new(stream: OriginStream, left: Option<u64>) -> Self {
+        Self {
+            stream: Some(stream),
+            left,
+            read: 0,
+            buffer: None,
+            hasher: None,
+            withheld: None,
+            rest: None,
+        }
+    }
+
+    /// Reads into the current buffer or a new one.
+    async fn read(&mut self) -> Result<Option<Received>, OriginError> {
+        let is_open = |stream: &&mut OriginStream| self.left != Some(0) && !stream.is_at_end();
+        let Some(stream) = self.stream.as_mut().filter(is_open) else { return Ok(None) };
+        let buffer = match &mut self.buffer {
+            Some(buffer) => buffer,
+            none => {
+                if self.read > 0 && self.read.is_multiple_of(BURST_BYTES) {
+                    tokio::task::yield_now().await;
+                }
+                none.insert(
+                    stream
+                        .fallback
+                        .bodies
+                        .store
+                        .receive_buffer(self.left)
+                        .map_err(no_buffer)?
+                        .into(),
+                )
+            }
+        };
+        let from = buffer.len();
+        let most = usize::try_from(self.left.unwrap_or(u64::MAX)).unwrap_or(usize::MAX);
+        let most = most.min(buffer.unfilled().len());
+        let read = stream.read(&mut buffer.unfilled()[..most]).await?;
+        buffer.advance(read).map_err(no_buffer)?;
+        let is_full = buffer.unfilled().is_empty();
+        let received = (read > 0).then(|| Received { buffer: buffer.filled(), from, is_full });
+        if is_full {
+            self.buffer = None;
+        }
+        self.read += read as u64;
+        self.left = self.left.map(|left| left - read as u64);
+        Ok(received)
+    }
+}
+
+fn no_buffer(error: BufferError) -> OriginError {
+    OriginError::Broken(error.into())
+}
+
+impl Upstream<Received> for Transfer {
+    type Error = OriginError;
+    const HAS_DIGEST: bool = false;
+
+    /// The last bytes of a body with a digest are only passed on if that is right.
+    async fn next(&mut self, _at: u64) -> Result<Option<Received>, OriginError> {
+        loop {
+            let received = self.read().await?;
+            let (Some(hasher), Some(stream)) = (&mut self.hasher, &self.stream) else {
+                if received.is_none()
+                    && let Some((rest, stream)) = self.rest.take().zip(self.stream.take())
+                {
+                    drop(rest.send(stream));
+                }
+                return Ok(received);
+            };
+            if let Some(received) = &received {
+                hasher.update(&received.buffer[received.from..]);
+            }
+            if received.is_none() || self.left == Some(0) {
+                if !hasher.matches() {
+                    return Err(stream.fallback.bodies.note_wrong_digest(&stream.fallback.request));
+                }
+                (self.hasher, self.left) = (None, Some(0));
+                return Ok(received.or(self.withheld.take()));
+            }
+            let certain = if self.left.is_some() {
+                received
+            } else {
+                std::mem::replace(&mut self.withheld, received)
+            };
+            if certain.is_some() {
+                return Ok(certain);
+            }
+        }
+    }
+}
+
+/// The cache, as long as it takes the body.
+struct Storing<'a> {
+    writer: Option<TimedWriter>,
+    /// Bytes that it may still take.
+    left: u64,
+    guard: &'a LeaderGuard,
+    bodies: &'a BodyService,
+    /// The memory of a body of unknown length, as long as it covers only the first bytes.
+    first_memory: Option<&'a mut OwnedSemaphorePermit>,
+    /// The bytes of the buffer that is not full yet.
+    last: Bytes,
+}
+
+/// Why a response is not stored.
+#[derive(Debug, Error)]
+enum NotStored {
+    #[error("it is longer than the route allows, or than is safe without a certain end")]
+    TooLong,
+    #[error("too many others are being stored")]
+    NoMemory,
+    #[error("it was purged meanwhile")]
+    Purged,
+    #[error(transparent)]
+    Cache(#[from] CacheError),
+}
+
+impl NotStored {
+    fn reason(&self) -> Reason {
+        match self {
+            Self::TooLong => Reason::TooLarge,
+            Self::Purged => Reason::Superseded,
+            Self::NoMemory | Self::Cache(_) => Reason::CannotStore,
+        }
+    }
+}
+
+impl Sink<Received> for Storing<'_> {
+    type Error = NotStored;
+
+    async fn write(&mut self, received: &Received) -> Result<(), NotStored> {
+        let new = received.buffer.len() - received.from;
+        let Some(left) = self.left.checked_sub(new as u64) else {
+            // Readers that are behind go on with the bytes that were written.
+            if let Some(writer) = self.writer.take() {
+                Box::pin(writer.finish_unstored()).await?;
+            }
+            return Err(NotStored::TooLong);
+        };
+        if let Some(first) =
+            self.first_memory.take_if(|_| received.buffer.len() as u64 >= UNIT_BYTES)
+        {
+            *first = Box::pin(self.bodies.memory.take(None)).await.ok_or(NotStored::NoMemory)?;
+        }
+        (self.left, self.last) = (left, received.buffer.clone());
+        if let Some(writer) = self.writer.as_mut().filter(|_| received.is_full) {
+            writer.write_shared(std::mem::take(&mut self.last)).await?;
+        }
+        Ok(())
+    }
+
+    async fn finish(self) -> Result<(), NotStored> {
+        let mut writer = self.writer.ok_or(NotStored::TooLong)?;
+        writer.write_shared(self.last).await?;
+        let _waiting = self.bodies.memory.add_to_backlog(writer.written());
+        if self.guard.is_outdated() {
+            // Clients that have begun to read it may finish.
+            writer.finish_unstored().await?;
+            return Err(NotStored::Purged);
+        }
+        writer.finish(None).await?;
+        Ok(())
+    }
+}

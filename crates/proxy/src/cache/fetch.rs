@@ -1,0 +1,532 @@
+//! One client's request to the origin, and what its response does to the cache.
+//!
+//! [`Fetch::run`] sends the request as its [`Plan`] says. The response confirms the stale one, is stored whole or begins a fill, or
+//! is passed on. If a change to the request has made it useless for the client, the request is repeated as the client sent it.
+mod refused;
+mod sliced;
+mod step;
+
+use std::sync::Arc;
+
+use http::header::HeaderMap;
+use http::{Extensions, Method, StatusCode};
+use straightway_caching::{CacheStatus, Failure, Forward, NotStored, Outcome, Storable, Stored};
+
+use self::refused::Obstacle;
+use self::step::{FirstBytes, Obtained, Step};
+use crate::body::fallback::Fallback;
+use crate::body::writer::{BodyWriter, warn_of_dropped_store};
+use crate::cache::heat::SMALL_BYTES;
+use crate::cache::plan::Plan;
+use crate::cache::respond::respond;
+use crate::cache::response::{CacheResult, ProxyResponse};
+use crate::cache::service::HttpCache;
+use crate::error::ProxyError;
+use crate::origin::response::OriginResponse;
+use crate::origin::service::Via;
+use crate::reason::Reason;
+use crate::reason::served::Served;
+use crate::request::ProxyRequest;
+use crate::shared::collapse::hints::Hint;
+use crate::shared::collapse::in_flight::{Collapse, FetchState, LeaderGuard};
+use crate::shared::sharing::{CachedResponse, Grant};
+use crate::store::responses::now;
+use crate::store::stored_response::StoredResponse;
+use crate::upstream::{OriginError, no_body};
+
+/// A request to the origin.
+pub(crate) struct Fetch {
+    cache: Arc<HttpCache>,
+    request: Arc<ProxyRequest>,
+    plan: Plan,
+    /// The response that the node has for the request, and may not use without the origin.
+    stale: Option<CachedResponse>,
+    why: Forward,
+    /// The place in the in-flight table. A fetch that no client may join takes one only if it has something to store.
+    guard: Option<LeaderGuard>,
+    /// The number of purges before the lookup.
+    purges: u64,
+    is_for_client: bool,
+    /// The change that was taken back after an error. It is remembered if the request succeeds without it.
+    blamed: Option<Hint>,
+    /// Why the response was not stored after which the request is repeated.
+    refused: Option<Reason>,
+    pub(crate) extensions: Extensions,
+    /// Whether the client has waited for another one in vain.
+    pub(crate) has_waited: bool,
+    pub(crate) owner: Owner,
+}
+
+/// The part of the member that owns the response, if that is another one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Owner {
+    /// It is asked first if the response may be shared, and this member keeps a copy.
+    Supplies,
+    /// It has sent the response, which is only copied if it is small.
+    Relays,
+    /// It has just failed this request, so the origin is asked.
+    Failed,
+}
+
+impl Fetch {
+    pub(crate) fn new(
+        cache: &Arc<HttpCache>,
+        request: &Arc<ProxyRequest>,
+        plan: Plan,
+        stale: Option<CachedResponse>,
+        why: Forward,
+        purges: u64,
+    ) -> Self {
+        Self {
+            cache: cache.clone(),
+            request: request.clone(),
+            plan,
+            stale,
+            why,
+            guard: None,
+            purges,
+            is_for_client: true,
+            blamed: None,
+            refused: None,
+            extensions: Extensions::new(),
+            has_waited: false,
+            owner: Owner::Supplies,
+        }
+    }
+
+    /// The same fetch, for all clients that follow it.
+    pub(crate) fn leading(self, guard: LeaderGuard) -> Self {
+        Self { guard: Some(guard), ..self }
+    }
+
+    /// Updates the cache, and answers no client.
+    pub(crate) async fn run_in_background(mut self) {
+        self.is_for_client = false;
+        drop(self.obtain().await);
+    }
+
+    /// Asks the origin and answers the client.
+    pub(crate) async fn run(mut self) -> Result<ProxyResponse, ProxyError> {
+        let obtained = self.obtain().await?;
+        self.finish(obtained).await
+    }
+
+    /// Asks the origin until its response is of use. Each repeat has fewer changes, so there are only a few.
+    async fn obtain(&mut self) -> Result<Obtained, ProxyError> {
+        loop {
+            let mut fields = self.request.forwarded();
+            self.plan.apply(&mut fields, &self.request, self.stale.as_ref());
+            let mut outgoing =
+                self.request.to_origin(self.request.method.clone(), fields, no_body());
+            *outgoing.extensions_mut() = self.extensions.clone();
+            let is_shared = self.guard.is_some() || self.request.method == Method::HEAD;
+            let via =
+                if is_shared && self.owner != Owner::Failed { Via::Owner } else { Via::Origin };
+            let answer = self.cache.bodies.origins.send(&self.request, outgoing, via).await;
+            if self.request.loses_access(answer.as_ref().map(|response| response.head.status)) {
+                self.cache.invalidate_stale(&self.request).await;
+            }
+            let step = match answer {
+                Ok(response) => self.examine(response).await,
+                Err(error) => self.failed(error)?,
+            };
+            match step {
+                Step::Done(obtained) => return Ok(obtained),
+                Step::Repeat(plan) => self.plan = plan,
+            }
+        }
+    }
+
+    /// Answers with the response to a request that was sent unchanged, and stores it if that is allowed.
+    pub(crate) async fn answer_with(
+        mut self,
+        response: OriginResponse,
+    ) -> Result<ProxyResponse, ProxyError> {
+        match self.store(response).await {
+            Step::Done(obtained) => self.finish(obtained).await,
+            // Only a changed request is repeated.
+            Step::Repeat(_) => Err(OriginError::Replaced.into()),
+        }
+    }
+
+    /// Makes the client's response.
+    async fn finish(&mut self, obtained: Obtained) -> Result<ProxyResponse, ProxyError> {
+        // The followers know the result, and later clients must not wait for this one.
+        self.guard = None;
+        match obtained {
+            Obtained::Cached(grant, result, _first_bytes) => {
+                match respond(&self.cache.bodies, &self.request, &grant, result).await {
+                    Ok(response) => Ok(response),
+                    Err(_) => {
+                        Box::pin(self.cache.pass(&self.request, self.why, self.extensions.clone()))
+                            .await
+                    }
+                }
+            }
+            Obtained::Own(response, reason) => {
+                let is_miss = self.request.method == Method::HEAD || self.owner == Owner::Relays;
+                let served = if is_miss { Served::Miss } else { Served::Bypass };
+                let result = CacheResult::new(self.status(response.head.status), served, reason);
+                Ok(ProxyResponse::passed(&self.cache.bodies, &self.request, *response, result))
+            }
+        }
+    }
+
+    /// Decides what a response means for the stale one.
+    async fn examine(&mut self, response: OriginResponse) -> Step {
+        let (request, status) = (self.request.clone(), response.head.status);
+        if let Some(step) = self.serve_stale(Failure::Status(status), None) {
+            return step;
+        }
+        if let Some(plan) =
+            self.plan.in_slices(&request, status, self.cache.bodies.store.slice_len())
+        {
+            return Step::Repeat(plan);
+        }
+        if let Some(hint) = self.plan.blame(&request, status) {
+            self.blamed = Some(hint);
+            return Step::Repeat(Plan::AS_SENT);
+        }
+        if let Some(hint) = self.blamed.take().filter(|_| status.as_u16() < 400) {
+            self.cache.bodies.hints.note(request.key(), hint);
+        }
+        let asked =
+            self.stale.as_ref().filter(|_| self.plan.revalidates() || status.as_u16() >= 400);
+        let asked = asked.map(std::slice::from_ref).unwrap_or_default();
+        match request.policy().reconcile(
+            &request.head(),
+            asked,
+            &(&response.head).into(),
+            response.times.received,
+        ) {
+            Outcome::Unchanged(stale) | Outcome::Extended(stale, _) => {
+                let stale = stale.clone();
+                Box::pin(self.revalidated(stale, response)).await
+            }
+            Outcome::Replaced => self.store(response).await,
+            Outcome::Repeat if self.plan.revalidates() => {
+                Step::Repeat(self.plan.without_revalidation())
+            }
+            Outcome::Outdated(_) => {
+                self.remove_stale(status).await;
+                self.pass(response, Obstacle::Unrelated)
+            }
+            _ => {
+                if status.as_u16() >= 400 && !request.is_step() {
+                    self.note_unshared(status);
+                }
+                self.pass(response, Obstacle::Unrelated)
+            }
+        }
+    }
+
+    /// The origin has confirmed the stale response. Other clients learn of it only if the message could have been stored itself.
+    async fn revalidated(&mut self, stale: CachedResponse, response: OriginResponse) -> Step {
+        let status = self.status(response.head.status);
+        let may_extend = response.may_extend(&self.request, &stale.head);
+        let head = response.update(&self.request, &stale.head);
+        let former = stale.head.clone();
+        let confirmed = stale.with_head(head);
+        let reason = if may_extend {
+            self.cache.bodies.hints.forget(self.request.key(), self.hit_for_pass());
+            self.cache.bodies.refusals.forget(&self.request);
+            if let Some(guard) = &self.guard {
+                guard.learn_renewed_tags(&former, &confirmed.head);
+            }
+            if let Some(entry) = confirmed.entry() {
+                self.renew(entry, &confirmed.head).await;
+            }
+            self.publish(FetchState::Stored(confirmed.clone(), status));
+            Reason::of_fetched(&self.request, self.why, &confirmed.head)
+        } else {
+            self.note_unshared(StatusCode::OK);
+            self.publish(FetchState::Unshared);
+            self.refuse_update(&confirmed.head)
+        };
+        let result = CacheResult::new(status, Served::Revalidated, reason);
+        Step::cached(Grant::caused(confirmed, response.head.headers), result, None)
+    }
+
+    /// Gives a stored response the head that the origin has confirmed.
+    async fn renew(&mut self, entry: &StoredResponse, head: &Stored) {
+        if entry.has_tags_of(head) {
+            return self.cache.bodies.store.renew(entry, head).await;
+        }
+        // The cache cannot know of a purge of the new tags since the origin answered, but the in-flight table does.
+        if self.claim(head).is_some() {
+            self.cache.bodies.store.renew(entry, head).await;
+        }
+        if self.guard.as_ref().is_none_or(LeaderGuard::is_outdated) {
+            self.cache.bodies.store.remove(&entry.object.meta().key).await;
+        }
+    }
+
+    /// Stores a new response, if that is allowed and possible.
+    async fn store(&mut self, response: OriginResponse) -> Step {
+        let (request, status) = (self.request.clone(), response.head.status);
+        // The rules must see whether the range was asked for with `If-Range`.
+        let sliced: Option<HeaderMap> = self.plan.slices().then(|| {
+            let mut sent = request.sent().clone();
+            sent.remove(http::header::IF_RANGE);
+            sent
+        });
+        let head = request.client_head().sent_as(sliced.as_ref().unwrap_or(request.sent()));
+        let storable = if response.is_signed_in() {
+            Err(NotStored::Credentials)
+        } else {
+            request.policy().store(
+                &head,
+                &(&response.head).into(),
+                response.times.requested,
+                response.times.received,
+            )
+        };
+        let (part, len) = response.extent();
+        let limit = self.cache.bodies.max_object(&request, len);
+        let is_too_long = len.map_or(limit == 0, |len| len > limit);
+        if storable.is_ok() && !is_too_long {
+            self.cache.bodies.hints.forget(request.key(), self.hit_for_pass());
+        } else if let Some(len) = len.filter(|_| storable.is_ok()) {
+            self.cache.bodies.note_too_large(&request, len, limit);
+        }
+        // A copy of a personal response would outlast a refusal that only the owner has seen.
+        let is_left_to_owner = self.owner == Owner::Relays
+            && status.is_success()
+            && len.is_none_or(|len| len > SMALL_BYTES)
+            || response.owner.is_some() && request.is_personal();
+        let (response, obstacle) = match storable {
+            Ok(Storable::Whole(head) | Storable::Part(head, _))
+                if !is_left_to_owner && self.is_sliced(&head, &response, is_too_long) =>
+            {
+                match Box::pin(self.store_sliced(head, response, is_too_long)).await {
+                    Ok(step) => return step,
+                    Err(response) => (*response, Obstacle::Cache),
+                }
+            }
+            Ok(_) if is_left_to_owner && !is_too_long => (response, Obstacle::Owner),
+            // Without a length, the client's range cannot be cut from it.
+            Ok(Storable::Whole(_))
+                if len.is_none() && status.is_success() && self.plan.changes_range(&request) =>
+            {
+                (response, Obstacle::Range)
+            }
+            Ok(Storable::Whole(head)) if !is_too_long => {
+                match self.store_whole(head, len, response).await {
+                    Ok(step) => return step,
+                    Err(response) => (*response, Obstacle::Cache),
+                }
+            }
+            Ok(Storable::Part(..)) if !is_too_long => (response, Obstacle::Range),
+            // Without a safe validator, ranges can only be cut from a whole body.
+            Err(NotStored::Part) if part.is_some() && !is_too_long && self.plan.slices() => {
+                return Step::Repeat(self.plan.without_range());
+            }
+            Err(rule @ (NotStored::Part | NotStored::RequestNoStore | NotStored::Method))
+                if !is_too_long =>
+            {
+                (response, Obstacle::Rule(rule))
+            }
+            refused => {
+                // A mirror can store the next response, unless it is as long.
+                if is_too_long || !request.is_step() {
+                    self.note_unshared(status);
+                }
+                let rule = refused.err().filter(|rule| *rule != NotStored::Part);
+                (response, rule.map_or(Obstacle::Length, Obstacle::Rule))
+            }
+        };
+        self.remove_stale(status).await;
+        self.pass(response, obstacle)
+    }
+
+    /// Begins to store a whole body while the clients read it. Gives the response back if the cache cannot take it now.
+    async fn store_whole(
+        &mut self,
+        head: Stored,
+        len: Option<u64>,
+        mut response: OriginResponse,
+    ) -> Result<Step, Box<OriginResponse>> {
+        let Some(writer) = self.begin_body(head, len).await else { return Err(Box::new(response)) };
+        let (shared, fields) =
+            (writer.shared().clone(), std::mem::take(&mut response.head.headers));
+        let first_bytes = FirstBytes::Whole(shared.reader(0, None));
+        let (status, last) =
+            (self.status(response.head.status), self.cache.bodies.refusals.forget(&self.request));
+        // Without a length, only the last response tells that this one will outgrow the limit too.
+        let result = if len.is_none() && last == Some(Reason::TooLarge) {
+            CacheResult::new(status, Served::Miss, Reason::TooLarge)
+        } else {
+            let reason = Reason::of_fetched(&self.request, self.why, &shared.head);
+            CacheResult::new(status.stored(), Served::Miss, reason)
+        };
+        writer.start(response, self.is_for_client);
+        Ok(Step::cached(Grant::caused(shared.into(), fields), result, Some(first_bytes)))
+    }
+
+    async fn begin_body(&mut self, head: Stored, len: Option<u64>) -> Option<BodyWriter> {
+        self.claim(&head)?;
+        let dropped = |why: &dyn std::fmt::Display| {
+            warn_of_dropped_store(&self.cache.bodies, &self.request, why)
+        };
+        if self.cache.bodies.store.is_stalled() {
+            dropped(&"the disk does not answer");
+            return None;
+        }
+        let Some(memory) = self.cache.bodies.memory.take_first(len).await else {
+            dropped(&"too many others are being stored");
+            return None;
+        };
+        let begun = self.cache.bodies.store.begin(&self.request, &head, len).await;
+        let (writer, own_key) = begun.inspect_err(|error| dropped(error)).ok()?;
+        self.replace_stale(&own_key).await;
+        let fallback = Fallback::new(&self.cache.bodies, &self.request, Arc::new(head), len);
+        Some(BodyWriter::new(self.guard.take()?, fallback, len, (writer, own_key), memory))
+    }
+
+    /// The right to store a response. `None`: a purge may cover it, or another client stores the same one.
+    fn claim(&mut self, head: &Stored) -> Option<&LeaderGuard> {
+        if self.guard.is_none() {
+            let request = &self.request;
+            let is_same = |flight: &crate::shared::collapse::in_flight::InFlight| {
+                flight.arriving().is_some_and(|body| request.fits(&body.head))
+            };
+            let Collapse::Leader(guard) = self.cache.bodies.in_flight.enter_as(
+                None,
+                request.key(),
+                request,
+                Some(self.purges),
+                is_same,
+            ) else {
+                return None;
+            };
+            self.guard = Some(guard);
+        }
+        self.guard
+            .as_ref()
+            .inspect(|guard| guard.learn_tags(head))
+            .filter(|guard| !guard.is_outdated())
+    }
+
+    /// Removes the stale response if its successor has another key, because lookups might find the stale one first.
+    async fn replace_stale(&mut self, own_key: &str) {
+        let stale = self.stale.take();
+        // A response that was only offered for further codings is still right for its own clients.
+        let is_replaced = |stale: &&CachedResponse| stale.head.times().validated.is_some();
+        if let Some(entry) = stale.as_ref().filter(is_replaced).and_then(CachedResponse::entry)
+            && entry.object.meta().key != own_key
+            && entry.object.meta().key != self.request.key()
+        {
+            Box::pin(self.cache.bodies.store.discard(entry)).await;
+        }
+    }
+
+    /// Removes the stale response, which the origin no longer sends. A response to credentials says nothing about other clients.
+    async fn remove_stale(&mut self, status: StatusCode) {
+        let is_about_request =
+            matches!(status.as_u16(), 304 | 412 | 416) || status.is_server_error();
+        let is_comparable = self.plan.revalidates() || status != StatusCode::PARTIAL_CONTENT;
+        let is_personal = self.request.head().has_credentials()
+            && (!status.is_success() || self.request.method != Method::HEAD);
+        let is_of_all = !is_about_request && !is_personal && !self.may_be_about_signature(status);
+        if is_of_all && is_comparable && self.stale.take().is_some() {
+            self.cache.invalidate_stale(&self.request).await;
+        }
+    }
+
+    /// Gives a response to this client alone, or repeats the request if the client would have got another one.
+    fn pass(&mut self, response: OriginResponse, obstacle: Obstacle) -> Step {
+        let (status, reason) = (response.head.status, self.refuse(&response, obstacle));
+        let is_about_request = matches!(status.as_u16(), 206 | 304 | 412 | 416);
+        let is_outdated = self.guard.as_ref().is_some_and(LeaderGuard::is_outdated);
+        self.publish(if is_about_request || is_outdated {
+            FetchState::Retry
+        } else {
+            FetchState::Unshared
+        });
+        self.guard = None;
+        if self.plan == Plan::AS_SENT || self.plan.suits(&self.request, status) {
+            return Step::own(response, reason);
+        }
+        if !is_outdated
+            && self.plan.changes_range(&self.request)
+            && !self.cache.bodies.hints.has(self.request.key(), self.hit_for_pass())
+        {
+            self.cache.bodies.hints.note(self.request.key(), Hint::KeepRange);
+        }
+        Step::Repeat(Plan::AS_SENT)
+    }
+
+    /// No response has come.
+    fn failed(&mut self, error: OriginError) -> Result<Step, ProxyError> {
+        let error = Arc::new(error);
+        if let Some(step) = self.serve_stale(Failure::Unreachable, Some(&error)) {
+            tracing::debug!(key = self.request.key(), %error, "a stale response is served");
+            return Ok(step);
+        }
+        if matches!(*error, OriginError::Broken(_))
+            && let Some(hint) = self.plan.blame(&self.request, StatusCode::BAD_GATEWAY)
+        {
+            self.blamed = Some(hint);
+            return Ok(Step::Repeat(Plan::AS_SENT));
+        }
+        self.cache.bodies.refusals.note_failure(&self.request, &error);
+        self.publish(FetchState::Failed(Failure::Unreachable, Some(error.clone())));
+        Err(failure(error, self.stale.is_some()))
+    }
+
+    /// Lets the stale response stand in for an origin that has failed, if that is allowed.
+    fn serve_stale(&self, how: Failure, error: Option<&Arc<OriginError>>) -> Option<Step> {
+        let stale = self
+            .stale
+            .as_ref()
+            .filter(|_| !error.is_some_and(|error| self.request.is_refused_by(error)));
+        let grant = Grant::on_error(stale?, &self.request, how)?;
+        self.note_outage(how, error.map(Arc::as_ref));
+        self.publish(FetchState::Failed(how, error.cloned()));
+        let result = CacheResult::origin_error(grant.head(), now());
+        Some(Step::cached(grant, result, None))
+    }
+
+    fn publish(&self, state: FetchState) {
+        if let Some(guard) = &self.guard {
+            guard.publish(state);
+        }
+    }
+
+    /// Keeps later requests from waiting for each other, unless the status is about this request's own range or conditions.
+    fn note_unshared(&self, status: StatusCode) {
+        if !matches!(status.as_u16(), 304 | 412 | 416)
+            && self.request.method == Method::GET
+            && !self.may_be_about_signature(status)
+        {
+            self.cache.bodies.hints.note(self.request.key(), self.hit_for_pass());
+        }
+    }
+
+    /// Whether the origin may refuse a signature that is not in the key, and so tells nothing about other clients.
+    fn may_be_about_signature(&self, status: StatusCode) -> bool {
+        !self.request.route.settings.unkeyed_query.is_empty()
+            && !matches!(status.as_u16(), 200..300 | 404 | 410)
+    }
+
+    fn hit_for_pass(&self) -> Hint {
+        Hint::HitForPass { with_credentials: self.request.head().has_credentials() }
+    }
+
+    fn status(&self, answered: StatusCode) -> CacheStatus {
+        let mut status = CacheStatus::forwarded(self.why);
+        if self.has_waited {
+            status = status.collapsed(false);
+        }
+        if matches!(self.why, Forward::Stale | Forward::Request) {
+            status.status(answered)
+        } else {
+            status
+        }
+    }
+}
+
+/// The error for a client whose origin gave no response.
+pub(crate) fn failure(error: Arc<OriginError>, has_stale: bool) -> ProxyError {
+    if has_stale { ProxyError::Unconfirmed(error) } else { ProxyError::Origin(error) }
+}

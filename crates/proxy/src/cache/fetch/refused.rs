@@ -1,0 +1,86 @@
+//! Names the reason for a response that a fetch does not store, and notes it for `explain`.
+use http::HeaderMap;
+use straightway_caching::{Failure, NotStored, ResponseHead, Stored};
+
+use super::{Fetch, Owner};
+use crate::origin::response::OriginResponse;
+use crate::reason::Reason;
+use crate::shared::collapse::in_flight::LeaderGuard;
+use crate::upstream::OriginError;
+
+/// What keeps a response out of the cache.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Obstacle {
+    /// A rule of caching.
+    Rule(NotStored),
+    /// It says nothing that could replace the stored response.
+    Unrelated,
+    Length,
+    /// It is not a slice, and the client's range cannot be cut from it.
+    Range,
+    /// Another member keeps it.
+    Owner,
+    /// The attempt to store it has failed.
+    Cache,
+}
+
+impl Fetch {
+    /// Why a response is not stored.
+    pub(super) fn refuse(&mut self, response: &OriginResponse, obstacle: Obstacle) -> Reason {
+        let (request, head) = (&*self.request, &response.head);
+        let reason = match obstacle {
+            Obstacle::Rule(rule) => Reason::of_refusal(request, rule, &head.into()),
+            Obstacle::Unrelated => Reason::of_message(request, head.status),
+            Obstacle::Length => Reason::TooLarge,
+            Obstacle::Owner => Reason::OtherMember,
+            Obstacle::Range if self.owner == Owner::Relays => Reason::OtherMember,
+            Obstacle::Range if self.cache.bodies.store.is_stalled() => Reason::CannotStore,
+            Obstacle::Range => Reason::Range,
+            Obstacle::Cache if self.guard.as_ref().is_none_or(LeaderGuard::is_outdated) => {
+                Reason::Superseded
+            }
+            Obstacle::Cache => Reason::CannotStore,
+        };
+        // The range went to the origin unchanged only because of the earlier response.
+        let earlier =
+            (reason == Reason::Range).then(|| self.refused.or_else(|| self.lacked_lifetime()));
+        let reason = earlier.flatten().unwrap_or(reason);
+        self.refused = Some(reason);
+        self.cache.bodies.refusals.note(
+            request,
+            reason,
+            head.status,
+            &head.headers,
+            response.extent().1,
+        );
+        reason
+    }
+
+    /// The reason of an earlier request whose response was never fresh. The rules refuse a range before they look at that.
+    fn lacked_lifetime(&self) -> Option<Reason> {
+        let last =
+            self.cache.bodies.refusals.last(&self.request).filter(|last| !last.is_outdated)?;
+        matches!(last.reason, Reason::NoLifetime | Reason::NoCache | Reason::StaleOnArrival)
+            .then_some(last.reason)
+    }
+
+    /// Notes the failure of the origin for which a stale response stands in.
+    pub(super) fn note_outage(&self, how: Failure, error: Option<&OriginError>) {
+        let (refusals, request) = (&self.cache.bodies.refusals, &*self.request);
+        if let Some(error) = error {
+            refusals.note_failure(request, error);
+        } else if let Failure::Status(status) = how {
+            refusals.note(request, Reason::OriginError, status, &HeaderMap::new(), None);
+        }
+    }
+
+    /// Why a 304 does not renew the stored response. `head` is what it would have made of it.
+    pub(super) fn refuse_update(&self, head: &Stored) -> Reason {
+        let whole = ResponseHead { status: head.status(), headers: head.headers() };
+        // Without a rule against it, the origin has signed in the connection.
+        let rule = self.request.refusal_of(head).unwrap_or(NotStored::Credentials);
+        let reason = Reason::of_refusal(&self.request, rule, &whole);
+        self.cache.bodies.refusals.note(&self.request, reason, whole.status, whole.headers, None);
+        reason
+    }
+}

@@ -1,0 +1,121 @@
+//! Stores a response as a head, and begins the fill of its slices.
+use http::Method;
+use http::StatusCode;
+use http::header::{ACCEPT_RANGES, CONTENT_LENGTH};
+use straightway_caching::Stored;
+
+use super::Fetch;
+use super::step::{FirstBytes, Step};
+use crate::body::fill;
+use crate::cache::response::CacheResult;
+use crate::origin::response::OriginResponse;
+use crate::reason::Reason;
+use crate::reason::served::Served;
+use crate::request::mirrored::parsed;
+use crate::shared::collapse::hints::Hint;
+use crate::shared::collapse::in_flight::{FetchState, LeaderGuard};
+use crate::shared::sharing::Grant;
+
+/// A whole body is sliced if it is longer than this many slices.
+const MAX_WHOLE_SLICES: u64 = 2;
+
+impl Fetch {
+    /// Whether a response that may be stored begins a fill. `is_too_long`: the cache cannot keep it, so its readers only share it.
+    pub(super) fn is_sliced(
+        &self,
+        head: &Stored,
+        response: &OriginResponse,
+        is_too_long: bool,
+    ) -> bool {
+        let (request, store) = (&self.request, &self.cache.bodies.store);
+        let (part, Some(len)) = response.extent() else { return false };
+        // A limit that the operator has set keeps the bytes out of the cache altogether.
+        let has_own_limit =
+            !store.has_default_limit() || request.route.settings.max_object.is_some();
+        let is_whole_wanted = request.range().is_none_or(|range| range == "bytes=0-");
+        let is_asked_in_slices = part.is_some() && request.range().is_none();
+        if is_too_long && !is_asked_in_slices && (has_own_limit || !is_whole_wanted) {
+            return false;
+        }
+        if part.is_some() {
+            return self.plan.slices();
+        }
+        len > MAX_WHOLE_SLICES * store.slice_len()
+            && request.method == Method::GET
+            && head.status() == StatusCode::OK
+            && head.has_safe_validator()
+            && head.headers().get(ACCEPT_RANGES).is_some_and(|unit| unit == "bytes")
+            && parsed(head.headers(), &CONTENT_LENGTH) == Some(len)
+            // An origin that has ignored a range would ignore the others.
+            && request.range().is_none()
+            && !request.is_signed
+            && !self.cache.bodies.hints.has(request.key(), Hint::KeepRange)
+    }
+
+    /// Gives the response back if the cache cannot take it now.
+    pub(super) async fn store_sliced(
+        &mut self,
+        head: Stored,
+        response: OriginResponse,
+        is_too_long: bool,
+    ) -> Result<Step, Box<OriginResponse>> {
+        let cache = &self.cache.clone();
+        let Some((mark, slices)) =
+            self.claim(&head).map(LeaderGuard::mark).zip(cache.bodies.store.new_slices())
+        else {
+            return Err(Box::new(response));
+        };
+        let _announced = cache.bodies.fills.announce(slices.number);
+        let stored =
+            cache.bodies.store.store_head(&self.request, &head, slices, || mark.is_purged()).await;
+        let Some((body, entry)) =
+            stored.ok().flatten().and_then(|entry| Some((entry.sliced()?, entry)))
+        else {
+            return Err(Box::new(response));
+        };
+        self.replace_stale(&body.head_key).await;
+        let (request, fields) = (&self.request, response.head.headers.clone());
+        let part = response.extent().0;
+        let status = match part {
+            Some(_) => self.status(response.head.status).status(response.head.status),
+            None => self.status(response.head.status),
+        };
+        let (status, reason) = if is_too_long {
+            cache.bodies.refusals.note(
+                request,
+                Reason::TooLarge,
+                head.status(),
+                &fields,
+                Some(body.len),
+            );
+            (status, Reason::TooLarge)
+        } else {
+            cache.bodies.refusals.forget(request);
+            (status.stored(), Reason::of_fetched(request, self.why, &head))
+        };
+        let bytes = part.map_or(0..body.len, |part| part.bytes());
+        let slice = body.bytes(bytes.start / body.slices.len);
+        let is_passed = !self.plan.changes_range(request)
+            && (bytes.start != slice.start
+                || bytes.end < slice.end
+                    && request.range().is_some_and(|range| range != "bytes=0-"));
+        let (first, unused) = if bytes.start == slice.start && !is_passed {
+            (Some(response), None)
+        } else {
+            (None, Some(response))
+        };
+        // In this order, so that the followers find the fill.
+        let enrolment = fill::begin(&cache.bodies, request, &body, bytes, first);
+        self.publish(FetchState::Stored(entry.clone().into(), status));
+        Ok(match unused {
+            Some(range) if self.plan.suits(request, range.head.status) => {
+                Step::own(range, Reason::Range)
+            }
+            _ => Step::cached(
+                Grant::caused(entry.into(), fields),
+                CacheResult::new(status, Served::Miss, reason),
+                Some(FirstBytes::Sliced(enrolment)),
+            ),
+        })
+    }
+}

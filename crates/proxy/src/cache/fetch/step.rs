@@ -1,0 +1,44 @@
+//! The results of one request to the origin.
+use crate::body::fill::Enrolment;
+use crate::cache::plan::Plan;
+use crate::cache::response::CacheResult;
+use crate::origin::response::OriginResponse;
+use crate::reason::Reason;
+use crate::shared::sharing::Grant;
+
+/// What follows from a response of the origin.
+#[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
+pub(super) enum Step {
+    Done(Obtained),
+    Repeat(Plan),
+}
+
+/// The response for the client.
+#[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
+pub(super) enum Obtained {
+    /// One that other clients may get as well.
+    Cached(Grant, CacheResult, Option<FirstBytes>),
+    /// One for this client alone.
+    Own(Box<OriginResponse>, Reason),
+}
+
+/// Keeps the first bytes of a new response for its client, until that has a reader.
+#[expect(dead_code, reason = "held, and not read")]
+pub(super) enum FirstBytes {
+    Whole(straightway_arrival::Reader),
+    Sliced(Enrolment),
+}
+
+impl Step {
+    pub(super) fn cached(
+        grant: Grant,
+        result: CacheResult,
+        first_bytes: Option<FirstBytes>,
+    ) -> Self {
+        Self::Done(Obtained::Cached(grant, result, first_bytes))
+    }
+
+    pub(super) fn own(response: OriginResponse, reason: Reason) -> Self {
+        Self::Done(Obtained::Own(Box::new(response), reason))
+    }
+}

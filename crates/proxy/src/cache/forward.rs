@@ -1,0 +1,109 @@
+//! Requests that only the origin can answer: other methods than `GET` and `HEAD`, requests with a body, and WebSockets.
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use http::{Extensions, Method};
+use straightway_caching::{Forward, invalidated_uris};
+
+use crate::cache::fetch::Fetch;
+use crate::cache::plan::Plan;
+use crate::cache::response::{CacheResult, ProxyResponse};
+use crate::cache::service::HttpCache;
+use crate::error::ProxyError;
+use crate::origin::response::{HadBody, OriginResponse};
+use crate::origin::service::Via;
+use crate::reason::Reason;
+use crate::request::ProxyRequest;
+use crate::route::Routes;
+use crate::shared::background::Detachable;
+use crate::upstream::RequestBody;
+
+impl HttpCache {
+    /// Sends a request to the origin, and removes the stored responses that its response invalidates.
+    /// It goes on without its client if it may change something.
+    pub(crate) async fn forward(
+        self: &Arc<Self>,
+        routes: Arc<Routes>,
+        request: &Arc<ProxyRequest>,
+        body: RequestBody,
+        extensions: Extensions,
+    ) -> Result<ProxyResponse, ProxyError> {
+        let forwarding =
+            Box::pin(self.clone().send_and_invalidate(routes, request.clone(), body, extensions));
+        Detachable::new(forwarding, |forwarding| {
+            if !request.method.is_safe() {
+                self.bodies.background.spawn(async move { drop(forwarding.await) });
+            }
+        })
+        .await
+    }
+
+    async fn send_and_invalidate(
+        self: Arc<Self>,
+        routes: Arc<Routes>,
+        request: Arc<ProxyRequest>,
+        body: RequestBody,
+        extensions: Extensions,
+    ) -> Result<ProxyResponse, ProxyError> {
+        let mut outgoing = request.to_origin(request.method.clone(), request.forwarded(), body);
+        *outgoing.extensions_mut() = extensions;
+        let purges = self.bodies.in_flight.purges();
+        let mut response = self.bodies.origins.send(&request, outgoing, Via::Origin).await?;
+        response.head.extensions.insert(HadBody);
+        let purges = purges + self.invalidate_after(&routes, &request, &response).await;
+        let is_read = matches!(request.method, Method::GET | Method::HEAD);
+        if is_read || !request.route.settings.cache || request.preset().is_some() {
+            return Ok(ProxyResponse::passed(
+                &self.bodies,
+                &request,
+                response,
+                CacheResult::bypass(Forward::Bypass, Reason::Method),
+            ));
+        }
+        let head = (&response.head).into();
+        if !request.has_trusted_host()
+            || request
+                .policy()
+                .store(&request.head(), &head, response.times.requested, response.times.received)
+                .is_err()
+        {
+            return Ok(ProxyResponse::passed(
+                &self.bodies,
+                &request,
+                response,
+                CacheResult::bypass(Forward::Method, Reason::Method),
+            ));
+        }
+        // The response to a POST can be the one to a later GET (RFC 9110 §9.3.3).
+        let fetch = Fetch::new(&self, &request, Plan::AS_SENT, None, Forward::Method, purges);
+        fetch.answer_with(response).await
+    }
+
+    /// Removes what a response invalidates. Returns by how much that has raised the number of purges on this node.
+    async fn invalidate_after(
+        &self,
+        routes: &Routes,
+        request: &ProxyRequest,
+        response: &OriginResponse,
+    ) -> u64 {
+        let uris = invalidated_uris(&request.head(), &(&response.head).into());
+        let key_of = |uri: http::Uri| {
+            if uri == request.uri { request.key().to_owned() } else { uri.to_string() }
+        };
+        let keys: Vec<String> = uris.into_iter().map(key_of).collect();
+        let mut purges = 0;
+        for key in &keys {
+            purges += self.invalidate(key).await;
+        }
+        if let Some(members) = &self.bodies.origins.members {
+            join_all(keys.iter().map(|key| members.invalidate(key))).await;
+        }
+        // A deploy reads the index that it then writes back. A `POST` is only a query there, such as `npm audit`.
+        if request.preset().is_some() && request.method != Method::POST {
+            for key in keys.iter().filter(|key| routes.may_have_forms(key)) {
+                self.invalidate_forms(key).await;
+            }
+        }
+        purges
+    }
+}

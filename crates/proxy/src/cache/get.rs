@@ -1,0 +1,341 @@
+//! `GET` and `HEAD` behind a route, from top to bottom: look up, relay or collapse, then fetch or follow.
+//!
+//! Futures of rare cases are boxed, because every request allocates and copies as much state as its largest case needs.
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::{Extensions, Method};
+use straightway_caching::{CacheStatus, Forward, Lookup, Occasion};
+use tokio::time::{Instant, timeout_at};
+
+use crate::boxed;
+use crate::cache::fetch::{Fetch, Owner, failure};
+use crate::cache::hot;
+use crate::cache::lookup::Candidate;
+use crate::cache::plan::Plan;
+use crate::cache::respond::respond;
+use crate::cache::response::{CacheResult, ProxyResponse};
+use crate::cache::service::HttpCache;
+use crate::error::ProxyError;
+use crate::reason::Reason;
+use crate::reason::served::Served;
+use crate::request::ProxyRequest;
+use crate::shared::background::Detachable;
+use crate::shared::collapse::in_flight::{Collapse, FetchState, InFlight, LeaderGuard};
+use crate::shared::sharing::{CachedResponse, Grant};
+use crate::store::responses::now;
+use crate::upstream::OriginError;
+
+/// How long a client waits for the heads of other clients' responses. A long poll looks like a slow origin until then.
+const MAX_WAIT: Duration = Duration::from_secs(5);
+/// Most fetches of other clients that a client waits for in vain.
+const MAX_WAITS: u32 = 3;
+
+type Answer = Result<ProxyResponse, ProxyError>;
+
+/// What a lookup means for a request.
+pub(crate) enum Decision {
+    Serve(Grant, CacheResult),
+    /// Ask the origin, about this stale response if there is one.
+    Fetch(Option<CachedResponse>, Forward),
+    /// The client wants a stored response or none.
+    Unavailable,
+}
+
+/// A request that the cache cannot answer by itself.
+struct Miss {
+    cache: Arc<HttpCache>,
+    request: Arc<ProxyRequest>,
+    /// For the first request to the origin.
+    extensions: Extensions,
+    /// The fetches of other clients that it has waited for.
+    waits: u32,
+    deadline: Instant,
+    /// Whether it waits for no other client any more.
+    is_alone: bool,
+    owner: Owner,
+}
+
+impl HttpCache {
+    /// Answers `GET` or `HEAD` without a body, from the cache or the origin. `extensions` makes those of the request to the origin.
+    pub(crate) async fn get(
+        self: &Arc<Self>,
+        request: &Arc<ProxyRequest>,
+        extensions: impl FnOnce() -> Extensions,
+    ) -> Answer {
+        if !request.route.settings.cache {
+            return Box::pin(self.pass(request, Forward::Bypass, extensions())).await;
+        }
+        let mut found = self.look_up(request, true).await;
+        let mut decision = self.decide(request, &found);
+        if let Decision::Serve(grant, result) = &decision {
+            if result.served == Served::Hit {
+                hot::note(self, request, found.variants.as_ref(), grant);
+            }
+            if let Ok(response) = respond(&self.bodies, request, grant, *result).await {
+                return Ok(response);
+            }
+            // A slice may have shown that the origin has another version, which can be stored.
+            found = Box::pin(self.look_up(request, false)).await;
+            if found.response.is_some() {
+                return Box::pin(self.pass(request, Forward::Miss, extensions())).await;
+            }
+            decision = self.decide(request, &found);
+        }
+        // A mirror has no long polls, and a client that gave up waiting would fetch a large file once more.
+        let settings = &request.route.settings;
+        let max_wait = if request.is_step() { settings.response_timeout } else { MAX_WAIT };
+        let (cache, request, deadline) = (self.clone(), request.clone(), Instant::now() + max_wait);
+        let miss = Miss {
+            cache,
+            request,
+            extensions: extensions(),
+            waits: 0,
+            deadline,
+            is_alone: false,
+            owner: Owner::Supplies,
+        };
+        boxed::in_place(|| miss.run(found, decision)).await
+    }
+
+    fn decide(self: &Arc<Self>, request: &Arc<ProxyRequest>, found: &Candidate) -> Decision {
+        Decision::of(request, found, |stale| self.revalidate_in_background(request, stale, found))
+    }
+
+    /// Revalidates a stale response that is being served meanwhile.
+    fn revalidate_in_background(
+        self: &Arc<Self>,
+        request: &ProxyRequest,
+        stale: &CachedResponse,
+        found: &Candidate,
+    ) {
+        let request = Arc::new(request.for_background(&stale.head));
+        let is_same = |flight: &InFlight| {
+            flight.arriving().is_some() || is_same_variant(found, flight, &request)
+        };
+        if let Collapse::Leader(guard) =
+            self.bodies.in_flight.enter(request.key(), &request, Some(found.purges), is_same)
+        {
+            let plan = Plan::new(self, &request, Some(stale), false);
+            let fetch =
+                Fetch::new(self, &request, plan, Some(stale.clone()), Forward::Stale, found.purges);
+            self.bodies.background.spawn(fetch.leading(guard).run_in_background());
+        }
+    }
+}
+
+impl Decision {
+    /// `revalidate` is called with a stale response that is served meanwhile.
+    pub(crate) fn of(
+        request: &ProxyRequest,
+        found: &Candidate,
+        revalidate: impl FnOnce(&CachedResponse),
+    ) -> Self {
+        let now = found.now;
+        let head = found
+            .response
+            .as_ref()
+            .map_or_else(|| request.client_head(), |response| request.head_for(&response.head));
+        let (response, served) =
+            match request.policy().look_up(&head, found.response.as_slice(), now) {
+                Lookup::Serve(response) => (response, Served::Hit),
+                Lookup::ServeAndValidate(response) => (response, Served::Stale),
+                Lookup::Validate(response, why) => {
+                    return Self::Fetch(Some(response.clone()), why);
+                }
+                Lookup::Forward(_) if found.variants.is_some() => {
+                    return Self::Fetch(None, Forward::VaryMiss);
+                }
+                Lookup::Forward(why) => return Self::Fetch(None, why),
+                Lookup::Unavailable => return Self::Unavailable,
+            };
+        let only_if_cached = || request.directives().only_if_cached;
+        match Grant::shared(response, request, Occasion::Later, now) {
+            Some(_) if response.is_arriving() && only_if_cached() => Self::Unavailable,
+            Some(grant) if response.is_arriving() => Self::Serve(
+                grant,
+                CacheResult::joined(
+                    CacheStatus::forwarded(Forward::UriMiss),
+                    Reason::of_fetched(request, Forward::UriMiss, &response.head),
+                ),
+            ),
+            Some(grant) => {
+                if served == Served::Stale {
+                    revalidate(response);
+                }
+                Self::Serve(grant, CacheResult::hit(&response.head, served, now))
+            }
+            None if only_if_cached() => Self::Unavailable,
+            None => Self::Fetch(Some(response.clone()), Forward::Stale),
+        }
+    }
+}
+
+/// Whether a fetch has no head yet, and is for the variant that the request selects, as far as that is known.
+fn is_same_variant(found: &Candidate, flight: &InFlight, request: &ProxyRequest) -> bool {
+    let variants = found.variants.as_ref();
+    flight.is_waiting()
+        && flight.cause.client.is_https == request.client.is_https
+        && variants
+            .is_none_or(|(variants, _)| variants.are_same(request.sent(), flight.cause.sent()))
+}
+
+impl Miss {
+    async fn run(mut self, mut found: Candidate, mut decision: Decision) -> Answer {
+        loop {
+            let answer = match decision {
+                Decision::Serve(grant, result) => Some(Box::pin(self.serve(&grant, result)).await),
+                // The owner may have stored what this member only relays.
+                Decision::Unavailable => Some(
+                    self.relay(&found, Forward::UriMiss)
+                        .await
+                        .unwrap_or(Err(ProxyError::NotStored)),
+                ),
+                Decision::Fetch(stale, why) => self.collapse(&found, stale, why).await,
+            };
+            if let Some(answer) = answer {
+                return answer;
+            }
+            self.is_alone |= self.waits >= MAX_WAITS || Instant::now() >= self.deadline;
+            found = Box::pin(self.cache.look_up(&self.request, true)).await;
+            decision = self.cache.decide(&self.request, &found);
+        }
+    }
+
+    async fn relay(&self, found: &Candidate, why: Forward) -> Option<Answer> {
+        Box::pin(self.cache.relay(&self.request, why, found.purges, &self.extensions)).await
+    }
+
+    /// Relays the request, leads a fetch, follows one, or asks alone. `None`: the request begins anew with a lookup.
+    async fn collapse(
+        &mut self,
+        found: &Candidate,
+        stale: Option<CachedResponse>,
+        why: Forward,
+    ) -> Option<Answer> {
+        let (cache, request) = (self.cache.clone(), self.request.clone());
+        // After a wait in vain there may be further followers, to whom a 304 for this client's condition would be of no use.
+        // A mirror needs the body for the next outage.
+        let for_others = self.waits > 0 && !self.is_alone || request.is_step();
+        let plan = Plan::new(&cache, &request, stale.as_ref(), for_others);
+        let is_first_try = self.waits == 0 && self.owner == Owner::Supplies;
+        if is_first_try && stale.is_none() && plan.is_shareable() && cache.should_relay(&request) {
+            if let Some(answer) = self.relay(found, why).await {
+                return Some(answer);
+            }
+            self.owner = Owner::Failed;
+        }
+        let guard = if self.is_alone || request.method == Method::HEAD || !plan.is_shareable() {
+            None
+        } else {
+            let is_personal = stale.as_ref().is_some_and(|stale| stale.head.is_never_fresh());
+            let fits = |flight: &InFlight| {
+                is_same_variant(found, flight, &request)
+                    && found.may_join(flight)
+                    && (!is_personal || flight.cause.head().has_same_credentials(&request.head()))
+            };
+            match cache.bodies.in_flight.enter(request.key(), &request, Some(found.purges), fits) {
+                Collapse::Leader(guard) => Some(self.confirm_lead(guard, stale.as_ref()).await?),
+                Collapse::Follower(flight) => {
+                    return Box::pin(self.follow(&flight, stale, why)).await;
+                }
+                Collapse::Outdated => return None,
+            }
+        };
+        let mut fetch = Fetch::new(&cache, &request, plan, stale, why, found.purges);
+        fetch.extensions = std::mem::take(&mut self.extensions);
+        fetch.owner = self.owner;
+        let Some(guard) = guard else {
+            fetch.has_waited = self.waits > 0;
+            return Some(boxed::in_place(|| fetch.run()).await);
+        };
+        let flight = guard.flight.clone();
+        let leading =
+            Detachable::new(boxed::in_place(|| fetch.leading(guard).run()), move |fetch| {
+                if flight.has_followers() {
+                    cache.bodies.background.spawn(async move {
+                        tokio::select! {
+                            _ = fetch => {}
+                            () = flight.abandoned() => {}
+                        }
+                    });
+                }
+            });
+        Some(leading.await)
+    }
+
+    /// Gives up the lead if another client's fetch has brought a response since the lookup.
+    async fn confirm_lead(
+        &self,
+        guard: LeaderGuard,
+        stale: Option<&CachedResponse>,
+    ) -> Option<LeaderGuard> {
+        if !self.cache.bodies.store.may_hold(self.request.key()) {
+            return Some(guard);
+        }
+        let again = Box::pin(self.cache.look_up(&self.request, false)).await;
+        let asked_at = |response: &CachedResponse| response.head.times().requested;
+        let is_newer = again.response.is_some_and(|response| {
+            stale.is_none_or(|stale| {
+                asked_at(&response) > asked_at(stale) && !response.head.is_never_fresh()
+            })
+        });
+        (!is_newer).then_some(guard)
+    }
+
+    /// Waits for the head of another client's response. `None`: it is of no use to this client.
+    async fn follow(
+        &mut self,
+        flight: &InFlight,
+        stale: Option<CachedResponse>,
+        why: Forward,
+    ) -> Option<Answer> {
+        self.waits += 1;
+        let (response, status) = match timeout_at(self.deadline, flight.state()).await.ok()? {
+            FetchState::Arriving(body) => (body.into(), CacheStatus::forwarded(why)),
+            FetchState::Stored(response, status) => (response, status),
+            FetchState::Waiting | FetchState::Retry => return None,
+            FetchState::Unshared => {
+                // The leader's credentials may have been the reason, so clients without any try once more together.
+                self.is_alone =
+                    self.request.head().has_credentials() || !flight.cause.head().has_credentials();
+                return None;
+            }
+            FetchState::Failed(how, error) => {
+                let stale = stale.filter(|_| {
+                    !error.as_ref().is_some_and(|error| self.request.is_refused_by(error))
+                });
+                if let Some(grant) =
+                    stale.as_ref().and_then(|stale| Grant::on_error(stale, &self.request, how))
+                {
+                    let status = CacheResult::origin_error(grant.head(), now()).status;
+                    let result = CacheResult::joined(status, Reason::OriginError);
+                    return Some(self.serve(&grant, result).await);
+                }
+                // Any other error may have been that of one connection. After a timeout, the client has waited long enough.
+                let is_final = |error: &Arc<OriginError>| matches!(**error, OriginError::TimedOut);
+                return error.filter(is_final).map(|error| Err(failure(error, stale.is_some())));
+            }
+        };
+        let Some(grant) =
+            Grant::shared(&response, &self.request, Occasion::Waited(flight.cause.head()), now())
+        else {
+            // Clients with another variant can still share a fetch. Those with other credentials cannot.
+            self.is_alone |= self.request.fits(&response.head);
+            return None;
+        };
+        let reason = Reason::of_fetched(&self.request, why, &response.head);
+        Some(self.serve(&grant, CacheResult::joined(status, reason)).await)
+    }
+
+    async fn serve(&mut self, grant: &Grant, result: CacheResult) -> Answer {
+        match respond(&self.cache.bodies, &self.request, grant, result).await {
+            Ok(response) => Ok(response),
+            Err(_) => {
+                self.cache
+                    .pass(&self.request, Forward::Miss, std::mem::take(&mut self.extensions))
+                    .await
+            }
+        }
+    }
+}

@@ -1,0 +1,358 @@
+//! The responses that a network thread served last, found by what clients send.
+//!
+//! Most hits are for few responses. For these, a thread remembers which stored response a host and a target led to, and the fields to
+//! send with it. So such a hit makes no key and reads no attributes. Each hit still checks two things: whether the key still leads to the
+//! response, and whether that is fresh.
+mod table;
+
+use std::cell::RefCell;
+use std::ops::Range;
+use std::sync::{Arc, Weak};
+
+use arc_swap::ArcSwap;
+use http::header::{
+    CONTENT_LENGTH, CONTENT_RANGE, FORWARDED, HOST, HeaderMap, LOCATION, SET_COOKIE, VARY,
+};
+use http::request::Parts;
+use http::{HeaderName, HeaderValue, Method, StatusCode, Uri};
+use straightway_cache::{Known, Object};
+use straightway_caching::structured::members;
+use straightway_caching::{
+    Answer, CACHE_STATUS, CacheStatus, Lookup, RequestHead, Stored, Timestamp,
+};
+
+use self::table::Table;
+use crate::cache::response::CACHE_NAME;
+use crate::cache::service::HttpCache;
+use crate::origin::peers::Peers;
+use crate::ranges::content_range;
+use crate::request::ProxyRequest;
+use crate::route::{Route, RouteId, Routes};
+use crate::shared::sharing::{CachedBody, Grant};
+use crate::store::responses::now;
+use crate::store::stored_response::StoredResponse;
+use crate::store::variants::Variants;
+
+/// Memory for the responses that the network threads remember, in bytes. They share it equally, but each gets [`MIN_THREAD_BYTES`].
+const ALL_THREADS_BYTES: usize = 24 << 20;
+const MIN_THREAD_BYTES: usize = 256 << 10;
+/// Longest head and target of a response that is remembered, in bytes.
+const MAX_TEXT_BYTES: usize = 4096;
+
+thread_local! {
+    static HOT: RefCell<Option<Table<Hot>>> = const { RefCell::new(None) };
+}
+
+/// The answer to a request from a response that the thread remembers.
+#[derive(Debug)]
+pub struct HotHit {
+    /// 200, 206 or 304.
+    pub status: StatusCode,
+    /// The fields to send.
+    pub fields: HeaderMap,
+    /// The whole body.
+    pub object: Object,
+    /// The bytes to send. Empty for `HEAD` and 304.
+    pub range: Range<u64>,
+    /// The route that leads to it.
+    pub route: RouteId,
+    /// The [`url_hash`] of the request.
+    pub hash: u64,
+}
+
+/// A request that the table can answer.
+#[derive(Clone, Copy, PartialEq)]
+enum Kind {
+    Plain,
+    /// It has a condition or a range.
+    Conditional,
+    /// It has `Cache-Control`, and may have conditions too.
+    WithDirectives,
+}
+
+/// A response, and what leads to it.
+struct Hot {
+    /// The number of the routes that lead there (`Routes::number`).
+    routes: u64,
+    /// The number of soft purges that are known not to cover it.
+    soft_purges: u64,
+    /// Weak, so that a reload frees it.
+    route: Weak<Route>,
+    route_id: RouteId,
+    host: HeaderValue,
+    target: Box<str>,
+    known: Known,
+    /// The list of variants that leads to it.
+    list: Option<Known>,
+    /// Whether the clients use HTTPS.
+    is_https: bool,
+    /// The fields that `Vary` names, as the client had them to whom the response was granted.
+    varied: Box<[(HeaderName, Option<HeaderValue>)]>,
+    head: Arc<Stored>,
+    /// The headers to send with it at any time in `valid_ms`.
+    fields: HeaderMap,
+    valid_ms: Range<u64>,
+}
+
+impl HttpCache {
+    /// Answers a `GET` or `HEAD` without a body, if this thread remembers a fresh response to it. `None`: the request needs
+    /// [`Self::get`], which finds the same response and remembers it.
+    pub(crate) fn find_hot(
+        &self,
+        routes: &ArcSwap<Routes>,
+        request: &Parts,
+        is_https: bool,
+    ) -> Option<HotHit> {
+        let Parts { method, uri, headers, .. } = request;
+        let (host, target) = (headers.get(HOST)?, uri.path_and_query()?.as_str());
+        HOT.with_borrow_mut(|table| {
+            // Before all other checks, because every request for an object of the node comes this far.
+            let fits = |hot: &Hot| hot.is_for(host, target, headers, is_https);
+            let (table, hash) = (table.as_mut()?, url_hash(host.as_bytes(), target));
+            let hot = table.find(hash, fits)?;
+            let kind = Kind::of(method, uri, headers)?;
+            // A response that is found while the member is current cannot be covered by an earlier acknowledged purge.
+            let is_current =
+                self.bodies.origins.members.as_ref().is_none_or(Peers::is_surely_current);
+            let now = now();
+            if !is_current
+                || hot.routes != routes.load().number
+                || hot.soft_purges != self.bodies.store.soft_purges.count()
+                || !hot.turn_to(now)
+            {
+                return None;
+            }
+            let object = self.bodies.store.find_again(&hot.known, hot.list.as_ref())?;
+            hot.answer(request, hash, kind, object, now)
+        })
+    }
+}
+
+/// Remembers a fresh response that was granted to a request, for [`HttpCache::find_hot`].
+pub(crate) fn note(
+    cache: &HttpCache,
+    request: &ProxyRequest,
+    variants: Option<&(Arc<Variants>, Known)>,
+    grant: &Grant,
+) {
+    let CachedBody::Stored(StoredResponse { object, slices: None, .. }) = grant.body() else {
+        return;
+    };
+    if request.client.is_member
+        || request.is_step()
+        || Kind::of(&request.method, &request.uri, &request.headers).is_none()
+    {
+        return;
+    }
+    let head = grant.head();
+    let (host, target) = (&request.original.host, request.original.path_and_query.as_str());
+    let varied = if head.varies() { varied(head, &request.headers) } else { Box::default() };
+    // With several `Vary` fields, a newer variant may fit another request better.
+    let is_the_only_fit = variants.is_none_or(|(variants, _)| variants.sets.len() == 1);
+    let is_personal = varied.iter().any(|(name, _)| name == FORWARDED || name == "x-forwarded-for")
+        || head.headers().keys().any(|name| name == SET_COOKIE || name == LOCATION);
+    let values: usize =
+        varied.iter().filter_map(|(_, value)| value.as_ref()).map(HeaderValue::len).sum();
+    let text = object.attributes().len() + host.len() + target.len() + values;
+    // Read before the rules, because a purge may have come since the lookup.
+    let soft_purges = cache.bodies.store.soft_purges.count();
+    if !is_the_only_fit
+        || cache.bodies.store.soft_purges.marked(request.key(), head).is_some()
+        || is_personal
+        || object.is_empty()
+        || head.status() != StatusCode::OK
+        || head.freshness().must_validate()
+        || text > MAX_TEXT_BYTES
+    {
+        return;
+    }
+    let is_https = request.client.is_https;
+    let make = || Hot {
+        routes: request.route.routes,
+        soft_purges,
+        route: Arc::downgrade(&request.route),
+        route_id: request.route.id(),
+        host: host.clone(),
+        target: target.into(),
+        known: object.known(),
+        list: variants.map(|(_, list)| list.clone()),
+        is_https,
+        varied,
+        head: head.clone(),
+        fields: HeaderMap::new(),
+        valid_ms: 0..0,
+    };
+    let share = || (ALL_THREADS_BYTES / cache.bodies.origins.threads()).max(MIN_THREAD_BYTES);
+    HOT.with_borrow_mut(|table| {
+        let table = table.get_or_insert_with(|| Table::new(share()));
+        let fits = |hot: &Hot| hot.is_for(host, target, &request.headers, is_https);
+        table.replace(url_hash(host.as_bytes(), target), fits, weight(head, object, text), make);
+    });
+}
+
+/// The fields of a request that the `Vary` of a response names.
+fn varied(head: &Stored, request: &HeaderMap) -> Box<[(HeaderName, Option<HeaderValue>)]> {
+    let names = head.headers().get_all(VARY).iter().flat_map(|line| members(line.as_bytes()));
+    // Copies, because the originals are slices of the connection's read buffer.
+    let copy = |value: &HeaderValue| HeaderValue::from_bytes(value.as_bytes()).ok();
+    names
+        .filter_map(|name| HeaderName::from_bytes(name).ok())
+        .map(|name| (name.clone(), request.get(name).and_then(copy)))
+        .collect()
+}
+
+impl Kind {
+    /// `None`: the choice of a response may depend on more than the target and the fields that `Vary` names.
+    fn of(method: &Method, uri: &Uri, headers: &HeaderMap) -> Option<Self> {
+        // A host in the target goes before the field, and only the first line of a field is compared.
+        if !matches!(*method, Method::GET | Method::HEAD)
+            || uri.authority().is_some()
+            || headers.len() != headers.keys_len()
+        {
+            return None;
+        }
+        let mut kind = Self::Plain;
+        for name in headers.keys() {
+            let is =
+                |option: &str| headers[name].as_bytes().eq_ignore_ascii_case(option.as_bytes());
+            match name.as_str() {
+                "straightway-member" | "transfer-encoding" | "upgrade" => return None,
+                // It can name any other field, which then does not count.
+                "connection" if !is("keep-alive") && !is("close") => return None,
+                "cache-control" => kind = Self::WithDirectives,
+                "if-match"
+                | "if-modified-since"
+                | "if-none-match"
+                | "if-unmodified-since"
+                | "range"
+                    if kind == Self::Plain =>
+                {
+                    kind = Self::Conditional;
+                }
+                _ => {}
+            }
+        }
+        Some(kind)
+    }
+}
+
+impl Hot {
+    /// Applies the conditions and the range of a request. `None`: the origin must be asked, or the answer is a rare one.
+    fn answer(
+        &self,
+        request: &Parts,
+        hash: u64,
+        kind: Kind,
+        object: Object,
+        now: Timestamp,
+    ) -> Option<HotHit> {
+        let len = object.len();
+        let answer = match kind {
+            Kind::Plain => Answer::Whole,
+            Kind::WithDirectives if !self.satisfies(request, now) => return None,
+            _ => self.head.answer(&RequestHead::from(request), len, now),
+        };
+        let (status, fields, range) = match answer {
+            Answer::Whole if request.method == Method::GET => {
+                (StatusCode::OK, self.fields.clone(), 0..len)
+            }
+            Answer::Whole => (StatusCode::OK, self.with(CONTENT_LENGTH, len.into()), 0..0),
+            Answer::Part(range) => {
+                let fields = self.with(CONTENT_RANGE, content_range(&range, len));
+                (StatusCode::PARTIAL_CONTENT, fields, range)
+            }
+            Answer::NotModified => {
+                let mut fields = self.head.not_modified_headers_at(now);
+                let own = self.fields.get_all(CACHE_STATUS).iter().next_back()?;
+                fields.append(CACHE_STATUS, own.clone());
+                (StatusCode::NOT_MODIFIED, fields, 0..0)
+            }
+            Answer::Parts(_) | Answer::Unsatisfiable | Answer::Forward => return None,
+        };
+        Some(HotHit { status, fields, object, range, route: self.route_id, hash })
+    }
+
+    /// Whether the client's directives let it have the response without a validation.
+    fn satisfies(&self, request: &Parts, now: Timestamp) -> bool {
+        self.route.upgrade().is_some_and(|route| {
+            let stored = std::slice::from_ref(&self.head);
+            matches!(route.settings.policy.look_up(&request.into(), stored, now), Lookup::Serve(_))
+        })
+    }
+
+    /// The fields to send, and one more.
+    fn with(&self, name: HeaderName, value: HeaderValue) -> HeaderMap {
+        let mut fields = self.fields.clone();
+        fields.insert(name, value);
+        fields
+    }
+
+    /// Whether the rules of sharing would see the same request as the one to which they granted the response.
+    fn is_for(
+        &self,
+        host: &HeaderValue,
+        target: &str,
+        request: &HeaderMap,
+        is_https: bool,
+    ) -> bool {
+        *self.target == *target
+            && self.host == *host
+            && self.is_https == is_https
+            && self.varied.iter().all(|(name, value)| request.get(name) == value.as_ref())
+    }
+
+    /// Makes the fields anew if they are not right for this time. `false`: the response is not fresh any more.
+    fn turn_to(&mut self, now: Timestamp) -> bool {
+        let now_ms = now.unix_ms();
+        if self.valid_ms.contains(&now_ms) {
+            return true;
+        }
+        let freshness = self.head.freshness();
+        if !freshness.is_fresh(now) {
+            return false;
+        }
+        // At a whole second of its age, a response has a second more to live than a moment later.
+        let left_ms = match freshness.age(now).subsec_millis() {
+            0 => 1,
+            over => 1000 - u64::from(over),
+        };
+        self.fields = self.head.headers_at(now);
+        // hyper writes the length of the body.
+        self.fields.remove(CONTENT_LENGTH);
+        self.fields.append(
+            CACHE_STATUS,
+            CacheStatus::hit(freshness.ttl_seconds(now)).to_value(CACHE_NAME),
+        );
+        self.valid_ms = now_ms..now_ms + left_ms;
+        true
+    }
+}
+
+/// An estimate of the memory that a remembered response keeps, in bytes. `text` is the length of its head and target.
+fn weight(head: &Stored, object: &Object, text: usize) -> u32 {
+    /// An entry of a `HeaderMap`.
+    const FIELD_BYTES: usize = 112;
+    /// The cache's description of an object, without its texts and parts.
+    const DESCRIPTION_BYTES: usize = 512;
+    // Those of the head, and the fields to send, whose map doubles when `Age` is added.
+    let fields = head.headers().capacity() + 2 * head.headers().len() + 2;
+    let fixed = size_of::<Hot>() + size_of::<Stored>() + DESCRIPTION_BYTES;
+    let bytes = fixed + fields * FIELD_BYTES + text + object.meta().key.len();
+    // The description lists the parts, with at most 64 bytes for each MiB.
+    u32::try_from(bytes as u64 + (object.len() >> 14)).unwrap_or(u32::MAX)
+}
+
+/// The hash of a host and a target. Not keyed: targets that collide only push each other out, and are then found the long way.
+pub fn url_hash(host: &[u8], target: &str) -> u64 {
+    let mut hash = 0_u64;
+    let mut add =
+        |word: u64| hash = (hash.rotate_left(5) ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    for text in [host, target.as_bytes()] {
+        let (words, rest) = text.as_chunks::<8>();
+        for word in words {
+            add(u64::from_le_bytes(*word));
+        }
+        add(rest.iter().fold(1, |word, byte| word << 8 | u64::from(*byte)));
+    }
+    hash
+}

@@ -1,0 +1,111 @@
+//! The first step of a `GET`: finds the response that fits the request, in the cache or in flight.
+use std::sync::Arc;
+use std::time::Instant;
+
+use straightway_cache::Known;
+use straightway_caching::Timestamp;
+
+use crate::cache::service::HttpCache;
+use crate::request::ProxyRequest;
+use crate::shared::collapse::in_flight::InFlight;
+use crate::shared::sharing::CachedResponse;
+use crate::store::find::Found;
+use crate::store::responses::{ResponseStore, now};
+use crate::store::variants::Variants;
+
+/// What the node has for a request.
+#[derive(Debug)]
+pub(crate) struct Candidate {
+    /// The response that fits the request, fresh or not.
+    pub(crate) response: Option<CachedResponse>,
+    /// The list of variants, if responses with this key vary, and the object that holds it.
+    pub(crate) variants: Option<(Arc<Variants>, Known)>,
+    /// How many purges there were before the lookup.
+    pub(crate) purges: u64,
+    /// The time after the lookup.
+    pub(crate) now: Timestamp,
+    /// Set if this member may have missed a purge that was answered before this moment.
+    unsure_until: Option<Instant>,
+}
+
+impl Candidate {
+    /// Whether the request may get the response of a fetch. A purge that this member has missed cannot have marked it as outdated.
+    pub(crate) fn may_join(&self, flight: &InFlight) -> bool {
+        self.unsure_until.is_none_or(|until| flight.began >= Some(until))
+    }
+}
+
+impl HttpCache {
+    /// Looks for the response to a request. `may_wait`: a member without a serve lease waits for the other members.
+    pub(crate) fn look_up<'a>(
+        &'a self,
+        request: &'a ProxyRequest,
+        may_wait: bool,
+    ) -> impl Future<Output = Candidate> + 'a {
+        self.look_up_in(&self.bodies.store, request, may_wait)
+    }
+
+    /// As [`Self::look_up`], through this handle of the store.
+    pub(crate) async fn look_up_in(
+        &self,
+        store: &ResponseStore,
+        request: &ProxyRequest,
+        may_wait: bool,
+    ) -> Candidate {
+        // Checked first, because a response that is found while this holds cannot be covered by an earlier acknowledged purge.
+        let unsure_until = match &self.bodies.origins.members {
+            Some(members) if !members.is_surely_current() => {
+                let began = Instant::now();
+                let is_current = may_wait && Box::pin(members.is_current()).await;
+                (!is_current).then_some(began)
+            }
+            _ => None,
+        };
+        let purges = self.bodies.in_flight.purges();
+        let mut found = find_stored(store, request).await;
+        let mut response = found.entry.take().map(CachedResponse::from);
+        self.apply_soft_purges(request, &mut response);
+        let is_fresh = |response: &CachedResponse| {
+            !response.head.is_never_fresh() && response.head.freshness().is_fresh(now())
+        };
+        if !response.as_ref().is_some_and(is_fresh)
+            && let Some(body) =
+                self.bodies.in_flight.arriving(request.key(), |head| request.fits(head))
+        {
+            if body.has_ended() {
+                // Only the last step of storing it is under way.
+                body.is_stored().await;
+                found = find_stored(store, request).await;
+                response = found.entry.take().map(CachedResponse::from);
+                self.apply_soft_purges(request, &mut response);
+            } else {
+                response = Some(body.into());
+            }
+        }
+        if unsure_until.is_some() {
+            response = response.map(|response| {
+                let head = response.head.invalidated();
+                response.with_head(head)
+            });
+        }
+        Candidate { response, variants: found.variants, purges, now: now(), unsure_until }
+    }
+
+    /// Makes a stored response stale if a soft purge covers it. A mirror's shared body stays fresh: its name is revalidated in its place.
+    fn apply_soft_purges(&self, request: &ProxyRequest, response: &mut Option<CachedResponse>) {
+        if let Some(response) = response
+            && let Some(stale) = self.bodies.store.soft_purges.marked(request.key(), &response.head)
+            && !request.is_for_shared_body()
+        {
+            response.head = Arc::new(stale);
+        }
+    }
+}
+
+/// A cache that fails has nothing, and the origin answers.
+async fn find_stored(store: &ResponseStore, request: &ProxyRequest) -> Found {
+    store.find(request).await.unwrap_or_else(|error| {
+        tracing::debug!(key = request.key(), %error, "the cache cannot be read");
+        Found::default()
+    })
+}

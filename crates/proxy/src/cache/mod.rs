@@ -1,0 +1,13 @@
+//! The HTTP cache: looks up, collapses, fetches and responds. [`get`] has the steps of a request in their order.
+mod fetch;
+mod forward;
+pub(crate) mod get;
+mod heat;
+pub(crate) mod hot;
+pub(crate) mod lookup;
+mod pass;
+mod plan;
+mod relay;
+mod respond;
+pub(crate) mod response;
+pub(crate) mod service;

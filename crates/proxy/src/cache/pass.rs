@@ -1,0 +1,33 @@
+//! Requests that go to the origin as the client sent them, and whose response the cache does not see.
+use std::sync::Arc;
+
+use http::Extensions;
+use straightway_caching::Forward;
+
+use crate::cache::response::{CacheResult, ProxyResponse};
+use crate::cache::service::HttpCache;
+use crate::error::ProxyError;
+use crate::origin::service::Via;
+use crate::reason::Reason;
+use crate::request::ProxyRequest;
+use crate::upstream::no_body;
+
+impl HttpCache {
+    /// Answers `GET` or `HEAD` from the origin alone, also in a cluster.
+    pub(crate) async fn pass(
+        self: &Arc<Self>,
+        request: &Arc<ProxyRequest>,
+        why: Forward,
+        extensions: Extensions,
+    ) -> Result<ProxyResponse, ProxyError> {
+        if request.route.settings.cache && request.directives().only_if_cached {
+            return Err(ProxyError::NotStored);
+        }
+        let mut outgoing =
+            request.to_origin(request.method.clone(), request.forwarded(), no_body());
+        *outgoing.extensions_mut() = extensions;
+        let response = self.bodies.origins.send(request, outgoing, Via::Origin).await?;
+        let result = CacheResult::bypass(why, Reason::of_pass(request, why));
+        Ok(ProxyResponse::passed(&self.bodies, request, response, result))
+    }
+}

@@ -1,0 +1,231 @@
+//! How a request is changed to fill the cache, and how a change is taken back.
+use http::header::{CACHE_CONTROL, HeaderMap, IF_MATCH, IF_RANGE, IF_UNMODIFIED_SINCE, RANGE};
+use http::{HeaderValue, StatusCode};
+use straightway_caching::Stored;
+
+use crate::body::fill::reader::SHORT_RANGE_BYTES;
+use crate::cache::service::HttpCache;
+use crate::ranges::range_field;
+use crate::request::{CONDITIONS, ProxyRequest};
+use crate::route::OriginAddress;
+use crate::shared::collapse::hints::Hint;
+use crate::shared::sharing::CachedResponse;
+
+/// The changes to a request on its way to the origin.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Plan {
+    range: RangePlan,
+    conditions: Conditions,
+    /// Whether the response is likely to be of use to other clients.
+    is_shareable: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum RangePlan {
+    /// The client's range, or none.
+    AsSent,
+    /// This range, to store the response in slices. It is the client's own if that needs the length to be found.
+    Slice(HeaderValue),
+    /// No range, although the client has one.
+    Whole,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Conditions {
+    AsSent,
+    /// The validators of the stale response take the place of the client's.
+    Revalidate,
+    /// None, so that the response has a body for all clients.
+    Removed,
+}
+
+impl Plan {
+    /// The request as the client sent it.
+    pub(crate) const AS_SENT: Self =
+        Self { range: RangePlan::AsSent, conditions: Conditions::AsSent, is_shareable: false };
+
+    /// `for_others`: the client's own conditions are left out even if nothing is stored.
+    pub(crate) fn new(
+        cache: &HttpCache,
+        request: &ProxyRequest,
+        stale: Option<&CachedResponse>,
+        for_others: bool,
+    ) -> Self {
+        let has = |hint| cache.bodies.hints.has(request.key(), hint);
+        let is_storable = !request.directives().no_store
+            && !has(Hint::HitForPass { with_credentials: request.head().has_credentials() });
+        let may_slice = || {
+            is_storable
+                && !request.is_signed
+                && !has(Hint::KeepRange)
+                && !cache.bodies.store.is_stalled()
+        };
+        let slice = request
+            .range()
+            .filter(|_| may_slice())
+            .and_then(|range| first_slice(range, cache.bodies.store.slice_len()));
+        // A 304 would prolong an error, and only confirms the error page.
+        let is_confirmable = stale.is_some_and(|stale| {
+            stale.head.status().as_u16() < 400 && !predates_ttl(request, &stale.head)
+        });
+        let conditions = match () {
+            () if request.is_signed || has(Hint::NoConditions) => Conditions::AsSent,
+            () if is_confirmable => Conditions::Revalidate,
+            () if for_others && is_storable => Conditions::Removed,
+            () => Conditions::AsSent,
+        };
+        let is_shareable = is_storable
+            && (request.range().is_none()
+                || slice.is_some()
+                || conditions == Conditions::Revalidate);
+        Self { range: slice.map_or(RangePlan::AsSent, RangePlan::Slice), conditions, is_shareable }
+    }
+
+    pub(crate) fn is_shareable(&self) -> bool {
+        self.is_shareable
+    }
+
+    pub(crate) fn revalidates(&self) -> bool {
+        self.conditions == Conditions::Revalidate
+    }
+
+    pub(crate) fn slices(&self) -> bool {
+        matches!(self.range, RangePlan::Slice(_))
+    }
+
+    pub(crate) fn without_range(&self) -> Self {
+        Self { range: RangePlan::Whole, ..self.clone() }
+    }
+
+    /// The plan that asks for the first slice of a large body, whose storage has refused to send all of it at once.
+    pub(crate) fn in_slices(
+        &self,
+        request: &ProxyRequest,
+        status: StatusCode,
+        slice_len: u64,
+    ) -> Option<Self> {
+        let is_whole = request.method == http::Method::GET
+            && request.range().is_none_or(|range| range == "bytes=0-")
+            && request.expected_len().is_some_and(|len| len > slice_len);
+        let first = RangePlan::Slice(range_field(&(0..slice_len)));
+        (is_whole
+            && matches!(status.as_u16(), 400 | 413)
+            && self.is_shareable
+            && self.range != first)
+            .then(|| Self { range: first, ..self.clone() })
+    }
+
+    pub(crate) fn without_revalidation(&self) -> Self {
+        Self { conditions: Conditions::AsSent, ..self.clone() }
+    }
+
+    /// Makes the changes.
+    pub(crate) fn apply(
+        &self,
+        fields: &mut HeaderMap,
+        request: &ProxyRequest,
+        stale: Option<&CachedResponse>,
+    ) {
+        if self.conditions != Conditions::AsSent {
+            for name in &CONDITIONS {
+                fields.remove(name);
+            }
+        }
+        if let Some(stale) = stale.filter(|_| self.revalidates()) {
+            let mut validators = HeaderMap::new();
+            stale.head.make_conditional(&request.method, &mut validators);
+            fields.extend(validators);
+        }
+        if self.range != RangePlan::AsSent {
+            fields.remove(IF_RANGE);
+            fields.remove(RANGE);
+        }
+        if let RangePlan::Slice(range) = &self.range {
+            fields.insert(RANGE, range.clone());
+        }
+    }
+
+    pub(crate) fn changes_range(&self, request: &ProxyRequest) -> bool {
+        match &self.range {
+            RangePlan::AsSent => false,
+            RangePlan::Slice(range) => {
+                request.range() != Some(range) || request.headers.contains_key(IF_RANGE)
+            }
+            RangePlan::Whole => true,
+        }
+    }
+
+    /// The change that may have caused an error with this status, as the hint that avoids it.
+    pub(crate) fn blame(&self, request: &ProxyRequest, status: StatusCode) -> Option<Hint> {
+        match status.as_u16() {
+            ..400 | 404 | 410 | 429 => None,
+            _ if self.changes_range(request) => Some(Hint::KeepRange),
+            400 | 412 | 500 | 501 if self.revalidates() => Some(Hint::NoConditions),
+            _ => None,
+        }
+    }
+
+    /// Whether the client could have got a response with this status to its own request, so that it can be passed on.
+    pub(crate) fn suits(&self, request: &ProxyRequest, status: StatusCode) -> bool {
+        let has_guard =
+            [IF_MATCH, IF_UNMODIFIED_SINCE].iter().any(|name| request.headers.contains_key(name));
+        let is_unguarded = has_guard && self.conditions != Conditions::AsSent;
+        match status {
+            StatusCode::NOT_MODIFIED => !self.revalidates(),
+            _ if status.is_success() => !self.changes_range(request) && !is_unguarded,
+            _ => true,
+        }
+    }
+}
+
+/// Whether a file of a folder was stored before its route got a `ttl`. A 304 would leave it the `no-cache` that it had instead.
+fn predates_ttl(request: &ProxyRequest, head: &Stored) -> bool {
+    let settings = &request.route.settings;
+    matches!(settings.origins[..], [OriginAddress::Folder(_)])
+        && settings.policy.default_lifetime.is_some()
+        && settings.response_headers.set.iter().all(|(name, _)| name != CACHE_CONTROL)
+        && head.headers().get(CACHE_CONTROL).is_some_and(|said| said == "no-cache")
+}
+
+/// The range that fetches the slice of `len` bytes in which a client's first range begins. `None`: the field names no bytes.
+fn first_slice(field: &HeaderValue, len: u64) -> Option<HeaderValue> {
+    let ranges = field.to_str().ok()?.strip_prefix("bytes=")?;
+    let first = ranges.split(',').next()?.trim();
+    // The whole body is better stored whole, and the slice of a suffix is not known without the length.
+    if ranges == "0-" || first.starts_with('-') {
+        return HeaderValue::try_from(format!("bytes={first}")).ok();
+    }
+    let (from, to) = first.split_once('-')?;
+    let from = from.parse::<u64>().ok()?;
+    let start = from / len * len;
+    // A short range would wait for all bytes before it, so its slice is fetched behind it.
+    let is_short = |to: u64| {
+        to.checked_sub(from).is_some_and(|more| more < SHORT_RANGE_BYTES)
+            && to - start >= SHORT_RANGE_BYTES
+    };
+    if first == ranges && to.parse().is_ok_and(is_short) {
+        return Some(field.clone());
+    }
+    Some(range_field(&(start..start.checked_add(len)?)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_range_is_widened_to_the_slice_in_which_it_begins() {
+        for (range, expected) in [
+            ("bytes=0-9", Some("bytes=0-99")),
+            ("bytes=250-", Some("bytes=200-299")),
+            ("bytes=100-109, 0-9", Some("bytes=100-199")),
+            ("bytes=0-", Some("bytes=0-")),
+            ("bytes=-5,0-9", Some("bytes=-5")),
+            ("bytes=18446744073709551615-", None),
+            ("lines=1-2", None),
+        ] {
+            let slice = first_slice(&HeaderValue::from_static(range), 100);
+            assert_eq!(slice, expected.map(HeaderValue::from_static), "{range}");
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! Requests that a member sends on to the owner of the response, without keeping a copy.
+//!
+//! A relayed request goes as the client sent it, and waits for no other one: the owner collapses requests and stores slices. So most
+//! responses are stored once in a cluster, and its capacity grows with its members. Small and [hot](crate::cache::heat) responses are copied.
+use std::sync::Arc;
+
+use http::header::CONTENT_RANGE;
+use http::{Extensions, Method};
+use http_body::Body as _;
+use straightway_caching::{ContentRange, Forward};
+
+use crate::cache::fetch::{Fetch, Owner};
+use crate::cache::plan::Plan;
+use crate::cache::response::ProxyResponse;
+use crate::cache::service::HttpCache;
+use crate::error::ProxyError;
+use crate::request::ProxyRequest;
+use crate::upstream::no_body;
+
+impl HttpCache {
+    /// Counts a request for a response that is not stored here, and returns whether to relay it.
+    pub(crate) fn should_relay(&self, request: &ProxyRequest) -> bool {
+        let range = request.range();
+        // A multipart body could not be resumed if the owner fails.
+        let is_multipart = range.is_some_and(|range| range.as_bytes().contains(&b','));
+        self.bodies
+            .origins
+            .members_for(request)
+            .is_some_and(|members| members.has_other_owner(request.placement()))
+            && request.method == Method::GET
+            && !is_multipart
+            && !self.heat.note_request(request.key(), range.is_none())
+    }
+
+    /// Answers from the owner. `None`: there is no other owner, or it has failed. `purges`: as they were before the lookup.
+    pub(crate) async fn relay(
+        self: &Arc<Self>,
+        request: &Arc<ProxyRequest>,
+        why: Forward,
+        purges: u64,
+        extensions: &Extensions,
+    ) -> Option<Result<ProxyResponse, ProxyError>> {
+        self.bodies.origins.members_for(request)?;
+        let mut outgoing =
+            request.to_origin(request.method.clone(), request.forwarded(), no_body());
+        *outgoing.extensions_mut() = extensions.clone();
+        let response = self.bodies.origins.send_to_owner(request, &outgoing).await?;
+        if let Some(len) = response.body.size_hint().exact() {
+            let range = response.head.headers.get(CONTENT_RANGE);
+            let range = range.and_then(|range| ContentRange::parse(range.as_bytes()));
+            self.heat.note_response(request.key(), len, range.map(|range| range.complete_len()));
+        }
+        let mut fetch = Fetch::new(self, request, Plan::AS_SENT, None, why, purges);
+        fetch.extensions = std::mem::take(outgoing.extensions_mut());
+        fetch.owner = Owner::Relays;
+        Some(fetch.answer_with(response).await)
+    }
+}

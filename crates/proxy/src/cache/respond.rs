@@ -1,0 +1,194 @@
+//! Answers a request from a response in the cache or in flight: applies the client's conditions and ranges.
+use std::ops::Range;
+use std::sync::Arc;
+
+use http::header::{CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, HeaderMap};
+use http::{HeaderValue, Method, Response, StatusCode};
+use straightway_caching::{Answer, CacheStatus, Forward};
+
+use crate::body::delivery::reader::Reader;
+use crate::body::delivery::stream::Delivery;
+use crate::body::fill::reader::SliceSource;
+use crate::body::service::BodyService;
+use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse, StoredBody};
+use crate::ranges::{Multipart, content_range};
+use crate::reason::Reason;
+use crate::reason::served::Served;
+use crate::request::ProxyRequest;
+use crate::shared::sharing::{CachedBody, Grant};
+use crate::store::responses::now;
+
+/// A response cannot answer the request after all. Nothing has been sent, so the origin can.
+#[derive(Debug)]
+pub(crate) struct Unusable;
+
+/// The response to one request, while it is put together.
+struct Responder<'a> {
+    bodies: &'a Arc<BodyService>,
+    request: &'a Arc<ProxyRequest>,
+    grant: &'a Grant,
+    fields: HeaderMap,
+    result: CacheResult,
+}
+
+/// Answers a request from a response that it may have.
+pub(crate) async fn respond(
+    bodies: &Arc<BodyService>,
+    request: &Arc<ProxyRequest>,
+    grant: &Grant,
+    result: CacheResult,
+) -> Result<ProxyResponse, Unusable> {
+    let (head, now) = (grant.head(), now());
+    let len = match grant.body() {
+        CachedBody::Stored(entry) => Some(entry.len()),
+        CachedBody::Arriving(body) => body.len,
+    };
+    // The origin has judged the conditions of a POST, which must not be sent again.
+    let is_read = matches!(request.method, Method::GET | Method::HEAD);
+    let answer = if is_read {
+        head.answer(&request.client_head(), len.unwrap_or(u64::MAX), now)
+    } else {
+        Answer::Whole
+    };
+    let mut fields = match answer {
+        Answer::NotModified => head.not_modified_headers_at(now),
+        Answer::Unsatisfiable if len.is_some() => HeaderMap::new(),
+        _ => head.headers_at(now),
+    };
+    grant.personalize(&mut fields, request, result.served == Served::Miss);
+    let mut to = Responder { bodies, request, grant, fields, result };
+    let (status, body) = match (answer, len) {
+        (Answer::Forward, _) => return Err(Unusable),
+        (Answer::NotModified, _) => (StatusCode::NOT_MODIFIED, ProxyBody::Empty),
+        (Answer::Unsatisfiable, Some(len)) => {
+            (StatusCode::RANGE_NOT_SATISFIABLE, ProxyBody::Unsatisfiable(len))
+        }
+        (Answer::Part(range), Some(len)) => {
+            to.fields.remove(CONTENT_LENGTH);
+            to.fields.insert(CONTENT_RANGE, content_range(&range, len));
+            (StatusCode::PARTIAL_CONTENT, to.body(range.start, Some(range.end)).await?)
+        }
+        (Answer::Parts(ranges), Some(len)) => {
+            (StatusCode::PARTIAL_CONTENT, Box::pin(to.multipart(ranges, len)).await?)
+        }
+        // A range needs the length, which only the origin knows yet. It has ignored the range of the request that caused the response.
+        (Answer::Part(_) | Answer::Parts(_) | Answer::Unsatisfiable, None)
+            if result.served != Served::Miss =>
+        {
+            return Err(Unusable);
+        }
+        _ if request.method == Method::HEAD || len == Some(0) => {
+            if let Some(len) = len.filter(|_| head.status() != StatusCode::NO_CONTENT) {
+                to.fields.insert(CONTENT_LENGTH, len.into());
+            }
+            (head.status(), ProxyBody::Empty)
+        }
+        _ => {
+            // The server writes the length of the body.
+            to.fields.remove(CONTENT_LENGTH);
+            (head.status(), to.body(0, len).await?)
+        }
+    };
+    let mut response = Response::new(());
+    *response.status_mut() = status;
+    *response.headers_mut() = to.fields;
+    Ok(ProxyResponse::new(request, response, body, to.result))
+}
+
+impl Responder<'_> {
+    async fn body(&mut self, start: u64, end: Option<u64>) -> Result<ProxyBody, Unusable> {
+        if let (CachedBody::Stored(entry), Some(end)) = (self.grant.body(), end)
+            && entry.slices.is_none()
+        {
+            let (bodies, request) = (self.bodies.clone(), self.request.clone());
+            return Ok(ProxyBody::Stored(StoredBody {
+                object: entry.object.clone(),
+                range: start..end,
+                bodies,
+                request,
+            }));
+        }
+        if let CachedBody::Arriving(body) = self.grant.body()
+            && let Some(bytes) = body.whole()
+            && (start, end) == (0, Some(bytes.len() as u64))
+        {
+            return Ok(ProxyBody::Bytes(bytes));
+        }
+        let mut reader = self.open(start..end.unwrap_or(u64::MAX)).await?;
+        reader.keep_checksum();
+        Ok(ProxyBody::Stream(Delivery::new(reader, end.map(|end| end - start))))
+    }
+
+    /// The body of several ranges (RFC 9110 §14.6).
+    async fn multipart(
+        &mut self,
+        ranges: Vec<Range<u64>>,
+        len: u64,
+    ) -> Result<ProxyBody, Unusable> {
+        // Nothing could prove that a new response of the origin continues the earlier ranges.
+        if matches!(self.grant.body(), CachedBody::Arriving(_))
+            && !self.grant.head().has_safe_validator()
+        {
+            return Err(Unusable);
+        }
+        let octets = HeaderValue::from_static("application/octet-stream");
+        let boundary = format!("{:016x}", getrandom::u64().map_err(|_| Unusable)?);
+        let framing = Multipart::new(
+            &boundary,
+            self.fields.get(CONTENT_TYPE).cloned().unwrap_or(octets),
+            len,
+        );
+        self.fields.remove(CONTENT_LENGTH);
+        self.fields.insert(CONTENT_TYPE, Multipart::content_type(&boundary));
+        let (mut parts, end) = (Vec::with_capacity(ranges.len()), framing.end());
+        let mut total = end.len() as u64;
+        for range in ranges {
+            let before = framing.before(&range);
+            total += before.len() as u64 + range.end - range.start;
+            // Until the origin has been asked, a missing slice of any part may turn out to be of another version.
+            let reader = if parts.is_empty() || self.result.served.is_from_cache() {
+                self.open(range).await?
+            } else {
+                self.reader(self.grant.body().clone(), range)
+            };
+            parts.push((before, reader));
+        }
+        Ok(ProxyBody::Stream(Delivery::multipart(parts, end, total)))
+    }
+
+    fn reader(&self, body: CachedBody, range: Range<u64>) -> Reader {
+        Reader::new(self.bodies, self.request, self.grant.head().clone(), body, range)
+    }
+
+    /// A reader that has found its first bytes. Until the head is sent, the client can get another response in place of a cut one.
+    async fn open(&mut self, range: Range<u64>) -> Result<Reader, Unusable> {
+        let body = self.grant.body().clone();
+        if let CachedBody::Arriving(arriving) = &body {
+            let place = arriving.reader(range.start, arriving.len.map(|_| range.end));
+            if arriving.is_far(range.start) || place.is_too_late() {
+                return Err(Unusable);
+            }
+            return Ok(self.reader(body.clone(), range).reading(arriving.clone(), place));
+        }
+        let mut reader = self.reader(body, range);
+        let has_asked = matches!(self.result.served, Served::Miss | Served::Revalidated);
+        // Boxed: most bodies do not lie in slices.
+        let source = Box::pin(reader.open_first(has_asked)).await.ok_or(Unusable)?;
+        let status = CacheStatus::forwarded(Forward::Partial).stored();
+        let fetched = match source {
+            SliceSource::Cache => return Ok(reader),
+            // To a client that wants all of it, a body that is being filled is one that is not stored yet.
+            SliceSource::Joined if self.request.range().is_none() => {
+                CacheResult::joined(CacheStatus::forwarded(Forward::UriMiss), Reason::NotYetStored)
+            }
+            SliceSource::Joined => CacheResult::joined(status, Reason::MissingSlice),
+            SliceSource::Origin | SliceSource::Passed => {
+                CacheResult::new(status, Served::Miss, Reason::MissingSlice)
+            }
+        };
+        if self.result.served.is_from_cache() {
+            self.result = fetched;
+        }
+        Ok(reader)
+    }
+}

@@ -1,0 +1,178 @@
+//! [`ProxyResponse`]: the result of every request behind a route, and the one place where its head is changed for the client.
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http::header::{Entry, LOCATION};
+use http::{Method, Response, Version};
+use http_body::Body as _;
+use straightway_cache::Object;
+use straightway_caching::{CACHE_STATUS, CacheStatus, Forward, Stored, Timestamp};
+
+use crate::body::delivery::reader::Reader;
+use crate::body::delivery::stream::Delivery;
+use crate::body::service::BodyService;
+use crate::origin::response::OriginResponse;
+use crate::reason::Reason;
+use crate::reason::served::Served;
+use crate::request::ProxyRequest;
+
+/// The name of this cache in `Cache-Status`.
+pub(crate) const CACHE_NAME: &str = "straightway";
+
+/// The response for a client, with its conditions and range applied.
+#[derive(Debug)]
+pub struct ProxyResponse {
+    /// Status and fields.
+    pub head: Response<()>,
+    /// The bytes to send.
+    pub body: ProxyBody,
+    /// How it came about.
+    pub result: CacheResult,
+}
+
+/// The bytes of a [`ProxyResponse`].
+#[derive(Debug)]
+pub enum ProxyBody {
+    /// None.
+    Empty,
+    /// None, because no range lies inside a body of this length. The server explains the 416.
+    Unsatisfiable(u64),
+    /// A range of an object in the cache, which the server can send without a copy.
+    Stored(StoredBody),
+    /// Bytes that are all in memory.
+    Bytes(Bytes),
+    /// Bytes from any source.
+    Stream(Delivery),
+}
+
+/// A range of a stored body.
+#[derive(Debug)]
+pub struct StoredBody {
+    /// The whole body.
+    pub object: Object,
+    /// The bytes to send.
+    pub range: Range<u64>,
+    pub(crate) bodies: Arc<BodyService>,
+    /// The request that it answers.
+    pub(crate) request: Arc<ProxyRequest>,
+}
+
+/// How a response came about.
+#[derive(Debug, Clone, Copy)]
+pub struct CacheResult {
+    /// For the client.
+    pub status: CacheStatus,
+    /// For the operator.
+    pub served: Served,
+    /// Why it is not a fresh hit. `None`: it is one.
+    pub reason: Option<Reason>,
+}
+
+impl CacheResult {
+    /// A response that is not a fresh hit.
+    pub(crate) fn new(status: CacheStatus, served: Served, reason: Reason) -> Self {
+        let status = if reason.is_detail() { status.detail(reason.name()) } else { status };
+        Self { status, served, reason: Some(reason) }
+    }
+
+    pub(crate) fn hit(head: &Stored, served: Served, now: Timestamp) -> Self {
+        let reason = if matches!(served, Served::Hit) { None } else { Some(Reason::Expired) };
+        Self { status: CacheStatus::hit(head.freshness().ttl_seconds(now)), served, reason }
+    }
+
+    /// A stale response stands in for an origin that failed.
+    pub(crate) fn origin_error(head: &Stored, now: Timestamp) -> Self {
+        Self::new(Self::hit(head, Served::Stale, now).status, Served::Stale, Reason::OriginError)
+    }
+
+    pub(crate) fn joined(status: CacheStatus, reason: Reason) -> Self {
+        Self::new(status.collapsed(true), Served::Joined, reason)
+    }
+
+    pub(crate) fn bypass(why: Forward, reason: Reason) -> Self {
+        let status = CacheStatus::forwarded(why);
+        let status = if why == Forward::Method { status } else { status.detail(reason.name()) };
+        Self { status, served: Served::Bypass, reason: Some(reason) }
+    }
+}
+
+impl ProxyResponse {
+    pub(crate) fn new(
+        request: &ProxyRequest,
+        mut head: Response<()>,
+        body: ProxyBody,
+        result: CacheResult,
+    ) -> Self {
+        // A member stores the origin's own words, and maps them for its clients.
+        if !request.client.is_member
+            && let Some(location) = head.headers_mut().get_mut(LOCATION)
+            && let Some(mapped) = request.route.map_location(
+                location,
+                &request.original.host,
+                &request.target,
+                &request.scheme(),
+            )
+        {
+            *location = mapped;
+        }
+        request.cookies.add_to(head.headers_mut());
+        // After the entries of upstream caches.
+        head.headers_mut().append(CACHE_STATUS, result.status.to_value(CACHE_NAME));
+        Self { head, body, result }
+    }
+
+    /// Says that a hit was only one step of an answer that came about in another way.
+    pub(crate) fn restate(&mut self, served: Served, reason: Reason) {
+        self.result = CacheResult::new(self.result.status, served, reason);
+        if let Entry::Occupied(mut lines) = self.head.headers_mut().entry(CACHE_STATUS)
+            && let Some(own) = lines.iter_mut().last()
+        {
+            *own = self.result.status.to_value(CACHE_NAME);
+        }
+    }
+
+    /// A response of the origin for this client alone, which goes at the client's pace.
+    pub(crate) fn passed(
+        bodies: &Arc<BodyService>,
+        request: &Arc<ProxyRequest>,
+        response: OriginResponse,
+        result: CacheResult,
+    ) -> Self {
+        let OriginResponse { mut head, body, times, owner } = response;
+        // With the version of an older origin, the end of the connection would end a body of unknown length, whole or not.
+        head.version = Version::HTTP_11;
+        let body = if request.method == Method::HEAD || body.is_end_stream() {
+            ProxyBody::Empty
+        } else {
+            let len = body.size_hint().exact();
+            ProxyBody::Stream(Delivery::new(
+                Reader::passing(bodies, request, &head, times, body, owner),
+                len,
+            ))
+        };
+        Self::new(request, Response::from_parts(head, ()), body, result)
+    }
+}
+
+impl ProxyBody {
+    /// The bytes as a stream; `None` if there are none.
+    pub fn into_delivery(self) -> Option<Delivery> {
+        match self {
+            Self::Empty | Self::Unsatisfiable(_) => None,
+            Self::Stored(body) => body.rest(0),
+            Self::Bytes(bytes) => Some(Delivery::of(bytes)),
+            Self::Stream(delivery) => Some(delivery),
+        }
+    }
+}
+
+impl StoredBody {
+    /// The bytes after the first `sent` ones, for a server that cannot go on with the object: from the origin, if the object is damaged
+    /// or the cache needs its space. `None`: the object is no response of an origin.
+    pub fn rest(self, sent: u64) -> Option<Delivery> {
+        let Self { object, range, bodies, request } = self;
+        let len = range.end - range.start - sent;
+        Some(Delivery::new(Reader::continuing(&bodies, &request, object, range, sent)?, Some(len)))
+    }
+}

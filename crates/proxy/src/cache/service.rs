@@ -1,0 +1,47 @@
+//! [`HttpCache`]: the layer that decides which response answers a request, and what a response does to the stored ones.
+use std::sync::Arc;
+
+use straightway_cache::Purge;
+use straightway_cluster::catalogue::Scope;
+
+use crate::body::service::BodyService;
+use crate::cache::heat::Heat;
+use crate::request::ProxyRequest;
+
+/// The cache of the responses of origins. The steps of a request are in the files beside this one.
+#[derive(Debug)]
+pub(crate) struct HttpCache {
+    pub(crate) bodies: Arc<BodyService>,
+    pub(super) heat: Heat,
+}
+
+impl HttpCache {
+    pub(crate) fn new(bodies: BodyService) -> Self {
+        Self { heat: Heat::new(bodies.store.capacity()), bodies: Arc::new(bodies) }
+    }
+
+    /// Removes the stored responses with a key, and keeps those in flight from being stored. Returns as how many purges that
+    /// counts in the in-flight table.
+    pub(crate) async fn invalidate(&self, key: &str) -> u64 {
+        let what = Purge::Key(key.to_owned());
+        self.bodies.in_flight.outdate(&what);
+        self.bodies.store.invalidate(key).await;
+        self.bodies.in_flight.outdate(&what);
+        2
+    }
+
+    /// Removes the names and other forms that a mirror keeps of a URL, on all members.
+    pub(crate) async fn invalidate_forms(&self, key: &str) {
+        let prefix = format!("{key}#");
+        self.bodies.in_flight.outdate(&Purge::Prefix(prefix.clone()));
+        self.bodies.store.remove_variants(key).await;
+        if let Some(members) = &self.bodies.origins.members {
+            members.remove(Scope::Prefix, &prefix).await;
+        }
+    }
+
+    /// Removes the stored responses for a request, which the origin no longer sends.
+    pub(crate) async fn invalidate_stale(&self, request: &ProxyRequest) {
+        Box::pin(self.bodies.store.remove(request.key())).await;
+    }
+}

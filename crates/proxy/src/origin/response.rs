@@ -1,0 +1,74 @@
+//! [`OriginResponse`]: a response of an origin or of another member, as the layers above get it.
+use http::header::CONTENT_RANGE;
+use http::{StatusCode, response};
+use http_body::Body as _;
+use straightway_caching::{ContentRange, Stored, Times, Timestamp, remove_hop_by_hop};
+
+use crate::request::ProxyRequest;
+use crate::request::mirrored::VERIFIED;
+use crate::store::responses::now;
+use crate::upstream::{OriginBody, SignedIn};
+
+/// The extension of a response to a request with a body, which cannot be sent again.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct HadBody;
+
+/// A response of an origin, after the route's changes and without the fields of its connection.
+#[derive(Debug)]
+pub(crate) struct OriginResponse {
+    pub(crate) head: response::Parts,
+    pub(crate) body: OriginBody,
+    pub(crate) times: Times,
+    /// The member that it came through.
+    pub(crate) owner: Option<u64>,
+}
+
+impl OriginResponse {
+    /// Every response of an origin or a member enters here.
+    pub(super) fn new(
+        request: &ProxyRequest,
+        response: http::Response<OriginBody>,
+        requested: Timestamp,
+        owner: Option<u64>,
+    ) -> Self {
+        let (mut head, body) = response.into_parts();
+        remove_hop_by_hop(&mut head.headers);
+        if owner.is_some() && request.is_step() {
+            // It speaks of the other member's slices.
+            head.headers.remove(VERIFIED);
+        }
+        request.cookies.note(&head.headers);
+        Self { head, body, times: Times::new(requested, now()), owner }
+    }
+
+    /// Whether it came over a connection that the origin has signed in, so that it is for one client whatever it says.
+    pub(crate) fn is_signed_in(&self) -> bool {
+        self.head.extensions.get::<SignedIn>().is_some()
+    }
+
+    /// The range of a 206, and the length of the whole body if that is known.
+    pub(crate) fn extent(&self) -> (Option<ContentRange>, Option<u64>) {
+        let part = match self.head.status {
+            StatusCode::PARTIAL_CONTENT => self.head.headers.get(CONTENT_RANGE),
+            _ => None,
+        };
+        let part = part.and_then(|range| ContentRange::parse(range.as_bytes()));
+        (part, part.map_or(self.body.size_hint().exact(), |part| Some(part.complete_len())))
+    }
+
+    /// A stored head as this 304 or 206 updates it.
+    pub(crate) fn update(&self, request: &ProxyRequest, head: &Stored) -> Stored {
+        head.updated(
+            request.policy(),
+            &request.head(),
+            &(&self.head).into(),
+            self.times.requested,
+            self.times.received,
+        )
+    }
+
+    /// Whether this 304 or 206 may add to a stored response: only if it could be stored as a whole response to this request.
+    pub(crate) fn may_extend(&self, request: &ProxyRequest, head: &Stored) -> bool {
+        !self.is_signed_in() && request.may_store(&self.update(request, head))
+    }
+}

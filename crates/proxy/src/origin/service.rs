@@ -1,0 +1,180 @@
+//! [`OriginService`]: the one way by which a request reaches an origin, or the member that owns its response.
+use std::sync::Arc;
+
+use http::Request;
+use http_body::Body as _;
+use straightway_cluster::Cluster;
+
+use super::peers::Peers;
+use super::response::OriginResponse;
+use crate::request::ProxyRequest;
+use crate::route::RouteSettings;
+use crate::store::responses::now;
+use crate::upstream::counters::OriginStats;
+use crate::upstream::{
+    OriginBody, OriginClient, OriginError, RequestBody, fields, keep_refusal_private,
+    make_immutable,
+};
+
+/// The lowest layer of the proxy. It knows no cache.
+#[derive(Debug)]
+pub(crate) struct OriginService {
+    /// One for each network thread.
+    clients: Box<[OriginClient]>,
+    /// The cluster that this node is a member of.
+    pub(crate) members: Option<Peers>,
+}
+
+/// Where a request goes first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Via {
+    /// To the member of the cluster that owns the response, if that is another one.
+    Owner,
+    Origin,
+}
+
+impl OriginService {
+    pub(crate) fn new(clients: Vec<OriginClient>, cluster: Option<Cluster>) -> Self {
+        Self { clients: clients.into(), members: cluster.map(Peers::new) }
+    }
+
+    /// See [`OriginClient::prepare`].
+    pub(crate) fn prepare(&self, routes: &[RouteSettings], tls: &Arc<rustls::ClientConfig>) {
+        for client in &self.clients {
+            client.prepare(routes, tls);
+        }
+    }
+
+    /// Adds the counters of each origin.
+    pub(crate) fn add_counts_to(&self, totals: &mut Vec<OriginStats>) {
+        for client in &self.clients {
+            client.counters().add_to(totals);
+        }
+    }
+
+    /// Sends `outgoing` on behalf of `request`.
+    pub(crate) async fn send(
+        &self,
+        request: &ProxyRequest,
+        outgoing: Request<RequestBody>,
+        via: Via,
+    ) -> Result<OriginResponse, OriginError> {
+        if via == Via::Owner
+            && self.members.is_some()
+            && let Some(response) = Box::pin(self.send_to_owner(request, &outgoing)).await
+        {
+            return Ok(response);
+        }
+        let requested = now();
+        let response = match request.origin() {
+            Some(origin) => origin.send(request, outgoing.into_parts().0).await?,
+            None if request.route.settings.changes_caching() => {
+                Box::pin(self.send_and_change(request, outgoing)).await?
+            }
+            None => self.client_for(request).send(&request.route, outgoing).await?,
+        };
+        Ok(OriginResponse::new(request, response, requested, None))
+    }
+
+    /// Asks the origin of a route with `follow_redirects`, `immutable` or `unkeyed_query`.
+    async fn send_and_change(
+        &self,
+        request: &ProxyRequest,
+        outgoing: Request<RequestBody>,
+    ) -> Result<http::Response<OriginBody>, OriginError> {
+        let (client, route) = (self.client_for(request), &*request.route);
+        if !fields::only_reads(outgoing.method(), outgoing.headers())
+            || !outgoing.body().is_end_stream()
+        {
+            return client.send(route, outgoing).await;
+        }
+        let mut response = if route.settings.follow_redirects {
+            let had_credentials = request.head().has_credentials();
+            client
+                .send_and_follow(route, outgoing, &request.redirect, had_credentials, now())
+                .await?
+        } else {
+            client.send(route, outgoing).await?
+        };
+        let (status, headers) = (response.status(), response.headers_mut());
+        if route.settings.immutable {
+            make_immutable(request.policy(), &request.as_get(), status, headers, now());
+        }
+        if !route.settings.unkeyed_query.is_empty() {
+            keep_refusal_private(request.policy(), status, headers);
+        }
+        Ok(response)
+    }
+
+    /// Sends a copy of `outgoing` to the member that owns the response. `None`: this node has to ask the origin.
+    pub(crate) fn send_to_owner<'a>(
+        &'a self,
+        request: &'a ProxyRequest,
+        outgoing: &Request<RequestBody>,
+    ) -> impl Future<Output = Option<OriginResponse>> + use<'a> {
+        // Copied here, because a future that holds a reference to a body could not be sent to another thread.
+        let asked = self.members_for(request).map(|members| (members, request.to_member(outgoing)));
+        async move {
+            let ((members, outgoing), requested) = (asked?, now());
+            let (response, owner) =
+                ask_owner(members, self.client_for(request), request, outgoing).await?;
+            Some(OriginResponse::new(request, response, requested, Some(owner)))
+        }
+    }
+
+    /// The cluster, if this request may go to another member of it.
+    pub(crate) fn members_for(&self, request: &ProxyRequest) -> Option<&Peers> {
+        self.members.as_ref().filter(|_| !request.client.is_member && !request.signs_in())
+    }
+
+    /// The number of network threads.
+    pub(crate) fn threads(&self) -> usize {
+        self.clients.len().max(1)
+    }
+
+    pub(crate) fn client_for(&self, request: &ProxyRequest) -> &OriginClient {
+        &self.clients[request.client.worker % self.clients.len()]
+    }
+
+    /// Awaits the next bytes of a body. Fails if the member `owner` sends none, and another one has taken its place.
+    pub(crate) async fn while_owner<T>(
+        &self,
+        request: &ProxyRequest,
+        owner: Option<u64>,
+        read: impl Future<Output = Result<T, OriginError>>,
+    ) -> Result<T, OriginError> {
+        let replaced = async {
+            match self.members.as_ref().zip(owner) {
+                Some((members, owner)) => {
+                    Box::pin(members.owner_replaced(request.placement(), owner)).await;
+                }
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            read = read => read,
+            () = replaced => Err(OriginError::TimedOut),
+        }
+    }
+}
+
+/// The response of the member that owns it, and that member's number. `None`: this node has to ask the origin.
+async fn ask_owner(
+    members: &Peers,
+    client: &OriginClient,
+    request: &ProxyRequest,
+    mut outgoing: Request<RequestBody>,
+) -> Option<(http::Response<OriginBody>, u64)> {
+    let key = request.placement();
+    let (owner, way) = members.owner(key, &request.route.settings)?;
+    members.mark(owner, outgoing.headers_mut());
+    let client = client.to_members();
+    let sent = tokio::select! {
+        sent = client.send(&way, outgoing) => sent,
+        () = members.owner_replaced(key, owner) => Err(OriginError::TimedOut),
+    };
+    let failed = |error: &OriginError| tracing::debug!(key, %error, "the member that owns a response failed; asking the origin");
+    let mut response = sent.inspect_err(failed).ok()?;
+    (!members.may_be_purged(response.headers_mut())).then_some((response, owner))
+}

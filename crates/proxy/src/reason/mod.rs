@@ -1,0 +1,106 @@
+//! [`Reason`]: why a response behind a route was not a fresh hit.
+mod diagnosis;
+pub(crate) mod refusals;
+pub(crate) mod served;
+pub(crate) mod too_large;
+
+use serde::{Deserialize, Serialize};
+
+macro_rules! reasons {
+    ($($(#[$doc:meta])* $variant:ident = $name:literal,)*) => {
+        /// Why a response behind a route was not a fresh hit.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+        #[repr(u8)]
+        pub enum Reason {
+            $($(#[$doc])* #[serde(rename = $name)] $variant,)*
+        }
+
+        impl Reason {
+            /// All of them, in the order of their numbers.
+            pub const ALL: [Self; [$($name),*].len()] = [$(Self::$variant),*];
+
+            /// The name in `Cache-Status`, in metrics and in the access log.
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $name,)*
+                }
+            }
+        }
+    };
+}
+
+reasons! {
+    /// Nothing was stored for the URL.
+    NotYetStored = "not-yet-stored",
+    /// Responses were stored for the URL, but for other values of the fields that `Vary` names.
+    NewVariant = "new-variant",
+    /// The response was stored in slices, and a wanted one was not among them.
+    MissingSlice = "missing-slice",
+    /// The lifetime of the stored response was over.
+    Expired = "expired",
+    /// The origin names no lifetime, and none can be guessed.
+    NoLifetime = "no-lifetime",
+    /// The response has `no-cache`, so it is revalidated before each use.
+    NoCache = "no-cache",
+    /// The lifetime of the response is zero, or its `Age` has used it up.
+    StaleOnArrival = "stale-on-arrival",
+    /// The response has `no-store`.
+    NoStore = "no-store",
+    /// The response has `private`.
+    Private = "private",
+    /// The request has credentials, and nothing says that the response is the same for other users.
+    Credentials = "credentials",
+    /// The body is longer than the largest object.
+    TooLarge = "too-large",
+    /// Responses with this status are not stored, or only with a lifetime.
+    Status = "status",
+    /// The response has `Vary: *`.
+    VaryAll = "vary-all",
+    /// The body is a stream of events.
+    Stream = "stream",
+    /// The response is a range that cannot be stored as a slice.
+    Range = "range",
+    /// The origin has answered a condition of the client, without a body.
+    Conditional = "conditional",
+    /// The response to `HEAD` has no body to store.
+    Head = "head",
+    /// The request has another method than `GET` and `HEAD`, or a body.
+    Method = "method",
+    /// The request has `no-store`.
+    RequestNoStore = "request-no-store",
+    /// The request asks for a newer response than the stored one.
+    RequestNoCache = "request-no-cache",
+    /// The route has `cache = false`.
+    CacheOff = "cache-off",
+    /// A mirror does not cache this path.
+    PassedOn = "passed-on",
+    /// A mirror has made the response itself.
+    OwnAnswer = "own-answer",
+    /// A mirror could not read the index that has the digest of the file.
+    Unverified = "unverified",
+    /// Another member of the cluster keeps the response, and this one relays it.
+    OtherMember = "other-member",
+    /// Something was purged while the origin answered, or another request is storing the same response.
+    Superseded = "superseded",
+    /// The cache could not take the response: it lacks space or memory, or its disk fails.
+    CannotStore = "cannot-store",
+    /// A stored response could not answer after all.
+    Unusable = "unusable",
+    /// The origin has failed.
+    OriginError = "origin-error",
+}
+
+impl Reason {
+    /// Whether `Cache-Status` names it in `detail`. The others are the usual course of caching, which `fwd` describes.
+    pub fn is_detail(self) -> bool {
+        !matches!(
+            self,
+            Self::NotYetStored
+                | Self::NewVariant
+                | Self::MissingSlice
+                | Self::Expired
+                | Self::RequestNoCache
+                | Self::Method
+        )
+    }
+}

@@ -1,0 +1,533 @@
+//! [`ProxyRequest`]: a client's request, and the one place where it is changed for the origin.
+mod cookies;
+pub(crate) mod mirrored;
+
+use std::borrow::Cow;
+use std::net::IpAddr;
+use std::sync::{Arc, LazyLock, OnceLock};
+
+use futures_util::future::BoxFuture;
+use http::header::{
+    AUTHORIZATION, CACHE_CONTROL, HOST, HeaderMap, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH,
+    IF_UNMODIFIED_SINCE, RANGE,
+};
+use http::uri::{PathAndQuery, Scheme};
+use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri};
+use straightway_caching::{
+    NotStored, Policy, RequestDirectives, RequestHead, ResponseHead, Stored,
+};
+use straightway_mirrors::{Hasher, Preset};
+
+use crate::redact::redacted;
+use crate::request::cookies::Cookies;
+use crate::request::mirrored::{Mirrored, Step};
+use crate::route::{OriginAddress, Route, Target, has_host_characters};
+use crate::upstream::{
+    ForwardedFor, LastRedirect, OriginBody, OriginError, RequestBody, fields, no_body, signs_in,
+};
+
+/// The fields that make a request conditional.
+pub(crate) static CONDITIONS: [HeaderName; 4] =
+    [IF_MATCH, IF_NONE_MATCH, IF_MODIFIED_SINCE, IF_UNMODIFIED_SINCE];
+/// The fields of a client that a revalidation in the background keeps. They say nothing about the user.
+const HARMLESS: [&str; 5] = ["accept", "accept-encoding", "accept-language", "user-agent", "via"];
+/// Longest host with its port (RFC 1035 §2.3.4). Each link of a rewritten document repeats it.
+const MAX_HOST_BYTES: usize = 260;
+
+/// Answers the requests of a step in place of the servers of its route.
+pub(crate) trait Origin: std::fmt::Debug + Send + Sync {
+    /// Returns when the head of the response is here.
+    fn send(
+        self: Arc<Self>,
+        request: &ProxyRequest,
+        outgoing: http::request::Parts,
+    ) -> BoxFuture<'_, Result<Response<OriginBody>, OriginError>>;
+}
+
+/// A request behind a route.
+#[derive(Debug)]
+pub struct ProxyRequest {
+    pub(crate) route: Arc<Route>,
+    pub(crate) target: Target,
+    pub(crate) original: OriginalTarget,
+    pub(crate) method: Method,
+    /// The target URI, by which references in responses are resolved.
+    pub(crate) uri: Uri,
+    /// The client's fields, without those that an origin must not believe.
+    pub(crate) headers: HeaderMap,
+    pub(crate) client: ClientInfo,
+    /// Whether a signature may cover the range and the conditions, so that they must not be changed.
+    pub(crate) is_signed: bool,
+    /// Those of all responses that this request has caused.
+    pub(crate) cookies: Cookies,
+    /// Set if a mirror makes the request on behalf of a client.
+    pub(crate) mirrored: Option<Box<Mirrored>>,
+    /// `None`: the servers of the route are asked.
+    origin: Option<Arc<dyn Origin>>,
+    /// Where the origin has redirected it to.
+    pub(crate) redirect: LastRedirect,
+    /// Made on first use, because most hits do not need them.
+    upstream: OnceLock<UpstreamFields>,
+}
+
+/// The target of a request before its route changed it.
+#[derive(Debug, Clone)]
+pub(crate) struct OriginalTarget {
+    pub(crate) path_and_query: PathAndQuery,
+    pub(crate) host: HeaderValue,
+}
+
+/// What the server knows about the client of a request.
+#[derive(Debug, Clone, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
+pub struct ClientInfo {
+    /// The client's address, as the socket, a trusted proxy or a member reports it.
+    pub address: Option<IpAddr>,
+    /// Whether the client uses HTTPS, by the same report.
+    pub is_https: bool,
+    /// Whether another member of the cluster asks, because this one owns the response.
+    pub is_member: bool,
+    /// Whether the host of a `POST` is an address that the node listens on, so that the client has not made it up.
+    pub names_listener: bool,
+    /// The node's token, if reading needed one. Another member asks for it too.
+    pub token: Option<HeaderValue>,
+    /// The number of the network thread that serves the client.
+    pub worker: usize,
+    /// Whether the client's socket can send slices of the cache's mapping.
+    pub takes_mapped: bool,
+}
+
+#[derive(Debug)]
+struct UpstreamFields {
+    forwarded: HeaderMap,
+    /// The same after the route's `request_headers`, if it has any.
+    changed: Option<HeaderMap>,
+}
+
+impl ProxyRequest {
+    /// A request for `host`, with its port. The caller has removed the fields that end with the client's connection or are meant for
+    /// the node.
+    pub fn new(
+        route: Arc<Route>,
+        host: &str,
+        method: Method,
+        uri: Uri,
+        mut headers: HeaderMap,
+        client: ClientInfo,
+    ) -> Self {
+        let target = route.target(host, &uri);
+        let is_keyed = route.settings.unkeyed_query.is_empty();
+        let query = target.path_and_query.query().filter(|query| is_keyed || signs_fields(query));
+        let is_signed = is_signed(&headers, query);
+        fields::remove_unreliable(&mut headers, is_signed);
+        if route.settings.immutable && !is_signed && fields::only_reads(&method, &headers) {
+            fields::remove_directives(&mut headers);
+        }
+        let original = OriginalTarget {
+            path_and_query: uri.path_and_query().cloned().unwrap_or(PathAndQuery::from_static("/")),
+            host: HeaderValue::from_str(host).unwrap_or(HeaderValue::from_static("")),
+        };
+        // Only changes and their invalidations look at it.
+        let uri = if matches!(method, Method::GET | Method::HEAD) {
+            uri
+        } else {
+            Uri::try_from(target.key.as_str()).unwrap_or(uri)
+        };
+        Self {
+            route,
+            target,
+            original,
+            method,
+            uri,
+            headers,
+            client,
+            is_signed,
+            cookies: Cookies::default(),
+            mirrored: None,
+            origin: None,
+            redirect: LastRedirect::default(),
+            upstream: OnceLock::new(),
+        }
+    }
+
+    /// The route that takes it.
+    pub fn route(&self) -> &Route {
+        &self.route
+    }
+
+    /// The host and the target, as the client has named them.
+    pub fn client_url(&self) -> (&str, &str) {
+        (self.original.host.to_str().unwrap_or_default(), self.original.path_and_query.as_str())
+    }
+
+    /// The key of its responses in the cache.
+    pub fn key(&self) -> &str {
+        &self.target.key
+    }
+
+    /// Whether it is a step of a login that holds for a connection, and so needs a [`Handshake`](crate::Handshake).
+    pub fn signs_in(&self) -> bool {
+        signs_in(&self.headers)
+    }
+
+    /// The request that revalidates a stored response in the background, for no client.
+    pub(crate) fn for_background(&self, stale: &Stored) -> Self {
+        let selecting = stale.selecting();
+        let is_kept =
+            |name: &HeaderName| HARMLESS.contains(&name.as_str()) || selecting.contains_key(name);
+        let kept = self.headers.iter().filter(|(name, _)| is_kept(name));
+        self.derived(Method::GET, kept.map(|(name, value)| (name.clone(), value.clone())).collect())
+    }
+
+    /// The request for one step of a mirror, for the same client. `at` is the path of the resource at this node.
+    pub(crate) fn for_mirror(
+        &self,
+        at: PathAndQuery,
+        target: Target,
+        (mirrored, origin): (Mirrored, Arc<dyn Origin>),
+        method: Method,
+        headers: HeaderMap,
+    ) -> Self {
+        let original = OriginalTarget { path_and_query: at, host: self.original.host.clone() };
+        Self {
+            target,
+            original,
+            mirrored: Some(Box::new(mirrored)),
+            origin: Some(origin),
+            ..self.derived(method, headers)
+        }
+    }
+
+    fn derived(&self, method: Method, headers: HeaderMap) -> Self {
+        Self {
+            route: self.route.clone(),
+            target: self.target.clone(),
+            original: self.original.clone(),
+            method,
+            uri: self.uri.clone(),
+            headers,
+            client: self.client.clone(),
+            is_signed: false,
+            cookies: Cookies::default(),
+            mirrored: self.mirrored.clone(),
+            origin: self.origin.clone(),
+            redirect: LastRedirect::default(),
+            upstream: OnceLock::new(),
+        }
+    }
+
+    /// Whether the origin would get both requests for the same URL, and with the same credentials.
+    pub(crate) fn asks_like(&self, other: &Self) -> bool {
+        let credentials =
+            |request: &Self| request.mirrored.as_ref().and_then(|own| own.credentials.clone());
+        self.target.path_and_query == other.target.path_and_query
+            && credentials(self) == credentials(other)
+            && self.head().has_same_credentials(&other.head())
+    }
+
+    /// The length of a body that a mirror has learned before it asks for it.
+    pub(crate) fn expected_len(&self) -> Option<u64> {
+        match &self.mirrored.as_ref()?.step {
+            Step::Body(name) => name.len,
+            _ => None,
+        }
+    }
+
+    /// What answers it in place of the servers of its route.
+    pub(crate) fn origin(&self) -> Option<Arc<dyn Origin>> {
+        self.origin.clone()
+    }
+
+    /// Whether the node has made it as one step towards a client's response. Its origin then behaves well: it has no long polls, states
+    /// every lifetime, and an error says nothing about the next response.
+    pub(crate) fn is_step(&self) -> bool {
+        self.origin.is_some()
+    }
+
+    /// The URL and the digest by which clients may know the body of a step.
+    pub(crate) fn names_of_body(&self) -> impl Iterator<Item = String> {
+        self.mirrored.iter().flat_map(|own| {
+            [own.located.target.key.clone()]
+                .into_iter()
+                .chain(own.step.digest().map(ToString::to_string))
+        })
+    }
+
+    /// The preset of its route, if that is a mirror.
+    pub(crate) fn preset(&self) -> Option<&'static dyn Preset> {
+        self.route.settings.mirror.as_ref().map(|mirror| mirror.preset)
+    }
+
+    /// Whether a mirror asks for a body that several names may share.
+    pub(crate) fn is_for_shared_body(&self) -> bool {
+        self.mirrored.as_ref().is_some_and(|own| matches!(own.step, Step::Body(_)))
+    }
+
+    /// Whether a mirror asks for a response that is for one client's credentials alone.
+    pub(crate) fn is_personal(&self) -> bool {
+        self.mirrored.as_ref().is_some_and(|own| own.is_personal())
+    }
+
+    /// Whether an error may be a service's way to end a client's access: it no longer lists the file, or redirects to a login.
+    pub(crate) fn is_refused_by(&self, error: &OriginError) -> bool {
+        matches!(error, OriginError::NotLinked(_) | OriginError::Forbidden(_)) && self.is_personal()
+    }
+
+    /// Whether an answer ends the access to the stored response. The rules of caching keep the response after these, so it would be
+    /// served while it is revalidated, and in the next outage.
+    pub(crate) fn loses_access(&self, answer: Result<StatusCode, &OriginError>) -> bool {
+        match answer {
+            Ok(status) => {
+                status == StatusCode::UNAUTHORIZED
+                    && self.mirrored.is_some()
+                    && !self.is_for_shared_body()
+            }
+            Err(error) => self.is_refused_by(error),
+        }
+    }
+
+    /// The key by which a member of a cluster owns the response. Members hash the rest of a mirror's keys each with its own secret.
+    pub(crate) fn placement(&self) -> &str {
+        match &self.mirrored {
+            Some(own) if self.key().starts_with(&own.located.target.key) => &own.located.target.key,
+            _ => self.key(),
+        }
+    }
+
+    /// The URL for the log: without the query, which may hold a signature.
+    pub(crate) fn logged_url(&self) -> Cow<'_, str> {
+        let url = self.mirrored.as_ref().map_or(self.key(), |own| &own.located.target.key);
+        redacted(url.split('?').next().unwrap_or(url))
+    }
+
+    /// The scheme and host by which the client reaches the node.
+    pub(crate) fn node_url(&self) -> String {
+        let host =
+            self.original.host.to_str().ok().filter(|host| {
+                (1..=MAX_HOST_BYTES).contains(&host.len()) && has_host_characters(host)
+            });
+        format!("{}://{}", self.scheme(), host.unwrap_or("localhost").to_ascii_lowercase())
+    }
+
+    /// Begins to check the whole body of a response with these fields. `None`: no mirror has been promised a digest for it.
+    pub(crate) fn hasher(&self, fields: &HeaderMap, len: Option<u64>) -> Option<Box<Hasher>> {
+        // The digest in a name is that of another response's body.
+        self.mirrored.as_ref().filter(|own| !matches!(own.step, Step::Name))?;
+        mirrored::hasher(fields, len)
+    }
+
+    pub(crate) fn policy(&self) -> &Policy {
+        &self.route.settings.policy
+    }
+
+    /// The request as the rules of caching see it.
+    pub(crate) fn head(&self) -> RequestHead<'_> {
+        self.client_head().sent_as(self.sent())
+    }
+
+    /// As [`Self::head`], with the method `GET`.
+    pub(crate) fn as_get(&self) -> RequestHead<'_> {
+        RequestHead::new(&Method::GET, &self.uri, &self.headers).sent_as(self.sent())
+    }
+
+    /// The request as the client sent it, for its own directives, conditions and range.
+    pub(crate) fn client_head(&self) -> RequestHead<'_> {
+        RequestHead::new(&self.method, &self.uri, &self.headers)
+    }
+
+    /// Whether a response is the one for this request, by `Vary` and the scheme.
+    pub(crate) fn fits(&self, head: &Stored) -> bool {
+        self.policy().select(self.sent_for(head), &[head]).is_some()
+    }
+
+    /// As [`Self::head`], to ask only whether this response may answer the request.
+    pub(crate) fn head_for(&self, head: &Stored) -> RequestHead<'_> {
+        self.client_head().sent_as(self.sent_for(head))
+    }
+
+    /// As [`Self::sent`], as far as the fields matter for this response. Most hits depend on the scheme alone, and format no field.
+    fn sent_for(&self, head: &Stored) -> &HeaderMap {
+        static SCHEMES: LazyLock<[HeaderMap; 2]> = LazyLock::new(|| {
+            ["http", "https"].map(|scheme| {
+                HeaderMap::from_iter([(
+                    fields::X_FORWARDED_PROTO,
+                    HeaderValue::from_static(scheme),
+                )])
+            })
+        });
+        if self.changes_fields() || head.is_never_fresh() || head.varies() {
+            return self.sent();
+        }
+        &SCHEMES[usize::from(self.client.is_https)]
+    }
+
+    fn changes_fields(&self) -> bool {
+        let changes = &self.route.settings.request_headers;
+        !changes.set.is_empty() || !changes.remove.is_empty()
+    }
+
+    /// Whether a whole response with this head could be stored if the origin sent it to a `GET` with the fields of this request.
+    pub(crate) fn may_store(&self, head: &Stored) -> bool {
+        self.refusal_of(head).is_none()
+    }
+
+    /// The reason for which [`Self::may_store`] says no.
+    pub(crate) fn refusal_of(&self, head: &Stored) -> Option<NotStored> {
+        let whole = ResponseHead { status: head.status(), headers: head.headers() };
+        let at = head.times().requested;
+        self.policy().store(&self.as_get(), &whole, at, at).err()
+    }
+
+    /// The fields that the origin gets.
+    pub(crate) fn sent(&self) -> &HeaderMap {
+        let upstream = self.upstream();
+        upstream.changed.as_ref().unwrap_or(&upstream.forwarded)
+    }
+
+    /// The fields with which a request to an origin or a member begins. The route's `request_headers` are applied last, by the node that
+    /// asks the origin.
+    pub(crate) fn forwarded(&self) -> HeaderMap {
+        self.upstream().forwarded.clone()
+    }
+
+    fn upstream(&self) -> &UpstreamFields {
+        self.upstream.get_or_init(|| {
+            let settings = &self.route.settings;
+            let mut forwarded = self.headers.clone();
+            forwarded.insert(HOST, self.target.host.clone());
+            // A folder has the same files for all clients. A registry would make its links by these fields.
+            if settings.mirror.is_none()
+                && settings
+                    .origins
+                    .iter()
+                    .any(|origin| matches!(origin, OriginAddress::Server { .. }))
+            {
+                self.tell_of_client(&mut forwarded);
+            }
+            let changed = self.changes_fields().then(|| {
+                let mut changed = forwarded.clone();
+                settings.request_headers.apply(&mut changed);
+                changed
+            });
+            UpstreamFields { forwarded, changed }
+        })
+    }
+
+    fn tell_of_client(&self, fields: &mut HeaderMap) {
+        let host = &self.original.host;
+        let is_told = !self.method.is_safe() || fields::is_host_in_key(host, &self.route.settings);
+        let from = ForwardedFor {
+            peer: self.client.address,
+            scheme: self.scheme(),
+            host: (is_told && !host.is_empty()).then(|| host.clone()),
+        };
+        fields::forward(fields, &from);
+    }
+
+    /// Whether a response that shows the client's host may be stored for others. The origin learns the host with every unsafe method.
+    pub(crate) fn has_trusted_host(&self) -> bool {
+        self.client.names_listener
+            || fields::is_host_in_key(&self.original.host, &self.route.settings)
+    }
+
+    /// The scheme that the client uses.
+    pub(crate) fn scheme(&self) -> Scheme {
+        if self.client.is_https { Scheme::HTTPS } else { Scheme::HTTP }
+    }
+
+    pub(crate) fn directives(&self) -> RequestDirectives {
+        if self.headers.contains_key(CACHE_CONTROL) {
+            RequestDirectives::of(&self.headers)
+        } else {
+            RequestDirectives::default()
+        }
+    }
+
+    /// The range that the origin would be asked for.
+    pub(crate) fn range(&self) -> Option<&HeaderValue> {
+        self.sent().get(RANGE).filter(|_| self.method == Method::GET)
+    }
+
+    /// The request for the origin, with these fields.
+    pub(crate) fn to_origin(
+        &self,
+        method: Method,
+        headers: HeaderMap,
+        body: RequestBody,
+    ) -> Request<RequestBody> {
+        let mut request = Request::new(body);
+        *request.method_mut() = method;
+        *request.uri_mut() = Uri::from(self.target.path_and_query.clone());
+        *request.headers_mut() = headers;
+        request
+    }
+
+    /// The same request for another member of the cluster.
+    pub(crate) fn to_member(&self, request: &Request<RequestBody>) -> Request<RequestBody> {
+        let mut copy =
+            self.to_origin(request.method().clone(), request.headers().clone(), no_body());
+        *copy.uri_mut() = Uri::from(self.original.path_and_query.clone());
+        *copy.extensions_mut() = request.extensions().clone();
+        copy.headers_mut().insert(HOST, self.original.host.clone());
+        if let Some(mirrored) = &self.mirrored {
+            self.tell_of_client(copy.headers_mut());
+            mirrored.tell_member(copy.headers_mut());
+        }
+        if let Some(token) = &self.client.token {
+            copy.headers_mut().insert(AUTHORIZATION, token.clone());
+        }
+        copy
+    }
+}
+
+/// Whether the signature in a query covers other fields than `Host`. If not, it holds for every range and condition.
+fn signs_fields(query: &str) -> bool {
+    query.split('&').filter_map(|one| one.split_once('=')).any(|(name, fields)| {
+        name.to_ascii_lowercase().ends_with("-signedheaders") && fields != "host"
+    })
+}
+
+/// Whether a request has a signature of an object store, or one of RFC 9421.
+fn is_signed(headers: &HeaderMap, query: Option<&str>) -> bool {
+    const SCHEMES: [&str; 6] = ["AWS", "GOOG", "OSS", "SharedKey", "Signature", "HMAC"];
+    const PARAMETERS: [&str; 2] = ["X-Amz-Signature=", "X-Goog-Signature="];
+    let begins = |text: &[u8], starts: &[&str]| {
+        starts.iter().any(|start| {
+            text.get(..start.len()).is_some_and(|text| text.eq_ignore_ascii_case(start.as_bytes()))
+        })
+    };
+    // One pass over the names is cheaper than a search for each.
+    let signs = |name: &HeaderName| match name.as_str() {
+        "signature" => true,
+        "authorization" => begins(headers[name].as_bytes(), &SCHEMES),
+        _ => false,
+    };
+    headers.keys().any(signs)
+        || query
+            .is_some_and(|query| query.split('&').any(|one| begins(one.as_bytes(), &PARAMETERS)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::route::RouteSettings;
+
+    #[test]
+    fn an_origin_learns_the_host_if_the_response_is_not_stored_for_others() {
+        let route = Arc::new(Route::new(RouteSettings::new(vec!["http://app".parse().unwrap()])));
+        for (method, told) in [(Method::GET, false), (Method::POST, true)] {
+            let (uri, client) =
+                (Uri::from_static("/"), ClientInfo { is_https: true, ..ClientInfo::default() });
+            let request = ProxyRequest::new(
+                route.clone(),
+                "any.example",
+                method,
+                uri,
+                HeaderMap::new(),
+                client,
+            );
+            assert_eq!(request.sent()["x-forwarded-proto"], "https");
+            assert_eq!(request.sent().contains_key("x-forwarded-host"), told);
+        }
+    }
+}

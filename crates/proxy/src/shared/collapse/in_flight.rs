@@ -1,0 +1,226 @@
+//! The table of requests to origins that are in flight, so that clients that want the same response share one.
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
+
+use parking_lot::Mutex;
+use straightway_cache::Purge;
+use straightway_caching::{CacheStatus, Failure, Stored};
+use tokio::sync::watch;
+
+use crate::request::ProxyRequest;
+use crate::shared::sharing::CachedResponse;
+use crate::shared::transfer::purge_mark::PurgeMark;
+use crate::shared::transfer::shared_body::SharedBody;
+use crate::upstream::OriginError;
+
+/// The state of a fetch, for the clients that wait for it.
+#[derive(Debug, Clone)]
+pub(crate) enum FetchState {
+    /// No head yet.
+    Waiting,
+    /// The body is on its way, and is being stored.
+    Arriving(Arc<SharedBody>),
+    /// The origin has confirmed this response, or has sent its head with a first slice.
+    Stored(CachedResponse, CacheStatus),
+    /// The response is for the leader alone.
+    Unshared,
+    /// The response says nothing about what the others would get. They begin anew, together.
+    Retry,
+    /// The origin has failed, with this error if there is no response.
+    Failed(Failure, Option<Arc<OriginError>>),
+}
+
+/// A request to the origin that several clients can share.
+#[derive(Debug)]
+pub(crate) struct InFlight {
+    /// The request of the leader.
+    pub(crate) cause: Arc<ProxyRequest>,
+    /// A moment before the request is sent.
+    /// `None`: it entered the table with its response.
+    pub(crate) began: Option<Instant>,
+    state: watch::Sender<FetchState>,
+    mark: Arc<PurgeMark>,
+}
+
+impl InFlight {
+    /// Waits for the head of the response. The fetch counts the caller as a follower meanwhile.
+    pub(crate) async fn state(&self) -> FetchState {
+        let mut state = self.state.subscribe();
+        let known = state.wait_for(|state| !matches!(state, FetchState::Waiting)).await;
+        known.map_or(FetchState::Retry, |state| state.clone())
+    }
+
+    pub(crate) fn has_followers(&self) -> bool {
+        self.state.receiver_count() > 0
+    }
+
+    /// Returns once no client waits for the head, unless the head is here.
+    pub(crate) async fn abandoned(&self) {
+        self.state.closed().await;
+        if !self.is_waiting() {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    pub(crate) fn is_waiting(&self) -> bool {
+        matches!(*self.state.borrow(), FetchState::Waiting)
+    }
+
+    /// The body, while it is being stored.
+    pub(crate) fn arriving(&self) -> Option<Arc<SharedBody>> {
+        match &*self.state.borrow() {
+            FetchState::Arriving(body) if !body.is_settled() => Some(body.clone()),
+            _ => None,
+        }
+    }
+}
+
+/// The requests in flight, by the key of their response.
+#[derive(Debug, Default)]
+pub(crate) struct InFlightTable {
+    flights: Mutex<HashMap<String, Vec<Arc<InFlight>>>>,
+    /// Purges and invalidations so far. Only changed while `flights` is locked.
+    purges: AtomicU64,
+}
+
+/// A client's part in a fetch.
+pub(crate) enum Collapse {
+    /// This client sends the request.
+    Leader(LeaderGuard),
+    /// Another client has sent it.
+    Follower(Arc<InFlight>),
+    /// Something was purged since the client looked for a stored response, so it must look again.
+    Outdated,
+}
+
+impl InFlightTable {
+    /// To be read before a stored response is looked for.
+    pub(crate) fn purges(&self) -> u64 {
+        self.purges.load(Ordering::Acquire)
+    }
+
+    /// Joins a fetch that `fits`, or begins one. `purges`: as they were before the client looked for a stored response.
+    pub(crate) fn enter(
+        self: &Arc<Self>,
+        key: &str,
+        request: &Arc<ProxyRequest>,
+        purges: Option<u64>,
+        fits: impl Fn(&InFlight) -> bool,
+    ) -> Collapse {
+        self.enter_as(Some(Instant::now()), key, request, purges, fits)
+    }
+
+    /// As [`Self::enter`], with the value for [`InFlight::began`].
+    pub(crate) fn enter_as(
+        self: &Arc<Self>,
+        began: Option<Instant>,
+        key: &str,
+        request: &Arc<ProxyRequest>,
+        purges: Option<u64>,
+        fits: impl Fn(&InFlight) -> bool,
+    ) -> Collapse {
+        let mut flights = self.flights.lock();
+        if purges.is_some_and(|before| before != self.purges()) {
+            return Collapse::Outdated;
+        }
+        let flights = flights.entry(key.to_owned()).or_default();
+        if let Some(flight) = flights.iter().find(|flight| !flight.mark.is_purged() && fits(flight))
+        {
+            return Collapse::Follower(flight.clone());
+        }
+        let state = watch::Sender::new(FetchState::Waiting);
+        let cause = request.clone();
+        let flight = Arc::new(InFlight { cause, began, state, mark: Arc::default() });
+        flights.push(flight.clone());
+        Collapse::Leader(LeaderGuard { table: self.clone(), key: key.to_owned(), flight })
+    }
+
+    /// The newest body with this key that is being stored and whose head `fits`.
+    pub(crate) fn arriving(
+        &self,
+        key: &str,
+        fits: impl Fn(&Stored) -> bool,
+    ) -> Option<Arc<SharedBody>> {
+        let flights = self.flights.lock();
+        let mut bodies = flights.get(key)?.iter().rev().filter_map(|flight| flight.arriving());
+        bodies.find(|body| !body.is_outdated() && fits(&body.head))
+    }
+
+    pub(crate) fn contains(&self, key: &str) -> bool {
+        self.flights.lock().contains_key(key)
+    }
+
+    /// Keeps the responses in flight from being shared and stored, as far as a purge covers them.
+    pub(crate) fn outdate(&self, purged: &Purge) {
+        let flights = self.flights.lock();
+        self.purges.fetch_add(1, Ordering::AcqRel);
+        for (key, flight) in
+            flights.iter().flat_map(|(key, all)| all.iter().map(move |one| (key, one)))
+        {
+            match purged {
+                Purge::Key(purged) if key != purged => {}
+                Purge::Prefix(prefix) if !key.starts_with(prefix.as_str()) => {}
+                Purge::Tag(tag) => flight.mark.purge_tag(tag),
+                _ => flight.mark.purge(),
+            }
+        }
+    }
+}
+
+/// The leader's place in the table. Dropping it ends the fetch, and clients that still wait begin anew.
+#[derive(Debug)]
+pub(crate) struct LeaderGuard {
+    table: Arc<InFlightTable>,
+    key: String,
+    pub(crate) flight: Arc<InFlight>,
+}
+
+impl LeaderGuard {
+    /// Tells the followers the result. A purged response is not for them, because they may have come after the purge of its tag.
+    pub(crate) fn publish(&self, state: FetchState) {
+        let is_response = matches!(state, FetchState::Arriving(..) | FetchState::Stored(..));
+        let state = if is_response && self.is_outdated() { FetchState::Retry } else { state };
+        self.flight.state.send_if_modified(|known| {
+            *known = state;
+            // Mostly there is none to wake. A later follower finds the state without being notified.
+            self.flight.has_followers()
+        });
+    }
+
+    /// To be called with the head of the response before it is published.
+    pub(crate) fn learn_tags(&self, head: &Stored) {
+        self.flight.mark.learn_tags(&[head]);
+    }
+
+    /// As [`Self::learn_tags`], for a response that the origin has confirmed. Purges of its former tags cover it too.
+    pub(crate) fn learn_renewed_tags(&self, former: &Stored, head: &Stored) {
+        self.flight.mark.learn_tags(&[former, head]);
+    }
+
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.flight.mark.is_purged()
+    }
+
+    pub(crate) fn mark(&self) -> Arc<PurgeMark> {
+        self.flight.mark.clone()
+    }
+}
+
+impl Drop for LeaderGuard {
+    fn drop(&mut self) {
+        if let Entry::Occupied(mut flights) =
+            self.table.flights.lock().entry(std::mem::take(&mut self.key))
+        {
+            flights.get_mut().retain(|flight| !Arc::ptr_eq(flight, &self.flight));
+            if flights.get().is_empty() {
+                flights.remove();
+            }
+        }
+        if self.flight.is_waiting() {
+            self.publish(FetchState::Retry);
+        }
+    }
+}
