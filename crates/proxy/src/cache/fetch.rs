@@ -13,7 +13,7 @@ use http::{Extensions, Method, StatusCode};
 use straightway_caching::{CacheStatus, Failure, Forward, NotStored, Outcome, Storable, Stored};
 
 use self::refused::Obstacle;
-use self::step::{FirstBytes, Obtained, Step};
+use self::step::{FetchStep, FirstBytes, Obtained};
 use crate::body::fallback::Fallback;
 use crate::body::writer::{BodyWriter, warn_of_dropped_store};
 use crate::cache::heat::SMALL_BYTES;
@@ -54,12 +54,12 @@ pub(crate) struct Fetch {
     pub(crate) extensions: Extensions,
     /// Whether the client has waited for another one in vain.
     pub(crate) has_waited: bool,
-    pub(crate) owner: Owner,
+    pub(crate) owner: OwnerRole,
 }
 
 /// The part of the member that owns the response, if that is another one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Owner {
+pub(crate) enum OwnerRole {
     /// It is asked first if the response may be shared, and this member keeps a copy.
     Supplies,
     /// It has sent the response, which is only copied if it is small.
@@ -90,7 +90,7 @@ impl Fetch {
             refused: None,
             extensions: Extensions::new(),
             has_waited: false,
-            owner: Owner::Supplies,
+            owner: OwnerRole::Supplies,
         }
     }
 
@@ -121,7 +121,7 @@ impl Fetch {
             *outgoing.extensions_mut() = self.extensions.clone();
             let is_shared = self.guard.is_some() || self.request.method == Method::HEAD;
             let via =
-                if is_shared && self.owner != Owner::Failed { Via::Owner } else { Via::Origin };
+                if is_shared && self.owner != OwnerRole::Failed { Via::Owner } else { Via::Origin };
             let answer = self.cache.bodies.origins.send(&self.request, outgoing, via).await;
             if self.request.loses_access(answer.as_ref().map(|response| response.head.status)) {
                 self.cache.invalidate_stale(&self.request).await;
@@ -131,8 +131,8 @@ impl Fetch {
                 Err(error) => self.failed(error)?,
             };
             match step {
-                Step::Done(obtained) => return Ok(obtained),
-                Step::Repeat(plan) => self.plan = plan,
+                FetchStep::Done(obtained) => return Ok(obtained),
+                FetchStep::Repeat(plan) => self.plan = plan,
             }
         }
     }
@@ -143,9 +143,9 @@ impl Fetch {
         response: OriginResponse,
     ) -> Result<ProxyResponse, ProxyError> {
         match self.store(response).await {
-            Step::Done(obtained) => self.finish(obtained).await,
+            FetchStep::Done(obtained) => self.finish(obtained).await,
             // Only a changed request is repeated.
-            Step::Repeat(_) => Err(OriginError::Replaced.into()),
+            FetchStep::Repeat(_) => Err(OriginError::Replaced.into()),
         }
     }
 
@@ -164,7 +164,8 @@ impl Fetch {
                 }
             }
             Obtained::Own(response, reason) => {
-                let is_miss = self.request.method == Method::HEAD || self.owner == Owner::Relays;
+                let is_miss =
+                    self.request.method == Method::HEAD || self.owner == OwnerRole::Relays;
                 let served = if is_miss { Served::Miss } else { Served::Bypass };
                 let result = CacheResult::new(self.status(response.head.status), served, reason);
                 Ok(ProxyResponse::passed(&self.cache.bodies, &self.request, *response, result))
@@ -173,7 +174,7 @@ impl Fetch {
     }
 
     /// Decides what a response means for the stale one.
-    async fn examine(&mut self, response: OriginResponse) -> Step {
+    async fn examine(&mut self, response: OriginResponse) -> FetchStep {
         let (request, status) = (self.request.clone(), response.head.status);
         if let Some(step) = self.serve_stale(Failure::Status(status), None) {
             return step;
@@ -181,11 +182,11 @@ impl Fetch {
         if let Some(plan) =
             self.plan.in_slices(&request, status, self.cache.bodies.store.slice_len())
         {
-            return Step::Repeat(plan);
+            return FetchStep::Repeat(plan);
         }
         if let Some(hint) = self.plan.blame(&request, status) {
             self.blamed = Some(hint);
-            return Step::Repeat(Plan::AS_SENT);
+            return FetchStep::Repeat(Plan::AS_SENT);
         }
         if let Some(hint) = self.blamed.take().filter(|_| status.as_u16() < 400) {
             self.cache.bodies.hints.note(request.key(), hint);
@@ -205,7 +206,7 @@ impl Fetch {
             }
             Outcome::Replaced => self.store(response).await,
             Outcome::Repeat if self.plan.revalidates() => {
-                Step::Repeat(self.plan.without_revalidation())
+                FetchStep::Repeat(self.plan.without_revalidation())
             }
             Outcome::Outdated(_) => {
                 self.remove_stale(status).await;
@@ -221,7 +222,7 @@ impl Fetch {
     }
 
     /// The origin has confirmed the stale response. Other clients learn of it only if the message could have been stored itself.
-    async fn revalidated(&mut self, stale: CachedResponse, response: OriginResponse) -> Step {
+    async fn revalidated(&mut self, stale: CachedResponse, response: OriginResponse) -> FetchStep {
         let status = self.status(response.head.status);
         let may_extend = response.may_extend(&self.request, &stale.head);
         let head = response.update(&self.request, &stale.head);
@@ -244,7 +245,7 @@ impl Fetch {
             self.refuse_update(&confirmed.head)
         };
         let result = CacheResult::new(status, Served::Revalidated, reason);
-        Step::cached(Grant::caused(confirmed, response.head.headers), result, None)
+        FetchStep::cached(Grant::caused(confirmed, response.head.headers), result, None)
     }
 
     /// Gives a stored response the head that the origin has confirmed.
@@ -262,7 +263,7 @@ impl Fetch {
     }
 
     /// Stores a new response, if that is allowed and possible.
-    async fn store(&mut self, response: OriginResponse) -> Step {
+    async fn store(&mut self, response: OriginResponse) -> FetchStep {
         let (request, status) = (self.request.clone(), response.head.status);
         // The rules must see whether the range was asked for with `If-Range`.
         let sliced: Option<HeaderMap> = self.plan.slices().then(|| {
@@ -290,7 +291,7 @@ impl Fetch {
             self.cache.bodies.note_too_large(&request, len, limit);
         }
         // A copy of a personal response would outlast a refusal that only the owner has seen.
-        let is_left_to_owner = self.owner == Owner::Relays
+        let is_left_to_owner = self.owner == OwnerRole::Relays
             && status.is_success()
             && len.is_none_or(|len| len > SMALL_BYTES)
             || response.owner.is_some() && request.is_personal();
@@ -319,7 +320,7 @@ impl Fetch {
             Ok(Storable::Part(..)) if !is_too_long => (response, Obstacle::Range),
             // Without a safe validator, ranges can only be cut from a whole body.
             Err(NotStored::Part) if part.is_some() && !is_too_long && self.plan.slices() => {
-                return Step::Repeat(self.plan.without_range());
+                return FetchStep::Repeat(self.plan.without_range());
             }
             Err(rule @ (NotStored::Part | NotStored::RequestNoStore | NotStored::Method))
                 if !is_too_long =>
@@ -345,7 +346,7 @@ impl Fetch {
         head: Stored,
         len: Option<u64>,
         mut response: OriginResponse,
-    ) -> Result<Step, Box<OriginResponse>> {
+    ) -> Result<FetchStep, Box<OriginResponse>> {
         let Some(writer) = self.begin_body(head, len).await else { return Err(Box::new(response)) };
         let (shared, fields) =
             (writer.shared().clone(), std::mem::take(&mut response.head.headers));
@@ -360,7 +361,7 @@ impl Fetch {
             CacheResult::new(status.stored(), Served::Miss, reason)
         };
         writer.start(response, self.is_for_client);
-        Ok(Step::cached(Grant::caused(shared.into(), fields), result, Some(first_bytes)))
+        Ok(FetchStep::cached(Grant::caused(shared.into(), fields), result, Some(first_bytes)))
     }
 
     async fn begin_body(&mut self, head: Stored, len: Option<u64>) -> Option<BodyWriter> {
@@ -434,7 +435,7 @@ impl Fetch {
     }
 
     /// Gives a response to this client alone, or repeats the request if the client would have got another one.
-    fn pass(&mut self, response: OriginResponse, obstacle: Obstacle) -> Step {
+    fn pass(&mut self, response: OriginResponse, obstacle: Obstacle) -> FetchStep {
         let (status, reason) = (response.head.status, self.refuse(&response, obstacle));
         let is_about_request = matches!(status.as_u16(), 206 | 304 | 412 | 416);
         let is_outdated = self.guard.as_ref().is_some_and(LeaderGuard::is_outdated);
@@ -445,7 +446,7 @@ impl Fetch {
         });
         self.guard = None;
         if self.plan == Plan::AS_SENT || self.plan.suits(&self.request, status) {
-            return Step::own(response, reason);
+            return FetchStep::own(response, reason);
         }
         if !is_outdated
             && self.plan.changes_range(&self.request)
@@ -453,11 +454,11 @@ impl Fetch {
         {
             self.cache.bodies.hints.note(self.request.key(), Hint::KeepRange);
         }
-        Step::Repeat(Plan::AS_SENT)
+        FetchStep::Repeat(Plan::AS_SENT)
     }
 
     /// No response has come.
-    fn failed(&mut self, error: OriginError) -> Result<Step, ProxyError> {
+    fn failed(&mut self, error: OriginError) -> Result<FetchStep, ProxyError> {
         let error = Arc::new(error);
         if let Some(step) = self.serve_stale(Failure::Unreachable, Some(&error)) {
             tracing::debug!(key = self.request.key(), %error, "a stale response is served");
@@ -467,7 +468,7 @@ impl Fetch {
             && let Some(hint) = self.plan.blame(&self.request, StatusCode::BAD_GATEWAY)
         {
             self.blamed = Some(hint);
-            return Ok(Step::Repeat(Plan::AS_SENT));
+            return Ok(FetchStep::Repeat(Plan::AS_SENT));
         }
         self.cache.bodies.refusals.note_failure(&self.request, &error);
         self.publish(FetchState::Failed(Failure::Unreachable, Some(error.clone())));
@@ -475,7 +476,7 @@ impl Fetch {
     }
 
     /// Lets the stale response stand in for an origin that has failed, if that is allowed.
-    fn serve_stale(&self, how: Failure, error: Option<&Arc<OriginError>>) -> Option<Step> {
+    fn serve_stale(&self, how: Failure, error: Option<&Arc<OriginError>>) -> Option<FetchStep> {
         let stale = self
             .stale
             .as_ref()
@@ -484,7 +485,7 @@ impl Fetch {
         self.note_outage(how, error.map(Arc::as_ref));
         self.publish(FetchState::Failed(how, error.cloned()));
         let result = CacheResult::origin_error(grant.head(), now());
-        Some(Step::cached(grant, result, None))
+        Some(FetchStep::cached(grant, result, None))
     }
 
     fn publish(&self, state: FetchState) {

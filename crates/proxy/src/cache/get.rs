@@ -9,7 +9,7 @@ use straightway_caching::{CacheStatus, Forward, Lookup, Occasion};
 use tokio::time::{Instant, timeout_at};
 
 use crate::boxed;
-use crate::cache::fetch::{Fetch, Owner, failure};
+use crate::cache::fetch::{Fetch, OwnerRole, failure};
 use crate::cache::hot;
 use crate::cache::lookup::Candidate;
 use crate::cache::plan::Plan;
@@ -53,7 +53,7 @@ struct Miss {
     deadline: Instant,
     /// Whether it waits for no other client any more.
     is_alone: bool,
-    owner: Owner,
+    owner: OwnerRole,
 }
 
 impl HttpCache {
@@ -93,7 +93,7 @@ impl HttpCache {
             waits: 0,
             deadline,
             is_alone: false,
-            owner: Owner::Supplies,
+            owner: OwnerRole::Supplies,
         };
         boxed::in_place(|| miss.run(found, decision)).await
     }
@@ -218,12 +218,12 @@ impl Miss {
         // A mirror needs the body for the next outage.
         let for_others = self.waits > 0 && !self.is_alone || request.is_step();
         let plan = Plan::new(&cache, &request, stale.as_ref(), for_others);
-        let is_first_try = self.waits == 0 && self.owner == Owner::Supplies;
+        let is_first_try = self.waits == 0 && self.owner == OwnerRole::Supplies;
         if is_first_try && stale.is_none() && plan.is_shareable() && cache.should_relay(&request) {
             if let Some(answer) = self.relay(found, why).await {
                 return Some(answer);
             }
-            self.owner = Owner::Failed;
+            self.owner = OwnerRole::Failed;
         }
         let guard = if self.is_alone || request.method == Method::HEAD || !plan.is_shareable() {
             None

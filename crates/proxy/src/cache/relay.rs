@@ -9,7 +9,7 @@ use http::{Extensions, Method};
 use http_body::Body as _;
 use straightway_caching::{ContentRange, Forward};
 
-use crate::cache::fetch::{Fetch, Owner};
+use crate::cache::fetch::{Fetch, OwnerRole};
 use crate::cache::plan::Plan;
 use crate::cache::response::ProxyResponse;
 use crate::cache::service::HttpCache;
@@ -52,7 +52,7 @@ impl HttpCache {
         }
         let mut fetch = Fetch::new(self, request, Plan::AS_SENT, None, why, purges);
         fetch.extensions = std::mem::take(outgoing.extensions_mut());
-        fetch.owner = Owner::Relays;
+        fetch.owner = OwnerRole::Relays;
         Some(fetch.answer_with(response).await)
     }
 }

@@ -6,7 +6,7 @@ use http::header::{CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, HeaderMap};
 use http::{HeaderValue, Method, Response, StatusCode};
 use straightway_caching::{Answer, CacheStatus, Forward};
 
-use crate::body::delivery::reader::Reader;
+use crate::body::delivery::reader::DeliveryReader;
 use crate::body::delivery::stream::Delivery;
 use crate::body::fill::reader::SliceSource;
 use crate::body::service::BodyService;
@@ -156,12 +156,12 @@ impl Responder<'_> {
         Ok(ProxyBody::Stream(Delivery::multipart(parts, end, total)))
     }
 
-    fn reader(&self, body: CachedBody, range: Range<u64>) -> Reader {
-        Reader::new(self.bodies, self.request, self.grant.head().clone(), body, range)
+    fn reader(&self, body: CachedBody, range: Range<u64>) -> DeliveryReader {
+        DeliveryReader::new(self.bodies, self.request, self.grant.head().clone(), body, range)
     }
 
     /// A reader that has found its first bytes. Until the head is sent, the client can get another response in place of a cut one.
-    async fn open(&mut self, range: Range<u64>) -> Result<Reader, Unusable> {
+    async fn open(&mut self, range: Range<u64>) -> Result<DeliveryReader, Unusable> {
         let body = self.grant.body().clone();
         if let CachedBody::Arriving(arriving) = &body {
             let place = arriving.reader(range.start, arriving.len.map(|_| range.end));

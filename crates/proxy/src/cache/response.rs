@@ -9,7 +9,7 @@ use http_body::Body as _;
 use straightway_cache::Object;
 use straightway_caching::{CACHE_STATUS, CacheStatus, Forward, Stored, Timestamp};
 
-use crate::body::delivery::reader::Reader;
+use crate::body::delivery::reader::DeliveryReader;
 use crate::body::delivery::stream::Delivery;
 use crate::body::service::BodyService;
 use crate::origin::response::OriginResponse;
@@ -147,7 +147,7 @@ impl ProxyResponse {
         } else {
             let len = body.size_hint().exact();
             ProxyBody::Stream(Delivery::new(
-                Reader::passing(bodies, request, &head, times, body, owner),
+                DeliveryReader::passing(bodies, request, &head, times, body, owner),
                 len,
             ))
         };
@@ -173,6 +173,9 @@ impl StoredBody {
     pub fn rest(self, sent: u64) -> Option<Delivery> {
         let Self { object, range, bodies, request } = self;
         let len = range.end - range.start - sent;
-        Some(Delivery::new(Reader::continuing(&bodies, &request, object, range, sent)?, Some(len)))
+        Some(Delivery::new(
+            DeliveryReader::continuing(&bodies, &request, object, range, sent)?,
+            Some(len),
+        ))
     }
 }

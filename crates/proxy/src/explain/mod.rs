@@ -22,7 +22,7 @@ use crate::reason::Reason;
 pub use crate::reason::refusals::Refusal;
 use crate::reason::served::Served;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{DIGEST, Step, set};
+use crate::request::mirrored::{DIGEST, MirrorStep, set};
 use crate::shared::sharing::{CachedResponse, Grant};
 use crate::upstream::OriginError;
 
@@ -68,7 +68,8 @@ impl<'a> Explainer<'a> {
             let finding = self.explain_step(&request).await;
             (request, finding)
         };
-        let is_name = request.mirrored.as_ref().is_some_and(|own| matches!(own.step, Step::Name));
+        let is_name =
+            request.mirrored.as_ref().is_some_and(|own| matches!(own.step, MirrorStep::Name));
         let Some(name) = first.stored.clone().filter(|name| is_name && name.status == 200) else {
             return first;
         };

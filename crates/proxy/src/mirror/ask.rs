@@ -17,7 +17,7 @@ use straightway_mirrors::{Digest, Form, Preset};
 use super::index::{self, Unread};
 use super::{document, fields, keys};
 use crate::mirror::service::MirrorService;
-use crate::request::mirrored::{DIGEST, LENGTH, Mirrored, Name, Step, WITNESS, set};
+use crate::request::mirrored::{BodyName, DIGEST, LENGTH, MirrorStep, Mirrored, WITNESS, set};
 use crate::request::{CONDITIONS, Origin, ProxyRequest};
 use crate::route::{Located, Target};
 use crate::upstream::fields::change_response;
@@ -82,7 +82,7 @@ impl Ask<'_> {
     ) -> Result<Response<OriginBody>, Unread> {
         let (step, resource) = (&self.mirrored.step, &self.mirrored.located.resource);
         let asked_tag = sent.get(IF_NONE_MATCH).cloned();
-        if matches!(step, Step::Body(name) if asked_tag.as_ref() == Some(&name.etag)) {
+        if matches!(step, MirrorStep::Body(name) if asked_tag.as_ref() == Some(&name.etag)) {
             let mut response = bare(StatusCode::NOT_MODIFIED);
             *response.headers_mut() = asked_tag.map(|tag| (ETAG, tag)).into_iter().collect();
             return Ok(response);
@@ -90,7 +90,7 @@ impl Ask<'_> {
         self.prepare(&mut sent);
         let destination = self.destination().await?;
         let followed = match step {
-            Step::Name => self.probe(&destination, sent).await,
+            MirrorStep::Name => self.probe(&destination, sent).await,
             _ => {
                 let (last, ask) =
                     (&self.request.redirect, self.send(&destination, &method, sent.clone()));
@@ -103,7 +103,7 @@ impl Ask<'_> {
         if is_file && followed.response.status().is_success() && method == Method::GET {
             self.examine_file(&followed, &mut kept).await?;
         }
-        if matches!(step, Step::Name) && followed.response.status() == StatusCode::OK {
+        if matches!(step, MirrorStep::Name) && followed.response.status() == StatusCode::OK {
             self.fetch_moved(&kept, asked_tag.as_ref()).await?;
         }
         let Followed { mut response, url, .. } = followed;
@@ -113,7 +113,7 @@ impl Ask<'_> {
                 document::receive(self.request, rewrite, asked_tag, url, response)
                     .map_err(Unread::Error)
             }
-            (Step::Name, _) => Ok(as_name(response)),
+            (MirrorStep::Name, _) => Ok(as_name(response)),
             _ => self.check_empty(&method, response).map_err(Unread::Error),
         }
     }
@@ -126,10 +126,10 @@ impl Ask<'_> {
             return document::prepare(sent);
         }
         let is_other_version = match &self.mirrored.step {
-            Step::Whole => return,
-            Step::Name => true,
+            MirrorStep::Whole => return,
+            MirrorStep::Name => true,
             // The origin does not know a tag that is made from the digest, and its response is compared with the name anyway.
-            Step::Body(name) => sent.get(IF_RANGE).is_some_and(|tag| tag != name.etag),
+            MirrorStep::Body(name) => sent.get(IF_RANGE).is_some_and(|tag| tag != name.etag),
         };
         for name in CONDITIONS.iter().chain([&IF_RANGE]).chain(is_other_version.then_some(&RANGE)) {
             sent.remove(name);
@@ -257,9 +257,9 @@ impl Ask<'_> {
         let is_page = stated.is_none() && fields::is_page(located, followed);
         match step {
             // Without a tag, the client gets a response of its own.
-            Step::Name if is_page => drop(kept.remove(ETAG)),
+            MirrorStep::Name if is_page => drop(kept.remove(ETAG)),
             // Without credentials, the name of a plain file only answers a `HEAD`.
-            Step::Name if located.resource.form == Form::File && credentials.is_none() => {}
+            MirrorStep::Name if located.resource.form == Form::File && credentials.is_none() => {}
             _ => self.identify(followed, stated, kept).await?,
         }
         // A file may have a wrong type. Its digest tells it from a page before it is stored.
@@ -280,9 +280,9 @@ impl Ask<'_> {
     ) -> Result<(), Unread> {
         let (message, in_path) =
             (followed.response.headers(), &self.mirrored.located.resource.digest);
-        let is_name = matches!(self.mirrored.step, Step::Name);
+        let is_name = matches!(self.mirrored.step, MirrorStep::Name);
         let promised = in_path.clone().or_else(|| stated.clone());
-        if let Step::Body(name) = &self.mirrored.step {
+        if let MirrorStep::Body(name) = &self.mirrored.step {
             let is_other = match (&name.digest, promised) {
                 (Some(named), Some(promised)) => {
                     named.algorithm() == promised.algorithm() && *named != promised
@@ -334,7 +334,7 @@ impl Ask<'_> {
         former: Option<&HeaderValue>,
     ) -> Result<(), Unread> {
         let path = &self.mirrored.located.place.path;
-        let moved = Name::of(kept).filter(|name| {
+        let moved = BodyName::of(kept).filter(|name| {
             former.is_some_and(|former| former != name.etag)
                 && name
                     .digest
@@ -342,7 +342,7 @@ impl Ask<'_> {
                     .is_some_and(|digest| self.preset.lasting_path(path, digest).is_some())
         });
         let Some(name) = moved else { return Ok(()) };
-        let body = Mirrored { step: Step::Body(name), ..self.mirrored.clone() };
+        let body = Mirrored { step: MirrorStep::Body(name), ..self.mirrored.clone() };
         let at = self.request.original.path_and_query.clone();
         let request =
             keys::request(self.mirrors, self.request, at, body, Method::GET, HeaderMap::new());

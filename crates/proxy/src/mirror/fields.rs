@@ -9,7 +9,7 @@ use straightway_caching::{Policy, ResponseDirectives, resolve_reference};
 use straightway_mirrors::{Class, Form, Preset};
 
 use super::keys::only;
-use crate::request::mirrored::{Mirrored, Step, set};
+use crate::request::mirrored::{MirrorStep, Mirrored, set};
 use crate::route::{Located, Route};
 use crate::upstream::{FOREVER, Followed};
 
@@ -49,7 +49,7 @@ pub(super) fn kept(
     followed: &Followed,
 ) -> HeaderMap {
     let (status, last) = (followed.response.status(), followed.response.headers());
-    let is_shared = matches!(mirrored.step, Step::Body(_)) && status.as_u16() < 400;
+    let is_shared = matches!(mirrored.step, MirrorStep::Body(_)) && status.as_u16() < 400;
     let mut fields = only(last, if is_shared { &OF_SHARED_BODY } else { &OF_CONTENT });
     if is_multipart(status, last) {
         fields.extend(only(last, &["content-type"]));
@@ -101,7 +101,7 @@ fn set_lifetime(fields: &mut HeaderMap, policy: &Policy, lifetime: Option<Durati
 }
 
 fn lifetime(policy: &Policy, mirrored: &Mirrored, followed: &Followed) -> Option<Duration> {
-    let (response, is_body) = (&followed.response, matches!(mirrored.step, Step::Body(_)));
+    let (response, is_body) = (&followed.response, matches!(mirrored.step, MirrorStep::Body(_)));
     match response.status() {
         StatusCode::OK | StatusCode::PARTIAL_CONTENT | StatusCode::NOT_MODIFIED => {}
         StatusCode::NOT_FOUND | StatusCode::GONE if !is_body => return policy.not_found_lifetime,

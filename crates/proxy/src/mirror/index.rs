@@ -14,7 +14,7 @@ use crate::error::ProxyError;
 use crate::mirror::service::MirrorService;
 use crate::reason::served::Served;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{Mirrored, Step};
+use crate::request::mirrored::{MirrorStep, Mirrored};
 use crate::route::{Located, Routed};
 use crate::shared::collapse::hints::Hint;
 use crate::upstream::OriginError;
@@ -98,7 +98,7 @@ async fn search(
     };
     let document = Mirrored {
         located: Arc::new(Located { resource, ..*located }),
-        step: Step::Whole,
+        step: MirrorStep::Whole,
         credentials: mirrored.credentials.clone(),
         listed: Arc::default(),
     };

@@ -18,7 +18,7 @@ use straightway_mirrors::{Algorithm, Form, Resource, Rewrite};
 use crate::hex;
 use crate::mirror::service::MirrorService;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{Mirrored, Step};
+use crate::request::mirrored::{MirrorStep, Mirrored};
 use crate::route::Target;
 use crate::upstream::OWN_AGENT;
 
@@ -49,7 +49,7 @@ pub(super) fn only(fields: &HeaderMap, names: &[&str]) -> HeaderMap {
 fn key(mirrors: &MirrorService, client: &ProxyRequest, mirrored: &Mirrored) -> String {
     let (url, resource) = (&mirrored.located.target.key, &mirrored.located.resource);
     match &mirrored.step {
-        Step::Body(name) => match &name.digest {
+        MirrorStep::Body(name) => match &name.digest {
             Some(digest)
                 if resource.form == Form::Blob && digest.algorithm() == Algorithm::Sha256 =>
             {
@@ -57,11 +57,11 @@ fn key(mirrors: &MirrorService, client: &ProxyRequest, mirrored: &Mirrored) -> S
             }
             _ => format!("{url}#body-{}", hash(mirrors, &[name.etag.as_bytes()])),
         },
-        Step::Name => match reader(client, mirrored) {
+        MirrorStep::Name => match reader(client, mirrored) {
             Some(reader) => format!("{url}#name-{}", hash(mirrors, &[&reader])),
             None => format!("{url}#name"),
         },
-        Step::Whole => match reader(client, mirrored) {
+        MirrorStep::Whole => match reader(client, mirrored) {
             None if has_one_form(resource) => url.clone(),
             reader => {
                 let links =

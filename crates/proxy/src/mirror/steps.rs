@@ -8,7 +8,7 @@ use super::visit::{Visit, answer_without_origin, locate};
 use crate::mirror::service::MirrorService;
 use crate::reason::Reason;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{Name, Step};
+use crate::request::mirrored::{BodyName, MirrorStep};
 use crate::route::Routed;
 use crate::upstream::OriginError;
 
@@ -63,6 +63,6 @@ impl Steps<'_> {
 
     /// The request for the body, after a name with these fields.
     pub(crate) fn after_name(&self, fields: &HeaderMap) -> Arc<ProxyRequest> {
-        self.0.request(Name::of(fields).map_or(Step::Whole, Step::Body), None)
+        self.0.request(BodyName::of(fields).map_or(MirrorStep::Whole, MirrorStep::Body), None)
     }
 }

@@ -19,13 +19,13 @@ use crate::mirror::service::MirrorService;
 use crate::reason::Reason;
 use crate::reason::served::Served;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{DIGEST, LENGTH, Mirrored, Name, Step, VERIFIED, WITNESS};
+use crate::request::mirrored::{BodyName, DIGEST, LENGTH, MirrorStep, Mirrored, VERIFIED, WITNESS};
 use crate::route::{Located, Routed};
 use crate::shared::collapse::hints::Hint;
 use crate::upstream::OriginError;
 
 /// How long a client waits for a silent origin while an earlier answer is stored. Some clients give up after ten seconds.
-const PATIENCE: Duration = Duration::from_secs(4);
+const SILENT_ORIGIN_TIMEOUT: Duration = Duration::from_secs(4);
 /// The fields by which a client chooses bytes. A shared body has no date that would mean anything for one of its names.
 const BY_TAG: [&str; 3] = ["range", "if-range", "if-none-match"];
 const BY_DATE: [&str; 3] = ["if-match", "if-modified-since", "if-unmodified-since"];
@@ -92,9 +92,9 @@ impl<'a> Visit<'a> {
         preset: &dyn Preset,
         mut located: Located,
         reads_cache: bool,
-    ) -> (Self, Option<Step>) {
+    ) -> (Self, Option<MirrorStep>) {
         let of_member =
-            client.client.is_member.then(|| Step::of_member(&client.headers, &mut located));
+            client.client.is_member.then(|| MirrorStep::of_member(&client.headers, &mut located));
         let is_at_origin = located.elsewhere.as_ref().is_none_or(|url| client.route.is_origin(url));
         // The index that has to link to a file may need them too.
         let mut credentials = preset
@@ -105,7 +105,7 @@ impl<'a> Visit<'a> {
         }
         let own = Mirrored {
             located: Arc::new(located),
-            step: Step::Whole,
+            step: MirrorStep::Whole,
             credentials,
             listed: Arc::default(),
         };
@@ -113,7 +113,7 @@ impl<'a> Visit<'a> {
     }
 
     /// Answers one step for another member, which makes the client's response itself.
-    async fn for_member(&self, step: Step) -> Answer {
+    async fn for_member(&self, step: MirrorStep) -> Answer {
         let mut fields = self.selection(&step);
         fields.extend(only(&self.client.headers, &["cache-control"]));
         let mirrored = Mirrored { step, ..self.own.clone() };
@@ -123,7 +123,7 @@ impl<'a> Visit<'a> {
     async fn run(&self) -> Answer {
         let (step, first) = self.first().await?;
         let mut response = match step {
-            Step::Name => self.by_name(first).await?,
+            MirrorStep::Name => self.by_name(first).await?,
             _ => first,
         };
         let fields = response.head.headers_mut();
@@ -138,14 +138,14 @@ impl<'a> Visit<'a> {
     }
 
     /// The first step, and the one without credentials whose stored response may take its place.
-    pub(super) fn first_steps(&self) -> (Step, Option<Mirrored>) {
+    pub(super) fn first_steps(&self) -> (MirrorStep, Option<Mirrored>) {
         let is_personal = self.own.credentials.is_some();
         let (own, for_all) = match self.own.located.resource.form {
-            Form::Blob => (Step::Name, is_personal.then_some(Step::Name)),
+            Form::Blob => (MirrorStep::Name, is_personal.then_some(MirrorStep::Name)),
             Form::File if is_personal || self.client.method == Method::HEAD => {
-                (Step::Name, Some(Step::Whole))
+                (MirrorStep::Name, Some(MirrorStep::Whole))
             }
-            _ => (Step::Whole, is_personal.then_some(Step::Whole)),
+            _ => (MirrorStep::Whole, is_personal.then_some(MirrorStep::Whole)),
         };
         (own, for_all.map(|step| Mirrored { step, credentials: None, ..self.own.clone() }))
     }
@@ -156,7 +156,7 @@ impl<'a> Visit<'a> {
     }
 
     /// The response to the first step. What was fetched without credentials serves everybody, if it cannot change or the origin fails.
-    async fn first(&self) -> Result<(Step, ProxyResponse), ProxyError> {
+    async fn first(&self) -> Result<(MirrorStep, ProxyResponse), ProxyError> {
         let (resource, is_anonymous) = (&self.own.located.resource, self.own.credentials.is_none());
         let (own, anonymous) = self.first_steps();
         let Some(anonymous) = anonymous else {
@@ -197,8 +197,8 @@ impl<'a> Visit<'a> {
                 fields.extend(len.map(|len| (CONTENT_LENGTH, len)));
                 return Ok(named);
             }
-            let Some(name) = Name::of(named.head.headers()) else {
-                return self.get_in_time(Step::Whole).await;
+            let Some(name) = BodyName::of(named.head.headers()) else {
+                return self.get_in_time(MirrorStep::Whole).await;
             };
             if !self.expects(&name) {
                 *named.head.status_mut() = StatusCode::PRECONDITION_FAILED;
@@ -208,7 +208,7 @@ impl<'a> Visit<'a> {
             let body = self.body_of(name, is_stored.then(|| named.head.headers())).await?;
             if !opens(&named, &body) {
                 drop(body);
-                return self.get_in_time(Step::Whole).await;
+                return self.get_in_time(MirrorStep::Whole).await;
             }
             if !is_outdated(&body) {
                 return Ok(joined(named, body));
@@ -217,14 +217,14 @@ impl<'a> Visit<'a> {
                 let is_changing = body.head.status() == StatusCode::CONFLICT;
                 return if is_changing { Err(OriginError::Replaced.into()) } else { Ok(body) };
             }
-            named = self.get(&self.request(Step::Name, Some("no-cache"))).await?;
+            named = self.get(&self.request(MirrorStep::Name, Some("no-cache"))).await?;
         }
     }
 
     /// Gets the body of a name. `stored` are its fields if it comes from the cache. It may then have answered a `HEAD`, so its version
     /// counts although the branch has moved since.
-    async fn body_of(&self, name: Name, stored: Option<&HeaderMap>) -> Answer {
-        let body = self.get(&self.request(Step::Body(name.clone()), None)).await?;
+    async fn body_of(&self, name: BodyName, stored: Option<&HeaderMap>) -> Answer {
+        let body = self.get(&self.request(MirrorStep::Body(name.clone()), None)).await?;
         let bound = stored.filter(|_| is_outdated(&body));
         let Some(request) = bound.and_then(|named| self.at_version(named, name)) else {
             return Ok(body);
@@ -235,12 +235,12 @@ impl<'a> Visit<'a> {
     }
 
     /// The request for a body by the path that it has in the version of its name.
-    fn at_version(&self, named: &HeaderMap, name: Name) -> Option<Arc<ProxyRequest>> {
+    fn at_version(&self, named: &HeaderMap, name: BodyName) -> Option<Arc<ProxyRequest>> {
         let (route, located) = (&self.client.route, &self.own.located);
         let path = self.client.preset()?.versioned_path(&located.place.path, named);
         let path = path.filter(|_| located.elsewhere.is_none())?;
         let at = format!("{}{path}", route.settings.path).parse().ok()?;
-        let (located, step) = (Arc::new(route.moved(located, path)?), Step::Body(name));
+        let (located, step) = (Arc::new(route.moved(located, path)?), MirrorStep::Body(name));
         let fields = self.selection(&step);
         let mirrored = Mirrored { located, step, ..self.own.clone() };
         Some(Arc::new(keys::request(self.mirrors, self.client, at, mirrored, Method::GET, fields)))
@@ -260,7 +260,7 @@ impl<'a> Visit<'a> {
         Some(response)
     }
 
-    fn expects(&self, name: &Name) -> bool {
+    fn expects(&self, name: &BodyName) -> bool {
         let lines = self.client.headers.get_all(IF_MATCH);
         let mut tags =
             lines.iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b',')).peekable();
@@ -269,10 +269,10 @@ impl<'a> Visit<'a> {
     }
 
     /// As [`Self::get`], but takes the stored response if the origin is silent. The revalidation then goes on without the client.
-    async fn get_in_time(&self, step: Step) -> Answer {
+    async fn get_in_time(&self, step: MirrorStep) -> Answer {
         let request = self.request(step.clone(), None);
         let mut getting = Box::pin(get(self.mirrors.clone(), request, self.reads_cache));
-        if let Ok(answer) = tokio::time::timeout(PATIENCE, getting.as_mut()).await {
+        if let Ok(answer) = tokio::time::timeout(SILENT_ORIGIN_TIMEOUT, getting.as_mut()).await {
             return answer;
         }
         let Some(stored) = self.stored(Mirrored { step, ..self.own.clone() }, true).await else {
@@ -300,7 +300,11 @@ impl<'a> Visit<'a> {
         get(self.mirrors.clone(), request.clone(), self.reads_cache).await
     }
 
-    pub(super) fn request(&self, step: Step, directive: Option<&'static str>) -> Arc<ProxyRequest> {
+    pub(super) fn request(
+        &self,
+        step: MirrorStep,
+        directive: Option<&'static str>,
+    ) -> Arc<ProxyRequest> {
         let mut fields = self.selection(&step);
         fields.extend(
             directive.map(|directive| (CACHE_CONTROL, HeaderValue::from_static(directive))),
@@ -310,19 +314,19 @@ impl<'a> Visit<'a> {
 
     pub(super) fn request_with(&self, mirrored: Mirrored, fields: HeaderMap) -> Arc<ProxyRequest> {
         // A name is stored as the response to a `GET`.
-        let is_name = matches!(mirrored.step, Step::Name);
+        let is_name = matches!(mirrored.step, MirrorStep::Name);
         let method = if is_name { Method::GET } else { self.client.method.clone() };
         let at = self.client.original.path_and_query.clone();
         Arc::new(keys::request(self.mirrors, self.client, at, mirrored, method, fields))
     }
 
     /// The client's range and conditions, as far as they apply to a step.
-    pub(super) fn selection(&self, step: &Step) -> HeaderMap {
+    pub(super) fn selection(&self, step: &MirrorStep) -> HeaderMap {
         let (located, sent) = (&self.own.located, &self.client.headers);
         let mut fields = match step {
-            Step::Name => return HeaderMap::new(),
-            Step::Body(_) => only(sent, &BY_TAG),
-            Step::Whole => only(sent, [BY_TAG, BY_DATE].as_flattened()),
+            MirrorStep::Name => return HeaderMap::new(),
+            MirrorStep::Body(_) => only(sent, &BY_TAG),
+            MirrorStep::Whole => only(sent, [BY_TAG, BY_DATE].as_flattened()),
         };
         // A client that was cut off for a wrong digest must not complete its wrong bytes, so it gets the whole file.
         let was_wrong = |key: &str| self.mirrors.cache.bodies.hints.has(key, Hint::WrongDigest);
@@ -339,7 +343,7 @@ impl<'a> Visit<'a> {
 }
 
 async fn get(mirrors: Arc<MirrorService>, request: Arc<ProxyRequest>, reads_cache: bool) -> Answer {
-    let is_name = request.mirrored.as_ref().is_some_and(|own| matches!(own.step, Step::Name));
+    let is_name = request.mirrored.as_ref().is_some_and(|own| matches!(own.step, MirrorStep::Name));
     if !reads_cache && !is_name {
         return mirrors.cache.pass(&request, Forward::Miss, Extensions::new()).await;
     }

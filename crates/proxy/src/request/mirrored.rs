@@ -17,16 +17,16 @@ pub(crate) const VERIFIED: HeaderName = HeaderName::from_static("straightway-ver
 /// What the origin's message called the bytes. A name has it if that message lacked the digest, and then opens only a body with the same
 /// value. A status of 200 alone proves nothing, because login pages have it too.
 pub(crate) const WITNESS: HeaderName = HeaderName::from_static("straightway-witness");
-/// In a request to another member: the [`Step`].
+/// In a request to another member: the [`MirrorStep`].
 const STEP: HeaderName = HeaderName::from_static("straightway-step");
-/// In such a request: the `ETag` of the [`Name`].
+/// In such a request: the `ETag` of the [`BodyName`].
 const VERSION: HeaderName = HeaderName::from_static("straightway-version");
 
 /// One request that a mirror makes of the cache, on behalf of a client.
 #[derive(Debug, Clone)]
 pub(crate) struct Mirrored {
     pub(crate) located: Arc<Located>,
-    pub(crate) step: Step,
+    pub(crate) step: MirrorStep,
     /// The client's `Authorization`. It is not among the fields: the key holds it instead, or a name has shown the right to read.
     pub(crate) credentials: Option<HeaderValue>,
     /// What the origin's index says about the file, once that was needed.
@@ -35,26 +35,26 @@ pub(crate) struct Mirrored {
 
 /// What is asked for.
 #[derive(Debug, Clone)]
-pub(crate) enum Step {
+pub(crate) enum MirrorStep {
     /// The head with its body.
     Whole,
     /// The head alone, which says that these credentials may read a certain body.
     Name,
     /// That body, which other names may share.
-    Body(Name),
+    Body(BodyName),
 }
 
 /// Identifies a body. Only the origin's answer to a client's own credentials makes one, so a digest is no password.
 #[derive(Debug, Clone)]
-pub(crate) struct Name {
+pub(crate) struct BodyName {
     /// A strong one. It is made from the digest, if there is one.
     pub(crate) etag: HeaderValue,
     pub(crate) digest: Option<Digest>,
     pub(crate) len: Option<u64>,
 }
 
-impl Name {
-    /// The name in the response to [`Step::Name`]. `None`: nothing identifies the body, so it cannot be shared.
+impl BodyName {
+    /// The name in the response to [`MirrorStep::Name`]. `None`: nothing identifies the body, so it cannot be shared.
     pub(crate) fn of(fields: &HeaderMap) -> Option<Self> {
         Self::with(fields.get(ETAG).filter(|tag| tag.as_bytes().starts_with(b"\""))?, fields)
     }
@@ -76,16 +76,16 @@ impl Name {
 impl Mirrored {
     /// Whether the response is for these credentials alone.
     pub(crate) fn is_personal(&self) -> bool {
-        self.credentials.is_some() && !matches!(self.step, Step::Body(_))
+        self.credentials.is_some() && !matches!(self.step, MirrorStep::Body(_))
     }
 
     /// Tells another member what is asked for.
     pub(crate) fn tell_member(&self, fields: &mut HeaderMap) {
         let step = match &self.step {
-            Step::Whole if self.located.resource.form == Form::Document(None) => "unchanged",
-            Step::Whole => "whole",
-            Step::Name => "name",
-            Step::Body(name) => {
+            MirrorStep::Whole if self.located.resource.form == Form::Document(None) => "unchanged",
+            MirrorStep::Whole => "whole",
+            MirrorStep::Name => "name",
+            MirrorStep::Body(name) => {
                 fields.insert(VERSION, name.etag.clone());
                 name.describe(fields);
                 "body"
@@ -96,7 +96,7 @@ impl Mirrored {
     }
 }
 
-impl Step {
+impl MirrorStep {
     /// The digest of the body that a name has led to.
     pub(crate) fn digest(&self) -> Option<&Digest> {
         match self {
@@ -114,7 +114,7 @@ impl Step {
             }
             b"whole" => Some(Self::Whole),
             b"name" => Some(Self::Name),
-            b"body" => Name::with(fields.get(VERSION)?, fields).map(Self::Body),
+            b"body" => BodyName::with(fields.get(VERSION)?, fields).map(Self::Body),
             _ => None,
         }
     }

@@ -20,7 +20,7 @@ use straightway_mirrors::{Hasher, Preset};
 
 use crate::redact::redacted;
 use crate::request::cookies::Cookies;
-use crate::request::mirrored::{Mirrored, Step};
+use crate::request::mirrored::{MirrorStep, Mirrored};
 use crate::route::{OriginAddress, Route, Target, has_host_characters};
 use crate::upstream::{
     ForwardedFor, LastRedirect, OriginBody, OriginError, RequestBody, fields, no_body, signs_in,
@@ -228,7 +228,7 @@ impl ProxyRequest {
     /// The length of a body that a mirror has learned before it asks for it.
     pub(crate) fn expected_len(&self) -> Option<u64> {
         match &self.mirrored.as_ref()?.step {
-            Step::Body(name) => name.len,
+            MirrorStep::Body(name) => name.len,
             _ => None,
         }
     }
@@ -260,7 +260,7 @@ impl ProxyRequest {
 
     /// Whether a mirror asks for a body that several names may share.
     pub(crate) fn is_for_shared_body(&self) -> bool {
-        self.mirrored.as_ref().is_some_and(|own| matches!(own.step, Step::Body(_)))
+        self.mirrored.as_ref().is_some_and(|own| matches!(own.step, MirrorStep::Body(_)))
     }
 
     /// Whether a mirror asks for a response that is for one client's credentials alone.
@@ -312,7 +312,7 @@ impl ProxyRequest {
     /// Begins to check the whole body of a response with these fields. `None`: no mirror has been promised a digest for it.
     pub(crate) fn hasher(&self, fields: &HeaderMap, len: Option<u64>) -> Option<Box<Hasher>> {
         // The digest in a name is that of another response's body.
-        self.mirrored.as_ref().filter(|own| !matches!(own.step, Step::Name))?;
+        self.mirrored.as_ref().filter(|own| !matches!(own.step, MirrorStep::Name))?;
         mirrored::hasher(fields, len)
     }
 

@@ -39,7 +39,7 @@ const PATIENCE: Duration = Duration::from_millis(250);
 const RETRY_PAUSE: Duration = Duration::from_secs(3);
 
 /// Reads a range of one version of a response.
-pub(crate) struct Reader {
+pub(crate) struct DeliveryReader {
     bodies: Arc<BodyService>,
     request: Arc<ProxyRequest>,
     /// `None`: the response is for this client alone, and cannot be resumed.
@@ -100,7 +100,7 @@ enum Source {
 }
 
 /// The result of reading from a source.
-enum Step {
+enum ReadStep {
     Bytes(Bytes),
     /// The source has changed, or has skipped bytes.
     Again,
@@ -109,7 +109,7 @@ enum Step {
     Lost(Option<OriginError>),
 }
 
-impl Reader {
+impl DeliveryReader {
     pub(crate) fn new(
         bodies: &Arc<BodyService>,
         request: &Arc<ProxyRequest>,
@@ -258,7 +258,7 @@ impl Reader {
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, OriginError> {
         while !self.rest.is_empty() {
             let step = match self.step().await {
-                Step::Bytes(last)
+                ReadStep::Bytes(last)
                     if self.slices.is_some()
                         && last.len() as u64 == self.rest.end - self.rest.start =>
                 {
@@ -267,7 +267,7 @@ impl Reader {
                 step => step,
             };
             let lost = match step {
-                Step::Bytes(bytes) => {
+                ReadStep::Bytes(bytes) => {
                     self.rest.start += bytes.len() as u64;
                     if let Some(checksum) = &mut self.checksum {
                         checksum.update(&bytes);
@@ -287,15 +287,15 @@ impl Reader {
                     // The length has become known meanwhile.
                     return Ok(Some([earlier, bytes].concat().into()));
                 }
-                Step::Again => continue,
-                Step::End if self.rest.end == u64::MAX => break,
-                Step::Lost(Some(error)) if error.is_final() => return Err(error),
+                ReadStep::Again => continue,
+                ReadStep::End if self.rest.end == u64::MAX => break,
+                ReadStep::Lost(Some(error)) if error.is_final() => return Err(error),
                 // The end of a slice, or of a range that the origin has shortened.
-                Step::End => {
+                ReadStep::End => {
                     self.source = Source::None;
                     continue;
                 }
-                Step::Lost(error) => error,
+                ReadStep::Lost(error) => error,
             };
             if std::mem::take(&mut self.lacks_checksum) {
                 self.checksum = Box::pin(self.checksum_of_stored()).await;
@@ -316,19 +316,19 @@ impl Reader {
     }
 
     /// Passes on the last bytes of a range of slices, unless the fill finds that the body does not have its digest.
-    async fn await_verdict(&mut self, last: Bytes) -> Step {
-        let Some(slices) = &self.slices else { return Step::Bytes(last) };
+    async fn await_verdict(&mut self, last: Bytes) -> ReadStep {
+        let Some(slices) = &self.slices else { return ReadStep::Bytes(last) };
         let own = || {
             let mut checksum = self.checksum.clone()?;
             checksum.update(&last);
             Some(checksum.finalize())
         };
         match slices.verdict().await {
-            None => Step::Bytes(last),
-            Some(DigestCheck::Right(checksum)) if own() == Some(checksum) => Step::Bytes(last),
-            Some(DigestCheck::Wrong) => Step::Lost(Some(OriginError::WrongDigest)),
+            None => ReadStep::Bytes(last),
+            Some(DigestCheck::Right(checksum)) if own() == Some(checksum) => ReadStep::Bytes(last),
+            Some(DigestCheck::Wrong) => ReadStep::Lost(Some(OriginError::WrongDigest)),
             // The origin's body is hashed instead, and compared with what the client has.
-            Some(_) => Step::Lost(None),
+            Some(_) => ReadStep::Lost(None),
         }
     }
 
@@ -419,18 +419,20 @@ impl Reader {
         Some(())
     }
 
-    async fn step(&mut self) -> Step {
+    async fn step(&mut self) -> ReadStep {
         match &mut self.source {
-            Source::None => Box::pin(self.open()).await.map_or(Step::Lost(None), |()| Step::Again),
+            Source::None => {
+                Box::pin(self.open()).await.map_or(ReadStep::Lost(None), |()| ReadStep::Again)
+            }
             Source::Object { object, stays: stays @ false, .. } if object.is_revoked() => {
                 *stays = true;
                 drop(Box::pin(self.resume(false)).await);
-                Step::Again
+                ReadStep::Again
             }
             Source::Object { object, base, stays } => {
                 let wanted = self.rest.start - *base..object.len().min(self.rest.end - *base);
                 if wanted.is_empty() {
-                    return Step::End;
+                    return ReadStep::End;
                 }
                 // A checksum would read the mapping on this thread, which must not wait for the disk.
                 let takes_mapped = self.request.client.takes_mapped
@@ -441,7 +443,7 @@ impl Reader {
                 self.read_ahead =
                     object.read_ahead(&(window.end..wanted.end), self.read_ahead, is_cold);
                 if let Some(bytes) = object.slice(window).filter(|_| !is_cold) {
-                    return Step::Bytes(bytes);
+                    return ReadStep::Bytes(bytes);
                 }
                 let read = || read_object(object, wanted, takes_mapped);
                 let read = if *stays {
@@ -452,9 +454,9 @@ impl Reader {
                 if matches!(read, Err(CacheError::Stalled)) && !std::mem::replace(stays, true) {
                     // The bytes are intact. If the origin cannot send them, they are worth the wait.
                     drop(Box::pin(self.resume(true)).await);
-                    return Step::Again;
+                    return ReadStep::Again;
                 }
-                read.map_or(Step::Lost(None), Step::Bytes)
+                read.map_or(ReadStep::Lost(None), ReadStep::Bytes)
             }
             Source::Shared { body, reader, base, patience, stays } => {
                 let Some(next) = read_shared(reader, patience).await else {
@@ -472,16 +474,16 @@ impl Reader {
                             *patience = Duration::MAX;
                         }
                     }
-                    return Step::Again;
+                    return ReadStep::Again;
                 };
                 if let Next::Bytes(bytes) = next {
-                    return Step::Bytes(bytes);
+                    return ReadStep::Bytes(bytes);
                 }
                 if matches!(next, Next::End) {
-                    return Step::End;
+                    return ReadStep::End;
                 }
                 if body.is_refused() {
-                    return Step::Lost(Some(OriginError::Refused(
+                    return ReadStep::Lost(Some(OriginError::Refused(
                         "the shared transfer was ended".into(),
                     )));
                 }
@@ -491,9 +493,9 @@ impl Reader {
                     }
                     self.source = Source::Object { object, base: *base, stays: false };
                 } else if std::mem::replace(stays, true) || !reader.stay() {
-                    return Step::Lost(None);
+                    return ReadStep::Lost(None);
                 }
-                Step::Again
+                ReadStep::Again
             }
             Source::Origin { body, unread, owner } => {
                 let mut bytes = std::mem::take(unread);
@@ -503,14 +505,14 @@ impl Reader {
                         match self.bodies.origins.while_owner(&self.request, *owner, frame).await {
                             // Trailers are not sent on.
                             Ok(Some(frame)) => frame.into_data().unwrap_or_default(),
-                            Ok(None) => return Step::End,
-                            Err(error) => return Step::Lost(Some(error)),
+                            Ok(None) => return ReadStep::End,
+                            Err(error) => return ReadStep::Lost(Some(error)),
                         };
                 }
                 bytes.truncate(
                     usize::try_from(self.rest.end - self.rest.start).unwrap_or(usize::MAX),
                 );
-                if bytes.is_empty() { Step::Again } else { Step::Bytes(bytes) }
+                if bytes.is_empty() { ReadStep::Again } else { ReadStep::Bytes(bytes) }
             }
         }
     }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_core::Stream;
 use futures_util::{StreamExt as _, stream};
 
-use super::reader::Reader;
+use super::reader::DeliveryReader;
 use crate::error::ProxyError;
 
 /// The bytes of a response for one client. It ends with an error unless it is complete.
@@ -17,7 +17,7 @@ pub struct Delivery {
 }
 
 impl Delivery {
-    pub(crate) fn new(reader: Reader, len: Option<u64>) -> Self {
+    pub(crate) fn new(reader: DeliveryReader, len: Option<u64>) -> Self {
         Self { bytes: Box::pin(read(reader)), len }
     }
 
@@ -26,7 +26,7 @@ impl Delivery {
     }
 
     /// Several ranges, each after its framing. `len` counts all bytes.
-    pub(crate) fn multipart(parts: Vec<(Bytes, Reader)>, end: Bytes, len: u64) -> Self {
+    pub(crate) fn multipart(parts: Vec<(Bytes, DeliveryReader)>, end: Bytes, len: u64) -> Self {
         let framing = |bytes| stream::iter([Ok(bytes)]);
         let parts = stream::iter(parts)
             .flat_map(move |(before, reader)| framing(before).chain(read(reader)));
@@ -39,7 +39,7 @@ impl Delivery {
     }
 }
 
-fn read(reader: Reader) -> impl Stream<Item = Result<Bytes, ProxyError>> + Send {
+fn read(reader: DeliveryReader) -> impl Stream<Item = Result<Bytes, ProxyError>> + Send {
     // Boxed, because the state moves with each chunk.
     stream::try_unfold(Box::new(reader), |mut reader| async move {
         Ok(reader.next().await?.map(|bytes| (bytes, reader)))

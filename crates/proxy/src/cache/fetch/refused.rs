@@ -2,7 +2,7 @@
 use http::HeaderMap;
 use straightway_caching::{Failure, NotStored, ResponseHead, Stored};
 
-use super::{Fetch, Owner};
+use super::{Fetch, OwnerRole};
 use crate::origin::response::OriginResponse;
 use crate::reason::Reason;
 use crate::shared::collapse::in_flight::LeaderGuard;
@@ -33,7 +33,7 @@ impl Fetch {
             Obstacle::Unrelated => Reason::of_message(request, head.status),
             Obstacle::Length => Reason::TooLarge,
             Obstacle::Owner => Reason::OtherMember,
-            Obstacle::Range if self.owner == Owner::Relays => Reason::OtherMember,
+            Obstacle::Range if self.owner == OwnerRole::Relays => Reason::OtherMember,
             Obstacle::Range if self.cache.bodies.store.is_stalled() => Reason::CannotStore,
             Obstacle::Range => Reason::Range,
             Obstacle::Cache if self.guard.as_ref().is_none_or(LeaderGuard::is_outdated) => {

@@ -5,7 +5,7 @@ use http::header::{ACCEPT_RANGES, CONTENT_LENGTH};
 use straightway_caching::Stored;
 
 use super::Fetch;
-use super::step::{FirstBytes, Step};
+use super::step::{FetchStep, FirstBytes};
 use crate::body::fill;
 use crate::cache::response::CacheResult;
 use crate::origin::response::OriginResponse;
@@ -58,7 +58,7 @@ impl Fetch {
         head: Stored,
         response: OriginResponse,
         is_too_long: bool,
-    ) -> Result<Step, Box<OriginResponse>> {
+    ) -> Result<FetchStep, Box<OriginResponse>> {
         let cache = &self.cache.clone();
         let Some((mark, slices)) =
             self.claim(&head).map(LeaderGuard::mark).zip(cache.bodies.store.new_slices())
@@ -109,9 +109,9 @@ impl Fetch {
         self.publish(FetchState::Stored(entry.clone().into(), status));
         Ok(match unused {
             Some(range) if self.plan.suits(request, range.head.status) => {
-                Step::own(range, Reason::Range)
+                FetchStep::own(range, Reason::Range)
             }
-            _ => Step::cached(
+            _ => FetchStep::cached(
                 Grant::caused(entry.into(), fields),
                 CacheResult::new(status, Served::Miss, reason),
                 Some(FirstBytes::Sliced(enrolment)),

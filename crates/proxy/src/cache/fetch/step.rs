@@ -8,7 +8,7 @@ use crate::shared::sharing::Grant;
 
 /// What follows from a response of the origin.
 #[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
-pub(super) enum Step {
+pub(super) enum FetchStep {
     Done(Obtained),
     Repeat(Plan),
 }
@@ -29,7 +29,7 @@ pub(super) enum FirstBytes {
     Sliced(Enrolment),
 }
 
-impl Step {
+impl FetchStep {
     pub(super) fn cached(
         grant: Grant,
         result: CacheResult,
