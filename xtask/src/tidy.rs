@@ -2,6 +2,7 @@
 mod api;
 mod arrows;
 mod circles;
+mod impls;
 mod source;
 mod text;
 
@@ -44,6 +45,7 @@ fn findings(top: &Path, accept_api: bool) -> Vec<String> {
         }
     }
     found.extend(circles::check(&shipped));
+    found.extend(impls::check(&shipped));
     found.extend(api::check(top, &shipped, accept_api));
     found
 }

@@ -1,0 +1,55 @@
+//! Inherent `impl` blocks outside the directory of their type. Calls to their methods need no import, so they would hide a circle.
+use std::path::Path;
+
+/// The crates that keep the rule.
+const CHECKED: &[&str] = &["crates/proxy/src/"];
+
+/// Checks shipped code: the path of each file, and its lines.
+pub(super) fn check(files: &[(String, String)]) -> Vec<String> {
+    let files = files.iter().filter(|(path, _)| CHECKED.iter().any(|top| path.starts_with(top)));
+    let is_at_home = |path: &str, name: &str| {
+        let mut homes =
+            files.clone().filter(|(_, code)| code.lines().any(|line| defines(line, name)));
+        homes.any(|(home, _)| {
+            Path::new(home).parent().is_some_and(|own| Path::new(path).starts_with(own))
+        })
+    };
+    let mut findings = Vec::new();
+    for (path, code) in files.clone() {
+        for name in code.lines().filter_map(implemented).filter(|name| !is_at_home(path, name)) {
+            findings.push(format!("{path}: `impl {name}` is outside the directory of its type; move it there, or write a function"));
+        }
+    }
+    findings
+}
+
+fn defines(line: &str, name: &str) -> bool {
+    let words: Vec<_> = line.split(|c: char| !c.is_alphanumeric() && c != '_').collect();
+    words.windows(2).any(|pair| matches!(pair[0], "struct" | "enum") && pair[1] == name)
+}
+
+/// The type of an inherent `impl` that begins with this line.
+fn implemented(line: &str) -> Option<&str> {
+    let rest =
+        line.strip_prefix("impl").filter(|rest| rest.ends_with('{') && !rest.contains(" for "))?;
+    let rest =
+        if rest.starts_with('<') { rest.split_once("> ")?.1 } else { rest.strip_prefix(' ')? };
+    rest.split(['<', ' ']).next()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn methods_stay_in_the_directory_of_their_type() {
+        let with = |path: &str, code: &str| {
+            let files = [("cache/service.rs", "pub struct Cache<'a> {"), (path, code)];
+            check(&files.map(|(path, code)| (format!("crates/proxy/src/{path}"), code.to_owned())))
+                .len()
+        };
+        assert_eq!(with("cache/hot/mod.rs", "impl<'a> Cache<'a> {"), 0);
+        assert_eq!(with("mirror/ask.rs", "impl<'a> Cache<'a> {"), 1);
+        assert_eq!(with("mirror/ask.rs", "impl Origin for Cache<'_> {"), 0);
+    }
+}
