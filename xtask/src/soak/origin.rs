@@ -18,6 +18,10 @@ const ECHO: Duration = Duration::from_secs(2);
 
 /// Starts the server.
 pub(super) fn start(site: Arc<Site>, random: &mut Random) -> Origin {
+    #[expect(
+        clippy::redundant_closure_for_method_calls,
+        reason = "the method is not generic over its lifetime"
+    )]
     serve(site, random, |exchange| exchange.reply())
 }
 

@@ -367,7 +367,7 @@ impl Fetch {
     async fn begin_body(&mut self, head: Stored, len: Option<u64>) -> Option<BodyWriter> {
         self.claim(&head)?;
         let dropped = |why: &dyn std::fmt::Display| {
-            warn_of_dropped_store(&self.cache.bodies, &self.request, why)
+            warn_of_dropped_store(&self.cache.bodies, &self.request, why);
         };
         if self.cache.bodies.store.is_stalled() {
             dropped(&"the disk does not answer");

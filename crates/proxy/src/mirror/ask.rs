@@ -89,13 +89,14 @@ impl Ask<'_> {
         }
         self.prepare(&mut sent);
         let destination = self.destination().await?;
-        let followed = match step {
-            MirrorStep::Name => self.probe(&destination, sent).await,
-            _ => {
-                let (last, ask) =
-                    (&self.request.redirect, self.send(&destination, &method, sent.clone()));
-                last.send(self.client, &self.request.route, (&method, &sent), ask).await
-            }
+        let followed = if matches!(step, MirrorStep::Name) {
+            self.probe(&destination, sent).await
+        } else {
+            let ask = self.send(&destination, &method, sent.clone());
+            self.request
+                .redirect
+                .send(self.client, &self.request.route, (&method, &sent), ask)
+                .await
         };
         let followed = followed.map_err(Unread::Error)?;
         let mut kept = fields::kept(&self.request.route, self.preset, self.mirrored, &followed);

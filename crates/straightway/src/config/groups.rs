@@ -120,15 +120,17 @@ pub(crate) struct Limits {
     pub(crate) max_connections: usize,
 }
 
-/// Gives the node's `proxy` and `no_proxy` to the routes that have none of their own.
-fn through_proxy(
+/// Gives the node's `proxy`, `no_proxy` and `fill_connections` to the routes that have none of their own.
+fn with_defaults(
     mut routes: Vec<RouteSettings>,
     proxy: Option<&Arc<OutgoingProxy>>,
     no_proxy: &[NoProxy],
+    fill_connections: Option<usize>,
 ) -> Vec<RouteSettings> {
     for route in &mut routes {
         route.proxy = route.proxy.take().or_else(|| proxy.cloned());
         route.no_proxy.get_or_insert_with(|| no_proxy.to_vec());
+        route.fill_connections = route.fill_connections.or(fill_connections);
     }
     routes
 }
@@ -147,6 +149,10 @@ fn trusting(mut routes: Vec<RouteSettings>, default: Option<&Arc<RouteTls>>) -> 
 
 impl Settings {
     /// Sorts the public settings into their groups.
+    #[expect(
+        clippy::too_many_lines,
+        reason = "a line for each setting, so that the compiler asks for a new one"
+    )]
     pub(crate) fn new(node: NodeSettings, more: MoreSettings) -> Self {
         let NodeSettings {
             listen,
@@ -202,12 +208,8 @@ impl Settings {
             fill_connections,
             origin_tls,
         } = more;
-        let mut routes =
-            trusting(through_proxy(routes, proxy.as_ref(), &no_proxy), origin_tls.as_ref());
-        for route in &mut routes {
-            route.fill_connections = route.fill_connections.or(fill_connections);
-        }
-        let routes = if offline { taken_offline(routes) } else { routes };
+        let routes = with_defaults(routes, proxy.as_ref(), &no_proxy, fill_connections);
+        let routes = taken_offline(trusting(routes, origin_tls.as_ref()), offline);
         let own_token = token.map(|secret| TokenSettings::new(secret, TokenAccess::Admin));
         let tokens = own_token.into_iter().chain(tokens).collect();
         // Only `--allow-origin` takes `*` for all pages.
@@ -264,8 +266,8 @@ impl Routing {
     }
 }
 
-fn taken_offline(mut routes: Vec<RouteSettings>) -> Vec<RouteSettings> {
-    for route in &mut routes {
+fn taken_offline(mut routes: Vec<RouteSettings>, is_offline: bool) -> Vec<RouteSettings> {
+    for route in routes.iter_mut().filter(|_| is_offline) {
         route.offline = true;
         route.policy.stale_if_error = Duration::MAX;
     }

@@ -35,7 +35,9 @@ impl Asked {
     /// The next request, with as much of its body as came.
     pub(super) fn read(reader: &mut BufReader<&TcpStream>) -> io::Result<Self> {
         let (line, mut fields) = read_head(reader)?;
-        fields.iter_mut().for_each(|(name, _)| name.make_ascii_lowercase());
+        for (name, _) in &mut fields {
+            name.make_ascii_lowercase();
+        }
         let mut words = line.split_whitespace().map(str::to_owned);
         let (method, target) = words.next().zip(words.next()).ok_or(io::ErrorKind::InvalidData)?;
         let (version, body, answered) = (words.next().unwrap_or_default(), Vec::new(), None);

@@ -123,9 +123,8 @@ fn arrived(
     let is_wanted = state.schedule.interests.values().any(|own| own.slices.contains(&index));
     match state.schedule.known(index) {
         Some(SliceState::Requested | SliceState::Arriving) => None,
-        Some(SliceState::Missing) if is_wanted => None,
+        Some(SliceState::Missing | SliceState::Failed) if is_wanted => None,
         None if is_wanted && !bodies.store.may_hold(&fill.body.key(index)) => None,
-        Some(SliceState::Failed) if is_wanted => None,
         _ => Some(Some((None, None))),
     }
 }

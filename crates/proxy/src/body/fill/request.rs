@@ -238,7 +238,7 @@ impl SliceJob {
         };
         let begun = self.bodies.store.begin_slice(&key, &body.head, len).await;
         let failed = |error: &straightway_cache::CacheError| {
-            warn_of_dropped_store(&self.bodies, &self.request, error)
+            warn_of_dropped_store(&self.bodies, &self.request, error);
         };
         let writer = begun.inspect_err(failed).ok()?;
         Some(BodyWriter::new(guard, self.fallback(), Some(len), (writer, key), memory))
