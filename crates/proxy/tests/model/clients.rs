@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::StreamExt as _;
 use http::{Extensions, HeaderMap, HeaderValue, Method, Request, Response, Uri};
-use straightway_cache::{CacheError, Purge, RawDiskCache};
+use straightway_cache::{Purge, RawDiskCache};
 use straightway_caching::CacheStatus;
 use straightway_proxy::{
     CacheResult, ClientInfo, HotHit, Proxy, ProxyBody, ProxyError, ProxyRequest, ProxyResponse,
@@ -19,7 +19,7 @@ use crate::scenario::{Client, Condition, Pace, Resource, Vary, Wants};
 pub(crate) const HOST: &str = "model.example";
 
 /// The path that a client asks for, given the version at its start.
-pub(crate) type Paths = Box<dyn Fn(&Client, usize) -> Uri + Send + Sync>;
+pub(crate) type Paths = Arc<dyn Fn(&Client, usize) -> Uri + Send + Sync>;
 
 /// The proxy of one scenario, as its clients reach it.
 pub(crate) struct Node {
@@ -104,19 +104,26 @@ impl Node {
         Ok(ProxyResponse { head, body, result })
     }
 
-    /// Purges as the program does.
-    pub(crate) async fn purge(&self, what: Purge) -> Result<(), CacheError> {
-        let varied = self.proxy.before_purge(&what).await;
-        let purged = self.cache.purge(what.clone()).await;
-        self.proxy.after_purge(&what, varied && purged.is_ok()).await;
-        purged.map(drop)
-    }
-
-    /// Purges softly as the program does. Returns whether that has succeeded.
-    pub(crate) async fn purge_softly(&self, what: &Purge) -> bool {
-        let purged = self.store.purge_softly(what).await;
-        self.proxy.after_soft_purge(what);
-        purged.is_ok()
+    /// Purges as the program does, with the forms that a mirror keeps of a key. Returns whether that has succeeded.
+    pub(crate) async fn purge(&self, what: Purge, is_soft: bool) -> bool {
+        let forms = match &what {
+            Purge::Key(key) if self.proxy.routes.load().may_have_forms(key) => {
+                Some(Purge::Prefix(format!("{key}#")))
+            }
+            _ => None,
+        };
+        let mut has_succeeded = true;
+        for what in std::iter::once(what).chain(forms) {
+            if is_soft {
+                has_succeeded &= self.store.purge_softly(&what).await.is_ok();
+                self.proxy.after_soft_purge(&what);
+            } else {
+                let varied = self.proxy.before_purge(&what).await;
+                has_succeeded &= self.cache.purge(what.clone()).await.is_ok();
+                self.proxy.after_purge(&what, varied && has_succeeded).await;
+            }
+        }
+        has_succeeded
     }
 
     async fn download(&self, number: usize, client: Client) -> Result<State, ProxyError> {

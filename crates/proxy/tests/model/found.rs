@@ -1,7 +1,7 @@
 //! Shrunk scenarios that have shown faults. They stay the same when the generator changes.
 use crate::scenario::{
-    Caching, Client, Fault, Framing, Pace, Ranges, Resource, Scenario, Step, Store, Then, User,
-    Validator, Vary, Wants,
+    Caching, Client, Fault, Framing, Link, Pace, Ranges, Resource, Scenario, Step, Store, Then,
+    User, Validator, Vary, Wants,
 };
 
 pub(crate) fn scenarios() -> Vec<(&'static str, Scenario)> {
@@ -135,5 +135,12 @@ fn without_safe_validator() -> Vec<(&'static str, Scenario)> {
 
 fn scenario(resource: Resource, faults: &[Fault], steps: &[Step]) -> Scenario {
     let steps = steps.iter().map(|step| (*step, Then::Settle)).collect();
-    Scenario { resource, store: Store::Small, has_ttl: false, faults: faults.to_vec(), steps }
+    Scenario {
+        resource,
+        store: Store::Small,
+        has_ttl: false,
+        link: Link::default(),
+        faults: faults.to_vec(),
+        steps,
+    }
 }

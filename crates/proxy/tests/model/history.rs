@@ -14,6 +14,9 @@ pub(crate) type Tick = u64;
 /// The tick of an event that has not happened.
 pub(crate) const NEVER: Tick = Tick::MAX;
 
+/// Refusals in a row that a download survives.
+const PATIENT_REQUESTS: usize = 6;
+
 /// Collects the [`History`] while the scenario runs.
 #[derive(Debug, Default)]
 pub(crate) struct Recorder {
@@ -37,11 +40,12 @@ pub(crate) struct History {
     pub(crate) exchanges: Vec<Exchange>,
     pub(crate) visits: Vec<Visit>,
     pub(crate) purges: Vec<PurgeCall>,
+    pub(crate) restarts: Vec<Tick>,
     /// The origin's current version.
     pub(crate) version: usize,
     /// Time on the paused clock.
     pub(crate) elapsed: Duration,
-    /// Whether the cache refused a store, as it does if its reclaimer gets no processor for a moment.
+    /// Whether the cache refused a store, and had got enough bytes for that. It does so if its reclaimer gets no processor for a moment.
     pub(crate) lacked_space: bool,
     /// What the run waited for in vain.
     pub(crate) stuck: Option<&'static str>,
@@ -58,6 +62,8 @@ pub(crate) struct Exchange {
     pub(crate) range: Option<String>,
     pub(crate) status: u16,
     pub(crate) body_bytes: usize,
+    /// Whether the origin has sent all of the response, and kept the connection, and the proxy was not stopping.
+    pub(crate) is_sent: bool,
     pub(crate) caching: Caching,
     pub(crate) content: Content,
     pub(crate) fault: Fault,
@@ -75,7 +81,7 @@ pub(crate) struct Visit {
     pub(crate) status: u16,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Vec<u8>,
-    /// How the proxy says that it answered. Only the check of the reason reads it.
+    /// How the proxy says that it answered. It proves nothing about the content.
     pub(crate) served: String,
     pub(crate) reason: Option<Reason>,
     pub(crate) state: State,
@@ -96,16 +102,36 @@ pub(crate) enum State {
 #[derive(Debug)]
 pub(crate) struct PurgeCall {
     pub(crate) scope: Scope,
+    /// The origin's version when it began.
+    pub(crate) version: usize,
     pub(crate) is_soft: bool,
     pub(crate) began: Tick,
     pub(crate) ended: Tick,
     pub(crate) has_succeeded: bool,
 }
 
+impl History {
+    /// The responses with a body that the origin is sending.
+    pub(crate) fn transfers(&self) -> usize {
+        self.exchanges.iter().filter(|one| one.ended == NEVER && one.body_bytes > 0).count()
+    }
+
+    /// Whether several clients have met so many refusals that one of them may have run out of patience.
+    pub(crate) fn is_crowded(&self) -> bool {
+        let refused = self.exchanges.iter().filter(|one| one.fault == Fault::Throttle);
+        self.visits.len() > 1 && refused.count() > PATIENT_REQUESTS
+    }
+}
+
 impl Exchange {
     /// Whether the response says something about the content.
     pub(crate) fn is_answer(&self) -> bool {
         matches!(self.status, 200 | 206 | 304 | 416)
+    }
+
+    /// Whether the origin has refused the request with this status.
+    pub(crate) fn is_refused_with(&self, status: u16) -> bool {
+        self.status == status && matches!(self.fault, Fault::Refuse(_) | Fault::Throttle)
     }
 
     pub(crate) fn is_broken(&self) -> bool {
@@ -122,11 +148,11 @@ impl Visit {
 impl std::fmt::Display for History {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         for (number, exchange) in self.exchanges.iter().enumerate() {
-            let Exchange { client, request, status, content, fault, began, .. } = exchange;
+            let Exchange { client, request, status, content, fault, began, ended, .. } = exchange;
             let content = content.number();
             writeln!(
                 f,
-                "  exchange {number} at {began} for {client:?}: {request} -> {status}, content {content}, {fault:?}"
+                "  exchange {number} at {began}..{ended} for {client:?}: {request} -> {status}, content {content}, {fault:?}"
             )?;
         }
         for (number, visit) in self.visits.iter().enumerate() {
@@ -137,6 +163,7 @@ impl std::fmt::Display for History {
                 "  client {number} at {began}..{ended}: {status} {served} {reason:?}, {len} bytes, {state:?}, {headers:?}"
             )?;
         }
+        self.restarts.iter().try_for_each(|tick| writeln!(f, "  restart at {tick}"))?;
         self.purges.iter().try_for_each(|purge| writeln!(f, "  {purge:?}"))
     }
 }

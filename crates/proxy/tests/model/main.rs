@@ -3,13 +3,15 @@
 //! | variable | default | meaning |
 //! |---|---|---|
 //! | `MODEL_SEED` | 0 | the seed of the first scenario; each further one has the next |
-//! | `MODEL_SCENARIOS` | 500 | the number of scenarios |
+//! | `MODEL_SCENARIOS` | 500, and 80 of [`fills`] | the number of scenarios of each test |
 //! | `MODEL_REPEATS` | 1 | the runs of each scenario, to find a race again |
 //! | `MODEL_FAILURES` | 1 | the number of failures after which the test stops |
+//! | `MODEL_SHRINK` | 60 | the seconds after which a failing scenario is not made smaller any more |
 #![expect(clippy::expect_used, reason = "a test fails by a panic")]
 
 mod clients;
 mod content;
+mod fills;
 mod found;
 mod history;
 mod mirror;
@@ -19,27 +21,43 @@ mod reasons;
 mod run;
 mod scenario;
 mod shrink;
+mod tally;
 
 use history::History;
 use oracle::{Violation, judge};
 use run::Bench;
 use scenario::Scenario;
+use tally::{Situation, Tally};
 
 /// Runs of a smaller scenario before it counts as passing, because the threads of the cache can change the order of events.
 const TRIES: usize = 2;
 /// Runs of each scenario that has shown a fault, because some faults are races.
 const REPEATS: usize = 20;
+const SCENARIOS: u64 = 500;
+const FILL_SCENARIOS: u64 = 80;
 
 #[test]
 fn every_client_gets_what_the_origin_would_give_it() {
-    let (first, count) = (variable("MODEL_SEED", 0), variable("MODEL_SCENARIOS", 500));
-    let mut bench = Bench::new();
+    run_series(Scenario::generate, SCENARIOS).check(&[]);
+}
+
+#[test]
+fn fills_give_every_client_what_the_origin_would_give_it() {
+    let expected = [fills::SITUATIONS.as_slice(), &[Situation::ChangeBetweenRanges]].concat();
+    run_series(fills::generate, FILL_SCENARIOS).check(&expected);
+}
+
+fn run_series(generate: fn(u64) -> Scenario, count: u64) -> Tally {
+    let (first, count) = (variable("MODEL_SEED", 0), variable("MODEL_SCENARIOS", count));
+    let (mut bench, mut tally) = (Bench::new(), Tally::default());
     let mut failed = Vec::new();
     let repeats = variable("MODEL_REPEATS", 1);
     for seed in (0..count * repeats).map(|run| first + run / repeats) {
-        let scenario = Scenario::generate(seed);
+        let scenario = generate(seed);
         let history = bench.run(&scenario);
-        if let Err(violation) = judge(&scenario, &history) {
+        let verdict = judge(&scenario, &history, &tally);
+        tally.end_run(fills::situations(&history));
+        if let Err(violation) = verdict {
             report(&mut bench, seed, scenario, (violation, history));
             failed.push(seed);
             if failed.len() as u64 >= variable("MODEL_FAILURES", 1) {
@@ -51,6 +69,7 @@ fn every_client_gets_what_the_origin_would_give_it() {
         failed.is_empty(),
         "seeds {failed:?} failed; repeat one with MODEL_SEED and MODEL_SCENARIOS=1"
     );
+    tally
 }
 
 #[test]
@@ -59,7 +78,7 @@ fn scenarios_that_have_shown_faults_pass() {
     for (name, scenario) in found::scenarios() {
         for _ in 0..REPEATS {
             let history = bench.run(&scenario);
-            let verdict = judge(&scenario, &history);
+            let verdict = judge(&scenario, &history, &Tally::default());
             assert!(verdict.is_ok(), "{name}: {verdict:?}\n{history}");
         }
     }
@@ -72,12 +91,14 @@ fn report(bench: &mut Bench, seed: u64, scenario: Scenario, mut failure: (Violat
     let shrunk = shrink::shrink(scenario, |candidate| {
         (0..TRIES).any(|_| {
             let history = bench.run(candidate);
-            let violation = judge(candidate, &history).err().filter(|other| other.rule == rule);
+            let violation = judge(candidate, &history, &Tally::default())
+                .err()
+                .filter(|other| other.rule == rule);
             violation.map(|violation| failure = (violation, history)).is_some()
         })
     });
-    let Scenario { resource, store, has_ttl, faults, steps } = shrunk;
-    println!("  {resource:?}\n  store: {store:?}, ttl: {has_ttl}, faults: {faults:?}");
+    let Scenario { resource, store, has_ttl, link, faults, steps } = shrunk;
+    println!("  {resource:?}\n  store: {store:?}, ttl: {has_ttl}, {link:?}, faults: {faults:?}");
     for step in steps {
         println!("  {step:?}");
     }

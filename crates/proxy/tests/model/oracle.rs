@@ -5,14 +5,15 @@ use std::time::Duration;
 use crate::clients::{condition, range};
 use crate::content::{Content, satisfiable};
 use crate::history::{Exchange, History, State, Tick, Visit};
-use crate::reasons;
 use crate::scenario::{
     Caching, Condition, Fault, Framing, MAX_BODY_BYTES, Ranges, Resource, SMALL_OBJECT_BYTES,
     Scenario, Scope, Store, User, Validator, Vary, Wants,
 };
+use crate::tally::{Excuse, Tally};
+use crate::{fills, reasons};
 
 /// Failures of the origin that one download must survive.
-const MAX_FAILURES: usize = 2;
+pub(crate) const MAX_FAILURES: usize = 2;
 /// Requests after which a download may give up on servers with other tags. A signed request has the fewest ways to ask.
 const UNLUCKY_REQUESTS: usize = 3;
 
@@ -25,16 +26,31 @@ pub(crate) struct Violation {
 
 type Verdict = Result<(), &'static str>;
 
-pub(crate) fn judge(scenario: &Scenario, history: &History) -> Result<(), Violation> {
+pub(crate) fn judge(
+    scenario: &Scenario,
+    history: &History,
+    tally: &Tally,
+) -> Result<(), Violation> {
     if let Some(rule) = history.stuck {
         return Err(Violation { rule, client: None });
     }
     for (number, visit) in history.visits.iter().enumerate() {
-        let case = Case { scenario, resource: &scenario.resource, history, number, visit };
+        let case = Case { scenario, resource: &scenario.resource, history, tally, number, visit };
         let verdict = case.judge().and_then(|()| reasons::of_route(scenario, history, number));
         verdict.map_err(|rule| Violation { rule, client: Some(number) })?;
     }
-    asked_once(scenario, history).map_err(|rule| Violation { rule, client: None })
+    count_refused_stores(scenario, history, tally);
+    let verdict = if fills::is_undisturbed(scenario, history) {
+        fills::cost(scenario, history)
+    } else {
+        fills::backs_off(history)
+    };
+    verdict.and(asked_once(scenario, history)).map_err(|rule| Violation { rule, client: None })
+}
+
+/// Several rules give way to a lack of space, so each run in which a cache with room has refused a store counts.
+pub(crate) fn count_refused_stores(scenario: &Scenario, history: &History, tally: &Tally) {
+    tally.excuses(&[(Excuse::LackedSpace, history.lacked_space && scenario.store != Store::Full)]);
 }
 
 /// Whether a client may have to keep the pace of one that has paused. That is so if the origin has shown that it will not send the same
@@ -61,6 +77,7 @@ struct Case<'a> {
     scenario: &'a Scenario,
     resource: &'a Resource,
     history: &'a History,
+    tally: &'a Tally,
     number: usize,
     visit: &'a Visit,
 }
@@ -76,7 +93,9 @@ impl Case<'_> {
             0 if self.visit.state == State::Left => Ok(()),
             0 => require(
                 self.own().any(|own| !own.is_answer() || own.is_broken())
-                    || self.failures() > MAX_FAILURES,
+                    || self
+                        .tally
+                        .excuses(&[(Excuse::ManyFailures, self.failures() > MAX_FAILURES)]),
                 "no response, although the origin did not fail this client",
             ),
             200 | 206 | 304 | 416 => {
@@ -89,11 +108,13 @@ impl Case<'_> {
                     self.resource.validator == Validator::Weak
                         && self.own().any(|own| own.is_answer() && self.body(own.content).is_ok())
                 };
-                self.body(content)
-                    .or_else(|rule| require(is_anew() || self.is_relabelled(content), rule))
+                self.body(content).or_else(|rule| {
+                    let is_equivalent = is_anew() || self.is_relabelled(content);
+                    require(self.tally.excuses(&[(Excuse::WeakTag, is_equivalent)]), rule)
+                })
             }
             status => require(
-                self.own().any(|own| own.fault == Fault::Refuse(status)),
+                self.own().any(|own| own.is_refused_with(status)),
                 "an error that the origin did not give to this client",
             ),
         }
@@ -347,6 +368,7 @@ impl Case<'_> {
             .exchanges
             .iter()
             .filter(|other| other.is_broken() || !other.is_answer())
+            .filter(|other| other.fault != Fault::Throttle)
             .count()
     }
 
@@ -370,10 +392,14 @@ impl Case<'_> {
             && self.own().count() >= UNLUCKY_REQUESTS;
         // No range names the rest of such a body.
         let is_generated = self.visit.client.wants == Wants::TwoRanges || self.visit.status == 416;
-        self.failures() > MAX_FAILURES
-            || is_unlucky
-            || is_broken && (!can_resume || is_generated)
-            || is_gone && (is_broken || self.history.lacked_space || is_in_parts && is_recent)
+        let is_lost = is_broken || self.history.lacked_space || is_in_parts && is_recent;
+        self.tally.excuses(&[
+            (Excuse::NotResumable, is_broken && (!can_resume || is_generated)),
+            (Excuse::Replaced, is_gone && is_lost),
+            (Excuse::Unlucky, is_unlucky),
+            (Excuse::Crowded, self.history.is_crowded()),
+            (Excuse::ManyFailures, self.failures() > MAX_FAILURES),
+        ])
     }
 }
 

@@ -2,6 +2,7 @@
 use std::fmt::Write as _;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
@@ -9,11 +10,17 @@ use tokio::sync::watch;
 
 use crate::content::{Content, satisfiable};
 use crate::history::{Exchange, NEVER, Recorder};
-use crate::scenario::{Caching, Fault, Framing, Ranges, Resource, Scenario, User, Vary};
+use crate::scenario::{
+    Caching, Fault, Framing, Ranges, Resource, SLICE_BYTES, Scenario, User, Vary,
+};
 
 /// The end of the paths whose responses never end.
 pub(crate) const ENDLESS: &str = "/endless";
 const BOUNDARY: &str = "part-of-the-model";
+/// A slow connection sends a slice in this many pieces.
+const PIECES: u32 = 4;
+/// How many times slower than the others a [crawling](Fault::Crawl) response is.
+const CRAWL_FACTOR: u32 = 10;
 
 pub(crate) struct Origin {
     pub(crate) scenario: Scenario,
@@ -64,7 +71,11 @@ impl Origin {
             }
             let (number, response) = self.respond(&request);
             let sent = self.send(stream.get_mut(), &response).await;
-            self.recorder.history.lock().exchanges[number].ended = self.recorder.tick();
+            {
+                let exchange = &mut self.recorder.history.lock().exchanges[number];
+                (exchange.ended, exchange.is_sent) =
+                    (self.recorder.tick(), matches!(sent, Ok(true)));
+            }
             if !sent? {
                 break;
             }
@@ -126,6 +137,12 @@ impl Origin {
                 response.add(&format!("x-for-{}", user as usize), number);
             }
         }
+        let is_busy =
+            self.scenario.link.max_transfers.is_some_and(|most| history.transfers() >= most);
+        if is_busy && response.has_body && !response.body.is_empty() {
+            (response.status, response.fault) = (429, Fault::Throttle);
+            (response.fields, response.body) = ("retry-after: 1\r\n".to_owned(), Vec::new());
+        }
         let shown = ["range", "if-range", "if-none-match", "if-modified-since", "if-match"];
         let shown: Vec<_> =
             request.fields.iter().filter(|(name, _)| shown.contains(&&**name)).collect();
@@ -136,6 +153,7 @@ impl Origin {
             range: request.field("range").map(str::to_owned),
             status: response.status,
             body_bytes: response.body.len(),
+            is_sent: false,
             caching,
             content,
             fault: response.fault,
@@ -183,6 +201,18 @@ impl Origin {
             Fault::Hold(_) if has_more => self.hold().await,
             _ => {}
         }
+        let factor = if *fault == Fault::Crawl { CRAWL_FACTOR } else { 1 };
+        let pause = self.scenario.link.slice_time * factor / PIECES;
+        while has_body && !pause.is_zero() && !rest.is_empty() {
+            stream.write_all(&std::mem::take(&mut bytes)).await?;
+            self.recorder.tick();
+            if is_closed_within(stream, pause).await {
+                return Ok(false);
+            }
+            let piece;
+            (piece, rest) = rest.split_at(rest.len().min(SLICE_BYTES / PIECES as usize));
+            append(&mut bytes, piece);
+        }
         append(&mut bytes, rest);
         if has_body && is_chunked {
             bytes.extend_from_slice(b"0\r\n\r\n");
@@ -200,6 +230,11 @@ impl Origin {
             drop(gate.changed().await);
         }
     }
+}
+
+/// Waits in the middle of a response, when the proxy sends nothing but the end of the connection.
+async fn is_closed_within(stream: &TcpStream, time: Duration) -> bool {
+    tokio::time::timeout(time, stream.peek(&mut [0])).await.is_ok()
 }
 
 pub(crate) struct Request {

@@ -2,7 +2,9 @@
 use straightway_proxy::Reason;
 
 use crate::history::{Exchange, History, Visit};
-use crate::scenario::{Caching, Condition, Framing, Scenario, Store, User, Vary, Wants};
+use crate::scenario::{
+    Caching, Condition, Framing, MAX_BODY_BYTES, Scenario, Store, User, Vary, Wants,
+};
 
 type Verdict = Result<(), &'static str>;
 
@@ -26,7 +28,10 @@ pub(crate) fn of_route(scenario: &Scenario, history: &History, number: usize) ->
         Reason::Conditional => matches!(client.condition, Condition::IfNoneMatch(_)),
         Reason::Head => client.wants == Wants::Head,
         Reason::Range => !matches!(client.wants, Wants::Whole | Wants::Head),
-        Reason::MissingSlice => exchanges().any(|exchange| exchange.range.is_some()),
+        Reason::MissingSlice => {
+            let is_sliced_whole = scenario.store == Store::Sliced || resource.len == MAX_BODY_BYTES;
+            is_sliced_whole || exchanges().any(|exchange| exchange.range.is_some())
+        }
         Reason::NewVariant => resource.vary != Vary::None || history.visits.len() > 1,
         Reason::TooLarge => {
             scenario.store != Store::Roomy || resource.framing == Framing::UntilClose

@@ -19,7 +19,7 @@ use crate::clients::{HOST, Node, Paths};
 use crate::history::{History, NEVER, PurgeCall, Recorder, State};
 use crate::oracle::may_be_held_back;
 use crate::origin::{ENDLESS, Origin, Script};
-use crate::scenario::{Client, SMALL_OBJECT_BYTES, Scenario, Scope, Step, Store, Then};
+use crate::scenario::{Client, Fault, SMALL_OBJECT_BYTES, Scenario, Scope, Step, Store, Then};
 
 const CACHE_BYTES: u64 = 64 << 20;
 /// More responses of unknown length than the proxy has memory for.
@@ -31,6 +31,9 @@ const PATIENCE: Duration = Duration::from_secs(20);
 /// The longest step of the clock. It is well below the route's timeouts, so a healthy origin always answers in time.
 const MAX_STEP: Duration = Duration::from_secs(2);
 
+/// The step of the clock while a slow origin sends.
+const SHORT_STEP: Duration = Duration::from_millis(50);
+
 /// What scenarios share, because it is slow to make. Each scenario has its own URL.
 pub(crate) struct Bench {
     roomy: RawDiskCache,
@@ -39,6 +42,8 @@ pub(crate) struct Bench {
     failing: RawDiskCache,
     tls: Arc<rustls::ClientConfig>,
     runs: u64,
+    /// The bytes of the bodies that were offered to the roomy cache, and to the small one.
+    offered: [u64; 2],
     _pins: Vec<Object>,
     _runtime: Runtime,
     _folder: TempDir,
@@ -83,6 +88,7 @@ impl Bench {
             failing,
             tls,
             runs: 0,
+            offered: [0; 2],
             _pins: pins,
             _runtime: runtime,
             _folder: folder,
@@ -101,52 +107,70 @@ impl Bench {
 
     pub(crate) fn run_on(&mut self, scenario: &Scenario, staging: Staging<'_>) -> History {
         self.runs += 1;
-        // The proxy keeps decoded heads for each thread, and assumes that a thread uses only one cache.
-        std::thread::scope(|scope| scope.spawn(|| self.run_here(scenario, staging)).join())
-            .expect("a run")
-    }
-
-    fn run_here(&self, scenario: &Scenario, staging: Staging<'_>) -> History {
-        let runtime = Builder::new_current_thread().enable_all().start_paused(true).build();
-        let runtime = runtime.expect("a runtime");
-        // Tokio moves a paused clock whenever it is idle, unless a blocking task runs.
-        let (running, ended) = mpsc::channel::<()>();
-        runtime.spawn_blocking(move || ended.recv());
-        let history =
-            runtime.block_on(async { self.driver(scenario, staging).await.drive(scenario).await });
-        drop(running);
+        let bind = || std::net::TcpListener::bind("127.0.0.1:0").expect("a listener");
+        let listeners = [bind(), bind()];
+        let addresses = listeners.each_ref().map(|one| one.local_addr().expect("an address"));
+        let mut stage = staging(self.runs, addresses);
+        let origin = Arc::new(Origin {
+            scenario: scenario.clone(),
+            recorder: Arc::default(),
+            tag: format!("run-{}", self.runs),
+            gate: watch::Sender::new(false),
+            script: stage.script.take(),
+        });
+        let refused = self.cache(scenario.store).stats().no_space;
+        let mut lives = scenario.steps.split(|(step, _)| *step == Step::Restart).peekable();
+        while let Some(steps) = lives.next() {
+            let is_last = lives.peek().is_none();
+            let live = || {
+                on_paused_clock(async {
+                    listen(&origin, &listeners);
+                    self.driver(&origin, &stage).drive(steps, is_last).await;
+                });
+            };
+            // The proxy keeps decoded heads for each thread, and assumes that a thread uses only one cache.
+            std::thread::scope(|scope| scope.spawn(live).join()).expect("a run");
+        }
+        let mut history = std::mem::take(&mut *origin.recorder.history.lock());
+        history.lacked_space = self.may_lack_space(scenario.store, &history)
+            && self.cache(scenario.store).stats().no_space > refused;
         history
     }
 
-    async fn driver(&self, scenario: &Scenario, staging: Staging<'_>) -> Driver {
-        let bind = async || TcpListener::bind("127.0.0.1:0").await.expect("a listener");
-        let listeners = [bind().await, bind().await];
-        let addresses = listeners.each_ref().map(|one| one.local_addr().expect("an address"));
-        let Stage { mut route, folder, script, paths } = staging(self.runs, addresses);
-        let recorder = Arc::new(Recorder::default());
-        let origin = Arc::new(Origin {
-            scenario: scenario.clone(),
-            recorder: recorder.clone(),
-            tag: format!("run-{}", self.runs),
-            gate: watch::Sender::new(false),
-            script,
-        });
-        for listener in listeners {
-            tokio::spawn(origin.clone().listen(listener));
-        }
+    /// Whether a cache may have had to reclaim space, by what the origins have sent and not by its own word.
+    fn may_lack_space(&mut self, store: Store, history: &History) -> bool {
+        let (offered, size) = match store {
+            Store::Roomy | Store::LimitedByRoute | Store::NoMemory => {
+                (&mut self.offered[0], 2 * CACHE_BYTES)
+            }
+            Store::Small | Store::Sliced => (&mut self.offered[1], CACHE_BYTES),
+            Store::Full | Store::Failing => return true,
+        };
+        *offered += history.exchanges.iter().map(|one| one.body_bytes as u64).sum::<u64>();
+        // Heads, padding and the cache's own reserves take space too.
+        *offered > size / 4
+    }
 
+    fn cache(&self, store: Store) -> &RawDiskCache {
+        match store {
+            Store::Roomy | Store::LimitedByRoute | Store::NoMemory => &self.roomy,
+            Store::Small | Store::Sliced => &self.small,
+            Store::Full => &self.full,
+            Store::Failing => &self.failing,
+        }
+    }
+
+    fn driver(&self, origin: &Arc<Origin>, stage: &Stage) -> Driver {
+        let (scenario, recorder) = (&origin.scenario, origin.recorder.clone());
+        let (mut route, folder, paths) = (stage.route.clone(), &stage.folder, stage.paths.clone());
         route.max_object = (scenario.store == Store::LimitedByRoute).then_some(1000);
         // Longer than all waits of a scenario together, so that a held response does not time out.
         (route.response_timeout, route.stall_timeout) =
             (Duration::from_secs(100), Duration::from_secs(100));
-        let cache = match scenario.store {
-            Store::Roomy | Store::LimitedByRoute | Store::NoMemory => self.roomy.clone(),
-            Store::Small => self.small.clone(),
-            Store::Full => self.full.clone(),
-            Store::Failing => self.failing.clone(),
-        };
+        let cache = self.cache(scenario.store).clone();
         let clients = vec![OriginClient::new(self.tls.clone())];
-        let store = ResponseStore::new(cache.clone());
+        let store =
+            ResponseStore::new(cache.clone()).with_default_limit(scenario.store == Store::Sliced);
         let proxy = Arc::new(Proxy::new(Routes::new(vec![route]), store.clone(), clients, None));
         let path = format!("{folder}file");
         let route =
@@ -164,7 +188,28 @@ impl Bench {
             recorder: recorder.clone(),
             gate,
         };
-        Driver { node: Arc::new(node), origin, recorder, last_client: None }
+        Driver { node: Arc::new(node), origin: origin.clone(), recorder, last_client: None }
+    }
+}
+
+/// Runs one life of a proxy. All its tasks end with it.
+fn on_paused_clock(life: impl Future<Output = ()>) {
+    let runtime = Builder::new_current_thread().enable_all().start_paused(true).build();
+    let runtime = runtime.expect("a runtime");
+    // Tokio moves a paused clock whenever it is idle, unless a blocking task runs.
+    let (running, ended) = mpsc::channel::<()>();
+    runtime.spawn_blocking(move || ended.recv());
+    runtime.block_on(life);
+    drop(running);
+}
+
+fn listen(origin: &Arc<Origin>, listeners: &[std::net::TcpListener]) {
+    for listener in listeners {
+        let listener = listener.try_clone().expect("a listener");
+        listener.set_nonblocking(true).expect("a listener that does not block");
+        // The connections of the proxy before a restart.
+        while listener.accept().is_ok() {}
+        tokio::spawn(origin.clone().listen(TcpListener::from_std(listener).expect("a listener")));
     }
 }
 
@@ -176,13 +221,12 @@ struct Driver {
 }
 
 impl Driver {
-    async fn drive(mut self, scenario: &Scenario) -> History {
-        if scenario.store == Store::NoMemory {
+    async fn drive(mut self, steps: &[(Step, Then)], is_last: bool) {
+        if self.origin.scenario.store == Store::NoMemory {
             self.take_memory().await;
         }
         let began = tokio::time::Instant::now();
-        let refused = self.node.cache.stats().no_space;
-        for (step, then) in &scenario.steps {
+        for (step, then) in steps {
             self.take(*step).await;
             match then {
                 Then::Settle => self.settle().await,
@@ -193,6 +237,17 @@ impl Driver {
                 }
             }
         }
+        if is_last {
+            self.finish().await;
+        } else {
+            self.stop().await;
+        }
+        self.recorder.history.lock().elapsed += began.elapsed();
+    }
+
+    /// Lets all clients come to their end.
+    async fn finish(&self) {
+        let scenario = &self.origin.scenario;
         self.origin.gate.send_replace(true);
         let is_idle = |history: &History| {
             history.visits.iter().enumerate().all(|(number, visit)| {
@@ -204,11 +259,29 @@ impl Driver {
         self.node.gate.send_replace(true);
         let has_ended = |history: &History| history.visits.iter().all(|visit| visit.ended != NEVER);
         self.until("clients that had paused", has_ended).await;
-        let lacked_space = self.node.cache.stats().no_space > refused;
-        History {
-            elapsed: began.elapsed(),
-            lacked_space,
-            ..std::mem::take(&mut self.recorder.history.lock())
+    }
+
+    /// Ends the clients and the responses where they are.
+    async fn stop(&self) {
+        self.settle().await;
+        let (proxy, stopped) = (self.node.proxy.clone(), self.recorder.tick());
+        let stores = tokio::spawn(async move { proxy.stores_finished().await });
+        let (mut step, began) = (MAX_STEP, Instant::now());
+        self.quiet().await;
+        while !stores.is_finished() {
+            assert!(began.elapsed() < PATIENCE, "the stores before a restart do not end");
+            // The first step ends the wait for bytes that are still under way.
+            tokio::time::advance(std::mem::replace(&mut step, SHORT_STEP)).await;
+            self.settle().await;
+        }
+        let (now, history) = (self.recorder.tick(), &mut *self.recorder.history.lock());
+        history.restarts.push(now);
+        for exchange in &mut history.exchanges {
+            exchange.is_sent &= exchange.ended < stopped;
+            exchange.ended = exchange.ended.min(now);
+        }
+        for visit in history.visits.iter_mut().filter(|visit| visit.ended == NEVER) {
+            (visit.state, visit.ended) = (State::Left, now);
         }
     }
 
@@ -230,6 +303,14 @@ impl Driver {
             Step::Change => self.recorder.history.lock().version += 1,
             Step::Purge(scope) => self.start_purge(scope, false),
             Step::SoftPurge(scope) => self.start_purge(scope, true),
+            Step::Restart => unreachable!("it lies between the steps of two drivers"),
+            Step::Pass(ms) => {
+                let end = tokio::time::Instant::now() + Duration::from_millis(ms);
+                while tokio::time::Instant::now() < end {
+                    tokio::time::advance(SHORT_STEP).await;
+                    self.settle().await;
+                }
+            }
             Step::Wait => {
                 for _ in 0..3 {
                     self.quiet().await;
@@ -241,9 +322,9 @@ impl Driver {
 
     fn start_purge(&self, scope: Scope, is_soft: bool) {
         let key = self.node.route.target(HOST, &self.node.uri).key;
+        let version = self.recorder.history.lock().version;
         let what = match scope {
             Scope::Key => {
-                let version = self.recorder.history.lock().version;
                 Purge::Key(self.node.route.key(HOST, &self.node.uri_for(&Client::PLAIN, version)))
             }
             Scope::Prefix => Purge::Prefix(key.trim_end_matches("file").to_owned()),
@@ -254,17 +335,14 @@ impl Driver {
         let (node, number) = (self.node.clone(), purges.len());
         purges.push(PurgeCall {
             scope,
+            version,
             is_soft,
             began: self.recorder.tick(),
             ended: NEVER,
             has_succeeded: false,
         });
         tokio::spawn(async move {
-            let has_succeeded = if is_soft {
-                node.purge_softly(&what).await
-            } else {
-                node.purge(what).await.is_ok()
-            };
+            let has_succeeded = node.purge(what, is_soft).await;
             let purge = &mut node.recorder.history.lock().purges[number];
             (purge.ended, purge.has_succeeded) = (node.recorder.tick(), has_succeeded);
         });
@@ -301,10 +379,7 @@ impl Driver {
         loop {
             let before = self.recorder.now();
             self.quiet().await;
-            // The committer works in order, so it has done the earlier stores when it answers this one.
-            if self.origin.scenario.store != Store::Full {
-                drop(self.node.cache.store("barrier", Bytes::new()).await);
-            }
+            self.barrier().await;
             self.quiet().await;
             if self.recorder.now() == before {
                 return;
@@ -312,16 +387,26 @@ impl Driver {
         }
     }
 
+    /// The committer works in order, so it has done the earlier stores when it answers this one.
+    async fn barrier(&self) {
+        if self.origin.scenario.store != Store::Full {
+            drop(self.node.cache.store("barrier", Bytes::new()).await);
+        }
+    }
+
     /// Waits for a state of the history. The longer nothing happens, the faster the clock moves.
     async fn until(&self, what: &'static str, holds: impl Fn(&History) -> bool) {
         let (mut since, mut idle) = (Instant::now(), 0_u32);
         loop {
-            let has_failed = {
+            let (has_failed, is_faultless, is_sending) = {
                 let history = self.recorder.history.lock();
                 if history.stuck.is_some() || holds(&history) {
                     return;
                 }
-                history.exchanges.iter().any(|exchange| exchange.fault.is_failure())
+                let is_slow = !self.origin.scenario.link.slice_time.is_zero();
+                let has_failed = history.exchanges.iter().any(|one| one.fault.is_failure());
+                let is_faultless = history.exchanges.iter().all(|one| one.fault == Fault::None);
+                (has_failed, is_faultless, is_slow && history.transfers() > 0)
             };
             let before = self.recorder.now();
             self.quiet().await;
@@ -336,7 +421,14 @@ impl Driver {
             std::thread::sleep(Duration::from_micros(20));
             idle += 1;
             // A held response must not time out because the cache is slow.
-            if *self.origin.gate.borrow() {
+            let is_released = *self.origin.gate.borrow();
+            if is_released && is_sending {
+                self.barrier().await;
+                tokio::time::advance(SHORT_STEP).await;
+            } else if is_released && is_faultless && self.origin.scenario.store == Store::Sliced {
+                // Other threads hash the slices, and a reader that gives up on their verdict fetches the body again.
+                tokio::time::advance(SHORT_STEP / 10).await;
+            } else if is_released {
                 let doublings = idle.saturating_sub(if has_failed { 0 } else { 20 }).min(11);
                 tokio::time::advance(MAX_STEP.min(Duration::from_millis(1 << doublings))).await;
             }

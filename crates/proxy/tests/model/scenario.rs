@@ -1,8 +1,11 @@
 //! Scenarios: one URL of an origin, its faults, its clients and the order of events. All of it follows from a seed.
+use std::time::Duration;
+
 use straightway_testing::Random;
 
 /// Largest object of [`Store::Small`]. Its slices are half as long, rounded up.
 pub(crate) const SMALL_OBJECT_BYTES: u64 = 16 * 1024 - 1;
+pub(crate) const SLICE_BYTES: usize = 8 * 1024;
 /// Longest body of a first version. It has several slices of the usual length, and ranges far ahead of its transfer.
 pub(crate) const MAX_BODY_BYTES: usize = 28 << 20;
 /// Most steps of a scenario, which also limits its clients and versions.
@@ -14,9 +17,19 @@ pub(crate) struct Scenario {
     pub(crate) store: Store,
     /// Whether the route sets a lifetime for responses that state none.
     pub(crate) has_ttl: bool,
+    pub(crate) link: Link,
     /// The fault of each request, in the order in which the origin gets them. Later requests have none.
     pub(crate) faults: Vec<Fault>,
     pub(crate) steps: Vec<(Step, Then)>,
+}
+
+/// What the origin gives its connections. By default it has no limits.
+#[derive(Debug, Clone, Copy, PartialEq, Default)]
+pub(crate) struct Link {
+    /// How long a connection takes for [`SLICE_BYTES`].
+    pub(crate) slice_time: Duration,
+    /// While it sends this many bodies, it refuses further ones.
+    pub(crate) max_transfers: Option<usize>,
 }
 
 /// How the origin answers.
@@ -102,6 +115,10 @@ pub(crate) enum Fault {
     Refuse(u16),
     /// Closes the connection without a response.
     Disconnect,
+    /// The body is many times slower than the [`Link`].
+    Crawl,
+    /// 429, because of [`Link::max_transfers`]. Only the origin chooses it.
+    Throttle,
 }
 
 /// The state of the cache.
@@ -110,6 +127,8 @@ pub(crate) enum Store {
     Roomy,
     /// Takes objects up to [`SMALL_OBJECT_BYTES`].
     Small,
+    /// The same cache, whose limit is only the default, so that it takes longer bodies in slices.
+    Sliced,
     /// The route takes objects up to 1,000 bytes.
     LimitedByRoute,
     /// Readers pin all of its space.
@@ -136,6 +155,10 @@ pub(crate) enum Step {
     SoftPurge(Scope),
     /// More time passes than a client waits for the response head of another one.
     Wait,
+    /// This many milliseconds pass, in short steps.
+    Pass(u64),
+    /// The proxy stores what has arrived, and ends with all its tasks and clients. A new one gets the cache.
+    Restart,
 }
 
 /// When the next step follows.
@@ -258,7 +281,7 @@ impl Client {
         pace: Pace::Fast,
     };
 
-    fn generate(random: &mut Random, len: usize, mix: Mix) -> Self {
+    pub(crate) fn generate(random: &mut Random, len: usize, mix: Mix) -> Self {
         let mut client = Self { is_abroad: random.one_in(3), ..Self::PLAIN };
         let (one, other) = (offset(random, len), offset(random, len));
         if mix.has_users {
@@ -320,7 +343,7 @@ impl User {
 impl Fault {
     /// Whether the response is lost, and not only late.
     pub(crate) fn is_failure(self) -> bool {
-        !matches!(self, Self::None | Self::Hold(_) | Self::HoldHead)
+        !matches!(self, Self::None | Self::Hold(_) | Self::HoldHead | Self::Crawl | Self::Throttle)
     }
 }
 
@@ -369,16 +392,16 @@ impl Scenario {
             (if index == 0 { start } else { step }, sometimes(random, 3, &soon, Then::Settle))
         });
         let steps = steps.collect();
-        Self { resource, store, has_ttl: random.one_in(6), faults, steps }
+        Self { resource, store, has_ttl: random.one_in(6), link: Link::default(), faults, steps }
     }
 }
 
 /// The features that the clients of a scenario use.
 #[derive(Clone, Copy)]
-struct Mix {
-    has_users: bool,
-    has_ranges: bool,
-    has_conditions: bool,
+pub(crate) struct Mix {
+    pub(crate) has_users: bool,
+    pub(crate) has_ranges: bool,
+    pub(crate) has_conditions: bool,
 }
 
 fn fault(random: &mut Random, may_fail: bool) -> Fault {
@@ -400,6 +423,6 @@ pub(crate) fn sometimes<T: Copy>(random: &mut Random, n: u64, rare: &[T], usual:
     if random.one_in(n) { random.one_of(rare) } else { usual }
 }
 
-fn below(random: &mut Random, bound: usize) -> usize {
+pub(crate) fn below(random: &mut Random, bound: usize) -> usize {
     usize::try_from(random.below(bound as u64)).unwrap_or_default()
 }

@@ -1,16 +1,14 @@
 //! Makes a failing scenario as small as it can be while it still fails.
 use std::time::{Duration, Instant};
 
-use crate::scenario::{Client, Fault, Resource, Scenario, Step, Store, Then};
-
-/// No further candidate is tried after this time. A stuck run takes many seconds.
-const MAX_TIME: Duration = Duration::from_mins(1);
+use crate::scenario::{Client, Fault, Link, Resource, Scenario, Step, Store, Then};
+use crate::variable;
 
 pub(crate) fn shrink(mut scenario: Scenario, mut fails: impl FnMut(&Scenario) -> bool) -> Scenario {
-    let began = Instant::now();
+    // A stuck run takes many seconds.
+    let (began, most) = (Instant::now(), Duration::from_secs(variable("MODEL_SHRINK", 60)));
     loop {
-        let mut candidates =
-            simpler(&scenario).into_iter().take_while(|_| began.elapsed() < MAX_TIME);
+        let mut candidates = simpler(&scenario).into_iter().take_while(|_| began.elapsed() < most);
         match candidates.find(&mut fails) {
             Some(candidate) => scenario = candidate,
             None => return scenario,
@@ -31,12 +29,15 @@ fn simpler(scenario: &Scenario) -> Vec<Scenario> {
     for index in (0..scenario.steps.len()).rev() {
         add(&|it| _ = it.steps.remove(index));
     }
+    add(&|it| it.faults.clear());
     for index in (0..scenario.faults.len()).rev() {
         add(&|it| _ = it.faults.remove(index));
         add(&|it| it.faults[index] = Fault::None);
     }
     let plain = Resource::PLAIN;
     add(&|it| it.store = Store::Roomy);
+    add(&|it| it.link = Link::default());
+    add(&|it| it.link.max_transfers = None);
     add(&|it| it.has_ttl = false);
     add(&|it| it.resource.len = it.resource.len.min(plain.len));
     add(&|it| it.resource.caching = plain.caching);

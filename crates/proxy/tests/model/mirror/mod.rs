@@ -13,22 +13,35 @@ use crate::oracle::Violation;
 use crate::run::Bench;
 use crate::scenario::Scenario;
 use crate::shrink::shrink;
-use crate::{TRIES, variable};
+use crate::tally::{Situation, Tally};
+use crate::{FILL_SCENARIOS, SCENARIOS, TRIES, fills, variable};
 use scenario::Mirror;
 use service::Service;
 
 #[test]
 fn every_client_gets_what_the_service_promises_it() {
-    let (first, count) = (variable("MODEL_SEED", 0), variable("MODEL_SCENARIOS", 500));
+    run_series(Mirror::generate, SCENARIOS).check(&[]);
+}
+
+#[test]
+fn fills_give_every_client_what_the_service_promises_it() {
+    let expected = [fills::SITUATIONS.as_slice(), &[Situation::RenewedSignature]].concat();
+    run_series(Mirror::generate_fill, FILL_SCENARIOS).check(&expected);
+}
+
+fn run_series(generate: fn(u64) -> (Mirror, Scenario), count: u64) -> Tally {
+    let (first, count) = (variable("MODEL_SEED", 0), variable("MODEL_SCENARIOS", count));
     let repeats = variable("MODEL_REPEATS", 1);
-    let (mut bench, mut failed) = (Bench::new(), Vec::new());
+    let (mut bench, mut failed, mut tally) = (Bench::new(), Vec::new(), Tally::default());
     for seed in (0..count * repeats).map(|run| first + run / repeats) {
-        let (mirror, scenario) = Mirror::generate(seed);
-        let Some(mut failure) = run(&mut bench, mirror, &scenario) else { continue };
+        let (mirror, scenario) = generate(seed);
+        let Some(mut failure) = run(&mut bench, mirror, &scenario, &mut tally) else { continue };
         let rule = failure.0.rule;
         let shrunk = shrink(scenario, |candidate| {
-            let same = (0..TRIES)
-                .find_map(|_| run(&mut bench, mirror, candidate).filter(|new| new.0.rule == rule));
+            let same = (0..TRIES).find_map(|_| {
+                run(&mut bench, mirror, candidate, &mut Tally::default())
+                    .filter(|new| new.0.rule == rule)
+            });
             same.map(|same| failure = same).is_some()
         });
         println!("seed {seed}: {rule}\n  {mirror:?}\n  {shrunk:?}");
@@ -42,12 +55,21 @@ fn every_client_gets_what_the_service_promises_it() {
         failed.is_empty(),
         "seeds {failed:?} failed; repeat one with MODEL_SEED and MODEL_SCENARIOS=1"
     );
+    tally
 }
 
 /// `None`: the run keeps all rules.
-fn run(bench: &mut Bench, mirror: Mirror, scenario: &Scenario) -> Option<(Violation, History)> {
+fn run(
+    bench: &mut Bench,
+    mirror: Mirror,
+    scenario: &Scenario,
+    tally: &mut Tally,
+) -> Option<(Violation, History)> {
     let service = Arc::new(Service::new(mirror, scenario.resource));
     let history = bench.run_on(scenario, &|run, addresses| service.stage(run, addresses));
-    let violation = oracle::judge(mirror, scenario, &history, &service.log.lock()).err()?;
-    Some((violation, history))
+    let log = service.log.lock();
+    let verdict = oracle::judge(mirror, scenario, &history, &log, tally);
+    let renewed = (!log.expired.is_empty()).then_some(Situation::RenewedSignature);
+    tally.end_run(fills::situations(&history).into_iter().chain(renewed));
+    Some((verdict.err()?, history))
 }

@@ -8,13 +8,17 @@ use super::scenario::{Kind, Mirror};
 use super::service::{Log, SIGNED, bytes, index};
 use crate::clients::range;
 use crate::content::satisfiable;
-use crate::history::{History, State, Visit};
-use crate::oracle::{Violation, parts};
-use crate::reasons;
-use crate::scenario::{Condition, Fault, Scenario, Validator, Wants};
+use crate::history::{Exchange, History, PurgeCall, State, Visit};
+use crate::oracle::{MAX_FAILURES, Violation, count_refused_stores, parts};
+use crate::scenario::{Condition, Fault, Ranges, Scenario, Scope, Validator, Wants};
+use crate::tally::{Excuse, Tally};
+use crate::{fills, reasons};
 
 /// After this time without an answer, a mirror takes its service for unreachable.
 const PATIENCE: Duration = Duration::from_secs(4);
+
+/// Redirects that one client may cause: for the name, for the first bytes, and for the fill.
+const REDIRECTS_PER_CLIENT: usize = 3;
 
 type Verdict = Result<(), &'static str>;
 
@@ -23,16 +27,33 @@ pub(super) fn judge(
     scenario: &Scenario,
     history: &History,
     log: &Log,
+    tally: &Tally,
 ) -> Result<(), Violation> {
     let leak = log.has_leaked_credentials.then_some("credentials stay with the origin");
     if let Some(rule) = history.stuck.or(leak) {
         return Err(Violation { rule, client: None });
     }
+    count_refused_stores(scenario, history, tally);
+    judge_fill(mirror, scenario, history, log).map_err(|rule| Violation { rule, client: None })?;
     history.visits.iter().enumerate().try_for_each(|(number, visit)| {
-        let case = Case { mirror, scenario, history, log, visit };
+        let case = Case { mirror, scenario, history, log, tally, visit };
         let verdict = case.judge().and_then(|()| reasons::of_mirror(visit));
         verdict.map_err(|rule| Violation { rule, client: Some(number) })
     })
+}
+
+fn judge_fill(mirror: Mirror, scenario: &Scenario, history: &History, log: &Log) -> Verdict {
+    fills::backs_off(history)?;
+    if !fills::is_undisturbed(scenario, history) || mirror.is_private || log.has_flipped {
+        return Ok(());
+    }
+    fills::cost(scenario, history)?;
+    // A signature that expires before all running ranges have used it cannot serve them all.
+    require(
+        mirror.signature_uses < fills::MAX_REQUESTS
+            || log.redirects <= REDIRECTS_PER_CLIENT * history.visits.len() + log.expired.len(),
+        "a signed URL is asked for once, and renewed once for all ranges",
+    )
 }
 
 fn require(holds: bool, rule: &'static str) -> Verdict {
@@ -45,6 +66,7 @@ struct Case<'a> {
     scenario: &'a Scenario,
     history: &'a History,
     log: &'a Log,
+    tally: &'a Tally,
     visit: &'a Visit,
 }
 
@@ -58,11 +80,12 @@ impl Case<'_> {
         });
         require(!is_internal, "no client gets a redirect, a cookie or a field of the node's own")?;
         let is_served = matches!(visit.status, 200 | 206 | 304 | 416);
-        if self.must_be_served() {
-            let has_ended_well =
-                visit.state == State::Complete && is_served || visit.state == State::Left;
-            require(has_ended_well, "a client whose origin behaves gets its whole response")?;
-        }
+        let has_ended_well =
+            visit.state == State::Complete && is_served || visit.state == State::Left;
+        require(
+            has_ended_well || self.may_go_without(),
+            "a client whose origin behaves gets its whole response",
+        )?;
         if !is_served {
             return Ok(());
         }
@@ -71,6 +94,10 @@ impl Case<'_> {
             "private content reaches only users that the origin has let read",
         )?;
         require(!self.has_lost_access(), "lost access ends")?;
+        require(
+            self.history.purges.iter().all(|purge| self.obeys(purge)),
+            "a response that is older than an answered purge",
+        )?;
         let (first, last) = if visit.client.is_abroad {
             (0, self.history.version)
         } else {
@@ -88,15 +115,62 @@ impl Case<'_> {
         self.history.exchanges.iter().any(|exchange| exchange.fault.is_failure())
     }
 
-    fn must_be_served(&self) -> bool {
-        let (client, newest) = (&self.visit.client, self.history.version);
-        // The origin cannot continue a version that it has replaced.
-        let may_be_replaced = client.is_abroad && newest > 0;
-        self.mirror.lets_read(client.user, newest)
-            && !self.has_failures()
-            && !self.log.has_flipped
-            && !may_be_replaced
-            && self.scenario.resource.validator == Validator::Strong
+    fn may_go_without(&self) -> bool {
+        let (visit, history) = (self.visit, self.history);
+        let is_throttled = visit.status == 429
+            && history.visits.len() > 1
+            && history
+                .exchanges
+                .iter()
+                .any(|one| one.fault == Fault::Throttle && one.began > visit.began);
+        let has_begun = matches!(visit.status, 200 | 206 | 304 | 416);
+        let failures = history.exchanges.iter().filter(|one| one.fault.is_failure()).count();
+        let resource = &self.scenario.resource;
+        let has_no_rest = resource.ranges == Ranges::Ignored
+            || visit.client.wants == Wants::TwoRanges
+            || visit.status == 416
+            || self.mirror.wants_index(&visit.client);
+        !self.mirror.lets_read(visit.client.user, history.version)
+            || is_throttled
+            || self.tally.excuses(&[
+                (Excuse::WrongByte, self.log.has_flipped),
+                (Excuse::FailedService, !has_begun && failures > 0),
+                // The origin cannot continue a version that it has replaced.
+                (Excuse::Replaced, visit.client.is_abroad && history.version > 0),
+                (
+                    Excuse::NotResumable,
+                    resource.validator != Validator::Strong || failures > 0 && has_no_rest,
+                ),
+                (Excuse::ManyFailures, failures > MAX_FAILURES),
+                (Excuse::Crowded, history.is_crowded()),
+            ])
+    }
+
+    /// After a purge of its path, a client gets nothing before the service has answered for that path again. The bytes may be those of
+    /// a blob that has stayed. After a soft purge, it is enough that the service has failed or was slow.
+    fn obeys(&self, purge: &PurgeCall) -> bool {
+        let (visit, history) = (self.visit, self.history);
+        let version = (!visit.client.is_abroad).then_some(visit.version);
+        let is_covered = match purge.scope {
+            Scope::Key => version == Some(purge.version),
+            Scope::Prefix | Scope::Tag => true,
+            Scope::OtherTag => false,
+        };
+        if !is_covered || !purge.has_succeeded || purge.ended >= visit.began {
+            return true;
+        }
+        let path = format!("/{} ", self.mirror.kind.path(version));
+        let is_answer = |one: &Exchange| one.is_answer() || one.status == 302;
+        let is_outage = |one: &Exchange| purge.is_soft && one.fault != Fault::None;
+        let mut since = history
+            .exchanges
+            .iter()
+            .filter(|one| (purge.began..=visit.answered).contains(&one.began));
+        since.any(|one| one.request.contains(&path) && is_answer(one) || is_outage(one))
+            || self.tally.excuses(&[(
+                Excuse::Impatient,
+                purge.is_soft && visit.served == "stale" && history.elapsed >= PATIENCE,
+            )])
     }
 
     /// Whether the node had to ask the origin for this client, which the origin refuses by now.
@@ -155,8 +229,11 @@ impl Case<'_> {
     fn has(&self, expected: &[u8], is_whole: bool) -> bool {
         let (body, is_complete) = (&self.visit.body, self.visit.state == State::Complete);
         // Only an index that can be read promises a digest.
+        let index = self.mirror.kind.path(None);
+        let is_refused =
+            |one: &Exchange| one.status == 401 || one.status == 429 && one.request.contains(&index);
         let is_unpromised = self.mirror.kind == Kind::PyPi
-            && (self.has_failures() || self.history.exchanges.iter().any(|it| it.status == 401));
+            && (self.has_failures() || self.history.exchanges.iter().any(is_refused));
         let may_be_wrong = self.log.has_flipped
             && !self.mirror.wants_index(&self.visit.client)
             && (!is_complete || !is_whole || is_unpromised);

@@ -1,6 +1,7 @@
 //! What a scenario needs beyond a plain one to run behind a mirror.
 use straightway_testing::Random;
 
+use crate::fills;
 use crate::scenario::{Client, Pace, Scenario, Step, Store, User, Validator, Vary, sometimes};
 
 /// Longest body. Each request for it costs a hash at the service.
@@ -9,8 +10,10 @@ const MAX_BODY_BYTES: usize = 1_200_000;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Mirror {
     pub(super) kind: Kind,
-    /// Whether the files lie on the second server, behind signatures that hold once.
+    /// Whether the files lie on the second server, behind signatures.
     pub(super) redirects: bool,
+    /// The requests after which a signature expires.
+    pub(super) signature_uses: usize,
     pub(super) is_private: bool,
     /// Whether the route's `ttl` is zero.
     pub(super) always_asks: bool,
@@ -33,12 +36,22 @@ pub(super) enum Kind {
 
 impl Mirror {
     pub(super) fn generate(seed: u64) -> (Self, Scenario) {
-        let (mut scenario, random) = (Scenario::generate(seed), &mut Random::new(!seed));
+        Self::around(Scenario::generate(seed), &mut Random::new(!seed))
+    }
+
+    pub(super) fn generate_fill(seed: u64) -> (Self, Scenario) {
+        let random = &mut Random::new(!seed);
+        let (mirror, scenario) = Self::around(fills::generate(seed), random);
+        (Self { signature_uses: random.one_of(&[1, 16, 16, usize::MAX]), ..mirror }, scenario)
+    }
+
+    fn around(mut scenario: Scenario, random: &mut Random) -> (Self, Scenario) {
         let kind = random.one_of(&[Kind::HuggingFace, Kind::HuggingFace, Kind::PyPi, Kind::Maven]);
         let kind = sometimes(random, 6, &[Kind::GitHub], kind);
         let mirror = Self {
             kind,
             redirects: !random.one_in(4),
+            signature_uses: 1,
             is_private: random.one_in(3),
             always_asks: random.one_in(2),
             flips: if kind != Kind::GitHub && random.one_in(3) { 1 + random.below(7) } else { 0 },

@@ -1,5 +1,5 @@
 //! The service behind the mirror: its paths, its index, its redirects and whom it lets read.
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -33,9 +33,11 @@ pub(super) struct Log {
     pub(super) admitted: Vec<User>,
     pub(super) has_leaked_credentials: bool,
     pub(super) has_flipped: bool,
-    /// The version for each target at the second server that has not been used.
-    signatures: HashMap<String, usize>,
-    redirects: usize,
+    /// The version for each target at the second server, and the requests for which it still holds.
+    signatures: HashMap<String, (usize, usize)>,
+    /// The targets that were asked for after they had expired.
+    pub(super) expired: HashSet<String>,
+    pub(super) redirects: usize,
     downloads: u32,
 }
 
@@ -69,7 +71,7 @@ impl Service {
             let path = kind.path((!client.is_abroad).then_some(version));
             format!("/{}/{path}", kind.preset()).parse().expect("a path")
         };
-        Stage { route, folder, script: Some(Box::new(script)), paths: Some(Box::new(paths)) }
+        Stage { route, folder, script: Some(Box::new(script)), paths: Some(Arc::new(paths)) }
     }
 
     fn answer(
@@ -112,7 +114,7 @@ impl Service {
         let mut log = self.log.lock();
         log.redirects += 1;
         let target = format!("/file?{SIGNED}{}%2B", log.redirects);
-        log.signatures.insert(target.clone(), version);
+        log.signatures.insert(target.clone(), (version, self.mirror.signature_uses));
         bare(
             302,
             format!("{fields}cache-control: no-store\r\nlocation: http://{files}{target}\r\n"),
@@ -123,7 +125,14 @@ impl Service {
         let version = {
             let mut log = self.log.lock();
             log.has_leaked_credentials |= request.user() != User::Anonymous;
-            log.signatures.remove(target).filter(|_| request.line.starts_with("GET"))
+            let valid = log.signatures.get_mut(target).and_then(|(version, uses)| {
+                *uses = uses.checked_sub(1)?;
+                Some(*version)
+            });
+            if valid.is_none() {
+                log.expired.insert(target.to_owned());
+            }
+            valid.filter(|_| request.line.starts_with("GET"))
         };
         version
             .map_or(bare(403, String::new()), |version| self.file(request, version, String::new()))
@@ -151,7 +160,7 @@ impl Kind {
     }
 
     /// The path of a version below the service's root. `None`: the one that moves.
-    fn path(self, version: Option<usize>) -> String {
+    pub(super) fn path(self, version: Option<usize>) -> String {
         match (self, version) {
             (Self::HuggingFace, Some(version)) => format!("org/demo/resolve/{version:040}/weights"),
             (Self::HuggingFace, None) => "org/demo/resolve/main/weights".to_owned(),
