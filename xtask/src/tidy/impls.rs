@@ -32,9 +32,13 @@ fn defines(line: &str, name: &str) -> bool {
 fn implemented(line: &str) -> Option<&str> {
     let rest =
         line.strip_prefix("impl").filter(|rest| rest.ends_with('{') && !rest.contains(" for "))?;
-    let rest =
-        if rest.starts_with('<') { rest.split_once("> ")?.1 } else { rest.strip_prefix(' ')? };
-    rest.split(['<', ' ']).next()
+    // The name is the first word outside the parameters.
+    let mut depth = 0_u32;
+    let start = rest.find(|c: char| {
+        depth = depth + u32::from(c == '<') - u32::from(c == '>' && depth > 0);
+        depth == 0 && c.is_alphabetic()
+    })?;
+    rest[start..].split(['<', ' ']).next()
 }
 
 #[cfg(test)]
@@ -48,7 +52,7 @@ mod tests {
             check(&files.map(|(path, code)| (format!("crates/proxy/src/{path}"), code.to_owned())))
                 .len()
         };
-        assert_eq!(with("cache/hot/mod.rs", "impl<'a> Cache<'a> {"), 0);
+        assert_eq!(with("cache/hot/mod.rs", "impl<B: Body<Data = u8> + Send> Cache<B> {"), 0);
         assert_eq!(with("mirror/ask.rs", "impl<'a> Cache<'a> {"), 1);
         assert_eq!(with("mirror/ask.rs", "impl Origin for Cache<'_> {"), 0);
     }

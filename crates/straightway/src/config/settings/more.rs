@@ -61,7 +61,6 @@ pub struct MoreSettings {
     #[doc(hidden)]
     pub no_proxy: Vec<NoProxy>,
     /// Most requests at a time for the slices of one body, for routes that name no number. `None`: 16.
-    #[doc(hidden)]
     pub fill_connections: Option<usize>,
     /// The certificates that routes trust if they name none.
     #[doc(hidden)]
