@@ -152,7 +152,7 @@ impl Proxy {
     pub async fn before_purge(&self, what: &Purge) -> bool {
         self.bodies().in_flight.outdate(what);
         match what {
-            Purge::Key(key) => self.bodies().store.varies(key).await,
+            Purge::Key(key) => self.bodies().store.before_removal(key).await,
             _ => false,
         }
     }

@@ -21,8 +21,6 @@ use crate::redact::redacted;
 const SCHEMES: [&str; 3] = ["http://", "https://", "file://"];
 /// After this many purges of prefixes and tags have failed, the next one purges all responses, because the cache keeps a limited number of them.
 const MAX_FAILURES: usize = 512;
-/// Most slices that are looked for to remove them. An origin may state any length.
-const MAX_DISCARDED: usize = 64 * 1024;
 /// How long a purge of the cluster waits for the marker. The member applies nothing meanwhile, and loses its serve lease.
 const MARKER_TIMEOUT: Duration = Duration::from_mins(1);
 
@@ -83,7 +81,7 @@ impl ResponseStore {
     /// Purges the responses that a purge of the cluster covers. When this returns they are not served any more, not even after a restart.
     pub async fn purge(&self, what: &Purge) {
         let varied = match what {
-            Purge::Key(key) if self.varies(key).await => Some(key),
+            Purge::Key(key) if self.before_removal(key).await => Some(key),
             _ => None,
         };
         // With too many rules, the cache would keep the cluster waiting although its disk answers.
@@ -139,6 +137,7 @@ impl ResponseStore {
         if !self.cache.may_hold(key) {
             return true;
         }
+        Box::pin(self.before_removal(key)).await;
         let removed = self.cache.start_purge(Purge::Key(key.to_owned())).await;
         let hidden = |error: &_| tracing::debug!(key, %error, "an outdated response is hidden until it can be removed");
         removed.inspect_err(hidden).is_ok()
@@ -157,23 +156,7 @@ impl ResponseStore {
         }
     }
 
-    /// Frees the space of slices. Those beyond [`MAX_DISCARDED`] stay until they are evicted.
-    pub(crate) async fn discard_slices(
-        &self,
-        body: &SlicedBody,
-        indices: impl IntoIterator<Item = u64>,
-    ) {
-        let keys = indices.into_iter().take(MAX_DISCARDED).map(|index| body.key(index));
-        let keys: Vec<_> = keys.filter(|key| self.may_hold(key)).collect();
-        for keys in keys.chunks(64) {
-            if let Err(error) = self.cache.discard(keys).await {
-                tracing::debug!(%error, "the slices of a removed response stay until they are evicted");
-                return;
-            }
-        }
-    }
-
-    /// Removes the variants and slices of a key that no request finds any more, and counts them. Those that stay are evicted in time.
+    /// Removes the variants of a key that no request finds any more, and counts them. Those that stay are evicted in time.
     pub(crate) async fn remove_variants(&self, key: &str) -> u64 {
         self.cache.discard_prefix(&format!("{key}#")).await.unwrap_or_else(|error| {
             tracing::debug!(key, %error, "the variants of a purged response were not removed");

@@ -30,6 +30,8 @@ use crate::upstream::fields::X_FORWARDED_PROTO;
 const MAX_SETS: usize = 8;
 /// Lists of variants that can be changed at a time.
 const LIST_LOCKS: usize = 256;
+/// Most slices that are looked for to remove them. An origin may state any length.
+const MAX_DISCARDED: usize = 64 * 1024;
 /// Longest media type that the cache keeps; it is only for lists, as the head has it too.
 const MAX_CONTENT_TYPE_BYTES: usize = 256;
 
@@ -231,6 +233,7 @@ impl ResponseStore {
         if is_outdated() {
             return Ok(None);
         }
+        self.before_removal(&own_key).await;
         writer.set_attributes(attributes::of_response(head, Some(slices)))?;
         writer.finish(None).await?;
         // Another response may have taken the key meanwhile, and the caller's bytes must not become a slice of that one.
@@ -360,11 +363,33 @@ impl ResponseStore {
         Ok(self.cache.open_expired(own_key).await?.and_then(StoredResponse::of))
     }
 
-    /// Whether the key is known to lead to variants or slices.
-    pub(crate) async fn varies(&self, key: &str) -> bool {
+    /// To be called before a key is purged or replaced. Has its slices removed, which no walk over the keys finds, and returns whether it
+    /// is known to lead to variants.
+    pub(crate) async fn before_removal(&self, key: &str) -> bool {
         let object = self.cache.open_expired(key).await.unwrap_or_default();
-        let known = object.as_ref().and_then(describe);
-        matches!(known, Some(Described::Variants(_) | Described::Response(_, Some(_))))
+        let varies = matches!(object.as_ref().and_then(describe), Some(Described::Variants(_)));
+        if let Some(body) = object.and_then(StoredResponse::of).and_then(|entry| entry.sliced()) {
+            // Readers have pinned theirs, and a purge does not wait for thousands of removals.
+            let store = self.clone();
+            tokio::spawn(async move { store.discard_slices(&body, 0..body.count()).await });
+        }
+        varies
+    }
+
+    /// Frees the space of slices. Those beyond [`MAX_DISCARDED`] stay until they are evicted.
+    pub(crate) async fn discard_slices(
+        &self,
+        body: &SlicedBody,
+        indices: impl IntoIterator<Item = u64>,
+    ) {
+        let keys = indices.into_iter().take(MAX_DISCARDED).map(|index| body.key(index));
+        let keys: Vec<_> = keys.filter(|key| self.may_hold(key)).collect();
+        for keys in keys.chunks(64) {
+            if let Err(error) = self.cache.discard(keys).await {
+                tracing::debug!(%error, "the slices of a removed response stay until they are evicted");
+                return;
+            }
+        }
     }
 
     /// Whether a response with this key may be stored, or may be soon. Does not wait for the disk.

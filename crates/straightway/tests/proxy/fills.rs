@@ -51,7 +51,7 @@ fn the_first_response_completes_a_body_whose_ranges_are_refused_or_of_another_ve
 }
 
 #[test]
-fn a_body_above_a_quarter_of_the_cache_is_stored_and_listed_with_its_length() {
+fn a_body_above_a_quarter_of_the_cache_is_stored_listed_and_purged_as_one() {
     let origin = Origin::start();
     let node = start(&origin, 128 * MIB);
     let file = File::new(1, 6 * SLICE, &[FRESH, TAG]);
@@ -62,6 +62,9 @@ fn a_body_above_a_quarter_of_the_cache_is_stored_and_listed_with_its_length() {
     wait_until("the body is stored", is_stored);
     assert!(node.hit("/a", &[]).body == file.body, "other bytes");
     assert_eq!(node.admin("/api/objects")["objects"][0]["len"], 6 * SLICE);
+    assert_eq!(node.request("PURGE", "/a", &[]).status, 200);
+    let used = || node.admin("/api/stats")["cache"]["bytes"].as_u64().unwrap();
+    wait_until("its slices are removed", || used() < MIB as u64);
 }
 
 #[test]
