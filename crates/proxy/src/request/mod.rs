@@ -233,6 +233,14 @@ impl ProxyRequest {
         }
     }
 
+    /// Whether the origin may accept it now and refuse it in a minute, because of a signature or a login. A response that has begun is
+    /// then worth more than further ranges. A mirror logs in and has URLs signed again by itself.
+    pub(crate) fn may_expire(&self) -> bool {
+        let query = self.target.path_and_query.query();
+        !self.is_step()
+            && (self.is_signed || self.head().has_credentials() || query.is_some_and(looks_signed))
+    }
+
     /// What answers it in place of the servers of its route.
     pub(crate) fn origin(&self) -> Option<Arc<dyn Origin>> {
         self.origin.clone()
@@ -484,6 +492,15 @@ impl ProxyRequest {
 fn signs_fields(query: &str) -> bool {
     query.split('&').filter_map(|one| one.split_once('=')).any(|(name, fields)| {
         name.to_ascii_lowercase().ends_with("-signedheaders") && fields != "host"
+    })
+}
+
+/// Whether a query has a parameter such as those with which CDNs and object stores limit the life of a URL.
+fn looks_signed(query: &str) -> bool {
+    let mut names =
+        query.split('&').filter_map(|one| one.split('=').next()).map(str::to_ascii_lowercase);
+    names.any(|name| {
+        ["sig", "token", "expire", "hmac", "auth"].iter().any(|word| name.contains(word))
     })
 }
 

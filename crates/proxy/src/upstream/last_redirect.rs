@@ -124,13 +124,8 @@ async fn ask_target(
     }
     let response =
         client.send_to(route, &target.url, Method::GET, sent, !target.has_left).await.ok()?;
-    // A new URL would not be throttled less. A 200 may be a login page.
-    if !matches!(
-        response.status(),
-        StatusCode::PARTIAL_CONTENT
-            | StatusCode::TOO_MANY_REQUESTS
-            | StatusCode::SERVICE_UNAVAILABLE
-    ) {
+    // A new URL would not be throttled less, but may name a server that is well. A 200 may be a login page.
+    if !matches!(response.status(), StatusCode::PARTIAL_CONTENT | StatusCode::TOO_MANY_REQUESTS) {
         drain(response.into_body()).await;
         return None;
     }

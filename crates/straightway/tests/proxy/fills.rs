@@ -129,3 +129,14 @@ fn a_signed_url_is_asked_for_once_and_renewed_once() {
     file.check(&node, "/a", "1-", &[]);
     assert_eq!(origin.asked("/a").len(), 2);
 }
+
+#[test]
+fn a_url_that_may_expire_keeps_its_one_response() {
+    let origin = Origin::start();
+    let node = start(&origin, 256 * MIB);
+    let file = File::new(1, 3 * SLICE, &[FRESH, TAG]);
+    file.serve(&origin, "/a?Expires=1&Signature=2");
+    assert!(node.get("/a?Expires=1&Signature=2", &[]).body == file.body, "other bytes");
+    node.hit("/a?Expires=1&Signature=2", &[]);
+    assert_eq!(node.admin("/api/stats")["cache"]["objects"], 1, "it is stored in slices");
+}

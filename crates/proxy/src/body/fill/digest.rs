@@ -19,6 +19,7 @@ use crate::request::mirrored::{VERIFIED, parsed};
 use crate::shared::transfer::fill_table::{DigestCheck, Fill, FillState};
 use crate::shared::transfer::schedule::SliceState;
 use crate::shared::transfer::shared_body::SharedBody;
+use crate::store::responses::ResponseStore;
 use crate::store::stored_response::SlicedBody;
 use crate::store::timed::DISK_TIMEOUT;
 
@@ -89,10 +90,7 @@ async fn hash(
     let hasher = request.hasher(body.head.headers(), Some(body.len))?;
     let (mut sums, mut newest_ms) = (Box::new((*hasher, new_checksum())), Some(0));
     for index in 0..body.count() {
-        let (kept, mut object) = fill.until(|state| arrived(bodies, fill, state, index)).await?;
-        if kept.is_none() && object.is_none() {
-            object = store.open_slice(body, index).await;
-        }
+        let (kept, object) = hold(bodies, &store, fill, index).await?;
         newest_ms = newest_ms.zip(object.as_ref()).map(|(ms, own)| ms.max(own.meta().stored_ms));
         sums = match kept {
             Some(kept) => add(sums, pieces(&kept).await?).await?,
@@ -101,6 +99,26 @@ async fn hash(
         fill.change(|state| state.check = DigestCheck::At(index + 1));
     }
     Some((sums, newest_ms))
+}
+
+/// Waits for a slice. One that was evicted meanwhile is fetched once more, if a reader has yet to read it.
+async fn hold(
+    bodies: &BodyService,
+    store: &ResponseStore,
+    fill: &Fill,
+    index: u64,
+) -> Option<Held> {
+    for _ in 0..2 {
+        let (kept, object) = fill.until(|state| arrived(bodies, fill, state, index)).await?;
+        if kept.is_some() || object.is_some() {
+            return Some((kept, object));
+        }
+        if let Some(object) = store.open_slice(&fill.body, index).await {
+            return Some((None, Some(object)));
+        }
+        fill.change(|state| state.note_lost(index));
+    }
+    None
 }
 
 /// A slice in memory and in the cache, as far as the fill holds it.

@@ -32,7 +32,12 @@ pub(super) async fn drive(bodies: Arc<BodyService>, cause: Arc<ProxyRequest>, fi
         let changed = fill.changed.notified();
         let passed = driver.step(&mut fill.state.lock());
         if fill.is_transient && !passed.is_empty() {
-            driver.bodies.store.discard_slices(&fill.body, passed).await;
+            driver.bodies.store.discard_slices(&fill.body, passed.iter().copied()).await;
+            fill.change(|state| {
+                for index in passed {
+                    state.note_lost(index);
+                }
+            });
         }
         if driver.leave_table() {
             break;

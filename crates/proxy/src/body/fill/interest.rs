@@ -17,8 +17,8 @@ use crate::store::stored_response::SlicedBody;
 
 /// Most slices that are fetched ahead of a reader.
 const WINDOW: u64 = 32;
-/// Slices that are pinned ahead of a reader, so that neither a purge nor an eviction cuts its download.
-pub(super) const MAX_PINNED: u64 = 128;
+/// Most slices that a fill keeps pinned ahead of a reader.
+const MAX_PINNED: u64 = 128;
 /// The window of a body that is too large is at most this part of the cache. Twice as much is held for slower readers.
 const TRANSIENT_PART: u64 = 8;
 /// Most interests without a client in one fill.

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use super::digest;
 pub(crate) use super::digest::new_checksum;
-use super::interest::{Enrolment, MAX_PINNED};
+use super::interest::Enrolment;
 use crate::body::service::BodyService;
 use crate::request::ProxyRequest;
 use crate::shared::transfer::fill_table::{DigestCheck, Fill, FillState};
@@ -19,8 +19,11 @@ use crate::store::stored_response::SlicedBody;
 
 /// Times that a slice may disappear before it is read.
 const TRIES: usize = 3;
-/// Slices that are looked for before a response begins, to tell whether it is a hit: 64 GiB at their usual length.
-const MAX_LOOKED_FOR: usize = 8192;
+/// Slices that are pinned ahead of a reader, so that neither a purge nor an eviction cuts its download: 64 GiB at their usual length.
+/// As many are looked for before a response begins, to tell whether it is a hit.
+const MAX_AHEAD: usize = 8192;
+/// Slices that are pinned at a time, because each may cost a read.
+const PINNED_AT_ONCE: usize = 128;
 /// How long stored slices wait for the origin to confirm their version.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the last bytes of a range wait for the verdict on the whole body. Some clients give up after ten seconds.
@@ -92,7 +95,7 @@ impl SliceReader {
             self.wait_for_commits(fill).await;
         }
         let has_gap = self.pin_ahead().await;
-        let unpinned = self.rest.clone().skip(self.pinned.len()).take(MAX_LOOKED_FOR);
+        let unpinned = self.rest.clone().skip(self.pinned.len()).take(MAX_AHEAD);
         let is_missing = |index: &u64| {
             has_gap && *index == self.rest.start + self.pinned.len() as u64
                 || !self.bodies.store.may_hold(&self.body.key(*index))
@@ -160,8 +163,8 @@ impl SliceReader {
 
     /// Pins the next slices. Returns whether that has ended at one that is not stored.
     async fn pin_ahead(&mut self) -> bool {
-        let end = self.rest.end.min(self.rest.start + MAX_PINNED);
-        for index in (self.rest.start..end).skip(self.pinned.len()) {
+        let unpinned = self.rest.clone().take(MAX_AHEAD).skip(self.pinned.len());
+        for index in unpinned.take(PINNED_AT_ONCE) {
             match self.bodies.store.open_slice(&self.body, index).await {
                 Some(object) => self.pinned.push_back(object),
                 None => return true,
@@ -243,7 +246,7 @@ impl SliceReader {
             timeout(limit, self.fetch(&fill, index)).await.ok()??
         };
         self.rest.start = index + 1;
-        if !self.pinned.is_empty() && self.enrolment.is_none() {
+        if !self.pinned.is_empty() {
             self.pin_ahead().await;
         }
         Some((slice, self.body.bytes(index).start))

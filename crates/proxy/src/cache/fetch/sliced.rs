@@ -48,7 +48,7 @@ impl Fetch {
             && parsed(head.headers(), &CONTENT_LENGTH) == Some(len)
             // An origin that has ignored a range would ignore the others.
             && request.range().is_none()
-            && !request.is_signed
+            && !request.may_expire()
             && !self.cache.bodies.hints.has(request.key(), Hint::KeepRange)
     }
 

@@ -11,7 +11,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
 use tokio::time::Instant;
 
-use super::schedule::Schedule;
+use super::schedule::{Schedule, SliceState};
 use super::shared_body::SharedBody;
 use crate::request::ProxyRequest;
 use crate::route::RouteId;
@@ -79,6 +79,17 @@ pub(crate) enum DigestCheck {
     Wrong,
     /// A slice could not be had.
     GivenUp,
+}
+
+impl FillState {
+    /// Notes that the cache no longer has a slice, so that it is fetched again for the readers that need it.
+    pub(crate) fn note_lost(&mut self, index: u64) {
+        if self.schedule.known(index) == Some(SliceState::Complete)
+            && !self.fetched.contains_key(&index)
+        {
+            self.schedule.set(index, SliceState::Missing);
+        }
+    }
 }
 
 impl Fill {
