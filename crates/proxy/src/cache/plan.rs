@@ -107,12 +107,11 @@ impl Plan {
         let is_whole = request.method == http::Method::GET
             && request.range().is_none_or(|range| range == "bytes=0-")
             && request.expected_len().is_some_and(|len| len > slice_len);
+        if !(is_whole && matches!(status.as_u16(), 400 | 413) && self.is_shareable) {
+            return None;
+        }
         let first = RangePlan::Slice(range_field(&(0..slice_len)));
-        (is_whole
-            && matches!(status.as_u16(), 400 | 413)
-            && self.is_shareable
-            && self.range != first)
-            .then(|| Self { range: first, ..self.clone() })
+        (self.range != first).then(|| Self { range: first, ..self.clone() })
     }
 
     pub(crate) fn without_revalidation(&self) -> Self {

@@ -81,7 +81,7 @@ impl InFlight {
 /// The requests in flight, by the key of their response.
 #[derive(Debug, Default)]
 pub(crate) struct InFlightTable {
-    flights: Mutex<HashMap<String, Vec<Arc<InFlight>>>>,
+    flights: Mutex<HashMap<Arc<str>, Vec<Arc<InFlight>>>>,
     /// Purges and invalidations so far. Only changed while `flights` is locked.
     purges: AtomicU64,
 }
@@ -126,7 +126,8 @@ impl InFlightTable {
         if purges.is_some_and(|before| before != self.purges()) {
             return Collapse::Outdated;
         }
-        let flights = flights.entry(key.to_owned()).or_default();
+        let key: Arc<str> = key.into();
+        let flights = flights.entry(key.clone()).or_default();
         if let Some(flight) = flights.iter().find(|flight| !flight.mark.is_purged() && fits(flight))
         {
             return Collapse::Follower(flight.clone());
@@ -135,7 +136,7 @@ impl InFlightTable {
         let cause = request.clone();
         let flight = Arc::new(InFlight { cause, began, state, mark: Arc::default() });
         flights.push(flight.clone());
-        Collapse::Leader(LeaderGuard { table: self.clone(), key: key.to_owned(), flight })
+        Collapse::Leader(LeaderGuard { table: self.clone(), key, flight })
     }
 
     /// The newest body with this key that is being stored and whose head `fits`.
@@ -161,7 +162,7 @@ impl InFlightTable {
             flights.iter().flat_map(|(key, all)| all.iter().map(move |one| (key, one)))
         {
             match purged {
-                Purge::Key(purged) if key != purged => {}
+                Purge::Key(purged) if **key != **purged => {}
                 Purge::Prefix(prefix) if !key.starts_with(prefix.as_str()) => {}
                 Purge::Tag(tag) => flight.mark.purge_tag(tag),
                 _ => flight.mark.purge(),
@@ -174,7 +175,7 @@ impl InFlightTable {
 #[derive(Debug)]
 pub(crate) struct LeaderGuard {
     table: Arc<InFlightTable>,
-    key: String,
+    key: Arc<str>,
     pub(crate) flight: Arc<InFlight>,
 }
 
@@ -211,9 +212,7 @@ impl LeaderGuard {
 
 impl Drop for LeaderGuard {
     fn drop(&mut self) {
-        if let Entry::Occupied(mut flights) =
-            self.table.flights.lock().entry(std::mem::take(&mut self.key))
-        {
+        if let Entry::Occupied(mut flights) = self.table.flights.lock().entry(self.key.clone()) {
             flights.get_mut().retain(|flight| !Arc::ptr_eq(flight, &self.flight));
             if flights.get().is_empty() {
                 flights.remove();
