@@ -126,6 +126,8 @@ impl SliceJob {
         if bytes.is_some() {
             self.bodies.hints.note(self.request.key(), Hint::KeepRange);
         }
+        // At once, because a reader that waits for this answer gives up sooner than a slow disk removes the head.
+        self.fill.change(|state| state.schedule.give_up_ranges());
         // The origin has another version or sends no slices any more, so only a stream can complete the stored ones.
         if !has_stream {
             self.bodies.store.remove_head_of(body).await;

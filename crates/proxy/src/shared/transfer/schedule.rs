@@ -138,6 +138,10 @@ impl Schedule {
         self.are_ranges_useless
     }
 
+    pub(crate) fn give_up_ranges(&mut self) {
+        self.are_ranges_useless = true;
+    }
+
     /// The state of a slice, if it is known.
     pub(crate) fn known(&self, index: u64) -> Option<SliceState> {
         self.states.get(&index).copied()
