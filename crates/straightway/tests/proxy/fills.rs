@@ -140,3 +140,19 @@ fn a_url_that_may_expire_keeps_its_one_response() {
     node.hit("/a?Expires=1&Signature=2", &[]);
     assert_eq!(node.admin("/api/stats")["cache"]["objects"], 1, "it is stored in slices");
 }
+
+#[test]
+fn a_range_that_covers_a_body_without_a_safe_validator_never_joins_two_versions() {
+    let origin = Origin::start();
+    let node = start(&origin, 256 * MIB);
+    for (target, validator) in [("/none", "x-validator: none"), ("/weak", "etag: W/\"1\"")] {
+        let old = File::new(1, MIB, &[FRESH, validator, "x-version: 1"]);
+        let new = File::new(2, MIB, &[FRESH, validator, "x-version: 2"]);
+        origin.decides(target, move |asked| old.reply(asked).cut_at(1000));
+        drop(node.open("GET", target, &["range: bytes=0-"]).rest());
+        new.serve(&origin, target);
+        let answer = node.get(target, &[]);
+        assert_eq!(answer.header("x-version"), Some("2"), "{target}");
+        assert!(answer.body == new.body, "{target}: other bytes");
+    }
+}

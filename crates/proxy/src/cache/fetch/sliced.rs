@@ -29,6 +29,10 @@ impl Fetch {
     ) -> bool {
         let (request, store) = (&self.request, &self.cache.bodies.store);
         let (part, Some(len)) = response.extent() else { return false };
+        // A slice that is fetched later could be of another version.
+        if !head.has_safe_validator() {
+            return false;
+        }
         // A limit that the operator has set keeps the bytes out of the cache altogether.
         let has_own_limit =
             !store.has_default_limit() || request.route.settings.max_object.is_some();
@@ -43,7 +47,6 @@ impl Fetch {
         len > MAX_WHOLE_SLICES * store.slice_len()
             && request.method == Method::GET
             && head.status() == StatusCode::OK
-            && head.has_safe_validator()
             && head.headers().get(ACCEPT_RANGES).is_some_and(|unit| unit == "bytes")
             && parsed(head.headers(), &CONTENT_LENGTH) == Some(len)
             // An origin that has ignored a range would ignore the others.
