@@ -3,9 +3,6 @@
 #![allow(dead_code, reason = "only the decoders of these files are used")]
 use libfuzzer_sys::fuzz_target;
 
-#[path = "../../crates/proxy/src/hex.rs"]
-mod hex;
-
 #[path = "../../crates/proxy/src/store"]
 mod store {
     pub(crate) mod attributes;

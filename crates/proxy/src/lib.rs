@@ -8,7 +8,6 @@ mod cache;
 pub mod clock;
 mod error;
 pub mod explain;
-pub mod hex;
 pub mod media_type;
 mod mirror;
 mod origin;

@@ -30,7 +30,7 @@ mod storage;
 mod top;
 mod validators;
 
-use straightway_proxy::{boxed, clock, hex, media_type};
+use straightway_proxy::{boxed, clock, media_type};
 
 pub use straightway_buffer as buffer;
 pub use straightway_cache as cache;

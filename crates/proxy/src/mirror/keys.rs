@@ -9,13 +9,13 @@
 //! | another body behind names | `URL#body-HASH` |
 use std::sync::Arc;
 
+use data_encoding::HEXLOWER;
 use http::header::{ACCEPT, USER_AGENT};
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue, Method};
 use sha2::{Digest as _, Sha256};
 use straightway_mirrors::{Algorithm, Form, Resource, Rewrite};
 
-use crate::hex;
 use crate::mirror::service::MirrorService;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorStep, Mirrored};
@@ -111,5 +111,5 @@ fn hash(mirrors: &MirrorService, parts: &[&[u8]]) -> String {
         hasher.update((part.len() as u64).to_le_bytes());
         hasher.update(part);
     }
-    hex::encode(&hasher.finalize()[..16])
+    HEXLOWER.encode(&hasher.finalize()[..16])
 }

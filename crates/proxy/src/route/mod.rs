@@ -25,13 +25,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use data_encoding::HEXLOWER;
 use http::uri::{Authority, PathAndQuery};
 use http::{HeaderValue, Uri};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use sha2::{Digest as _, Sha256};
 use thiserror::Error;
 
-use crate::hex;
 pub(crate) use allow::{Reach, is_public};
 pub use hosts::{AllowedHost, HostPattern, ServedHost, has_host_characters};
 pub(crate) use mirror::{Located, Routed};
@@ -409,7 +409,7 @@ fn shorten(key: &mut String) {
     if key.len() <= MAX_KEY_BYTES {
         return;
     }
-    let end = format!("#{}", hex::encode(&Sha256::digest(key.as_bytes())));
+    let end = format!("#{}", HEXLOWER.encode(&Sha256::digest(key.as_bytes())));
     key.truncate(key.floor_char_boundary(MAX_KEY_BYTES - end.len()));
     key.push_str(&end);
 }

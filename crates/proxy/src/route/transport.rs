@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use data_encoding::HEXLOWER;
 use http::HeaderValue;
 use http::uri::Authority;
 use ipnet::IpNet;
@@ -15,7 +16,6 @@ use rustls_pki_types::ServerName;
 use sha2::{Digest as _, Sha256};
 
 use super::hosts::{HostPattern, has_host_characters};
-use crate::hex;
 
 /// The TLS settings of a route that has its own.
 pub struct RouteTls {
@@ -118,7 +118,7 @@ impl FromStr for OutgoingProxy {
             value.set_sensitive(true);
         }
         let host = server.host().trim_matches(['[', ']']).to_owned();
-        Ok(Self { host, port, authorization, fingerprint: hex::encode(&Sha256::digest(text)) })
+        Ok(Self { host, port, authorization, fingerprint: HEXLOWER.encode(&Sha256::digest(text)) })
     }
 }
 

@@ -1,11 +1,11 @@
 //! Responses with one key that differ by fields of the request.
 use bytes::{Buf, BufMut, Bytes};
+use data_encoding::HEXLOWER;
 use http::HeaderValue;
 use http::header::{ACCEPT_ENCODING, HeaderMap, VARY};
 use sha2::{Digest, Sha256};
 use straightway_caching::{Stored, variant_key};
 
-use crate::hex;
 use crate::upstream::fields::X_FORWARDED_PROTO;
 
 /// First byte of the attributes of a list of variants.
@@ -24,7 +24,7 @@ impl Variants {
     /// The key of the variant that fits a request, if responses with this `Vary` field can fit any other request.
     pub(crate) fn key(&self, key: &str, request: &HeaderMap, vary: &HeaderMap) -> Option<String> {
         let digest = Sha256::digest(variant_key(request, vary)?);
-        Some(format!("{key}#{:016x}-{}", self.number, hex::encode(&digest[..16])))
+        Some(format!("{key}#{:016x}-{}", self.number, HEXLOWER.encode(&digest[..16])))
     }
 
     /// Whether the keys of some variants tell http and https apart.

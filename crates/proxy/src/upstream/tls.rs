@@ -1,6 +1,7 @@
 //! Which certificates of origins are trusted.
 use std::sync::Arc;
 
+use data_encoding::HEXLOWER;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{CryptoProvider, ring};
@@ -14,7 +15,6 @@ use rustls_platform_verifier::Verifier;
 use sha2::{Digest as _, Sha256};
 use thiserror::Error;
 
-use crate::hex;
 use crate::route::{OriginAddress, RouteSettings, RouteTls};
 
 /// Why the certificates of origins cannot be checked.
@@ -69,7 +69,7 @@ pub fn route_tls(
     name: Option<ServerName<'static>>,
 ) -> Result<RouteTls, String> {
     let digest = |certificates: &[CertificateDer<'_>]| {
-        hex::encode(&certificates.iter().fold(Sha256::new(), Sha256::chain_update).finalize())
+        HEXLOWER.encode(&certificates.iter().fold(Sha256::new(), Sha256::chain_update).finalize())
     };
     let provider = Arc::new(ring::default_provider());
     let trust = Trust::new(authorities, provider.clone()).map_err(|error| {

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use data_encoding::HEXLOWER;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -12,7 +13,6 @@ use tokio::fs::{File, OpenOptions};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncSeekExt, AsyncWrite, AsyncWriteExt};
 
 use crate::client::connection::{Client, ClientError, Reply, refused, streamed};
-use crate::hex;
 use crate::http::cache_status::{HIT, MEMBER_HIT, MISS};
 
 /// Reports the progress of a transfer.
@@ -79,7 +79,7 @@ pub async fn digest_of_file(path: &Path) -> Result<String, ClientError> {
     let mut file = File::open(path).await.map_err(failed)?;
     let mut hash = Sha256::new();
     hash_what_is_there(&mut file, &mut hash).await.map_err(failed)?;
-    Ok(hex::encode(&hash.finalize()))
+    Ok(HEXLOWER.encode(&hash.finalize()))
 }
 
 /// Stores the data of standard input.
@@ -129,7 +129,7 @@ async fn put(
         .await?;
     let (sha256, bytes) = {
         let mut hash = hash.lock().unwrap_or_else(PoisonError::into_inner);
-        (hex::encode(&std::mem::take(&mut hash.0).finalize()), hash.1)
+        (HEXLOWER.encode(&std::mem::take(&mut hash.0).finalize()), hash.1)
     };
     match reply.header(header::ETAG) {
         Some(etag) if etag.trim_matches('"') == &sha256[..32] => {
@@ -376,7 +376,7 @@ async fn fetch(
             Err(error) => return Err(error),
         }
     }
-    let sha256 = hex::encode(&hash.finalize());
+    let sha256 = HEXLOWER.encode(&hash.finalize());
     let has_digest = known.as_ref().is_none_or(|known| !known.is_of_origin);
     let etag = known.map(|known| known.etag).unwrap_or_default();
     if has_digest && etag.trim_matches('"') != &sha256[..32] {

@@ -2,6 +2,7 @@
 use std::borrow::Cow;
 use std::fmt::Write as _;
 
+use data_encoding::HEXLOWER;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
 
 /// Characters that are percent-encoded in a path segment: all but the unreserved characters (RFC 3986 §2.3).
@@ -40,28 +41,19 @@ pub(super) fn escaped(text: &str) -> Cow<'_, str> {
 
 /// Reads a SHA-256 in hex, in lower case as in the names of objects.
 pub(super) fn sha256(text: &str) -> Option<[u8; 32]> {
-    let digits = text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
-    if text.len() != 64 || !digits {
-        return None;
-    }
-    let mut digest = [0; 32];
-    for (at, byte) in digest.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(text.get(2 * at..2 * at + 2)?, 16).ok()?;
-    }
-    Some(digest)
+    HEXLOWER.decode(text.as_bytes()).ok()?.try_into().ok()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::hex;
 
     #[test]
     fn names_of_users_are_text_wherever_they_stand() {
         assert_eq!(segment("a b/<é>:").to_string(), "a%20b%2F%3C%C3%A9%3E%3A");
         assert_eq!(path("d/a?b").to_string(), "d/a%3Fb");
         let digest = "0123456789abcdef".repeat(4);
-        assert_eq!(sha256(&digest).map(|bytes| hex::encode(&bytes)), Some(digest.clone()));
+        assert_eq!(sha256(&digest).map(|bytes| HEXLOWER.encode(&bytes)), Some(digest.clone()));
         assert_eq!((sha256(&digest.to_uppercase()), sha256(&digest[1..])), (None, None));
         assert_eq!(escaped("größe-1.0~x"), "größe-1.0~x");
         assert_eq!(escaped("<a href='\"&\n"), "&#60;a href=&#39;&#34;&#38;\u{fffd}");

@@ -7,6 +7,7 @@ use std::io::Read;
 use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use data_encoding::HEXLOWER;
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
@@ -59,7 +60,7 @@ impl Sample {
                 continue;
             }
             assert_eq!(answer.body.len() as u64, object["size"], "{key}");
-            assert_eq!(hex(&Sha256::digest(&answer.body)), object["sha256"], "{key}");
+            assert_eq!(HEXLOWER.encode(&Sha256::digest(&answer.body)), object["sha256"], "{key}");
             for name in ["etag", "content-type", "cache-control"] {
                 let stored = object[name].as_str();
                 assert!(stored.is_none() || answer.header(name) == stored, "{key}: {answer:?}");
@@ -98,10 +99,6 @@ fn tags(object: &Value) -> Vec<&str> {
     let mut tags: Vec<_> = tags.iter().map(|tag| tag.as_str().expect("text")).collect();
     tags.sort_unstable();
     tags
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |text, byte| text + &format!("{byte:02x}"))
 }
 
 /// Unpacks files and folders of a tar archive, sparse ones among them, and leaves holes where there are only zeros.

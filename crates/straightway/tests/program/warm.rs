@@ -2,6 +2,7 @@
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 
+use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
@@ -39,7 +40,7 @@ fn warm(setup: &Setup, args: &[&str], variables: &[(&str, &str)], input: &[u8]) 
 }
 
 fn hex(text: &str) -> String {
-    Sha256::digest(text).iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat()
+    HEXLOWER.encode(&Sha256::digest(text))
 }
 
 fn digest(text: &str) -> String {

@@ -1,5 +1,6 @@
 //! Requests of build tools and git-lfs, as their programs send them.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test stops at the first surprise")]
+use data_encoding::HEXLOWER;
 use sha2::{Digest, Sha256};
 use straightway::config::settings::{MoreSettings, Protocol, RouteSettings, Secret};
 use straightway::node::Node;
@@ -20,9 +21,7 @@ async fn start(protocol: Protocol) -> (Node, Client<TcpStream>, TempDir) {
 }
 
 fn sha256(body: &[u8]) -> String {
-    let digits = Sha256::digest(body);
-    let digits: Vec<String> = digits.iter().map(|byte| format!("{byte:02x}")).collect();
-    digits.concat()
+    HEXLOWER.encode(&Sha256::digest(body))
 }
 
 async fn post(client: &mut Client<TcpStream>, path: &str, headers: &str, body: &str) -> Reply {

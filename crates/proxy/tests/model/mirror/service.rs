@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use data_encoding::HEXLOWER;
 use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
-use straightway_proxy::hex;
 use straightway_proxy::route::RouteSettings;
 
 use super::scenario::{Kind, Mirror};
@@ -190,7 +190,7 @@ pub(super) fn index(resource: &Resource, root: &str, newest: usize) -> String {
 }
 
 fn digest(resource: &Resource, version: usize) -> String {
-    hex::encode(&Sha256::digest(bytes(resource, version)))
+    HEXLOWER.encode(&Sha256::digest(bytes(resource, version)))
 }
 
 fn bare(status: u16, fields: String) -> Scripted {

@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fmt;
 use std::str::FromStr;
 
+use data_encoding::HEXLOWER;
 use http::HeaderValue;
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
@@ -219,8 +220,7 @@ fn choose(listed: &[Descriptor], platforms: &[Platform]) -> Result<Vec<String>, 
 }
 
 fn sha256(bytes: &[u8]) -> String {
-    let digits = Sha256::digest(bytes).into_iter().map(|byte| format!("{byte:02x}"));
-    std::iter::once("sha256:".to_owned()).chain(digits).collect()
+    format!("sha256:{}", HEXLOWER.encode(&Sha256::digest(bytes)))
 }
 
 fn is_word(text: &str) -> bool {

@@ -8,10 +8,10 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use data_encoding::HEXLOWER;
 use http::HeaderMap;
 use straightway_buffer::Reason;
 
-use crate::hex;
 use crate::http::exchange::Exchange;
 use crate::http::problem::Problem;
 use crate::objects::Found;
@@ -111,7 +111,7 @@ impl Digest {
     }
 
     fn key(&self, prefix: &str) -> String {
-        format!("{prefix}{}", hex::encode(&self.sha256))
+        format!("{prefix}{}", HEXLOWER.encode(&self.sha256))
     }
 }
 

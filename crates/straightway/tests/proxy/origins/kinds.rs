@@ -2,8 +2,8 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use data_encoding::HEXLOWER;
 use sha2::Digest as _;
-use straightway_proxy::hex;
 
 /// A preset, and one of the ways in which its services promise a digest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -144,7 +144,7 @@ impl Kind {
     pub fn release(self, number: usize, body: &[u8], urls: [&str; 2]) -> Release {
         let (version, digest) = (format!("1.0.{number}"), sha256(body));
         let (file, signed) = (Item::File(number, Vec::new()), Item::Signed(number, Vec::new()));
-        let sha1 = || hex::encode(&sha1::Sha1::digest(body));
+        let sha1 = || HEXLOWER.encode(&sha1::Sha1::digest(body));
         let jar = format!("/org/demo/{version}/demo-{version}.jar");
         let (path, item) = match self {
             Self::Apt => (format!("/pool/demo_{version}_all.deb"), file),
@@ -174,7 +174,7 @@ impl Kind {
         let mut fields = vec![format!("x-repo-commit: {commit}")];
         let item = if self == Self::HuggingFaceGit {
             let blob = [format!("blob {}\0", body.len()).as_bytes(), body].concat();
-            fields.push(format!("etag: \"{}\"", hex::encode(&sha1::Sha1::digest(blob))));
+            fields.push(format!("etag: \"{}\"", HEXLOWER.encode(&sha1::Sha1::digest(blob))));
             Item::File(number, fields)
         } else {
             fields.push(format!("x-linked-etag: \"{}\"", sha256(body)));
@@ -219,7 +219,7 @@ impl Kind {
                 Release { path: self.at_node(&own), mention, entry, items }
             }
             Self::PyPi => {
-                let hash = hex::encode(&blake2::Blake2b256::digest(body));
+                let hash = HEXLOWER.encode(&blake2::Blake2b256::digest(body));
                 let url = format!(
                     "{files}/packages/{}/{}/{}/{wheel}",
                     &hash[..2],
@@ -244,7 +244,7 @@ impl Kind {
 }
 
 pub fn sha256(bytes: &[u8]) -> String {
-    hex::encode(&sha2::Sha256::digest(bytes))
+    HEXLOWER.encode(&sha2::Sha256::digest(bytes))
 }
 
 fn json(text: String) -> Item {
