@@ -2,6 +2,7 @@
 #![forbid(unsafe_code)]
 
 mod body;
+mod bounded_table;
 pub mod boxed;
 mod bump;
 mod cache;

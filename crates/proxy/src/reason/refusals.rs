@@ -1,19 +1,14 @@
 //! Why the last response for a URL was not stored. The cache has no trace of such a response, and `explain` asks no origin.
-use std::collections::HashMap;
-use std::hash::{BuildHasher as _, RandomState};
-use std::sync::atomic::{AtomicBool, Ordering};
-
 use http::{HeaderMap, StatusCode};
-use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tokio::time::Instant;
 
+use crate::bounded_table::BoundedTable;
 use crate::reason::Reason;
 use crate::request::ProxyRequest;
 use crate::upstream::OriginError;
 
-/// Keys in each of the two generations. Together they take less than 3 MiB.
-const MAX_KEYS: usize = 1792;
+/// Most refusals. They take less than 3 MiB.
+const MAX_KEYS: usize = 3584;
 /// Longest [`Refusal::evidence`], and most bytes of all [`Refusal::credentials`].
 const MAX_TEXT_BYTES: usize = 160;
 /// Most names of credentials.
@@ -38,23 +33,9 @@ pub struct Refusal {
     pub is_outdated: bool,
 }
 
-#[derive(Debug)]
-struct Noted {
-    refusal: Refusal,
-    at: Instant,
-    /// The number of the routes at that time.
-    routes: u64,
-}
-
-/// The refusals, by a keyed hash of their keys.
+/// The refusals by their keys, each with the number of the routes at its time.
 #[derive(Debug, Default)]
-pub(crate) struct Refusals {
-    hasher: RandomState,
-    /// Spares stores the lock until a first response is refused.
-    is_used: AtomicBool,
-    /// The newer generation first. The older one is dropped when the newer one is full.
-    generations: Mutex<[HashMap<u64, Noted>; 2]>,
-}
+pub(crate) struct Refusals(BoundedTable<(Refusal, u64), MAX_KEYS>);
 
 impl Refusals {
     /// Notes a response, unless its reason says nothing about the next `GET`.
@@ -93,22 +74,18 @@ impl Refusals {
 
     /// To be called when a response is stored. Returns the reason against the last one, if the routes are still the same.
     pub(crate) fn forget(&self, request: &ProxyRequest) -> Option<Reason> {
-        if !self.is_used.load(Ordering::Relaxed) {
-            return None;
-        }
-        let hash = self.hasher.hash_one(request.key());
-        let [newer, older] = self.generations.lock().each_mut().map(|noted| noted.remove(&hash));
-        let last = newer.or(older).filter(|last| last.routes == request.route.routes)?;
-        Some(last.refusal.reason)
+        let (refusal, routes) = self.0.remove(request.key())?;
+        (routes == request.route.routes).then_some(refusal.reason)
     }
 
     /// The last response with the key of this request, if it was not stored.
     pub(crate) fn last(&self, request: &ProxyRequest) -> Option<Refusal> {
-        let hash = self.hasher.hash_one(request.key());
-        let generations = self.generations.lock();
-        let Noted { refusal, at, routes } = generations.iter().find_map(|all| all.get(&hash))?;
-        let is_outdated = *routes != request.route.routes;
-        Some(Refusal { ago_s: at.elapsed().as_secs(), is_outdated, ..refusal.clone() })
+        let ((refusal, routes), age) = self.0.get(request.key())?;
+        Some(Refusal {
+            ago_s: age.as_secs(),
+            is_outdated: routes != request.route.routes,
+            ..refusal
+        })
     }
 
     fn insert(
@@ -127,15 +104,7 @@ impl Refusals {
         let evidence = String::from_utf8_lossy(&evidence.as_bytes()[..end]).into_owned();
         let refusal =
             Refusal { reason, ago_s: 0, status, len, evidence, credentials, is_outdated: false };
-        let noted = Noted { refusal, at: Instant::now(), routes: request.route.routes };
-        let hash = self.hasher.hash_one(request.key());
-        self.is_used.store(true, Ordering::Relaxed);
-        let [newer, older] = &mut *self.generations.lock();
-        if newer.len() >= MAX_KEYS {
-            std::mem::swap(newer, older);
-            newer.clear();
-        }
-        newer.insert(hash, noted);
+        self.0.insert(request.key(), (refusal, request.route.routes));
     }
 }
 
@@ -159,11 +128,11 @@ mod tests {
         let long = "no-store, ".repeat(100).parse().unwrap();
         let fields = HeaderMap::from_iter([(http::header::CACHE_CONTROL, long)]);
         let refusals = Refusals::default();
-        for number in 0..=2 * MAX_KEYS {
+        for number in 0..2 * MAX_KEYS {
             refusals.note(&request(number), Reason::NoStore, StatusCode::OK, &fields, None);
         }
         assert!(refusals.last(&request(MAX_KEYS - 1)).is_none());
-        let kept = request(MAX_KEYS);
+        let kept = request(2 * MAX_KEYS - MAX_KEYS / 2);
         assert_eq!(refusals.last(&kept).unwrap().evidence.len(), MAX_TEXT_BYTES);
         refusals.note(&kept, Reason::Private, StatusCode::OK, &fields, None);
         refusals.note(&kept, Reason::Head, StatusCode::OK, &fields, None);

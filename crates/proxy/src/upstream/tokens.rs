@@ -1,24 +1,23 @@
 //! Logs in at the token service of a registry, and keeps the tokens. Clients never see them.
-use std::collections::HashMap;
 use std::time::Duration;
 
 use http::header::{AUTHORIZATION, USER_AGENT, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
 use http_auth::{ChallengeParser, ChallengeRef};
 use http_body_util::{BodyExt as _, Limited};
-use parking_lot::Mutex;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use super::{OriginClient, OriginError};
+use crate::bounded_table::BoundedTable;
 use crate::route::Route;
 
 /// The `User-Agent` of the requests that a mirror makes.
 pub(crate) const OWN_AGENT: HeaderValue =
     HeaderValue::from_static(concat!("straightway/", env!("CARGO_PKG_VERSION")));
-/// Tokens that are kept. All are forgotten when there are more.
+/// Tokens that are kept.
 const MAX_TOKENS: usize = 1024;
 /// Longest answer of a token service, in bytes.
 const MAX_ANSWER_BYTES: usize = 32 * 1024;
@@ -33,9 +32,10 @@ pub(crate) struct TokenRequest<'a> {
     pub(crate) credentials: Option<&'a HeaderValue>,
 }
 
-/// The values of `Authorization` that registries have accepted or given out, by a hash of their [`TokenRequest`].
+/// The values of `Authorization` that registries have accepted or given out, with their lifetimes. Each has the SHA-256 of its
+/// [`TokenRequest`], so that a collision in the table gives no client the token of another.
 #[derive(Debug, Default)]
-pub(crate) struct Tokens(Mutex<HashMap<[u8; 32], (HeaderValue, Instant)>>);
+pub(crate) struct Tokens(BoundedTable<([u8; 32], HeaderValue, Duration), MAX_TOKENS>);
 
 #[derive(Deserialize)]
 struct Granted {
@@ -47,8 +47,8 @@ struct Granted {
 impl Tokens {
     pub(crate) fn find(&self, request: &TokenRequest<'_>) -> Option<HeaderValue> {
         let key = request.key();
-        let tokens = self.0.lock();
-        tokens.get(&key).filter(|(_, end)| Instant::now() < *end).map(|(value, _)| value.clone())
+        let ((own, value, lifetime), age) = self.0.get(key)?;
+        (own == key && age < lifetime).then_some(value)
     }
 
     /// The `Authorization` that answers the challenge in these fields of a 401. The inner error is the status for the client.
@@ -68,11 +68,8 @@ impl Tokens {
         };
         Ok(granted.map(|(mut value, lifetime)| {
             value.set_sensitive(true);
-            let mut tokens = self.0.lock();
-            if tokens.len() >= MAX_TOKENS {
-                tokens.clear();
-            }
-            tokens.insert(request.key(), (value.clone(), Instant::now() + lifetime));
+            let key = request.key();
+            self.0.insert(key, (key, value.clone(), lifetime));
             value
         }))
     }

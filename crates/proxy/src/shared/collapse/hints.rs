@@ -1,14 +1,11 @@
 //! What recent responses have shown about a URL, so that later requests do not try in vain.
-use std::collections::HashMap;
-use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
-use parking_lot::Mutex;
-use tokio::time::Instant;
+use crate::bounded_table::BoundedTable;
 
 /// How long a hint holds.
 const LIFETIME: Duration = Duration::from_mins(2);
-/// Hints in one table. All of them are forgotten when there are more.
+/// Hints in one table.
 const MAX_HINTS: usize = 64 * 1024;
 
 /// A fact about the responses with one key.
@@ -27,14 +24,13 @@ pub(crate) enum Hint {
 /// The hints, by a keyed hash. A collision costs an origin some requests, or a client its range.
 #[derive(Debug, Default)]
 pub(crate) struct Hints {
-    hasher: RandomState,
     /// Those that only save requests. Any client can fill this table.
     savings: Table,
     /// Those without which a client could complete a wrong file.
     wrong_digests: Table,
 }
 
-type Table = Mutex<HashMap<u64, Instant>>;
+type Table = BoundedTable<(), MAX_HINTS>;
 
 impl Hints {
     fn table(&self, hint: Hint) -> &Table {
@@ -42,26 +38,15 @@ impl Hints {
     }
 
     pub(crate) fn note(&self, key: &str, hint: Hint) {
-        let mut noted = self.table(hint).lock();
-        if noted.len() >= MAX_HINTS {
-            noted.clear();
-        }
-        noted.insert(self.hasher.hash_one((key, hint)), Instant::now());
+        self.table(hint).insert((key, hint), ());
     }
 
     pub(crate) fn has(&self, key: &str, hint: Hint) -> bool {
-        let noted = self.table(hint).lock();
-        !noted.is_empty()
-            && noted
-                .get(&self.hasher.hash_one((key, hint)))
-                .is_some_and(|since| since.elapsed() < LIFETIME)
+        self.table(hint).get((key, hint)).is_some_and(|((), age)| age < LIFETIME)
     }
 
     pub(crate) fn forget(&self, key: &str, hint: Hint) {
-        let mut noted = self.table(hint).lock();
-        if !noted.is_empty() {
-            noted.remove(&self.hasher.hash_one((key, hint)));
-        }
+        self.table(hint).remove((key, hint));
     }
 }
 
@@ -76,6 +61,8 @@ mod tests {
         for number in 0..=MAX_HINTS {
             hints.note(&number.to_string(), Hint::KeepRange);
         }
-        assert!(hints.has("file", Hint::WrongDigest) && !hints.has("0", Hint::KeepRange));
+        let kept = (0..=MAX_HINTS).filter(|number| hints.has(&number.to_string(), Hint::KeepRange));
+        assert_eq!(kept.count(), MAX_HINTS);
+        assert!(hints.has("file", Hint::WrongDigest));
     }
 }

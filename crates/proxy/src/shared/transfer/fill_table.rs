@@ -13,14 +13,16 @@ use tokio::time::Instant;
 
 use super::schedule::{Schedule, SliceState};
 use super::shared_body::SharedBody;
+use crate::bounded_table::BoundedTable;
 use crate::request::ProxyRequest;
-use crate::route::RouteId;
 use crate::store::stored_response::SlicedBody;
 
 /// Most requests of the node for slices at which no client waits.
 const MAX_AHEAD: usize = 64;
 /// How long new fills keep to the number of requests that an origin has accepted.
 const THROTTLE_LIFETIME: Duration = Duration::from_mins(2);
+/// Most routes for which that number is kept.
+const MAX_THROTTLED: usize = 1024;
 
 /// The work on the missing slices of one body.
 #[derive(Debug)]
@@ -123,8 +125,8 @@ pub(crate) struct FillTable {
     busy: AtomicUsize,
     /// Requests of all fills.
     running: AtomicUsize,
-    /// The routes whose origins have refused requests: how many they accepted, and when.
-    throttled: Mutex<HashMap<RouteId, (usize, Instant)>>,
+    /// The routes whose origins have refused requests: how many they accepted.
+    throttled: BoundedTable<usize, MAX_THROTTLED>,
 }
 
 /// Makes readers wait for a fill that is about to begin.
@@ -178,14 +180,12 @@ impl FillTable {
     /// The most requests at a time for a new fill.
     pub(crate) fn connections_for(&self, request: &ProxyRequest) -> usize {
         let wanted = request.route.settings.fill_connections();
-        let throttled = self.throttled.lock().get(&request.route.id()).copied();
-        let recent = throttled.filter(|(_, since)| since.elapsed() < THROTTLE_LIFETIME);
+        let throttled = self.throttled.get(request.route.id());
+        let recent = throttled.filter(|(_, age)| *age < THROTTLE_LIFETIME);
         recent.map_or(wanted, |(accepted, _)| accepted.min(wanted))
     }
 
     pub(crate) fn note_throttled(&self, request: &ProxyRequest, accepted: usize) {
-        let mut throttled = self.throttled.lock();
-        throttled.retain(|_, (_, since)| since.elapsed() < THROTTLE_LIFETIME);
-        throttled.insert(request.route.id(), (accepted, Instant::now()));
+        self.throttled.insert(request.route.id(), accepted);
     }
 }

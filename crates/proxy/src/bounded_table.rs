@@ -1,0 +1,60 @@
+//! [`BoundedTable`]: recent facts about keys that clients choose, in bounded memory.
+use std::hash::{BuildHasher as _, Hash, RandomState};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quick_cache::unsync::{Cache, DefaultLifecycle};
+use quick_cache::{DefaultHashBuilder, OptionsBuilder, UnitWeighter};
+use tokio::time::Instant;
+
+/// At most `MAX` values with their ages, by a keyed hash of 64 bits. It allocates as it fills.
+#[derive(Debug)]
+pub(crate) struct BoundedTable<V, const MAX: usize> {
+    hasher: RandomState,
+    /// Spares readers the hash and the lock, because most tables are empty most of the time.
+    is_empty: AtomicBool,
+    entries: Mutex<Cache<u64, (V, Instant)>>,
+}
+
+impl<V, const MAX: usize> Default for BoundedTable<V, MAX> {
+    fn default() -> Self {
+        // Half of the table is for new values. With the library's 3 %, outdated values would leave them hardly any room.
+        let mut options = OptionsBuilder::new();
+        options.estimated_items_capacity(MAX).weight_capacity(MAX as u64);
+        let entries = options.hot_allocation(0.5).ghost_allocation(0.0).build().map_or_else(
+            |_| Cache::new(MAX),
+            |options| {
+                let (hasher, lifecycle) =
+                    (DefaultHashBuilder::default(), DefaultLifecycle::default());
+                Cache::with_options(options, UnitWeighter, hasher, lifecycle)
+            },
+        );
+        Self { hasher: RandomState::new(), is_empty: true.into(), entries: entries.into() }
+    }
+}
+
+impl<V: Clone, const MAX: usize> BoundedTable<V, MAX> {
+    /// The value of a key, and the time since it was inserted.
+    pub(crate) fn get(&self, key: impl Hash) -> Option<(V, Duration)> {
+        let hash = self.hash_unless_empty(key)?;
+        self.entries.lock().get(&hash).map(|(value, since)| (value.clone(), since.elapsed()))
+    }
+
+    pub(crate) fn insert(&self, key: impl Hash, value: V) {
+        let (hash, mut entries) = (self.hasher.hash_one(key), self.entries.lock());
+        entries.insert(hash, (value, Instant::now()));
+        self.is_empty.store(false, Ordering::Relaxed);
+    }
+
+    pub(crate) fn remove(&self, key: impl Hash) -> Option<V> {
+        let (hash, mut entries) = (self.hash_unless_empty(key)?, self.entries.lock());
+        let (_, (value, _)) = entries.remove(&hash)?;
+        self.is_empty.store(entries.is_empty(), Ordering::Relaxed);
+        Some(value)
+    }
+
+    fn hash_unless_empty(&self, key: impl Hash) -> Option<u64> {
+        (!self.is_empty.load(Ordering::Relaxed)).then(|| self.hasher.hash_one(key))
+    }
+}
