@@ -18,7 +18,7 @@ use crate::cache::hot::HotHit;
 use crate::cache::response::{ProxyResponse, StoredBody};
 use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
-use crate::explain::{Explainer, Finding};
+use crate::explain::{RequestExplainer, RequestFinding};
 use crate::mirror::service::MirrorService;
 use crate::mirror::visit::answer_without_origin;
 use crate::origin::peers::Peers;
@@ -123,8 +123,8 @@ impl Proxy {
     }
 
     /// What this `GET` would get now.
-    pub async fn explain(&self, request: &ProxyRequest) -> Finding {
-        Explainer::new(&self.mirrors).explain(request).await
+    pub async fn explain(&self, request: &ProxyRequest) -> RequestFinding {
+        RequestExplainer::new(&self.mirrors).explain(request).await
     }
 
     /// The header for a response to another member of the cluster. Must be called before the response is looked up.

@@ -18,7 +18,7 @@ use crate::origin::service::Via;
 use crate::ranges::range_field;
 use crate::request::mirrored::DIGEST;
 use crate::request::{CONDITIONS, ProxyRequest};
-use crate::shared::collapse::hints::Hint;
+use crate::shared::collapse::hints::UrlHint;
 use crate::upstream::{OriginBody, OriginError, no_body};
 
 /// Most times that a body is resumed at the same offset.
@@ -136,7 +136,7 @@ impl Fallback {
             let is_of_use = |bytes: &Range<u64>| bytes.start <= wanted.start && at < bytes.end;
             if let Some(bytes) = self.bytes_in(&response).filter(is_of_use) {
                 if way != Way::Rest && has_ranges {
-                    self.bodies.hints.note(self.request.key(), Hint::KeepRange);
+                    self.bodies.hints.note(self.request.key(), UrlHint::KeepRange);
                 }
                 // The origin may have shortened the range, so its end need not be that of the body.
                 let range = response.head.headers.get(CONTENT_RANGE);

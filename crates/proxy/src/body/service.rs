@@ -9,9 +9,9 @@ use crate::origin::service::OriginService;
 use crate::reason::refusals::Refusals;
 use crate::reason::too_large::TooLarge;
 use crate::request::ProxyRequest;
-use crate::shared::background::Background;
+use crate::shared::background::BackgroundTasks;
 use crate::shared::collapse::budget::MemoryBudget;
-use crate::shared::collapse::hints::{Hint, Hints};
+use crate::shared::collapse::hints::{UrlHint, UrlHints};
 use crate::shared::collapse::in_flight::InFlightTable;
 use crate::shared::transfer::fill_table::FillTable;
 use crate::store::responses::ResponseStore;
@@ -24,10 +24,10 @@ pub(crate) struct BodyService {
     pub(crate) store: ResponseStore,
     pub(crate) in_flight: Arc<InFlightTable>,
     pub(crate) fills: FillTable,
-    pub(crate) hints: Hints,
+    pub(crate) hints: UrlHints,
     pub(crate) refusals: Refusals,
     pub(crate) memory: MemoryBudget,
-    pub(crate) background: Background,
+    pub(crate) background: BackgroundTasks,
     too_large: TooLarge,
     /// When the log last named a store that was dropped.
     pub(super) dropped_store: Mutex<Option<Instant>>,
@@ -41,10 +41,10 @@ impl BodyService {
             store,
             in_flight: Arc::default(),
             fills: FillTable::default(),
-            hints: Hints::default(),
+            hints: UrlHints::default(),
             refusals: Refusals::default(),
             memory: MemoryBudget::default(),
-            background: Background::default(),
+            background: BackgroundTasks::default(),
             too_large: TooLarge::default(),
             dropped_store: Mutex::default(),
             wrong_digests: AtomicU64::new(0),
@@ -78,7 +78,7 @@ impl BodyService {
         );
         self.wrong_digests.fetch_add(1, Ordering::Relaxed);
         for name in request.names_of_body() {
-            self.hints.note(&name, Hint::WrongDigest);
+            self.hints.note(&name, UrlHint::WrongDigest);
         }
         OriginError::WrongDigest
     }

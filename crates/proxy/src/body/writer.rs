@@ -24,7 +24,7 @@ use crate::origin::response::OriginResponse;
 use crate::reason::Reason;
 use crate::request::ProxyRequest;
 use crate::shared::collapse::budget::UNIT_BYTES;
-use crate::shared::collapse::hints::Hint;
+use crate::shared::collapse::hints::UrlHint;
 use crate::shared::collapse::in_flight::{FetchState, LeaderGuard};
 use crate::shared::transfer::shared_body::SharedBody;
 use crate::store::timed::TimedWriter;
@@ -174,7 +174,7 @@ impl BodyWriter {
                     bodies.note_too_large(&request, left.saturating_add(1), left);
                     bodies.hints.note(
                         key,
-                        Hint::HitForPass { with_credentials: request.head().has_credentials() },
+                        UrlHint::HitForPass { with_credentials: request.head().has_credentials() },
                     );
                 }
                 if is_whole {

@@ -1,6 +1,6 @@
 //! One client's request to the origin, and what its response does to the cache.
 //!
-//! [`Fetch::run`] sends the request as its [`Plan`] says. The response confirms the stale one, is stored whole or begins a fill, or
+//! [`OriginFetch::run`] sends the request as its [`FetchPlan`] says. The response confirms the stale one, is stored whole or begins a fill, or
 //! is passed on. If a change to the request has made it useless for the client, the request is repeated as the client sent it.
 mod refused;
 mod sliced;
@@ -12,12 +12,12 @@ use http::header::HeaderMap;
 use http::{Extensions, Method, StatusCode};
 use straightway_caching::{CacheStatus, Failure, Forward, NotStored, Outcome, Storable, Stored};
 
-use self::refused::Obstacle;
-use self::step::{FetchStep, FirstBytes, Obtained};
+use self::refused::StoreObstacle;
+use self::step::{FetchStep, FirstBytes, ObtainedResponse};
 use crate::body::fallback::Fallback;
 use crate::body::writer::{BodyWriter, warn_of_dropped_store};
 use crate::cache::heat::SMALL_BYTES;
-use crate::cache::plan::Plan;
+use crate::cache::plan::FetchPlan;
 use crate::cache::respond::respond;
 use crate::cache::response::{CacheResult, ProxyResponse};
 use crate::cache::service::HttpCache;
@@ -27,18 +27,18 @@ use crate::origin::service::Via;
 use crate::reason::Reason;
 use crate::reason::served::Served;
 use crate::request::ProxyRequest;
-use crate::shared::collapse::hints::Hint;
-use crate::shared::collapse::in_flight::{Collapse, FetchState, LeaderGuard};
+use crate::shared::collapse::hints::UrlHint;
+use crate::shared::collapse::in_flight::{CollapseRole, FetchState, LeaderGuard};
 use crate::shared::sharing::{CachedResponse, Grant};
 use crate::store::responses::now;
 use crate::store::stored_response::StoredResponse;
 use crate::upstream::{OriginError, no_body};
 
 /// A request to the origin.
-pub(crate) struct Fetch {
+pub(crate) struct OriginFetch {
     cache: Arc<HttpCache>,
     request: Arc<ProxyRequest>,
-    plan: Plan,
+    plan: FetchPlan,
     /// The response that the node has for the request, and may not use without the origin.
     stale: Option<CachedResponse>,
     why: Forward,
@@ -48,7 +48,7 @@ pub(crate) struct Fetch {
     purges: u64,
     is_for_client: bool,
     /// The change that was taken back after an error. It is remembered if the request succeeds without it.
-    blamed: Option<Hint>,
+    blamed: Option<UrlHint>,
     /// Why the response was not stored after which the request is repeated.
     refused: Option<Reason>,
     pub(crate) extensions: Extensions,
@@ -68,11 +68,11 @@ pub(crate) enum OwnerRole {
     Failed,
 }
 
-impl Fetch {
+impl OriginFetch {
     pub(crate) fn new(
         cache: &Arc<HttpCache>,
         request: &Arc<ProxyRequest>,
-        plan: Plan,
+        plan: FetchPlan,
         stale: Option<CachedResponse>,
         why: Forward,
         purges: u64,
@@ -112,7 +112,7 @@ impl Fetch {
     }
 
     /// Asks the origin until its response is of use. Each repeat has fewer changes, so there are only a few.
-    async fn obtain(&mut self) -> Result<Obtained, ProxyError> {
+    async fn obtain(&mut self) -> Result<ObtainedResponse, ProxyError> {
         loop {
             let mut fields = self.request.forwarded();
             self.plan.apply(&mut fields, &self.request, self.stale.as_ref());
@@ -150,11 +150,11 @@ impl Fetch {
     }
 
     /// Makes the client's response.
-    async fn finish(&mut self, obtained: Obtained) -> Result<ProxyResponse, ProxyError> {
+    async fn finish(&mut self, obtained: ObtainedResponse) -> Result<ProxyResponse, ProxyError> {
         // The followers know the result, and later clients must not wait for this one.
         self.guard = None;
         match obtained {
-            Obtained::Cached(grant, result, _first_bytes) => {
+            ObtainedResponse::Cached(grant, result, _first_bytes) => {
                 match respond(&self.cache.bodies, &self.request, &grant, result).await {
                     Ok(response) => Ok(response),
                     Err(_) => {
@@ -163,7 +163,7 @@ impl Fetch {
                     }
                 }
             }
-            Obtained::Own(response, reason) => {
+            ObtainedResponse::Own(response, reason) => {
                 let is_miss =
                     self.request.method == Method::HEAD || self.owner == OwnerRole::Relays;
                 let served = if is_miss { Served::Miss } else { Served::Bypass };
@@ -186,7 +186,7 @@ impl Fetch {
         }
         if let Some(hint) = self.plan.blame(&request, status) {
             self.blamed = Some(hint);
-            return FetchStep::Repeat(Plan::AS_SENT);
+            return FetchStep::Repeat(FetchPlan::AS_SENT);
         }
         if let Some(hint) = self.blamed.take().filter(|_| status.as_u16() < 400) {
             self.cache.bodies.hints.note(request.key(), hint);
@@ -210,13 +210,13 @@ impl Fetch {
             }
             Outcome::Outdated(_) => {
                 self.remove_stale(status).await;
-                self.pass(response, Obstacle::Unrelated)
+                self.pass(response, StoreObstacle::Unrelated)
             }
             _ => {
                 if status.as_u16() >= 400 && !request.is_step() {
                     self.note_unshared(status);
                 }
-                self.pass(response, Obstacle::Unrelated)
+                self.pass(response, StoreObstacle::Unrelated)
             }
         }
     }
@@ -301,23 +301,23 @@ impl Fetch {
             {
                 match Box::pin(self.store_sliced(head, response, is_too_long)).await {
                     Ok(step) => return step,
-                    Err(response) => (*response, Obstacle::Cache),
+                    Err(response) => (*response, StoreObstacle::Cache),
                 }
             }
-            Ok(_) if is_left_to_owner && !is_too_long => (response, Obstacle::Owner),
+            Ok(_) if is_left_to_owner && !is_too_long => (response, StoreObstacle::Owner),
             // Without a length, the client's range cannot be cut from it.
             Ok(Storable::Whole(_))
                 if len.is_none() && status.is_success() && self.plan.changes_range(&request) =>
             {
-                (response, Obstacle::Range)
+                (response, StoreObstacle::Range)
             }
             Ok(Storable::Whole(head)) if !is_too_long => {
                 match self.store_whole(head, len, response).await {
                     Ok(step) => return step,
-                    Err(response) => (*response, Obstacle::Cache),
+                    Err(response) => (*response, StoreObstacle::Cache),
                 }
             }
-            Ok(Storable::Part(..)) if !is_too_long => (response, Obstacle::Range),
+            Ok(Storable::Part(..)) if !is_too_long => (response, StoreObstacle::Range),
             // Without a safe validator, ranges can only be cut from a whole body.
             Err(NotStored::Part) if part.is_some() && !is_too_long && self.plan.slices() => {
                 return FetchStep::Repeat(self.plan.without_range());
@@ -325,7 +325,7 @@ impl Fetch {
             Err(rule @ (NotStored::Part | NotStored::RequestNoStore | NotStored::Method))
                 if !is_too_long =>
             {
-                (response, Obstacle::Rule(rule))
+                (response, StoreObstacle::Rule(rule))
             }
             refused => {
                 // A mirror can store the next response, unless it is as long.
@@ -333,7 +333,7 @@ impl Fetch {
                     self.note_unshared(status);
                 }
                 let rule = refused.err().filter(|rule| *rule != NotStored::Part);
-                (response, rule.map_or(Obstacle::Length, Obstacle::Rule))
+                (response, rule.map_or(StoreObstacle::Length, StoreObstacle::Rule))
             }
         };
         self.remove_stale(status).await;
@@ -391,7 +391,7 @@ impl Fetch {
             let is_same = |flight: &crate::shared::collapse::in_flight::InFlight| {
                 flight.arriving().is_some_and(|body| request.fits(&body.head))
             };
-            let Collapse::Leader(guard) = self.cache.bodies.in_flight.enter_as(
+            let CollapseRole::Leader(guard) = self.cache.bodies.in_flight.enter_as(
                 None,
                 request.key(),
                 request,
@@ -435,7 +435,7 @@ impl Fetch {
     }
 
     /// Gives a response to this client alone, or repeats the request if the client would have got another one.
-    fn pass(&mut self, response: OriginResponse, obstacle: Obstacle) -> FetchStep {
+    fn pass(&mut self, response: OriginResponse, obstacle: StoreObstacle) -> FetchStep {
         let (status, reason) = (response.head.status, self.refuse(&response, obstacle));
         let is_about_request = matches!(status.as_u16(), 206 | 304 | 412 | 416);
         let is_outdated = self.guard.as_ref().is_some_and(LeaderGuard::is_outdated);
@@ -445,16 +445,16 @@ impl Fetch {
             FetchState::Unshared
         });
         self.guard = None;
-        if self.plan == Plan::AS_SENT || self.plan.suits(&self.request, status) {
+        if self.plan == FetchPlan::AS_SENT || self.plan.suits(&self.request, status) {
             return FetchStep::own(response, reason);
         }
         if !is_outdated
             && self.plan.changes_range(&self.request)
             && !self.cache.bodies.hints.has(self.request.key(), self.hit_for_pass())
         {
-            self.cache.bodies.hints.note(self.request.key(), Hint::KeepRange);
+            self.cache.bodies.hints.note(self.request.key(), UrlHint::KeepRange);
         }
-        FetchStep::Repeat(Plan::AS_SENT)
+        FetchStep::Repeat(FetchPlan::AS_SENT)
     }
 
     /// No response has come.
@@ -468,7 +468,7 @@ impl Fetch {
             && let Some(hint) = self.plan.blame(&self.request, StatusCode::BAD_GATEWAY)
         {
             self.blamed = Some(hint);
-            return Ok(FetchStep::Repeat(Plan::AS_SENT));
+            return Ok(FetchStep::Repeat(FetchPlan::AS_SENT));
         }
         self.cache.bodies.refusals.note_failure(&self.request, &error);
         self.publish(FetchState::Failed(Failure::Unreachable, Some(error.clone())));
@@ -510,8 +510,8 @@ impl Fetch {
             && !matches!(status.as_u16(), 200..300 | 404 | 410)
     }
 
-    fn hit_for_pass(&self) -> Hint {
-        Hint::HitForPass { with_credentials: self.request.head().has_credentials() }
+    fn hit_for_pass(&self) -> UrlHint {
+        UrlHint::HitForPass { with_credentials: self.request.head().has_credentials() }
     }
 
     fn status(&self, answered: StatusCode) -> CacheStatus {

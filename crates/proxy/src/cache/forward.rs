@@ -5,8 +5,8 @@ use futures_util::future::join_all;
 use http::{Extensions, Method};
 use straightway_caching::{Forward, invalidated_uris};
 
-use crate::cache::fetch::Fetch;
-use crate::cache::plan::Plan;
+use crate::cache::fetch::OriginFetch;
+use crate::cache::plan::FetchPlan;
 use crate::cache::response::{CacheResult, ProxyResponse};
 use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
@@ -15,7 +15,7 @@ use crate::origin::service::Via;
 use crate::reason::Reason;
 use crate::request::ProxyRequest;
 use crate::route::Routes;
-use crate::shared::background::Detachable;
+use crate::shared::background::DetachableFuture;
 use crate::upstream::RequestBody;
 
 impl HttpCache {
@@ -30,7 +30,7 @@ impl HttpCache {
     ) -> Result<ProxyResponse, ProxyError> {
         let forwarding =
             Box::pin(self.clone().send_and_invalidate(routes, request.clone(), body, extensions));
-        Detachable::new(forwarding, |forwarding| {
+        DetachableFuture::new(forwarding, |forwarding| {
             if !request.method.is_safe() {
                 self.bodies.background.spawn(async move { drop(forwarding.await) });
             }
@@ -75,7 +75,8 @@ impl HttpCache {
             ));
         }
         // The response to a POST can be the one to a later GET (RFC 9110 §9.3.3).
-        let fetch = Fetch::new(&self, &request, Plan::AS_SENT, None, Forward::Method, purges);
+        let fetch =
+            OriginFetch::new(&self, &request, FetchPlan::AS_SENT, None, Forward::Method, purges);
         fetch.answer_with(response).await
     }
 

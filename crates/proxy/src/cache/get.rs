@@ -9,10 +9,10 @@ use straightway_caching::{CacheStatus, Forward, Lookup, Occasion};
 use tokio::time::{Instant, timeout_at};
 
 use crate::boxed;
-use crate::cache::fetch::{Fetch, OwnerRole, failure};
+use crate::cache::fetch::{OriginFetch, OwnerRole, failure};
 use crate::cache::hot;
-use crate::cache::lookup::Candidate;
-use crate::cache::plan::Plan;
+use crate::cache::lookup::LookupCandidate;
+use crate::cache::plan::FetchPlan;
 use crate::cache::respond::respond;
 use crate::cache::response::{CacheResult, ProxyResponse};
 use crate::cache::service::HttpCache;
@@ -20,8 +20,8 @@ use crate::error::ProxyError;
 use crate::reason::Reason;
 use crate::reason::served::Served;
 use crate::request::ProxyRequest;
-use crate::shared::background::Detachable;
-use crate::shared::collapse::in_flight::{Collapse, FetchState, InFlight, LeaderGuard};
+use crate::shared::background::DetachableFuture;
+use crate::shared::collapse::in_flight::{CollapseRole, FetchState, InFlight, LeaderGuard};
 use crate::shared::sharing::{CachedResponse, Grant};
 use crate::store::responses::now;
 use crate::upstream::OriginError;
@@ -34,7 +34,7 @@ const MAX_WAITS: u32 = 3;
 type Answer = Result<ProxyResponse, ProxyError>;
 
 /// What a lookup means for a request.
-pub(crate) enum Decision {
+pub(crate) enum LookupDecision {
     Serve(Grant, CacheResult),
     /// Ask the origin, about this stale response if there is one.
     Fetch(Option<CachedResponse>, Forward),
@@ -68,7 +68,7 @@ impl HttpCache {
         }
         let mut found = self.look_up(request, true).await;
         let mut decision = self.decide(request, &found);
-        if let Decision::Serve(grant, result) = &decision {
+        if let LookupDecision::Serve(grant, result) = &decision {
             if result.served == Served::Hit {
                 hot::note(self, request, found.variants.as_ref(), grant);
             }
@@ -98,8 +98,14 @@ impl HttpCache {
         boxed::in_place(|| miss.run(found, decision)).await
     }
 
-    fn decide(self: &Arc<Self>, request: &Arc<ProxyRequest>, found: &Candidate) -> Decision {
-        Decision::of(request, found, |stale| self.revalidate_in_background(request, stale, found))
+    fn decide(
+        self: &Arc<Self>,
+        request: &Arc<ProxyRequest>,
+        found: &LookupCandidate,
+    ) -> LookupDecision {
+        LookupDecision::of(request, found, |stale| {
+            self.revalidate_in_background(request, stale, found);
+        })
     }
 
     /// Revalidates a stale response that is being served meanwhile.
@@ -107,28 +113,34 @@ impl HttpCache {
         self: &Arc<Self>,
         request: &ProxyRequest,
         stale: &CachedResponse,
-        found: &Candidate,
+        found: &LookupCandidate,
     ) {
         let request = Arc::new(request.for_background(&stale.head));
         let is_same = |flight: &InFlight| {
             flight.arriving().is_some() || is_same_variant(found, flight, &request)
         };
-        if let Collapse::Leader(guard) =
+        if let CollapseRole::Leader(guard) =
             self.bodies.in_flight.enter(request.key(), &request, Some(found.purges), is_same)
         {
-            let plan = Plan::new(self, &request, Some(stale), false);
-            let fetch =
-                Fetch::new(self, &request, plan, Some(stale.clone()), Forward::Stale, found.purges);
+            let plan = FetchPlan::new(self, &request, Some(stale), false);
+            let fetch = OriginFetch::new(
+                self,
+                &request,
+                plan,
+                Some(stale.clone()),
+                Forward::Stale,
+                found.purges,
+            );
             self.bodies.background.spawn(fetch.leading(guard).run_in_background());
         }
     }
 }
 
-impl Decision {
+impl LookupDecision {
     /// `revalidate` is called with a stale response that is served meanwhile.
     pub(crate) fn of(
         request: &ProxyRequest,
-        found: &Candidate,
+        found: &LookupCandidate,
         revalidate: impl FnOnce(&CachedResponse),
     ) -> Self {
         let now = found.now;
@@ -172,7 +184,7 @@ impl Decision {
 }
 
 /// Whether a fetch has no head yet, and is for the variant that the request selects, as far as that is known.
-fn is_same_variant(found: &Candidate, flight: &InFlight, request: &ProxyRequest) -> bool {
+fn is_same_variant(found: &LookupCandidate, flight: &InFlight, request: &ProxyRequest) -> bool {
     let variants = found.variants.as_ref();
     flight.is_waiting()
         && flight.cause.client.is_https == request.client.is_https
@@ -181,17 +193,19 @@ fn is_same_variant(found: &Candidate, flight: &InFlight, request: &ProxyRequest)
 }
 
 impl Miss {
-    async fn run(mut self, mut found: Candidate, mut decision: Decision) -> Answer {
+    async fn run(mut self, mut found: LookupCandidate, mut decision: LookupDecision) -> Answer {
         loop {
             let answer = match decision {
-                Decision::Serve(grant, result) => Some(Box::pin(self.serve(&grant, result)).await),
+                LookupDecision::Serve(grant, result) => {
+                    Some(Box::pin(self.serve(&grant, result)).await)
+                }
                 // The owner may have stored what this member only relays.
-                Decision::Unavailable => Some(
+                LookupDecision::Unavailable => Some(
                     self.relay(&found, Forward::UriMiss)
                         .await
                         .unwrap_or(Err(ProxyError::NotStored)),
                 ),
-                Decision::Fetch(stale, why) => self.collapse(&found, stale, why).await,
+                LookupDecision::Fetch(stale, why) => self.collapse(&found, stale, why).await,
             };
             if let Some(answer) = answer {
                 return answer;
@@ -202,14 +216,14 @@ impl Miss {
         }
     }
 
-    async fn relay(&self, found: &Candidate, why: Forward) -> Option<Answer> {
+    async fn relay(&self, found: &LookupCandidate, why: Forward) -> Option<Answer> {
         Box::pin(self.cache.relay(&self.request, why, found.purges, &self.extensions)).await
     }
 
     /// Relays the request, leads a fetch, follows one, or asks alone. `None`: the request begins anew with a lookup.
     async fn collapse(
         &mut self,
-        found: &Candidate,
+        found: &LookupCandidate,
         stale: Option<CachedResponse>,
         why: Forward,
     ) -> Option<Answer> {
@@ -217,7 +231,7 @@ impl Miss {
         // After a wait in vain there may be further followers, to whom a 304 for this client's condition would be of no use.
         // A mirror needs the body for the next outage.
         let for_others = self.waits > 0 && !self.is_alone || request.is_step();
-        let plan = Plan::new(&cache, &request, stale.as_ref(), for_others);
+        let plan = FetchPlan::new(&cache, &request, stale.as_ref(), for_others);
         let is_first_try = self.waits == 0 && self.owner == OwnerRole::Supplies;
         if is_first_try && stale.is_none() && plan.is_shareable() && cache.should_relay(&request) {
             if let Some(answer) = self.relay(found, why).await {
@@ -235,14 +249,16 @@ impl Miss {
                     && (!is_personal || flight.cause.head().has_same_credentials(&request.head()))
             };
             match cache.bodies.in_flight.enter(request.key(), &request, Some(found.purges), fits) {
-                Collapse::Leader(guard) => Some(self.confirm_lead(guard, stale.as_ref()).await?),
-                Collapse::Follower(flight) => {
+                CollapseRole::Leader(guard) => {
+                    Some(self.confirm_lead(guard, stale.as_ref()).await?)
+                }
+                CollapseRole::Follower(flight) => {
                     return Box::pin(self.follow(&flight, stale, why)).await;
                 }
-                Collapse::Outdated => return None,
+                CollapseRole::Outdated => return None,
             }
         };
-        let mut fetch = Fetch::new(&cache, &request, plan, stale, why, found.purges);
+        let mut fetch = OriginFetch::new(&cache, &request, plan, stale, why, found.purges);
         fetch.extensions = std::mem::take(&mut self.extensions);
         fetch.owner = self.owner;
         let Some(guard) = guard else {
@@ -251,7 +267,7 @@ impl Miss {
         };
         let flight = guard.flight.clone();
         let leading =
-            Detachable::new(boxed::in_place(|| fetch.leading(guard).run()), move |fetch| {
+            DetachableFuture::new(boxed::in_place(|| fetch.leading(guard).run()), move |fetch| {
                 if flight.has_followers() {
                     cache.bodies.background.spawn(async move {
                         tokio::select! {

@@ -18,7 +18,7 @@ const MAX_KEYS: usize = 28 * 1024;
 
 /// The heat of keys, by a keyed hash. A collision makes a copy too early, and changes no response.
 #[derive(Debug)]
-pub(crate) struct Heat {
+pub(crate) struct RelayHeat {
     hasher: RandomState,
     period_bytes: u64,
     periods: Mutex<Periods>,
@@ -33,7 +33,7 @@ struct Periods {
     relayed_bytes: u64,
 }
 
-impl Heat {
+impl RelayHeat {
     /// For a cache with this capacity.
     pub(crate) fn new(capacity_bytes: u64) -> Self {
         let period_bytes = capacity_bytes / PERIODS_PER_CAPACITY;
@@ -75,7 +75,7 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     /// Asks for a whole response, which is relayed unless it is hot.
-    fn is_hot(heat: &Heat, key: &str, len: u64) -> bool {
+    fn is_hot(heat: &RelayHeat, key: &str, len: u64) -> bool {
         let is_hot = heat.note_request(key, true);
         if !is_hot {
             heat.note_response(key, len, None);
@@ -86,20 +86,20 @@ mod tests {
     #[test]
     fn the_third_request_is_hot_whatever_the_length() {
         for len in [MIB, 200 * MIB] {
-            let heat = Heat::new(800 * MIB);
+            let heat = RelayHeat::new(800 * MIB);
             assert_eq!([(); 4].map(|()| is_hot(&heat, "a", len)), [false, false, true, true]);
         }
     }
 
     #[test]
     fn a_herd_is_hot_before_any_response() {
-        let heat = Heat::new(800 * MIB);
+        let heat = RelayHeat::new(800 * MIB);
         assert_eq!([(); 3].map(|()| heat.note_request("a", true)), [false, false, true]);
     }
 
     #[test]
     fn ranges_count_as_their_share() {
-        let heat = Heat::new(800 * MIB);
+        let heat = RelayHeat::new(800 * MIB);
         for _ in 0..2 * 64 {
             assert!(!heat.note_request("a", false));
             heat.note_response("a", MIB, Some(64 * MIB));
@@ -110,7 +110,7 @@ mod tests {
     #[test]
     fn other_traffic_cools_a_response() {
         for (others, stays_warm) in [(50, true), (250, false)] {
-            let heat = Heat::new(800 * MIB);
+            let heat = RelayHeat::new(800 * MIB);
             assert!(!is_hot(&heat, "a", MIB) && !is_hot(&heat, "a", MIB));
             assert!((0..others).all(|other| !is_hot(&heat, &other.to_string(), MIB)));
             assert_eq!(is_hot(&heat, "a", MIB), stays_warm);
@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn memory_is_bounded() {
-        let heat = Heat::new(u64::MAX);
+        let heat = RelayHeat::new(u64::MAX);
         for key in 0..3 * MAX_KEYS {
             heat.note_request(&key.to_string(), true);
         }

@@ -15,7 +15,7 @@ use crate::store::variants::Variants;
 
 /// What the node has for a request.
 #[derive(Debug)]
-pub(crate) struct Candidate {
+pub(crate) struct LookupCandidate {
     /// The response that fits the request, fresh or not.
     pub(crate) response: Option<CachedResponse>,
     /// The list of variants, if responses with this key vary, and the object that holds it.
@@ -28,7 +28,7 @@ pub(crate) struct Candidate {
     unsure_until: Option<Instant>,
 }
 
-impl Candidate {
+impl LookupCandidate {
     /// Whether the request may get the response of a fetch. A purge that this member has missed cannot have marked it as outdated.
     pub(crate) fn may_join(&self, flight: &InFlight) -> bool {
         self.unsure_until.is_none_or(|until| flight.began >= Some(until))
@@ -41,7 +41,7 @@ impl HttpCache {
         &'a self,
         request: &'a ProxyRequest,
         may_wait: bool,
-    ) -> impl Future<Output = Candidate> + 'a {
+    ) -> impl Future<Output = LookupCandidate> + 'a {
         self.look_up_in(&self.bodies.store, request, may_wait)
     }
 
@@ -51,7 +51,7 @@ impl HttpCache {
         store: &ResponseStore,
         request: &ProxyRequest,
         may_wait: bool,
-    ) -> Candidate {
+    ) -> LookupCandidate {
         // Checked first, because a response that is found while this holds cannot be covered by an earlier acknowledged purge.
         let unsure_until = match &self.bodies.origins.members {
             Some(members) if !members.is_surely_current() => {
@@ -88,7 +88,7 @@ impl HttpCache {
                 response.with_head(head)
             });
         }
-        Candidate { response, variants: found.variants, purges, now: now(), unsure_until }
+        LookupCandidate { response, variants: found.variants, purges, now: now(), unsure_until }
     }
 
     /// Makes a stored response stale if a soft purge covers it. A mirror's shared body stays fresh: its name is revalidated in its place.

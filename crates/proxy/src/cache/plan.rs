@@ -8,12 +8,12 @@ use crate::cache::service::HttpCache;
 use crate::ranges::range_field;
 use crate::request::{CONDITIONS, ProxyRequest};
 use crate::route::OriginAddress;
-use crate::shared::collapse::hints::Hint;
+use crate::shared::collapse::hints::UrlHint;
 use crate::shared::sharing::CachedResponse;
 
 /// The changes to a request on its way to the origin.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Plan {
+pub(crate) struct FetchPlan {
     range: RangePlan,
     conditions: Conditions,
     /// Whether the response is likely to be of use to other clients.
@@ -39,7 +39,7 @@ enum Conditions {
     Removed,
 }
 
-impl Plan {
+impl FetchPlan {
     /// The request as the client sent it.
     pub(crate) const AS_SENT: Self =
         Self { range: RangePlan::AsSent, conditions: Conditions::AsSent, is_shareable: false };
@@ -53,11 +53,11 @@ impl Plan {
     ) -> Self {
         let has = |hint| cache.bodies.hints.has(request.key(), hint);
         let is_storable = !request.directives().no_store
-            && !has(Hint::HitForPass { with_credentials: request.head().has_credentials() });
+            && !has(UrlHint::HitForPass { with_credentials: request.head().has_credentials() });
         let may_slice = || {
             is_storable
                 && !request.is_signed
-                && !has(Hint::KeepRange)
+                && !has(UrlHint::KeepRange)
                 && !cache.bodies.store.is_stalled()
         };
         let slice = request
@@ -69,7 +69,7 @@ impl Plan {
             stale.head.status().as_u16() < 400 && !predates_ttl(request, &stale.head)
         });
         let conditions = match () {
-            () if request.is_signed || has(Hint::NoConditions) => Conditions::AsSent,
+            () if request.is_signed || has(UrlHint::NoConditions) => Conditions::AsSent,
             () if is_confirmable => Conditions::Revalidate,
             () if for_others && is_storable => Conditions::Removed,
             () => Conditions::AsSent,
@@ -155,11 +155,11 @@ impl Plan {
     }
 
     /// The change that may have caused an error with this status, as the hint that avoids it.
-    pub(crate) fn blame(&self, request: &ProxyRequest, status: StatusCode) -> Option<Hint> {
+    pub(crate) fn blame(&self, request: &ProxyRequest, status: StatusCode) -> Option<UrlHint> {
         match status.as_u16() {
             ..400 | 404 | 410 | 429 => None,
-            _ if self.changes_range(request) => Some(Hint::KeepRange),
-            400 | 412 | 500 | 501 if self.revalidates() => Some(Hint::NoConditions),
+            _ if self.changes_range(request) => Some(UrlHint::KeepRange),
+            400 | 412 | 500 | 501 if self.revalidates() => Some(UrlHint::NoConditions),
             _ => None,
         }
     }

@@ -9,8 +9,8 @@ use http::{Extensions, Method};
 use http_body::Body as _;
 use straightway_caching::{ContentRange, Forward};
 
-use crate::cache::fetch::{Fetch, OwnerRole};
-use crate::cache::plan::Plan;
+use crate::cache::fetch::{OriginFetch, OwnerRole};
+use crate::cache::plan::FetchPlan;
 use crate::cache::response::ProxyResponse;
 use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
@@ -50,7 +50,7 @@ impl HttpCache {
             let range = range.and_then(|range| ContentRange::parse(range.as_bytes()));
             self.heat.note_response(request.key(), len, range.map(|range| range.complete_len()));
         }
-        let mut fetch = Fetch::new(self, request, Plan::AS_SENT, None, why, purges);
+        let mut fetch = OriginFetch::new(self, request, FetchPlan::AS_SENT, None, why, purges);
         fetch.extensions = std::mem::take(outgoing.extensions_mut());
         fetch.owner = OwnerRole::Relays;
         Some(fetch.answer_with(response).await)

@@ -20,7 +20,7 @@ use crate::store::responses::now;
 
 /// A response cannot answer the request after all. Nothing has been sent, so the origin can.
 #[derive(Debug)]
-pub(crate) struct Unusable;
+pub(crate) struct UnusableResponse;
 
 /// The response to one request, while it is put together.
 struct Responder<'a> {
@@ -37,7 +37,7 @@ pub(crate) async fn respond(
     request: &Arc<ProxyRequest>,
     grant: &Grant,
     result: CacheResult,
-) -> Result<ProxyResponse, Unusable> {
+) -> Result<ProxyResponse, UnusableResponse> {
     let (head, now) = (grant.head(), now());
     let len = match grant.body() {
         CachedBody::Stored(entry) => Some(entry.len()),
@@ -58,7 +58,7 @@ pub(crate) async fn respond(
     grant.personalize(&mut fields, request, result.served == Served::Miss);
     let mut to = Responder { bodies, request, grant, fields, result };
     let (status, body) = match (answer, len) {
-        (Answer::Forward, _) => return Err(Unusable),
+        (Answer::Forward, _) => return Err(UnusableResponse),
         (Answer::NotModified, _) => (StatusCode::NOT_MODIFIED, ProxyBody::Empty),
         (Answer::Unsatisfiable, Some(len)) => {
             (StatusCode::RANGE_NOT_SATISFIABLE, ProxyBody::Unsatisfiable(len))
@@ -75,7 +75,7 @@ pub(crate) async fn respond(
         (Answer::Part(_) | Answer::Parts(_) | Answer::Unsatisfiable, None)
             if result.served != Served::Miss =>
         {
-            return Err(Unusable);
+            return Err(UnusableResponse);
         }
         _ if request.method == Method::HEAD || len == Some(0) => {
             if let Some(len) = len.filter(|_| head.status() != StatusCode::NO_CONTENT) {
@@ -96,7 +96,7 @@ pub(crate) async fn respond(
 }
 
 impl Responder<'_> {
-    async fn body(&mut self, start: u64, end: Option<u64>) -> Result<ProxyBody, Unusable> {
+    async fn body(&mut self, start: u64, end: Option<u64>) -> Result<ProxyBody, UnusableResponse> {
         if let (CachedBody::Stored(entry), Some(end)) = (self.grant.body(), end)
             && entry.slices.is_none()
         {
@@ -124,15 +124,15 @@ impl Responder<'_> {
         &mut self,
         ranges: Vec<Range<u64>>,
         len: u64,
-    ) -> Result<ProxyBody, Unusable> {
+    ) -> Result<ProxyBody, UnusableResponse> {
         // Nothing could prove that a new response of the origin continues the earlier ranges.
         if matches!(self.grant.body(), CachedBody::Arriving(_))
             && !self.grant.head().has_safe_validator()
         {
-            return Err(Unusable);
+            return Err(UnusableResponse);
         }
         let octets = HeaderValue::from_static("application/octet-stream");
-        let boundary = format!("{:016x}", getrandom::u64().map_err(|_| Unusable)?);
+        let boundary = format!("{:016x}", getrandom::u64().map_err(|_| UnusableResponse)?);
         let framing = Multipart::new(
             &boundary,
             self.fields.get(CONTENT_TYPE).cloned().unwrap_or(octets),
@@ -161,19 +161,19 @@ impl Responder<'_> {
     }
 
     /// A reader that has found its first bytes. Until the head is sent, the client can get another response in place of a cut one.
-    async fn open(&mut self, range: Range<u64>) -> Result<DeliveryReader, Unusable> {
+    async fn open(&mut self, range: Range<u64>) -> Result<DeliveryReader, UnusableResponse> {
         let body = self.grant.body().clone();
         if let CachedBody::Arriving(arriving) = &body {
             let place = arriving.reader(range.start, arriving.len.map(|_| range.end));
             if arriving.is_far(range.start) || place.is_too_late() {
-                return Err(Unusable);
+                return Err(UnusableResponse);
             }
             return Ok(self.reader(body.clone(), range).reading(arriving.clone(), place));
         }
         let mut reader = self.reader(body, range);
         let has_asked = matches!(self.result.served, Served::Miss | Served::Revalidated);
         // Boxed: most bodies do not lie in slices.
-        let source = Box::pin(reader.open_first(has_asked)).await.ok_or(Unusable)?;
+        let source = Box::pin(reader.open_first(has_asked)).await.ok_or(UnusableResponse)?;
         let status = CacheStatus::forwarded(Forward::Partial).stored();
         let fetched = match source {
             SliceSource::Cache => return Ok(reader),

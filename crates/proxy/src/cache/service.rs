@@ -5,19 +5,19 @@ use straightway_cache::Purge;
 use straightway_cluster::catalogue::Scope;
 
 use crate::body::service::BodyService;
-use crate::cache::heat::Heat;
+use crate::cache::heat::RelayHeat;
 use crate::request::ProxyRequest;
 
 /// The cache of the responses of origins. The steps of a request are in the files beside this one.
 #[derive(Debug)]
 pub(crate) struct HttpCache {
     pub(crate) bodies: Arc<BodyService>,
-    pub(super) heat: Heat,
+    pub(super) heat: RelayHeat,
 }
 
 impl HttpCache {
     pub(crate) fn new(bodies: BodyService) -> Self {
-        Self { heat: Heat::new(bodies.store.capacity()), bodies: Arc::new(bodies) }
+        Self { heat: RelayHeat::new(bodies.store.capacity()), bodies: Arc::new(bodies) }
     }
 
     /// Removes the stored responses with a key, and keeps those in flight from being stored. Returns as how many purges that

@@ -1,4 +1,4 @@
-//! [`Finding`]: the facts from which an operator's explanation is written. Members send them to each other as JSON.
+//! [`RequestFinding`]: the facts from which an operator's explanation is written. Members send them to each other as JSON.
 use serde::{Deserialize, Serialize};
 
 use crate::reason::Reason;
@@ -7,7 +7,7 @@ use crate::reason::served::Served;
 
 /// What a `GET` would get now.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Finding {
+pub struct RequestFinding {
     /// How it would be answered, if the origin answers as it did last time.
     pub served: Served,
     /// Why it would not be a fresh hit.
@@ -21,14 +21,14 @@ pub struct Finding {
     /// Why the node would not ask the origin.
     pub error: Option<String>,
     /// The member of the cluster that owns the response, if that is another one.
-    pub owner: Option<Owner>,
+    pub owner: Option<OwnerFacts>,
     /// The length of the largest body that the route stores.
     pub max_object: u64,
     /// The largest value that this limit could have without a larger cache.
     pub largest_possible: u64,
 }
 
-impl Finding {
+impl RequestFinding {
     /// Whether the origin is asked only because of a soft purge.
     pub fn follows_soft_purge(&self) -> bool {
         self.reason == Some(Reason::Expired)
@@ -38,7 +38,7 @@ impl Finding {
 
 /// Another member of the cluster.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Owner {
+pub struct OwnerFacts {
     /// Its name.
     pub name: String,
     /// Whether the finding is that member's. If not, this member has a copy, or the owner gave no answer.

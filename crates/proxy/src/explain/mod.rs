@@ -11,11 +11,11 @@ use http::{HeaderMap, StatusCode};
 use straightway_caching::structured::members;
 use straightway_caching::{Answer, Failure, Forward};
 
-pub use self::finding::{Finding, Owner, SliceCount, StoredFacts};
+pub use self::finding::{OwnerFacts, RequestFinding, SliceCount, StoredFacts};
 pub use self::owner::QUESTION;
 use crate::body::service::BodyService;
-use crate::cache::get::Decision;
-use crate::cache::lookup::Candidate;
+use crate::cache::get::LookupDecision;
+use crate::cache::lookup::LookupCandidate;
 use crate::mirror::service::MirrorService;
 use crate::mirror::steps::{Course, Steps};
 use crate::reason::Reason;
@@ -27,18 +27,18 @@ use crate::shared::sharing::{CachedResponse, Grant};
 use crate::upstream::OriginError;
 
 /// Foresees the way of a request through the layers.
-pub(crate) struct Explainer<'a> {
+pub(crate) struct RequestExplainer<'a> {
     mirrors: &'a Arc<MirrorService>,
     bodies: &'a BodyService,
 }
 
-impl<'a> Explainer<'a> {
+impl<'a> RequestExplainer<'a> {
     pub(crate) fn new(mirrors: &'a Arc<MirrorService>) -> Self {
         Self { mirrors, bodies: &mirrors.cache.bodies }
     }
 
     /// What this `GET` would get now.
-    pub(crate) async fn explain(&self, request: &ProxyRequest) -> Finding {
+    pub(crate) async fn explain(&self, request: &ProxyRequest) -> RequestFinding {
         let Some(preset) = request.preset() else {
             if !request.route.settings.cache {
                 return self.uncached(request, Reason::CacheOff);
@@ -53,7 +53,7 @@ impl<'a> Explainer<'a> {
         }
     }
 
-    async fn explain_steps(&self, steps: &Steps<'_>) -> Finding {
+    async fn explain_steps(&self, steps: &Steps<'_>) -> RequestFinding {
         let mut found = None;
         if let Some(request) = steps.anonymous() {
             let finding = self.explain_step(&request).await;
@@ -85,13 +85,13 @@ impl<'a> Explainer<'a> {
         if body.served == Served::Hit && first.served != Served::Hit {
             let served =
                 if first.served == Served::Miss { Served::Revalidated } else { first.served };
-            return Finding { served, stored: body.stored, ..first };
+            return RequestFinding { served, stored: body.stored, ..first };
         }
         body
     }
 
     /// One request of the cache. A member without a copy relays it, so the owner's finding counts.
-    async fn explain_step(&self, request: &ProxyRequest) -> Finding {
+    async fn explain_step(&self, request: &ProxyRequest) -> RequestFinding {
         let own = self.explain_here(request).await;
         let Some((members, name)) = self
             .bodies
@@ -105,36 +105,39 @@ impl<'a> Explainer<'a> {
             Some(_) => None,
             None => owner::ask(&self.bodies.origins, members, request).await,
         };
-        let owner = Some(Owner { name, has_answered: told.is_some() });
+        let owner = Some(OwnerFacts { name, has_answered: told.is_some() });
         match told {
-            Some(told) if told.served == Served::Hit => {
-                Finding { served: Served::Miss, reason: Some(Reason::OtherMember), owner, ..told }
-            }
-            told => Finding { owner, ..told.unwrap_or(own) },
+            Some(told) if told.served == Served::Hit => RequestFinding {
+                served: Served::Miss,
+                reason: Some(Reason::OtherMember),
+                owner,
+                ..told
+            },
+            told => RequestFinding { owner, ..told.unwrap_or(own) },
         }
     }
 
-    async fn explain_here(&self, request: &ProxyRequest) -> Finding {
+    async fn explain_here(&self, request: &ProxyRequest) -> RequestFinding {
         let found =
             self.mirrors.cache.look_up_in(&self.bodies.store.uncounted(), request, true).await;
         let last = self.bodies.refusals.last(request);
-        let mut finding = match Decision::of(request, &found, |_| {}) {
-            Decision::Serve(_, result) => match self.obstacle_in(request, &found) {
+        let mut finding = match LookupDecision::of(request, &found, |_| {}) {
+            LookupDecision::Serve(_, result) => match self.obstacle_in(request, &found) {
                 Some((served, reason)) => self.finding(request, served, Some(reason)),
                 None => self.finding(request, result.served, result.reason),
             },
-            Decision::Unavailable => Finding {
+            LookupDecision::Unavailable => RequestFinding {
                 error: Some(crate::error::ProxyError::NotStored.to_string()),
                 ..self.finding(request, Served::Failed, Some(Reason::NotYetStored))
             },
-            Decision::Fetch(stale, _) if request.route.settings.offline => {
+            LookupDecision::Fetch(stale, _) if request.route.settings.offline => {
                 match stale.and_then(|stale| Grant::on_error(&stale, request, Failure::Unreachable))
                 {
                     Some(_) => self.finding(request, Served::Stale, Some(Reason::OriginError)),
                     None => self.failing(request, &OriginError::Offline),
                 }
             }
-            Decision::Fetch(stale, why) => {
+            LookupDecision::Fetch(stale, why) => {
                 let (served, reason) = foresee(request, stale.as_ref(), why, last.as_ref());
                 self.finding(request, served, Some(reason))
             }
@@ -147,11 +150,15 @@ impl<'a> Explainer<'a> {
         if last.as_ref().is_some_and(|last| last.len == Some(of_unknown_len + 1)) {
             finding.max_object = of_unknown_len;
         }
-        Finding { last, ..finding }
+        RequestFinding { last, ..finding }
     }
 
     /// What keeps a usable response from answering the request's conditions and ranges.
-    fn obstacle_in(&self, request: &ProxyRequest, found: &Candidate) -> Option<(Served, Reason)> {
+    fn obstacle_in(
+        &self,
+        request: &ProxyRequest,
+        found: &LookupCandidate,
+    ) -> Option<(Served, Reason)> {
         let response = found.response.as_ref()?;
         let entry = response.entry()?;
         let ranges = match response.head.answer(&request.client_head(), entry.len(), found.now) {
@@ -168,20 +175,25 @@ impl<'a> Explainer<'a> {
             .then_some((Served::Miss, Reason::MissingSlice))
     }
 
-    fn uncached(&self, request: &ProxyRequest, reason: Reason) -> Finding {
+    fn uncached(&self, request: &ProxyRequest, reason: Reason) -> RequestFinding {
         if request.route.settings.offline && reason != Reason::OwnAnswer {
             return self.failing(request, &OriginError::Offline);
         }
         self.finding(request, Served::Bypass, Some(reason))
     }
 
-    fn failing(&self, request: &ProxyRequest, error: &OriginError) -> Finding {
+    fn failing(&self, request: &ProxyRequest, error: &OriginError) -> RequestFinding {
         let finding = self.finding(request, Served::Failed, Some(Reason::OriginError));
-        Finding { error: Some(error.to_string()), ..finding }
+        RequestFinding { error: Some(error.to_string()), ..finding }
     }
 
-    fn finding(&self, request: &ProxyRequest, served: Served, reason: Option<Reason>) -> Finding {
-        Finding {
+    fn finding(
+        &self,
+        request: &ProxyRequest,
+        served: Served,
+        reason: Option<Reason>,
+    ) -> RequestFinding {
+        RequestFinding {
             served,
             reason,
             stored: None,
@@ -238,7 +250,7 @@ fn foresee(
     (served, Reason::of_fetched(request, why, head))
 }
 
-fn varies_by(found: &Candidate) -> Vec<String> {
+fn varies_by(found: &LookupCandidate) -> Vec<String> {
     let sets = found.variants.iter().flat_map(|(variants, _)| &variants.sets);
     let names = sets.flat_map(HeaderMap::values).flat_map(|line| members(line.as_bytes()));
     let mut names: Vec<_> =

@@ -5,13 +5,13 @@ use http::{HeaderValue, Method, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
 use tokio::time::timeout;
 
-use super::finding::Finding;
+use super::finding::RequestFinding;
 use crate::origin::peers::Peers;
 use crate::origin::service::OriginService;
 use crate::request::ProxyRequest;
 use crate::upstream::no_body;
 
-/// The field and the value with which an `OPTIONS` of a member asks for a [`Finding`]. A member that does not know the value answers
+/// The field and the value with which an `OPTIONS` of a member asks for a [`RequestFinding`]. A member that does not know the value answers
 /// 204, whereas it would take a `GET` to the origin.
 pub const QUESTION: (&str, &str) = ("straightway-command", "explain");
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -22,7 +22,7 @@ pub(super) async fn ask(
     origins: &OriginService,
     members: &Peers,
     request: &ProxyRequest,
-) -> Option<Finding> {
+) -> Option<RequestFinding> {
     let (owner, way) = members.owner(request.placement(), &request.route.settings)?;
     let mut question =
         request.to_member(&request.to_origin(Method::OPTIONS, request.forwarded(), no_body()));

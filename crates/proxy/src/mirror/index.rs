@@ -16,7 +16,7 @@ use crate::reason::served::Served;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorStep, Mirrored};
 use crate::route::{Located, Routed};
-use crate::shared::collapse::hints::Hint;
+use crate::shared::collapse::hints::UrlHint;
 use crate::upstream::OriginError;
 
 /// Why the index cannot be read now.
@@ -49,7 +49,7 @@ pub(super) async fn entry<'a>(
     let search = || async {
         // After a wrong digest, the stored document may be what is wrong.
         let is_doubted =
-            mirrors.cache.bodies.hints.has(&mirrored.located.target.key, Hint::WrongDigest);
+            mirrors.cache.bodies.hints.has(&mirrored.located.target.key, UrlHint::WrongDigest);
         let (mut entry, mut refusal) = (Entry::default(), None);
         for number in 0..lookups().len() {
             let mut next = Some(if is_doubted { Source::Confirmed } else { Source::Stored });

@@ -21,7 +21,7 @@ use crate::reason::served::Served;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{BodyName, DIGEST, LENGTH, MirrorStep, Mirrored, VERIFIED, WITNESS};
 use crate::route::{Located, Routed};
-use crate::shared::collapse::hints::Hint;
+use crate::shared::collapse::hints::UrlHint;
 use crate::upstream::OriginError;
 
 /// How long a client waits for a silent origin while an earlier answer is stored. Some clients give up after ten seconds.
@@ -329,7 +329,7 @@ impl<'a> Visit<'a> {
             MirrorStep::Whole => only(sent, [BY_TAG, BY_DATE].as_flattened()),
         };
         // A client that was cut off for a wrong digest must not complete its wrong bytes, so it gets the whole file.
-        let was_wrong = |key: &str| self.mirrors.cache.bodies.hints.has(key, Hint::WrongDigest);
+        let was_wrong = |key: &str| self.mirrors.cache.bodies.hints.has(key, UrlHint::WrongDigest);
         let resumes_wrong_bytes = fields.get(RANGE).is_some_and(|range| {
             (!range.as_bytes().starts_with(b"bytes=0-") || range.as_bytes().contains(&b','))
                 && (was_wrong(&located.target.key)

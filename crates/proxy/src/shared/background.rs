@@ -11,15 +11,15 @@ const MAX_TASKS: usize = 1024;
 
 /// Starts tasks that no client waits for.
 #[derive(Debug, Clone)]
-pub(crate) struct Background(Arc<Semaphore>);
+pub(crate) struct BackgroundTasks(Arc<Semaphore>);
 
-impl Default for Background {
+impl Default for BackgroundTasks {
     fn default() -> Self {
         Self(Arc::new(Semaphore::new(MAX_TASKS)))
     }
 }
 
-impl Background {
+impl BackgroundTasks {
     /// Runs the work in a task, or drops it if too many run already or the thread is ending.
     pub(crate) fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
         if let (Ok(permit), Ok(runtime)) =
@@ -34,15 +34,15 @@ impl Background {
 }
 
 /// A future that runs in its client's task. If the client leaves, the unfinished future is given to `on_leave`.
-pub(crate) struct Detachable<F, L: FnOnce(Pin<Box<F>>)>(Option<(Pin<Box<F>>, L)>);
+pub(crate) struct DetachableFuture<F, L: FnOnce(Pin<Box<F>>)>(Option<(Pin<Box<F>>, L)>);
 
-impl<F, L: FnOnce(Pin<Box<F>>)> Detachable<F, L> {
+impl<F, L: FnOnce(Pin<Box<F>>)> DetachableFuture<F, L> {
     pub(crate) fn new(work: Pin<Box<F>>, on_leave: L) -> Self {
         Self(Some((work, on_leave)))
     }
 }
 
-impl<F: Future, L: FnOnce(Pin<Box<F>>) + Unpin> Future for Detachable<F, L> {
+impl<F: Future, L: FnOnce(Pin<Box<F>>) + Unpin> Future for DetachableFuture<F, L> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
@@ -53,7 +53,7 @@ impl<F: Future, L: FnOnce(Pin<Box<F>>) + Unpin> Future for Detachable<F, L> {
     }
 }
 
-impl<F, L: FnOnce(Pin<Box<F>>)> Drop for Detachable<F, L> {
+impl<F, L: FnOnce(Pin<Box<F>>)> Drop for DetachableFuture<F, L> {
     fn drop(&mut self) {
         if let Some((work, on_leave)) = self.0.take().filter(|_| !std::thread::panicking()) {
             on_leave(work);

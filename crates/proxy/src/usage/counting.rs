@@ -1,10 +1,10 @@
-//! [`Counting`] sorts stored keys into rows.
+//! [`UsageCounter`] sorts stored keys into rows.
 use std::collections::HashMap;
 
 use bytes::Bytes;
 
-use super::largest::Largest;
-use super::survey::{Amount, Kind, Label, MAX_ROWS, Row, Survey};
+use super::largest::LargestPrefixes;
+use super::survey::{MAX_ROWS, UsageAmount, UsageKind, UsageLabel, UsageRow, UsageSurvey};
 use crate::request::mirrored::{DIGEST, LENGTH, parsed};
 use crate::route::{Owner, Owners, Routes};
 use crate::store::attributes::{Described, decode};
@@ -24,7 +24,7 @@ const ROUTES: usize = 2;
 
 /// Counts the objects below a prefix.
 #[derive(Debug)]
-pub struct Counting<'a> {
+pub struct UsageCounter<'a> {
     routes: &'a Routes,
     owners: Owners<'a>,
     node: &'a str,
@@ -32,15 +32,15 @@ pub struct Counting<'a> {
     prefixes: Vec<String>,
     /// For each mirror that the prefix reaches, how the wanted paths below its own begin. Its keys for other servers have no prefix.
     below_mirrors: Vec<Option<String>>,
-    largest: Largest,
+    largest: LargestPrefixes,
     /// The places of the labels that blobs may count for, by group and prefix.
     labels: HashMap<(usize, String), usize>,
     label_bytes: usize,
-    blobs: HashMap<u64, (Amount, Option<usize>)>,
+    blobs: HashMap<u64, (UsageAmount, Option<usize>)>,
     names: Vec<(u64, u64, usize)>,
 }
 
-impl<'a> Counting<'a> {
+impl<'a> UsageCounter<'a> {
     /// `typed` is the beginning of a key, a path or a client's URL. `node` is the host by which the operator reaches the node.
     pub fn new(routes: &'a Routes, typed: &str, node: &'a str) -> Self {
         let mut prefixes = routes.resolve_prefix(typed, node);
@@ -53,7 +53,7 @@ impl<'a> Counting<'a> {
             node,
             prefixes: disjoint(prefixes),
             below_mirrors: routes.below_mirrors(typed, node),
-            largest: Largest::new(ROUTES + routes.iter().count()),
+            largest: LargestPrefixes::new(ROUTES + routes.iter().count()),
             labels: HashMap::new(),
             label_bytes: 0,
             blobs: HashMap::new(),
@@ -81,12 +81,12 @@ impl<'a> Counting<'a> {
         let matched = self.prefixes.iter().find(|prefix| key.starts_with(*prefix)).map(String::len);
         if !is_response(key) {
             if let Some(matched) = matched {
-                self.largest.add(OWN, up_to_slash(key, matched), Amount { bytes, objects: 1 });
+                self.largest.add(OWN, up_to_slash(key, matched), UsageAmount { bytes, objects: 1 });
             }
             return;
         }
         let (url, form) = key.split_at(key.find('#').unwrap_or(key.len()));
-        let amount = Amount { bytes, objects: u64::from(is_main_object(form)) };
+        let amount = UsageAmount { bytes, objects: u64::from(is_main_object(form)) };
         let Some(owner) = self.owners.of(key, url) else {
             if let Some(matched) = matched {
                 let server = key.find("://").map_or(0, |end| end + "://".len());
@@ -113,21 +113,21 @@ impl<'a> Counting<'a> {
     }
 
     /// The result.
-    pub fn finish(self) -> Survey {
+    pub fn finish(self) -> UsageSurvey {
         let routes: Vec<_> = self.routes.iter().collect();
         let label = |group: usize, prefix: String| {
             let Some(route) = group.checked_sub(ROUTES).map(|place| routes[place]) else {
-                let kind = if group == OWN { Kind::Own } else { Kind::Unrouted };
-                return Label { prefix, route: None, kind, path: None };
+                let kind = if group == OWN { UsageKind::Own } else { UsageKind::Unrouted };
+                return UsageLabel { prefix, route: None, kind, path: None };
             };
-            let kind = if prefix.contains(BLOB) { Kind::Digests } else { Kind::Route };
+            let kind = if prefix.contains(BLOB) { UsageKind::Digests } else { UsageKind::Route };
             let path = route.client_path(&prefix, self.node).filter(|_| !prefix.contains('#'));
-            Label { prefix, route: Some(route.name().to_string()), kind, path }
+            UsageLabel { prefix, route: Some(route.name().to_string()), kind, path }
         };
         let mut rows = Vec::new();
         for (number, group) in self.largest.into_groups(MAX_ROWS).into_iter().enumerate() {
-            let rest = (group.rest != Amount::default()).then(|| (Box::default(), group.rest));
-            let row = |(prefix, amount): (Box<str>, _)| Row {
+            let rest = (group.rest != UsageAmount::default()).then(|| (Box::default(), group.rest));
+            let row = |(prefix, amount): (Box<str>, _)| UsageRow {
                 label: label(number, prefix.into()),
                 amount,
             };
@@ -138,7 +138,7 @@ impl<'a> Counting<'a> {
         let labels = labels.into_iter().map(|((group, prefix), _)| label(group, prefix)).collect();
         let blobs = self.blobs.into_iter();
         let blobs = blobs.map(|(number, (sum, label))| (number, sum.bytes, sum.objects, label));
-        Survey { rows, labels, blobs: blobs.collect(), names: self.names }
+        UsageSurvey { rows, labels, blobs: blobs.collect(), names: self.names }
     }
 
     /// The bytes of a mirror's URL on another server that the typed path covers. `None`: the path does not cover the URL.
@@ -152,7 +152,7 @@ impl<'a> Counting<'a> {
     }
 
     /// `row` is where the blob counts if it has no name.
-    fn add_blob(&mut self, number: u64, group: usize, row: Option<&str>, amount: Amount) {
+    fn add_blob(&mut self, number: u64, group: usize, row: Option<&str>, amount: UsageAmount) {
         if let Some((sum, _)) = self.blobs.get_mut(&number) {
             *sum += amount;
             return;

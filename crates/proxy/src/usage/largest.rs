@@ -5,7 +5,7 @@
 use std::cmp::Reverse;
 use std::collections::HashMap;
 
-use super::survey::Amount;
+use super::survey::UsageAmount;
 
 /// Memory for the prefixes: for about 50,000 usual ones, or 4,000 of the longest.
 const MAX_BYTES: usize = 8 << 20;
@@ -14,25 +14,25 @@ const ENTRY_BYTES: usize = 96;
 
 /// The largest prefixes of several groups.
 #[derive(Debug)]
-pub(super) struct Largest {
-    groups: Vec<Group>,
+pub(super) struct LargestPrefixes {
+    groups: Vec<PrefixGroup>,
     held_bytes: usize,
 }
 
 /// The sums of one group.
 #[derive(Debug, Default)]
-pub(super) struct Group {
-    pub(super) prefixes: HashMap<Box<str>, Amount>,
+pub(super) struct PrefixGroup {
+    pub(super) prefixes: HashMap<Box<str>, UsageAmount>,
     /// The sum of those that have given way.
-    pub(super) rest: Amount,
+    pub(super) rest: UsageAmount,
 }
 
-impl Largest {
+impl LargestPrefixes {
     pub(super) fn new(groups: usize) -> Self {
-        Self { groups: (0..groups).map(|_| Group::default()).collect(), held_bytes: 0 }
+        Self { groups: (0..groups).map(|_| PrefixGroup::default()).collect(), held_bytes: 0 }
     }
 
-    pub(super) fn add(&mut self, group: usize, prefix: &str, amount: Amount) {
+    pub(super) fn add(&mut self, group: usize, prefix: &str, amount: UsageAmount) {
         if let Some(sum) = self.groups[group].prefixes.get_mut(prefix) {
             *sum += amount;
             return;
@@ -45,7 +45,7 @@ impl Largest {
     }
 
     /// The groups, with at most `most` prefixes together.
-    pub(super) fn into_groups(mut self, most: usize) -> Vec<Group> {
+    pub(super) fn into_groups(mut self, most: usize) -> Vec<PrefixGroup> {
         self.keep(most);
         self.groups
     }
@@ -58,7 +58,7 @@ impl Largest {
         }
         let (kept, &mut Reverse(edge), _) = sizes.select_nth_unstable(most);
         let mut kept_at_edge = kept.iter().filter(|size| size.0 == edge).count();
-        for Group { prefixes, rest } in &mut self.groups {
+        for PrefixGroup { prefixes, rest } in &mut self.groups {
             prefixes.retain(|prefix, amount| {
                 if amount.bytes == edge && kept_at_edge > 0 {
                     kept_at_edge -= 1;

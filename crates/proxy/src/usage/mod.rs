@@ -5,7 +5,7 @@
 //!                  surveys of other members-+
 //! ```
 //! A mirror's blob has a digest as its key, and counts for the first of the names that lead to it. In a cluster, name and blob lie
-//! on different members, so they only meet in [`Usage::of`].
+//! on different members, so they only meet in [`UsageReport::of`].
 mod counting;
 mod largest;
 mod report;
@@ -13,6 +13,6 @@ mod survey;
 #[cfg(test)]
 mod tests;
 
-pub use counting::Counting;
-pub use report::Usage;
-pub use survey::{Amount, Kind, Label, MAX_ROWS, Row, Survey};
+pub use counting::UsageCounter;
+pub use report::UsageReport;
+pub use survey::{MAX_ROWS, UsageAmount, UsageKind, UsageLabel, UsageRow, UsageSurvey};

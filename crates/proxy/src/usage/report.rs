@@ -1,21 +1,21 @@
-//! [`Usage`], the answer that operators get.
+//! [`UsageReport`], the answer that operators get.
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 
 use serde::{Deserialize, Serialize};
 
-use super::survey::{Amount, Kind, Label, Row, Survey};
+use super::survey::{UsageAmount, UsageKind, UsageLabel, UsageRow, UsageSurvey};
 
 /// What takes the space of a node or a cluster.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Usage {
+pub struct UsageReport {
     /// The sum of `rows` and `rest`, and that of `routes`.
     #[serde(flatten)]
-    pub total: Amount,
+    pub total: UsageAmount,
     /// The largest rows, in falling order.
-    pub rows: Vec<Row>,
+    pub rows: Vec<UsageRow>,
     /// The sum of all other rows, if there are some.
-    pub rest: Option<Amount>,
+    pub rest: Option<UsageAmount>,
     /// The sum of each route, in falling order.
     pub routes: Vec<RouteUsage>,
 }
@@ -26,23 +26,23 @@ pub struct RouteUsage {
     /// The name of the route.
     pub route: Option<String>,
     /// What the objects are.
-    pub kind: Kind,
+    pub kind: UsageKind,
     /// What they take.
     #[serde(flatten)]
-    pub amount: Amount,
+    pub amount: UsageAmount,
 }
 
-impl Usage {
+impl UsageReport {
     /// Adds surveys up, to at most `limit` rows.
-    pub fn of(surveys: &[Survey], limit: usize) -> Self {
-        let mut names: HashMap<u64, &Label> = HashMap::new();
+    pub fn of(surveys: &[UsageSurvey], limit: usize) -> Self {
+        let mut names: HashMap<u64, &UsageLabel> = HashMap::new();
         for survey in surveys {
             for (blob, _, label) in &survey.names {
                 let Some(label) = survey.labels.get(*label) else { continue };
                 names.entry(*blob).and_modify(|first| *first = label.min(*first)).or_insert(label);
             }
         }
-        let mut rows: BTreeMap<&Label, Amount> = BTreeMap::new();
+        let mut rows: BTreeMap<&UsageLabel, UsageAmount> = BTreeMap::new();
         for survey in surveys {
             for row in &survey.rows {
                 *rows.entry(&row.label).or_default() += row.amount;
@@ -50,24 +50,24 @@ impl Usage {
             for &(blob, bytes, objects, label) in &survey.blobs {
                 if let Some(label) = names.get(&blob).copied().or_else(|| survey.labels.get(label?))
                 {
-                    *rows.entry(label).or_default() += Amount { bytes, objects };
+                    *rows.entry(label).or_default() += UsageAmount { bytes, objects };
                 }
             }
         }
         let mut rows: Vec<_> = rows.into_iter().collect();
         rows.sort_by_key(|(_, amount)| Reverse(amount.bytes));
         let mut usage = Self::default();
-        let mut routes: BTreeMap<Label, Amount> = BTreeMap::new();
+        let mut routes: BTreeMap<UsageLabel, UsageAmount> = BTreeMap::new();
         for (label, amount) in rows {
             usage.total += amount;
             *routes.entry(label.of_rest()).or_default() += amount;
             if usage.rows.len() < limit && !label.prefix.is_empty() {
-                usage.rows.push(Row { label: label.clone(), amount });
+                usage.rows.push(UsageRow { label: label.clone(), amount });
             } else {
                 *usage.rest.get_or_insert_default() += amount;
             }
         }
-        let route = |(Label { route, kind, .. }, amount)| RouteUsage { route, kind, amount };
+        let route = |(UsageLabel { route, kind, .. }, amount)| RouteUsage { route, kind, amount };
         usage.routes = routes.into_iter().map(route).collect();
         usage.routes.sort_by_key(|route| Reverse(route.amount.bytes));
         usage

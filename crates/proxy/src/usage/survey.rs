@@ -1,4 +1,4 @@
-//! [`Survey`], the space that one cache's objects take. Members send it to each other.
+//! [`UsageSurvey`], the space that one cache's objects take. Members send it to each other.
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::AddAssign;
@@ -10,14 +10,14 @@ pub const MAX_ROWS: usize = 1000;
 
 /// Stored bytes and objects.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Amount {
+pub struct UsageAmount {
     /// Bytes in the cache file, headers included.
     pub bytes: u64,
     /// Objects. A response is one, with all its variants and slices.
     pub objects: u64,
 }
 
-impl AddAssign for Amount {
+impl AddAssign for UsageAmount {
     fn add_assign(&mut self, other: Self) {
         self.bytes = self.bytes.saturating_add(other.bytes);
         self.objects = self.objects.saturating_add(other.objects);
@@ -27,7 +27,7 @@ impl AddAssign for Amount {
 /// What the objects of a row are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Kind {
+pub enum UsageKind {
     /// The node's own objects.
     Own,
     /// Responses behind a route or mirror.
@@ -40,60 +40,60 @@ pub enum Kind {
 
 /// Which objects a row stands for.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Label {
+pub struct UsageLabel {
     /// How their keys begin. Empty for all objects of a route that have no other row.
     pub prefix: String,
     /// The name of their route.
     pub route: Option<String>,
     /// What they are.
-    pub kind: Kind,
+    pub kind: UsageKind,
     /// The path or URL that clients use for the prefix.
     pub path: Option<String>,
 }
 
 /// The objects with one prefix.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Row {
+pub struct UsageRow {
     /// Which they are.
     #[serde(flatten)]
-    pub label: Label,
+    pub label: UsageLabel,
     /// What they take.
     #[serde(flatten)]
-    pub amount: Amount,
+    pub amount: UsageAmount,
 }
 
 /// The space that the objects of one cache take, before blobs have met their names.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Survey {
+pub struct UsageSurvey {
     /// All objects but `blobs`.
-    pub(super) rows: Vec<Row>,
+    pub(super) rows: Vec<UsageRow>,
     /// The rows that blobs may count for.
-    pub(super) labels: Vec<Label>,
-    pub(super) blobs: Vec<Blob>,
+    pub(super) labels: Vec<UsageLabel>,
+    pub(super) blobs: Vec<BlobAmount>,
     pub(super) names: Vec<BlobName>,
 }
 
 /// A blob's number, bytes and objects, and the place of its label if it has no name. Without a label, it only counts under a name.
 /// Tuples keep the JSON short.
-pub(super) type Blob = (u64, u64, u64, Option<usize>);
+pub(super) type BlobAmount = (u64, u64, u64, Option<usize>);
 /// A name: the number and the length of its blob, and the place of its label.
 pub(super) type BlobName = (u64, u64, usize);
 
-impl Survey {
+impl UsageSurvey {
     /// Keeps only the largest `most` rows, blobs and names. The sums of the routes stay, as far as their blobs need no name to count.
     pub fn shorten(&mut self, most: usize) {
-        let mut rows: BTreeMap<Label, Amount> = BTreeMap::new();
+        let mut rows: BTreeMap<UsageLabel, UsageAmount> = BTreeMap::new();
         self.blobs.sort_unstable_by_key(|(_, bytes, ..)| Reverse(*bytes));
         for (_, bytes, objects, label) in self.blobs.drain(most.min(self.blobs.len())..) {
             if let Some(label) = label.and_then(|label| self.labels.get(label)) {
-                *rows.entry(label.clone()).or_default() += Amount { bytes, objects };
+                *rows.entry(label.clone()).or_default() += UsageAmount { bytes, objects };
             }
         }
         self.rows.sort_unstable_by_key(|row| Reverse(row.amount.bytes));
-        for (place, Row { label, amount }) in self.rows.drain(..).enumerate() {
+        for (place, UsageRow { label, amount }) in self.rows.drain(..).enumerate() {
             *rows.entry(if place < most { label } else { label.of_rest() }).or_default() += amount;
         }
-        self.rows = rows.into_iter().map(|(label, amount)| Row { label, amount }).collect();
+        self.rows = rows.into_iter().map(|(label, amount)| UsageRow { label, amount }).collect();
         self.names.sort_unstable_by_key(|(_, len, _)| Reverse(*len));
         self.names.truncate(most);
         self.drop_unused_labels();
@@ -112,10 +112,10 @@ impl Survey {
     }
 }
 
-impl Label {
+impl UsageLabel {
     /// The label for the objects of the same route that have no row of their own.
     pub(super) fn of_rest(&self) -> Self {
-        let kind = if self.kind == Kind::Digests { Kind::Route } else { self.kind };
+        let kind = if self.kind == UsageKind::Digests { UsageKind::Route } else { self.kind };
         Self { prefix: String::new(), route: self.route.clone(), kind, path: None }
     }
 }

@@ -2,7 +2,7 @@
 use std::time::Duration;
 
 use serde::Serialize;
-use straightway_proxy::usage::{MAX_ROWS, Usage};
+use straightway_proxy::usage::{MAX_ROWS, UsageReport};
 
 use super::query::{number, parameters, unknown};
 use crate::http::problem::Problem;
@@ -20,7 +20,7 @@ const PATIENCE: Duration = Duration::from_mins(1);
 #[derive(Debug, Serialize)]
 pub(super) struct Answer {
     #[serde(flatten)]
-    usage: Usage,
+    usage: UsageReport,
     /// The members whose responses are not counted.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     missing_members: Vec<MissingMember>,
@@ -41,7 +41,7 @@ pub(super) async fn answer(node: &NodeState, query: &str) -> Result<Answer, Prob
         Problem::busy("counting the objects takes too long; try a longer prefix, or check the disk")
     })?;
     let (surveys, missing_members) = surveyed.map_err(Problem::busy)?;
-    Ok(Answer { usage: Usage::of(&surveys, limit), missing_members })
+    Ok(Answer { usage: UsageReport::of(&surveys, limit), missing_members })
 }
 
 /// The prefix with the host, and the limit.

@@ -5,7 +5,7 @@ use clap::Args;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::Value;
-use straightway_proxy::usage::{Amount, Kind, Label, Usage};
+use straightway_proxy::usage::{UsageAmount, UsageKind, UsageLabel, UsageReport};
 
 use super::failure::Failure;
 use super::global::Global;
@@ -35,7 +35,7 @@ pub(super) struct Du {
 #[derive(Debug, Deserialize)]
 struct Answer {
     #[serde(flatten)]
-    usage: Usage,
+    usage: UsageReport,
     #[serde(default)]
     missing_members: Vec<MissingMember>,
 }
@@ -64,8 +64,8 @@ impl Du {
 }
 
 /// The rows and their rest, then the sum of each route if there are several, then the total.
-fn table(usage: &Usage) -> Vec<Vec<String>> {
-    let line = |amount: Amount, route: &str, what: &str| {
+fn table(usage: &UsageReport) -> Vec<Vec<String>> {
+    let line = |amount: UsageAmount, route: &str, what: &str| {
         let share = 100.0 * amount.bytes as f64 / usage.total.bytes.max(1) as f64;
         let (size, objects) = (human_bytes(amount.bytes), amount.objects);
         let figures = [format!("{size:>9}"), format!("{share:3.0} %"), format!("{objects:7}")];
@@ -90,14 +90,16 @@ fn table(usage: &Usage) -> Vec<Vec<String>> {
     lines
 }
 
-fn owner(route: Option<&str>, kind: Kind) -> &str {
-    route.unwrap_or(if kind == Kind::Own { "(own objects)" } else { "(no route)" })
+fn owner(route: Option<&str>, kind: UsageKind) -> &str {
+    route.unwrap_or(if kind == UsageKind::Own { "(own objects)" } else { "(no route)" })
 }
 
-fn path(label: &Label) -> String {
+fn path(label: &UsageLabel) -> String {
     match label.kind {
-        Kind::Own => label.prefix.clone(),
-        Kind::Digests => format!("{} (known only by digest)", label.prefix),
-        Kind::Route | Kind::Unrouted => redacted_key(label.path.as_ref().unwrap_or(&label.prefix)),
+        UsageKind::Own => label.prefix.clone(),
+        UsageKind::Digests => format!("{} (known only by digest)", label.prefix),
+        UsageKind::Route | UsageKind::Unrouted => {
+            redacted_key(label.path.as_ref().unwrap_or(&label.prefix))
+        }
     }
 }

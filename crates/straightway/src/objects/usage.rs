@@ -2,7 +2,7 @@
 use std::sync::Arc;
 
 use straightway_proxy::Routes;
-use straightway_proxy::usage::{Counting, Survey};
+use straightway_proxy::usage::{UsageCounter, UsageSurvey};
 use tokio::sync::Semaphore;
 
 use super::names::{is_object_key, is_url};
@@ -29,12 +29,12 @@ pub(crate) async fn survey(
     routes: Arc<Routes>,
     (prefix, host): (String, String),
     counted: Counted,
-) -> Result<Survey, String> {
+) -> Result<UsageSurvey, String> {
     in_turn(move || {
-        let mut counting = Counting::new(&routes, &prefix, &host);
+        let mut counting = UsageCounter::new(&routes, &prefix, &host);
         let is_whole = storage.measure(
             &counting.ranges(),
-            Counting::needs_attributes,
+            UsageCounter::needs_attributes,
             |key, bytes, attributes| {
                 if is_url(key) || (counted == Counted::All && !is_object_key(key)) {
                     counting.add(key, bytes, attributes);
@@ -48,8 +48,8 @@ pub(crate) async fn survey(
 
 /// Waits for the surveys before, and makes this one. It keeps its turn to its end, even if the future is dropped.
 pub(super) async fn in_turn(
-    survey: impl FnOnce() -> Option<Survey> + Send + 'static,
-) -> Result<Survey, String> {
+    survey: impl FnOnce() -> Option<UsageSurvey> + Send + 'static,
+) -> Result<UsageSurvey, String> {
     let turn = TURN.acquire().await;
     let done = tokio::task::spawn_blocking(move || {
         let _turn = turn;

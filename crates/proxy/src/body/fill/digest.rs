@@ -16,7 +16,7 @@ use straightway_mirrors::Hasher;
 use crate::body::service::BodyService;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{VERIFIED, parsed};
-use crate::shared::transfer::fill_table::{DigestCheck, Fill, FillState};
+use crate::shared::transfer::fill_table::{DigestCheck, FillState, SliceFill};
 use crate::shared::transfer::schedule::SliceState;
 use crate::shared::transfer::shared_body::SharedBody;
 use crate::store::responses::ResponseStore;
@@ -48,7 +48,7 @@ pub(super) fn covers(body: &SlicedBody, slice: &Object) -> bool {
 pub(super) fn is_due(
     bodies: &BodyService,
     request: &ProxyRequest,
-    fill: &Fill,
+    fill: &SliceFill,
     state: &FillState,
 ) -> bool {
     let (body, schedule) = (&fill.body, &state.schedule);
@@ -62,7 +62,11 @@ pub(super) fn is_due(
 }
 
 /// Hashes the body, and tells its readers the verdict. A wrong body is removed.
-pub(super) async fn check(bodies: Arc<BodyService>, request: Arc<ProxyRequest>, fill: Arc<Fill>) {
+pub(super) async fn check(
+    bodies: Arc<BodyService>,
+    request: Arc<ProxyRequest>,
+    fill: Arc<SliceFill>,
+) {
     let verdict = match hash(&bodies, &request, &fill).await {
         Some((sums, newest_ms)) if sums.0.matches() => {
             if let Some(newest_ms) = newest_ms.filter(|_| !fill.state.lock().has_unhashed_slice) {
@@ -84,7 +88,7 @@ pub(super) async fn check(bodies: Arc<BodyService>, request: Arc<ProxyRequest>, 
 async fn hash(
     bodies: &BodyService,
     request: &ProxyRequest,
-    fill: &Fill,
+    fill: &SliceFill,
 ) -> Option<(Sums, Option<u64>)> {
     let (body, store) = (&fill.body, bodies.store.uncounted());
     let hasher = request.hasher(body.head.headers(), Some(body.len))?;
@@ -105,7 +109,7 @@ async fn hash(
 async fn hold(
     bodies: &BodyService,
     store: &ResponseStore,
-    fill: &Fill,
+    fill: &SliceFill,
     index: u64,
 ) -> Option<Held> {
     for _ in 0..2 {
@@ -128,7 +132,7 @@ type Held = (Option<Arc<SharedBody>>, Option<Object>);
 #[expect(clippy::option_option, reason = "the outer one ends a wait")]
 fn arrived(
     bodies: &BodyService,
-    fill: &Fill,
+    fill: &SliceFill,
     state: &FillState,
     index: u64,
 ) -> Option<Option<Held>> {

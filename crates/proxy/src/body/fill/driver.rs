@@ -9,7 +9,7 @@ use super::digest;
 use super::request::SliceJob;
 use crate::body::service::BodyService;
 use crate::request::ProxyRequest;
-use crate::shared::transfer::fill_table::{DigestCheck, Fill, FillState};
+use crate::shared::transfer::fill_table::{DigestCheck, FillState, SliceFill};
 use crate::shared::transfer::schedule::SliceFailure;
 
 /// How often speeds, pauses and revoked pins are looked at.
@@ -19,14 +19,18 @@ struct Driver {
     bodies: Arc<BodyService>,
     /// The request that began the fill. It says which digest the body has.
     cause: Arc<ProxyRequest>,
-    fill: Arc<Fill>,
+    fill: Arc<SliceFill>,
     /// The requests that the table counts for this fill.
     counted: usize,
     has_fetched: bool,
 }
 
 /// Runs a fill until it has no reader and no request.
-pub(super) async fn drive(bodies: Arc<BodyService>, cause: Arc<ProxyRequest>, fill: Arc<Fill>) {
+pub(super) async fn drive(
+    bodies: Arc<BodyService>,
+    cause: Arc<ProxyRequest>,
+    fill: Arc<SliceFill>,
+) {
     let mut driver = Driver { bodies, cause, fill: fill.clone(), counted: 0, has_fetched: false };
     loop {
         let changed = fill.changed.notified();

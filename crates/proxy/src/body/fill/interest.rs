@@ -11,8 +11,8 @@ use super::{digest, driver, request};
 use crate::body::service::BodyService;
 use crate::origin::response::OriginResponse;
 use crate::request::ProxyRequest;
-use crate::shared::transfer::fill_table::{DigestCheck, Fill, FillState};
-use crate::shared::transfer::schedule::{Interest, Schedule};
+use crate::shared::transfer::fill_table::{DigestCheck, FillState, SliceFill};
+use crate::shared::transfer::schedule::{ReaderInterest, SliceSchedule};
 use crate::store::stored_response::SlicedBody;
 
 /// Most slices that are fetched ahead of a reader.
@@ -27,7 +27,7 @@ const MAX_BACKGROUND: usize = 64;
 /// Keeps a fill working on the slices that one reader has yet to read.
 #[derive(Debug)]
 pub(crate) struct Enrolment {
-    pub(super) fill: Arc<Fill>,
+    pub(super) fill: Arc<SliceFill>,
     number: u64,
     /// Whether the slices are fetched even if the reader leaves.
     pub(super) outlives_reader: bool,
@@ -100,7 +100,7 @@ impl Enrolment {
         let (number, prepared) = fill.change(|state| {
             let number = state.next_reader;
             state.next_reader += 1;
-            let interest = Interest { slices, is_whole, is_background: false };
+            let interest = ReaderInterest { slices, is_whole, is_background: false };
             state.schedule.interests.insert(number, interest);
             if !request.is_signed
                 && !request.directives().only_if_cached
@@ -129,7 +129,7 @@ impl Drop for Enrolment {
         self.fill.change(|state| {
             let interests = &mut state.schedule.interests;
             let Some(own) = interests.remove(&self.number) else { return };
-            let covers = |other: &Interest| {
+            let covers = |other: &ReaderInterest| {
                 (other.is_background || other.is_whole)
                     && other.slices.start <= own.slices.start
                     && own.slices.end <= other.slices.end
@@ -138,13 +138,13 @@ impl Drop for Enrolment {
                 && !interests.values().any(covers)
                 && interests.values().filter(|other| other.is_background).count() < MAX_BACKGROUND
             {
-                interests.insert(self.number, Interest { is_background: true, ..own });
+                interests.insert(self.number, ReaderInterest { is_background: true, ..own });
             }
         });
     }
 }
 
-fn new_fill(bodies: &BodyService, request: &ProxyRequest, body: &SlicedBody) -> Fill {
+fn new_fill(bodies: &BodyService, request: &ProxyRequest, body: &SlicedBody) -> SliceFill {
     let is_transient = body.len > bodies.max_object(request, Some(body.len));
     let window = if is_transient {
         (bodies.store.capacity() / TRANSIENT_PART / body.slices.len).clamp(2, WINDOW)
@@ -152,7 +152,7 @@ fn new_fill(bodies: &BodyService, request: &ProxyRequest, body: &SlicedBody) -> 
         WINDOW
     };
     let state = FillState {
-        schedule: Schedule::new(bodies.fills.connections_for(request), window),
+        schedule: SliceSchedule::new(bodies.fills.connections_for(request), window),
         requesters: BTreeMap::new(),
         next_reader: 0,
         fetched: BTreeMap::new(),
@@ -161,7 +161,7 @@ fn new_fill(bodies: &BodyService, request: &ProxyRequest, body: &SlicedBody) -> 
         has_unhashed_slice: false,
     };
     let reach = if is_transient { 2 * window + 1 } else { MAX_PINNED };
-    Fill {
+    SliceFill {
         body: body.clone(),
         is_transient,
         window,

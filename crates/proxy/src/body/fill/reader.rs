@@ -12,7 +12,7 @@ pub(crate) use super::digest::new_checksum;
 use super::interest::Enrolment;
 use crate::body::service::BodyService;
 use crate::request::ProxyRequest;
-use crate::shared::transfer::fill_table::{DigestCheck, Fill, FillState};
+use crate::shared::transfer::fill_table::{DigestCheck, FillState, SliceFill};
 use crate::shared::transfer::schedule::SliceState;
 use crate::shared::transfer::shared_body::SharedBody;
 use crate::store::stored_response::SlicedBody;
@@ -150,7 +150,7 @@ impl SliceReader {
     }
 
     /// Waits for the slices that have arrived and lack only the last step of storing them, so that a client's next request is a hit.
-    async fn wait_for_commits(&self, fill: &Fill) {
+    async fn wait_for_commits(&self, fill: &SliceFill) {
         let ended: Vec<_> = {
             let fetched = &fill.state.lock().fetched;
             let bodies = fetched.range(self.rest.clone()).map(|(_, slice)| &slice.body);
@@ -253,7 +253,7 @@ impl SliceReader {
     }
 
     /// Waits until the fill has a slice, in which the reader has an interest.
-    async fn fetch(&self, fill: &Fill, index: u64) -> Option<OpenSlice> {
+    async fn fetch(&self, fill: &SliceFill, index: u64) -> Option<OpenSlice> {
         // An earlier failure may have been for another reader, or long ago.
         let mut outdated = SliceState::Failed;
         for _ in 0..TRIES {

@@ -15,9 +15,9 @@ use crate::origin::response::OriginResponse;
 use crate::origin::service::Via;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::parsed;
-use crate::shared::collapse::hints::Hint;
-use crate::shared::collapse::in_flight::Collapse;
-use crate::shared::transfer::fill_table::{DigestCheck, FetchedSlice, Fill};
+use crate::shared::collapse::hints::UrlHint;
+use crate::shared::collapse::in_flight::CollapseRole;
+use crate::shared::transfer::fill_table::{DigestCheck, FetchedSlice, SliceFill};
 use crate::shared::transfer::schedule::{SliceFailure, SliceState, StreamTurn};
 use crate::shared::transfer::shared_body::SharedBody;
 
@@ -32,14 +32,14 @@ const MAX_KEPT_DISTANCE: u64 = 8;
 pub(super) struct SliceJob {
     bodies: Arc<BodyService>,
     request: Arc<ProxyRequest>,
-    fill: Arc<Fill>,
+    fill: Arc<SliceFill>,
 }
 
 impl SliceJob {
     pub(super) fn new(
         bodies: &Arc<BodyService>,
         request: &Arc<ProxyRequest>,
-        fill: &Arc<Fill>,
+        fill: &Arc<SliceFill>,
     ) -> Self {
         Self { bodies: bodies.clone(), request: request.clone(), fill: fill.clone() }
     }
@@ -124,7 +124,7 @@ impl SliceJob {
             return Err(SliceFailure::Unavailable);
         }
         if bytes.is_some() {
-            self.bodies.hints.note(self.request.key(), Hint::KeepRange);
+            self.bodies.hints.note(self.request.key(), UrlHint::KeepRange);
         }
         // At once, because a reader that waits for this answer gives up sooner than a slow disk removes the head.
         self.fill.change(|state| state.schedule.give_up_ranges());
@@ -224,7 +224,7 @@ impl SliceJob {
         let (key, bytes) = (body.key(index), body.bytes(index));
         let len = bytes.end - bytes.start;
         // A client that has begun to read a response may finish, so purges before this moment do not count.
-        let Collapse::Leader(guard) =
+        let CollapseRole::Leader(guard) =
             self.bodies.in_flight.enter(&key, &self.request, None, |_| false)
         else {
             return None;

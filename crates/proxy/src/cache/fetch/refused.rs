@@ -2,7 +2,7 @@
 use http::HeaderMap;
 use straightway_caching::{Failure, NotStored, ResponseHead, Stored};
 
-use super::{Fetch, OwnerRole};
+use super::{OriginFetch, OwnerRole};
 use crate::origin::response::OriginResponse;
 use crate::reason::Reason;
 use crate::shared::collapse::in_flight::LeaderGuard;
@@ -10,7 +10,7 @@ use crate::upstream::OriginError;
 
 /// What keeps a response out of the cache.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Obstacle {
+pub(super) enum StoreObstacle {
     /// A rule of caching.
     Rule(NotStored),
     /// It says nothing that could replace the stored response.
@@ -24,22 +24,22 @@ pub(super) enum Obstacle {
     Cache,
 }
 
-impl Fetch {
+impl OriginFetch {
     /// Why a response is not stored.
-    pub(super) fn refuse(&mut self, response: &OriginResponse, obstacle: Obstacle) -> Reason {
+    pub(super) fn refuse(&mut self, response: &OriginResponse, obstacle: StoreObstacle) -> Reason {
         let (request, head) = (&*self.request, &response.head);
         let reason = match obstacle {
-            Obstacle::Rule(rule) => Reason::of_refusal(request, rule, &head.into()),
-            Obstacle::Unrelated => Reason::of_message(request, head.status),
-            Obstacle::Length => Reason::TooLarge,
-            Obstacle::Owner => Reason::OtherMember,
-            Obstacle::Range if self.owner == OwnerRole::Relays => Reason::OtherMember,
-            Obstacle::Range if self.cache.bodies.store.is_stalled() => Reason::CannotStore,
-            Obstacle::Range => Reason::Range,
-            Obstacle::Cache if self.guard.as_ref().is_none_or(LeaderGuard::is_outdated) => {
+            StoreObstacle::Rule(rule) => Reason::of_refusal(request, rule, &head.into()),
+            StoreObstacle::Unrelated => Reason::of_message(request, head.status),
+            StoreObstacle::Length => Reason::TooLarge,
+            StoreObstacle::Owner => Reason::OtherMember,
+            StoreObstacle::Range if self.owner == OwnerRole::Relays => Reason::OtherMember,
+            StoreObstacle::Range if self.cache.bodies.store.is_stalled() => Reason::CannotStore,
+            StoreObstacle::Range => Reason::Range,
+            StoreObstacle::Cache if self.guard.as_ref().is_none_or(LeaderGuard::is_outdated) => {
                 Reason::Superseded
             }
-            Obstacle::Cache => Reason::CannotStore,
+            StoreObstacle::Cache => Reason::CannotStore,
         };
         // The range went to the origin unchanged only because of the earlier response.
         let earlier =

@@ -4,7 +4,7 @@ use http::StatusCode;
 use http::header::{ACCEPT_RANGES, CONTENT_LENGTH};
 use straightway_caching::Stored;
 
-use super::Fetch;
+use super::OriginFetch;
 use super::step::{FetchStep, FirstBytes};
 use crate::body::fill;
 use crate::cache::response::CacheResult;
@@ -12,14 +12,14 @@ use crate::origin::response::OriginResponse;
 use crate::reason::Reason;
 use crate::reason::served::Served;
 use crate::request::mirrored::parsed;
-use crate::shared::collapse::hints::Hint;
+use crate::shared::collapse::hints::UrlHint;
 use crate::shared::collapse::in_flight::{FetchState, LeaderGuard};
 use crate::shared::sharing::Grant;
 
 /// A whole body is sliced if it is longer than this many slices.
 const MAX_WHOLE_SLICES: u64 = 2;
 
-impl Fetch {
+impl OriginFetch {
     /// Whether a response that may be stored begins a fill. `is_too_long`: the cache cannot keep it, so its readers only share it.
     pub(super) fn is_sliced(
         &self,
@@ -52,7 +52,7 @@ impl Fetch {
             // An origin that has ignored a range would ignore the others.
             && request.range().is_none()
             && !request.may_expire()
-            && !self.cache.bodies.hints.has(request.key(), Hint::KeepRange)
+            && !self.cache.bodies.hints.has(request.key(), UrlHint::KeepRange)
     }
 
     /// Gives the response back if the cache cannot take it now.

@@ -1,6 +1,6 @@
 //! The results of one request to the origin.
 use crate::body::fill::Enrolment;
-use crate::cache::plan::Plan;
+use crate::cache::plan::FetchPlan;
 use crate::cache::response::CacheResult;
 use crate::origin::response::OriginResponse;
 use crate::reason::Reason;
@@ -9,13 +9,13 @@ use crate::shared::sharing::Grant;
 /// What follows from a response of the origin.
 #[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
 pub(super) enum FetchStep {
-    Done(Obtained),
-    Repeat(Plan),
+    Done(ObtainedResponse),
+    Repeat(FetchPlan),
 }
 
 /// The response for the client.
 #[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
-pub(super) enum Obtained {
+pub(super) enum ObtainedResponse {
     /// One that other clients may get as well.
     Cached(Grant, CacheResult, Option<FirstBytes>),
     /// One for this client alone.
@@ -35,10 +35,10 @@ impl FetchStep {
         result: CacheResult,
         first_bytes: Option<FirstBytes>,
     ) -> Self {
-        Self::Done(Obtained::Cached(grant, result, first_bytes))
+        Self::Done(ObtainedResponse::Cached(grant, result, first_bytes))
     }
 
     pub(super) fn own(response: OriginResponse, reason: Reason) -> Self {
-        Self::Done(Obtained::Own(Box::new(response), reason))
+        Self::Done(ObtainedResponse::Own(Box::new(response), reason))
     }
 }

@@ -21,7 +21,7 @@ use straightway_caching::{
     Answer, CACHE_STATUS, CacheStatus, Lookup, RequestHead, Stored, Timestamp,
 };
 
-use self::table::Table;
+use self::table::HotTable;
 use crate::cache::response::CACHE_NAME;
 use crate::cache::service::HttpCache;
 use crate::origin::peers::Peers;
@@ -40,7 +40,7 @@ const MIN_THREAD_BYTES: usize = 256 << 10;
 const MAX_TEXT_BYTES: usize = 4096;
 
 thread_local! {
-    static HOT: RefCell<Option<Table<Hot>>> = const { RefCell::new(None) };
+    static HOT: RefCell<Option<HotTable<Hot>>> = const { RefCell::new(None) };
 }
 
 /// The answer to a request from a response that the thread remembers.
@@ -62,7 +62,7 @@ pub struct HotHit {
 
 /// A request that the table can answer.
 #[derive(Clone, Copy, PartialEq)]
-enum Kind {
+enum RequestKind {
     Plain,
     /// It has a condition or a range.
     Conditional,
@@ -110,7 +110,7 @@ impl HttpCache {
             let fits = |hot: &Hot| hot.is_for(host, target, headers, is_https);
             let (table, hash) = (table.as_mut()?, url_hash(host.as_bytes(), target));
             let hot = table.find(hash, fits)?;
-            let kind = Kind::of(method, uri, headers)?;
+            let kind = RequestKind::of(method, uri, headers)?;
             // A response that is found while the member is current cannot be covered by an earlier acknowledged purge.
             let is_current =
                 self.bodies.origins.members.as_ref().is_none_or(Peers::is_surely_current);
@@ -140,7 +140,7 @@ pub(crate) fn note(
     };
     if request.client.is_member
         || request.is_step()
-        || Kind::of(&request.method, &request.uri, &request.headers).is_none()
+        || RequestKind::of(&request.method, &request.uri, &request.headers).is_none()
     {
         return;
     }
@@ -184,7 +184,7 @@ pub(crate) fn note(
     };
     let share = || (ALL_THREADS_BYTES / cache.bodies.origins.threads()).max(MIN_THREAD_BYTES);
     HOT.with_borrow_mut(|table| {
-        let table = table.get_or_insert_with(|| Table::new(share()));
+        let table = table.get_or_insert_with(|| HotTable::new(share()));
         let fits = |hot: &Hot| hot.is_for(host, target, &request.headers, is_https);
         table.replace(url_hash(host.as_bytes(), target), fits, weight(head, object, text), make);
     });
@@ -201,7 +201,7 @@ fn varied(head: &Stored, request: &HeaderMap) -> Box<[(HeaderName, Option<Header
         .collect()
 }
 
-impl Kind {
+impl RequestKind {
     /// `None`: the choice of a response may depend on more than the target and the fields that `Vary` names.
     fn of(method: &Method, uri: &Uri, headers: &HeaderMap) -> Option<Self> {
         // A host in the target goes before the field, and only the first line of a field is compared.
@@ -242,14 +242,14 @@ impl Hot {
         &self,
         request: &Parts,
         hash: u64,
-        kind: Kind,
+        kind: RequestKind,
         object: Object,
         now: Timestamp,
     ) -> Option<HotHit> {
         let len = object.len();
         let answer = match kind {
-            Kind::Plain => Answer::Whole,
-            Kind::WithDirectives if !self.satisfies(request, now) => return None,
+            RequestKind::Plain => Answer::Whole,
+            RequestKind::WithDirectives if !self.satisfies(request, now) => return None,
             _ => self.head.answer(&RequestHead::from(request), len, now),
         };
         let (status, fields, range) = match answer {

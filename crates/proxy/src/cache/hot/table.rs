@@ -1,4 +1,4 @@
-//! [`Table`]: a set-associative cache with a limit on the bytes of its values.
+//! [`HotTable`]: a set-associative cache with a limit on the bytes of its values.
 
 /// Slots in which the values with one hash can lie.
 const WAYS: usize = 8;
@@ -8,9 +8,9 @@ const BYTES_FOR_SLOT: usize = 1024;
 const ADMIT_EVERY: usize = 8;
 
 /// Values by a hash, which need not be keyed: values that collide only push each other out.
-pub(super) struct Table<T> {
+pub(super) struct HotTable<T> {
     /// A power of two of sets.
-    slots: Box<[Option<Slot<T>>]>,
+    slots: Box<[Option<HotSlot<T>>]>,
     max_bytes: usize,
     bytes: usize,
     /// The slot at which the search for a victim goes on (CLOCK).
@@ -19,7 +19,7 @@ pub(super) struct Table<T> {
     crowded: usize,
 }
 
-struct Slot<T> {
+struct HotSlot<T> {
     hash: u16,
     /// Whether it was found since the hand passed it.
     is_used: bool,
@@ -27,7 +27,7 @@ struct Slot<T> {
     value: Box<T>,
 }
 
-impl<T> Table<T> {
+impl<T> HotTable<T> {
     pub(super) fn new(max_bytes: usize) -> Self {
         let len = 1 << (max_bytes / BYTES_FOR_SLOT).max(WAYS).ilog2();
         let slots = (0..len).map(|_| None).collect();
@@ -69,12 +69,12 @@ impl<T> Table<T> {
         }
         self.bytes += bytes as usize;
         let value = Box::new(make());
-        self.slots[at] = Some(Slot { hash: short(hash), is_used: false, bytes, value });
+        self.slots[at] = Some(HotSlot { hash: short(hash), is_used: false, bytes, value });
     }
 
     fn position(&self, hash: u64, fits: impl Fn(&T) -> bool) -> Option<usize> {
         let first = self.first_of_set(hash);
-        let is_it = |slot: &Slot<T>| slot.hash == short(hash) && fits(&slot.value);
+        let is_it = |slot: &HotSlot<T>| slot.hash == short(hash) && fits(&slot.value);
         let set = &self.slots[first..first + WAYS];
         Some(first + set.iter().position(|slot| slot.as_ref().is_some_and(is_it))?)
     }
@@ -111,7 +111,7 @@ mod tests {
     const BYTES: u32 = 4096;
 
     /// Whether the table has the number. If not, it is offered.
-    fn ask(table: &mut Table<u64>, number: u64) -> bool {
+    fn ask(table: &mut HotTable<u64>, number: u64) -> bool {
         let (hash, fits) = (number.wrapping_mul(0x9e37_79b9_7f4a_7c15), |own: &u64| *own == number);
         let is_found = table.find(hash, fits).is_some();
         if !is_found {
@@ -122,7 +122,7 @@ mod tests {
 
     #[test]
     fn as_many_values_stay_as_the_bytes_allow() {
-        let mut table = Table::new(100 * BYTES as usize);
+        let mut table = HotTable::new(100 * BYTES as usize);
         assert!((0..100).all(|number| !ask(&mut table, number)));
         assert!((0..100).all(|number| ask(&mut table, number)));
         for number in 100..10_000 {
@@ -135,7 +135,7 @@ mod tests {
 
     #[test]
     fn hot_values_enter_a_full_table_and_outlast_a_scan() {
-        let mut table = Table::new(100 * BYTES as usize);
+        let mut table = HotTable::new(100 * BYTES as usize);
         let mut scan = 1000..;
         for round in 0..400 {
             let found = (0..20).filter(|number| round >= 10 && ask(&mut table, *number)).count();
@@ -148,7 +148,7 @@ mod tests {
 
     #[test]
     fn values_with_one_hash_share_a_set_and_a_newer_one_replaces_its_own() {
-        let mut table = Table::new(1 << 20);
+        let mut table = HotTable::new(1 << 20);
         for number in 0..100 {
             table.replace(7, |own| *own == number, BYTES, || number);
         }

@@ -44,12 +44,12 @@ pub(crate) struct MemoryBudget {
 }
 
 /// The share of one body in the bytes that wait for the device.
-pub(crate) struct Backlog<'a> {
+pub(crate) struct WriteBacklog<'a> {
     budget: &'a MemoryBudget,
     bytes: u64,
 }
 
-impl Drop for Backlog<'_> {
+impl Drop for WriteBacklog<'_> {
     fn drop(&mut self) {
         self.budget.backlog_bytes.subtract(self.bytes);
         self.budget.backlog_bodies.subtract(1);
@@ -143,12 +143,12 @@ impl MemoryBudget {
     }
 
     /// Counts a complete body of this length as waiting for the device, until the result is dropped. A stop waits for that.
-    pub(crate) fn add_to_backlog(&self, len: u64) -> Backlog<'_> {
+    pub(crate) fn add_to_backlog(&self, len: u64) -> WriteBacklog<'_> {
         // The earlier parts of a long body are written already.
         let bytes = len.min(1 << 20);
         self.backlog_bytes.add(bytes);
         self.backlog_bodies.add(1);
-        Backlog { budget: self, bytes }
+        WriteBacklog { budget: self, bytes }
     }
 
     /// Returns once the bodies that have arrived are stored.

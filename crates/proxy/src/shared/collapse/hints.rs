@@ -10,7 +10,7 @@ const MAX_HINTS: usize = 64 * 1024;
 
 /// A fact about the responses with one key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum Hint {
+pub(crate) enum UrlHint {
     /// The response to a request with or without credentials was not stored, so such requests do not wait for each other.
     HitForPass { with_credentials: bool },
     /// Ranges go to the origin as the client sent them.
@@ -23,7 +23,7 @@ pub(crate) enum Hint {
 
 /// The hints, by a keyed hash. A collision costs an origin some requests, or a client its range.
 #[derive(Debug, Default)]
-pub(crate) struct Hints {
+pub(crate) struct UrlHints {
     /// Those that only save requests. Any client can fill this table.
     savings: Table,
     /// Those without which a client could complete a wrong file.
@@ -32,20 +32,20 @@ pub(crate) struct Hints {
 
 type Table = BoundedTable<(), MAX_HINTS>;
 
-impl Hints {
-    fn table(&self, hint: Hint) -> &Table {
-        if hint == Hint::WrongDigest { &self.wrong_digests } else { &self.savings }
+impl UrlHints {
+    fn table(&self, hint: UrlHint) -> &Table {
+        if hint == UrlHint::WrongDigest { &self.wrong_digests } else { &self.savings }
     }
 
-    pub(crate) fn note(&self, key: &str, hint: Hint) {
+    pub(crate) fn note(&self, key: &str, hint: UrlHint) {
         self.table(hint).insert((key, hint), ());
     }
 
-    pub(crate) fn has(&self, key: &str, hint: Hint) -> bool {
+    pub(crate) fn has(&self, key: &str, hint: UrlHint) -> bool {
         self.table(hint).get((key, hint)).is_some_and(|((), age)| age < LIFETIME)
     }
 
-    pub(crate) fn forget(&self, key: &str, hint: Hint) {
+    pub(crate) fn forget(&self, key: &str, hint: UrlHint) {
         self.table(hint).remove((key, hint));
     }
 }
@@ -56,13 +56,14 @@ mod tests {
 
     #[test]
     fn other_hints_do_not_displace_a_wrong_digest() {
-        let hints = Hints::default();
-        hints.note("file", Hint::WrongDigest);
+        let hints = UrlHints::default();
+        hints.note("file", UrlHint::WrongDigest);
         for number in 0..=MAX_HINTS {
-            hints.note(&number.to_string(), Hint::KeepRange);
+            hints.note(&number.to_string(), UrlHint::KeepRange);
         }
-        let kept = (0..=MAX_HINTS).filter(|number| hints.has(&number.to_string(), Hint::KeepRange));
+        let kept =
+            (0..=MAX_HINTS).filter(|number| hints.has(&number.to_string(), UrlHint::KeepRange));
         assert_eq!(kept.count(), MAX_HINTS);
-        assert!(hints.has("file", Hint::WrongDigest));
+        assert!(hints.has("file", UrlHint::WrongDigest));
     }
 }

@@ -87,7 +87,7 @@ pub(crate) struct InFlightTable {
 }
 
 /// A client's part in a fetch.
-pub(crate) enum Collapse {
+pub(crate) enum CollapseRole {
     /// This client sends the request.
     Leader(LeaderGuard),
     /// Another client has sent it.
@@ -109,7 +109,7 @@ impl InFlightTable {
         request: &Arc<ProxyRequest>,
         purges: Option<u64>,
         fits: impl Fn(&InFlight) -> bool,
-    ) -> Collapse {
+    ) -> CollapseRole {
         self.enter_as(Some(Instant::now()), key, request, purges, fits)
     }
 
@@ -121,22 +121,22 @@ impl InFlightTable {
         request: &Arc<ProxyRequest>,
         purges: Option<u64>,
         fits: impl Fn(&InFlight) -> bool,
-    ) -> Collapse {
+    ) -> CollapseRole {
         let mut flights = self.flights.lock();
         if purges.is_some_and(|before| before != self.purges()) {
-            return Collapse::Outdated;
+            return CollapseRole::Outdated;
         }
         let key: Arc<str> = key.into();
         let flights = flights.entry(key.clone()).or_default();
         if let Some(flight) = flights.iter().find(|flight| !flight.mark.is_purged() && fits(flight))
         {
-            return Collapse::Follower(flight.clone());
+            return CollapseRole::Follower(flight.clone());
         }
         let state = watch::Sender::new(FetchState::Waiting);
         let cause = request.clone();
         let flight = Arc::new(InFlight { cause, began, state, mark: Arc::default() });
         flights.push(flight.clone());
-        Collapse::Leader(LeaderGuard { table: self.clone(), key, flight })
+        CollapseRole::Leader(LeaderGuard { table: self.clone(), key, flight })
     }
 
     /// The newest body with this key that is being stored and whose head `fits`.

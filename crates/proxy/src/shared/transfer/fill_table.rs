@@ -11,7 +11,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
 use tokio::time::Instant;
 
-use super::schedule::{Schedule, SliceState};
+use super::schedule::{SliceSchedule, SliceState};
 use super::shared_body::SharedBody;
 use crate::bounded_table::BoundedTable;
 use crate::request::ProxyRequest;
@@ -26,7 +26,7 @@ const MAX_THROTTLED: usize = 1024;
 
 /// The work on the missing slices of one body.
 #[derive(Debug)]
-pub(crate) struct Fill {
+pub(crate) struct SliceFill {
     pub(crate) body: SlicedBody,
     /// Whether the body is too large for the cache, so that each slice is removed once the readers have passed it.
     pub(crate) is_transient: bool,
@@ -41,7 +41,7 @@ pub(crate) struct Fill {
 
 #[derive(Debug)]
 pub(crate) struct FillState {
-    pub(crate) schedule: Schedule,
+    pub(crate) schedule: SliceSchedule,
     /// The request of each interest, and the thread on which its connections live.
     pub(crate) requesters: BTreeMap<u64, (Arc<ProxyRequest>, Handle)>,
     pub(crate) next_reader: u64,
@@ -94,7 +94,7 @@ impl FillState {
     }
 }
 
-impl Fill {
+impl SliceFill {
     /// Changes the state, and wakes all that wait for a change.
     pub(crate) fn change<T>(&self, change: impl FnOnce(&mut FillState) -> T) -> T {
         let result = change(&mut self.state.lock());
@@ -118,7 +118,7 @@ impl Fill {
 #[derive(Debug, Default)]
 pub(crate) struct FillTable {
     /// By the number of their slices. Locked before the state of a fill.
-    pub(crate) fills: Mutex<HashMap<u64, Arc<Fill>>>,
+    pub(crate) fills: Mutex<HashMap<u64, Arc<SliceFill>>>,
     /// The fills whose heads are being stored, by the same number. Each channel closes once its fill has begun.
     announced: Mutex<HashMap<u64, watch::Receiver<()>>>,
     /// Fills that have requests running.
@@ -130,13 +130,13 @@ pub(crate) struct FillTable {
 }
 
 /// Makes readers wait for a fill that is about to begin.
-pub(crate) struct Announcement<'a> {
+pub(crate) struct FillAnnouncement<'a> {
     table: &'a FillTable,
     number: u64,
     _open: watch::Sender<()>,
 }
 
-impl Drop for Announcement<'_> {
+impl Drop for FillAnnouncement<'_> {
     fn drop(&mut self) {
         self.table.announced.lock().remove(&self.number);
     }
@@ -145,14 +145,14 @@ impl Drop for Announcement<'_> {
 impl FillTable {
     /// To be held from before a head is stored until its fill has begun. A client that finds the head meanwhile would otherwise ask for
     /// the slices of the response that has brought it.
-    pub(crate) fn announce(&self, number: u64) -> Announcement<'_> {
+    pub(crate) fn announce(&self, number: u64) -> FillAnnouncement<'_> {
         let (open, closed) = watch::channel(());
         self.announced.lock().insert(number, closed);
-        Announcement { table: self, number, _open: open }
+        FillAnnouncement { table: self, number, _open: open }
     }
 
     /// The fill of the slices with this number, if one runs.
-    pub(crate) async fn find(&self, number: u64) -> Option<Arc<Fill>> {
+    pub(crate) async fn find(&self, number: u64) -> Option<Arc<SliceFill>> {
         let announced = self.announced.lock().get(&number).cloned();
         if let Some(mut announced) = announced {
             drop(announced.changed().await);

@@ -9,10 +9,10 @@ const MAX_PURGED_TAGS: usize = 256;
 
 /// The purges that have met a response in flight. Later requests do not join a purged one, and it is not stored.
 #[derive(Debug, Default)]
-pub(crate) struct PurgeMark(Mutex<State>);
+pub(crate) struct PurgeMark(Mutex<MarkState>);
 
 #[derive(Debug)]
-enum State {
+enum MarkState {
     /// The head is not here yet, and these tags were purged meanwhile.
     Unknown(Vec<String>),
     /// The response has these tags.
@@ -20,7 +20,7 @@ enum State {
     Purged,
 }
 
-impl Default for State {
+impl Default for MarkState {
     fn default() -> Self {
         Self::Unknown(Vec::new())
     }
@@ -28,19 +28,21 @@ impl Default for State {
 
 impl PurgeMark {
     pub(crate) fn is_purged(&self) -> bool {
-        matches!(*self.0.lock(), State::Purged)
+        matches!(*self.0.lock(), MarkState::Purged)
     }
 
     pub(crate) fn purge(&self) {
-        *self.0.lock() = State::Purged;
+        *self.0.lock() = MarkState::Purged;
     }
 
     pub(crate) fn purge_tag(&self, tag: &str) {
         let mut state = self.0.lock();
         match &mut *state {
-            State::Unknown(purged) if purged.len() < MAX_PURGED_TAGS => purged.push(tag.to_owned()),
-            State::Tagged(own) if !own.iter().any(|own| own == tag) => {}
-            _ => *state = State::Purged,
+            MarkState::Unknown(purged) if purged.len() < MAX_PURGED_TAGS => {
+                purged.push(tag.to_owned());
+            }
+            MarkState::Tagged(own) if !own.iter().any(|own| own == tag) => {}
+            _ => *state = MarkState::Purged,
         }
     }
 
@@ -48,12 +50,12 @@ impl PurgeMark {
     pub(crate) fn learn_tags(&self, heads: &[&Stored]) {
         let tags = || heads.iter().flat_map(|head| tags(head));
         let mut state = self.0.lock();
-        if let State::Unknown(purged) = &*state {
+        if let MarkState::Unknown(purged) = &*state {
             let is_purged = tags().any(|own| purged.iter().any(|tag| tag == own));
             *state = if is_purged {
-                State::Purged
+                MarkState::Purged
             } else {
-                State::Tagged(tags().map(str::to_owned).collect())
+                MarkState::Tagged(tags().map(str::to_owned).collect())
             };
         }
     }

@@ -36,7 +36,7 @@ pub(crate) enum SliceState {
 
 /// The slices that one reader has yet to read.
 #[derive(Debug, Clone)]
-pub(crate) struct Interest {
+pub(crate) struct ReaderInterest {
     pub(crate) slices: Range<u64>,
     /// Whether it began as one in the whole body.
     pub(crate) is_whole: bool,
@@ -75,11 +75,11 @@ struct Stream {
 /// The state of one fill.
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
-pub(crate) struct Schedule {
+pub(crate) struct SliceSchedule {
     /// The states that are known, by the index of the slice.
     states: BTreeMap<u64, SliceState>,
     /// By the number of the reader.
-    pub(crate) interests: BTreeMap<u64, Interest>,
+    pub(crate) interests: BTreeMap<u64, ReaderInterest>,
     /// Most slices that are fetched ahead of a reader.
     window: u64,
     limit: ConnectionLimit,
@@ -100,7 +100,7 @@ pub(crate) struct Schedule {
     times: Vec<Duration>,
 }
 
-impl Schedule {
+impl SliceSchedule {
     pub(crate) fn new(connections: usize, window: u64) -> Self {
         Self {
             states: BTreeMap::new(),

@@ -10,8 +10,8 @@ fn route(path: &str, origin: &str) -> RouteSettings {
 }
 
 /// The survey of objects that take ten bytes each.
-fn survey(routes: &Routes, typed: &str, keys: &[&str]) -> Survey {
-    let mut counting = Counting::new(routes, typed, "node");
+fn survey(routes: &Routes, typed: &str, keys: &[&str]) -> UsageSurvey {
+    let mut counting = UsageCounter::new(routes, typed, "node");
     let ranges = counting.ranges();
     for key in keys.iter().filter(|key| ranges.iter().any(|range| key.starts_with(range))) {
         counting.add(key, 10, &[]);
@@ -21,8 +21,8 @@ fn survey(routes: &Routes, typed: &str, keys: &[&str]) -> Survey {
 
 /// Each row as its route or kind, its path or prefix, bytes and objects.
 fn rows(routes: &Routes, typed: &str, keys: &[&str]) -> Vec<String> {
-    let usage = Usage::of(&[survey(routes, typed, keys)], 100);
-    let shown = |Row { label, amount }| {
+    let usage = UsageReport::of(&[survey(routes, typed, keys)], 100);
+    let shown = |UsageRow { label, amount }| {
         let route = label.route.unwrap_or_else(|| format!("{:?}", label.kind));
         format!(
             "{route} {} {} {}",
@@ -102,7 +102,7 @@ fn a_mirror_has_its_blobs_and_its_files_from_other_servers() {
 #[test]
 fn the_largest_of_many_rows_are_kept_and_the_sums_stay() {
     let routes = Routes::default();
-    let mut counting = Counting::new(&routes, "", "");
+    let mut counting = UsageCounter::new(&routes, "", "");
     let (count, long) = (12_000, "x".repeat(2000));
     for number in 0..count {
         counting.add(&format!("{number}{long}"), if number % 5000 == 7 { 1000 } else { 1 }, &[]);
@@ -110,34 +110,35 @@ fn the_largest_of_many_rows_are_kept_and_the_sums_stay() {
     let mut survey = counting.finish();
     survey.shorten(5);
     assert_eq!(survey.rows.len(), 5);
-    let usage = Usage::of(&[survey], 4);
+    let usage = UsageReport::of(&[survey], 4);
     let sizes: Vec<_> = usage.rows.iter().map(|row| row.amount.bytes).collect();
     assert_eq!(sizes, [1000, 1000, 1000, 1]);
-    assert_eq!(usage.total, Amount { bytes: count + 3 * 999, objects: count });
-    assert_eq!(usage.rest, Some(Amount { bytes: count - 4, objects: count - 4 }));
+    assert_eq!(usage.total, UsageAmount { bytes: count + 3 * 999, objects: count });
+    assert_eq!(usage.rest, Some(UsageAmount { bytes: count - 4, objects: count - 4 }));
     assert_eq!(usage.routes[0].amount, usage.total);
 }
 
 #[test]
 fn a_blob_counts_once_for_the_first_name_on_any_member() {
-    let label = |prefix: &str, kind| Label { prefix: prefix.into(), route: None, kind, path: None };
-    let mut with_blobs = Survey {
-        labels: vec![label("unused", Kind::Route), label("#", Kind::Digests)],
+    let label =
+        |prefix: &str, kind| UsageLabel { prefix: prefix.into(), route: None, kind, path: None };
+    let mut with_blobs = UsageSurvey {
+        labels: vec![label("unused", UsageKind::Route), label("#", UsageKind::Digests)],
         blobs: vec![
             (3, 1, 1, Some(1)),
             (1, 100, 1, Some(1)),
             (2, 10, 1, Some(1)),
             (4, 50, 1, None),
         ],
-        ..Survey::default()
+        ..UsageSurvey::default()
     };
     with_blobs.shorten(3);
-    let with_names = Survey {
-        labels: vec![label("b/", Kind::Route), label("a/", Kind::Route)],
+    let with_names = UsageSurvey {
+        labels: vec![label("b/", UsageKind::Route), label("a/", UsageKind::Route)],
         names: vec![(1, 100, 0), (1, 100, 1), (9, 5, 0)],
-        ..Survey::default()
+        ..UsageSurvey::default()
     };
-    let usage = Usage::of(&[with_blobs, with_names], 10);
+    let usage = UsageReport::of(&[with_blobs, with_names], 10);
     let rows: Vec<_> =
         usage.rows.iter().map(|row| (&*row.label.prefix, row.amount.bytes)).collect();
     assert_eq!(rows, [("a/", 100), ("#", 11)]);

@@ -1,6 +1,6 @@
 //! The setting that would turn a request into a hit, as it is typed.
 use serde::Serialize;
-use straightway_proxy::explain::Finding;
+use straightway_proxy::explain::RequestFinding;
 use straightway_proxy::route::{FieldChanges, OriginAddress};
 use straightway_proxy::{Reason, Route};
 
@@ -28,7 +28,7 @@ pub(super) struct Advice {
 }
 
 /// `path` is that of the client's request.
-pub(super) fn of(finding: &Finding, route: &Route, path: &str) -> Advice {
+pub(super) fn of(finding: &RequestFinding, route: &Route, path: &str) -> Advice {
     let mut advisor = Advisor { finding, route, path, advice: Advice::default() };
     if let Some(reason) = finding.reason {
         // A request like the last one is the one that the operator wonders about.
@@ -45,7 +45,7 @@ pub(super) fn of(finding: &Finding, route: &Route, path: &str) -> Advice {
 }
 
 struct Advisor<'a> {
-    finding: &'a Finding,
+    finding: &'a RequestFinding,
     route: &'a Route,
     path: &'a str,
     advice: Advice,
@@ -130,7 +130,7 @@ impl Advisor<'_> {
     }
 
     fn make_room(&mut self) {
-        let Finding { max_object, largest_possible, ref last, .. } = *self.finding;
+        let RequestFinding { max_object, largest_possible, ref last, .. } = *self.finding;
         let len = last.as_ref().and_then(|last| last.len);
         if len.is_some_and(|len| len <= max_object) {
             return self.say("A body that ends only with its connection is stored up to 1 MiB. No setting changes that, so have the origin \

@@ -9,7 +9,7 @@ use http::header::AUTHORIZATION;
 use http::{Method, Uri};
 use serde::Serialize;
 use straightway_caching::remove_hop_by_hop;
-use straightway_proxy::explain::{Owner, Refusal, StoredFacts};
+use straightway_proxy::explain::{OwnerFacts, Refusal, StoredFacts};
 use straightway_proxy::route::Resolved;
 use straightway_proxy::{ClientInfo, FROM_MEMBER, Proxy, ProxyRequest, Reason, Served, redacted};
 
@@ -36,7 +36,7 @@ pub(super) struct Explanation {
     stored: Option<StoredFacts>,
     varies_by: Vec<String>,
     last: Option<Refusal>,
-    owner: Option<Owner>,
+    owner: Option<OwnerFacts>,
     #[serde(flatten)]
     advice: Advice,
 }

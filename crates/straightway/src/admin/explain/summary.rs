@@ -1,12 +1,12 @@
 //! Says in a few sentences what a request would get, and why.
 use std::time::Duration;
 
-use straightway_proxy::explain::{Finding, Refusal};
+use straightway_proxy::explain::{Refusal, RequestFinding};
 use straightway_proxy::{Reason, Served};
 
 use crate::config::units::{human_bytes, human_duration};
 
-pub(super) fn of(finding: &Finding) -> String {
+pub(super) fn of(finding: &RequestFinding) -> String {
     let mut sentences = Vec::new();
     let last = finding.last.as_ref().filter(|_| finding.reason.is_some());
     match (&finding.error, finding.reason) {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use straightway_cluster::net::MAX_CALL_BYTES;
 use straightway_proxy::Proxy;
-use straightway_proxy::usage::{MAX_ROWS, Survey};
+use straightway_proxy::usage::{MAX_ROWS, UsageSurvey};
 
 use super::held;
 use super::questions::Question;
@@ -37,7 +37,7 @@ pub(super) async fn answer(
 }
 
 /// Encodes a survey, with as many of its largest entries as fit into an answer.
-fn fitted(mut survey: Survey) -> Result<Bytes, String> {
+fn fitted(mut survey: UsageSurvey) -> Result<Bytes, String> {
     for most in successors(Some(MAX_ROWS), |most| (*most > 0).then(|| most * 3 / 4)) {
         survey.shorten(most);
         let answer = encode(&survey)?;

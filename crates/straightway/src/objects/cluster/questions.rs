@@ -16,7 +16,7 @@ pub(crate) use crate::objects::page::MissingMember;
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Question {
-    /// The space that its responses below a prefix take. The answer is a [`straightway_proxy::usage::Survey`].
+    /// The space that its responses below a prefix take. The answer is a [`straightway_proxy::usage::UsageSurvey`].
     Usage { prefix: String, host: String },
     /// A page of its responses.
     List { prefix: String, after: Option<String>, until: Option<String>, limit: usize },

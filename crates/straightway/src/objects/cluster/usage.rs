@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use straightway_cluster::Cluster;
 use straightway_proxy::Routes;
-use straightway_proxy::usage::{Counting, Survey};
+use straightway_proxy::usage::{UsageCounter, UsageSurvey};
 
 use super::questions::{MissingMember, Question, ask_all};
 use crate::objects::usage::in_turn;
@@ -20,7 +20,7 @@ const PAGE: usize = 1000;
 pub(crate) async fn surveys(
     cluster: &Cluster,
     (prefix, host): (String, String),
-) -> Result<(Vec<Survey>, Vec<MissingMember>), String> {
+) -> Result<(Vec<UsageSurvey>, Vec<MissingMember>), String> {
     let question = Question::Usage { prefix: prefix.clone(), host };
     let (mut surveys, missing) = ask_all(cluster, &question, PATIENCE).await;
     let cluster = cluster.clone();
@@ -29,9 +29,9 @@ pub(crate) async fn surveys(
 }
 
 /// Counts the body of each object once, however many copies it has.
-fn of_catalogue(cluster: &Cluster, prefix: &str) -> Survey {
+fn of_catalogue(cluster: &Cluster, prefix: &str) -> UsageSurvey {
     let routes = Routes::default();
-    let mut counting = Counting::new(&routes, prefix, "");
+    let mut counting = UsageCounter::new(&routes, prefix, "");
     for range in counting.ranges() {
         let mut page = cluster.catalogue().list(&range, None, PAGE);
         while let Some(last) = page.last() {

@@ -1,10 +1,10 @@
 //! The decisions of a schedule.
 use super::*;
 
-fn reading(places: &[Range<u64>], stream: Option<bool>) -> Schedule {
-    let mut schedule = Schedule::new(4, 8);
+fn reading(places: &[Range<u64>], stream: Option<bool>) -> SliceSchedule {
+    let mut schedule = SliceSchedule::new(4, 8);
     for (reader, slices) in (0..).zip(places.iter().cloned()) {
-        let interest = Interest { is_whole: slices.start == 0, slices, is_background: false };
+        let interest = ReaderInterest { is_whole: slices.start == 0, slices, is_background: false };
         schedule.interests.insert(reader, interest);
     }
     if let Some(is_reserve) = stream {
@@ -14,7 +14,7 @@ fn reading(places: &[Range<u64>], stream: Option<bool>) -> Schedule {
     schedule
 }
 
-fn requested(schedule: &mut Schedule, now: Instant) -> Vec<u64> {
+fn requested(schedule: &mut SliceSchedule, now: Instant) -> Vec<u64> {
     schedule.next_requests(now, 64).into_iter().map(|(index, _)| index).collect()
 }
 
@@ -84,8 +84,10 @@ fn a_failed_request_is_repeated_a_few_times() {
 
 #[test]
 fn the_background_passes_stored_slices_and_ends_at_a_failure() {
-    let mut schedule = Schedule::new(4, 8);
-    schedule.interests.insert(0, Interest { slices: 0..50, is_whole: true, is_background: true });
+    let mut schedule = SliceSchedule::new(4, 8);
+    schedule
+        .interests
+        .insert(0, ReaderInterest { slices: 0..50, is_whole: true, is_background: true });
     schedule.survey(|index| index < 30);
     assert_eq!(requested(&mut schedule, Instant::now()), [30, 31]);
     schedule.end_request();
@@ -96,7 +98,7 @@ fn the_background_passes_stored_slices_and_ends_at_a_failure() {
 
 #[test]
 fn only_a_slice_far_behind_the_usual_speed_is_a_straggler() {
-    let (mut schedule, seconds) = (Schedule::new(4, 8), Duration::from_secs);
+    let (mut schedule, seconds) = (SliceSchedule::new(4, 8), Duration::from_secs);
     assert!(!schedule.is_straggler(seconds(100), 0.0));
     schedule.note_time(seconds(2));
     assert!(!schedule.is_straggler(seconds(2), 0.0));
