@@ -108,6 +108,11 @@ pub trait Preset: fmt::Debug + Sync {
     /// What a path stands for, given the client's `Accept`. `None`: requests for it are passed on, and nothing is stored.
     fn classify(&self, path: &str, accept: &str) -> Option<Resource>;
 
+    /// Whether a `POST` to this path only reads what a `GET` of another one could.
+    fn is_query(&self, _path: &str) -> bool {
+        false
+    }
+
     /// The beginning of a path that names its model or image, with the slash behind it.
     fn repository<'a>(&self, _path: &'a str) -> Option<&'a str> {
         None

@@ -19,6 +19,7 @@ use crate::cache::response::{ProxyResponse, StoredBody};
 use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
 use crate::explain::{RequestExplainer, RequestFinding};
+use crate::mirror::query::is_query;
 use crate::mirror::service::MirrorService;
 use crate::mirror::visit::answer_without_origin;
 use crate::origin::peers::Peers;
@@ -118,6 +119,7 @@ impl Proxy {
     ) -> Result<ProxyResponse, ProxyError> {
         match answer_without_origin(request) {
             Some(response) => Ok(response),
+            None if is_query(request) => self.mirrors.query(request, body).await,
             None => self.cache.forward(self.routes.load_full(), request, body, extensions).await,
         }
     }

@@ -1,4 +1,4 @@
-//! The Hugging Face hub: models, datasets and spaces.
+//! The Hugging Face hub: models, datasets, spaces and kernels.
 //!
 //! Clients that learn of Xet, the hub's storage, fetch their bytes from there and past the node. So its traces are removed.
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE, LINK, LOCATION};
@@ -17,20 +17,19 @@ const HIDE_XET: Rewrite = Rewrite::Rename("xetHash", "unusedHash");
 const COMMIT: &str = "x-repo-commit";
 /// Begins the query by which the node binds a download to the commit that its `HEAD` has named.
 const BOUND: &str = "?commit=";
-/// Endpoints of a repository that do not describe its content. Their paths can look like those of a repository without an owner.
-const NOT_CONTENT: [&str; 12] = [
+/// The kinds of repositories besides models, as they begin the path of a file.
+const KINDS: [&str; 3] = ["datasets/", "spaces/", "kernels/"];
+/// Endpoints of a repository without an owner that do not describe its content. Their paths look like those of a repository with one.
+const NOT_CONTENT: [&str; 9] = [
     "auth-check",
     "discussions",
     "jwt",
     "lfs-files",
     "likers",
-    "logs",
     "resource-group",
     "scan",
-    "secrets",
     "settings",
     "user-access-request",
-    "variables",
 ];
 
 #[derive(Debug)]
@@ -73,18 +72,16 @@ impl Preset for HuggingFace {
             let class = if is_hex(revision, 40) { Class::Immutable } else { Class::Revalidate };
             return Some(Resource::new(class, Form::Blob));
         }
-        let segments: Vec<_> = path.split('/').collect();
-        let ["api", kind @ ("models" | "datasets" | "spaces"), rest @ ..] = &segments[..] else {
-            return None;
-        };
+        let (may_lack_owner, rest) = in_api(path)?;
         // Only what describes content: other endpoints hand out tokens or settings, which `credentials_file` must not open to all.
-        let is_listing = match *rest {
-            [owner, name, "revision" | "tree" | "refs" | "commits", ..] => {
-                is_name(owner) && is_repository(name)
+        let is_listing = match rest[..] {
+            [owner, name, "revision" | "tree" | "commits", _, ..] | [owner, name, "refs"] => {
+                is_name(owner) && is_name(name) && !is_token_endpoint(name)
             }
-            [owner, name] => is_name(owner) && is_repository(name),
-            // Only old models and datasets have no owner.
-            _ if *kind == "spaces" => false,
+            [owner, name] | [owner, name, "tree"] => {
+                is_name(owner) && is_name(name) && !(may_lack_owner && is_endpoint(name))
+            }
+            _ if !may_lack_owner => false,
             [name] => is_name(name),
             // The same path is an endpoint of a repository that is called `tree`.
             [name, "revision" | "tree", revision, ..] => {
@@ -93,6 +90,17 @@ impl Preset for HuggingFace {
             _ => false,
         };
         is_listing.then(|| Resource::index(Some(HIDE_XET)))
+    }
+
+    fn is_query(&self, path: &str) -> bool {
+        in_api(path).is_some_and(|(may_lack_owner, rest)| match rest[..] {
+            [owner, name, "paths-info", _] => is_name(owner) && is_name(name),
+            // The same path is an endpoint of a repository that is called `paths-info`.
+            [name, "paths-info", revision] => {
+                may_lack_owner && is_name(name) && (revision == "main" || is_hex(revision, 40))
+            }
+            _ => false,
+        })
     }
 
     fn promised_digest(&self, headers: &HeaderMap) -> Option<Digest> {
@@ -150,20 +158,27 @@ fn is_name(text: &str) -> bool {
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
 }
 
-fn is_repository(text: &str) -> bool {
-    is_name(text) && !is_endpoint(text)
+/// The segments behind `api/KIND/`, and whether a repository of that kind may lack an owner, as old models and datasets do.
+fn in_api(path: &str) -> Option<(bool, Vec<&str>)> {
+    let rest = path.strip_prefix("api/")?;
+    let kind = ["models/"].into_iter().chain(KINDS).find(|kind| rest.starts_with(kind))?;
+    Some((matches!(kind, "models/" | "datasets/"), rest[kind.len()..].split('/').collect()))
 }
 
 /// The hub's router may ignore case.
 fn is_endpoint(text: &str) -> bool {
     let text = text.to_ascii_lowercase();
     let first = text.split('/').next().unwrap_or_default();
-    NOT_CONTENT.contains(&first) || first.starts_with("xet-") && first.ends_with("-token")
+    NOT_CONTENT.contains(&first) || is_token_endpoint(first)
+}
+
+fn is_token_endpoint(name: &str) -> bool {
+    ["xet-read-token", "xet-write-token"].iter().any(|own| name.eq_ignore_ascii_case(own))
 }
 
 /// The revision in `[datasets/][OWNER/]NAME/resolve/REVISION/FILE`.
 fn revision_of_file(path: &str) -> Option<&str> {
-    let repository = ["datasets/", "spaces/"].iter().find_map(|kind| path.strip_prefix(kind));
+    let repository = KINDS.iter().find_map(|kind| path.strip_prefix(kind));
     match repository.unwrap_or(path).split('/').collect::<Vec<_>>()[..] {
         [.., ""] => None,
         [first, ..] if !is_name(first) || first.eq_ignore_ascii_case("api") => None,

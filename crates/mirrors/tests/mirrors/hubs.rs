@@ -40,6 +40,7 @@ fn huggingface_caches_files_and_listings() {
         &[
             "acme/m/resolve/{40}/a/b.bin",
             "gpt2/resolve/{40}/a",
+            "kernels/acme/k/resolve/{40}/a.so",
             "datasets/acme/d/resolve/{40}/a",
             "spaces/acme/s/resolve/{40}/%C3%A9",
         ],
@@ -63,6 +64,10 @@ fn huggingface_caches_files_and_listings() {
             "api/models/acme/m/tree/main/settings",
             "api/datasets/squad/tree/main",
             "api/models/acme/m/refs",
+            "api/kernels/acme/k/tree/main",
+            "api/datasets/acme/logs",
+            "api/datasets/acme/scan/tree/main",
+            "api/spaces/acme/settings",
             "api/spaces/acme/s/commits/main",
         ],
     );
@@ -103,6 +108,21 @@ fn huggingface_passes_on_what_is_personal() {
             "%61pi/spaces/resolve/s/jwt",
         ],
     );
+}
+
+#[test]
+fn huggingface_knows_the_posts_that_only_read() {
+    for (path, is_query) in [
+        ("api/datasets/acme/d/paths-info/refs%2Fpr%2F1", true),
+        ("api/kernels/acme/k/paths-info/main", true),
+        ("api/models/gpt2/paths-info/main", true),
+        ("api/models/acme/paths-info/duplicate", false),
+        ("api/spaces/acme/paths-info/main", false),
+        ("api/models/acme/m/commit/main", false),
+        ("api/models/acme%2Fm/commit/paths-info/main", false),
+    ] {
+        assert_eq!(preset("huggingface").is_query(path), is_query, "{path}");
+    }
 }
 
 #[test]

@@ -13,6 +13,7 @@ mod document;
 mod fields;
 mod index;
 mod keys;
+pub(crate) mod query;
 pub(crate) mod service;
 pub(crate) mod steps;
 pub(crate) mod visit;

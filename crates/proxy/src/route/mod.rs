@@ -12,6 +12,7 @@ mod names;
 mod owners;
 mod pattern;
 mod protocol;
+mod queries;
 mod query;
 pub mod reading;
 mod settings;

@@ -40,6 +40,7 @@ pub(super) async fn answer(
 ) -> Result<Response<Body>, Problem> {
     if exchange.node().tokens.guard_reads()
         && let Err(problem) = may_change(exchange.node(), &parts)
+        && !route.is_query(&parts.method, parts.uri.path())
     {
         if !body.is_end_stream() {
             exchange.linger();

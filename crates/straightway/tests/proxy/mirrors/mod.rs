@@ -2,6 +2,7 @@
 mod digests;
 mod documents;
 mod hosts;
+mod hub_queries;
 mod names;
 mod node;
 mod outages;

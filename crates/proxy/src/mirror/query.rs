@@ -1,0 +1,57 @@
+//! A `POST` that only reads, such as the hub's `paths-info`. It is sent like the node's own requests, and its answer is not stored.
+use std::sync::Arc;
+
+use http::header::{ACCEPT_ENCODING, AUTHORIZATION, SET_COOKIE};
+use http::{HeaderValue, Method};
+use straightway_caching::Forward;
+
+use super::keys::only;
+use super::service::MirrorService;
+use crate::cache::response::{CacheResult, ProxyResponse};
+use crate::error::ProxyError;
+use crate::origin::response::HadBody;
+use crate::origin::service::Via;
+use crate::reason::Reason;
+use crate::request::ProxyRequest;
+use crate::upstream::RequestBody;
+
+/// The client's fields that the service gets. Others might make it do something else with the route's credentials.
+const SENT: [&str; 8] = [
+    "accept",
+    "authorization",
+    "content-encoding",
+    "content-length",
+    "content-type",
+    "host",
+    "user-agent",
+    "via",
+];
+
+/// Whether a request is one for [`MirrorService::query`].
+pub(crate) fn is_query(request: &ProxyRequest) -> bool {
+    request.route.is_query(&request.method, request.original.path_and_query.path())
+}
+
+impl MirrorService {
+    /// Asks the service with the client's credentials, or else those of the route.
+    pub(crate) async fn query(
+        &self,
+        request: &Arc<ProxyRequest>,
+        body: RequestBody,
+    ) -> Result<ProxyResponse, ProxyError> {
+        let mut fields = only(&request.forwarded(), &SENT);
+        fields.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
+        if let Some(credentials) = &request.route.settings.credentials {
+            fields.entry(AUTHORIZATION).or_insert_with(|| credentials.clone());
+        }
+        let (bodies, outgoing) =
+            (&self.cache.bodies, request.to_origin(Method::POST, fields, body));
+        let mut response = bodies.origins.send(request, outgoing, Via::Origin).await?;
+        response.head.extensions.insert(HadBody);
+        let result = CacheResult::bypass(Forward::Bypass, Reason::Method);
+        let mut response = ProxyResponse::passed(bodies, request, response, result);
+        // The session may be that of the route's credentials.
+        response.head.headers_mut().remove(SET_COOKIE);
+        Ok(response)
+    }
+}
