@@ -21,6 +21,7 @@ use crate::error::ProxyError;
 use crate::explain::{RequestExplainer, RequestFinding};
 use crate::mirror::query::is_query;
 use crate::mirror::service::MirrorService;
+use crate::mirror::steps::StepSource;
 use crate::mirror::visit::answer_without_origin;
 use crate::origin::peers::Peers;
 use crate::origin::service::OriginService;
@@ -89,7 +90,7 @@ impl Proxy {
         extensions: impl FnOnce() -> Extensions,
     ) -> Result<ProxyResponse, ProxyError> {
         match request.preset() {
-            Some(preset) => self.mirrors.get(request, preset, true).await,
+            Some(preset) => self.mirrors.get(request, preset, StepSource::Cache).await,
             None => self.cache.get(request, extensions).await,
         }
     }
@@ -102,7 +103,7 @@ impl Proxy {
         extensions: Extensions,
     ) -> Result<ProxyResponse, ProxyError> {
         match request.preset() {
-            Some(preset) => self.mirrors.get(request, preset, false).await,
+            Some(preset) => self.mirrors.get(request, preset, StepSource::Origin).await,
             None => self.cache.pass(request, why, extensions).await,
         }
     }
@@ -125,7 +126,7 @@ impl Proxy {
     }
 
     /// What this `GET` would get now.
-    pub async fn explain(&self, request: &ProxyRequest) -> RequestFinding {
+    pub async fn explain(&self, request: &Arc<ProxyRequest>) -> RequestFinding {
         RequestExplainer::new(&self.mirrors).explain(request).await
     }
 

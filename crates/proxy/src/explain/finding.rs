@@ -1,4 +1,5 @@
 //! [`RequestFinding`]: the facts from which an operator's explanation is written. Members send them to each other as JSON.
+use http::HeaderMap;
 use serde::{Deserialize, Serialize};
 
 use crate::reason::Reason;
@@ -14,6 +15,9 @@ pub struct RequestFinding {
     pub reason: Option<Reason>,
     /// The response that fits the request.
     pub stored: Option<StoredFacts>,
+    /// Its fields, if it is on this node.
+    #[serde(skip)]
+    pub(super) fields: HeaderMap,
     /// The fields by which the stored responses for the URL vary.
     pub varies_by: Vec<String>,
     /// The last response, if it was not stored.

@@ -3,10 +3,10 @@
 mod finding;
 mod owner;
 mod stored;
+mod visit;
 
 use std::sync::Arc;
 
-use http::header::ETAG;
 use http::{HeaderMap, StatusCode};
 use straightway_caching::structured::members;
 use straightway_caching::{Answer, Failure, Forward};
@@ -17,12 +17,10 @@ use crate::body::service::BodyService;
 use crate::cache::get::LookupDecision;
 use crate::cache::lookup::LookupCandidate;
 use crate::mirror::service::MirrorService;
-use crate::mirror::steps::{Course, Steps};
 use crate::reason::Reason;
 pub use crate::reason::refusals::Refusal;
 use crate::reason::served::Served;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{DIGEST, MirrorStep, set};
 use crate::shared::sharing::{CachedResponse, Grant};
 use crate::upstream::OriginError;
 
@@ -38,56 +36,14 @@ impl<'a> RequestExplainer<'a> {
     }
 
     /// What this `GET` would get now.
-    pub(crate) async fn explain(&self, request: &ProxyRequest) -> RequestFinding {
+    pub(crate) async fn explain(&self, request: &Arc<ProxyRequest>) -> RequestFinding {
         let Some(preset) = request.preset() else {
             if !request.route.settings.cache {
                 return self.uncached(request, Reason::CacheOff);
             }
             return self.explain_step(request).await;
         };
-        match Course::of(self.mirrors, request, preset) {
-            Course::Uncached(reason) => self.uncached(request, reason),
-            Course::Refused(error) => self.failing(request, &error),
-            Course::Single(step) => self.explain_step(&step).await,
-            Course::Cached(steps) => self.explain_steps(&steps).await,
-        }
-    }
-
-    async fn explain_steps(&self, steps: &Steps<'_>) -> RequestFinding {
-        let mut found = None;
-        if let Some(request) = steps.anonymous() {
-            let finding = self.explain_step(&request).await;
-            let is_usable =
-                finding.stored.as_ref().is_some_and(|it| it.is_fresh && it.status == 200);
-            found = is_usable.then_some((request, finding));
-        }
-        let (request, first) = if let Some(found) = found {
-            found
-        } else {
-            let request = steps.first();
-            let finding = self.explain_step(&request).await;
-            (request, finding)
-        };
-        let is_name =
-            request.mirrored.as_ref().is_some_and(|own| matches!(own.step, MirrorStep::Name));
-        let Some(name) = first.stored.clone().filter(|name| is_name && name.status == 200) else {
-            return first;
-        };
-        let mut fields = HeaderMap::new();
-        for (field, value) in [(ETAG, &name.etag), (DIGEST, &name.digest)] {
-            if let Some(value) = value {
-                set(&mut fields, field, value.clone());
-            }
-        }
-        let mut body = self.explain_step(&steps.after_name(&fields)).await;
-        // The client sees the bytes of the body, for as long as the name is fresh.
-        body.stored = body.stored.map(|of| StoredFacts { len: of.len, slices: of.slices, ..name });
-        if body.served == Served::Hit && first.served != Served::Hit {
-            let served =
-                if first.served == Served::Miss { Served::Revalidated } else { first.served };
-            return RequestFinding { served, stored: body.stored, ..first };
-        }
-        body
+        visit::explain(self.mirrors, request, preset).await
     }
 
     /// One request of the cache. A member without a copy relays it, so the owner's finding counts.
@@ -144,6 +100,8 @@ impl<'a> RequestExplainer<'a> {
         };
         finding.stored = (found.response.as_ref())
             .map(|response| stored::facts(&self.bodies.store, request, response, found.now));
+        finding.fields =
+            found.response.as_ref().map(|own| own.head.headers().clone()).unwrap_or_default();
         finding.varies_by = varies_by(&found);
         // A body without a length has a limit of its own, and is only known to have outgrown that.
         let of_unknown_len = self.bodies.max_object(request, None);
@@ -176,13 +134,13 @@ impl<'a> RequestExplainer<'a> {
     }
 
     fn uncached(&self, request: &ProxyRequest, reason: Reason) -> RequestFinding {
-        if request.route.settings.offline && reason != Reason::OwnAnswer {
+        if request.route.settings.offline {
             return self.failing(request, &OriginError::Offline);
         }
         self.finding(request, Served::Bypass, Some(reason))
     }
 
-    fn failing(&self, request: &ProxyRequest, error: &OriginError) -> RequestFinding {
+    fn failing(&self, request: &ProxyRequest, error: &dyn std::error::Error) -> RequestFinding {
         let finding = self.finding(request, Served::Failed, Some(Reason::OriginError));
         RequestFinding { error: Some(error.to_string()), ..finding }
     }
@@ -198,6 +156,7 @@ impl<'a> RequestExplainer<'a> {
             reason,
             stored: None,
             varies_by: Vec::new(),
+            fields: HeaderMap::new(),
             last: None,
             error: None,
             owner: None,

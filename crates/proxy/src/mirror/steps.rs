@@ -1,68 +1,54 @@
-//! The requests that a mirror would make of the cache for a client, without making them.
+//! [`StepSource`]: what answers the requests that a visit makes for a client.
 use std::sync::Arc;
 
-use http::HeaderMap;
-use straightway_mirrors::Preset;
+use futures_util::future::BoxFuture;
+use http::Extensions;
+use straightway_caching::Forward;
 
-use super::visit::{Visit, answer_without_origin, locate};
-use crate::mirror::service::MirrorService;
-use crate::reason::Reason;
+use crate::cache::response::ProxyResponse;
+use crate::cache::service::HttpCache;
+use crate::error::ProxyError;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{BodyName, MirrorStep};
-use crate::route::Routed;
-use crate::upstream::OriginError;
+use crate::request::mirrored::MirrorStep;
 
-/// What a mirror would do with a `GET`.
-pub(crate) enum Course<'a> {
-    /// It would not ask the cache.
-    Uncached(Reason),
-    /// It would not ask the host that the path names.
-    Refused(OriginError),
-    /// Another member asks for this one step.
-    Single(Arc<ProxyRequest>),
-    Cached(Steps<'a>),
+type Answer = Result<ProxyResponse, ProxyError>;
+
+/// Answers all requests of a visit. `explain` runs visits too, so a request that went past it would reach an origin.
+#[derive(Clone)]
+pub(crate) enum StepSource {
+    Cache,
+    /// Stored bodies cannot be read, so only names come from the cache.
+    Origin,
+    /// No origin is asked, and nothing is counted or changed.
+    DryRun(Arc<dyn DryRun>),
 }
 
-/// The steps for one client.
-pub(crate) struct Steps<'a>(Visit<'a>);
+/// Answers requests with the heads that they would get.
+pub(crate) trait DryRun: Send + Sync {
+    fn get<'a>(&'a self, request: &'a ProxyRequest) -> BoxFuture<'a, Answer>;
 
-impl<'a> Course<'a> {
-    pub(crate) fn of(
-        mirrors: &'a Arc<MirrorService>,
-        request: &'a ProxyRequest,
-        preset: &dyn Preset,
-    ) -> Self {
-        if answer_without_origin(request).is_some() {
-            return Self::Uncached(Reason::OwnAnswer);
-        }
-        match locate(request) {
-            Routed::Passed => Self::Uncached(Reason::PassedOn),
-            Routed::Refused(host) if preset.unknown_host(&host).is_some() => {
-                Self::Uncached(Reason::OwnAnswer)
+    fn pass(&self, request: &ProxyRequest) -> Answer;
+}
+
+impl StepSource {
+    /// Answers one step.
+    pub(super) async fn get(self, cache: Arc<HttpCache>, request: Arc<ProxyRequest>) -> Answer {
+        let is_name =
+            || request.mirrored.as_ref().is_some_and(|own| matches!(own.step, MirrorStep::Name));
+        match &self {
+            Self::DryRun(run) => run.get(&request).await,
+            Self::Origin if !is_name() => {
+                cache.pass(&request, Forward::Miss, Extensions::new()).await
             }
-            Routed::Refused(host) => Self::Refused(OriginError::NotLinked(host)),
-            Routed::Cached(located) => match Visit::new(mirrors, request, preset, *located, true) {
-                (visit, Some(step)) => Self::Single(visit.request(step, None)),
-                (visit, None) => Self::Cached(Steps(visit)),
-            },
+            _ => cache.get(&request, Extensions::new).await,
         }
     }
-}
 
-impl Steps<'_> {
-    /// The request without credentials whose fresh response would spare [`Self::first`].
-    pub(crate) fn anonymous(&self) -> Option<Arc<ProxyRequest>> {
-        let anonymous = self.0.first_steps().1.filter(|_| self.0.prefers_anonymous())?;
-        let fields = self.0.selection(&anonymous.step);
-        Some(self.0.request_with(anonymous, fields))
-    }
-
-    pub(crate) fn first(&self) -> Arc<ProxyRequest> {
-        self.0.request(self.0.first_steps().0, None)
-    }
-
-    /// The request for the body, after a name with these fields.
-    pub(crate) fn after_name(&self, fields: &HeaderMap) -> Arc<ProxyRequest> {
-        self.0.request(BodyName::of(fields).map_or(MirrorStep::Whole, MirrorStep::Body), None)
+    /// Answers a request for a path that the mirror does not cache.
+    pub(super) async fn pass(&self, cache: &Arc<HttpCache>, request: &Arc<ProxyRequest>) -> Answer {
+        match self {
+            Self::DryRun(run) => run.pass(request),
+            _ => cache.pass(request, Forward::Bypass, Extensions::new()).await,
+        }
     }
 }

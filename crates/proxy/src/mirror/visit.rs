@@ -6,12 +6,13 @@ use futures_util::future::BoxFuture;
 use http::header::{
     ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONTENT_LENGTH, IF_MATCH, LINK, LOCATION, RANGE, VARY,
 };
-use http::{Extensions, HeaderMap, HeaderValue, Method, Response, StatusCode};
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use straightway_caching::{CACHE_STATUS, CacheStatus, Forward, ResponseDirectives};
 use straightway_mirrors::{Class, Client, Form, Preset};
 
 use super::fields::{is_multipart, is_outage, map_links, stale_seconds};
 use super::keys::{self, only};
+use super::steps::StepSource;
 use crate::body::delivery::stream::Delivery;
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
 use crate::error::ProxyError;
@@ -40,17 +41,16 @@ pub(super) struct Visit<'a> {
     client: &'a ProxyRequest,
     /// With the client's credentials, and any step.
     own: Mirrored,
-    /// `false`: stored bodies cannot be read.
-    reads_cache: bool,
+    source: StepSource,
 }
 
 impl MirrorService {
-    /// Answers a client's `GET` or `HEAD` behind a mirror. `reads_cache`: stored bodies can be read. Boxed, so that other requests do not carry its state.
+    /// Answers a client's `GET` or `HEAD` behind a mirror. Boxed, so that other requests do not carry its state.
     pub(crate) fn get<'a>(
         self: &'a Arc<Self>,
         request: &'a Arc<ProxyRequest>,
         preset: &'static dyn Preset,
-        reads_cache: bool,
+        source: StepSource,
     ) -> BoxFuture<'a, Answer> {
         Box::pin(async move {
             if let Some(response) = answer_without_origin(request) {
@@ -59,8 +59,7 @@ impl MirrorService {
             let located = match locate(request) {
                 Routed::Cached(located) => *located,
                 Routed::Passed => {
-                    let passed =
-                        self.cache.pass(request, Forward::Bypass, Extensions::new()).await?;
+                    let passed = source.pass(&self.cache, request).await?;
                     return Ok(finish(request, preset, passed));
                 }
                 Routed::Refused(host) => {
@@ -68,7 +67,7 @@ impl MirrorService {
                     return Ok(own_answer(request, preset, answer));
                 }
             };
-            let (visit, of_member) = Visit::new(self, request, preset, located, reads_cache);
+            let (visit, of_member) = Visit::new(self, request, preset, located, source);
             match of_member {
                 Some(step) => visit.for_member(step).await,
                 None => Ok(finish(request, preset, visit.run().await?)),
@@ -91,7 +90,7 @@ impl<'a> Visit<'a> {
         client: &'a ProxyRequest,
         preset: &dyn Preset,
         mut located: Located,
-        reads_cache: bool,
+        source: StepSource,
     ) -> (Self, Option<MirrorStep>) {
         let of_member =
             client.client.is_member.then(|| MirrorStep::of_member(&client.headers, &mut located));
@@ -109,7 +108,7 @@ impl<'a> Visit<'a> {
             credentials,
             listed: Arc::default(),
         };
-        (Self { mirrors, client, own, reads_cache }, of_member.flatten())
+        (Self { mirrors, client, own, source }, of_member.flatten())
     }
 
     /// Answers one step for another member, which makes the client's response itself.
@@ -271,7 +270,7 @@ impl<'a> Visit<'a> {
     /// As [`Self::get`], but takes the stored response if the origin is silent. The revalidation then goes on without the client.
     async fn get_in_time(&self, step: MirrorStep) -> Answer {
         let request = self.request(step.clone(), None);
-        let mut getting = Box::pin(get(self.mirrors.clone(), request, self.reads_cache));
+        let mut getting = Box::pin(self.source.clone().get(self.mirrors.cache.clone(), request));
         if let Ok(answer) = tokio::time::timeout(SILENT_ORIGIN_TIMEOUT, getting.as_mut()).await {
             return answer;
         }
@@ -297,7 +296,7 @@ impl<'a> Visit<'a> {
     }
 
     async fn get(&self, request: &Arc<ProxyRequest>) -> Answer {
-        get(self.mirrors.clone(), request.clone(), self.reads_cache).await
+        self.source.clone().get(self.mirrors.cache.clone(), request.clone()).await
     }
 
     pub(super) fn request(
@@ -340,14 +339,6 @@ impl<'a> Visit<'a> {
         }
         fields
     }
-}
-
-async fn get(mirrors: Arc<MirrorService>, request: Arc<ProxyRequest>, reads_cache: bool) -> Answer {
-    let is_name = request.mirrored.as_ref().is_some_and(|own| matches!(own.step, MirrorStep::Name));
-    if !reads_cache && !is_name {
-        return mirrors.cache.pass(&request, Forward::Miss, Extensions::new()).await;
-    }
-    mirrors.cache.get(&request, Extensions::new).await
 }
 
 /// What the mirror does with a client's `GET` or `HEAD`.

@@ -1,0 +1,125 @@
+//! Explains a request to a mirror by a dry run of its visit, in which the finding of each step takes the place of its response.
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use http::header::ETAG;
+use http::{Response, StatusCode};
+use parking_lot::Mutex;
+use straightway_caching::{CacheStatus, Forward};
+use straightway_mirrors::Preset;
+
+use super::{RequestExplainer, RequestFinding, StoredFacts};
+use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
+use crate::error::ProxyError;
+use crate::mirror::service::MirrorService;
+use crate::mirror::steps::{DryRun, StepSource};
+use crate::reason::Reason;
+use crate::reason::served::Served;
+use crate::request::ProxyRequest;
+use crate::request::mirrored::{DIGEST, MirrorStep, set};
+
+struct DryVisit {
+    mirrors: Arc<MirrorService>,
+    /// The finding of the last name that is stored.
+    name: Mutex<Option<RequestFinding>>,
+    /// That of the last step without a response.
+    failure: Mutex<Option<RequestFinding>>,
+}
+
+pub(super) async fn explain(
+    mirrors: &Arc<MirrorService>,
+    request: &Arc<ProxyRequest>,
+    preset: &'static dyn Preset,
+) -> RequestFinding {
+    let (name, failure) = Default::default();
+    let run = Arc::new(DryVisit { mirrors: mirrors.clone(), name, failure });
+    let explainer = RequestExplainer::new(mirrors);
+    match mirrors.get(request, preset, StepSource::DryRun(run.clone())).await {
+        Ok(mut response) => {
+            let CacheResult { served, reason, .. } = response.result;
+            match response.head.extensions_mut().remove::<RequestFinding>() {
+                Some(last) => RequestFinding { served, reason, ..last },
+                None => explainer.finding(request, served, reason),
+            }
+        }
+        Err(error) => run.failure.lock().take().unwrap_or(explainer.failing(request, &error)),
+    }
+}
+
+impl DryRun for DryVisit {
+    fn get<'a>(
+        &'a self,
+        request: &'a ProxyRequest,
+    ) -> BoxFuture<'a, Result<ProxyResponse, ProxyError>> {
+        Box::pin(async move {
+            let finding = RequestExplainer::new(&self.mirrors).explain_step(request).await;
+            let is_stored =
+                !finding.served.waits_for_origin() || finding.reason == Some(Reason::OtherMember);
+            if request.directives().only_if_cached && !is_stored && !request.client.is_member {
+                return Err(ProxyError::NotStored);
+            }
+            self.respond(request, finding)
+        })
+    }
+
+    fn pass(&self, request: &ProxyRequest) -> Result<ProxyResponse, ProxyError> {
+        self.respond(
+            request,
+            RequestExplainer::new(&self.mirrors).uncached(request, Reason::PassedOn),
+        )
+    }
+}
+
+impl DryVisit {
+    fn respond(
+        &self,
+        request: &ProxyRequest,
+        finding: RequestFinding,
+    ) -> Result<ProxyResponse, ProxyError> {
+        let RequestFinding { served, reason, .. } = finding;
+        if served == Served::Failed {
+            *self.failure.lock() = Some(finding);
+            return Err(ProxyError::NotStored);
+        }
+        let mut head = expected_head(&finding);
+        let finding = match request.mirrored.as_ref().map(|own| &own.step) {
+            Some(MirrorStep::Name) if finding.stored.is_some() => {
+                self.name.lock().insert(finding).clone()
+            }
+            Some(MirrorStep::Body(_)) => behind_name(self.name.lock().clone(), finding),
+            _ => finding,
+        };
+        head.extensions_mut().insert(finding);
+        let result = CacheResult { status: CacheStatus::forwarded(Forward::Miss), served, reason };
+        Ok(ProxyResponse { head, body: ProxyBody::Empty, result })
+    }
+}
+
+/// The head for a step, if the origin answers as it did last time. An unknown one is a 304, after which a visit asks for nothing else.
+fn expected_head(finding: &RequestFinding) -> Response<()> {
+    let last = finding.last.as_ref().filter(|_| finding.served == Served::Bypass);
+    let error = last.and_then(|last| last.status).filter(|status| *status >= 400);
+    let status = error.or(finding.stored.as_ref().map(|stored| stored.status));
+    let mut head = Response::new(());
+    *head.status_mut() =
+        status.and_then(|status| status.try_into().ok()).unwrap_or(StatusCode::NOT_MODIFIED);
+    *head.headers_mut() = finding.fields.clone();
+    // Another member tells only these.
+    if let Some(stored) = &finding.stored {
+        for (field, value) in [(ETAG, &stored.etag), (DIGEST, &stored.digest)] {
+            if let Some(value) = value {
+                set(head.headers_mut(), field, value.clone());
+            }
+        }
+    }
+    head
+}
+
+/// The client sees the bytes of the body, for as long as the name is fresh.
+fn behind_name(name: Option<RequestFinding>, body: RequestFinding) -> RequestFinding {
+    let Some(name) = name else { return body };
+    let both = body.stored.clone().zip(name.stored.clone());
+    let stored = both.map(|(of, name)| StoredFacts { len: of.len, slices: of.slices, ..name });
+    let is_about_name = body.served == Served::Hit && name.served != Served::Hit;
+    RequestFinding { stored, ..if is_about_name { name } else { body } }
+}
