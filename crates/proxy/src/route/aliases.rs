@@ -5,12 +5,12 @@ use straightway_mirrors::Origin;
 use super::{Route, Routed, without_default_port};
 
 impl Route {
-    /// The paths at this node that stand for the same resource as `uri`, beginning with the one that the mirror uses. Empty if the
-    /// origin is sent the path as it is.
+    /// The paths at this node that stand for the resource which a `GET` of `uri` reads, beginning with the one that the mirror uses.
+    /// Empty unless the route is a mirror.
     pub fn aliases(&self, uri: &Uri) -> Vec<String> {
         let (Some(mirror), Routed::Cached(located)) = (&self.settings.mirror, self.locate(uri, ""))
         else {
-            return Vec::new();
+            return self.aliases_as_forwarded(uri);
         };
         let (preset, path) = (mirror.preset, located.place.path.as_str());
         let mut names = match &located.elsewhere {
@@ -30,6 +30,13 @@ impl Route {
         if self.place_of(typed) == Some((located.place.host.clone(), path.to_owned())) {
             names.push(typed.to_owned());
         }
+        names.iter().map(|name| format!("{own}{name}")).collect()
+    }
+
+    /// Likewise for a request that is forwarded, such as an upload: the origin is sent its path as it is.
+    pub fn aliases_as_forwarded(&self, uri: &Uri) -> Vec<String> {
+        let own = &self.settings.path;
+        let names = self.aliases_at_origin(uri.path().strip_prefix(own).unwrap_or_default());
         names.iter().map(|name| format!("{own}{name}")).collect()
     }
 

@@ -1,6 +1,7 @@
 //! Refusals of requests whose token does not allow what they ask for, and of changes by foreign web pages.
 use http::header::{HOST, ORIGIN};
-use http::{HeaderMap, StatusCode};
+use http::{HeaderMap, StatusCode, Uri};
+use straightway_proxy::Route;
 
 use super::problem::Problem;
 use super::{host, key};
@@ -21,17 +22,30 @@ pub(crate) fn authorize(
     judge(node, headers, act).map_err(|refused| refusal(node, refused, act))
 }
 
-/// Refuses to read a resource that has several paths if one of them is private, unless the token is valid for one of them.
-pub(super) fn authorize_aliases(
+/// Refuses an operation on a resource that has several paths if one of them is private, unless the token allows it on one of them.
+pub(super) fn authorize_aliases<'a>(
     node: &NodeState,
     headers: &HeaderMap,
-    paths: &[String],
+    paths: &'a [String],
+    act: fn(&'a str) -> Act<'a>,
 ) -> Result<(), Problem> {
     let Some(private) = paths.iter().find(|path| node.tokens.make_private(path)) else {
         return Ok(());
     };
-    let judged = node.tokens.judge_any(headers, paths.iter().map(|path| Act::Read(path)));
-    judged.map_err(|refused| refusal(node, refused, Act::Read(private)))
+    let judged = node.tokens.judge_any(headers, paths.iter().map(|path| act(path)));
+    judged.map_err(|refused| refusal(node, refused, act(private)))
+}
+
+/// Refuses to purge what a route has stored for a target. The query may choose another host, so its path alone does not decide.
+pub(super) fn authorize_purge(
+    node: &NodeState,
+    headers: &HeaderMap,
+    route: &Route,
+    target: &Uri,
+) -> Result<(), Problem> {
+    let may_write = |path: &str| authorize(node, headers, Act::Write(path));
+    may_write(target.path())?;
+    route.aliases(target).iter().map(|path| may_write(path)).reduce(Result::or).unwrap_or(Ok(()))
 }
 
 fn refusal(node: &NodeState, refused: Refused, act: Act<'_>) -> Problem {

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use http::request::Parts;
-use http::{HeaderValue, Method, Response, StatusCode};
+use http::{HeaderValue, Method, Response, StatusCode, Uri};
 use percent_encoding::percent_decode_str;
 use straightway_cache::Purge;
 use straightway_proxy::Proxy;
 use straightway_proxy::explain::QUESTION;
 use straightway_proxy::route::Resolved;
 
-use super::authorize::authorize;
+use super::authorize::{authorize, authorize_purge};
 use super::body::Body;
 use super::exchange::Exchange;
 use super::problem::Problem;
@@ -78,12 +78,14 @@ pub(super) async fn answer(
     let is_typed = headers.get(COMMAND).is_some_and(|kind| kind == NAME);
     let name = percent_decode_str(path.strip_prefix('/').unwrap_or(path)).decode_utf8_lossy();
     let host = proxied::host_of(&parts.uri, headers);
-    let found = if is_typed { origins.routes.load().resolve(&name, host) } else { None };
-    if let Some(found) = found {
+    let routes = origins.routes.load_full();
+    if let Some(found) = is_typed.then(|| routes.resolve(&name, host)).flatten() {
         if !is_delete {
             return send_again(&found).map(Some);
         }
-        authorize(node, headers, Act::Write(found.target.split('?').next().unwrap_or_default()))?;
+        let target: Uri = found.target.parse().map_err(|_| Problem::not_found())?;
+        let route = routes.choose(&found.host, target.path()).ok().flatten();
+        authorize_purge(node, headers, route.ok_or_else(Problem::not_found)?, &target)?;
         return remove(node, found.key).await.map(Some);
     }
     // Such as a mirror's blob, or a response of a former route.

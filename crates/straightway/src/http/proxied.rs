@@ -14,7 +14,7 @@ use http_body_util::BodyExt as _;
 use straightway_caching::Forward;
 use tokio::sync::oneshot;
 
-use super::authorize::authorize;
+use super::authorize::{authorize, authorize_aliases, authorize_purge};
 use super::body::Body;
 use super::exchange::Exchange;
 use super::problem::Problem;
@@ -38,33 +38,35 @@ pub(super) async fn answer(
     parts: Parts,
     body: RequestBody,
 ) -> Result<Response<Body>, Problem> {
-    if exchange.node().tokens.guard_reads()
-        && let Err(problem) = may_change(exchange.node(), &parts)
-        && !route.is_query(&parts.method, parts.uri.path())
+    if parts.method.as_str() == "PURGE" {
+        authorize_purge(exchange.node(), &parts.headers, &route, &parts.uri)?;
+        let key = route.key(host_of(&parts.uri, &parts.headers), &parts.uri);
+        return Box::pin(purge::answer_key(exchange, &parts.headers, key)).await;
+    }
+    let is_read = matches!(parts.method, Method::GET | Method::HEAD);
+    let (is_websocket, version) = (tunnel::is_asked_for(&parts), parts.version);
+    let is_forwarded = !is_read || !body.is_end_stream() || is_websocket;
+    if is_forwarded
+        && exchange.node().tokens.guard_reads()
+        && let Err(problem) = may_forward(exchange.node(), &route, &parts)
     {
         if !body.is_end_stream() {
             exchange.linger();
         }
         return Err(problem);
     }
-    let is_read = matches!(parts.method, Method::GET | Method::HEAD);
-    if parts.method.as_str() == "PURGE" {
-        let key = route.key(host_of(&parts.uri, &parts.headers), &parts.uri);
-        return Box::pin(purge::answer_key(exchange, &parts.headers, parts.uri.path(), key)).await;
-    }
     if let Err(problem) = is_supported(&parts) {
         exchange.linger();
         return Err(problem);
     }
-    let (is_websocket, version) = (tunnel::is_asked_for(&parts), parts.version);
     let request = request(exchange, route, parts);
     // Before anything is looked up.
     let applied = if exchange.client.is_member() { origins.applied() } else { None };
-    let mut response = if is_read && body.is_end_stream() && !is_websocket {
-        get(exchange, origins, &request, version).await?
-    } else {
+    let mut response = if is_forwarded {
         // Boxed, so that `GET` does not carry this state.
         Box::pin(forward(exchange, origins, &request, version, body)).await?
+    } else {
+        get(exchange, origins, &request, version).await?
     };
     if let Some((name, value)) = applied {
         response.headers_mut().insert(name, value);
@@ -75,13 +77,19 @@ pub(super) async fn answer(
     Ok(response)
 }
 
-/// A client may change a private path through the origin only if it may change that path on this node.
-fn may_change(node: &NodeState, parts: &Parts) -> Result<(), Problem> {
-    let is_read = matches!(parts.method, Method::GET | Method::HEAD | Method::OPTIONS);
-    if is_read || !node.tokens.make_private(parts.uri.path()) {
-        return Ok(());
+/// A client may read or change a private path through the origin only if it may do so on this node, under whichever name.
+fn may_forward(node: &NodeState, route: &Route, parts: &Parts) -> Result<(), Problem> {
+    let (path, headers) = (parts.uri.path(), &parts.headers);
+    let aliases = route.aliases_as_forwarded(&parts.uri);
+    if matches!(parts.method, Method::GET | Method::HEAD | Method::OPTIONS)
+        || route.is_query(&parts.method, path)
+    {
+        return authorize_aliases(node, headers, &aliases, Act::Read);
     }
-    authorize(node, &parts.headers, Act::Write(parts.uri.path()))
+    if node.tokens.make_private(path) {
+        authorize(node, headers, Act::Write(path))?;
+    }
+    authorize_aliases(node, headers, &aliases, Act::Write)
 }
 
 fn is_supported(parts: &Parts) -> Result<(), Problem> {

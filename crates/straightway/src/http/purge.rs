@@ -35,17 +35,16 @@ pub(crate) async fn answer(
 ) -> Result<Response<Body>, Problem> {
     let path = parts.uri.path();
     let key = key::from_target(path, parts.uri.query())?.into_owned();
-    answer_key(exchange, &parts.headers, path, key).await
+    authorize(exchange.node(), &parts.headers, Act::Write(path))?;
+    answer_key(exchange, &parts.headers, key).await
 }
 
-/// Purges a key, if the request may do so under its path.
+/// Purges a key for a request that may do so.
 pub(super) async fn answer_key(
     exchange: &Exchange,
     headers: &HeaderMap,
-    path: &str,
     key: String,
 ) -> Result<Response<Body>, Problem> {
-    authorize(exchange.node(), headers, Act::Write(path))?;
     let (node, what) = (exchange.node(), Purge::Key(key));
     let document =
         if is_soft(headers)? { purge_softly(node, what).await? } else { purge(node, what).await? };

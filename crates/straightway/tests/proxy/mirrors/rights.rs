@@ -175,3 +175,41 @@ fn a_private_path_needs_its_token_under_every_name() {
     assert_eq!(mirror.get(&format!("/v2/{host}/corp/app/tags/list"), &[&login(ANN)]).status, 403);
     assert_eq!(mirror.get(&format!("/v2/{other}/corp/app/tags/list"), &[]).status, 200);
 }
+
+#[test]
+fn uploads_and_purges_are_judged_under_every_name() {
+    let (origin, other) = (Origin::start(), Origin::start());
+    origin.otherwise(|_| Reply::status(202));
+    let [url, second] = [&origin, &other].map(Origin::url);
+    let [host, other] = [&url, &second].map(|url| url.replace("http://", ""));
+    let files = ["reader", "writer"].map(|secret| {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, secret).unwrap();
+        file
+    });
+    let [reader, writer] = files.each_ref().map(|file| file.path().display());
+    let text = format!(
+        "private = ['/npm/-/{host}/@corp']\n\
+         [[token]]\nfile = '{reader}'\naccess = 'read'\n\
+         [[token]]\nfile = '{writer}'\naccess = 'write'\npath = '/v2/own/'\n\
+         [[token]]\nfile = '{writer}'\naccess = 'write'\npath = '/npm/@corp'\n\
+         [[route]]\nmirror = 'npm'\norigin = '{url}'\n\
+         [[route]]\nmirror = 'docker'\norigin = '{url}'\nallow_hosts = ['{second}']\n"
+    );
+    let mirror = Mirror::start(&text, &SIZE);
+    let (reader, writer) = (["authorization: Bearer reader"], ["authorization: Bearer writer"]);
+    let (upload, manifest) = ("/npm/@corp%2fapp", "/v2/own/app/manifests/v1");
+    let elsewhere = format!("{manifest}?ns={other}");
+    let typed = ["authorization: Bearer writer", "straightway-command: name"];
+    for (method, target, fields, status) in [
+        ("PUT", upload, &[][..], 401),
+        ("GET", "/npm/@corp/app?write=true", &[], 401),
+        ("PUT", upload, &reader, 403),
+        ("PURGE", &elsewhere, &writer, 403),
+        ("DELETE", &elsewhere.replace('?', "%3F"), &typed, 403),
+        ("PUT", upload, &writer, 202),
+        ("PURGE", manifest, &writer, 200),
+    ] {
+        assert_eq!(mirror.request(method, target, fields).status, status, "{method} {target}");
+    }
+}
