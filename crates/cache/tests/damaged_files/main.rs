@@ -26,11 +26,16 @@ fn a_damaged_file_is_refused_or_serves_only_right_bytes() {
     let (first, cases): (u64, u64) = (setting("MUTATION_SEED", 0), setting("MUTATION_CASES", 24));
     let sample = checks::Sample::new();
     assert_eq!(sample.check(&[]), Some(6), "the undamaged file has all objects");
-    for seed in first..first + cases {
+    let seeded = (first..first + cases).map(|seed| {
         println!("MUTATION_SEED={seed}");
         let edits = 1 + usize::try_from(seed % 4).expect("small");
+        random_bytes(seed, edits * checks::EDIT_BYTES)
+    });
+    // Each checkpoint in turn claims to begin far behind the end of the journal.
+    let far_starts = sample.places_of(b"SwChkHed").map(|place| vec![place, 24, 0, 7, 40, 1]);
+    for input in far_starts.chain(seeded) {
         let watch = ALLOCATOR.watch();
-        sample.check(&random_bytes(seed, edits * checks::EDIT_BYTES));
+        sample.check(&input);
         let (_, bytes) = watch.finish();
         assert!(bytes < MAX_ALLOCATED_BYTES, "{bytes} bytes were allocated");
         assert_eq!(PANICS.load(Ordering::Relaxed), 0, "a thread of the cache panicked");

@@ -77,7 +77,8 @@ pub(crate) fn recover(
         }
     }
     heads.sort_by_key(|(head, _)| std::cmp::Reverse(head.number));
-    let oldest = heads.last().map(|(head, _)| head.journal_start);
+    // Not simply that of the older checkpoint: damage that has passed its checksum may put it behind the journal's end.
+    let oldest = heads.iter().map(|(head, _)| head.journal_start).min();
     for (head, base) in &heads {
         let enough = enough_for(head.entries);
         let index_memory =
