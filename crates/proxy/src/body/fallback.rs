@@ -11,6 +11,7 @@ use http::{Method, StatusCode};
 use http_body::Body as _;
 use straightway_caching::etag::EntityTag;
 use straightway_caching::{ContentRange, Stored};
+use straightway_mirrors::Hasher;
 
 use crate::body::service::BodyService;
 use crate::origin::response::OriginResponse;
@@ -42,7 +43,7 @@ const VOLATILE: [&str; 9] = [
 ];
 
 /// The way to the rest of one version of a response.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Fallback {
     pub(crate) bodies: Arc<BodyService>,
     pub(crate) request: Arc<ProxyRequest>,
@@ -63,6 +64,14 @@ pub(crate) struct Continuation {
     pub(crate) is_shareable: bool,
     /// Whether its head fits the first one: by a validator, even a weak one, or else by all fields that both have.
     pub(crate) has_same_head: bool,
+}
+
+/// What a reader does while the origin is unavailable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OnOutage {
+    /// It has no other source.
+    Wait,
+    GiveUp,
 }
 
 /// How the origin is asked, from the cheapest way to the surest.
@@ -90,15 +99,19 @@ impl Fallback {
         self.len
     }
 
-    /// Asks for a body that holds `wanted` from its start up to and including `at`, where the reader is. `is_patient`: waits while the
-    /// origin is unavailable.
+    /// Begins to check the whole body. `None`: no digest is promised.
+    pub(crate) fn hasher(&self) -> Option<Box<Hasher>> {
+        self.request.hasher(self.head.headers(), self.len)
+    }
+
+    /// Asks for a body that holds `wanted` from its start up to and including `at`, where the reader is.
     ///
     /// Without a [safe validator](Stored::has_safe_validator) the result may have other bytes, and the caller has to compare them.
     pub(crate) async fn resume(
         &mut self,
         wanted: Range<u64>,
         at: u64,
-        is_patient: bool,
+        on_outage: OnOutage,
     ) -> Result<Continuation, OriginError> {
         let attempts = if self.attempts.0 == at { self.attempts.1 } else { 0 };
         if attempts >= MAX_ATTEMPTS {
@@ -111,7 +124,7 @@ impl Fallback {
             (Way::AsSent, has_range || is_signed),
             (Way::Whole, !is_signed),
         ];
-        let mut pauses = PAUSES_MS.into_iter().filter(|_| is_patient);
+        let mut pauses = PAUSES_MS.into_iter().filter(|_| on_outage == OnOutage::Wait);
         let ways = ways.into_iter().filter_map(|(way, is_open)| is_open.then_some(way));
         let mut has_other_servers = false;
         for (round, way) in
@@ -263,8 +276,7 @@ impl Fallback {
 
     /// The digest against which the body is checked.
     fn digest(&self) -> Option<&http::HeaderValue> {
-        let fields = self.head.headers();
-        fields.get(DIGEST).filter(|_| self.request.hasher(fields, self.len).is_some())
+        self.head.headers().get(DIGEST).filter(|_| self.hasher().is_some())
     }
 
     fn has_strong_tag(&self) -> bool {

@@ -2,6 +2,7 @@
 pub(crate) mod delivery;
 pub(crate) mod fallback;
 pub(crate) mod fill;
-mod origin_stream;
+pub(crate) mod origin_stream;
+mod progress;
 pub(crate) mod service;
 pub(crate) mod writer;

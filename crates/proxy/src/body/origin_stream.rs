@@ -1,52 +1,156 @@
-//! [`OriginStream`]: the bytes that the node stores of one version of a body, from as many responses as it takes.
+//! [`OriginStream`]: the bytes of one version of a body, from as many responses as it takes.
+//!
+//! All bytes of an origin pass here, whether they are stored as a whole body or as a slice, or go to one client. Nothing else resumes
+//! a response, or holds back its end for a digest.
 use std::future::{pending, poll_fn};
+use std::ops::Range;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use http::StatusCode;
+use bytes::Bytes;
+use http::header::{CONTENT_RANGE, ETAG, LAST_MODIFIED};
+use http::{Method, StatusCode, response};
+use http_body::Body as _;
+use straightway_caching::{ContentRange, Stored, Times};
+use straightway_mirrors::Hasher;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use crate::body::fallback::{Continuation, Fallback};
-use crate::origin::response::OriginResponse;
+use crate::body::fallback::{Continuation, Fallback, OnOutage};
+use crate::body::progress::{BodyProgress, new_checksum};
+use crate::body::service::BodyService;
+use crate::origin::response::{HadBody, OriginResponse};
 use crate::origin::service::Via;
-use crate::upstream::{BodyReader, OriginError};
+use crate::request::ProxyRequest;
+use crate::upstream::{BodyReader, OriginBody, OriginError};
 
 /// How long a slow response is left unread while another one is asked for.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Equal bytes that show two responses to be the same, although they have no validator and their fields differ.
+const MIN_COMPARED_BYTES: u64 = 1024;
 
-/// A body, or a range of it, as the origin sends it. It resumes if the response breaks off and has a safe validator.
+/// A body, or a range of it, as the origin sends it.
+///
+/// It resumes if the response breaks off and a validator or a checksum can tell that another one continues it. If it is a whole body
+/// with a promised digest, its last bytes come only if that is right. Reading is not cancel-safe.
 pub(crate) struct OriginStream {
-    pub(crate) fallback: Fallback,
+    pub(crate) bodies: Arc<BodyService>,
+    request: Arc<ProxyRequest>,
+    /// `None`: the response cannot be asked for again.
+    fallback: Option<Fallback>,
+    /// Whether its bytes are for the store, and so for all clients.
+    is_shared: bool,
     body: BodyReader,
     /// The member that sends `body`.
     owner: Option<u64>,
-    /// The offset of the next byte in the whole body.
-    at: u64,
-    /// The offset behind the last byte, if that is known.
-    end: Option<u64>,
-    /// Bytes at the start of `body` that lie before `at`.
+    progress: BodyProgress,
+    /// Bytes at the start of `body` that lie before the next one.
     skip: u64,
+    /// Has hashed all bytes so far. `None`: no digest is promised for them, or it was right.
+    hasher: Option<Box<Hasher>>,
     /// Notified if the response is so slow that another one should take its place.
     repeat: Option<Arc<Notify>>,
 }
 
 impl OriginStream {
-    /// The bytes from `at`, with which the response begins, up to `end`.
-    pub(crate) fn new(
-        fallback: Fallback,
-        response: OriginResponse,
-        at: u64,
-        end: Option<u64>,
+    fn new(
+        (bodies, request): (Arc<BodyService>, Arc<ProxyRequest>),
+        body: BodyReader,
+        progress: BodyProgress,
     ) -> Self {
-        let (body, owner) = (BodyReader::new(response.body), response.owner);
-        Self { fallback, body, owner, at, end, skip: 0, repeat: None }
+        Self {
+            bodies,
+            request,
+            fallback: None,
+            is_shared: false,
+            body,
+            owner: None,
+            progress,
+            skip: 0,
+            hasher: None,
+            repeat: None,
+        }
+    }
+
+    /// A whole body for the store.
+    pub(crate) fn whole(fallback: Fallback, response: OriginResponse) -> Self {
+        let (hasher, end) = (fallback.hasher(), fallback.complete_len().unwrap_or(u64::MAX));
+        Self { hasher, ..Self::slices(fallback, response, 0..end) }
+    }
+
+    /// Bytes for the store, with the first of which the response begins. Their fill checks the digest.
+    pub(crate) fn slices(fallback: Fallback, response: OriginResponse, bytes: Range<u64>) -> Self {
+        let from = (fallback.bodies.clone(), fallback.request.clone());
+        let stream = Self::new(from, BodyReader::new(response.body), BodyProgress::new(bytes));
+        Self { fallback: Some(fallback), is_shared: true, owner: response.owner, ..stream }
+    }
+
+    /// A response that is for one client alone.
+    pub(crate) fn passing(
+        bodies: &Arc<BodyService>,
+        request: &Arc<ProxyRequest>,
+        head: &response::Parts,
+        times: Times,
+        body: OriginBody,
+        owner: Option<u64>,
+    ) -> Self {
+        let (fields, own_len) = (&head.headers, body.size_hint().exact());
+        let part = fields.get(CONTENT_RANGE).filter(|_| head.status == StatusCode::PARTIAL_CONTENT);
+        let part = part.and_then(|range| ContentRange::parse(range.as_bytes()));
+        let start = part.map_or(0, |part| part.bytes().start);
+        let end =
+            own_len.map(|len| start.saturating_add(len)).or(part.map(|part| part.bytes().end));
+        let progress = BodyProgress::new(start..end.unwrap_or(u64::MAX));
+        let from = (bodies.clone(), request.clone());
+        let mut stream = Self { owner, ..Self::new(from, BodyReader::framed(body), progress) };
+        if part.map_or(head.status == StatusCode::OK, |part| part.is_complete()) {
+            stream.hasher = request.hasher(fields, end);
+        }
+        let is_file = request.method == Method::GET
+            && (head.status == StatusCode::OK || part.is_some())
+            && head.extensions.get::<HadBody>().is_none()
+            && (owner.is_some() || fields.contains_key(ETAG) || fields.contains_key(LAST_MODIFIED));
+        if !is_file {
+            return stream;
+        }
+        let version = Stored::restore(
+            request.policy(),
+            StatusCode::OK,
+            fields.clone(),
+            request.sent(),
+            times,
+        );
+        if !version.has_safe_validator() {
+            // The failure of a member must not cut what the origin would have delivered, so only a relayed body is worth a checksum.
+            if owner.is_none() {
+                return stream;
+            }
+            stream.progress.keep_checksum();
+        }
+        let len = part.map_or(own_len, |part| Some(part.complete_len()));
+        Self { fallback: Some(Fallback::new(bodies, request, Arc::new(version), len)), ..stream }
+    }
+
+    /// The rest of what a client has begun to read elsewhere. With a `hasher`, the origin's body is hashed from its start.
+    pub(crate) async fn taking_over(
+        fallback: Fallback,
+        progress: BodyProgress,
+        hasher: Option<Box<Hasher>>,
+        on_outage: OnOutage,
+    ) -> Result<Self, OriginError> {
+        let from = (fallback.bodies.clone(), fallback.request.clone());
+        let stream = Self::new(from, BodyReader::framed(OriginBody::empty()), progress);
+        let mut stream = Self { fallback: Some(fallback), ..stream };
+        stream.resume(hasher, on_outage).await?;
+        Ok(stream)
     }
 
     /// Leaves out the bytes before this offset.
     pub(crate) fn skip_to(&mut self, offset: u64) {
-        self.skip += offset.saturating_sub(self.at);
-        self.at = self.at.max(offset);
+        let skipped = offset.saturating_sub(self.progress.rest.start);
+        self.skip += skipped;
+        self.progress.rest.start += skipped;
     }
 
     pub(crate) fn repeat_on(&mut self, signal: Arc<Notify>) {
@@ -55,19 +159,60 @@ impl OriginStream {
 
     /// Whether it is known to have no more bytes. If not, it may still end without any.
     pub(crate) fn is_at_end(&self) -> bool {
-        match self.end.or(self.fallback.complete_len()) {
-            Some(end) => self.at >= end,
-            None => self.skip == 0 && self.body.is_at_end(),
+        if self.progress.has_known_end() {
+            self.progress.left() == 0
+        } else {
+            self.hasher.is_none() && self.body.is_at_end()
         }
     }
 
     /// Reads the next bytes into `room`, which must not be empty, and returns their number. Zero means that the body is complete.
     pub(crate) async fn read(&mut self, room: &mut [u8]) -> Result<usize, OriginError> {
-        loop {
-            let most = if self.skip > 0 { self.skip } else { u64::MAX };
-            let most = usize::try_from(most).unwrap_or(usize::MAX).min(room.len());
-            let Self { fallback, body, owner, repeat, .. } = self;
-            let reading = poll_fn(|cx| body.poll_read(cx, &mut room[..most]));
+        let read = self.pull(|body, cx, most| {
+            let most = usize::try_from(most).map_or(room.len(), |most| most.min(room.len()));
+            body.poll_read(cx, &mut room[..most]).map_ok(|read| (read > 0).then_some(read))
+        });
+        let read = read.await?.unwrap_or(0);
+        self.accept(&room[..read]).await?;
+        Ok(read)
+    }
+
+    /// The next bytes in the buffer that they have arrived in, or `None` at the end.
+    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, OriginError> {
+        let bytes = self.pull(BodyReader::poll_chunk).await?;
+        self.accept(bytes.as_deref().unwrap_or_default()).await?;
+        Ok(bytes)
+    }
+
+    /// Counts and hashes bytes before they are passed on. Fails if they end a body that does not have its digest.
+    async fn accept(&mut self, bytes: &[u8]) -> Result<(), OriginError> {
+        self.progress.advance(bytes);
+        let Some(hasher) = &mut self.hasher else { return Ok(()) };
+        hasher.update(bytes);
+        if !self.progress.has_known_end() {
+            // Only the next bytes tell that these are not the last.
+            Box::pin(self.pull(|body, cx, _| body.poll_peek(cx))).await?;
+        }
+        match self.hasher.take_if(|_| self.progress.left() == 0) {
+            Some(hasher) => self.bodies.verify(&self.request, &hasher),
+            None => Ok(()),
+        }
+    }
+
+    /// Polls the response for at most so many bytes, and goes on with another one if it fails. `None`: the body is complete.
+    async fn pull<T>(
+        &mut self,
+        mut poll: impl FnMut(&mut BodyReader, &mut Context<'_>, u64) -> Polled<T>,
+    ) -> Result<Option<T>, OriginError> {
+        while self.progress.left() > 0 {
+            let Self { bodies, request, body, owner, progress, skip, repeat, .. } = self;
+            let reading = poll_fn(|cx| {
+                while *skip > 0 {
+                    *skip -=
+                        ready!(body.poll_chunk(cx, *skip))?.ok_or_else(too_short)?.len() as u64;
+                }
+                poll(body, cx, progress.left())
+            });
             let is_slow = async {
                 match repeat {
                     Some(signal) => signal.notified().await,
@@ -76,54 +221,114 @@ impl OriginStream {
             };
             let read = tokio::select! {
                 biased;
-                read = fallback.bodies.origins.while_owner(&fallback.request, *owner, reading) => Some(read),
+                read = bodies.origins.while_owner(request, *owner, reading) => Some(read),
                 () = is_slow => None,
             };
-            let is_short =
-                self.end.or(self.fallback.complete_len()).is_some_and(|end| self.at < end);
+            // Boxed, as are all rare steps, so that each response does not carry their state.
             match read {
+                Some(Ok(Some(next))) => return Ok(Some(next)),
+                Some(Ok(None)) if !self.progress.has_known_end() => {
+                    self.progress.rest.end = self.progress.rest.start;
+                }
+                Some(Ok(None)) => Box::pin(self.recover(too_short())).await?,
+                Some(Err(error)) => Box::pin(self.recover(error)).await?,
                 None => Box::pin(self.replace_response()).await,
-                Some(Ok(0)) if is_short || self.skip > 0 => {
-                    let error =
-                        OriginError::Broken("it sent a shorter range than it was asked for".into());
-                    Box::pin(self.resume(error)).await?;
-                }
-                Some(Ok(read)) if self.skip > 0 => self.skip -= read as u64,
-                Some(Ok(read)) => {
-                    self.at += read as u64;
-                    return Ok(read);
-                }
-                Some(Err(error)) => Box::pin(self.resume(error)).await?,
             }
         }
+        Ok(None)
     }
 
-    async fn resume(&mut self, error: OriginError) -> Result<(), OriginError> {
-        tracing::debug!(key = self.fallback.request.key(), %error, at = self.at, "a response broke off");
-        if error.is_final() || !self.fallback.head.has_safe_validator() {
+    async fn recover(&mut self, error: OriginError) -> Result<(), OriginError> {
+        let (key, at) = (self.request.key(), self.progress.rest.start);
+        tracing::debug!(key, %error, at, "a response broke off");
+        if error.is_final() {
             return Err(error);
         }
-        let missing = self.at..self.end.unwrap_or(u64::MAX);
-        let Continuation { body, start, is_shareable, .. } =
-            self.fallback.resume(missing, self.at, true).await?;
-        if !is_shareable {
-            return Err(error);
+        // That no response continues it says less than why it broke off.
+        self.resume(None, OnOutage::Wait)
+            .await
+            .map_err(|new| if new.is_final() { new } else { error })
+    }
+
+    /// Goes on with a new response, once that has reached the same byte of the same version. A `hasher` takes the place of its own.
+    async fn resume(
+        &mut self,
+        hasher: Option<Box<Hasher>>,
+        on_outage: OnOutage,
+    ) -> Result<(), OriginError> {
+        let fallback = self.fallback.as_mut().ok_or(OriginError::Replaced)?;
+        let BodyProgress { start: first, rest, checksum } = &mut self.progress;
+        let from = match (fallback.head.has_safe_validator(), &checksum) {
+            _ if hasher.is_some() => *first,
+            (true, _) => rest.start,
+            (false, Some(_)) => *first,
+            (false, None) => return Err(OriginError::Replaced),
+        };
+        // The fallback limits the attempts at one offset.
+        loop {
+            let Continuation { body, start, is_shareable, has_same_head } =
+                fallback.resume(from..rest.end, rest.start, on_outage).await?;
+            // The client has the old head, which must not get the body of another version.
+            let may_differ = !has_same_head && rest.start - from < MIN_COMPARED_BYTES;
+            if may_differ || self.is_shared && !is_shareable {
+                return Err(OriginError::Replaced);
+            }
+            let mut body =
+                if self.is_shared { BodyReader::new(body) } else { BodyReader::framed(body) };
+            let (mut hasher, mut repeated) = (hasher.clone(), new_checksum());
+            let compare = |bytes: &[u8]| {
+                repeated.update(bytes);
+                if let Some(hasher) = &mut hasher {
+                    hasher.update(bytes);
+                }
+            };
+            if !consume(&mut body, from - start, |_| {}).await
+                || !consume(&mut body, rest.start - from, compare).await
+            {
+                continue;
+            }
+            // Without a checksum, the client's bytes came from a body that was verified.
+            if from < rest.start
+                && checksum.as_ref().is_some_and(|own| own.finalize() != repeated.finalize())
+            {
+                return Err(OriginError::Replaced);
+            }
+            rest.end = rest.end.min(fallback.complete_len().unwrap_or(u64::MAX));
+            self.hasher = hasher.or(self.hasher.take());
+            (self.body, self.owner, self.skip) = (body, None, 0);
+            return Ok(());
         }
-        (self.body, self.owner, self.skip) = (BodyReader::new(body), None, self.at - start);
-        Ok(())
     }
 
     /// Asks once for the rest. The slow response stays unless the new one continues it.
     async fn replace_response(&mut self) {
-        let (fallback, rest) = (&self.fallback, self.at..self.end.unwrap_or(u64::MAX));
-        if let Ok(Ok(response)) =
-            timeout(REPLACEMENT_TIMEOUT, fallback.ask_for(&rest, Via::Owner)).await
+        let rest = &self.progress.rest;
+        if let Some(fallback) = &self.fallback
+            && let Ok(Ok(response)) =
+                timeout(REPLACEMENT_TIMEOUT, fallback.ask_for(rest, Via::Owner)).await
             && response.head.status == StatusCode::PARTIAL_CONTENT
-            && fallback.bytes_in(&response).is_some_and(|bytes| bytes.start == self.at)
-            && response.may_extend(&fallback.request, &fallback.head)
+            && fallback.bytes_in(&response).is_some_and(|bytes| bytes.start == rest.start)
+            && response.may_extend(&self.request, &fallback.head)
         {
             (self.body, self.owner, self.skip) =
                 (BodyReader::new(response.body), response.owner, 0);
         }
     }
+}
+
+/// What a body has next. `None`: it has ended.
+type Polled<T> = Poll<Result<Option<T>, OriginError>>;
+
+/// Shows the next `len` bytes of a body to `each`. Returns whether it had as many.
+async fn consume(body: &mut BodyReader, mut len: u64, mut each: impl FnMut(&[u8])) -> bool {
+    while len > 0 {
+        let Ok(Some(bytes)) = poll_fn(|cx| body.poll_chunk(cx, len)).await else { return false };
+        each(&bytes);
+        len -= bytes.len() as u64;
+    }
+    true
+}
+
+fn too_short() -> OriginError {
+    OriginError::Broken("it sent a shorter range than it was asked for".into())
 }

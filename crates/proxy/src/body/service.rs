@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use parking_lot::Mutex;
+use straightway_mirrors::Hasher;
 
 use crate::origin::service::OriginService;
 use crate::reason::refusals::Refusals;
@@ -70,8 +71,15 @@ impl BodyService {
         }
     }
 
-    /// Logs and counts that the body for a request does not have its digest.
-    pub(crate) fn note_wrong_digest(&self, request: &ProxyRequest) -> OriginError {
+    /// The verdict on the body for a request, of which `hasher` has had all bytes. A wrong one is logged and counted.
+    pub(crate) fn verify(
+        &self,
+        request: &ProxyRequest,
+        hasher: &Hasher,
+    ) -> Result<(), OriginError> {
+        if hasher.matches() {
+            return Ok(());
+        }
         tracing::error!(
             url = &*request.logged_url(),
             "a file does not have the digest that the origin promises; it is not stored, and its downloads are cut"
@@ -80,7 +88,7 @@ impl BodyService {
         for name in request.names_of_body() {
             self.hints.note(&name, UrlHint::WrongDigest);
         }
-        OriginError::WrongDigest
+        Err(OriginError::WrongDigest)
     }
 
     /// The number of bodies that did not have the digest which their origin promised.

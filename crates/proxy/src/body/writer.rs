@@ -10,7 +10,6 @@ use futures_util::FutureExt as _;
 use straightway_arrival::{Arrival, Publisher, Sink, Unfilled, Upstream, fill};
 use straightway_buffer::{AppendBuffer, BufferError};
 use straightway_cache::{CacheError, Following};
-use straightway_mirrors::Hasher;
 use thiserror::Error;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::task::JoinHandle;
@@ -107,15 +106,12 @@ impl BodyWriter {
     pub(crate) fn start(self, response: OriginResponse, is_for_client: bool) {
         self.guard.publish(FetchState::Arriving(self.shared.clone()));
         let is_short = self.shared.len.is_some_and(|len| len <= UNIT_BYTES);
-        let (Fallback { bodies, request, head, .. }, len) = (&self.fallback, self.shared.len);
+        let (Fallback { bodies, request, .. }, len) = (&self.fallback, self.shared.len);
         let mut limit = bodies.max_object(request, len);
         if len.is_none() && !response.body.has_certain_end() {
             limit = limit.min(MAX_UNCERTAIN_BYTES);
         }
-        let hasher = request.hasher(head.headers(), len);
-        let stream =
-            OriginStream::new(Fallback::new(bodies, request, head.clone(), len), response, 0, len);
-        let transfer = Transfer { hasher, ..Transfer::new(stream, len) };
+        let transfer = Transfer::new(OriginStream::whole(self.fallback.clone(), response), len);
         let mut run = boxed::in_place(|| self.run(transfer, limit, is_for_client));
         // A short body mostly comes with its head. If it is taken at once, the client gets both in one write.
         if !is_short || run.as_mut().now_or_never().is_none() {
@@ -252,25 +248,13 @@ struct Transfer {
     read: u64,
     /// The buffer that is partly filled.
     buffer: Option<AppendBuffer>,
-    /// Of the bytes so far, if they are a whole body with a promised digest.
-    hasher: Option<Box<Hasher>>,
-    /// The last read of a body that is hashed and has no length. Only the next read tells whether it ends the body.
-    withheld: Option<Received>,
     /// Takes the stream behind a slice.
     rest: Option<oneshot::Sender<OriginStream>>,
 }
 
 impl Transfer {
     fn new(stream: OriginStream, left: Option<u64>) -> Self {
-        Self {
-            stream: Some(stream),
-            left,
-            read: 0,
-            buffer: None,
-            hasher: None,
-            withheld: None,
-            rest: None,
-        }
+        Self { stream: Some(stream), left, read: 0, buffer: None, rest: None }
     }
 
     /// Reads into the current buffer or a new one.
@@ -284,13 +268,7 @@ impl Transfer {
                     tokio::task::yield_now().await;
                 }
                 none.insert(
-                    stream
-                        .fallback
-                        .bodies
-                        .store
-                        .receive_buffer(self.left)
-                        .map_err(no_buffer)?
-                        .into(),
+                    stream.bodies.store.receive_buffer(self.left).map_err(no_buffer)?.into(),
                 )
             }
         };
@@ -316,39 +294,17 @@ fn no_buffer(error: BufferError) -> OriginError {
 
 impl Upstream<Received> for Transfer {
     type Error = OriginError;
+    /// The stream checks it.
     const HAS_DIGEST: bool = false;
 
-    /// The last bytes of a body with a digest are only passed on if that is right.
     async fn next(&mut self, _at: u64) -> Result<Option<Received>, OriginError> {
-        loop {
-            let received = self.read().await?;
-            let (Some(hasher), Some(stream)) = (&mut self.hasher, &self.stream) else {
-                if received.is_none()
-                    && let Some((rest, stream)) = self.rest.take().zip(self.stream.take())
-                {
-                    drop(rest.send(stream));
-                }
-                return Ok(received);
-            };
-            if let Some(received) = &received {
-                hasher.update(&received.buffer[received.from..]);
-            }
-            if received.is_none() || self.left == Some(0) {
-                if !hasher.matches() {
-                    return Err(stream.fallback.bodies.note_wrong_digest(&stream.fallback.request));
-                }
-                (self.hasher, self.left) = (None, Some(0));
-                return Ok(received.or(self.withheld.take()));
-            }
-            let certain = if self.left.is_some() {
-                received
-            } else {
-                std::mem::replace(&mut self.withheld, received)
-            };
-            if certain.is_some() {
-                return Ok(certain);
-            }
+        let received = self.read().await?;
+        if received.is_none()
+            && let Some((rest, stream)) = self.rest.take().zip(self.stream.take())
+        {
+            drop(rest.send(stream));
         }
+        Ok(received)
     }
 }
 

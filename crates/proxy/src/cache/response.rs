@@ -11,6 +11,7 @@ use straightway_caching::{CACHE_STATUS, CacheStatus, Forward, Stored, Timestamp}
 
 use crate::body::delivery::reader::DeliveryReader;
 use crate::body::delivery::stream::Delivery;
+use crate::body::origin_stream::OriginStream;
 use crate::body::service::BodyService;
 use crate::origin::response::OriginResponse;
 use crate::reason::Reason;
@@ -146,8 +147,8 @@ impl ProxyResponse {
             ProxyBody::Empty
         } else {
             let len = body.size_hint().exact();
-            ProxyBody::Stream(Delivery::new(
-                DeliveryReader::passing(bodies, request, &head, times, body, owner),
+            ProxyBody::Stream(Delivery::passing(
+                OriginStream::passing(bodies, request, &head, times, body, owner),
                 len,
             ))
         };

@@ -356,8 +356,8 @@ impl Ask<'_> {
     fn check_empty(&self, method: &Method, response: Response<OriginBody>) -> Answer {
         let is_empty = method == Method::GET && response.body().size_hint().exact() == Some(0);
         let hasher = is_empty.then(|| self.request.hasher(response.headers(), Some(0))).flatten();
-        if hasher.is_some_and(|hasher| !hasher.matches()) {
-            return Err(self.mirrors.cache.bodies.note_wrong_digest(self.request));
+        if let Some(hasher) = hasher {
+            self.mirrors.cache.bodies.verify(self.request, &hasher)?;
         }
         Ok(response)
     }

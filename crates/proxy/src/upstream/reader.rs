@@ -21,6 +21,8 @@ use crate::upstream::counters::OriginCounter;
 
 /// Shortest body that is read from the socket. Copying a shorter one costs less than giving the socket back to hyper.
 const MIN_DIRECT_BYTES: u64 = 64 * 1024;
+/// Most bytes in a chunk that is read from the socket.
+const CHUNK_BYTES: usize = 64 * 1024;
 
 /// The body of a response as a stream of bytes. Like [`OriginBody`], it ends with an error unless it is complete.
 pub(crate) struct BodyReader {
@@ -54,7 +56,7 @@ impl BodyReader {
         let Some(Unframed { mut read, len, socket, mut lease, stall, counter }) =
             body.take_socket(MIN_DIRECT_BYTES)
         else {
-            return Self { unread: VecDeque::new(), rest: Rest::Frames(body) };
+            return Self::framed(body);
         };
         let mut left = len;
         for bytes in &mut read {
@@ -70,6 +72,11 @@ impl BodyReader {
         let mut reader = Self { unread: read, rest: Rest::Socket(direct) };
         reader.release_if_complete();
         reader
+    }
+
+    /// Leaves the socket to hyper, for a caller that takes [chunks](Self::poll_chunk).
+    pub(crate) fn framed(body: OriginBody) -> Self {
+        Self { unread: VecDeque::new(), rest: Rest::Frames(body) }
     }
 
     /// Whether the body is known to have no more bytes. If not, it may still end without any.
@@ -108,6 +115,36 @@ impl BodyReader {
             self.unread.push_front(bytes);
         }
         Poll::Ready(Ok(copied))
+    }
+
+    /// The next bytes, at least one and at most `most`. `None`: the body is complete.
+    pub(crate) fn poll_chunk(
+        &mut self,
+        cx: &mut Context<'_>,
+        most: u64,
+    ) -> Poll<Result<Option<Bytes>, OriginError>> {
+        let mut bytes = match (self.unread.pop_front(), &mut self.rest) {
+            (Some(bytes), _) => bytes,
+            (None, Rest::Frames(body)) => ready!(poll_data(body, cx))?,
+            (None, _) => {
+                let mut room = vec![0; at_most(CHUNK_BYTES, most)];
+                let read = ready!(self.poll_read(cx, &mut room))?;
+                Bytes::from(room).slice(..read)
+            }
+        };
+        if bytes.len() as u64 > most {
+            self.unread.push_front(bytes.split_off(at_most(bytes.len(), most)));
+        }
+        Poll::Ready(Ok((!bytes.is_empty()).then_some(bytes)))
+    }
+
+    /// Waits for the next bytes, and leaves them unread. `None`: the body is complete.
+    pub(crate) fn poll_peek(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Option<()>, OriginError>> {
+        let bytes = ready!(self.poll_chunk(cx, u64::MAX))?;
+        Poll::Ready(Ok(bytes.map(|bytes| self.unread.push_front(bytes))))
     }
 
     /// Gives the connection to the next request once the socket has delivered the whole body.

@@ -76,7 +76,8 @@ fn private(node: &NodeState, parts: &Parts) -> Option<Problem> {
     let Err(problem) = authorize(node, &parts.headers, Act::Read(path)) else {
         let routes = node.proxied()?.routes.load();
         let route = routes.choose(proxied::host_of(&parts.uri, &parts.headers), path).ok()??;
-        return authorize_aliases(node, &parts.headers, &route.aliases(&parts.uri), Act::Read).err();
+        return authorize_aliases(node, &parts.headers, &route.aliases(&parts.uri), Act::Read)
+            .err();
     };
     let is_health = path == health::PATH
         && node.proxied().is_none_or(|origins| {

@@ -8,6 +8,7 @@ use futures_core::Stream;
 use futures_util::{StreamExt as _, stream};
 
 use super::reader::DeliveryReader;
+use crate::body::origin_stream::OriginStream;
 use crate::error::ProxyError;
 
 /// The bytes of a response for one client. It ends with an error unless it is complete.
@@ -19,6 +20,13 @@ pub struct Delivery {
 impl Delivery {
     pub(crate) fn new(reader: DeliveryReader, len: Option<u64>) -> Self {
         Self { bytes: Box::pin(read(reader)), len }
+    }
+
+    pub(crate) fn passing(origin: OriginStream, len: Option<u64>) -> Self {
+        let bytes = stream::try_unfold(Box::new(origin), |mut origin| async move {
+            Ok(origin.next().await?.map(|bytes| (bytes, origin)))
+        });
+        Self { bytes: Box::pin(bytes), len }
     }
 
     pub(crate) fn of(bytes: Bytes) -> Self {

@@ -5,7 +5,7 @@ use std::future::poll_fn;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use crc_fast::{CrcAlgorithm, Digest};
+use crc_fast::Digest;
 use http::HeaderMap;
 use straightway_arrival::Next;
 use straightway_buffer::Reason;
@@ -13,6 +13,7 @@ use straightway_cache::Object;
 use straightway_caching::Stored;
 use straightway_mirrors::Hasher;
 
+use crate::body::progress::new_checksum;
 use crate::body::service::BodyService;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{VERIFIED, parsed};
@@ -28,11 +29,6 @@ const STEP_BYTES: u64 = 1 << 20;
 
 /// The digest and the checksum of the bytes so far.
 type Sums = Box<(Hasher, Digest)>;
-
-/// The checksum by which two readers of a body know that they got the same bytes.
-pub(crate) fn new_checksum() -> Digest {
-    Digest::new(CrcAlgorithm::Crc64Nvme)
-}
 
 pub(super) fn is_promised(request: &ProxyRequest, body: &SlicedBody) -> bool {
     request.hasher(body.head.headers(), Some(body.len)).is_some()
@@ -68,14 +64,13 @@ pub(super) async fn check(
     fill: Arc<SliceFill>,
 ) {
     let verdict = match hash(&bodies, &request, &fill).await {
-        Some((sums, newest_ms)) if sums.0.matches() => {
+        Some((sums, newest_ms)) if bodies.verify(&request, &sums.0).is_ok() => {
             if let Some(newest_ms) = newest_ms.filter(|_| !fill.state.lock().has_unhashed_slice) {
                 record(&bodies, &request, &fill.body, newest_ms).await;
             }
             DigestCheck::Right(sums.1.finalize())
         }
         Some(_) => {
-            bodies.note_wrong_digest(&request);
             bodies.store.remove_sliced(&fill.body).await;
             DigestCheck::Wrong
         }

@@ -8,7 +8,6 @@ use straightway_cache::Object;
 use tokio::time::timeout;
 
 use super::digest;
-pub(crate) use super::digest::new_checksum;
 use super::interest::Enrolment;
 use crate::body::service::BodyService;
 use crate::request::ProxyRequest;

@@ -46,7 +46,7 @@ impl SliceJob {
 
     /// Receives one slice after the other from a response that has the whole body, for as long as the schedule says.
     pub(super) async fn stream(self, response: OriginResponse) {
-        let mut stream = OriginStream::new(self.fallback(), response, 0, Some(self.fill.body.len));
+        let mut stream = OriginStream::slices(self.fallback(), response, 0..self.fill.body.len);
         loop {
             let turn = self.fill.until(|state| {
                 Some(state.schedule.stream_turn()).filter(|turn| *turn != StreamTurn::Wait)
@@ -90,7 +90,7 @@ impl SliceJob {
             None => self.ask(index).await?,
         };
         if self.fill.change(|state| state.schedule.claim(index)) {
-            let stream = OriginStream::new(self.fallback(), response, bytes.start, Some(bytes.end));
+            let stream = OriginStream::slices(self.fallback(), response, bytes);
             self.receive(index, stream, Some(memory), true).await;
         }
         Ok(())

@@ -1,0 +1,48 @@
+//! [`BodyProgress`]: how far a reader has come in a body.
+use std::ops::Range;
+
+use crc_fast::{CrcAlgorithm, Digest};
+
+/// The checksum by which two readers of a body know that they got the same bytes.
+pub(crate) fn new_checksum() -> Digest {
+    Digest::new(CrcAlgorithm::Crc64Nvme)
+}
+
+/// A reader's place in a range of a body. All offsets count from the start of the whole body.
+#[derive(Clone)]
+pub(crate) struct BodyProgress {
+    /// The offset of the reader's first byte.
+    pub(crate) start: u64,
+    /// The bytes that are still to be read. Ends with [`u64::MAX`] if the length is unknown.
+    pub(crate) rest: Range<u64>,
+    /// Of all bytes so far, if no validator can tell whether another response of the origin continues them.
+    pub(crate) checksum: Option<Box<Digest>>,
+}
+
+impl BodyProgress {
+    pub(crate) fn new(range: Range<u64>) -> Self {
+        Self { start: range.start, rest: range, checksum: None }
+    }
+
+    /// To be called before the first byte.
+    pub(crate) fn keep_checksum(&mut self) {
+        self.checksum = Some(Box::new(new_checksum()));
+    }
+
+    /// Notes that the reader has got these bytes.
+    pub(crate) fn advance(&mut self, bytes: &[u8]) {
+        self.rest.start += bytes.len() as u64;
+        if let Some(checksum) = &mut self.checksum {
+            checksum.update(bytes);
+        }
+    }
+
+    /// The most bytes that may still come.
+    pub(crate) fn left(&self) -> u64 {
+        self.rest.end.saturating_sub(self.rest.start)
+    }
+
+    pub(crate) fn has_known_end(&self) -> bool {
+        self.rest.end != u64::MAX
+    }
+}
