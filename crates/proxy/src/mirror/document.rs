@@ -71,7 +71,7 @@ fn link_map(request: &ProxyRequest, rewrite: Rewrite, url: Uri) -> LinkMap {
     }
     Box::new(move |link| {
         let fragment = link.find('#').map_or("", |at| &link[at..]);
-        let path = route.path_for(&resolve_reference(&url, link.as_bytes())?)?;
+        let path = route.path_for_client(&resolve_reference(&url, link.as_bytes())?)?;
         Some(format!("{node}{path}{fragment}"))
     })
 }

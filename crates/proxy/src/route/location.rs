@@ -20,7 +20,7 @@ impl Route {
         let (url, fragment) = text.split_at(text.find('#').unwrap_or(text.len()));
         if self.settings.mirror.is_some() {
             let url = resolve_reference(&sent.key.parse().ok()?, url.as_bytes())?;
-            return format!("{}{fragment}", self.path_for(&url)?).try_into().ok();
+            return format!("{}{fragment}", self.path_for_client(&url)?).try_into().ok();
         }
         let url: Uri = url.parse().ok()?;
         let (scheme, named) = (url.scheme()?, url.authority()?);

@@ -5,6 +5,7 @@
 mod address;
 mod aliases;
 mod allow;
+mod bypass;
 mod hosts;
 mod location;
 mod mirror;
@@ -99,6 +100,8 @@ pub struct Route {
     places: Vec<Place>,
     /// How the keys begin: with scheme, origin and host, but without the host if that is the client's.
     key_start: String,
+    /// The servers to which the log has said that clients are sent past the node.
+    bypassed: parking_lot::Mutex<Vec<String>>,
 }
 
 /// The host and path that replace the client's in requests to an origin.
@@ -229,7 +232,16 @@ impl Route {
         };
         let readings = reading::all(&settings.path).map(|read| read.path).collect();
         let (name, id) = (name_of(&settings).into(), RouteId::OTHER);
-        Self { settings, name, id, routes: 0, readings, places, key_start }
+        Self {
+            settings,
+            name,
+            id,
+            routes: 0,
+            readings,
+            places,
+            key_start,
+            bypassed: parking_lot::Mutex::default(),
+        }
     }
 
     /// The number of its name.

@@ -1,0 +1,30 @@
+//! The warning for links and redirects that send a mirror's clients past the node.
+use http::Uri;
+
+use super::{Reach, Route};
+
+/// Most servers that the log names for one route.
+const MAX_WARNINGS: usize = 32;
+
+impl Route {
+    /// As [`Self::path_for`], for a URL that clients will follow. The log names each server once that they would ask themselves.
+    pub(crate) fn path_for_client(&self, url: &Uri) -> Option<String> {
+        let path = self.path_for(url);
+        if path.is_none()
+            && let Some((scheme @ ("http" | "https"), authority)) =
+                url.scheme_str().zip(url.authority())
+            && matches!(self.settings.reach(url), None | Some(Reach::Public))
+        {
+            let host = authority.as_str().rsplit('@').next().unwrap_or_default();
+            let (server, mut named) = (format!("{scheme}://{host}"), self.bypassed.lock());
+            if named.len() < MAX_WARNINGS && !named.contains(&server) {
+                tracing::warn!(
+                    route = &**self.name(),
+                    "the origin sends clients past the node to {server}; add it to allow_hosts if the node should serve its files"
+                );
+                named.push(server);
+            }
+        }
+        path
+    }
+}
