@@ -24,6 +24,7 @@ use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
 use crate::origin::response::OriginResponse;
 use crate::origin::service::Via;
+use crate::origin::verdict::{AnswerVerdict, may_be_about_signature};
 use crate::reason::Reason;
 use crate::reason::served::Served;
 use crate::request::ProxyRequest;
@@ -51,6 +52,8 @@ pub(crate) struct OriginFetch {
     blamed: Option<UrlHint>,
     /// Why the response was not stored after which the request is repeated.
     refused: Option<Reason>,
+    /// What the last answer means for the stale response.
+    verdict: AnswerVerdict,
     pub(crate) extensions: Extensions,
     /// Whether the client has waited for another one in vain.
     pub(crate) has_waited: bool,
@@ -88,6 +91,7 @@ impl OriginFetch {
             is_for_client: true,
             blamed: None,
             refused: None,
+            verdict: AnswerVerdict::Unrelated,
             extensions: Extensions::new(),
             has_waited: false,
             owner: OwnerRole::Supplies,
@@ -123,7 +127,12 @@ impl OriginFetch {
             let via =
                 if is_shared && self.owner != OwnerRole::Failed { Via::Owner } else { Via::Origin };
             let answer = self.cache.bodies.origins.send(&self.request, outgoing, via).await;
-            if self.request.loses_access(answer.as_ref().map(|response| response.head.status)) {
+            let head = answer.as_ref().map(|own| (own.head.status, &own.head.extensions));
+            self.verdict = AnswerVerdict::of(&self.request, head);
+            // A stored refusal opens nothing.
+            if self.verdict == AnswerVerdict::Refusal
+                && self.stale.as_ref().is_none_or(|own| own.head.status() != StatusCode::FORBIDDEN)
+            {
                 self.cache.invalidate_stale(&self.request).await;
             }
             let step = match answer {
@@ -176,7 +185,7 @@ impl OriginFetch {
     /// Decides what a response means for the stale one.
     async fn examine(&mut self, response: OriginResponse) -> FetchStep {
         let (request, status) = (self.request.clone(), response.head.status);
-        if let Some(step) = self.serve_stale(Failure::Status(status), None) {
+        if let Some(step) = self.serve_stale(None) {
             return step;
         }
         if let Some(plan) =
@@ -204,7 +213,10 @@ impl OriginFetch {
                 let stale = stale.clone();
                 Box::pin(self.revalidated(stale, response)).await
             }
-            Outcome::Replaced => self.store(response).await,
+            // The answer of a backup must not hide the file once its origin is back.
+            Outcome::Replaced if self.verdict != AnswerVerdict::Outage(Failure::Unreachable) => {
+                self.store(response).await
+            }
             Outcome::Repeat if self.plan.revalidates() => {
                 FetchStep::Repeat(self.plan.without_revalidation())
             }
@@ -421,15 +433,11 @@ impl OriginFetch {
         }
     }
 
-    /// Removes the stale response, which the origin no longer sends. A response to credentials says nothing about other clients.
+    /// Removes the stale response if the origin no longer sends it.
     async fn remove_stale(&mut self, status: StatusCode) {
-        let is_about_request =
-            matches!(status.as_u16(), 304 | 412 | 416) || status.is_server_error();
         let is_comparable = self.plan.revalidates() || status != StatusCode::PARTIAL_CONTENT;
-        let is_personal = self.request.head().has_credentials()
-            && (!status.is_success() || self.request.method != Method::HEAD);
-        let is_of_all = !is_about_request && !is_personal && !self.may_be_about_signature(status);
-        if is_of_all && is_comparable && self.stale.take().is_some() {
+        if self.verdict == AnswerVerdict::Successor && is_comparable && self.stale.take().is_some()
+        {
             self.cache.invalidate_stale(&self.request).await;
         }
     }
@@ -460,7 +468,7 @@ impl OriginFetch {
     /// No response has come.
     fn failed(&mut self, error: OriginError) -> Result<FetchStep, ProxyError> {
         let error = Arc::new(error);
-        if let Some(step) = self.serve_stale(Failure::Unreachable, Some(&error)) {
+        if let Some(step) = self.serve_stale(Some(&error)) {
             tracing::debug!(key = self.request.key(), %error, "a stale response is served");
             return Ok(step);
         }
@@ -476,12 +484,9 @@ impl OriginFetch {
     }
 
     /// Lets the stale response stand in for an origin that has failed, if that is allowed.
-    fn serve_stale(&self, how: Failure, error: Option<&Arc<OriginError>>) -> Option<FetchStep> {
-        let stale = self
-            .stale
-            .as_ref()
-            .filter(|_| !error.is_some_and(|error| self.request.is_refused_by(error)));
-        let grant = Grant::on_error(stale?, &self.request, how)?;
+    fn serve_stale(&self, error: Option<&Arc<OriginError>>) -> Option<FetchStep> {
+        let AnswerVerdict::Outage(how) = self.verdict else { return None };
+        let grant = Grant::on_error(self.stale.as_ref()?, &self.request, how)?;
         self.note_outage(how, error.map(Arc::as_ref));
         self.publish(FetchState::Failed(how, error.cloned()));
         let result = CacheResult::origin_error(grant.head(), now());
@@ -498,16 +503,10 @@ impl OriginFetch {
     fn note_unshared(&self, status: StatusCode) {
         if !matches!(status.as_u16(), 304 | 412 | 416)
             && self.request.method == Method::GET
-            && !self.may_be_about_signature(status)
+            && !may_be_about_signature(&self.request, status)
         {
             self.cache.bodies.hints.note(self.request.key(), self.hit_for_pass());
         }
-    }
-
-    /// Whether the origin may refuse a signature that is not in the key, and so tells nothing about other clients.
-    fn may_be_about_signature(&self, status: StatusCode) -> bool {
-        !self.request.route.settings.unkeyed_query.is_empty()
-            && !matches!(status.as_u16(), 200..300 | 404 | 410)
     }
 
     fn hit_for_pass(&self) -> UrlHint {

@@ -17,6 +17,7 @@ use crate::cache::respond::respond;
 use crate::cache::response::{CacheResult, ProxyResponse};
 use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
+use crate::origin::verdict::AnswerVerdict;
 use crate::reason::Reason;
 use crate::reason::served::Served;
 use crate::request::ProxyRequest;
@@ -318,9 +319,10 @@ impl Miss {
                 return None;
             }
             FetchState::Failed(how, error) => {
-                let stale = stale.filter(|_| {
-                    !error.as_ref().is_some_and(|error| self.request.is_refused_by(error))
-                });
+                let is_refusal = |error: &Arc<OriginError>| {
+                    AnswerVerdict::of(&self.request, Err(error)) == AnswerVerdict::Refusal
+                };
+                let stale = stale.filter(|_| !error.as_ref().is_some_and(is_refusal));
                 if let Some(grant) =
                     stale.as_ref().and_then(|stale| Grant::on_error(stale, &self.request, how))
                 {

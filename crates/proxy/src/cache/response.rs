@@ -117,7 +117,7 @@ impl ProxyResponse {
         {
             *location = mapped;
         }
-        request.cookies.add_to(head.headers_mut());
+        request.own_fields.add_to(head.headers_mut());
         // After the entries of upstream caches.
         head.headers_mut().append(CACHE_STATUS, result.status.to_value(CACHE_NAME));
         Self { head, body, result }

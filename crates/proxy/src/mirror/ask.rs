@@ -3,45 +3,32 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use http::header::{
-    ACCEPT_ENCODING, ACCEPT_RANGES, AUTHORIZATION, CACHE_CONTROL, CONTENT_LENGTH, ETAG, HOST,
-    IF_NONE_MATCH, IF_RANGE, RANGE,
+    ACCEPT_ENCODING, ACCEPT_RANGES, CACHE_CONTROL, CONTENT_LENGTH, ETAG, IF_NONE_MATCH, IF_RANGE,
+    RANGE,
 };
-use http::{
-    Extensions, HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, request,
-};
+use http::{Extensions, HeaderMap, HeaderValue, Method, Response, StatusCode, request};
 use http_body::Body as _;
 use percent_encoding::percent_decode_str;
 use straightway_caching::resolve_reference;
 use straightway_mirrors::{Digest, Form, Preset};
 
 use super::index::{self, Unread};
-use super::{document, fields, keys};
+use super::send::{Destination, ServiceCall};
+use super::{document, fields, former, keys};
 use crate::mirror::service::MirrorService;
 use crate::request::mirrored::{BodyName, DIGEST, LENGTH, MirrorStep, Mirrored, WITNESS, set};
 use crate::request::{CONDITIONS, Origin, ProxyRequest};
-use crate::route::{Located, Target};
 use crate::upstream::fields::change_response;
-use crate::upstream::{
-    Followed, OriginBody, OriginClient, OriginError, TokenRequest, as_head, ask_for_first_byte,
-    drain, no_body,
-};
+use crate::upstream::{Followed, OriginBody, OriginError, StatusClass, advice_in};
 
 type Answer = Result<Response<OriginBody>, OriginError>;
 
 /// One request of the cache.
 struct Ask<'a> {
     mirrors: &'a Arc<MirrorService>,
-    client: &'a OriginClient,
     request: &'a ProxyRequest,
     mirrored: &'a Mirrored,
     preset: &'static dyn Preset,
-}
-
-/// Where a request goes.
-enum Destination {
-    /// To the route's origins.
-    Origin(Target),
-    Url(Uri),
 }
 
 impl Origin for MirrorService {
@@ -54,16 +41,20 @@ impl Origin for MirrorService {
             let Some((preset, mirrored)) = request.preset().zip(request.mirrored.as_deref()) else {
                 return Err(OriginError::Refused("the request is not a step of a mirror".into()));
             };
-            let client = self.cache.bodies.origins.client_for(request);
-            let ask = Ask { mirrors: &self, client, request, mirrored, preset };
+            let ask = Ask { mirrors: &self, request, mirrored, preset };
             let mut response = match ask.run(method, headers).await {
                 Ok(response) => response,
                 Err(Unread::Status(status)) => bare(status),
+                Err(Unread::Outage(status, advice)) => {
+                    let mut response = bare(status);
+                    response.headers_mut().extend(advice);
+                    response
+                }
                 Err(Unread::Error(error)) => return Err(error),
             };
             // The rules of caching serve a stale response only for some errors, and a mirror for all.
-            if response.status().is_server_error()
-                && !matches!(response.status().as_u16(), 502..=504)
+            if fields::is_outage(response.status())
+                && !matches!(response.status().as_u16(), 429 | 502..=504)
             {
                 *response.status_mut() = StatusCode::BAD_GATEWAY;
             }
@@ -88,15 +79,12 @@ impl Ask<'_> {
             return Ok(response);
         }
         self.prepare(&mut sent);
+        let call = ServiceCall::new(self.mirrors, self.request, self.mirrored);
         let destination = self.destination().await?;
-        let followed = if matches!(step, MirrorStep::Name) {
-            self.probe(&destination, sent).await
+        let followed = if matches!(step, MirrorStep::Name) || method == Method::HEAD {
+            call.probe(&destination, sent).await
         } else {
-            let ask = self.send(&destination, &method, sent.clone());
-            self.request
-                .redirect
-                .send(self.client, &self.request.route, (&method, &sent), ask)
-                .await
+            self.get(&call, &destination, &sent).await
         };
         let followed = followed.map_err(Unread::Error)?;
         let mut kept = fields::kept(&self.request.route, self.preset, self.mirrored, &followed);
@@ -106,6 +94,9 @@ impl Ask<'_> {
         }
         if matches!(step, MirrorStep::Name) && followed.response.status() == StatusCode::OK {
             self.fetch_moved(&kept, asked_tag.as_ref()).await?;
+            if asked_tag.is_some() {
+                former::carry(self.mirrors, self.request, self.mirrored, &mut kept).await;
+            }
         }
         let Followed { mut response, url, .. } = followed;
         *response.headers_mut() = kept;
@@ -138,7 +129,7 @@ impl Ask<'_> {
     }
 
     async fn destination(&self) -> Result<Destination, Unread> {
-        let (route, located) = (&self.request.route, &*self.mirrored.located);
+        let located = &*self.mirrored.located;
         if located.resource.is_located_by_index {
             let link = self.entry().await?.link.as_ref();
             let root = located.root.parse().unwrap_or_default();
@@ -149,12 +140,27 @@ impl Ask<'_> {
             let host = located.place.host.clone().unwrap_or_default();
             return Err(Unread::Error(OriginError::NotLinked(host)));
         }
-        let digest = self.mirrored.step.digest();
+        Ok(Destination::of(located))
+    }
+
+    /// Asks for a body by the path that has its digest, or else as the client did: some registries serve manifests only by tag.
+    async fn get(
+        &self,
+        call: &ServiceCall<'_>,
+        destination: &Destination,
+        sent: &HeaderMap,
+    ) -> Result<Followed, OriginError> {
+        let (located, digest) = (&*self.mirrored.located, self.mirrored.step.digest());
         let lasting =
             digest.and_then(|digest| self.preset.lasting_path(&located.place.path, digest));
-        let moved = lasting.and_then(|path| route.moved(located, path));
-        let Located { elsewhere, target, .. } = moved.as_ref().unwrap_or(located);
-        Ok(elsewhere.clone().map_or_else(|| Destination::Origin(target.clone()), Destination::Url))
+        let lasting = lasting.filter(|path| *path != located.place.path);
+        if let Some(moved) = lasting.and_then(|path| self.request.route.moved(located, path)) {
+            let followed = call.get(&Destination::of(&moved), sent).await?;
+            if !matches!(followed.response.status().as_u16(), 400..=405 | 410 | 500 | 501) {
+                return Ok(followed);
+            }
+        }
+        call.get(destination, sent).await
     }
 
     async fn entry(&self) -> Result<&straightway_mirrors::Entry, Unread> {
@@ -169,99 +175,18 @@ impl Ask<'_> {
         Ok(percent_decode_str(path.unwrap_or_default()).eq(percent_decode_str(asked)))
     }
 
-    /// Asks for the head alone.
-    async fn probe(
-        &self,
-        destination: &Destination,
-        mut sent: HeaderMap,
-    ) -> Result<Followed, OriginError> {
-        let followed = self.send(destination, &Method::HEAD, sent.clone()).await?;
-        let status = followed.response.status();
-        if !matches!(status, StatusCode::METHOD_NOT_ALLOWED | StatusCode::NOT_IMPLEMENTED) {
-            return Ok(followed);
-        }
-        ask_for_first_byte(&mut sent);
-        let mut followed = self.send(destination, &Method::GET, sent).await?;
-        followed.response = as_head(followed.response).await;
-        Ok(followed)
-    }
-
-    /// Logs in if the service wants that, and follows its redirects.
-    async fn send(
-        &self,
-        destination: &Destination,
-        method: &Method,
-        mut sent: HeaderMap,
-    ) -> Result<Followed, OriginError> {
-        let (route, located) = (&self.request.route, &self.mirrored.located);
-        let is_for_origin = match destination {
-            Destination::Origin(_) => true,
-            Destination::Url(url) => route.is_origin(url),
-        };
-        let credentials =
-            self.mirrored.credentials.as_ref().or(route.settings.credentials.as_ref());
-        let credentials = credentials.filter(|_| is_for_origin);
-        let login = located.resource.scope.as_deref().map(|scope| TokenRequest {
-            registry: &located.root,
-            scope,
-            credentials,
-        });
-        let first = login
-            .as_ref()
-            .map_or_else(|| credentials.cloned(), |login| self.mirrors.tokens.find(login));
-        sent.extend(first.map(|value| (AUTHORIZATION, value)));
-        let mut response = self.send_once(destination, method, sent.clone()).await?;
-        if let Some(login) = login.filter(|_| response.status() == StatusCode::UNAUTHORIZED) {
-            let (challenge, body) = response.into_parts();
-            drain(body).await;
-            response = match self
-                .mirrors
-                .tokens
-                .renew(self.client, route, &login, &challenge.headers)
-                .await?
-            {
-                Ok(value) => {
-                    sent.insert(AUTHORIZATION, value);
-                    self.send_once(destination, method, sent.clone()).await?
-                }
-                Err(status) => bare(status),
-            };
-        }
-        self.client.follow(route, method, sent, response).await
-    }
-
-    async fn send_once(
-        &self,
-        destination: &Destination,
-        method: &Method,
-        mut sent: HeaderMap,
-    ) -> Answer {
-        let route = &self.request.route;
-        match destination {
-            Destination::Url(url) => {
-                self.client.send_to(route, url, method.clone(), sent, true).await
-            }
-            Destination::Origin(target) => {
-                sent.insert(HOST, target.host.clone());
-                let mut request = Request::new(no_body());
-                (*request.method_mut(), *request.headers_mut()) = (method.clone(), sent);
-                *request.uri_mut() = target.path_and_query.clone().into();
-                self.client.send(route, request).await
-            }
-        }
-    }
-
     /// Decides what a successful response says about a file, and keeps a page from taking its place.
     async fn examine_file(&self, followed: &Followed, kept: &mut HeaderMap) -> Result<(), Unread> {
         let Mirrored { located, step, credentials, .. } = self.mirrored;
         let stated = followed.own_fields().find_map(|own| self.preset.promised_digest(own));
-        let is_page = stated.is_none() && fields::is_page(located, followed);
+        let relayed = fields::relayed_digest(self.preset, followed);
+        let is_page = stated.is_none() && relayed.is_none() && fields::is_page(located, followed);
         match step {
             // Without a tag, the client gets a response of its own.
             MirrorStep::Name if is_page => drop(kept.remove(ETAG)),
             // Without credentials, the name of a plain file only answers a `HEAD`.
             MirrorStep::Name if located.resource.form == Form::File && credentials.is_none() => {}
-            _ => self.identify(followed, stated, kept).await?,
+            _ => self.identify(followed, (stated, relayed), kept).await?,
         }
         // A file may have a wrong type. Its digest tells it from a page before it is stored.
         let is_verified = kept.contains_key(DIGEST) && followed.response.status() == StatusCode::OK;
@@ -271,18 +196,19 @@ impl Ask<'_> {
         Ok(())
     }
 
-    /// Adds the digest of a file to its fields. `stated` is the one in the origin's own messages. Fails with 409 if the file is not the
+    /// Adds the digest of a file to its fields. `stated` is the one in the origin's own messages, and `relayed` that of another server, which opens no stored body.
+    /// Fails with 409 if the file is not the
     /// one that its name stands for.
     async fn identify(
         &self,
         followed: &Followed,
-        stated: Option<Digest>,
+        (stated, relayed): (Option<Digest>, Option<Digest>),
         kept: &mut HeaderMap,
     ) -> Result<(), Unread> {
         let (message, in_path) =
             (followed.response.headers(), &self.mirrored.located.resource.digest);
         let is_name = matches!(self.mirrored.step, MirrorStep::Name);
-        let promised = in_path.clone().or_else(|| stated.clone());
+        let promised = in_path.clone().or_else(|| stated.clone()).or(relayed);
         if let MirrorStep::Body(name) = &self.mirrored.step {
             let is_other = match (&name.digest, promised) {
                 (Some(named), Some(promised)) => {
@@ -301,7 +227,9 @@ impl Ask<'_> {
             None => match self.entry().await {
                 Ok(entry) => entry.digest.clone(),
                 // The client may not read the index, so it is promised nothing.
-                Err(Unread::Status(StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)) => None,
+                Err(Unread::Status(status)) if StatusClass::of(status) == StatusClass::Denied => {
+                    None
+                }
                 // The file is delivered, but only stored once it can be verified.
                 Err(_) => {
                     fields::forbid_storing(kept);
@@ -347,9 +275,11 @@ impl Ask<'_> {
         let at = self.request.original.path_and_query.clone();
         let request =
             keys::request(self.mirrors, self.request, at, body, Method::GET, HeaderMap::new());
-        let status =
-            self.mirrors.cache.get(&Arc::new(request), Extensions::new).await?.head.status();
-        if fields::is_outage(status) { Err(Unread::Status(status)) } else { Ok(()) }
+        let head = self.mirrors.cache.get(&Arc::new(request), Extensions::new).await?.head;
+        if fields::is_outage(head.status()) {
+            return Err(Unread::Outage(head.status(), advice_in(head.headers())));
+        }
+        Ok(())
     }
 
     /// An empty body has no last byte that could be withheld.

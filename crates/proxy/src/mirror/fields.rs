@@ -2,19 +2,20 @@
 use std::time::Duration;
 
 use http::header::{
-    CACHE_CONTROL, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, ETAG, LAST_MODIFIED, LINK,
+    AGE, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, ETAG, LAST_MODIFIED, LINK,
+    WARNING,
 };
 use http::{HeaderMap, HeaderValue, StatusCode};
 use straightway_caching::{Policy, ResponseDirectives, resolve_reference};
-use straightway_mirrors::{Class, Form, Preset};
+use straightway_mirrors::{Class, Digest, Form, Preset};
 
 use super::keys::only;
-use crate::request::mirrored::{MirrorStep, Mirrored, set};
+use crate::request::mirrored::{MirrorStep, Mirrored, parsed, set};
 use crate::route::{Located, Route};
-use crate::upstream::{FOREVER, Followed};
+use crate::upstream::{FOREVER, Followed, StatusClass, advice_in};
 
 /// The fields that are kept of the last response. All others describe a server or a session.
-const OF_CONTENT: [&str; 9] = [
+const OF_CONTENT: [&str; 8] = [
     "accept-ranges",
     "content-disposition",
     "content-encoding",
@@ -23,14 +24,13 @@ const OF_CONTENT: [&str; 9] = [
     "content-type",
     "etag",
     "last-modified",
-    "retry-after",
 ];
 /// The fields that are kept of the origin's own messages, besides those of the preset.
 const OF_ORIGIN: [&str; 2] = ["link", "www-authenticate"];
 const TAGS: [&str; 3] = ["cache-tag", "surrogate-key", "xkey"];
 /// The fields of a body that names share. They tell nothing about the name that fetched it.
-const OF_SHARED_BODY: [&str; 6] =
-    ["accept-ranges", "content-encoding", "content-length", "content-range", "etag", "retry-after"];
+const OF_SHARED_BODY: [&str; 5] =
+    ["accept-ranges", "content-encoding", "content-length", "content-range", "etag"];
 
 /// The endings of files that are never text.
 const ARCHIVES: [&str; 16] = [
@@ -54,7 +54,11 @@ pub(super) fn kept(
     if is_multipart(status, last) {
         fields.extend(only(last, &["content-type"]));
     }
+    for message in followed.own_fields().chain(followed.other_fields()) {
+        fields.extend(advice_in(message));
+    }
     if is_shared {
+        fields.remove(WARNING);
         // So that a purge by tag removes it with its name.
         for message in followed.own_fields() {
             fields.extend(only(message, &TAGS));
@@ -62,8 +66,10 @@ pub(super) fn kept(
     } else {
         let own: Vec<_> = followed.own_fields().collect();
         let of_preset = preset.about().kept_headers;
-        fields.extend(only(last, of_preset));
         // The first message has the last word.
+        for message in followed.other_fields().collect::<Vec<_>>().into_iter().rev() {
+            fields.extend(only(message, of_preset));
+        }
         for message in own.into_iter().rev() {
             fields.extend(only(message, &[&OF_ORIGIN[..], &TAGS, of_preset].concat()));
         }
@@ -72,7 +78,9 @@ pub(super) fn kept(
         });
     }
     let policy = &route.settings.policy;
-    set_lifetime(&mut fields, policy, lifetime(policy, mirrored, followed));
+    let (lifetime, age) = lifetime(policy, mirrored, followed).unzip();
+    fields.extend(age.flatten().map(|age| (AGE, age.into())));
+    set_lifetime(&mut fields, policy, status, lifetime);
     fields
 }
 
@@ -87,11 +95,20 @@ pub(super) fn stale_seconds(policy: &Policy) -> u64 {
 }
 
 /// `None`: the response is not stored.
-fn set_lifetime(fields: &mut HeaderMap, policy: &Policy, lifetime: Option<Duration>) {
+fn set_lifetime(
+    fields: &mut HeaderMap,
+    policy: &Policy,
+    status: StatusCode,
+    lifetime: Option<Duration>,
+) {
+    let age = Duration::from_secs(parsed(fields, &AGE).unwrap_or_default());
     let directives = match lifetime {
         Some(FOREVER) => format!("max-age={}, immutable", FOREVER.as_secs()),
+        Some(_) if status == StatusCode::FORBIDDEN => {
+            format!("max-age=0, stale-while-revalidate=0, stale-if-error={}", stale_seconds(policy))
+        }
         // Without a validator, it would be stale on arrival and count as useless, although it serves in an outage.
-        Some(lifetime) if lifetime < SHORT => {
+        Some(lifetime) if lifetime.saturating_sub(age) < SHORT => {
             format!("max-age={}, stale-if-error={}", lifetime.as_secs(), stale_seconds(policy))
         }
         Some(lifetime) => format!("max-age={}", lifetime.as_secs()),
@@ -100,28 +117,49 @@ fn set_lifetime(fields: &mut HeaderMap, policy: &Policy, lifetime: Option<Durati
     set(fields, CACHE_CONTROL, directives);
 }
 
-fn lifetime(policy: &Policy, mirrored: &Mirrored, followed: &Followed) -> Option<Duration> {
+/// With the `Age` that counts against it.
+fn lifetime(
+    policy: &Policy,
+    mirrored: &Mirrored,
+    followed: &Followed,
+) -> Option<(Duration, Option<u64>)> {
     let (response, is_body) = (&followed.response, matches!(mirrored.step, MirrorStep::Body(_)));
-    match response.status() {
-        StatusCode::OK | StatusCode::PARTIAL_CONTENT | StatusCode::NOT_MODIFIED => {}
-        StatusCode::NOT_FOUND | StatusCode::GONE if !is_body => return policy.not_found_lifetime,
-        _ => return None,
-    }
+    let (status, resource) = (response.status(), &mirrored.located.resource);
     // A 304 does not say what it confirms, and an earlier version may have stored a login page.
-    let may_be_page =
-        response.status() == StatusCode::NOT_MODIFIED && !followed.redirects.is_empty();
+    let may_be_page = status == StatusCode::NOT_MODIFIED && !followed.redirects.is_empty();
     let stated = || {
-        let directives = ResponseDirectives::of(followed.own_fields().next()?, &[]);
-        directives.s_maxage.or(directives.max_age).filter(|stated| !stated.is_zero())
+        let first = followed.own_fields().next()?;
+        let directives = ResponseDirectives::of(first, &[]);
+        let stated = directives.s_maxage.or(directives.max_age).filter(|own| !own.is_zero())?;
+        Some((stated, parsed(first, &AGE)))
     };
-    match mirrored.located.resource.class {
-        _ if is_body => Some(FOREVER),
+    let chosen = match (status.as_u16(), resource.class) {
+        (200 | 206 | 304, _) if is_body => Some(FOREVER),
         // So that lost access ends.
-        _ if mirrored.is_personal() => policy.default_lifetime,
-        Class::Immutable if may_be_page => policy.default_lifetime,
-        Class::Immutable => Some(FOREVER),
-        Class::Revalidate => stated().or(policy.default_lifetime),
-    }
+        (200 | 206 | 304, _) if mirrored.is_personal() => policy.default_lifetime,
+        (200 | 206 | 304, Class::Immutable) if may_be_page => policy.default_lifetime,
+        (200 | 206 | 304, Class::Immutable) => Some(FOREVER),
+        (200 | 206 | 304, Class::Revalidate) => match stated() {
+            None => policy.default_lifetime,
+            stated => return stated,
+        },
+        _ if is_body => None,
+        (404 | 410, _) => policy.not_found_lifetime,
+        // A bucket says so for a file that it lacks. It only serves in an outage, so that access begins at once.
+        (403, _) if resource.form != Form::Blob => {
+            policy.not_found_lifetime.map(|_| Duration::ZERO)
+        }
+        _ => None,
+    };
+    chosen.map(|chosen| (chosen, None))
+}
+
+/// The digest that another server states in the service's own terms, as the hub does behind a mirror that redirects to it.
+pub(super) fn relayed_digest(preset: &dyn Preset, followed: &Followed) -> Option<Digest> {
+    let of_preset = preset.about().kept_headers;
+    let is_of_service =
+        |message: &&HeaderMap| of_preset.iter().any(|own| message.contains_key(*own));
+    preset.promised_digest(followed.other_fields().find(is_of_service)?)
 }
 
 /// Whether the response for a file is a page, as a login in front of the service sends it for any path.
@@ -164,7 +202,7 @@ pub(super) fn is_multipart(status: StatusCode, fields: &HeaderMap) -> bool {
 
 /// Whether a status says that the service fails or throttles.
 pub(super) fn is_outage(status: StatusCode) -> bool {
-    status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS
+    StatusClass::of(status) == StatusClass::Outage
 }
 
 /// Maps the targets in `Link`. Those that `map` has nothing for stay.

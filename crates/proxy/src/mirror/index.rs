@@ -4,11 +4,10 @@ use std::sync::Arc;
 use futures_util::StreamExt as _;
 use http::header::{AGE, CACHE_CONTROL, ETAG};
 use http::uri::PathAndQuery;
-use http::{Extensions, HeaderValue, Method, StatusCode};
+use http::{Extensions, HeaderMap, HeaderValue, Method, StatusCode};
 use straightway_caching::Forward;
 use straightway_mirrors::{Entry, Lookup, Preset};
 
-use super::fields::is_outage;
 use super::keys;
 use crate::error::ProxyError;
 use crate::mirror::service::MirrorService;
@@ -17,12 +16,14 @@ use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorStep, Mirrored};
 use crate::route::{Located, Routed};
 use crate::shared::collapse::hints::UrlHint;
-use crate::upstream::OriginError;
+use crate::upstream::{OriginError, StatusClass, advice_in};
 
 /// Why the index cannot be read now.
 pub(super) enum Unread {
-    /// The origin refuses the client, or fails, with this status.
+    /// The origin refuses the client with this status.
     Status(StatusCode),
+    /// It fails with this status, and these fields tell the client what to do.
+    Outage(StatusCode, HeaderMap),
     Error(OriginError),
 }
 
@@ -115,8 +116,12 @@ async fn search(
         mirrors.cache.get(&request, Extensions::new).await?
     };
     let (status, served) = (response.head.status(), response.result.served);
-    if is_outage(status) || matches!(status.as_u16(), 401 | 403) {
-        return Err(Unread::Status(status));
+    match StatusClass::of(status) {
+        StatusClass::Outage => {
+            return Err(Unread::Outage(status, advice_in(response.head.headers())));
+        }
+        StatusClass::Denied => return Err(Unread::Status(status)),
+        _ => {}
     }
     // Another member does not say where its response comes from.
     let may_be_older = !served.waits_for_origin()

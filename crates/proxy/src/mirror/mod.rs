@@ -11,9 +11,11 @@
 mod ask;
 mod document;
 mod fields;
+mod former;
 mod index;
 mod keys;
 pub(crate) mod query;
+mod send;
 pub(crate) mod service;
 pub(crate) mod steps;
 pub(crate) mod visit;

@@ -11,6 +11,7 @@ use straightway_caching::{CACHE_STATUS, CacheStatus, Forward, ResponseDirectives
 use straightway_mirrors::{Class, Client, Form, Preset};
 
 use super::fields::{is_multipart, is_outage, map_links, stale_seconds};
+use super::former;
 use super::keys::{self, only};
 use super::steps::StepSource;
 use crate::body::delivery::stream::Delivery;
@@ -20,10 +21,12 @@ use crate::mirror::service::MirrorService;
 use crate::reason::Reason;
 use crate::reason::served::Served;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{BodyName, DIGEST, LENGTH, MirrorStep, Mirrored, VERIFIED, WITNESS};
+use crate::request::mirrored::{
+    BodyName, DIGEST, FORMER, LENGTH, MirrorStep, Mirrored, VERIFIED, WITNESS,
+};
 use crate::route::{Located, Routed};
 use crate::shared::collapse::hints::UrlHint;
-use crate::upstream::OriginError;
+use crate::upstream::{FromBackup, OriginError, StatusClass};
 
 /// How long a client waits for a silent origin while an earlier answer is stored. Some clients give up after ten seconds.
 const SILENT_ORIGIN_TIMEOUT: Duration = Duration::from_secs(4);
@@ -156,31 +159,21 @@ impl<'a> Visit<'a> {
 
     /// The response to the first step. What was fetched without credentials serves everybody, if it cannot change or the origin fails.
     async fn first(&self) -> Result<(MirrorStep, ProxyResponse), ProxyError> {
-        let (resource, is_anonymous) = (&self.own.located.resource, self.own.credentials.is_none());
         let (own, anonymous) = self.first_steps();
-        let Some(anonymous) = anonymous else {
-            return Ok((own.clone(), self.get_in_time(own).await?));
-        };
-        let for_all = anonymous.step.clone();
-        if self.prefers_anonymous()
+        if let Some(anonymous) = anonymous.as_ref().filter(|_| self.prefers_anonymous())
             && let Some(response) = self.stored(anonymous.clone(), false).await
-            && !is_missing(&response)
+            && is_found(&response)
         {
-            return Ok((for_all, response));
+            return Ok((anonymous.step.clone(), response));
         }
-        let answer = self.get_in_time(own.clone()).await;
-        if answer.as_ref().map_or(true, |response| is_outage(response.head.status()))
-            && let Some(response) = self.stored(anonymous, true).await
-            // An index may hide a private package with 404, and the client would go on to a public one of that name.
-            && (resource.form == Form::Blob || is_anonymous || !is_missing(&response))
-        {
-            return Ok((for_all, response));
-        }
-        Ok((own, answer?))
+        self.get_in_time(own, anonymous).await
     }
 
     /// Gets the body that a name stands for.
     async fn by_name(&self, mut named: ProxyResponse) -> Answer {
+        if named.result.reason == Some(Reason::OriginError) {
+            Box::pin(self.take_complete_version(named.head.headers_mut())).await;
+        }
         let mut is_confirmed = false;
         loop {
             if let Some(redirect) = self.to_bound_version(&named) {
@@ -192,12 +185,17 @@ impl<'a> Visit<'a> {
             if self.client.method == Method::HEAD {
                 let fields = named.head.headers_mut();
                 fields.remove(CONTENT_LENGTH);
-                let len = fields.remove(LENGTH);
+                let mut len = fields.remove(LENGTH);
+                // Some clients refuse a file without a length, which the origin may not state.
+                if len.is_none() {
+                    let body = Box::pin(self.stored_body_of(fields)).await;
+                    len = body.and_then(|body| body.head.headers().get(CONTENT_LENGTH).cloned());
+                }
                 fields.extend(len.map(|len| (CONTENT_LENGTH, len)));
                 return Ok(named);
             }
             let Some(name) = BodyName::of(named.head.headers()) else {
-                return self.get_in_time(MirrorStep::Whole).await;
+                return Ok(self.get_in_time(MirrorStep::Whole, None).await?.1);
             };
             if !self.expects(&name) {
                 *named.head.status_mut() = StatusCode::PRECONDITION_FAILED;
@@ -207,7 +205,7 @@ impl<'a> Visit<'a> {
             let body = self.body_of(name, is_stored.then(|| named.head.headers())).await?;
             if !opens(&named, &body) {
                 drop(body);
-                return self.get_in_time(MirrorStep::Whole).await;
+                return Ok(self.get_in_time(MirrorStep::Whole, None).await?.1);
             }
             if !is_outdated(&body) {
                 return Ok(joined(named, body));
@@ -267,18 +265,70 @@ impl<'a> Visit<'a> {
             || tags.any(|tag| [b"*", name.etag.as_bytes()].contains(&tag.trim_ascii()))
     }
 
-    /// As [`Self::get`], but takes the stored response if the origin is silent. The revalidation then goes on without the client.
-    async fn get_in_time(&self, step: MirrorStep) -> Answer {
+    /// As [`Self::get`], but takes a stored response if the origin is silent or fails: that of the step, or else that of `anonymous`.
+    /// A revalidation then goes on without the client.
+    async fn get_in_time(
+        &self,
+        step: MirrorStep,
+        anonymous: Option<Mirrored>,
+    ) -> Result<(MirrorStep, ProxyResponse), ProxyError> {
         let request = self.request(step.clone(), None);
         let mut getting = Box::pin(self.source.clone().get(self.mirrors.cache.clone(), request));
-        if let Ok(answer) = tokio::time::timeout(SILENT_ORIGIN_TIMEOUT, getting.as_mut()).await {
-            return answer;
-        }
-        let Some(stored) = self.stored(Mirrored { step, ..self.own.clone() }, true).await else {
-            return getting.await;
+        let answer = match tokio::time::timeout(SILENT_ORIGIN_TIMEOUT, getting.as_mut()).await {
+            Ok(answer) => answer,
+            Err(_) => match Box::pin(self.last_good(Some(&step), anonymous.as_ref())).await {
+                None => getting.await,
+                Some(stored) => {
+                    self.mirrors.cache.bodies.background.spawn(async move { drop(getting.await) });
+                    return Ok(stored);
+                }
+            },
         };
-        self.mirrors.cache.bodies.background.spawn(async move { drop(getting.await) });
-        Ok(stored)
+        if anonymous.is_some()
+            && answer.as_ref().map_or(true, has_failed)
+            && let Some(stored) = Box::pin(self.last_good(None, anonymous.as_ref())).await
+        {
+            return Ok(stored);
+        }
+        Ok((step, answer?))
+    }
+
+    /// The stored response that stands in for the origin, with its step.
+    async fn last_good(
+        &self,
+        own: Option<&MirrorStep>,
+        anonymous: Option<&Mirrored>,
+    ) -> Option<(MirrorStep, ProxyResponse)> {
+        if let Some(step) = own
+            && let Some(response) =
+                self.stored(Mirrored { step: step.clone(), ..self.own.clone() }, true).await
+        {
+            return Some((step.clone(), response));
+        }
+        let response = self.stored(anonymous?.clone(), true).await?;
+        // An index may hide a private package with 404, and the client would go on to a public one of that name.
+        let holds = self.own.located.resource.form == Form::Blob
+            || self.own.credentials.is_none()
+            || is_found(&response);
+        holds.then_some((anonymous?.step.clone(), response))
+    }
+
+    /// The stored body that a name with these fields opens.
+    async fn stored_body_of(&self, named: &HeaderMap) -> Option<ProxyResponse> {
+        let step = MirrorStep::Body(BodyName::of(named)?);
+        let body = self.stored(Mirrored { step, ..self.own.clone() }, false).await?;
+        let witness = named.get(WITNESS);
+        (witness.is_none() || witness == body.head.headers().get(WITNESS)).then_some(body)
+    }
+
+    /// In an outage, a name without its body gives way to the last one that has its body, for `HEAD` and `GET` alike.
+    async fn take_complete_version(&self, named: &mut HeaderMap) {
+        if let Some(former) = former::restored(named)
+            && self.stored_body_of(named).await.is_none()
+            && self.stored_body_of(&former).await.is_some()
+        {
+            *named = former;
+        }
     }
 
     /// The response for a step, if it needs no origin.
@@ -347,13 +397,22 @@ pub(super) fn locate(request: &ProxyRequest) -> Routed {
     request.route.locate(&request.uri, accept.unwrap_or_default())
 }
 
-fn is_missing(response: &ProxyResponse) -> bool {
-    matches!(response.head.status(), StatusCode::NOT_FOUND | StatusCode::GONE)
+/// Whether a response has content, or answers the client's range or condition.
+fn is_found(response: &ProxyResponse) -> bool {
+    matches!(StatusClass::of(response.head.status()), StatusClass::Found | StatusClass::BadRequest)
+}
+
+/// Whether the origins fail, or the only one that answers lacks the file.
+fn has_failed(response: &ProxyResponse) -> bool {
+    is_outage(response.head.status())
+        || !is_found(response) && response.head.extensions().get::<FromBackup>().is_some()
 }
 
 /// Whether the origin has another version than the name of this body says, or refuses it.
 fn is_outdated(body: &ProxyResponse) -> bool {
-    matches!(body.head.status().as_u16(), 401 | 403 | 404 | 409 | 410)
+    let status = body.head.status();
+    status == StatusCode::CONFLICT
+        || matches!(StatusClass::of(status), StatusClass::Missing | StatusClass::Denied)
 }
 
 /// Whether a name proves the right to the bytes in this response.
@@ -426,7 +485,7 @@ fn finish(
     mut response: ProxyResponse,
 ) -> ProxyResponse {
     let (fields, node) = (response.head.headers_mut(), request.node_url());
-    for name in [DIGEST, LENGTH, VERIFIED, WITNESS] {
+    for name in [DIGEST, FORMER, LENGTH, VERIFIED, WITNESS] {
         fields.remove(name);
     }
     // Some clients do not resolve relative links.

@@ -3,3 +3,4 @@ pub(crate) mod outages;
 pub(crate) mod peers;
 pub(crate) mod response;
 pub(crate) mod service;
+pub(crate) mod verdict;

@@ -4,6 +4,7 @@ use http::{StatusCode, response};
 use http_body::Body as _;
 use straightway_caching::{ContentRange, Stored, Times, Timestamp, remove_hop_by_hop};
 
+use super::verdict::AnswerVerdict;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::VERIFIED;
 use crate::store::responses::now;
@@ -37,13 +38,21 @@ impl OriginResponse {
             // It speaks of the other member's slices.
             head.headers.remove(VERIFIED);
         }
-        request.cookies.note(&head.headers);
+        if request.is_step() {
+            request.own_fields.take_rate_limits(&mut head.headers);
+        }
+        request.own_fields.note_cookies(&head.headers);
         Self { head, body, times: Times::new(requested, now()), owner }
     }
 
     /// Whether it came over a connection that the origin has signed in, so that it is for one client whatever it says.
     pub(crate) fn is_signed_in(&self) -> bool {
         self.head.extensions.get::<SignedIn>().is_some()
+    }
+
+    /// What it means for the response that is stored for the request.
+    pub(crate) fn verdict(&self, request: &ProxyRequest) -> AnswerVerdict {
+        AnswerVerdict::of(request, Ok((self.head.status, &self.head.extensions)))
     }
 
     /// The range of a 206, and the length of the whole body if that is known.

@@ -7,6 +7,7 @@ use straightway_caching::{
 use crate::reason::Reason;
 use crate::request::ProxyRequest;
 use crate::route::OriginAddress;
+use crate::upstream::StatusClass;
 
 impl Reason {
     /// For a request that went to the origin because of `why`, and whose response with this head is stored.
@@ -82,7 +83,7 @@ impl Reason {
         match status.as_u16() {
             // The answer of another member.
             504 if request.directives().only_if_cached => Self::NotYetStored,
-            429 | 500..=599 => Self::OriginError,
+            _ if StatusClass::of(status) == StatusClass::Outage => Self::OriginError,
             304 | 412 => Self::Conditional,
             _ if request.method == Method::HEAD => Self::Head,
             206 | 416 => Self::Range,

@@ -17,6 +17,8 @@ pub(crate) const VERIFIED: HeaderName = HeaderName::from_static("straightway-ver
 /// What the origin's message called the bytes. A name has it if that message lacked the digest, and then opens only a body with the same
 /// value. A status of 200 alone proves nothing, because login pages have it too.
 pub(crate) const WITNESS: HeaderName = HeaderName::from_static("straightway-witness");
+/// On a name whose body was not stored when it was made: each field of the last name whose body was, as `NAME:VALUE`.
+pub(crate) const FORMER: HeaderName = HeaderName::from_static("straightway-former");
 /// In a request to another member: the [`MirrorStep`].
 const STEP: HeaderName = HeaderName::from_static("straightway-step");
 /// In such a request: the `ETag` of the [`BodyName`].

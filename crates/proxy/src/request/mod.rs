@@ -1,6 +1,6 @@
 //! [`ProxyRequest`]: a client's request, and the one place where it is changed for the origin.
-mod cookies;
 pub(crate) mod mirrored;
+mod own_fields;
 
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -12,15 +12,15 @@ use http::header::{
     IF_UNMODIFIED_SINCE, RANGE,
 };
 use http::uri::{PathAndQuery, Scheme};
-use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri};
+use http::{HeaderName, HeaderValue, Method, Request, Response, Uri};
 use straightway_caching::{
     NotStored, Policy, RequestDirectives, RequestHead, ResponseHead, Stored,
 };
 use straightway_mirrors::{Hasher, Preset};
 
 use crate::redact::redacted;
-use crate::request::cookies::Cookies;
 use crate::request::mirrored::{MirrorStep, Mirrored};
+use crate::request::own_fields::OwnFields;
 use crate::route::{OriginAddress, Route, Target, has_host_characters};
 use crate::upstream::{
     ForwardedFor, LastRedirect, OriginBody, OriginError, RequestBody, fields, no_body, signs_in,
@@ -59,7 +59,7 @@ pub struct ProxyRequest {
     /// Whether a signature may cover the range and the conditions, so that they must not be changed.
     pub(crate) is_signed: bool,
     /// Those of all responses that this request has caused.
-    pub(crate) cookies: Cookies,
+    pub(crate) own_fields: OwnFields,
     /// Set if a mirror makes the request on behalf of a client.
     pub(crate) mirrored: Option<Box<Mirrored>>,
     /// `None`: the servers of the route are asked.
@@ -142,7 +142,7 @@ impl ProxyRequest {
             headers,
             client,
             is_signed,
-            cookies: Cookies::default(),
+            own_fields: OwnFields::default(),
             mirrored: None,
             origin: None,
             redirect: LastRedirect::default(),
@@ -208,7 +208,7 @@ impl ProxyRequest {
             headers,
             client: self.client.clone(),
             is_signed: false,
-            cookies: Cookies::default(),
+            own_fields: OwnFields::default(),
             mirrored: self.mirrored.clone(),
             origin: self.origin.clone(),
             redirect: LastRedirect::default(),
@@ -274,24 +274,6 @@ impl ProxyRequest {
     /// Whether a mirror asks for a response that is for one client's credentials alone.
     pub(crate) fn is_personal(&self) -> bool {
         self.mirrored.as_ref().is_some_and(|own| own.is_personal())
-    }
-
-    /// Whether an error may be a service's way to end a client's access: it no longer lists the file, or redirects to a login.
-    pub(crate) fn is_refused_by(&self, error: &OriginError) -> bool {
-        matches!(error, OriginError::NotLinked(_) | OriginError::Forbidden(_)) && self.is_personal()
-    }
-
-    /// Whether an answer ends the access to the stored response. The rules of caching keep the response after these, so it would be
-    /// served while it is revalidated, and in the next outage.
-    pub(crate) fn loses_access(&self, answer: Result<StatusCode, &OriginError>) -> bool {
-        match answer {
-            Ok(status) => {
-                status == StatusCode::UNAUTHORIZED
-                    && self.mirrored.is_some()
-                    && !self.is_for_shared_body()
-            }
-            Err(error) => self.is_refused_by(error),
-        }
     }
 
     /// The key by which a member of a cluster owns the response. Members hash the rest of a mirror's keys each with its own secret.

@@ -2,13 +2,15 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use http::header::{CONTENT_LENGTH, CONTENT_RANGE, HOST, IF_RANGE, LOCATION, RANGE};
+use futures_util::future::BoxFuture;
+use http::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_RANGE, HOST, IF_RANGE, LOCATION, RANGE};
 use http::uri::Authority;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt as _, Limited};
 use straightway_caching::resolve_reference;
 
 use super::server::Outgoing;
+use super::status::FromBackup;
 use super::upload::no_body;
 use super::{OriginBody, OriginClient, OriginError, fields};
 use crate::route::{HostHeader, OriginAddress, Reach, Route, RouteSettings};
@@ -44,6 +46,8 @@ pub(crate) struct Followed {
     pub(crate) url: Uri,
     /// The fields of the first server's redirects, in their order.
     pub(crate) redirects: Vec<HeaderMap>,
+    /// Those of the redirects of other servers.
+    later_redirects: Vec<HeaderMap>,
     /// Whether a redirect has led to another server.
     pub(crate) has_left: bool,
     /// Set if redirects have led a `GET` to a body.
@@ -56,7 +60,48 @@ pub(super) struct RedirectTarget {
     pub(super) fields: HeaderMap,
     pub(super) has_left: bool,
     redirects: Vec<HeaderMap>,
+    later_redirects: Vec<HeaderMap>,
 }
+
+/// What the requests of a chain of redirects may carry.
+#[derive(Clone, Copy)]
+pub(crate) enum RedirectRights<'a> {
+    /// Only the fields of the first request.
+    Given,
+    /// At the origin, also the route's own fields.
+    Route,
+    /// Also a token for each server that asks for one.
+    Login(&'a dyn Challenges),
+}
+
+/// Answers the challenges of servers. `elsewhere` is the URL of a server that gets no credentials.
+pub(crate) trait Challenges: Sync {
+    /// The `Authorization` with which a request begins.
+    fn known(&self, elsewhere: Option<&Uri>) -> Option<HeaderValue>;
+
+    /// What follows from the fields of a 401, which has answered a request with the `Authorization` in `sent`.
+    fn answer<'a>(
+        &'a self,
+        via: (&'a OriginClient, &'a Route),
+        elsewhere: Option<&'a Uri>,
+        challenge: &'a HeaderMap,
+        sent: Option<&'a HeaderValue>,
+    ) -> BoxFuture<'a, Result<LoginOutcome, OriginError>>;
+}
+
+/// The end of an attempt to log in.
+pub(crate) enum LoginOutcome {
+    /// The request is sent again with this `Authorization`.
+    Repeat(HeaderValue),
+    /// The 401 stands.
+    Denied,
+    /// The token service has refused or failed with this head.
+    NoToken(Response<()>),
+}
+
+/// The extension of a response that stands for the refusal of a token service.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct NoToken;
 
 impl std::fmt::Debug for RedirectTarget {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -68,7 +113,8 @@ impl RedirectTarget {
     /// A further response of the target, as if the same redirects had led to it.
     pub(super) fn followed(&self, response: Response<OriginBody>) -> Followed {
         let (url, redirects) = (without_query(&self.url), self.redirects.clone());
-        Followed { response, url, redirects, has_left: self.has_left, target: None }
+        let (later_redirects, has_left) = (self.later_redirects.clone(), self.has_left);
+        Followed { response, url, redirects, later_redirects, has_left, target: None }
     }
 }
 
@@ -76,6 +122,11 @@ impl Followed {
     /// The fields of all messages of the first server.
     pub(crate) fn own_fields(&self) -> impl Iterator<Item = &HeaderMap> {
         self.redirects.iter().chain((!self.has_left).then(|| self.response.headers()))
+    }
+
+    /// The fields of all messages of other servers.
+    pub(crate) fn other_fields(&self) -> impl Iterator<Item = &HeaderMap> {
+        self.later_redirects.iter().chain(self.has_left.then(|| self.response.headers()))
     }
 }
 
@@ -143,20 +194,34 @@ impl OriginClient {
         method: &Method,
         mut headers: HeaderMap,
         mut response: Response<OriginBody>,
+        rights: RedirectRights<'_>,
     ) -> Result<Followed, OriginError> {
         let mut url =
             response.extensions_mut().remove().map(|AskedUrl(url)| url).unwrap_or_default();
-        let (mut redirects, mut has_left) = (Vec::new(), false);
+        let (mut redirects, mut later_redirects, mut has_left) = (Vec::new(), Vec::new(), false);
+        let from_backup = response.extensions().get::<FromBackup>().copied();
         for followed in 0.. {
             let Some(mut next) = redirect(&url, &response)? else {
                 if has_left && method == Method::HEAD {
                     response = as_head(response).await;
                 }
                 if redirects.is_empty() {
-                    return Ok(Followed { response, url, redirects, has_left, target: None });
+                    let target = None;
+                    return Ok(Followed {
+                        response,
+                        url,
+                        redirects,
+                        later_redirects,
+                        has_left,
+                        target,
+                    });
+                }
+                if let Some(mark) = from_backup {
+                    response.extensions_mut().insert(mark);
                 }
                 let has_body = method == Method::GET && response.status().is_success();
-                let target = RedirectTarget { url, fields: headers, has_left, redirects };
+                let target =
+                    RedirectTarget { url, fields: headers, has_left, redirects, later_redirects };
                 let followed = target.followed(response);
                 return Ok(Followed { target: has_body.then(|| Arc::new(target)), ..followed });
             };
@@ -165,34 +230,104 @@ impl OriginClient {
             }
             let (head, body) = response.into_parts();
             drain(body).await;
-            if !has_left {
+            if has_left {
+                later_redirects.push(head.headers);
+            } else {
                 redirects.push(head.headers);
                 next = at_origin(&route.settings, &headers, &url, &next).unwrap_or(next);
                 has_left = !is_same_server(&url, &next);
             }
-            let (mut method, mut sent) = (method.clone(), headers.clone());
             if has_left {
                 let kept =
                     headers.iter().filter(|(name, _)| SENT_ELSEWHERE.contains(&name.as_str()));
                 headers = kept.map(|(name, value)| (name.clone(), value.clone())).collect();
-                sent = headers.clone();
-                // Signatures are often for `GET` only.
-                if method == Method::HEAD {
-                    method = Method::GET;
-                    ask_for_first_byte(&mut sent);
-                }
             }
-            let has_identity =
-                route.settings.tls.as_ref().is_some_and(|tls| tls.identity.is_some());
-            if has_identity && !route.is_origin(&url) && route.is_origin(&next) {
+            if has_identity(route) && !route.is_origin(&url) && route.is_origin(&next) {
                 let why =
                     "another server redirects back to the origin, which would get client_cert";
                 return Err(OriginError::Refused(why.into()));
             }
             url = next;
-            response = self.send_to(route, &url, method, sent, !has_left).await?;
+            let is_for_origin = !has_left && !matches!(rights, RedirectRights::Given);
+            let send =
+                |fields| self.send_on(route, &url, method, fields, (has_left, is_for_origin));
+            response = if let RedirectRights::Login(login) = rights {
+                let elsewhere = Some(&url).filter(|url| has_left || !route.is_origin(url));
+                self.send_with_login(route, (login, elsewhere), &mut headers, send).await?
+            } else {
+                send(headers.clone()).await?
+            };
         }
         Err(OriginError::Refused(format!("it redirects more than {MAX_REDIRECTS} times").into()))
+    }
+
+    /// Sends a request with `fields` by `send`, and once more if that answers a challenge. They keep the `Authorization` that was sent last.
+    pub(crate) async fn send_with_login<F>(
+        &self,
+        route: &Route,
+        (login, elsewhere): (&dyn Challenges, Option<&Uri>),
+        fields: &mut HeaderMap,
+        send: impl Fn(HeaderMap) -> F,
+    ) -> Result<Response<OriginBody>, OriginError>
+    where
+        F: Future<Output = Result<Response<OriginBody>, OriginError>>,
+    {
+        fields.extend(login.known(elsewhere).map(|value| (AUTHORIZATION, value)));
+        let response = send(fields.clone()).await?;
+        if response.status() != StatusCode::UNAUTHORIZED {
+            return Ok(response);
+        }
+        let (head, body) = response.into_parts();
+        let sent = fields.get(AUTHORIZATION);
+        match login.answer((self, route), elsewhere, &head.headers, sent).await? {
+            LoginOutcome::Denied => Ok(Response::from_parts(head, body)),
+            LoginOutcome::Repeat(value) => {
+                drain(body).await;
+                fields.insert(AUTHORIZATION, value);
+                send(fields.clone()).await
+            }
+            LoginOutcome::NoToken(mut refusal) => {
+                drain(body).await;
+                refusal.extensions_mut().insert(NoToken);
+                Ok(refusal.map(|()| OriginBody::empty()))
+            }
+        }
+    }
+
+    /// Sends the request to which a redirect leads.
+    async fn send_on(
+        &self,
+        route: &Route,
+        url: &Uri,
+        method: &Method,
+        fields: HeaderMap,
+        (has_left, is_for_origin): (bool, bool),
+    ) -> Result<Response<OriginBody>, OriginError> {
+        if !has_left || method != Method::HEAD {
+            return self.send_to(route, url, method.clone(), fields, is_for_origin).await;
+        }
+        // Signatures are often for `GET` only.
+        let mut ranged = fields.clone();
+        ask_for_first_byte(&mut ranged);
+        let response = self.send_to(route, url, Method::GET, ranged, false).await?;
+        if !refuses_first_byte(&response) {
+            return Ok(response);
+        }
+        drain(response.into_body()).await;
+        self.send_to(route, url, Method::GET, fields, false).await
+    }
+}
+
+/// Whether the route shows its origin a certificate, with which no other server may have a request sent.
+pub(super) fn has_identity(route: &Route) -> bool {
+    route.settings.tls.as_ref().is_some_and(|tls| tls.identity.is_some())
+}
+
+/// Whether the response to [`ask_for_first_byte`] may be about the range.
+pub(crate) fn refuses_first_byte(response: &Response<OriginBody>) -> bool {
+    match response.status().as_u16() {
+        416 => !response.headers().contains_key(CONTENT_RANGE),
+        status => matches!(status, 400 | 403 | 405 | 406 | 500 | 501),
     }
 }
 

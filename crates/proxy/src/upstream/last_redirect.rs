@@ -6,7 +6,7 @@ use http::{HeaderMap, Method, Request, Response, StatusCode};
 use straightway_caching::Timestamp;
 use tokio::sync::Mutex;
 
-use super::follow::{Followed, RedirectTarget, drain};
+use super::follow::{Followed, RedirectRights, RedirectTarget, drain};
 use super::lifetime::Redirects;
 use super::{OriginBody, OriginClient, OriginError, RequestBody, SignedIn, fields};
 use crate::route::{FieldChanges, Route};
@@ -88,7 +88,8 @@ impl OriginClient {
         let ask = async {
             let first = self.ask_origins(route, request, &FieldChanges::default()).await?;
             let signed_in = first.extensions().get::<SignedIn>().copied();
-            let mut followed = self.follow(route, &method, headers.clone(), first).await?;
+            let mut followed =
+                self.follow(route, &method, headers.clone(), first, RedirectRights::Route).await?;
             if let Some(signed_in) = signed_in {
                 followed.response.extensions_mut().insert(signed_in);
                 followed.target = None;

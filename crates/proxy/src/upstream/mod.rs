@@ -19,6 +19,7 @@ mod login;
 mod pool;
 mod reader;
 mod server;
+mod status;
 #[cfg(test)]
 mod tests;
 mod tls;
@@ -29,21 +30,24 @@ mod upload;
 use std::sync::Arc;
 use std::time::Instant;
 
-use http::{Request, Response, StatusCode, Version};
+use http::{Request, Response, Version};
 use rustls::ClientConfig;
 
 pub use body::OriginBody;
 pub use error::OriginError;
 pub(crate) use fields::ForwardedFor;
 use follow::AskedUrl;
-pub(crate) use follow::{Followed, as_head, ask_for_first_byte, drain};
+pub(crate) use follow::{
+    Followed, NoToken, RedirectRights, as_head, ask_for_first_byte, refuses_first_byte,
+};
 pub(crate) use last_redirect::LastRedirect;
 pub(crate) use lifetime::{FOREVER, keep_refusal_private, make_immutable};
 pub use login::Handshake;
 pub(crate) use login::signs_in;
 pub(crate) use reader::BodyReader;
+pub(crate) use status::{FromBackup, StatusClass, advice_in, is_rate_limit};
 pub use tls::{route_tls, tls_config};
-pub(crate) use tokens::{OWN_AGENT, TokenRequest, Tokens};
+pub(crate) use tokens::{OWN_AGENT, TokenLogin, Tokens};
 pub use upload::RequestBody;
 pub(crate) use upload::no_body;
 
@@ -139,7 +143,8 @@ impl OriginClient {
         head.version = Version::HTTP_11;
         let first = (outgoing.head.uri.path_and_query().cloned(), outgoing.host().cloned());
         let origins = &route.settings.origins;
-        let mut tried = Vec::new();
+        // The origins that were asked, and those that have failed or are skipped.
+        let (mut tried, mut failed) = (Vec::new(), Vec::new());
         let mut last = OriginError::Unreachable("the route has no origin".into());
         let mut passed_over: Option<Box<Response<OriginBody>>> = None;
         for skips in [true, false] {
@@ -158,6 +163,7 @@ impl OriginClient {
                         let server =
                             self.pool.server(scheme, authority, &route.settings, Reach::Origin);
                         if skips && server.is_skipped() {
+                            failed.push(index);
                             continue;
                         }
                         let answer = outgoing.ask(&server, &route.settings).await;
@@ -182,18 +188,23 @@ impl OriginClient {
                         let status = response.status();
                         fields::change_response(status, response.headers_mut(), changes);
                         let response = response.map(|body| OriginBody::new(body, counter));
+                        if StatusClass::of(status) == StatusClass::Outage && origins.len() > 1 {
+                            failed.push(index);
+                        } else {
+                            failed.retain(|other| *other != index);
+                        }
                         let goes_on = origins.len() > 1
                             && outgoing.is_repeatable
                             && route.settings.next_origin.follows(status);
                         // The origin that has failed may have what this one lacks.
-                        let is_missing = |status: StatusCode| matches!(status.as_u16(), 404 | 410);
+                        let is_missing = |status| StatusClass::of(status) == StatusClass::Missing;
                         if !is_missing(status)
                             || passed_over
                                 .as_ref()
                                 .is_none_or(|earlier| is_missing(earlier.status()))
                         {
                             if !goes_on {
-                                return Ok(response);
+                                return Ok(marked(response, failed.iter().any(|own| *own < index)));
                             }
                             passed_over = Some(Box::new(response));
                         }
@@ -206,16 +217,24 @@ impl OriginClient {
                     counter.failed(fault);
                 }
                 if is_final {
-                    return passed_over.map(|response| *response).ok_or(error);
+                    return passed_over.map(|response| marked(*response, true)).ok_or(error);
                 }
                 last = error;
+                failed.push(index);
                 tried.push(index);
             }
             // With an answer at hand, no client waits for an origin that could not be reached a moment ago.
             if let Some(response) = passed_over {
-                return Ok(*response);
+                return Ok(marked(*response, !failed.is_empty()));
             }
         }
         Err(last)
     }
+}
+
+fn marked(mut response: Response<OriginBody>, is_from_backup: bool) -> Response<OriginBody> {
+    if is_from_backup {
+        response.extensions_mut().insert(FromBackup);
+    }
+    response
 }

@@ -1,15 +1,19 @@
 //! Logs in at the token service of a registry, and keeps the tokens. Clients never see them.
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use http::header::{AUTHORIZATION, USER_AGENT, WWW_AUTHENTICATE};
-use http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, Uri};
 use http_auth::{ChallengeParser, ChallengeRef};
 use http_body_util::{BodyExt as _, Limited};
+use parking_lot::Mutex;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 use tokio::time::timeout;
 
+use super::follow::{Challenges, LoginOutcome, RedirectRights, has_identity};
+use super::status::{StatusClass, advice_in};
 use super::{OriginClient, OriginError};
 use crate::bounded_table::BoundedTable;
 use crate::route::Route;
@@ -25,15 +29,28 @@ const MAX_ANSWER_BYTES: usize = 32 * 1024;
 const DEFAULT_LIFETIME: Duration = Duration::from_mins(1);
 const MAX_LIFETIME: Duration = Duration::from_mins(5);
 
-/// What a token is for.
-pub(crate) struct TokenRequest<'a> {
-    pub(crate) registry: &'a str,
-    pub(crate) scope: &'a str,
-    pub(crate) credentials: Option<&'a HeaderValue>,
+/// Most challenges that are answered for one response.
+const MAX_LOGINS: usize = 4;
+
+/// The logins for one response, at all servers on the way to it.
+pub(crate) struct TokenLogin<'a> {
+    tokens: &'a Tokens,
+    registry: &'a str,
+    /// `None`: the origin takes the credentials as they are.
+    scope: Option<&'a str>,
+    credentials: Option<&'a HeaderValue>,
+    granted: Mutex<Vec<GrantedToken>>,
+}
+
+/// The answer to a challenge.
+struct GrantedToken {
+    key: [u8; 32],
+    service: Option<Uri>,
+    value: HeaderValue,
 }
 
 /// The values of `Authorization` that registries have accepted or given out, with their lifetimes. Each has the SHA-256 of its
-/// [`TokenRequest`], so that a collision in the table gives no client the token of another.
+/// purpose, so that a collision in the table gives no client the token of another.
 #[derive(Debug, Default)]
 pub(crate) struct Tokens(BoundedTable<([u8; 32], HeaderValue, Duration), MAX_TOKENS>);
 
@@ -44,47 +61,93 @@ struct Granted {
     expires_in: Option<u64>,
 }
 
-impl Tokens {
-    pub(crate) fn find(&self, request: &TokenRequest<'_>) -> Option<HeaderValue> {
-        let key = request.key();
-        let ((own, value, lifetime), age) = self.0.get(key)?;
-        (own == key && age < lifetime).then_some(value)
+impl<'a> TokenLogin<'a> {
+    pub(crate) fn new(
+        tokens: &'a Tokens,
+        registry: &'a str,
+        scope: Option<&'a str>,
+        credentials: Option<&'a HeaderValue>,
+    ) -> Self {
+        Self { tokens, registry, scope, credentials, granted: Mutex::default() }
     }
 
-    /// The `Authorization` that answers the challenge in these fields of a 401. The inner error is the status for the client.
-    pub(crate) async fn renew(
+    /// What a token is for.
+    fn key(&self, elsewhere: Option<&Uri>) -> [u8; 32] {
+        let server =
+            elsewhere.and_then(|url| Some(format!("{}://{}", url.scheme()?, url.authority()?)));
+        let credentials = self.credentials.filter(|_| elsewhere.is_none());
+        let parts = [
+            self.registry.as_bytes(),
+            server.as_deref().unwrap_or_default().as_bytes(),
+            self.scope.unwrap_or_default().as_bytes(),
+            credentials.map(HeaderValue::as_bytes).unwrap_or_default(),
+        ];
+        Sha256::digest(parts.join(&b'\n')).into()
+    }
+
+    async fn log_in(
         &self,
-        client: &OriginClient,
-        route: &Route,
-        request: &TokenRequest<'_>,
+        (client, route): (&OriginClient, &Route),
+        elsewhere: Option<&Uri>,
         challenge: &HeaderMap,
-    ) -> Result<Result<HeaderValue, StatusCode>, OriginError> {
-        let granted = match token_url(challenge, request.scope) {
-            Some(url) => ask(client, route, &url, request.credentials).await?,
-            None => request
-                .credentials
-                .map(|own| (own.clone(), MAX_LIFETIME))
-                .ok_or(StatusCode::UNAUTHORIZED),
+        sent: Option<&HeaderValue>,
+    ) -> Result<LoginOutcome, OriginError> {
+        let (key, service) = (self.key(elsewhere), token_url(challenge, self.scope));
+        let (count, earlier) = {
+            let granted = self.granted.lock();
+            let same = granted.iter().find(|one| one.key == key && one.service == service);
+            (granted.len(), same.map(|one| one.value.clone()))
         };
-        Ok(granted.map(|(mut value, lifetime)| {
-            value.set_sensitive(true);
-            let key = request.key();
-            self.0.insert(key, (key, value.clone(), lifetime));
-            value
-        }))
+        if let Some(value) = earlier {
+            let is_refused = sent == Some(&value);
+            return Ok(if is_refused { LoginOutcome::Denied } else { LoginOutcome::Repeat(value) });
+        }
+        let is_barred = match elsewhere {
+            None => self.scope.is_none(),
+            Some(_) => {
+                has_identity(route) && service.as_ref().is_some_and(|url| route.is_origin(url))
+            }
+        };
+        let credentials = self.credentials.filter(|_| elsewhere.is_none());
+        let (mut value, lifetime) = match (&service, credentials) {
+            _ if is_barred || count == MAX_LOGINS => return Ok(LoginOutcome::Denied),
+            (Some(url), _) => match ask(client, route, url, credentials).await? {
+                Ok(token) => token,
+                Err(refusal) => return Ok(LoginOutcome::NoToken(refusal)),
+            },
+            (None, Some(own)) if sent != Some(own) => (own.clone(), MAX_LIFETIME),
+            (None, _) => return Ok(LoginOutcome::Denied),
+        };
+        value.set_sensitive(true);
+        self.tokens.0.insert(key, (key, value.clone(), lifetime));
+        self.granted.lock().push(GrantedToken { key, service, value: value.clone() });
+        Ok(LoginOutcome::Repeat(value))
     }
 }
 
-impl TokenRequest<'_> {
-    fn key(&self) -> [u8; 32] {
-        let credentials = self.credentials.map(HeaderValue::as_bytes).unwrap_or_default();
-        Sha256::digest([self.registry.as_bytes(), self.scope.as_bytes(), credentials].join(&b'\n'))
-            .into()
+impl Challenges for TokenLogin<'_> {
+    fn known(&self, elsewhere: Option<&Uri>) -> Option<HeaderValue> {
+        if elsewhere.is_none() && self.scope.is_none() {
+            return self.credentials.cloned();
+        }
+        let key = self.key(elsewhere);
+        let ((own, value, lifetime), age) = self.tokens.0.get(key)?;
+        (own == key && age < lifetime).then_some(value)
+    }
+
+    fn answer<'a>(
+        &'a self,
+        via: (&'a OriginClient, &'a Route),
+        elsewhere: Option<&'a Uri>,
+        challenge: &'a HeaderMap,
+        sent: Option<&'a HeaderValue>,
+    ) -> BoxFuture<'a, Result<LoginOutcome, OriginError>> {
+        Box::pin(self.log_in(via, elsewhere, challenge, sent))
     }
 }
 
 /// Where a `Bearer` challenge says to get a token.
-fn token_url(fields: &HeaderMap, scope: &str) -> Option<Uri> {
+fn token_url(fields: &HeaderMap, scope: Option<&str>) -> Option<Uri> {
     let lines = fields.get_all(WWW_AUTHENTICATE).iter().filter_map(|line| line.to_str().ok());
     let mut challenges = lines.flat_map(ChallengeParser::new).flatten();
     let ChallengeRef { params, .. } =
@@ -97,8 +160,8 @@ fn token_url(fields: &HeaderMap, scope: &str) -> Option<Uri> {
     };
     let mut url = named("realm")?;
     // The registry knows best, such as the full name of a repository behind an alias.
-    let scope = named("scope").unwrap_or_else(|| scope.to_owned());
-    for (name, value) in [("service", named("service")), ("scope", Some(scope))] {
+    let scope = named("scope").or_else(|| scope.map(str::to_owned));
+    for (name, value) in [("service", named("service")), ("scope", scope)] {
         let Some(value) = value else { continue };
         let separator = if url.contains('?') { '&' } else { '?' };
         url = format!("{url}{separator}{name}={}", utf8_percent_encode(&value, NON_ALPHANUMERIC));
@@ -106,21 +169,25 @@ fn token_url(fields: &HeaderMap, scope: &str) -> Option<Uri> {
     url.parse().ok()
 }
 
+/// The token and its lifetime, or else the head for the client.
 async fn ask(
     client: &OriginClient,
     route: &Route,
     url: &Uri,
     credentials: Option<&HeaderValue>,
-) -> Result<Result<(HeaderValue, Duration), StatusCode>, OriginError> {
+) -> Result<Result<(HeaderValue, Duration), Response<()>>, OriginError> {
     let mut fields = HeaderMap::from_iter([(USER_AGENT, OWN_AGENT)]);
     fields.extend(credentials.map(|credentials| (AUTHORIZATION, credentials.clone())));
-    let response = client.send_to(route, url, Method::GET, fields, false).await?;
-    let status = response.status();
-    match status.as_u16() {
-        403 | 429 | 500.. => return Ok(Err(status)),
-        408 => return Err(OriginError::TimedOut),
-        400.. => return Ok(Err(StatusCode::UNAUTHORIZED)),
-        _ => {}
+    let first = client.send_to(route, url, Method::GET, fields.clone(), false).await?;
+    let response =
+        client.follow(route, &Method::GET, fields, first, RedirectRights::Given).await?.response;
+    let (status, class) = (response.status(), StatusClass::of(response.status()));
+    if class != StatusClass::Found {
+        let is_kept = class == StatusClass::Outage || status == StatusCode::FORBIDDEN;
+        let mut refusal = Response::new(());
+        *refusal.status_mut() = if is_kept { status } else { StatusCode::UNAUTHORIZED };
+        *refusal.headers_mut() = advice_in(response.headers());
+        return Ok(Err(refusal));
     }
     let body = Limited::new(response.into_body(), MAX_ANSWER_BYTES).collect();
     let body =

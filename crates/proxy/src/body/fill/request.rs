@@ -13,6 +13,7 @@ use crate::body::service::BodyService;
 use crate::body::writer::{BodyWriter, warn_of_dropped_store};
 use crate::origin::response::OriginResponse;
 use crate::origin::service::Via;
+use crate::origin::verdict::AnswerVerdict;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::parsed;
 use crate::shared::collapse::hints::UrlHint;
@@ -20,6 +21,7 @@ use crate::shared::collapse::in_flight::CollapseRole;
 use crate::shared::transfer::fill_table::{DigestCheck, FetchedSlice, SliceFill};
 use crate::shared::transfer::schedule::{SliceFailure, SliceState, StreamTurn};
 use crate::shared::transfer::shared_body::SharedBody;
+use crate::upstream::StatusClass;
 
 /// The pause after a refusal that names none, and the longest one.
 const DEFAULT_PAUSE: Duration = Duration::from_secs(1);
@@ -120,7 +122,16 @@ impl SliceJob {
             let asked = parsed(&response.head.headers, &RETRY_AFTER).map(Duration::from_secs);
             return Err(SliceFailure::Throttled(asked.unwrap_or(DEFAULT_PAUSE).min(MAX_PAUSE)));
         }
-        if !status.is_success() && !matches!(status.as_u16(), 404 | 409 | 410 | 416) {
+        let is_gone = match response.verdict(&self.request) {
+            _ if status == StatusCode::RANGE_NOT_SATISFIABLE => true,
+            // A body that names share has no other version, so this may be the login page of one reader.
+            _ if status == StatusCode::OK => bytes.is_some() || !self.request.is_for_shared_body(),
+            _ if status.is_success() => true,
+            AnswerVerdict::Successor => StatusClass::of(status) == StatusClass::Missing,
+            AnswerVerdict::Refusal => true,
+            AnswerVerdict::Outage(_) | AnswerVerdict::Unrelated => false,
+        };
+        if !is_gone {
             return Err(SliceFailure::Unavailable);
         }
         if bytes.is_some() {

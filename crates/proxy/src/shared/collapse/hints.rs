@@ -17,6 +17,8 @@ pub(crate) enum UrlHint {
     KeepRange,
     /// The origin fails on the conditions that revalidate a response.
     NoConditions,
+    /// The origin refuses a `HEAD`, and answers a `GET`.
+    NoHead,
     /// A body did not have its digest, so a client may hold wrong first bytes.
     WrongDigest,
 }

@@ -1,0 +1,64 @@
+//! The last name of a file whose body is stored. A probe brings no body, so the name that it makes carries the former one for an outage.
+use std::sync::Arc;
+
+use http::header::{AGE, CACHE_CONTROL, DATE, ETAG};
+use http::{Extensions, HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
+use straightway_caching::CACHE_STATUS;
+
+use super::keys::{self, only};
+use super::service::MirrorService;
+use crate::request::ProxyRequest;
+use crate::request::mirrored::{BodyName, FORMER, MirrorStep, Mirrored};
+
+/// The fields that describe a response, and not the version that it names.
+const OF_RESPONSE: [HeaderName; 5] = [AGE, CACHE_CONTROL, CACHE_STATUS, DATE, FORMER];
+
+/// Adds the former name to the fields of a new one, unless the new body is stored.
+pub(super) async fn carry(
+    mirrors: &Arc<MirrorService>,
+    request: &ProxyRequest,
+    mirrored: &Mirrored,
+    new: &mut HeaderMap,
+) {
+    let store = mirrors.cache.bodies.store.uncounted();
+    let Some(stored) = mirrors.cache.look_up_in(&store, request, false).await.response else {
+        return;
+    };
+    let old = stored.head.headers();
+    let has_moved = old.get(ETAG) != new.get(ETAG);
+    let has_body = |name: BodyName| async {
+        let body = Mirrored { step: MirrorStep::Body(name), ..mirrored.clone() };
+        let fields = [(CACHE_CONTROL, HeaderValue::from_static("only-if-cached"))];
+        let (at, fields) = (request.original.path_and_query.clone(), fields.into_iter().collect());
+        let request = Arc::new(keys::request(mirrors, request, at, body, Method::HEAD, fields));
+        let answer = mirrors.cache.get(&request, Extensions::new).await;
+        answer.is_ok_and(|body| body.head.status() == StatusCode::OK)
+    };
+    // Without a name, the answer may be a login page, which ends the access.
+    let Some((name, old_name)) = BodyName::of(new).zip(BodyName::of(old)) else { return };
+    if !has_moved && !old.contains_key(FORMER) || has_body(name).await {
+        return;
+    }
+    if !has_moved || !has_body(old_name).await {
+        return new.extend(only(old, &[FORMER.as_str()]));
+    }
+    for (field, value) in old.iter().filter(|(field, _)| !OF_RESPONSE.contains(field)) {
+        let line = [field.as_str().as_bytes(), value.as_bytes()].join(&b':');
+        if let Ok(line) = HeaderValue::from_bytes(&line) {
+            new.append(FORMER, line);
+        }
+    }
+}
+
+/// The fields of a name's response, with the former name in its place.
+pub(super) fn restored(fields: &HeaderMap) -> Option<HeaderMap> {
+    fields.get(FORMER)?;
+    let own = fields.iter().filter(|(field, _)| OF_RESPONSE.contains(field));
+    let mut former: HeaderMap = own.map(|(field, value)| (field.clone(), value.clone())).collect();
+    for line in fields.get_all(FORMER) {
+        let mut parts = line.as_bytes().splitn(2, |byte| *byte == b':');
+        let field = HeaderName::from_bytes(parts.next()?).ok()?;
+        former.append(field, HeaderValue::from_bytes(parts.next()?).ok()?);
+    }
+    Some(former)
+}

@@ -1,0 +1,145 @@
+//! [`ServiceCall`]: gets one response of a mirror's service, with as many logins, redirects and probes as that takes.
+use http::header::HOST;
+use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
+
+use super::service::MirrorService;
+use crate::request::ProxyRequest;
+use crate::request::mirrored::Mirrored;
+use crate::route::{Located, Target};
+use crate::shared::collapse::hints::UrlHint;
+use crate::upstream::{
+    Followed, NoToken, OriginBody, OriginClient, OriginError, RedirectRights, StatusClass,
+    TokenLogin, as_head, ask_for_first_byte, no_body, refuses_first_byte,
+};
+
+/// Where a request goes.
+pub(super) enum Destination {
+    /// To the route's origins.
+    Origin(Target),
+    Url(Uri),
+}
+
+impl Destination {
+    pub(super) fn of(located: &Located) -> Self {
+        located.elsewhere.clone().map_or_else(|| Self::Origin(located.target.clone()), Self::Url)
+    }
+}
+
+/// The requests for one step.
+pub(super) struct ServiceCall<'a> {
+    mirrors: &'a MirrorService,
+    client: &'a OriginClient,
+    request: &'a ProxyRequest,
+    mirrored: &'a Mirrored,
+    login: TokenLogin<'a>,
+}
+
+impl<'a> ServiceCall<'a> {
+    pub(super) fn new(
+        mirrors: &'a MirrorService,
+        request: &'a ProxyRequest,
+        mirrored: &'a Mirrored,
+    ) -> Self {
+        let (route, located) = (&*request.route, &*mirrored.located);
+        let client = mirrors.cache.bodies.origins.client_for(request);
+        let credentials = mirrored.credentials.as_ref().or(route.settings.credentials.as_ref());
+        let scope = located.resource.scope.as_deref();
+        let login = TokenLogin::new(&mirrors.tokens, &located.root, scope, credentials);
+        Self { mirrors, client, request, mirrored, login }
+    }
+
+    /// Asks for the body. A range goes straight to the end of the last redirects.
+    pub(super) async fn get(
+        &self,
+        destination: &Destination,
+        sent: &HeaderMap,
+    ) -> Result<Followed, OriginError> {
+        let (request, ask) = (self.request, self.send(destination, &Method::GET, sent.clone()));
+        request.redirect.send(self.client, &request.route, (&Method::GET, sent), ask).await
+    }
+
+    /// Asks for the head that a `GET` would have. The answer is stored for clients that send one, so only a `GET` can refuse them.
+    pub(super) async fn probe(
+        &self,
+        destination: &Destination,
+        sent: HeaderMap,
+    ) -> Result<Followed, OriginError> {
+        let (hints, url) = (&self.mirrors.cache.bodies.hints, &self.mirrored.located.target.key);
+        let mut is_head_refused = false;
+        if !hints.has(url, UrlHint::NoHead) {
+            match self.send(destination, &Method::HEAD, sent.clone()).await {
+                Ok(followed) if self.may_refuse_head(&followed) => {
+                    is_head_refused = followed.response.status().is_client_error();
+                }
+                // Some servers close the connection.
+                Err(OriginError::Broken(_) | OriginError::Unreachable(_)) => {}
+                answer => return answer,
+            }
+        }
+        let mut ranged = sent.clone();
+        ask_for_first_byte(&mut ranged);
+        let mut followed = self.send(destination, &Method::GET, ranged).await?;
+        let is_final = followed.response.extensions().get::<NoToken>().is_some()
+            || !followed.has_left && followed.response.status() == StatusCode::FORBIDDEN;
+        if !is_final && refuses_first_byte(&followed.response) {
+            followed = self.send(destination, &Method::GET, sent).await?;
+        }
+        followed.response = as_head(followed.response).await;
+        if is_head_refused && followed.response.status().is_success() {
+            hints.note(url, UrlHint::NoHead);
+        }
+        Ok(followed)
+    }
+
+    /// Whether the answer to a `HEAD` may be about the method.
+    fn may_refuse_head(&self, followed: &Followed) -> bool {
+        let (response, status) = (&followed.response, followed.response.status());
+        // An error in the service's own terms, such as the hub's `X-Error-Code`, comes from code that has looked for the file.
+        let of_preset = self.request.preset().map_or(&[][..], |own| own.about().kept_headers);
+        StatusClass::of(status) != StatusClass::Found
+            && !matches!(status.as_u16(), 408 | 412 | 429 | 503 | 504)
+            // Other servers are sent a `GET` anyway.
+            && !followed.has_left
+            && response.extensions().get::<NoToken>().is_none()
+            && !of_preset.iter().any(|name| response.headers().contains_key(*name))
+    }
+
+    /// Logs in if the service wants that, and follows its redirects.
+    async fn send(
+        &self,
+        destination: &Destination,
+        method: &Method,
+        mut sent: HeaderMap,
+    ) -> Result<Followed, OriginError> {
+        let route = &*self.request.route;
+        let elsewhere = match destination {
+            Destination::Url(url) if !route.is_origin(url) => Some(url),
+            _ => None,
+        };
+        let send = |fields| self.send_once(destination, method, fields);
+        let response =
+            self.client.send_with_login(route, (&self.login, elsewhere), &mut sent, send).await?;
+        self.client.follow(route, method, sent, response, RedirectRights::Login(&self.login)).await
+    }
+
+    async fn send_once(
+        &self,
+        destination: &Destination,
+        method: &Method,
+        mut sent: HeaderMap,
+    ) -> Result<Response<OriginBody>, OriginError> {
+        let route = &self.request.route;
+        match destination {
+            Destination::Url(url) => {
+                self.client.send_to(route, url, method.clone(), sent, true).await
+            }
+            Destination::Origin(target) => {
+                sent.insert(HOST, target.host.clone());
+                let mut request = Request::new(no_body());
+                (*request.method_mut(), *request.headers_mut()) = (method.clone(), sent);
+                *request.uri_mut() = target.path_and_query.clone().into();
+                self.client.send(route, request).await
+            }
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! [`AnswerVerdict`]: the one place that says what an origin's answer does to the last good response.
+use http::{Extensions, Method, StatusCode};
+use straightway_caching::Failure;
+
+use crate::request::ProxyRequest;
+use crate::upstream::{FromBackup, OriginError, StatusClass};
+
+/// What an answer that does not confirm the stored response means for it. It is the same for a client, a revalidation in the background
+/// and a slice.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AnswerVerdict {
+    /// The stored response stays, and stands in as far as the rules of caching allow.
+    Outage(Failure),
+    /// The readers of the stored response have lost their access. It is removed at once, so that no outage restores it.
+    Refusal,
+    /// The origin sends something else now. The stored response is removed even if the new one cannot be stored.
+    Successor,
+    /// The answer is about this request or its credentials alone, and the stored response stays.
+    Unrelated,
+}
+
+impl AnswerVerdict {
+    /// `answer` has the status and the extensions of a response.
+    pub(crate) fn of(
+        request: &ProxyRequest,
+        answer: Result<(StatusCode, &Extensions), &OriginError>,
+    ) -> Self {
+        let (status, extensions) = match answer {
+            Ok(head) => head,
+            // A service may end an access by no longer listing the file, or by a redirect to its login.
+            Err(OriginError::NotLinked(_) | OriginError::Forbidden(_)) if request.is_personal() => {
+                return Self::Refusal;
+            }
+            Err(_) => return Self::Outage(Failure::Unreachable),
+        };
+        let is_backup = || extensions.get::<FromBackup>().is_some();
+        let has_login = || request.head().has_credentials();
+        let is_head = request.method == Method::HEAD;
+        match StatusClass::of(status) {
+            StatusClass::Outage => Self::Outage(Failure::Status(status)),
+            StatusClass::Missing if is_backup() => Self::Outage(Failure::Unreachable),
+            StatusClass::Denied
+                if status == StatusCode::FORBIDDEN
+                    && is_backup()
+                    && !request.is_personal()
+                    && !has_login() =>
+            {
+                Self::Outage(Failure::Unreachable)
+            }
+            _ if matches!(status.as_u16(), 304 | 412 | 416) => Self::Unrelated,
+            // The keys of a mirror hold the credentials, except those of a body that names share.
+            class if request.is_step() => match class {
+                // A `HEAD` brings no body that could serve in the next outage.
+                StatusClass::Found if !is_head => Self::Successor,
+                _ if request.is_for_shared_body() => Self::Unrelated,
+                StatusClass::Missing => Self::Successor,
+                StatusClass::Denied => Self::Refusal,
+                _ => Self::Unrelated,
+            },
+            _ if may_be_about_signature(request, status) => Self::Unrelated,
+            _ if !(is_head && status.is_success()) && has_login() => Self::Unrelated,
+            _ => Self::Successor,
+        }
+    }
+}
+
+/// Whether the origin may refuse a signature that is not in the key, and so tells nothing about other clients.
+pub(crate) fn may_be_about_signature(request: &ProxyRequest, status: StatusCode) -> bool {
+    !request.route.settings.unkeyed_query.is_empty()
+        && !status.is_success()
+        && StatusClass::of(status) != StatusClass::Missing
+}

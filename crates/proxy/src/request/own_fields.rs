@@ -1,0 +1,59 @@
+//! The fields that the origin has sent for one client, also in responses that the client does not get.
+use http::header::{HeaderMap, SET_COOKIE};
+use http::{HeaderName, HeaderValue};
+use parking_lot::Mutex;
+
+use crate::upstream::is_rate_limit;
+
+/// Most lines that are kept for one request.
+const MAX_LINES: usize = 64;
+
+/// The latest line for each cookie and rate limit. One request can cause several responses, such as a 304, a slice or an error, and an
+/// origin may set a cookie only once.
+#[derive(Debug, Default)]
+pub(crate) struct OwnFields(Mutex<Vec<(HeaderName, HeaderValue)>>);
+
+impl OwnFields {
+    /// Keeps the cookies of a response that the client has caused.
+    pub(crate) fn note_cookies(&self, response: &HeaderMap) {
+        let (mut kept, new) = (self.0.lock(), response.get_all(SET_COOKIE));
+        kept.retain(|(field, old)| {
+            field != SET_COOKIE || new.iter().all(|new| name(new) != name(old))
+        });
+        add(&mut kept, &SET_COOKIE, new);
+    }
+
+    /// Takes the rate limits out of such a response. Stored, they would be wrong for each later client.
+    pub(crate) fn take_rate_limits(&self, response: &mut HeaderMap) {
+        while let Some(field) = response.keys().find(|field| is_rate_limit(field)).cloned() {
+            let mut kept = self.0.lock();
+            kept.retain(|(old, _)| *old != field);
+            add(&mut kept, &field, response.get_all(&field));
+            response.remove(field);
+        }
+    }
+
+    /// Appends the lines that the client's response lacks.
+    pub(crate) fn add_to(&self, response: &mut HeaderMap) {
+        for (field, own) in self.0.lock().iter() {
+            if !response.get_all(field).iter().any(|line| line == own) {
+                response.append(field, own.clone());
+            }
+        }
+    }
+}
+
+fn add<'a>(
+    kept: &mut Vec<(HeaderName, HeaderValue)>,
+    field: &HeaderName,
+    lines: impl IntoIterator<Item = &'a HeaderValue>,
+) {
+    // Copies, because the originals are slices of the connection's read buffer.
+    let copies = lines.into_iter().filter_map(|line| HeaderValue::from_bytes(line.as_bytes()).ok());
+    let room = MAX_LINES - kept.len();
+    kept.extend(copies.take(room).map(|line| (field.clone(), line)));
+}
+
+fn name(line: &HeaderValue) -> Option<&[u8]> {
+    line.as_bytes().split(|byte| *byte == b'=').next()
+}

@@ -1,0 +1,45 @@
+//! What the head of an origin's response says about the request, and about the origin.
+use http::header::{RETRY_AFTER, WARNING};
+use http::{HeaderMap, HeaderName, StatusCode};
+
+/// The meaning of a status for a cache.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StatusClass {
+    /// Content, or the way to it.
+    Found,
+    Missing,
+    /// This client may not read it. A bucket also says so if it lacks the file.
+    Denied,
+    /// The origin fails or throttles.
+    Outage,
+    /// The method, the range or a field is at fault.
+    BadRequest,
+}
+
+impl StatusClass {
+    pub(crate) fn of(status: StatusCode) -> Self {
+        match status.as_u16() {
+            ..=399 => Self::Found,
+            404 | 410 => Self::Missing,
+            401 | 403 | 451 => Self::Denied,
+            408 | 429 | 500.. => Self::Outage,
+            _ => Self::BadRequest,
+        }
+    }
+}
+
+/// The extension of a response of one origin, while another one that may have the file has failed.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct FromBackup;
+
+/// Whether a field says how many further requests the origin will take.
+pub(crate) fn is_rate_limit(name: &HeaderName) -> bool {
+    name.as_str().contains("ratelimit")
+}
+
+/// The fields that tell a client what to do.
+pub(crate) fn advice_in(fields: &HeaderMap) -> HeaderMap {
+    let is_advice = |name| is_rate_limit(name) || name == RETRY_AFTER || name == WARNING;
+    let advice = fields.iter().filter(|(name, _)| is_advice(name));
+    advice.map(|(name, value)| (name.clone(), value.clone())).collect()
+}
