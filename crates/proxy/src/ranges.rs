@@ -20,6 +20,11 @@ pub fn content_range(range: &Range<u64>, len: u64) -> HeaderValue {
     value(text)
 }
 
+/// The `Content-Range` of a 416 for a body of `len` bytes.
+pub fn unsatisfied_range(len: u64) -> HeaderValue {
+    value(format!("bytes */{len}"))
+}
+
 /// The `Range` that asks for these bytes, of which there is at least one. An end of [`u64::MAX`] is left open.
 pub(crate) fn range_field(range: &Range<u64>) -> HeaderValue {
     value(match range.end {
@@ -64,7 +69,7 @@ impl<'a> Multipart<'a> {
 }
 
 /// A value that is made of digits and plain text.
-fn value(text: impl Into<Bytes>) -> HeaderValue {
+pub(crate) fn value(text: impl Into<Bytes>) -> HeaderValue {
     HeaderValue::from_maybe_shared(text.into()).unwrap_or(HeaderValue::from_static(""))
 }
 

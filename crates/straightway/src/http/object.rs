@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use http::header::{CONTENT_RANGE, CONTENT_TYPE, HeaderMap};
 use http::{HeaderValue, Method, Response, StatusCode};
 use straightway_cache::{CacheError, Object, ReadPath, Slices};
@@ -186,12 +185,7 @@ fn respond(
             StatusCode::NOT_MODIFIED
         }
         Plan::Failed => return refuse(Problem::precondition(), headers),
-        Plan::Unsatisfiable => {
-            let detail =
-                format!("the object has {len} bytes and none of the ranges lies inside it");
-            headers.insert(CONTENT_RANGE, text(format!("bytes */{len}")));
-            return refuse(Problem::new(StatusCode::RANGE_NOT_SATISFIABLE, detail), headers);
-        }
+        Plan::Unsatisfiable => return refuse(Problem::unsatisfiable(len), headers),
     };
     let mut response = Response::new(body);
     *response.status_mut() = status;
@@ -274,9 +268,4 @@ fn way_out(exchange: &Exchange, object: &Object, len: u64) -> Option<(ReadPath, 
         ReadPath::Pread => None,
         way => Some((way, object.slices()?)),
     }
-}
-
-/// A header value made here, of characters that are allowed there.
-pub(super) fn text(value: String) -> HeaderValue {
-    HeaderValue::from_maybe_shared(Bytes::from(value)).unwrap_or(HeaderValue::from_static(""))
 }

@@ -1,12 +1,13 @@
 //! Errors as `application/problem+json` (RFC 9457).
 use bytes::Bytes;
 use http::header::{
-    ALLOW, CACHE_CONTROL, CONNECTION, CONTENT_TYPE, HeaderMap, HeaderName, RETRY_AFTER, UPGRADE,
-    WWW_AUTHENTICATE,
+    ALLOW, CACHE_CONTROL, CONNECTION, CONTENT_RANGE, CONTENT_TYPE, HeaderMap, HeaderName,
+    RETRY_AFTER, UPGRADE, WWW_AUTHENTICATE,
 };
 use http::{HeaderValue, Response, StatusCode};
 use serde::Serialize;
 use straightway_cache::CacheError;
+use straightway_proxy::ranges::unsatisfied_range;
 
 use super::key::KeyError;
 use crate::objects::ObjectError;
@@ -77,6 +78,13 @@ impl Problem {
     pub fn method(allow: &'static str) -> Self {
         Self::new(StatusCode::METHOD_NOT_ALLOWED, format!("this resource answers {allow}"))
             .with(ALLOW, HeaderValue::from_static(allow))
+    }
+
+    /// 416, with the length of the object (RFC 9110 §15.5.17).
+    pub(super) fn unsatisfiable(len: u64) -> Self {
+        let detail = format!("the object has {len} bytes and none of the ranges lies inside it");
+        Self::new(StatusCode::RANGE_NOT_SATISFIABLE, detail)
+            .with(CONTENT_RANGE, unsatisfied_range(len))
     }
 
     /// 426, with the required protocol (RFC 9110 §15.5.22).

@@ -18,6 +18,7 @@ pub(super) use body::FileBody;
 
 use super::error::OriginError;
 use crate::media_type;
+use crate::ranges::{content_range, unsatisfied_range, value};
 use open::{Opened, open};
 use straightway_caching::conditional::{self, Action, Current, Outcome};
 
@@ -83,7 +84,7 @@ fn respond(
     *response.status_mut() = status;
     let fields = response.headers_mut();
     if status == StatusCode::RANGE_NOT_SATISFIABLE {
-        fields.insert(CONTENT_RANGE, value(format!("bytes */{}", version.len)));
+        fields.insert(CONTENT_RANGE, unsatisfied_range(version.len));
         fields.insert(CONTENT_LENGTH, 0.into());
         return Ok(response);
     }
@@ -93,8 +94,7 @@ fn respond(
         return Ok(response);
     }
     if status == StatusCode::PARTIAL_CONTENT {
-        let (first, last) = (bytes.start, bytes.end - 1);
-        fields.insert(CONTENT_RANGE, value(format!("bytes {first}-{last}/{}", version.len)));
+        fields.insert(CONTENT_RANGE, content_range(&bytes, version.len));
     }
     let media_type = media_type::of_name(&name).unwrap_or("application/octet-stream");
     fields.insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
@@ -132,9 +132,4 @@ fn choose(
         Some(Decision::Unsatisfiable) => (StatusCode::RANGE_NOT_SATISFIABLE, 0..0),
         _ => (StatusCode::OK, 0..len),
     }
-}
-
-/// A value that is made of digits and plain text.
-fn value(text: String) -> HeaderValue {
-    HeaderValue::try_from(text).unwrap_or_else(|_| HeaderValue::from_static(""))
 }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use futures_util::StreamExt as _;
-use http::header::CONTENT_RANGE;
 use http::{Response, StatusCode};
 use http_body::Body as _;
 use straightway_cache::{CacheError, Object, ReadPath};
@@ -16,7 +15,7 @@ use straightway_proxy::{
 use crate::http::arriving::ArrivingBody;
 use crate::http::body::Body;
 use crate::http::exchange::Exchange;
-use crate::http::object::{single, text};
+use crate::http::object::single;
 use crate::http::problem::Problem;
 use crate::objects::{Finding, Next, ObjectError, Source};
 use crate::served::Served;
@@ -33,11 +32,7 @@ pub(super) async fn respond(
     let response = match body {
         ProxyBody::Empty => head.map(|()| Body::Empty),
         ProxyBody::Unsatisfiable(len) => {
-            let detail =
-                format!("the object has {len} bytes and none of the ranges lies inside it");
-            let problem = Problem::new(StatusCode::RANGE_NOT_SATISFIABLE, detail);
-            let mut response =
-                problem.with(CONTENT_RANGE, text(format!("bytes */{len}"))).into_response();
+            let mut response = Problem::unsatisfiable(len).into_response();
             let mut fields = head.into_parts().0.headers;
             fields.remove(http::header::CONTENT_TYPE);
             response.headers_mut().extend(fields);
