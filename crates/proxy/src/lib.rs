@@ -14,6 +14,7 @@ mod mirror;
 mod origin;
 mod proxy;
 pub mod ranges;
+pub mod read_plan;
 mod reason;
 mod redact;
 mod request;

@@ -8,6 +8,7 @@ use http::header::{CONTENT_RANGE, CONTENT_TYPE, HeaderMap};
 use http::{HeaderValue, Method, Response, StatusCode};
 use straightway_cache::{CacheError, Object, ReadPath, Slices};
 use straightway_proxy::ranges::{Multipart, content_range};
+use straightway_proxy::read_plan::ReadPlan;
 
 use super::arriving::ArrivingBody;
 use super::body::Body;
@@ -16,7 +17,7 @@ use super::exchange::Exchange;
 use super::key;
 use super::object_body::{COPY_BYTES, ObjectBody, Piece, WINDOW_BYTES};
 use super::object_headers::{self, Known, ObjectHeaders};
-use super::plan::{self, Plan};
+use super::plan;
 use super::problem::Problem;
 use super::protocol_rules::{may_serve, set_type};
 use crate::clock::now_ms;
@@ -84,19 +85,21 @@ async fn elsewhere(
 ) -> Result<Option<Response<Body>>, Problem> {
     let len = remote.description().len();
     let mut head = ObjectHeaders::of_description(remote.description());
-    let mut plan = Plan::of(method, headers, len, &head, now_ms());
+    let mut plan = plan::of(method, headers, len, &head, now_ms());
     let body = match &plan {
-        Plan::Whole if method != Method::HEAD && len > 0 => {
+        ReadPlan::Whole if method != Method::HEAD && len > 0 => {
             let Some(begun) = remote.whole().await? else { return Ok(None) };
             arriving(exchange, 0..len, begun)
         }
-        Plan::Single(range) => arriving(exchange, range.clone(), remote.part(range.clone()).await?),
-        Plan::Multi(..) => {
+        ReadPlan::Single(range) => {
+            arriving(exchange, range.clone(), remote.part(range.clone()).await?)
+        }
+        ReadPlan::Multi(..) => {
             if remote.bring().await? {
                 return Ok(None);
             }
             // An object that cannot be kept here is sent as a whole, because ranges may be ignored (RFC 9110 §14.2).
-            plan = Plan::Whole;
+            plan = ReadPlan::Whole;
             arriving(exchange, 0..len, remote.part(0..len).await?)
         }
         _ => Body::Empty,
@@ -111,11 +114,11 @@ fn arriving(exchange: &Arc<Exchange>, range: Range<u64>, begun: Arriving) -> Bod
     Body::Arriving(Box::new(ArrivingBody::new(exchange.clone(), range, begun)))
 }
 
-fn plan(method: &Method, headers: &HeaderMap, known: Known<'_>) -> Plan {
+fn plan(method: &Method, headers: &HeaderMap, known: Known<'_>) -> ReadPlan {
     if plan::is_plain(headers) {
-        return Plan::Whole;
+        return ReadPlan::Whole;
     }
-    object_headers::of(known, |head| Plan::of(method, headers, known.0.len(), head, now_ms()))
+    object_headers::of(known, |head| plan::of(method, headers, known.0.len(), head, now_ms()))
 }
 
 /// Makes the response. A repeated hit clones cached headers. Other responses reuse the request's map, because hyper parses the next request
@@ -123,16 +126,16 @@ fn plan(method: &Method, headers: &HeaderMap, known: Known<'_>) -> Plan {
 async fn send(
     exchange: &Arc<Exchange>,
     known: Known<'_>,
-    mut plan: Plan,
+    mut plan: ReadPlan,
     head_only: bool,
     headers: &mut HeaderMap,
 ) -> Result<Response<Body>, CacheError> {
     let object = known.0;
     let len = object.len();
     let body = match &mut plan {
-        Plan::Whole if !head_only && len > 0 => single(exchange, object, 0..len).await?,
-        Plan::Single(range) => single(exchange, object, range.clone()).await?,
-        Plan::Multi(ranges, boundary) => {
+        ReadPlan::Whole if !head_only && len > 0 => single(exchange, object, 0..len).await?,
+        ReadPlan::Single(range) => single(exchange, object, range.clone()).await?,
+        ReadPlan::Multi(ranges, boundary) => {
             *boundary = exchange.node().next_boundary();
             let content_type = object_headers::of(known, |head| head.content_type().clone());
             several(exchange, object, ranges, boundary, &content_type)
@@ -141,7 +144,7 @@ async fn send(
     };
     let now_ms = now_ms();
     Ok(object_headers::of(known, |head| {
-        let is_whole = matches!(plan, Plan::Whole) && !matches!(body, Body::Empty);
+        let is_whole = matches!(plan, ReadPlan::Whole) && !matches!(body, Body::Empty);
         if is_whole && let Some(ready) = head.repeated_hit(now_ms) {
             let mut response = Response::new(body);
             *response.headers_mut() = ready.clone();
@@ -156,36 +159,36 @@ async fn send(
 /// Fills in the headers.
 fn respond(
     head: &mut ObjectHeaders,
-    plan: &Plan,
+    plan: &ReadPlan,
     len: u64,
     body: Body,
     headers: &mut HeaderMap,
     now_ms: u64,
 ) -> Response<Body> {
     let status = match plan {
-        Plan::Whole => {
+        ReadPlan::Whole => {
             head.representation(headers, now_ms);
             if matches!(body, Body::Empty) {
                 head.whole_length(headers);
             }
             StatusCode::OK
         }
-        Plan::Single(range) => {
+        ReadPlan::Single(range) => {
             head.representation(headers, now_ms);
             headers.insert(CONTENT_RANGE, content_range(range, len));
             StatusCode::PARTIAL_CONTENT
         }
-        Plan::Multi(_, boundary) => {
+        ReadPlan::Multi(_, boundary) => {
             head.representation(headers, now_ms);
             headers.insert(CONTENT_TYPE, Multipart::content_type(boundary));
             StatusCode::PARTIAL_CONTENT
         }
-        Plan::NotModified => {
+        ReadPlan::NotModified => {
             head.validators(headers, now_ms);
             StatusCode::NOT_MODIFIED
         }
-        Plan::Failed => return refuse(Problem::precondition(), headers),
-        Plan::Unsatisfiable => return refuse(Problem::unsatisfiable(len), headers),
+        ReadPlan::Failed => return refuse(Problem::precondition(), headers),
+        ReadPlan::Unsatisfiable => return refuse(Problem::unsatisfiable(len), headers),
     };
     let mut response = Response::new(body);
     *response.status_mut() = status;

@@ -3,7 +3,6 @@ mod body;
 mod open;
 mod version;
 
-use std::ops::Range;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -12,15 +11,15 @@ use http::header::{
     IF_RANGE, LAST_MODIFIED, RANGE,
 };
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, request};
-use straightway_caching::range::{self, Decision};
+use straightway_caching::conditional::{self, Current};
 
 pub(super) use body::FileBody;
 
 use super::error::OriginError;
 use crate::media_type;
 use crate::ranges::{content_range, unsatisfied_range, value};
+use crate::read_plan::ReadPlan;
 use open::{Opened, open};
-use straightway_caching::conditional::{self, Action, Current, Outcome};
 
 /// Answers a request from the files of a folder. It fails only if the folder cannot be read.
 ///
@@ -32,7 +31,13 @@ pub(super) async fn answer(
     may_change: bool,
 ) -> Result<Response<FileBody>, OriginError> {
     let (folder, path) = (folder.to_owned(), head.uri.path().to_owned());
-    let (method, headers) = (head.method.clone(), head.headers.clone());
+    let (method, mut headers) = (head.method.clone(), head.headers.clone());
+    // Only the first line of these fields counts.
+    for name in [RANGE, IF_RANGE] {
+        if let Some(first) = headers.remove(&name) {
+            headers.insert(name, first);
+        }
+    }
     if method != Method::GET && method != Method::HEAD {
         let mut response = refusal(StatusCode::METHOD_NOT_ALLOWED, "Files can only be read.\n");
         response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
@@ -78,7 +83,14 @@ fn respond(
     let etag = version.etag(now);
     let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let current = Current { etag: etag.as_bytes(), last_modified_ms: ms(version.modified) };
-    let (status, bytes) = choose(method, headers, current, version.len, ms(now));
+    let (status, bytes) = match ReadPlan::of(method, headers, current, true, version.len, ms(now)) {
+        // Ranges may be ignored (RFC 9110 §14.2).
+        ReadPlan::Whole | ReadPlan::Multi(..) => (StatusCode::OK, 0..version.len),
+        ReadPlan::Single(bytes) => (StatusCode::PARTIAL_CONTENT, bytes),
+        ReadPlan::NotModified => (StatusCode::NOT_MODIFIED, 0..0),
+        ReadPlan::Failed => (StatusCode::PRECONDITION_FAILED, 0..0),
+        ReadPlan::Unsatisfiable => (StatusCode::RANGE_NOT_SATISFIABLE, 0..0),
+    };
 
     let mut response = Response::new(FileBody::default());
     *response.status_mut() = status;
@@ -104,32 +116,4 @@ fn respond(
         *response.body_mut() = FileBody::new(file, version, bytes)?;
     }
     Ok(response)
-}
-
-/// The status, and the bytes of the file to send. Several ranges are answered with the whole file.
-fn choose(
-    method: &Method,
-    headers: &HeaderMap,
-    current: Current<'_>,
-    len: u64,
-    now_ms: u64,
-) -> (StatusCode, Range<u64>) {
-    match conditional::evaluate(Action::Read, headers, Some(current)) {
-        Outcome::Proceed => {}
-        Outcome::NotModified => return (StatusCode::NOT_MODIFIED, 0..0),
-        Outcome::Failed => return (StatusCode::PRECONDITION_FAILED, 0..0),
-    }
-    let is_same = |if_range: &HeaderValue| {
-        let if_range = if_range.as_bytes();
-        conditional::range_applies(if_range, current)
-            || conditional::is_date_of(if_range, current, now_ms)
-    };
-    let range = headers
-        .get(RANGE)
-        .filter(|_| method == Method::GET && headers.get(IF_RANGE).is_none_or(is_same));
-    match range.map(|range| range::decide(range.as_bytes(), len)) {
-        Some(Decision::Single(bytes)) => (StatusCode::PARTIAL_CONTENT, bytes),
-        Some(Decision::Unsatisfiable) => (StatusCode::RANGE_NOT_SATISFIABLE, 0..0),
-        _ => (StatusCode::OK, 0..len),
-    }
 }

@@ -91,6 +91,7 @@ async fn conditions_and_ranges_are_applied() -> Result {
         (&[("if-match", "\"b\"")], 412, None, ""),
         (&[("range", "bytes=2-4")], 206, Some("bytes 2-4/10"), "234"),
         (&[("range", "bytes=-1")], 206, Some("bytes 9-9/10"), "9"),
+        (&[("range", "bytes=2-4"), ("range", "bytes=7-")], 206, Some("bytes 2-4/10"), "234"),
         (&[("range", "bytes=10-")], 416, Some("bytes */10"), ""),
         (&[("range", "bytes=0-0,5-5")], 206, Some("bytes 0-5/10"), "012345"),
         (&[("range", "bytes=2-4"), ("if-range", tag)], 206, Some("bytes 2-4/10"), "234"),

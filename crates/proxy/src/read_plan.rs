@@ -1,0 +1,70 @@
+//! The answer to the conditions and ranges of a `GET` or `HEAD`, where the node is the origin server (RFC 9110 §13.2.2, §14.2).
+//!
+//! That is the case for its own objects and for the files of a folder. Stored responses follow a cache's rules, in `Stored::answer`.
+use std::ops::Range;
+
+use http::header::{HeaderMap, IF_RANGE, RANGE};
+use http::{HeaderName, HeaderValue, Method};
+use straightway_caching::conditional::{self, Action, Current, Outcome};
+use straightway_caching::range::{self, Decision};
+
+/// The kind of response to send.
+#[derive(Debug)]
+pub enum ReadPlan {
+    /// 200.
+    Whole,
+    /// 206 with these bytes.
+    Single(Range<u64>),
+    /// 206 with several ranges, and the multipart boundary, which the caller fills in.
+    Multi(Vec<Range<u64>>, String),
+    /// 304.
+    NotModified,
+    /// 412.
+    Failed,
+    /// 416.
+    Unsatisfiable,
+}
+
+impl ReadPlan {
+    /// Judges conditions and ranges for a body of `len` bytes. `has_strong_date`: no earlier version has the same date (§8.8.2.2).
+    pub fn of(
+        method: &Method,
+        headers: &HeaderMap,
+        current: Current<'_>,
+        has_strong_date: bool,
+        len: u64,
+        now_ms: u64,
+    ) -> Self {
+        match conditional::evaluate(Action::Read, headers, Some(current)) {
+            Outcome::Proceed => {}
+            Outcome::NotModified => return Self::NotModified,
+            Outcome::Failed => return Self::Failed,
+        }
+        // Range is defined for GET only (RFC 9110 §14.2).
+        if method != Method::GET {
+            return Self::Whole;
+        }
+        let Some(value) = only(headers, &RANGE) else { return Self::Whole };
+        if headers.contains_key(IF_RANGE) {
+            let applies = only(headers, &IF_RANGE).map(HeaderValue::as_bytes).is_some_and(|is| {
+                conditional::range_applies(is, current)
+                    || has_strong_date && conditional::is_date_of(is, current, now_ms)
+            });
+            if !applies {
+                return Self::Whole;
+            }
+        }
+        match range::decide(value.as_bytes(), len) {
+            Decision::Whole => Self::Whole,
+            Decision::Single(range) => Self::Single(range),
+            Decision::Multi(ranges) => Self::Multi(ranges, String::new()),
+            Decision::Unsatisfiable => Self::Unsatisfiable,
+        }
+    }
+}
+
+/// The header's value where it stands once; twice is malformed and counts as absent.
+fn only<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a HeaderValue> {
+    let mut values = headers.get_all(name).iter();
+    values.next().filter(|_| values.next().is_none())
+}
