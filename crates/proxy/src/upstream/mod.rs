@@ -26,6 +26,7 @@ mod tls;
 mod tokens;
 mod tunnel;
 mod upload;
+mod verifier;
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -50,6 +51,7 @@ pub use tls::{route_tls, tls_config};
 pub(crate) use tokens::{OWN_AGENT, TokenLogin, Tokens};
 pub use upload::RequestBody;
 pub(crate) use upload::no_body;
+pub use verifier::ListedVerifier;
 
 use crate::route::Route;
 use crate::route::{FieldChanges, OriginAddress, Reach, RouteSettings};

@@ -2,19 +2,15 @@
 use std::sync::Arc;
 
 use data_encoding::HEXLOWER;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::server::ParsedCertificate;
-use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
-};
+use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject as _;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls_platform_verifier::Verifier;
 use sha2::{Digest as _, Sha256};
 use thiserror::Error;
 
+use super::verifier::ListedVerifier;
 use crate::route::{OriginAddress, RouteSettings, RouteTls};
 
 /// Why the certificates of origins cannot be checked.
@@ -42,12 +38,12 @@ pub fn tls_config(
         |origin| matches!(origin, OriginAddress::Server { scheme, .. } if *scheme == http::uri::Scheme::HTTPS),
     );
     let trust = if has_encrypted_origin || encrypted_members && !routes.is_empty() {
-        Some(Trust::new(&[], provider).map_err(CertificatesError)?)
+        Some(verifier(&[], provider).map_err(CertificatesError)?)
     } else if routes.iter().any(|route| route.follow_redirects || route.mirror.is_some()) {
         let missing = |error: &rustls::Error| {
             tracing::warn!(%error, "redirects to https servers will fail; install the package ca-certificates");
         };
-        Trust::new(&[], provider).inspect_err(missing).ok()
+        verifier(&[], provider).inspect_err(missing).ok()
     } else {
         None
     };
@@ -72,7 +68,7 @@ pub fn route_tls(
         HEXLOWER.encode(&certificates.iter().fold(Sha256::new(), Sha256::chain_update).finalize())
     };
     let provider = Arc::new(ring::default_provider());
-    let trust = Trust::new(authorities, provider.clone()).map_err(|error| {
+    let trust = verifier(authorities, provider.clone()).map_err(|error| {
         format!("the trusted certificates cannot be read ({error}); check ca_file, or install the package ca-certificates")
     })?;
     let builder = ClientConfig::builder_with_provider(provider)
@@ -106,109 +102,15 @@ fn named_certificates() -> Vec<CertificateDer<'static>> {
     all.into_iter().flatten().map_while(Result::ok).collect()
 }
 
-/// Trusts what the system trusts, and a server that shows exactly one of the named certificates.
-///
-/// `openssl req -x509` marks a self-signed certificate as an authority, and the system's verifier refuses those for servers.
-#[derive(Debug)]
-struct Trust {
-    system: Verifier,
-    named: Vec<CertificateDer<'static>>,
-}
-
-impl Trust {
-    fn new(
-        further: &[CertificateDer<'static>],
-        provider: Arc<CryptoProvider>,
-    ) -> Result<Self, rustls::Error> {
-        let system = match further {
-            [] => Verifier::new(provider)?,
-            _ => Verifier::new_with_extra_roots(further.to_vec(), provider)?,
-        };
-        Ok(Self { system, named: [named_certificates().as_slice(), further].concat() })
-    }
-}
-
-/// Checks the dates and the host name of a certificate that needs no issuer.
-fn verify_named(
-    certificate: &CertificateDer<'_>,
-    name: &ServerName<'_>,
-    now: UnixTime,
-) -> Result<(), rustls::Error> {
-    let parsed = ParsedCertificate::try_from(certificate)?;
-    // rustls checks dates only as part of a chain, but does so before it comes to either of these errors. It has no variant for the
-    // second one.
-    match verify_server_cert_signed_by_trust_anchor(&parsed, &RootCertStore::empty(), &[], now, &[])
-    {
-        Err(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {}
-        Err(rustls::Error::InvalidCertificate(CertificateError::Other(other)))
-            if other.0.downcast_ref() == Some(&webpki::Error::CaUsedAsEndEntity) => {}
-        result => result?,
-    }
-    verify_server_name(&parsed, name)
-}
-
-impl ServerCertVerifier for Trust {
-    fn verify_server_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        server_name: &ServerName<'_>,
-        ocsp_response: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        if self.named.iter().any(|named| named.as_ref() == end_entity.as_ref()) {
-            verify_named(end_entity, server_name, now)?;
-            return Ok(ServerCertVerified::assertion());
-        }
-        self.system.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.system.verify_tls12_signature(message, cert, dss)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.system.verify_tls13_signature(message, cert, dss)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.system.supported_verify_schemes()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use super::*;
-
-    #[test]
-    fn a_named_certificate_holds_for_its_hosts_and_its_time() {
-        let authority = &include_bytes!("tests/tls-self-signed.pem")[..];
-        for pem in [authority, include_bytes!("tests/tls-cert.pem")] {
-            let certificate = CertificateDer::from_pem_slice(pem).expect("a certificate");
-            for (host, year, is_valid) in [
-                ("localhost", 2030, true),
-                ("127.0.0.1", 2030, true),
-                ("other.example", 2030, false),
-                ("localhost", 2020, false),
-                ("localhost", 2200, false),
-            ] {
-                let now =
-                    UnixTime::since_unix_epoch(Duration::from_hours((year - 1970) * 365 * 24));
-                let result = verify_named(&certificate, &host.try_into().expect("a name"), now);
-                assert_eq!(result.is_ok(), is_valid, "{host} {year}: {result:?}");
-            }
-        }
-    }
+/// Trusts the certificates of the system, those in `SSL_CERT_FILE`, and `further` ones.
+fn verifier(
+    further: &[CertificateDer<'static>],
+    provider: Arc<CryptoProvider>,
+) -> Result<ListedVerifier, rustls::Error> {
+    let system = match further {
+        [] => Verifier::new(provider)?,
+        _ => Verifier::new_with_extra_roots(further.to_vec(), provider)?,
+    };
+    let listed = [named_certificates().as_slice(), further].concat();
+    Ok(ListedVerifier::of_origins(Arc::new(system), listed))
 }

@@ -2,15 +2,11 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{WebPkiServerVerifier, verify_server_name};
+use rustls::client::WebPkiServerVerifier;
 use rustls::crypto::ring;
-use rustls::server::ParsedCertificate;
-use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
-};
-use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::{ClientConfig, RootCertStore};
 use rustls_platform_verifier::BuilderVerifierExt;
+use straightway_proxy::ListedVerifier;
 
 use crate::config::pem;
 
@@ -40,87 +36,19 @@ pub(super) fn trust(ca_file: Option<&Path>) -> Result<ClientConfig, String> {
         .map_err(|error| refused(&error))?;
     Ok(builder
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Listed { authorities, listed }))
+        .with_custom_certificate_verifier(Arc::new(ListedVerifier::of_nodes(authorities, listed)))
         .with_no_client_auth())
-}
-
-/// Trusts the listed certificates and those that they have signed.
-///
-/// `openssl req -x509` marks a certificate as an authority, and many nodes use such a certificate themselves. The library does
-/// not accept an authority as a server certificate. Without `-addext`, the certificate also has no `subjectAltName`. It is then accepted
-/// for any name, because the node proves that it holds the key of a trusted authority.
-#[derive(Debug)]
-struct Listed {
-    authorities: Arc<WebPkiServerVerifier>,
-    listed: Vec<CertificateDer<'static>>,
-}
-
-impl ServerCertVerifier for Listed {
-    fn verify_server_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        server_name: &ServerName<'_>,
-        ocsp_response: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        let verified = self.authorities.verify_server_cert(
-            end_entity,
-            intermediates,
-            server_name,
-            ocsp_response,
-            now,
-        );
-        match verified {
-            Err(error)
-                if is_authority(&error) && self.listed.iter().any(|one| one == end_entity) =>
-            {
-                // The library has checked the dates before this mark. Only the name is left to check.
-                match verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name) {
-                    Err(error) if !has_no_names(&error) => Err(error),
-                    _ => Ok(ServerCertVerified::assertion()),
-                }
-            }
-            verified => verified,
-        }
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.authorities.verify_tls12_signature(message, certificate, signed)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.authorities.verify_tls13_signature(message, certificate, signed)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.authorities.supported_verify_schemes()
-    }
-}
-
-/// Whether a certificate was refused only because it is marked as an authority. rustls passes on webpki's error as it is.
-fn is_authority(error: &Error) -> bool {
-    matches!(error, Error::InvalidCertificate(CertificateError::Other(other)) if other.0.to_string() == "CaUsedAsEndEntity")
-}
-
-fn has_no_names(error: &Error) -> bool {
-    matches!(error, Error::InvalidCertificate(CertificateError::NotValidForNameContext { presented, .. }) if presented.is_empty())
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::time::Duration;
+
+    use rustls::Error;
+    use rustls::client::danger::{ServerCertVerified, ServerCertVerifier as _};
+    use rustls_pki_types::{ServerName, UnixTime};
+
+    use super::*;
 
     /// Made by `openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 36500 -subj /CN=localhost -addext
     /// subjectAltName=DNS:localhost,IP:127.0.0.1`.
@@ -141,7 +69,7 @@ mod tests {
         roots.add(listed[0].clone()).expect("a root");
         let provider = Arc::new(ring::default_provider());
         let authorities = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider);
-        let verifier = Listed { authorities: authorities.build().expect("a verifier"), listed };
+        let verifier = ListedVerifier::of_nodes(authorities.build().expect("a verifier"), listed);
         let name = ServerName::try_from(name).expect("a name");
         verifier.verify_server_cert(&shown[0], &[], &name, &[], at)
     }

@@ -1,0 +1,170 @@
+//! The verifier of server certificates, for origins and for the client commands.
+use std::sync::Arc;
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::server::ParsedCertificate;
+use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+
+/// Trusts what another verifier trusts, and a server that shows exactly one of the listed certificates.
+///
+/// `openssl req -x509` marks a self-signed certificate as an authority, and the usual verifiers refuse those for servers.
+#[derive(Debug)]
+pub struct ListedVerifier {
+    authorities: Arc<dyn ServerCertVerifier>,
+    listed: Vec<CertificateDer<'static>>,
+    server: ServerKind,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ServerKind {
+    Origin,
+    Node,
+}
+
+impl ListedVerifier {
+    /// A verifier of origins. A listed certificate needs no trusted issuer, but it must name the host.
+    pub(super) fn of_origins(
+        authorities: Arc<dyn ServerCertVerifier>,
+        listed: Vec<CertificateDer<'static>>,
+    ) -> Self {
+        Self { authorities, listed, server: ServerKind::Origin }
+    }
+
+    /// A verifier of nodes. A listed certificate needs no trusted issuer only if it is marked as an authority.
+    ///
+    /// Without `-addext`, such a certificate has no `subjectAltName`. It is then accepted for any name, because the node proves that it
+    /// holds the key of a trusted authority.
+    pub fn of_nodes(
+        authorities: Arc<dyn ServerCertVerifier>,
+        listed: Vec<CertificateDer<'static>>,
+    ) -> Self {
+        Self { authorities, listed, server: ServerKind::Node }
+    }
+}
+
+impl ServerCertVerifier for ListedVerifier {
+    fn verify_server_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        server_name: &ServerName<'_>,
+        ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        if self.listed.iter().any(|listed| listed == end_entity)
+            && holds_alone(end_entity, self.server, server_name, now)?
+        {
+            return Ok(ServerCertVerified::assertion());
+        }
+        self.authorities.verify_server_cert(
+            end_entity,
+            intermediates,
+            server_name,
+            ocsp_response,
+            now,
+        )
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.authorities.verify_tls12_signature(message, cert, dss)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.authorities.verify_tls13_signature(message, cert, dss)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.authorities.supported_verify_schemes()
+    }
+}
+
+/// Checks the dates and the host name of a listed certificate. `false`: it needs a trusted issuer.
+fn holds_alone(
+    certificate: &CertificateDer<'_>,
+    server: ServerKind,
+    name: &ServerName<'_>,
+    now: UnixTime,
+) -> Result<bool, Error> {
+    let parsed = ParsedCertificate::try_from(certificate)?;
+    // rustls checks dates only as part of a chain, but does so before it comes to either of these errors. It has no variant for the
+    // first one.
+    match verify_server_cert_signed_by_trust_anchor(&parsed, &RootCertStore::empty(), &[], now, &[])
+    {
+        Err(Error::InvalidCertificate(CertificateError::Other(other)))
+            if other.0.downcast_ref() == Some(&webpki::Error::CaUsedAsEndEntity) => {}
+        _ if server == ServerKind::Node => return Ok(false),
+        Err(Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {}
+        result => result?,
+    }
+    match verify_server_name(&parsed, name) {
+        Err(Error::InvalidCertificate(CertificateError::NotValidForNameContext {
+            presented,
+            ..
+        })) if server == ServerKind::Node && presented.is_empty() => {}
+        result => result?,
+    }
+    Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use rustls_pki_types::pem::PemObject as _;
+
+    use super::*;
+
+    #[test]
+    fn a_listed_certificate_holds_for_its_hosts_and_its_time() {
+        let authority = &include_bytes!("tests/tls-self-signed.pem")[..];
+        for pem in [authority, include_bytes!("tests/tls-cert.pem")] {
+            let certificate = CertificateDer::from_pem_slice(pem).expect("a certificate");
+            for (host, year, is_valid) in [
+                ("localhost", 2030, true),
+                ("127.0.0.1", 2030, true),
+                ("other.example", 2030, false),
+                ("localhost", 2020, false),
+                ("localhost", 2200, false),
+            ] {
+                let now =
+                    UnixTime::since_unix_epoch(Duration::from_hours((year - 1970) * 365 * 24));
+                let name = host.try_into().expect("a name");
+                let result = holds_alone(&certificate, ServerKind::Origin, &name, now);
+                assert_eq!(result == Ok(true), is_valid, "{host} {year}: {result:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn an_origin_needs_a_name_and_a_node_the_mark_of_an_authority() {
+        let in_2033 = UnixTime::since_unix_epoch(Duration::from_secs(2_000_000_000));
+        let nameless = &include_bytes!("tests/tls-nameless.pem")[..];
+        let unmarked = &include_bytes!("tests/tls-cert.pem")[..];
+        for (pem, server, expected) in [
+            (nameless, ServerKind::Origin, None),
+            (nameless, ServerKind::Node, Some(true)),
+            (unmarked, ServerKind::Origin, Some(true)),
+            (unmarked, ServerKind::Node, Some(false)),
+        ] {
+            let certificate = CertificateDer::from_pem_slice(pem).expect("a certificate");
+            let name = "localhost".try_into().expect("a name");
+            assert_eq!(
+                holds_alone(&certificate, server, &name, in_2033).ok(),
+                expected,
+                "{server:?}"
+            );
+        }
+    }
+}
