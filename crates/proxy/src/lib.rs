@@ -43,6 +43,6 @@ pub use store::timed::{DISK_TIMEOUT, TimedWriter};
 pub use upstream::counters::{ORIGIN_BOUNDS_US, OriginCounter, OriginCounters, OriginStats};
 pub use upstream::fault::{OriginFault, Outage};
 pub use upstream::{
-    Handshake, ListedVerifier, OriginBody, OriginClient, OriginError, RequestBody, route_tls,
+    ListedVerifier, LoginHandshake, OriginBody, OriginClient, OriginError, RequestBody, route_tls,
     tls_config,
 };

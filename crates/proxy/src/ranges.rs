@@ -35,13 +35,13 @@ pub(crate) fn range_field(range: &Range<u64>) -> HeaderValue {
 
 /// The framing of a `multipart/byteranges` body.
 #[derive(Debug)]
-pub struct Multipart<'a> {
+pub struct MultipartFraming<'a> {
     boundary: &'a str,
     content_type: HeaderValue,
     len: u64,
 }
 
-impl<'a> Multipart<'a> {
+impl<'a> MultipartFraming<'a> {
     /// The framing for ranges of a body of `len` bytes with this type.
     pub fn new(boundary: &'a str, content_type: HeaderValue, len: u64) -> Self {
         Self { boundary, content_type, len }

@@ -9,9 +9,9 @@ use crate::cache::service::HttpCache;
 use crate::request::ProxyRequest;
 use crate::shared::collapse::in_flight::InFlight;
 use crate::shared::sharing::CachedResponse;
-use crate::store::find::Found;
+use crate::store::find::StoreLookup;
 use crate::store::responses::{ResponseStore, now};
-use crate::store::variants::Variants;
+use crate::store::variants::VariantList;
 
 /// What the node has for a request.
 #[derive(Debug)]
@@ -19,7 +19,7 @@ pub(crate) struct LookupCandidate {
     /// The response that fits the request, fresh or not.
     pub(crate) response: Option<CachedResponse>,
     /// The list of variants, if responses with this key vary, and the object that holds it.
-    pub(crate) variants: Option<(Arc<Variants>, Known)>,
+    pub(crate) variants: Option<(Arc<VariantList>, Known)>,
     /// How many purges there were before the lookup.
     pub(crate) purges: u64,
     /// The time after the lookup.
@@ -103,9 +103,9 @@ impl HttpCache {
 }
 
 /// A cache that fails has nothing, and the origin answers.
-async fn find_stored(store: &ResponseStore, request: &ProxyRequest) -> Found {
+async fn find_stored(store: &ResponseStore, request: &ProxyRequest) -> StoreLookup {
     store.find(request).await.unwrap_or_else(|error| {
         tracing::debug!(key = request.key(), %error, "the cache cannot be read");
-        Found::default()
+        StoreLookup::default()
     })
 }

@@ -11,7 +11,7 @@ use crate::body::delivery::stream::Delivery;
 use crate::body::fill::reader::SliceSource;
 use crate::body::service::BodyService;
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse, StoredBody};
-use crate::ranges::{Multipart, content_range};
+use crate::ranges::{MultipartFraming, content_range};
 use crate::reason::Reason;
 use crate::reason::served::Served;
 use crate::request::ProxyRequest;
@@ -133,13 +133,13 @@ impl Responder<'_> {
         }
         let octets = HeaderValue::from_static("application/octet-stream");
         let boundary = format!("{:016x}", getrandom::u64().map_err(|_| UnusableResponse)?);
-        let framing = Multipart::new(
+        let framing = MultipartFraming::new(
             &boundary,
             self.fields.get(CONTENT_TYPE).cloned().unwrap_or(octets),
             len,
         );
         self.fields.remove(CONTENT_LENGTH);
-        self.fields.insert(CONTENT_TYPE, Multipart::content_type(&boundary));
+        self.fields.insert(CONTENT_TYPE, MultipartFraming::content_type(&boundary));
         let (mut parts, end) = (Vec::with_capacity(ranges.len()), framing.end());
         let mut total = end.len() as u64;
         for range in ranges {

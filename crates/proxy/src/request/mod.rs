@@ -165,7 +165,7 @@ impl ProxyRequest {
         &self.target.key
     }
 
-    /// Whether it is a step of a login that holds for a connection, and so needs a [`Handshake`](crate::Handshake).
+    /// Whether it is a step of a login that holds for a connection, and so needs a [`LoginHandshake`](crate::LoginHandshake).
     pub fn signs_in(&self) -> bool {
         signs_in(&self.headers)
     }

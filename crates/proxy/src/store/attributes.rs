@@ -8,7 +8,7 @@ use bytes::{Buf, BufMut, Bytes};
 use straightway_cache::{Object, Version};
 use straightway_caching::Stored;
 
-use crate::store::variants::{VARIANTS, Variants};
+use crate::store::variants::{VARIANTS, VariantList};
 
 /// First byte of the attributes of a response; the rest is [`Stored::to_bytes`]. Attributes of other objects begin with 1.
 const RESPONSE: u8 = 0xc1;
@@ -39,15 +39,15 @@ impl Slices {
 
 /// The decoded attributes of a cached object.
 #[derive(Debug, Clone)]
-pub(crate) enum Described {
+pub(crate) enum DecodedAttributes {
     Response(Arc<Stored>, Option<Slices>),
-    Variants(Arc<Variants>),
+    Variants(Arc<VariantList>),
     /// The rest of the key of a variant.
     Alias(Arc<str>),
 }
 
 /// A cached description, by the version of the object.
-type Recent = Option<(Version, Described)>;
+type Recent = Option<(Version, DecodedAttributes)>;
 
 thread_local! {
     static RECENT: RefCell<Box<[Recent]>> = RefCell::new((0..SLOTS).map(|_| None).collect());
@@ -59,7 +59,7 @@ pub fn is_response(attributes: &[u8]) -> bool {
 }
 
 /// Reads the attributes of an object. `None`: it is no response of an origin.
-pub(crate) fn describe(object: &Object) -> Option<Described> {
+pub(crate) fn describe(object: &Object) -> Option<DecodedAttributes> {
     let version = object.version();
     let mut hasher = std::hash::DefaultHasher::new();
     version.hash(&mut hasher);
@@ -77,16 +77,16 @@ pub(crate) fn describe(object: &Object) -> Option<Described> {
 }
 
 /// As [`describe`], from the attributes themselves.
-pub(crate) fn decode(mut bytes: Bytes) -> Option<Described> {
+pub(crate) fn decode(mut bytes: Bytes) -> Option<DecodedAttributes> {
     Some(match bytes.try_get_u8().ok()? {
-        RESPONSE => Described::Response(Arc::new(Stored::from_bytes(bytes)?), None),
+        RESPONSE => DecodedAttributes::Response(Arc::new(Stored::from_bytes(bytes)?), None),
         SLICES => {
             let (number, len) = (bytes.try_get_u64_le().ok()?, bytes.try_get_u64_le().ok()?);
             let slices = Some(Slices { number, len }).filter(|slices| slices.len > 0);
-            Described::Response(Arc::new(Stored::from_bytes(bytes)?), Some(slices?))
+            DecodedAttributes::Response(Arc::new(Stored::from_bytes(bytes)?), Some(slices?))
         }
-        VARIANTS => Described::Variants(Arc::new(Variants::from_bytes(bytes)?)),
-        ALIAS => Described::Alias(std::str::from_utf8(&bytes).ok()?.into()),
+        VARIANTS => DecodedAttributes::Variants(Arc::new(VariantList::from_bytes(bytes)?)),
+        ALIAS => DecodedAttributes::Alias(std::str::from_utf8(&bytes).ok()?.into()),
         _ => return None,
     })
 }

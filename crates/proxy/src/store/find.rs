@@ -7,43 +7,43 @@ use http::{HeaderMap, HeaderValue};
 use straightway_cache::{CacheError, Known};
 use straightway_caching::{accepted_codings, with_preferred_language};
 
-use super::attributes::{Described, describe};
+use super::attributes::{DecodedAttributes, describe};
 use super::responses::ResponseStore;
 use super::stored_response::StoredResponse;
-use super::variants::Variants;
+use super::variants::VariantList;
 use crate::request::ProxyRequest;
 
 /// The result of a lookup in the cache.
 #[derive(Debug, Default)]
-pub(crate) struct Found {
+pub(crate) struct StoreLookup {
     /// The response that fits the request.
     pub(crate) entry: Option<StoredResponse>,
     /// The list of variants, if responses with this key vary, and the object that holds it.
-    pub(crate) variants: Option<(Arc<Variants>, Known)>,
+    pub(crate) variants: Option<(Arc<VariantList>, Known)>,
 }
 
 impl ResponseStore {
-    pub(crate) async fn find(&self, request: &ProxyRequest) -> Result<Found, CacheError> {
+    pub(crate) async fn find(&self, request: &ProxyRequest) -> Result<StoreLookup, CacheError> {
         let Some(object) = self.cache.open_expired(request.key()).await? else {
-            return Ok(Found::default());
+            return Ok(StoreLookup::default());
         };
         Ok(match describe(&object) {
-            Some(Described::Response(head, slices)) => {
+            Some(DecodedAttributes::Response(head, slices)) => {
                 let entry = request.fits(&head).then_some(StoredResponse { head, object, slices });
-                Found { entry, variants: None }
+                StoreLookup { entry, variants: None }
             }
-            Some(Described::Variants(variants)) => {
+            Some(DecodedAttributes::Variants(variants)) => {
                 let entry = Box::pin(self.find_variant(request, &variants)).await?;
-                Found { entry, variants: Some((variants, object.known())) }
+                StoreLookup { entry, variants: Some((variants, object.known())) }
             }
-            _ => Found::default(),
+            _ => StoreLookup::default(),
         })
     }
 
     async fn find_variant(
         &self,
         request: &ProxyRequest,
-        variants: &Variants,
+        variants: &VariantList,
     ) -> Result<Option<StoredResponse>, CacheError> {
         let (key, sent) = (request.key(), request.sent());
         // Another client may have got the language that this one prefers.
@@ -73,7 +73,9 @@ impl ResponseStore {
     ) -> Result<Option<StoredResponse>, CacheError> {
         let Some(object) = self.cache.open_expired(own_key).await? else { return Ok(None) };
         match describe(&object) {
-            Some(Described::Alias(variant)) => self.reopen(&format!("{key}{variant}")).await,
+            Some(DecodedAttributes::Alias(variant)) => {
+                self.reopen(&format!("{key}{variant}")).await
+            }
             _ => Ok(StoredResponse::of(object)),
         }
     }

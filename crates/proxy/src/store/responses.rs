@@ -1,6 +1,6 @@
 //! Responses of origins in the cache: heads beside their bodies.
 //!
-//! The key of a response leads to the response itself, or, if responses with this key have a `Vary` field, to a [`Variants`] list.
+//! The key of a response leads to the response itself, or, if responses with this key have a `Vary` field, to a [`VariantList`].
 //! Each variant then has a key of its own: the key, `#`, the list's number and a digest of the fields that select the variant.
 //! No request target contains `#`. The number is drawn when the list is made, so once a purge has removed the list, no
 //! request finds its variants any more.
@@ -17,13 +17,13 @@ use straightway_caching::{Stored, Timestamp};
 use tokio::sync::Mutex;
 
 use crate::request::ProxyRequest;
-use crate::store::attributes::{self, ALIAS, Described, Slices, describe};
+use crate::store::attributes::{self, ALIAS, DecodedAttributes, Slices, describe};
 use crate::store::marker::PurgeMarker;
 use crate::store::soft_purges::SoftPurges;
 use crate::store::stored_response::{SlicedBody, StoredResponse, slice_len};
-use crate::store::tags::{Oversized, tags};
+use crate::store::tags::{OversizeWarnings, tags};
 use crate::store::timed::{DISK_TIMEOUT, TimedCache, TimedWriter};
-use crate::store::variants::{Variants, joined, name_by_coding};
+use crate::store::variants::{VariantList, joined, name_by_coding};
 use crate::upstream::fields::X_FORWARDED_PROTO;
 
 /// Different `Vary` fields that a list keeps; the oldest one is dropped.
@@ -42,7 +42,7 @@ pub struct ResponseStore {
     /// `None`: a restart may undo a purge that the cache has refused.
     pub(super) marker: Option<Arc<PurgeMarker>>,
     pub(crate) soft_purges: Arc<SoftPurges>,
-    oversized: Arc<Oversized>,
+    oversized: Arc<OversizeWarnings>,
     max_object: u64,
     /// Whether `max_object` is the cache's default, and no setting.
     has_default_limit: bool,
@@ -103,7 +103,7 @@ impl ResponseStore {
         let (Some(language), None) = (languages.next(), languages.next()) else { return Ok(()) };
         let mut request = request.clone();
         request.insert(ACCEPT_LANGUAGE, language.clone());
-        let Some(Described::Variants(variants)) =
+        let Some(DecodedAttributes::Variants(variants)) =
             self.cache.open_expired(key).await?.as_ref().and_then(describe)
         else {
             return Ok(());
@@ -133,8 +133,8 @@ impl ResponseStore {
         let known = self.cache.open_expired(key).await?.as_ref().and_then(describe);
         // Beside variants, a response without `Vary` is one of them: it fits requests that no other one fits.
         let is_alone = match &known {
-            Some(Described::Variants(_)) => false,
-            Some(Described::Response(other, _)) => request.fits(other),
+            Some(DecodedAttributes::Variants(_)) => false,
+            Some(DecodedAttributes::Response(other, _)) => request.fits(other),
             _ => true,
         };
         let own_key = if is_alone && !head.headers().contains_key(VARY) {
@@ -156,7 +156,7 @@ impl ResponseStore {
         &self,
         request: &ProxyRequest,
         head: &Stored,
-        known: Option<Described>,
+        known: Option<DecodedAttributes>,
     ) -> Result<String, CacheError> {
         let key = request.key();
         let mut vary: HeaderMap =
@@ -177,8 +177,8 @@ impl ResponseStore {
             request.policy().select(&same, &[other]).is_none()
         };
         let by_scheme = match known {
-            Some(Described::Response(other, _)) => is_other_scheme(&other),
-            Some(Described::Variants(variants)) => {
+            Some(DecodedAttributes::Response(other, _)) => is_other_scheme(&other),
+            Some(DecodedAttributes::Variants(variants)) => {
                 let place = variants.key(key, &fields, &vary).unwrap_or_default();
                 variants.name_scheme()
                     || self.reopen(&place).await?.is_some_and(|other| is_other_scheme(&other.head))
@@ -307,14 +307,14 @@ impl ResponseStore {
     }
 
     /// The list of variants of a key, with this `Vary` field in it.
-    async fn list(&self, key: &str, vary: &HeaderMap) -> Result<Arc<Variants>, CacheError> {
+    async fn list(&self, key: &str, vary: &HeaderMap) -> Result<Arc<VariantList>, CacheError> {
         // Two first variants would otherwise each make a list, and no request would find the variant of the replaced one.
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(key);
         let lock = usize::try_from(hash % LIST_LOCKS as u64).unwrap_or_default();
         let _changing = self.list_locks[lock].lock().await;
         let object = self.cache.open_expired(key).await?;
         let known = object.as_ref().and_then(describe);
-        if let (Some(Described::Variants(known)), Some(object)) = (known, &object) {
+        if let (Some(DecodedAttributes::Variants(known)), Some(object)) = (known, &object) {
             if known.sets.first() == Some(vary)
                 || vary.is_empty() && known.sets.last() == Some(vary)
             {
@@ -325,12 +325,12 @@ impl ResponseStore {
                 [vary.clone()].into_iter().chain(others).take(MAX_SETS).collect();
             // The one without names is tried last.
             sets.sort_by_key(HeaderMap::is_empty);
-            let variants = Variants { number: known.number, sets };
+            let variants = VariantList { number: known.number, sets };
             // This fails if a purge has removed the list. A writer cannot check that, because a hidden object counts as absent.
             self.cache.renew(object, variants.to_bytes(), hidden().ttl, Vec::new()).await?;
             return Ok(Arc::new(variants));
         }
-        let variants = Variants { number: random()?, sets: vec![vary.clone()] };
+        let variants = VariantList { number: random()?, sets: vec![vary.clone()] };
         let mut writer = self.cache.writer(key, Some(0), hidden()).await?;
         writer.set_attributes(variants.to_bytes())?;
         writer.keep_when_expired();
@@ -367,7 +367,8 @@ impl ResponseStore {
     /// is known to lead to variants.
     pub(crate) async fn before_removal(&self, key: &str) -> bool {
         let object = self.cache.open_expired(key).await.unwrap_or_default();
-        let varies = matches!(object.as_ref().and_then(describe), Some(Described::Variants(_)));
+        let varies =
+            matches!(object.as_ref().and_then(describe), Some(DecodedAttributes::Variants(_)));
         if let Some(body) = object.and_then(StoredResponse::of).and_then(|entry| entry.sliced()) {
             // Readers have pinned theirs, and a purge does not wait for thousands of removals.
             let store = self.clone();

@@ -6,7 +6,7 @@ use http::header::CONTENT_LENGTH;
 use straightway_cache::Object;
 use straightway_caching::Stored;
 
-use crate::store::attributes::{Described, Slices, describe};
+use crate::store::attributes::{DecodedAttributes, Slices, describe};
 use crate::store::tags::tags;
 
 /// Longest slice in bytes. Caches of which it would take too much have shorter ones.
@@ -31,7 +31,7 @@ pub(crate) fn slice_len(max_object: u64) -> u64 {
 impl StoredResponse {
     /// The response in an object. `None`: the object is something else.
     pub(crate) fn of(object: Object) -> Option<Self> {
-        let Described::Response(head, slices) = describe(&object)? else { return None };
+        let DecodedAttributes::Response(head, slices) = describe(&object)? else { return None };
         Some(Self { head, object, slices })
     }
 

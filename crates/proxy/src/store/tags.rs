@@ -72,9 +72,9 @@ fn words<'a>(
 
 /// The keys that were warned of in the current period, and when.
 #[derive(Debug, Default)]
-pub(super) struct Oversized(Mutex<Vec<(String, Instant)>>);
+pub(super) struct OversizeWarnings(Mutex<Vec<(String, Instant)>>);
 
-impl Oversized {
+impl OversizeWarnings {
     /// Warns if `error` says that a response will never be stored.
     pub(super) fn note(&self, key: &str, error: &CacheError) {
         if let CacheError::MetadataTooLong { what, len, limit } = error
@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn a_period_names_a_limited_number_of_urls_once_each() {
-        let (oversized, now) = (Oversized::default(), Instant::now());
+        let (oversized, now) = (OversizeWarnings::default(), Instant::now());
         for now in [now, now + PERIOD] {
             let admitted = (0..100).filter(|turn| oversized.admits(&(turn / 2).to_string(), now));
             assert!(admitted.eq((0..2 * MAX_WARNINGS).step_by(2)));

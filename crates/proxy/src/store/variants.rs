@@ -13,14 +13,14 @@ pub(crate) const VARIANTS: u8 = 0xc2;
 
 /// By which fields the responses with one key vary.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Variants {
+pub(crate) struct VariantList {
     /// Part of the keys of the variants.
     pub(crate) number: u64,
     /// The `Vary` fields of the responses, the newest first.
     pub(crate) sets: Vec<HeaderMap>,
 }
 
-impl Variants {
+impl VariantList {
     /// The key of the variant that fits a request, if responses with this `Vary` field can fit any other request.
     pub(crate) fn key(&self, key: &str, request: &HeaderMap, vary: &HeaderMap) -> Option<String> {
         let digest = Sha256::digest(variant_key(request, vary)?);

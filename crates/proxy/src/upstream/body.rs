@@ -11,11 +11,11 @@ use hyper::body::Incoming;
 use straightway_mirrors::DocumentFilter;
 use tokio::time::{Instant, Sleep};
 
-use super::connection::Taken;
+use super::connection::TakenSocket;
 use super::error::OriginError;
-use super::filtered::Filtered;
+use super::filtered::FilteredBody;
 use super::folder::FileBody;
-use super::pool::Lease;
+use super::pool::ConnectionLease;
 use crate::upstream::counters::OriginCounter;
 
 /// The body of a response.
@@ -24,17 +24,17 @@ use crate::upstream::counters::OriginCounter;
 /// connection properly.
 #[derive(Debug)]
 pub struct OriginBody {
-    source: Source,
+    source: BodySource,
     counter: Arc<OriginCounter>,
 }
 
 /// Where a body comes from.
 #[derive(Debug)]
-pub(super) enum Source {
+pub(super) enum BodySource {
     /// Boxed, because a response is moved through many calls.
     Server(Box<ServerBody>),
     Folder(FileBody),
-    Filtered(Box<Filtered<OriginBody>>),
+    Filtered(Box<FilteredBody<OriginBody>>),
     Empty,
 }
 
@@ -44,25 +44,25 @@ pub(super) struct ServerBody {
     incoming: Incoming,
     has_certain_end: bool,
     /// The connection; `None` once all of the body is here.
-    lease: Option<Lease>,
-    stall: Stall,
+    lease: Option<ConnectionLease>,
+    stall: StallTimer,
 }
 
 /// A body whose socket was taken from hyper.
-pub(super) struct Unframed {
+pub(super) struct UnframedBody {
     /// The bytes that hyper has read from the socket after the head.
     pub(super) read: VecDeque<Bytes>,
     /// The length of the body, these bytes included.
     pub(super) len: u64,
-    pub(super) socket: Taken,
-    pub(super) lease: Lease,
-    pub(super) stall: Stall,
+    pub(super) socket: TakenSocket,
+    pub(super) lease: ConnectionLease,
+    pub(super) stall: StallTimer,
     pub(super) counter: Arc<OriginCounter>,
 }
 
 /// The limit on the time in which an origin sends nothing.
 #[derive(Debug)]
-pub(super) struct Stall {
+pub(super) struct StallTimer {
     limit: Duration,
     /// Made when the body is awaited for the first time.
     timer: Option<Pin<Box<Sleep>>>,
@@ -71,33 +71,33 @@ pub(super) struct Stall {
 }
 
 impl OriginBody {
-    pub(super) fn new(source: Source, counter: Arc<OriginCounter>) -> Self {
+    pub(super) fn new(source: BodySource, counter: Arc<OriginCounter>) -> Self {
         Self { source, counter }
     }
 
     /// A body without bytes.
     pub(crate) fn empty() -> Self {
-        Self::new(Source::Empty, Arc::default())
+        Self::new(BodySource::Empty, Arc::default())
     }
 
     /// The same body after a filter. The origin's counter counts the bytes before it.
     pub(crate) fn filtered(self, filter: DocumentFilter) -> Self {
-        Self::new(Source::Filtered(Box::new(Filtered::new(self, filter))), Arc::default())
+        Self::new(BodySource::Filtered(Box::new(FilteredBody::new(self, filter))), Arc::default())
     }
 
     /// Whether the end of the body can be distinguished from a broken connection.
     pub fn has_certain_end(&self) -> bool {
         match &self.source {
-            Source::Server(body) => body.has_certain_end,
-            Source::Filtered(filtered) => filtered.body.has_certain_end(),
-            Source::Folder(_) | Source::Empty => true,
+            BodySource::Server(body) => body.has_certain_end,
+            BodySource::Filtered(filtered) => filtered.body.has_certain_end(),
+            BodySource::Folder(_) | BodySource::Empty => true,
         }
     }
 
     /// Takes the socket from hyper if the length of the body is known and at least `min_len`. The body is useless afterwards. With
     /// `None`, it is unchanged.
-    pub(super) fn take_socket(&mut self, min_len: u64) -> Option<Unframed> {
-        let Source::Server(body) = &mut self.source else { return None };
+    pub(super) fn take_socket(&mut self, min_len: u64) -> Option<UnframedBody> {
+        let BodySource::Server(body) = &mut self.source else { return None };
         let len = body.incoming.size_hint().exact().filter(|len| *len >= min_len)?;
         let lease = body.lease.as_ref().filter(|lease| !lease.is_upload)?;
         let connection = lease.sender.take_connection()?;
@@ -109,8 +109,8 @@ impl OriginBody {
         }
         let (socket, buffered) = connection.into_socket();
         read.push_back(buffered);
-        let (stall, counter) = (Stall::new(body.stall.limit), self.counter.clone());
-        Some(Unframed { read, len, socket, lease: body.lease.take()?, stall, counter })
+        let (stall, counter) = (StallTimer::new(body.stall.limit), self.counter.clone());
+        Some(UnframedBody { read, len, socket, lease: body.lease.take()?, stall, counter })
     }
 }
 
@@ -118,10 +118,10 @@ impl ServerBody {
     pub(super) fn new(
         incoming: Incoming,
         has_certain_end: bool,
-        lease: Lease,
+        lease: ConnectionLease,
         stall_timeout: Duration,
     ) -> Self {
-        let stall = Stall::new(stall_timeout);
+        let stall = StallTimer::new(stall_timeout);
         let mut body = Self { incoming, has_certain_end, lease: Some(lease), stall };
         if body.incoming.is_end_stream() {
             body.release();
@@ -174,7 +174,7 @@ impl Drop for ServerBody {
     }
 }
 
-impl Stall {
+impl StallTimer {
     fn new(limit: Duration) -> Self {
         Self { limit, timer: None, is_running: false }
     }
@@ -205,15 +205,15 @@ impl Body for OriginBody {
     ) -> Poll<Option<Result<Frame<Bytes>, OriginError>>> {
         let this = self.get_mut();
         let frame = match &mut this.source {
-            Source::Server(body) => ready!(body.poll_frame(cx)),
-            Source::Folder(body) => {
+            BodySource::Server(body) => ready!(body.poll_frame(cx)),
+            BodySource::Folder(body) => {
                 let frame = ready!(Pin::new(body).poll_frame(cx));
                 frame.map(|frame| frame.map_err(|error| OriginError::Broken(error.into())))
             }
-            Source::Filtered(body) => {
+            BodySource::Filtered(body) => {
                 ready!(body.poll_next(cx)).transpose().map(|bytes| bytes.map(Frame::data))
             }
-            Source::Empty => None,
+            BodySource::Empty => None,
         };
         match &frame {
             Some(Ok(frame)) => this.counter.received(frame.data_ref().map_or(0, Bytes::len)),
@@ -229,19 +229,19 @@ impl Body for OriginBody {
 
     fn is_end_stream(&self) -> bool {
         match &self.source {
-            Source::Server(body) => body.incoming.is_end_stream(),
-            Source::Folder(body) => body.is_end_stream(),
-            Source::Filtered(_) => false,
-            Source::Empty => true,
+            BodySource::Server(body) => body.incoming.is_end_stream(),
+            BodySource::Folder(body) => body.is_end_stream(),
+            BodySource::Filtered(_) => false,
+            BodySource::Empty => true,
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         match &self.source {
-            Source::Server(body) => body.incoming.size_hint(),
-            Source::Folder(body) => body.size_hint(),
-            Source::Filtered(_) => SizeHint::default(),
-            Source::Empty => SizeHint::with_exact(0),
+            BodySource::Server(body) => body.incoming.size_hint(),
+            BodySource::Folder(body) => body.size_hint(),
+            BodySource::Filtered(_) => SizeHint::default(),
+            BodySource::Empty => SizeHint::with_exact(0),
         }
     }
 }

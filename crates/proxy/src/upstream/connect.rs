@@ -16,7 +16,7 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 
-use super::connection::{Sender, speak};
+use super::connection::{RequestSender, speak};
 use super::error::OriginError;
 use super::tunnel;
 use crate::route::{OutgoingProxy, Reach, RouteSettings, is_public};
@@ -28,7 +28,7 @@ const HEAD_START: Duration = Duration::from_millis(250);
 
 /// The address of a server, and the protocol to use.
 #[derive(Debug)]
-pub(super) struct Address {
+pub(super) struct ServerAddress {
     host: String,
     port: u16,
     authority: Authority,
@@ -39,7 +39,7 @@ pub(super) struct Address {
     must_be_public: bool,
 }
 
-impl Address {
+impl ServerAddress {
     /// The server as this route reaches it. `tls` is for routes without TLS settings of their own.
     pub(super) fn new(
         scheme: &Scheme,
@@ -88,7 +88,7 @@ impl Address {
     }
 
     /// Opens a connection. It lives in a task on the current event loop until its sender is dropped or the server closes it.
-    pub(super) async fn open(&self) -> Result<Sender, OriginError> {
+    pub(super) async fn open(&self) -> Result<RequestSender, OriginError> {
         let addresses = self.resolve().await?.into_iter();
         let mut stream = first_to_answer(addresses).await.map_err(|error| self.failed(error))?;
         // Without this a small request waits for the server's delayed acknowledgement.
@@ -157,7 +157,7 @@ fn is_local_name(host: &str) -> bool {
     !host.contains(':') && last_label.is_none_or(is_local)
 }
 
-impl fmt::Display for Address {
+impl fmt::Display for ServerAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scheme = if self.is_encrypted() { "https" } else { "http" };
         if self.host.contains(':') {

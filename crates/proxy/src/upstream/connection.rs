@@ -17,8 +17,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-use super::error::Cause;
-use super::upload::Upload;
+use super::error::ErrorCause;
+use super::upload::UploadBody;
 
 /// Most fields in the head of a response.
 const MAX_FIELDS: usize = 200;
@@ -33,10 +33,10 @@ pub(super) trait Io: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> Io for T {}
 
 /// hyper's side of a connection. It makes progress only while it is polled.
-pub(super) struct Connection(http1::Connection<TokioIo<Socket>, Upload>);
+pub(super) struct Connection(http1::Connection<TokioIo<Socket>, UploadBody>);
 
 /// A socket that hyper no longer uses.
-pub(super) struct Taken {
+pub(super) struct TakenSocket {
     pub(super) io: Box<dyn Io>,
     /// Whether the last request was sent completely.
     pub(super) is_flushed: bool,
@@ -44,17 +44,17 @@ pub(super) struct Taken {
 
 impl Connection {
     /// The socket, and the bytes that hyper has read from it and not passed on.
-    pub(super) fn into_socket(self) -> (Taken, Bytes) {
+    pub(super) fn into_socket(self) -> (TakenSocket, Bytes) {
         let http1::Parts { io, read_buf, .. } = self.0.into_parts();
         let Socket { io, is_flushed, .. } = io.into_inner();
-        (Taken { io, is_flushed }, read_buf)
+        (TakenSocket { io, is_flushed }, read_buf)
     }
 }
 
 /// Requests on one open connection, one after the other.
 #[derive(Debug)]
-pub(super) struct Sender {
-    requests: SendRequest<Upload>,
+pub(super) struct RequestSender {
+    requests: SendRequest<UploadBody>,
     ending: Arc<Ending>,
     /// Owned by the task, so that the connection closes when the task ends.
     connection: Weak<Mutex<Option<Connection>>>,
@@ -64,21 +64,21 @@ pub(super) struct Sender {
     pub(super) opened: Instant,
 }
 
-impl Deref for Sender {
-    type Target = SendRequest<Upload>;
+impl Deref for RequestSender {
+    type Target = SendRequest<UploadBody>;
 
-    fn deref(&self) -> &SendRequest<Upload> {
+    fn deref(&self) -> &SendRequest<UploadBody> {
         &self.requests
     }
 }
 
-impl DerefMut for Sender {
-    fn deref_mut(&mut self) -> &mut SendRequest<Upload> {
+impl DerefMut for RequestSender {
+    fn deref_mut(&mut self) -> &mut SendRequest<UploadBody> {
         &mut self.requests
     }
 }
 
-impl Sender {
+impl RequestSender {
     /// Tells the server that no other request follows. It then closes the connection after its response.
     pub(super) fn end(&self) {
         self.ending.wanted.store(true, Ordering::Release);
@@ -200,7 +200,7 @@ impl AsyncWrite for Socket {
 }
 
 /// Speaks HTTP on a connection. It lives in a task on the current event loop until its sender is dropped or the server closes it.
-pub(super) fn speak(io: Box<dyn Io>, opened: Instant) -> Result<Sender, Cause> {
+pub(super) fn speak(io: Box<dyn Io>, opened: Instant) -> Result<RequestSender, ErrorCause> {
     let ending = Arc::new(Ending::default());
     let io =
         Socket { io, ending: ending.clone(), is_closed: false, is_flushed: true, refused: None };
@@ -225,7 +225,7 @@ pub(super) fn speak(io: Box<dyn Io>, opened: Instant) -> Result<Sender, Cause> {
     });
     // hyper calls a connection ready only after it has been polled, and the next request may come before the task has run.
     (&mut running).now_or_never().transpose()?;
-    Ok(Sender { requests, ending, connection, task: spawn(running), opened })
+    Ok(RequestSender { requests, ending, connection, task: spawn(running), opened })
 }
 
 fn spawn(connection: impl Future<Output = hyper::Result<()>> + Send + 'static) -> AbortHandle {

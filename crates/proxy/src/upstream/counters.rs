@@ -8,7 +8,7 @@ use http::StatusCode;
 use parking_lot::Mutex;
 
 use crate::bump::bump;
-use crate::upstream::fault::{OriginFault, Outage, Stage, Streak};
+use crate::upstream::fault::{FailureStage, FailureStreak, OriginFault, Outage};
 
 /// Origins that one network thread tells apart. All others are counted together.
 const MAX_ORIGINS: usize = 32;
@@ -26,7 +26,7 @@ pub const ORIGIN_BOUNDS_US: [u64; 14] = [
 pub struct OriginCounters {
     known: Mutex<Vec<Arc<OriginCounter>>>,
     /// Those of all threads' origins.
-    streaks: Arc<Mutex<HashMap<String, Arc<Streak>>>>,
+    streaks: Arc<Mutex<HashMap<String, Arc<FailureStreak>>>>,
 }
 
 /// One network thread's counters for one origin. Only that thread writes them.
@@ -39,7 +39,7 @@ pub struct OriginCounter {
     latency: [AtomicU64; ORIGIN_BOUNDS_US.len() + 1],
     latency_sum_ns: AtomicU64,
     /// `None`: the counter is not that of one server.
-    streak: Option<Arc<Streak>>,
+    streak: Option<Arc<FailureStreak>>,
     is_linked: AtomicBool,
 }
 
@@ -118,11 +118,11 @@ impl OriginCounter {
             bump(&self.faults[OriginFault::Status as usize], 1);
             self.streak.iter().for_each(|streak| streak.answered());
         } else {
-            self.count_fault(OriginFault::Status, Stage::Head);
+            self.count_fault(OriginFault::Status, FailureStage::Head);
         }
     }
 
-    fn count_fault(&self, fault: OriginFault, stage: Stage) {
+    fn count_fault(&self, fault: OriginFault, stage: FailureStage) {
         bump(&self.faults[fault as usize], 1);
         if let Some(streak) = &self.streak {
             streak.failed(fault, stage);
@@ -134,7 +134,7 @@ impl OriginCounter {
         bump(&self.requests, 1);
         self.count_fault(
             fault,
-            if fault == OriginFault::Broken { Stage::Head } else { Stage::Silent },
+            if fault == OriginFault::Broken { FailureStage::Head } else { FailureStage::Silent },
         );
     }
 
@@ -145,7 +145,7 @@ impl OriginCounter {
 
     /// Counts that a body did not come to its end. Its request is counted by [`Self::answered`].
     pub fn broke_off(&self, fault: OriginFault) {
-        self.count_fault(fault, Stage::Body);
+        self.count_fault(fault, FailureStage::Body);
     }
 
     fn add_to(&self, total: &mut OriginStats) {

@@ -5,7 +5,7 @@ use thiserror::Error;
 use crate::upstream::fault::OriginFault;
 
 /// The underlying error.
-pub(super) type Cause = Box<dyn std::error::Error + Send + Sync>;
+pub(super) type ErrorCause = Box<dyn std::error::Error + Send + Sync>;
 
 /// Why an origin gave no response, or not all of it.
 #[derive(Debug, Error)]
@@ -13,7 +13,7 @@ pub(super) type Cause = Box<dyn std::error::Error + Send + Sync>;
 pub enum OriginError {
     /// No connection, or one that ended before the response began.
     #[error("no origin can be reached")]
-    Unreachable(#[source] Cause),
+    Unreachable(#[source] ErrorCause),
     /// No connection in time, or the response did not begin or go on in time.
     #[error("the origin did not answer in time")]
     TimedOut,
@@ -22,13 +22,13 @@ pub enum OriginError {
     Crowded,
     /// The response broke off or is malformed.
     #[error("the response of the origin broke off")]
-    Broken(#[source] Cause),
+    Broken(#[source] ErrorCause),
     /// A part of a response was asked for, and the origin has another version of it now.
     #[error("the origin has another version now")]
     Replaced,
     /// The body of the request broke off, so the origin did not get all of it.
     #[error("the body of the request broke off")]
-    Request(#[source] Cause),
+    Request(#[source] ErrorCause),
     /// The request has already passed this node, so the origin leads back to it. The answer to it is 508.
     #[error("the origin sends requests back to this node; check the addresses of the routes")]
     Loop,
@@ -50,7 +50,7 @@ pub enum OriginError {
     WrongDigest,
     /// The response is beyond a limit, or makes no sense.
     #[error("the response of the origin is refused: {0}")]
-    Refused(Cause),
+    Refused(ErrorCause),
     /// The outgoing proxy does not pass the request on.
     #[error(
         "the outgoing proxy refuses the request with {0}; check the settings proxy and no_proxy"
@@ -59,7 +59,7 @@ pub enum OriginError {
 }
 
 impl OriginError {
-    pub(super) fn unreachable(cause: impl Into<Cause>) -> Self {
+    pub(super) fn unreachable(cause: impl Into<ErrorCause>) -> Self {
         Self::Unreachable(cause.into())
     }
 

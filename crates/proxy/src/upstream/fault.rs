@@ -51,7 +51,7 @@ pub struct Outage {
 
 /// The failures of an origin since its last good response. All network threads share it.
 #[derive(Debug, Default)]
-pub(super) struct Streak {
+pub(super) struct FailureStreak {
     /// Whether there are failures. A good response after another one only reads this.
     has_failures: AtomicBool,
     failures: Mutex<Failures>,
@@ -61,19 +61,19 @@ pub(super) struct Streak {
 struct Failures {
     count: u64,
     /// `None`: a good response has begun since.
-    last: Option<(OriginFault, Stage, Instant)>,
+    last: Option<(OriginFault, FailureStage, Instant)>,
 }
 
 /// How far a failed request came.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Stage {
+pub(super) enum FailureStage {
     /// The origin has sent nothing.
     Silent,
     Head,
     Body,
 }
 
-impl Streak {
+impl FailureStreak {
     /// Notes the head of a good response.
     #[inline]
     pub(super) fn answered(&self) {
@@ -86,13 +86,13 @@ impl Streak {
     fn recover(&self) {
         let mut failures = self.failures.lock();
         // A body that breaks off has a good head too. So the count stays until this body has had its chance to break.
-        if !matches!(failures.last.take(), Some((_, Stage::Body, _))) {
+        if !matches!(failures.last.take(), Some((_, FailureStage::Body, _))) {
             failures.count = 0;
             self.has_failures.store(false, Ordering::Relaxed);
         }
     }
 
-    pub(super) fn failed(&self, fault: OriginFault, stage: Stage) {
+    pub(super) fn failed(&self, fault: OriginFault, stage: FailureStage) {
         let mut failures = self.failures.lock();
         failures.count += 1;
         failures.last = Some((fault, stage, Instant::now()));
@@ -105,7 +105,7 @@ impl Streak {
         let (fault, stage, at) = failures.last?;
         let (requests, age) = (failures.count, at.elapsed());
         let outage = Outage { fault, requests, age, stops_route: false };
-        (stage == Stage::Silent || requests >= BAD_RESPONSES).then_some(outage)
+        (stage == FailureStage::Silent || requests >= BAD_RESPONSES).then_some(outage)
     }
 }
 
@@ -129,12 +129,12 @@ mod tests {
             (".b.b.b.", None),
             (".b.b..b", None),
         ] {
-            let streak = Streak::default();
+            let streak = FailureStreak::default();
             for event in events.chars() {
                 match event {
-                    '5' => streak.failed(OriginFault::Status, Stage::Head),
-                    'b' => streak.failed(OriginFault::Broken, Stage::Body),
-                    'u' => streak.failed(OriginFault::Unreachable, Stage::Silent),
+                    '5' => streak.failed(OriginFault::Status, FailureStage::Head),
+                    'b' => streak.failed(OriginFault::Broken, FailureStage::Body),
+                    'u' => streak.failed(OriginFault::Unreachable, FailureStage::Silent),
                     _ => streak.answered(),
                 }
             }

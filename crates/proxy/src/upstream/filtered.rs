@@ -10,14 +10,14 @@ use super::error::OriginError;
 
 /// A body that passes a [`DocumentFilter`].
 #[derive(Debug)]
-pub(super) struct Filtered<B> {
+pub(super) struct FilteredBody<B> {
     pub(super) body: B,
     /// `None` after the end.
     filter: Option<DocumentFilter>,
     unread: Bytes,
 }
 
-impl<B: Body<Data = Bytes, Error = OriginError> + Unpin> Filtered<B> {
+impl<B: Body<Data = Bytes, Error = OriginError> + Unpin> FilteredBody<B> {
     pub(super) fn new(body: B, filter: DocumentFilter) -> Self {
         Self { body, filter: Some(filter), unread: Bytes::new() }
     }

@@ -10,7 +10,7 @@ const CODED: [&str; 5] = ["gzip", "x-gzip", "deflate", "compress", "x-compress"]
 
 /// Whether a response uses chunked transfer coding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Chunks {
+pub(super) enum ChunkedCoding {
     /// The last chunk ends the body.
     Used,
     /// Another header or the end of the connection delimits the body.
@@ -19,7 +19,7 @@ pub(super) enum Chunks {
 
 /// Reads the transfer codings of a response with a body. One that changes the bytes is an error, an unknown one is removed. So is a
 /// length beside them, which does not count.
-pub(super) fn chunks(headers: &mut HeaderMap) -> Result<Chunks, OriginError> {
+pub(super) fn chunks(headers: &mut HeaderMap) -> Result<ChunkedCoding, OriginError> {
     let (mut chunked, mut others, mut ends_chunked) = (0, 0, false);
     let lines = headers.get_all(TRANSFER_ENCODING).iter();
     for coding in lines.flat_map(|line| members(line.as_bytes())) {
@@ -42,7 +42,7 @@ pub(super) fn chunks(headers: &mut HeaderMap) -> Result<Chunks, OriginError> {
     if others > 0 {
         headers.remove(TRANSFER_ENCODING);
     }
-    Ok(if ends_chunked { Chunks::Used } else { Chunks::Unused })
+    Ok(if ends_chunked { ChunkedCoding::Used } else { ChunkedCoding::Unused })
 }
 
 /// Whether the server closes the connection after this response (RFC 9112 §9.3).
@@ -70,9 +70,9 @@ mod tests {
     fn codings_that_change_the_bytes_are_errors() {
         // The lines, what they say of the end, and whether the field stays.
         for (lines, expected) in [
-            (&[][..], Some((Chunks::Unused, false))),
-            (&["chunked"], Some((Chunks::Used, true))),
-            (&[" Chunked "], Some((Chunks::Used, true))),
+            (&[][..], Some((ChunkedCoding::Unused, false))),
+            (&["chunked"], Some((ChunkedCoding::Used, true))),
+            (&[" Chunked "], Some((ChunkedCoding::Used, true))),
             (&["gzip"], None),
             (&["X-GZip, chunked"], None),
             (&["deflate", "chunked"], None),
@@ -81,9 +81,9 @@ mod tests {
             (&["chunked", "chunked"], None),
             (&["chunked, other"], None),
             (&["chunked,"], None),
-            (&["other"], Some((Chunks::Unused, false))),
-            (&["identity"], Some((Chunks::Unused, false))),
-            (&["other, chunked"], Some((Chunks::Used, false))),
+            (&["other"], Some((ChunkedCoding::Unused, false))),
+            (&["identity"], Some((ChunkedCoding::Unused, false))),
+            (&["other, chunked"], Some((ChunkedCoding::Used, false))),
         ] {
             let mut headers = HeaderMap::new();
             headers.insert(CONTENT_LENGTH, HeaderValue::from_static("5"));

@@ -13,10 +13,10 @@ use crate::route::{FieldChanges, Route};
 
 /// The end of the redirects of one request. The URL may be a signature, so it is only kept in memory.
 #[derive(Default)]
-pub(crate) struct LastRedirect(Mutex<Destination>);
+pub(crate) struct LastRedirect(Mutex<RedirectState>);
 
 #[derive(Default, Clone)]
-enum Destination {
+enum RedirectState {
     #[default]
     Unknown,
     /// The origin has answered itself, or has failed.
@@ -46,8 +46,8 @@ impl LastRedirect {
         for _ in 0..tries {
             let last = self.0.lock().await;
             let target = match &*last {
-                Destination::Origin => break,
-                Destination::Target(target)
+                RedirectState::Origin => break,
+                RedirectState::Target(target)
                     if !refused.as_ref().is_some_and(|old| Arc::ptr_eq(old, target)) =>
                 {
                     target.clone()
@@ -65,7 +65,7 @@ impl LastRedirect {
         }
         let mut followed = ask.await;
         let target = followed.as_mut().ok().and_then(|followed| followed.target.take());
-        let next = target.map_or(Destination::Origin, Destination::Target);
+        let next = target.map_or(RedirectState::Origin, RedirectState::Target);
         if let Some(mut last) = held.or_else(|| self.0.try_lock().ok()) {
             *last = next;
         }

@@ -8,29 +8,29 @@ use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use parking_lot::Mutex;
 
-use super::connection::Sender;
+use super::connection::RequestSender;
 
 /// Holds the connection on which an origin has challenged one client, until the client answers or leaves.
 ///
 /// It belongs to one connection of a client, and is passed in the extensions of its requests. Only requests with such a login use it.
 #[derive(Debug, Clone, Default)]
-pub struct Handshake(Arc<Mutex<Option<Challenged>>>);
+pub struct LoginHandshake(Arc<Mutex<Option<Challenged>>>);
 
 #[derive(Debug)]
 struct Challenged {
     /// Scheme, host and port of the server.
     server: String,
-    sender: Sender,
+    sender: RequestSender,
 }
 
-impl Handshake {
+impl LoginHandshake {
     /// Keeps a connection to this server, and closes an earlier one.
-    pub(super) fn keep(&self, server: String, sender: Sender) {
+    pub(super) fn keep(&self, server: String, sender: RequestSender) {
         *self.0.lock() = Some(Challenged { server, sender });
     }
 
     /// The kept connection, if it leads to this server and is still open.
-    pub(super) fn take(&self, server: &str) -> Option<Sender> {
+    pub(super) fn take(&self, server: &str) -> Option<RequestSender> {
         let kept = self.0.lock().take_if(|kept| kept.server == server)?;
         kept.sender.is_ready().then_some(kept.sender)
     }

@@ -43,7 +43,7 @@ pub(crate) use follow::{
 };
 pub(crate) use last_redirect::LastRedirect;
 pub(crate) use lifetime::{FOREVER, keep_refusal_private, make_immutable};
-pub use login::Handshake;
+pub use login::LoginHandshake;
 pub(crate) use login::signs_in;
 pub(crate) use reader::BodyReader;
 pub(crate) use status::{FromBackup, StatusClass, advice_in, is_rate_limit};
@@ -56,9 +56,9 @@ pub use verifier::ListedVerifier;
 use crate::route::Route;
 use crate::route::{FieldChanges, OriginAddress, Reach, RouteSettings};
 use crate::upstream::counters::OriginCounters;
-use body::Source;
-use pool::Pool;
-use server::{Failure, Outgoing};
+use body::BodySource;
+use pool::ServerPool;
+use server::{Outgoing, ServerFailure};
 
 /// The extension of a response that came over a connection which the origin has signed in (NTLM, Negotiate).
 #[derive(Debug, Clone, Copy)]
@@ -70,15 +70,15 @@ pub(crate) struct SignedIn;
 /// client of its own ([`Self::another`]).
 #[derive(Debug, Clone)]
 pub struct OriginClient {
-    pool: Arc<Pool>,
+    pool: Arc<ServerPool>,
     /// Connections to other members of the cluster. They have counters of their own, because members are no origins.
-    members: Arc<Pool>,
+    members: Arc<ServerPool>,
 }
 
 impl OriginClient {
     /// A client that trusts the certificates that `tls` trusts.
     pub fn new(tls: Arc<ClientConfig>) -> Self {
-        Self::with(Pool::new(tls))
+        Self::with(ServerPool::new(tls))
     }
 
     /// A client of the same node, with connections of its own.
@@ -87,7 +87,7 @@ impl OriginClient {
         Self::with(self.pool.another())
     }
 
-    fn with(pool: Pool) -> Self {
+    fn with(pool: ServerPool) -> Self {
         Self { members: Arc::new(pool.for_members()), pool: Arc::new(pool) }
     }
 
@@ -176,11 +176,11 @@ impl OriginClient {
                         let may_change = route.settings.policy.default_lifetime.is_none();
                         let answer = folder::answer(folder, &outgoing.head, may_change);
                         let answer = Box::pin(answer).await;
-                        let answer = answer.map(|response| response.map(Source::Folder));
-                        (counter, answer.map_err(Failure::early))
+                        let answer = answer.map(|response| response.map(BodySource::Folder));
+                        (counter, answer.map_err(ServerFailure::early))
                     }
                 };
-                let Failure { error, is_final } = match answer {
+                let ServerFailure { error, is_final } = match answer {
                     Ok(mut response) => {
                         counter.answered(response.status(), began.elapsed());
                         if route.settings.follow_redirects || route.settings.mirror.is_some() {

@@ -11,11 +11,11 @@ use rustls::ClientConfig;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
-use super::connect::Address;
-use super::connection::{Sender, Taken, speak};
+use super::connect::ServerAddress;
+use super::connection::{RequestSender, TakenSocket, speak};
 use super::error::OriginError;
 use super::fields::own_via;
-use super::login::Handshake;
+use super::login::LoginHandshake;
 use crate::route::{OriginAddress, Reach, RouteSettings};
 use crate::upstream::counters::{OriginCounter, OriginCounters};
 
@@ -33,7 +33,7 @@ const MAX_IDLE: usize = 32;
 const IDLE_TIMEOUT: Duration = Duration::from_mins(1);
 /// Greatest age at which a connection gets another request. A busy one would otherwise never follow a change in DNS.
 const MAX_AGE: Duration = Duration::from_mins(5);
-/// Servers in [`Pool::others`], unless more are in use.
+/// Servers in [`ServerPool::others`], unless more are in use.
 const MAX_OTHERS: usize = 128;
 /// How long a connection counts as surely open after its last response. No common server closes one earlier.
 const SURELY_OPEN: Duration = Duration::from_secs(1);
@@ -46,23 +46,23 @@ const REST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The servers that were asked.
 #[derive(Debug)]
-pub(super) struct Pool {
+pub(super) struct ServerPool {
     tls: Mutex<Arc<ClientConfig>>,
     /// The node's entry in `Via`.
     pub(super) via: HeaderValue,
     pub(super) counters: OriginCounters,
     /// Origins that are reached directly and with the TLS settings of the node. Without TLS and with it, by the text of the authority, because `Authority` is hashed byte by byte.
-    servers: Mutex<[HashMap<String, Arc<Server>>; 2]>,
-    /// All other servers by [`Server::key`], each with the time of its last request.
-    others: Mutex<HashMap<String, (Arc<Server>, Instant)>>,
+    servers: Mutex<[HashMap<String, Arc<PooledServer>>; 2]>,
+    /// All other servers by [`PooledServer::key`], each with the time of its last request.
+    others: Mutex<HashMap<String, (Arc<PooledServer>, Instant)>>,
     /// When the log last named a forbidden server.
     forbidden: Mutex<Option<Instant>>,
 }
 
 /// One server and the connections to it.
 #[derive(Debug)]
-pub(super) struct Server {
-    pub(super) address: Address,
+pub(super) struct PooledServer {
+    pub(super) address: ServerAddress,
     /// The address and all else that decides who may use a connection: why it may be asked, the TLS settings and the proxy.
     key: String,
     pub(super) counter: Arc<OriginCounter>,
@@ -86,14 +86,14 @@ struct Idle {
 
 #[derive(Debug)]
 struct IdleConnection {
-    sender: Sender,
+    sender: RequestSender,
     since: Instant,
 }
 
 /// A connection that answers one request. It is kept for the next one if it is given back.
 #[derive(Debug)]
-pub(super) struct Lease {
-    pub(super) sender: Sender,
+pub(super) struct ConnectionLease {
+    pub(super) sender: RequestSender,
     /// Whether it has answered a request before, so that the server may be closing it at this moment.
     pub(super) is_reused: bool,
     /// Whether the server closes it after this response.
@@ -111,7 +111,7 @@ pub(super) enum NextUser {
     /// Any request.
     Any,
     /// The client that is in the middle of a login on it.
-    Client(Handshake),
+    Client(LoginHandshake),
     /// No request, because the origin may have signed it in.
     None,
 }
@@ -119,7 +119,7 @@ pub(super) enum NextUser {
 /// The right to use one of the connections to a server.
 #[derive(Debug)]
 pub(super) struct Slot {
-    server: Arc<Server>,
+    server: Arc<PooledServer>,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -131,7 +131,7 @@ pub(super) struct Turn<'a> {
 
 /// Which kept connections a request may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reuse {
+pub(super) enum ConnectionReuse {
     /// Any, because the request can be sent again if the connection turns out to be closed.
     Any,
     /// Only one that is surely open.
@@ -140,7 +140,7 @@ pub(super) enum Reuse {
     Never,
 }
 
-impl Pool {
+impl ServerPool {
     pub(super) fn new(tls: Arc<ClientConfig>) -> Self {
         Self::with(tls, own_via())
     }
@@ -190,7 +190,7 @@ impl Pool {
         authority: &Authority,
         settings: &RouteSettings,
         reach: Reach,
-    ) -> Arc<Server> {
+    ) -> Arc<PooledServer> {
         if reach != Reach::Origin || settings.tls.is_some() || settings.proxy.is_some() {
             return self.other(scheme, authority, settings, reach);
         }
@@ -198,9 +198,9 @@ impl Pool {
         if let Some(server) = servers.get(authority.as_str()) {
             return server.clone();
         }
-        let address = Address::new(scheme, authority, settings, reach, &self.tls.lock());
+        let address = ServerAddress::new(scheme, authority, settings, reach, &self.tls.lock());
         let key = address.to_string();
-        let server = Server::new(self.counters.of(&key), address, key);
+        let server = PooledServer::new(self.counters.of(&key), address, key);
         servers.insert(authority.to_string(), server.clone());
         server
     }
@@ -211,7 +211,7 @@ impl Pool {
         authority: &Authority,
         settings: &RouteSettings,
         reach: Reach,
-    ) -> Arc<Server> {
+    ) -> Arc<PooledServer> {
         let tls = settings.tls.as_ref().map_or("", |tls| &tls.fingerprint);
         let proxy = settings.proxy_for(authority).map_or("", |proxy| &proxy.fingerprint);
         let key = format!("{scheme}://{authority} {reach:?} {tls} {proxy}");
@@ -225,12 +225,12 @@ impl Pool {
             let Some((oldest, _)) = idle.min_by_key(|(_, used)| *used).cloned() else { break };
             others.remove(&oldest.key);
         }
-        let address = Address::new(scheme, authority, settings, reach, &self.tls.lock());
+        let address = ServerAddress::new(scheme, authority, settings, reach, &self.tls.lock());
         let counter = match reach {
             Reach::Origin => self.counters.of(&address.to_string()),
             Reach::Named | Reach::Public => self.counters.of_other(&address.to_string()),
         };
-        let server = Server::new(counter, address, key.clone());
+        let server = PooledServer::new(counter, address, key.clone());
         others.insert(key, (server.clone(), Instant::now()));
         server
     }
@@ -245,8 +245,8 @@ impl Pool {
     }
 }
 
-impl Server {
-    fn new(counter: Arc<OriginCounter>, address: Address, key: String) -> Arc<Self> {
+impl PooledServer {
+    fn new(counter: Arc<OriginCounter>, address: ServerAddress, key: String) -> Arc<Self> {
         Arc::new(Self {
             address,
             key,
@@ -309,7 +309,7 @@ impl Server {
         }
     }
 
-    fn keep(self: &Arc<Self>, sender: Sender, next_user: NextUser) {
+    fn keep(self: &Arc<Self>, sender: RequestSender, next_user: NextUser) {
         match next_user {
             NextUser::Any => {}
             NextUser::Client(handshake) => return handshake.keep(self.key.clone(), sender),
@@ -351,10 +351,10 @@ impl Slot {
     /// The connection of a login that is under way, a kept one, or a new one.
     pub(super) async fn connect(
         self,
-        reuse: Reuse,
-        handshake: Option<&Handshake>,
+        reuse: ConnectionReuse,
+        handshake: Option<&LoginHandshake>,
         limit: Duration,
-    ) -> Result<Lease, OriginError> {
+    ) -> Result<ConnectionLease, OriginError> {
         let own = handshake.and_then(|handshake| handshake.take(&self.server.key));
         if let Some(sender) = own.or_else(|| self.kept(reuse)) {
             return Ok(self.lease(sender, true));
@@ -381,8 +381,8 @@ impl Slot {
         Err(error)
     }
 
-    fn lease(self, sender: Sender, is_reused: bool) -> Lease {
-        Lease {
+    fn lease(self, sender: RequestSender, is_reused: bool) -> ConnectionLease {
+        ConnectionLease {
             sender,
             is_reused,
             is_last: false,
@@ -392,11 +392,11 @@ impl Slot {
         }
     }
 
-    fn kept(&self, reuse: Reuse) -> Option<Sender> {
+    fn kept(&self, reuse: ConnectionReuse) -> Option<RequestSender> {
         let oldest = match reuse {
-            Reuse::Any => IDLE_TIMEOUT,
-            Reuse::SurelyOpen => SURELY_OPEN,
-            Reuse::Never => return None,
+            ConnectionReuse::Any => IDLE_TIMEOUT,
+            ConnectionReuse::SurelyOpen => SURELY_OPEN,
+            ConnectionReuse::Never => return None,
         };
         let mut idle = self.server.idle.lock();
         let now = Instant::now();
@@ -409,13 +409,13 @@ impl Slot {
     }
 }
 
-impl Lease {
-    pub(super) fn address(&self) -> &Address {
+impl ConnectionLease {
+    pub(super) fn address(&self) -> &ServerAddress {
         &self.slot.server.address
     }
 
     /// As [`Self::give_back`], for a socket that was taken from hyper.
-    pub(super) fn give_back_taken(self, socket: Taken) {
+    pub(super) fn give_back_taken(self, socket: TakenSocket) {
         if !self.is_last
             && socket.is_flushed
             && let Ok(sender) = speak(socket.io, self.sender.opened)
@@ -445,7 +445,7 @@ impl Lease {
 }
 
 /// Closes connections that were not used for a while. Ends when none is left.
-async fn close_old(server: Weak<Server>) {
+async fn close_old(server: Weak<PooledServer>) {
     while let Some(oldest) = server.upgrade().and_then(|server| server.close_old()) {
         tokio::time::sleep_until(oldest + IDLE_TIMEOUT).await;
     }
@@ -458,7 +458,7 @@ mod tests {
 
     #[test]
     fn servers_that_no_route_names_are_apart_and_bounded() {
-        let pool = Pool::new(tls_config(&[], false).expect("TLS settings"));
+        let pool = ServerPool::new(tls_config(&[], false).expect("TLS settings"));
         let settings = RouteSettings::new(Vec::new());
         let server = |host: &str, reach| {
             pool.server(&Scheme::HTTPS, &host.parse().expect("a host"), &settings, reach)

@@ -13,10 +13,10 @@ use http_body::Body as _;
 use straightway_buffer::{Reason, copy_counted};
 use tokio::io::{AsyncRead as _, ReadBuf};
 
-use super::body::{OriginBody, Stall, Unframed};
-use super::connection::Taken;
+use super::body::{OriginBody, StallTimer, UnframedBody};
+use super::connection::TakenSocket;
 use super::error::OriginError;
-use super::pool::Lease;
+use super::pool::ConnectionLease;
 use crate::upstream::counters::OriginCounter;
 
 /// Shortest body that is read from the socket. Copying a shorter one costs less than giving the socket back to hyper.
@@ -43,17 +43,17 @@ enum Rest {
 
 /// A body that is read from its socket. Dropping it closes the connection.
 struct Direct {
-    socket: Taken,
+    socket: TakenSocket,
     /// Bytes of the body that the socket has not delivered yet.
     left: u64,
-    lease: Lease,
-    stall: Stall,
+    lease: ConnectionLease,
+    stall: StallTimer,
     counter: Arc<OriginCounter>,
 }
 
 impl BodyReader {
     pub(crate) fn new(mut body: OriginBody) -> Self {
-        let Some(Unframed { mut read, len, socket, mut lease, stall, counter }) =
+        let Some(UnframedBody { mut read, len, socket, mut lease, stall, counter }) =
             body.take_socket(MIN_DIRECT_BYTES)
         else {
             return Self::framed(body);

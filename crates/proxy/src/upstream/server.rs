@@ -8,12 +8,12 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, request};
 use http_body::Body as _;
 use hyper::body::Incoming;
 
-use super::body::{ServerBody, Source};
+use super::body::{BodySource, ServerBody};
 use super::error::OriginError;
-use super::framing::{self, Chunks};
-use super::login::{self, Handshake};
-use super::pool::{Lease, NextUser, Reuse, Server};
-use super::upload::Upload;
+use super::framing::{self, ChunkedCoding};
+use super::login::{self, LoginHandshake};
+use super::pool::{ConnectionLease, ConnectionReuse, NextUser, PooledServer};
+use super::upload::UploadBody;
 use super::{RequestBody, SignedIn};
 use crate::route::RouteSettings;
 
@@ -22,14 +22,14 @@ use crate::route::RouteSettings;
 pub(super) struct Outgoing {
     pub(super) head: request::Parts,
     /// `None` once a server may have seen the request, unless it may see it twice.
-    body: Option<Upload>,
+    body: Option<UploadBody>,
     /// Whether a server may see the request twice: it changes nothing there, and it has no body.
     pub(super) is_repeatable: bool,
 }
 
 /// Why a server gave no response.
 #[derive(Debug)]
-pub(super) struct Failure {
+pub(super) struct ServerFailure {
     pub(super) error: OriginError,
     /// Whether another server may be asked.
     pub(super) is_final: bool,
@@ -46,7 +46,7 @@ impl Outgoing {
         {
             head.headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
         }
-        let body = Upload::new(body);
+        let body = UploadBody::new(body);
         let is_repeatable = head.method.is_safe() && body.pace().is_none();
         Self { head, body: Some(body), is_repeatable }
     }
@@ -64,17 +64,18 @@ impl Outgoing {
     /// Sends the request, and again if a kept connection turns out to be closed.
     pub(super) async fn ask(
         &mut self,
-        server: &Arc<Server>,
+        server: &Arc<PooledServer>,
         settings: &RouteSettings,
-    ) -> Result<Response<Source>, Failure> {
-        let mut reuse = if self.is_repeatable { Reuse::Any } else { Reuse::SurelyOpen };
+    ) -> Result<Response<BodySource>, ServerFailure> {
+        let mut reuse =
+            if self.is_repeatable { ConnectionReuse::Any } else { ConnectionReuse::SurelyOpen };
         let signs_in = login::signs_in(&self.head.headers);
-        let handshake = self.head.extensions.get::<Handshake>().filter(|_| signs_in).cloned();
+        let handshake = self.head.extensions.get::<LoginHandshake>().filter(|_| signs_in).cloned();
         loop {
             let (slot, turn) =
-                server.slot(settings.response_timeout).await.map_err(Failure::early)?;
+                server.slot(settings.response_timeout).await.map_err(ServerFailure::early)?;
             let lease = slot.connect(reuse, handshake.as_ref(), settings.connect_timeout).await;
-            let mut lease = lease.map_err(Failure::early)?;
+            let mut lease = lease.map_err(ServerFailure::early)?;
             let answer = turn.until(pin!(self.send(&mut lease, settings))).await;
             let error = match answer {
                 Ok(mut response) => {
@@ -83,7 +84,7 @@ impl Outgoing {
                         && server.address.forwarding_proxy().is_some()
                     {
                         let error = OriginError::ProxyRefused(status);
-                        return Err(Failure { error, is_final: !self.is_repeatable });
+                        return Err(ServerFailure { error, is_final: !self.is_repeatable });
                     }
                     server.note_answer();
                     if signs_in {
@@ -95,10 +96,10 @@ impl Outgoing {
                     let has_switched = response.status() == StatusCode::SWITCHING_PROTOCOLS;
                     if has_switched && !self.head.headers.contains_key(UPGRADE) {
                         let cause = "it switches to a protocol that was not asked for".into();
-                        return Err(Failure::late(OriginError::Broken(cause)));
+                        return Err(ServerFailure::late(OriginError::Broken(cause)));
                     }
                     let response = receive(response, lease, settings);
-                    return response.map_err(Failure::late);
+                    return response.map_err(ServerFailure::late);
                 }
                 Err(error) => error,
             };
@@ -106,19 +107,19 @@ impl Outgoing {
             let may_ask_others = has_closed || matches!(error, OriginError::TimedOut);
             let is_final = self.body.is_none() || !may_ask_others;
             if is_final || !has_closed || !lease.is_reused {
-                return Err(Failure { error, is_final });
+                return Err(ServerFailure { error, is_final });
             }
-            reuse = Reuse::Never;
+            reuse = ConnectionReuse::Never;
         }
     }
 
     /// Sends the request on one connection and waits for the head of the response.
     async fn send(
         &mut self,
-        lease: &mut Lease,
+        lease: &mut ConnectionLease,
         settings: &RouteSettings,
     ) -> Result<Response<Incoming>, OriginError> {
-        let body = if self.is_repeatable { Some(Upload::default()) } else { self.body.take() };
+        let body = if self.is_repeatable { Some(UploadBody::default()) } else { self.body.take() };
         let Some(body) = body else {
             return Err(OriginError::Unreachable("the request cannot be sent twice".into()));
         };
@@ -158,7 +159,7 @@ impl Outgoing {
     }
 }
 
-impl Failure {
+impl ServerFailure {
     /// The server has not seen the request.
     pub(super) fn early(error: OriginError) -> Self {
         Self { error, is_final: false }
@@ -173,22 +174,22 @@ impl Failure {
 /// Checks the head of a response and puts its body together with the connection that it comes from.
 fn receive(
     response: Response<Incoming>,
-    mut lease: Lease,
+    mut lease: ConnectionLease,
     settings: &RouteSettings,
-) -> Result<Response<Source>, OriginError> {
+) -> Result<Response<BodySource>, OriginError> {
     let (mut head, incoming) = response.into_parts();
     lease.is_last = framing::is_last(head.version, &head.headers);
     let is_coded = head.headers.contains_key(TRANSFER_ENCODING);
     let chunks = framing::chunks(&mut head.headers)?;
-    if is_coded && chunks == Chunks::Unused {
+    if is_coded && chunks == ChunkedCoding::Unused {
         // Only the end of the connection ends the body, and the server may be waiting for another request.
         lease.sender.end();
     }
     let has_certain_end = incoming.is_end_stream()
-        || chunks == Chunks::Used
+        || chunks == ChunkedCoding::Used
         || incoming.size_hint().exact().is_some()
         // A connection that ends without a notice is an error there.
         || lease.address().is_encrypted();
     let body = ServerBody::new(incoming, has_certain_end, lease, settings.stall_timeout);
-    Ok(Response::from_parts(head, Source::Server(Box::new(body))))
+    Ok(Response::from_parts(head, BodySource::Server(Box::new(body))))
 }

@@ -10,10 +10,10 @@ use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Empty};
 use parking_lot::Mutex;
 
-use super::error::Cause;
+use super::error::ErrorCause;
 
 /// The body of a request to an origin.
-pub type RequestBody = UnsyncBoxBody<Bytes, Cause>;
+pub type RequestBody = UnsyncBoxBody<Bytes, ErrorCause>;
 
 /// A body without bytes.
 pub(crate) fn no_body() -> RequestBody {
@@ -22,7 +22,7 @@ pub(crate) fn no_body() -> RequestBody {
 
 /// The body of a request, or none.
 #[derive(Debug, Default)]
-pub(super) struct Upload(Option<Sending>);
+pub(super) struct UploadBody(Option<Sending>);
 
 #[derive(Debug)]
 struct Sending {
@@ -37,7 +37,7 @@ pub(super) struct Pace {
     taken: Mutex<Option<Instant>>,
 }
 
-impl Upload {
+impl UploadBody {
     pub(super) fn new(body: RequestBody) -> Self {
         if body.is_end_stream() {
             return Self(None);
@@ -72,14 +72,14 @@ impl Pace {
     }
 }
 
-impl Body for Upload {
+impl Body for UploadBody {
     type Data = Bytes;
-    type Error = Cause;
+    type Error = ErrorCause;
 
     fn poll_frame(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Cause>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, ErrorCause>>> {
         let Some(Sending { body, pace }) = &mut self.get_mut().0 else { return Poll::Ready(None) };
         let frame = Pin::new(body).poll_frame(cx);
         *pace.taken.lock() = frame.is_ready().then(Instant::now);

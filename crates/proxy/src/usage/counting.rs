@@ -7,7 +7,7 @@ use super::largest::LargestPrefixes;
 use super::survey::{MAX_ROWS, UsageAmount, UsageKind, UsageLabel, UsageRow, UsageSurvey};
 use crate::request::mirrored::{DIGEST, LENGTH, parsed};
 use crate::route::{Owner, Owners, Routes};
-use crate::store::attributes::{Described, decode};
+use crate::store::attributes::{DecodedAttributes, decode};
 
 /// How the keys of responses begin.
 const SCHEMES: [&str; 3] = ["file://", "http://", "https://"];
@@ -166,7 +166,8 @@ impl<'a> UsageCounter<'a> {
     }
 
     fn add_name(&mut self, root: &str, attributes: &[u8], group: usize, row: &str) {
-        let Some(Described::Response(head, _)) = decode(Bytes::copy_from_slice(attributes)) else {
+        let Some(DecodedAttributes::Response(head, _)) = decode(Bytes::copy_from_slice(attributes))
+        else {
             return;
         };
         let digest = head.headers().get(DIGEST).and_then(|digest| digest.to_str().ok());

@@ -2,7 +2,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use parking_lot::Mutex;
-use straightway_proxy::Handshake;
+use straightway_proxy::LoginHandshake;
 
 /// The two ends of a connection that may be a proxy's.
 #[derive(Debug)]
@@ -26,7 +26,7 @@ struct Told {
     /// Whether a trusted proxy or a member has sent the current request, so that other clients use the connection too.
     is_shared: bool,
     /// Made when it is first needed.
-    handshake: Option<Handshake>,
+    handshake: Option<LoginHandshake>,
 }
 
 /// Information about the client from the headers of a request.
@@ -92,7 +92,7 @@ impl Client {
 
     /// The state of this connection's login at an origin. `None`: the connection is that of a proxy or a member, which many clients
     /// share.
-    pub(super) fn handshake(&self) -> Option<Handshake> {
+    pub(super) fn handshake(&self) -> Option<LoginHandshake> {
         let mut told = self.told.lock();
         (!told.is_shared).then(|| told.handshake.get_or_insert_default().clone())
     }

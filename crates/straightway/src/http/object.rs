@@ -7,7 +7,7 @@ use std::sync::Arc;
 use http::header::{CONTENT_RANGE, CONTENT_TYPE, HeaderMap};
 use http::{HeaderValue, Method, Response, StatusCode};
 use straightway_cache::{CacheError, Object, ReadPath, Slices};
-use straightway_proxy::ranges::{Multipart, content_range};
+use straightway_proxy::ranges::{MultipartFraming, content_range};
 use straightway_proxy::read_plan::ReadPlan;
 
 use super::arriving::ArrivingBody;
@@ -180,7 +180,7 @@ fn respond(
         }
         ReadPlan::Multi(_, boundary) => {
             head.representation(headers, now_ms);
-            headers.insert(CONTENT_TYPE, Multipart::content_type(boundary));
+            headers.insert(CONTENT_TYPE, MultipartFraming::content_type(boundary));
             StatusCode::PARTIAL_CONTENT
         }
         ReadPlan::NotModified => {
@@ -249,7 +249,7 @@ fn several(
     content_type: &HeaderValue,
 ) -> Body {
     let mut pieces = VecDeque::with_capacity(2 * ranges.len() + 1);
-    let framing = Multipart::new(boundary, content_type.clone(), object.len());
+    let framing = MultipartFraming::new(boundary, content_type.clone(), object.len());
     for range in ranges {
         pieces.push_back(Piece::Framing(framing.before(range)));
         pieces.push_back(Piece::Span(range.clone()));

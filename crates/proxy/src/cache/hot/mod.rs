@@ -31,7 +31,7 @@ use crate::route::{Route, RouteId, Routes};
 use crate::shared::sharing::{CachedBody, Grant};
 use crate::store::responses::now;
 use crate::store::stored_response::StoredResponse;
-use crate::store::variants::Variants;
+use crate::store::variants::VariantList;
 
 /// Memory for the responses that the network threads remember, in bytes. They share it equally, but each gets [`MIN_THREAD_BYTES`].
 const ALL_THREADS_BYTES: usize = 24 << 20;
@@ -132,7 +132,7 @@ impl HttpCache {
 pub(crate) fn note(
     cache: &HttpCache,
     request: &ProxyRequest,
-    variants: Option<&(Arc<Variants>, Known)>,
+    variants: Option<&(Arc<VariantList>, Known)>,
     grant: &Grant,
 ) {
     let CachedBody::Stored(StoredResponse { object, slices: None, .. }) = grant.body() else {

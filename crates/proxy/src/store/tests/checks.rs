@@ -3,8 +3,8 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri};
 use straightway_caching::{Failure, Policy, RequestHead, Stored, Timestamp};
 
-use crate::store::attributes::{self, Described};
-use crate::store::variants::{self, Variants};
+use crate::store::attributes::{self, DecodedAttributes};
+use crate::store::variants::{self, VariantList};
 
 const REQUESTS: [&[(&str, &str)]; 3] = [
     &[],
@@ -25,10 +25,12 @@ pub(crate) fn attributes(bytes: &[u8]) -> bool {
     let Some(described) = attributes::decode(Bytes::copy_from_slice(bytes)) else { return false };
     assert!(attributes::is_response(bytes));
     match described {
-        Described::Response(head, slices) => {
+        DecodedAttributes::Response(head, slices) => {
             let written = attributes::of_response(&head, slices);
             assert!(written.len() <= bytes.len(), "a head has grown");
-            let Some(Described::Response(again, slices_again)) = attributes::decode(written) else {
+            let Some(DecodedAttributes::Response(again, slices_again)) =
+                attributes::decode(written)
+            else {
                 panic!("a written head is refused");
             };
             assert_eq!((&again, slices_again), (&head, slices));
@@ -39,11 +41,11 @@ pub(crate) fn attributes(bytes: &[u8]) -> bool {
             }
             serve(&head);
         }
-        Described::Variants(list) => {
+        DecodedAttributes::Variants(list) => {
             assert_eq!(list.to_bytes(), bytes);
             select(&list);
         }
-        Described::Alias(rest) => assert_eq!(rest.as_bytes(), &bytes[1..]),
+        DecodedAttributes::Alias(rest) => assert_eq!(rest.as_bytes(), &bytes[1..]),
     }
     true
 }
@@ -65,7 +67,7 @@ fn serve(head: &Stored) {
     }
 }
 
-fn select(list: &Variants) {
+fn select(list: &VariantList) {
     let [one, other, _] = requests();
     assert!(list.are_same(&one, &one));
     for vary in &list.sets {

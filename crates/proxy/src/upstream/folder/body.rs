@@ -10,7 +10,7 @@ use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use tokio::task::JoinHandle;
 
-use super::version::Version;
+use super::version::FileVersion;
 
 /// Most bytes that are read at once.
 const PIECE_BYTES: u64 = 256 * 1024;
@@ -22,22 +22,22 @@ pub(in super::super) struct FileBody {
     left: u64,
     /// The next piece, if it has been read already.
     next: Option<Bytes>,
-    source: Option<Arc<Source>>,
+    source: Option<Arc<FileCursor>>,
     reading: Option<JoinHandle<io::Result<Bytes>>>,
 }
 
 /// An open file, at the position of the next piece.
 #[derive(Debug)]
-struct Source {
+struct FileCursor {
     file: File,
-    version: Version,
+    version: FileVersion,
 }
 
 impl FileBody {
     /// These bytes of a file. Reads the first piece at once, because the caller's thread may block and most files have only one.
-    pub(super) fn new(mut file: File, version: Version, bytes: Range<u64>) -> io::Result<Self> {
+    pub(super) fn new(mut file: File, version: FileVersion, bytes: Range<u64>) -> io::Result<Self> {
         file.seek(SeekFrom::Start(bytes.start))?;
-        let source = Source { file, version };
+        let source = FileCursor { file, version };
         let left = bytes.end - bytes.start;
         let next = if left > 0 { Some(source.read(left)?) } else { None };
         Ok(Self { left, next, source: Some(Arc::new(source)), reading: None })
@@ -48,7 +48,7 @@ impl FileBody {
     }
 }
 
-impl Source {
+impl FileCursor {
     /// Reads the next piece. The last one is an error if the file has changed since it was opened, because the pieces then belong to
     /// different versions.
     fn read(&self, left: u64) -> io::Result<Bytes> {
@@ -56,7 +56,7 @@ impl Source {
         let mut piece = Vec::with_capacity(usize::try_from(len).unwrap_or_default());
         (&self.file).take(len).read_to_end(&mut piece)?;
         let is_whole = piece.len() as u64 == len;
-        if !is_whole || len == left && Version::of(&self.file.metadata()?)? != self.version {
+        if !is_whole || len == left && FileVersion::of(&self.file.metadata()?)? != self.version {
             return Err(io::Error::other("the file was changed while it was read"));
         }
         Ok(piece.into())

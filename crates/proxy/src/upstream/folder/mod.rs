@@ -19,7 +19,7 @@ use super::error::OriginError;
 use crate::media_type;
 use crate::ranges::{content_range, unsatisfied_range, value};
 use crate::read_plan::ReadPlan;
-use open::{Opened, open};
+use open::{OpenedFile, open};
 
 /// Answers a request from the files of a folder. It fails only if the folder cannot be read.
 ///
@@ -74,7 +74,7 @@ fn refusal(status: StatusCode, text: &'static str) -> Response<FileBody> {
 }
 
 fn respond(
-    Opened { file, version, name }: Opened,
+    OpenedFile { file, version, name }: OpenedFile,
     method: &Method,
     headers: &HeaderMap,
     now: SystemTime,

@@ -5,22 +5,22 @@ use std::path::{Component, Path, PathBuf};
 
 use percent_encoding::percent_decode_str;
 
-use super::version::Version;
+use super::version::FileVersion;
 
 /// The file for a path that ends with a slash.
 const INDEX: &str = "index.html";
 
 /// A file to be sent.
 #[derive(Debug)]
-pub(super) struct Opened {
+pub(super) struct OpenedFile {
     pub(super) file: File,
-    pub(super) version: Version,
+    pub(super) version: FileVersion,
     /// Its name, for the media type.
     pub(super) name: String,
 }
 
 /// Opens the file for the path of a request. `None`: there is none. An error means that the folder cannot be read.
-pub(super) fn open(folder: &Path, path: &str) -> io::Result<Option<Opened>> {
+pub(super) fn open(folder: &Path, path: &str) -> io::Result<Option<OpenedFile>> {
     // First, so that a folder that is not mounted does not look like an empty one.
     let folder = folder.canonicalize()?;
     let Some(relative) = relative(path) else { return Ok(None) };
@@ -31,8 +31,8 @@ pub(super) fn open(folder: &Path, path: &str) -> io::Result<Option<Opened>> {
         if !metadata.is_file() {
             return Err(io::ErrorKind::IsADirectory.into());
         }
-        Ok(Opened {
-            version: Version::of(&metadata)?,
+        Ok(OpenedFile {
+            version: FileVersion::of(&metadata)?,
             file,
             name: relative.to_string_lossy().into_owned(),
         })

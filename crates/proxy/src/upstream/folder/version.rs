@@ -7,13 +7,13 @@ const RESOLUTION: Duration = Duration::from_secs(2);
 
 /// The length and modification time that identify a version of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Version {
+pub(super) struct FileVersion {
     pub(super) len: u64,
     /// Time of the last change, since the epoch.
     pub(super) modified: Duration,
 }
 
-impl Version {
+impl FileVersion {
     pub(super) fn of(metadata: &Metadata) -> std::io::Result<Self> {
         let modified = metadata.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
         Ok(Self { len: metadata.len(), modified })

@@ -6,7 +6,7 @@ use http_body_util::BodyExt as _;
 use super::mock::*;
 use crate::route::Route;
 use crate::route::RouteSettings;
-use crate::upstream::{Handshake, OriginBody, OriginClient, OriginError, SignedIn};
+use crate::upstream::{LoginHandshake, OriginBody, OriginClient, OriginError, SignedIn};
 
 #[test]
 fn clients_and_bodies_may_move_between_threads() {
@@ -72,7 +72,7 @@ async fn requests_beyond_the_limit_wait_for_a_connection() -> Result {
 async fn sign_in(
     (client, route): (&OriginClient, &Route),
     credentials: &'static str,
-    handshake: &Handshake,
+    handshake: &LoginHandshake,
 ) -> Result<bool> {
     let mut request = get()?;
     request.headers_mut().insert("authorization", credentials.parse()?);
@@ -91,7 +91,8 @@ async fn a_connection_that_was_signed_in_serves_no_other_request() -> Result {
         for len in [0, 5, 300_000] {
             let mut origin = Mock::start(vec![vec![ok(&text(len)); 2]; 2]).await?;
             let (client, route) = (client()?, route(vec![origin.address()]));
-            let is_marked = sign_in((&client, &route), credentials, &Handshake::default()).await?;
+            let is_marked =
+                sign_in((&client, &route), credentials, &LoginHandshake::default()).await?;
             assert_eq!(is_marked, signs_in, "{credentials}");
             fetch(&client, &route).await?;
             let connections = [origin.next().await?.0, origin.next().await?.0];
@@ -107,7 +108,7 @@ async fn only_the_challenged_client_continues_on_its_connection() -> Result {
     let scripts = vec![vec![challenge, ok("own"), ok("")], vec![ok(""); 2], vec![ok("")]];
     let mut origin = Mock::start(scripts).await?;
     let (client, route) = (client()?, route(vec![origin.address()]));
-    let (own, other) = (Handshake::default(), Handshake::default());
+    let (own, other) = (LoginHandshake::default(), LoginHandshake::default());
     for (handshake, connection) in [(&own, 0), (&other, 1), (&own, 0), (&own, 2)] {
         assert!(sign_in((&client, &route), "NTLM a", handshake).await?);
         assert_eq!(origin.next().await?.0, connection);
