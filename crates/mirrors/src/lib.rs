@@ -13,14 +13,22 @@
 
 mod digest;
 mod document;
+mod hub_path;
+mod lfs;
 mod lookup;
 mod preset;
 mod presets;
 mod resource;
+mod xet;
 
 pub use digest::{Algorithm, Digest, Hasher};
 pub use document::{DocumentError, DocumentFilter, LinkMap, Rewrite, Rewriter};
+pub use lfs::{GitPost, LFS_JSON, LfsBatch, LfsLinks, LfsObject};
 pub use lookup::{Entry, Lookup, Search};
 pub use preset::{About, Client, Origin, Place, Preset, Service};
 pub use presets::{PRESETS, named};
 pub use resource::{Class, Form, Resource};
+pub use xet::{
+    HIDE_XET, TermLayout, XET_CHUNK_BYTES, XET_FOLDER, XET_FROM, XetFile, XetRequest, XetRevision,
+    announce_xet, chunk_header,
+};

@@ -144,6 +144,11 @@ pub trait Preset: fmt::Debug + Sync {
         Vec::new()
     }
 
+    /// Whether the service is a model hub, with lists of files, Xet and Git LFS.
+    fn is_hub(&self) -> bool {
+        false
+    }
+
     /// The digest in the headers of a response or redirect of the origin itself.
     fn promised_digest(&self, _headers: &HeaderMap) -> Option<Digest> {
         None

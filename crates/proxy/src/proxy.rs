@@ -1,17 +1,19 @@
 //! [`Proxy`]: builds the layers, and chooses the one that takes a request.
 //!
 //! ```text
-//! MirrorService -> HttpCache -> BodyService -> OriginService
+//! XetService -> MirrorService -> HttpCache -> BodyService -> OriginService
 //! ```
 use std::ops::Range;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use futures_util::FutureExt as _;
 use http::request::Parts;
-use http::{Extensions, HeaderName, HeaderValue};
+use http::{Extensions, HeaderMap, HeaderName, HeaderValue, Uri};
 use straightway_cache::{Object, Purge};
 use straightway_caching::Forward;
 use straightway_cluster::Cluster;
+use straightway_mirrors::GitPost;
 
 use crate::body::service::BodyService;
 use crate::cache::hot::HotHit;
@@ -19,14 +21,16 @@ use crate::cache::response::{ProxyResponse, StoredBody};
 use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
 use crate::explain::{RequestExplainer, RequestFinding};
+use crate::mirror::lfs::{self, ReadOnlyClient};
 use crate::mirror::query::is_query;
 use crate::mirror::service::MirrorService;
 use crate::mirror::steps::StepSource;
 use crate::mirror::visit::answer_without_origin;
+use crate::mirror::xet::service::{XetService, xet_request};
 use crate::origin::peers::Peers;
 use crate::origin::service::OriginService;
 use crate::request::ProxyRequest;
-use crate::route::{RouteSettings, Routes};
+use crate::route::{Route, RouteSettings, Routes};
 use crate::store::responses::ResponseStore;
 use crate::upstream::counters::OriginStats;
 use crate::upstream::{OriginClient, RequestBody};
@@ -36,6 +40,7 @@ use crate::upstream::{OriginClient, RequestBody};
 pub struct Proxy {
     /// The routes that new requests take.
     pub routes: ArcSwap<Routes>,
+    xet: XetService,
     mirrors: Arc<MirrorService>,
     cache: Arc<HttpCache>,
 }
@@ -52,7 +57,8 @@ impl Proxy {
         let bodies = BodyService::new(OriginService::new(clients, cluster), store);
         let cache = Arc::new(HttpCache::new(bodies));
         let mirrors = Arc::new(MirrorService::new(cache.clone()));
-        Self { routes: ArcSwap::from_pointee(routes), mirrors, cache }
+        let xet = XetService::new(mirrors.clone());
+        Self { routes: ArcSwap::from_pointee(routes), xet, mirrors, cache }
     }
 
     /// Replaces the routes. Current requests keep using the old ones.
@@ -90,9 +96,20 @@ impl Proxy {
         extensions: impl FnOnce() -> Extensions,
     ) -> Result<ProxyResponse, ProxyError> {
         match request.preset() {
-            Some(preset) => self.mirrors.get(request, preset, StepSource::Cache).await,
+            Some(preset) => {
+                let answer = match xet_request(&request.route, &request.method, &request.uri) {
+                    Some(asked) => Box::pin(self.xet.answer(request, asked)),
+                    None => self.mirrors.get(request, preset, StepSource::Cache),
+                };
+                answer.await
+            }
             None => self.cache.get(request, extensions).await,
         }
+    }
+
+    /// The target and the fields whose rights count for a request that shows a token of Xet in place of one of the node.
+    pub fn redeem(&self, route: &Route, request: &Parts) -> Option<(Uri, HeaderMap)> {
+        self.xet.redeem(route, request)
     }
 
     /// Answers `GET` or `HEAD` from the origin alone, also in a cluster.
@@ -115,9 +132,20 @@ impl Proxy {
     pub async fn forward(
         &self,
         request: &Arc<ProxyRequest>,
-        body: RequestBody,
+        mut body: RequestBody,
         extensions: Extensions,
     ) -> Result<ProxyResponse, ProxyError> {
+        let path = request.original.path_and_query.path();
+        if let Some(GitPost::Batch(repository)) = request.route.git_post(&request.method, path) {
+            let may_write = extensions.get::<ReadOnlyClient>().is_none();
+            match lfs::answer_batch(&self.mirrors, request, repository, body, may_write)
+                .boxed()
+                .await
+            {
+                Ok(response) => return Ok(response),
+                Err(upload) => body = upload,
+            }
+        }
         match answer_without_origin(request) {
             Some(response) => Ok(response),
             None if is_query(request) => self.mirrors.query(request, body).await,

@@ -1,6 +1,7 @@
 //! [`Rewriter`]: makes the links of a document lead to the node.
 use std::fmt;
 
+use super::entries::Entries;
 use super::html::{self, Piece, Tags};
 use super::json::{Change, Members};
 
@@ -37,6 +38,7 @@ pub struct Rewriter {
 #[derive(Debug)]
 enum Syntax {
     Json(Members),
+    List(Entries),
     Html(Tags),
 }
 
@@ -59,10 +61,21 @@ impl Rewriter {
         Self { syntax, map }
     }
 
+    /// Leaves the entries of a list in JSON unchanged whose `size` is above a limit.
+    #[must_use]
+    pub fn sparing_above(self, limit: Option<u64>) -> Self {
+        let syntax = match (self.syntax, limit) {
+            (Syntax::Json(members), Some(limit)) => Syntax::List(Entries::new(members, limit)),
+            (syntax, _) => syntax,
+        };
+        Self { syntax, map: self.map }
+    }
+
     /// Takes the next bytes, and appends those of the result that are certain.
     pub fn push(&mut self, bytes: &[u8], out: &mut Vec<u8>) {
         match &mut self.syntax {
             Syntax::Json(members) => members.push(bytes, &self.map, out),
+            Syntax::List(entries) => entries.push(bytes, out),
             Syntax::Html(tags) => tags.push(bytes, |piece| match piece {
                 Piece::Tag(tag) => html::map_attribute(tag, "href", &self.map, out),
                 Piece::Text(text) => out.extend_from_slice(text),
@@ -72,10 +85,15 @@ impl Rewriter {
 
     /// Appends the bytes that were held back.
     pub fn finish(self, out: &mut Vec<u8>) {
-        out.extend(match self.syntax {
+        let held = match self.syntax {
             Syntax::Json(members) => members.into_held(),
+            Syntax::List(mut entries) => {
+                entries.flush(out);
+                entries.members.into_held()
+            }
             Syntax::Html(tags) => tags.into_held(),
-        });
+        };
+        out.extend(held);
     }
 }
 

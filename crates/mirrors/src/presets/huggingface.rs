@@ -1,24 +1,14 @@
 //! The Hugging Face hub: models, datasets, spaces and kernels.
-//!
-//! Clients that learn of Xet, the hub's storage, fetch their bytes from there and past the node. So its traces are removed.
-use http::header::{CONTENT_LENGTH, CONTENT_RANGE, LINK, LOCATION};
-use http::{HeaderMap, HeaderValue, Method, Response};
+use http::header::LOCATION;
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 
 use crate::digest::{Algorithm, Digest};
-use crate::document::Rewrite;
+use crate::hub_path::{BOUND, COMMIT, bound, in_api, is_name, revision_of_file};
+use crate::lfs::LfsObject;
 use crate::preset::{About, Client, Origin, Place, Preset, Service, decoded, header, is_hex};
 use crate::resource::{Class, Form, Resource};
+use crate::xet::{HIDE_XET, XET_FOLDER};
 
-/// The Python client refuses to fetch a longer file without Xet.
-const MAX_BYTES_WITHOUT_XET: u64 = 50_000_000_000;
-/// With it, a client skips the `HEAD` that would tell it to do without Xet.
-const HIDE_XET: Rewrite = Rewrite::Rename("xetHash", "unusedHash");
-/// The header with the commit of a file.
-const COMMIT: &str = "x-repo-commit";
-/// Begins the query by which the node binds a download to the commit that its `HEAD` has named.
-const BOUND: &str = "?commit=";
-/// The kinds of repositories besides models, as they begin the path of a file.
-const KINDS: [&str; 3] = ["datasets/", "spaces/", "kernels/"];
 /// Endpoints of a repository without an owner that do not describe its content. Their paths look like those of a repository with one.
 const NOT_CONTENT: [&str; 9] = [
     "auth-check",
@@ -72,6 +62,10 @@ impl Preset for HuggingFace {
             let class = if is_hex(revision, 40) { Class::Immutable } else { Class::Revalidate };
             return Some(Resource::new(class, Form::Blob));
         }
+        if let Some((_, object)) = LfsObject::of(path) {
+            let digest = Digest::from_hex(Algorithm::Sha256, &object.oid);
+            return Some(Resource { digest, ..Resource::new(Class::Immutable, Form::Blob) });
+        }
         let (may_lack_owner, rest) = in_api(path)?;
         // Only what describes content: other endpoints hand out tokens or settings, which `credentials_file` must not open to all.
         let is_listing = match rest[..] {
@@ -103,6 +97,10 @@ impl Preset for HuggingFace {
         })
     }
 
+    fn is_hub(&self) -> bool {
+        true
+    }
+
     fn promised_digest(&self, headers: &HeaderMap) -> Option<Digest> {
         let tag = header(headers, "x-linked-etag").or_else(|| header(headers, "etag"))?;
         let digits = tag.trim_start_matches("W/").trim_matches('"');
@@ -118,31 +116,28 @@ impl Preset for HuggingFace {
         at_commit(client.path, client.target.split_once(BOUND)?.1)
     }
 
+    fn answer(&self, client: &Client<'_>) -> Option<Response<String>> {
+        // Such as Xet's telemetry, which would show the hub a token of the node.
+        client.path.strip_prefix(XET_FOLDER).filter(|rest| rest.starts_with('/'))?;
+        Response::builder().status(StatusCode::NOT_FOUND).body(String::new()).ok()
+    }
+
     fn finish(&self, client: &Client<'_>, head: &mut Response<()>) -> Option<String> {
         let is_found = client.method == Method::HEAD && head.status().is_success();
         let headers = head.headers_mut();
         if let Some(url) = is_found.then(|| download_url(client, headers)).flatten() {
             headers.insert(LOCATION, url);
         }
-        let len = header(headers, "x-linked-size")
-            .or_else(|| header(headers, CONTENT_RANGE.as_str())?.rsplit('/').next())
-            .or_else(|| header(headers, CONTENT_LENGTH.as_str()));
-        let needs_xet = len.and_then(|len| len.parse().ok()) > Some(MAX_BYTES_WITHOUT_XET);
-        if revision_of_file(client.path).is_some() && !needs_xet {
-            headers.remove("x-xet-hash");
-            headers.remove(LINK);
-        }
         None
     }
 }
 
-/// The `Location` from which the Python client downloads a file of a branch after its `HEAD`. It keeps the path of the branch, because
-/// the node may have stored the file under no other.
+/// The `Location` from which the Python client downloads a file of a branch after its `HEAD`.
 fn download_url(client: &Client<'_>, headers: &HeaderMap) -> Option<HeaderValue> {
     let commit = header(headers, COMMIT)?;
     at_commit(client.path, commit)?;
     let path = client.target.split('?').next()?;
-    format!("{}{path}{BOUND}{commit}", client.node).try_into().ok()
+    format!("{}{}", client.node, bound(path, Some(commit))).try_into().ok()
 }
 
 /// The path that a file of a branch or tag has in a commit.
@@ -150,19 +145,6 @@ fn at_commit(path: &str, commit: &str) -> Option<String> {
     let revision = revision_of_file(path).filter(|own| !is_hex(own, 40) && is_hex(commit, 40))?;
     let moved = path.replacen(&format!("/resolve/{revision}/"), &format!("/resolve/{commit}/"), 1);
     (revision_of_file(&moved) == Some(commit)).then_some(moved)
-}
-
-/// Whether this is the name of an owner or a repository. It has no escapes, behind which an endpoint could hide.
-fn is_name(text: &str) -> bool {
-    !text.is_empty()
-        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
-}
-
-/// The segments behind `api/KIND/`, and whether a repository of that kind may lack an owner, as old models and datasets do.
-fn in_api(path: &str) -> Option<(bool, Vec<&str>)> {
-    let rest = path.strip_prefix("api/")?;
-    let kind = ["models/"].into_iter().chain(KINDS).find(|kind| rest.starts_with(kind))?;
-    Some((matches!(kind, "models/" | "datasets/"), rest[kind.len()..].split('/').collect()))
 }
 
 /// The hub's router may ignore case.
@@ -174,15 +156,4 @@ fn is_endpoint(text: &str) -> bool {
 
 fn is_token_endpoint(name: &str) -> bool {
     ["xet-read-token", "xet-write-token"].iter().any(|own| name.eq_ignore_ascii_case(own))
-}
-
-/// The revision in `[datasets/][OWNER/]NAME/resolve/REVISION/FILE`.
-fn revision_of_file(path: &str) -> Option<&str> {
-    let repository = KINDS.iter().find_map(|kind| path.strip_prefix(kind));
-    match repository.unwrap_or(path).split('/').collect::<Vec<_>>()[..] {
-        [.., ""] => None,
-        [first, ..] if !is_name(first) || first.eq_ignore_ascii_case("api") => None,
-        [_, _, "resolve", revision, _, ..] | [_, "resolve", revision, _, ..] => Some(revision),
-        _ => None,
-    }
 }

@@ -149,28 +149,6 @@ fn huggingface_promises_digests_in_tags() {
 }
 
 #[test]
-fn huggingface_hides_xet_unless_the_file_needs_it() {
-    for (path, length, stays) in [
-        ("acme/m/resolve/main/a", ("x-linked-size", "50000000000"), false),
-        ("acme/m/resolve/main/a", ("x-linked-size", "50000000001"), true),
-        ("acme/m/resolve/main/a", ("content-range", "bytes 0-0/60000000000"), true),
-        ("acme/m/resolve/main/a", ("content-length", "60000000000"), true),
-        ("acme/m/resolve/main/a", ("content-range", "bytes 0-0/*"), false),
-        ("api/models/acme/m/tree/main", ("content-length", "9"), true),
-    ] {
-        let head = finished(
-            "huggingface",
-            path,
-            200,
-            &[length, ("x-xet-hash", "{64}"), ("link", "</a>; rel=\"xet-auth\"")],
-        );
-        for name in ["x-xet-hash", "link"] {
-            assert_eq!(head.headers().contains_key(name), stays, "{name} with {length:?}");
-        }
-    }
-}
-
-#[test]
 fn github_revalidates_assets_and_archives() {
     assert_kind(
         "github",

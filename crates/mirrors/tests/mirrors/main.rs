@@ -7,3 +7,4 @@ mod hubs;
 mod registries;
 mod rewriter;
 mod table;
+mod xet;

@@ -3,6 +3,6 @@ pub(crate) mod delivery;
 pub(crate) mod fallback;
 pub(crate) mod fill;
 pub(crate) mod origin_stream;
-mod progress;
+pub(crate) mod progress;
 pub(crate) mod service;
 pub(crate) mod writer;

@@ -55,6 +55,7 @@ pub(super) fn receive(
     let rewriter = rewrite.filter(|_| head.status == StatusCode::OK).map(|rewrite| {
         let content_type = fields.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
         Rewriter::new(rewrite, content_type.unwrap_or_default(), link_map(request, rewrite, url))
+            .sparing_above(request.route.xet_from())
     });
     if !is_gzip && rewriter.is_none() {
         return Ok(Response::from_parts(head, body));

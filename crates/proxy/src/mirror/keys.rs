@@ -97,7 +97,13 @@ fn links(client: &ProxyRequest, rewrite: Rewrite) -> String {
     let settings = &client.route.settings;
     let node = if rewrite.names_node() { client.node_url() } else { String::new() };
     let hosts = settings.allow_hosts.iter().map(ToString::to_string);
-    [node, settings.path.clone()].into_iter().chain(hosts).collect::<Vec<_>>().join(" ")
+    let xet_from = settings.mirror.as_ref().and_then(|own| Some(own.xet_from?.to_string()));
+    [node, settings.path.clone()]
+        .into_iter()
+        .chain(hosts)
+        .chain(xet_from)
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 fn has_one_form(resource: &Resource) -> bool {

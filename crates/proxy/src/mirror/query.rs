@@ -1,9 +1,10 @@
 //! A `POST` that only reads, such as the hub's `paths-info`. It is sent like the node's own requests, and its answer is not stored.
 use std::sync::Arc;
 
-use http::header::{ACCEPT_ENCODING, AUTHORIZATION, SET_COOKIE};
+use http::header::{ACCEPT_ENCODING, AUTHORIZATION, CONTENT_ENCODING, CONTENT_LENGTH, SET_COOKIE};
 use http::{HeaderValue, Method};
 use straightway_caching::Forward;
+use straightway_mirrors::{DocumentFilter, HIDE_XET, Rewriter};
 
 use super::keys::only;
 use super::service::MirrorService;
@@ -48,6 +49,13 @@ impl MirrorService {
             (&self.cache.bodies, request.to_origin(Method::POST, fields, body));
         let mut response = bodies.origins.send(request, outgoing, Via::Origin).await?;
         response.head.extensions.insert(HadBody);
+        let fields = &mut response.head.headers;
+        if response.head.status.is_success() && !fields.contains_key(CONTENT_ENCODING) {
+            fields.remove(CONTENT_LENGTH);
+            let rewriter = Rewriter::new(HIDE_XET, "", Box::new(|_| None));
+            let rewriter = rewriter.sparing_above(request.route.xet_from());
+            response.body = response.body.filtered(DocumentFilter::new(false, Some(rewriter)));
+        }
         let result = CacheResult::bypass(Forward::Bypass, Reason::Method);
         let mut response = ProxyResponse::passed(bodies, request, response, result);
         // The session may be that of the route's credentials.

@@ -2,6 +2,7 @@
 use http::header::HOST;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 
+use super::lfs;
 use super::service::MirrorService;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::Mirrored;
@@ -134,6 +135,9 @@ impl<'a> ServiceCall<'a> {
                 self.client.send_to(route, url, method.clone(), sent, true).await
             }
             Destination::Origin(target) => {
+                if let Some(object) = route.lfs_object(&self.mirrored.located.place.path) {
+                    return Box::pin(lfs::locate(self.client, route, object, &sent)).await;
+                }
                 sent.insert(HOST, target.host.clone());
                 let mut request = Request::new(no_body());
                 (*request.method_mut(), *request.headers_mut()) = (method.clone(), sent);

@@ -8,7 +8,7 @@ use http::header::{
 };
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use straightway_caching::{CACHE_STATUS, CacheStatus, Forward, ResponseDirectives};
-use straightway_mirrors::{Class, Client, Form, Preset};
+use straightway_mirrors::{Class, Client, Form, Preset, announce_xet};
 
 use super::fields::{is_multipart, is_outage, map_links, stale_seconds};
 use super::former;
@@ -22,7 +22,7 @@ use crate::reason::Reason;
 use crate::reason::served::Served;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{
-    BodyName, DIGEST, FORMER, LENGTH, MirrorStep, Mirrored, VERIFIED, WITNESS,
+    BodyName, COMPARED, DIGEST, FORMER, LENGTH, MirrorStep, Mirrored, VERIFIED, WITNESS,
 };
 use crate::route::{Located, Routed};
 use crate::shared::collapse::hints::UrlHint;
@@ -381,6 +381,7 @@ impl<'a> Visit<'a> {
         let was_wrong = |key: &str| self.mirrors.cache.bodies.hints.has(key, UrlHint::WrongDigest);
         let resumes_wrong_bytes = fields.get(RANGE).is_some_and(|range| {
             (!range.as_bytes().starts_with(b"bytes=0-") || range.as_bytes().contains(&b','))
+                && !sent.contains_key(COMPARED)
                 && (was_wrong(&located.target.key)
                     || step.digest().is_some_and(|digest| was_wrong(&digest.to_string())))
         });
@@ -493,10 +494,12 @@ fn finish(
         let own = &request.route.settings.path;
         map_links(fields, |link| link.starts_with(own).then(|| format!("{node}{link}")));
     }
+    let client = as_client(request, &node);
+    if let Some(from) = request.route.xet_from() {
+        announce_xet(&client, &mut response.head, from);
+    }
     let has_body = !matches!(response.body, ProxyBody::Empty);
-    if let Some(text) =
-        preset.finish(&as_client(request, &node), &mut response.head).filter(|_| !has_body)
-    {
+    if let Some(text) = preset.finish(&client, &mut response.head).filter(|_| !has_body) {
         set_body(request, &mut response, text);
     }
     response

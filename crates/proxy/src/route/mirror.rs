@@ -70,7 +70,7 @@ impl RouteSettings {
         let origin_path = typed_paths.into_iter().next().unwrap_or_default();
         let mut route = Self::new(origins);
         about.path.clone_into(&mut route.path);
-        route.mirror = Some(MirrorSettings { preset, origin_path, is_public });
+        route.mirror = Some(MirrorSettings { preset, origin_path, is_public, xet_from: None });
         route.policy.default_lifetime = Some(DEFAULT_TTL);
         route.policy.not_found_lifetime = Some(DEFAULT_TTL);
         route.policy.stale_if_error = Duration::MAX;

@@ -122,6 +122,8 @@ pub struct MirrorSettings {
     pub(super) origin_path: String,
     /// Whether the origin is the preset's public service.
     pub(super) is_public: bool,
+    /// Longer files of a model hub are offered by Xet. `None`: those that need it.
+    pub xet_from: Option<u64>,
 }
 
 /// The address of an origin.

@@ -1,10 +1,11 @@
 //! Whether a request is answered at all: limits for each client, and private paths.
 use std::sync::Arc;
 
-use http::header::RETRY_AFTER;
+use http::header::{HOST, RETRY_AFTER};
 use http::request::Parts;
-use http::{HeaderMap, StatusCode};
+use http::{HeaderMap, Request, StatusCode};
 use straightway_cluster::Cluster;
+use straightway_mirrors::XET_FOLDER;
 
 use super::authorize::{authorize, authorize_aliases};
 use super::client::Forwarded;
@@ -72,6 +73,8 @@ fn private(node: &NodeState, parts: &Parts) -> Option<Problem> {
     if !node.tokens.guard_reads() {
         return None;
     }
+    let redeemed = redeemed(node, parts);
+    let parts = redeemed.as_deref().unwrap_or(parts);
     let path = parts.uri.path();
     let Err(problem) = authorize(node, &parts.headers, Act::Read(path)) else {
         let routes = node.proxied()?.routes.load();
@@ -84,6 +87,16 @@ fn private(node: &NodeState, parts: &Parts) -> Option<Problem> {
             proxied::route(node, origins, parts).is_ok_and(|route| route.is_none())
         });
     (!is_health).then_some(problem)
+}
+
+/// The request for the file that a token of Xet stands for, with the token of the node that it was granted to.
+fn redeemed(node: &NodeState, parts: &Parts) -> Option<Box<Parts>> {
+    let origins = node.proxied().filter(|_| parts.uri.path().contains(XET_FOLDER))?;
+    let route = proxied::route(node, origins, parts).ok()??;
+    let mut redeemed = Request::new(()).into_parts().0;
+    (redeemed.uri, redeemed.headers) = origins.redeem(&route, parts)?;
+    redeemed.headers.insert(HOST, proxied::host_of(&parts.uri, &parts.headers).try_into().ok()?);
+    Some(Box::new(redeemed))
 }
 
 /// Whether the request proves that another member of the cluster has sent it. Its address does not, because clients can share it.

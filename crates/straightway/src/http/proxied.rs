@@ -24,7 +24,7 @@ use crate::auth::Act;
 use crate::state::NodeState;
 use reply::respond;
 pub(super) use request::{host_of, request, route};
-use straightway_proxy::{Proxy, ProxyRequest, Route};
+use straightway_proxy::{Proxy, ProxyRequest, ReadOnlyClient, Route};
 use upload::Upload;
 
 /// Times that a stored response may turn out to be unreadable before the origin alone answers.
@@ -46,14 +46,19 @@ pub(super) async fn answer(
     let is_read = matches!(parts.method, Method::GET | Method::HEAD);
     let (is_websocket, version) = (tunnel::is_asked_for(&parts), parts.version);
     let is_forwarded = !is_read || !body.is_end_stream() || is_websocket;
+    let mut may_write = true;
     if is_forwarded
         && exchange.node().tokens.guard_reads()
         && let Err(problem) = may_forward(exchange.node(), &route, &parts)
     {
-        if !body.is_end_stream() {
-            exchange.linger();
+        if !route.may_only_read(&parts.method, parts.uri.path()) {
+            if !body.is_end_stream() {
+                exchange.linger();
+            }
+            return Err(problem);
         }
-        return Err(problem);
+        // The admission has checked the right to read.
+        may_write = false;
     }
     if let Err(problem) = is_supported(&parts) {
         exchange.linger();
@@ -64,7 +69,7 @@ pub(super) async fn answer(
     let applied = if exchange.client.is_member() { origins.applied() } else { None };
     let mut response = if is_forwarded {
         // Boxed, so that `GET` does not carry this state.
-        Box::pin(forward(exchange, origins, &request, version, body)).await?
+        Box::pin(forward(exchange, origins, &request, version, body, may_write)).await?
     } else {
         get(exchange, origins, &request, version).await?
     };
@@ -81,9 +86,7 @@ pub(super) async fn answer(
 fn may_forward(node: &NodeState, route: &Route, parts: &Parts) -> Result<(), Problem> {
     let (path, headers) = (parts.uri.path(), &parts.headers);
     let aliases = route.aliases_as_forwarded(&parts.uri);
-    if matches!(parts.method, Method::GET | Method::HEAD | Method::OPTIONS)
-        || route.is_query(&parts.method, path)
-    {
+    if matches!(parts.method, Method::GET | Method::HEAD | Method::OPTIONS) {
         return authorize_aliases(node, headers, &aliases, Act::Read);
     }
     if node.tokens.make_private(path) {
@@ -147,6 +150,7 @@ async fn forward(
     request: &Arc<ProxyRequest>,
     version: Version,
     body: RequestBody,
+    may_write: bool,
 ) -> Result<Response<Body>, Problem> {
     if !body.is_end_stream() {
         // The origin may answer before it has taken all of it.
@@ -154,7 +158,11 @@ async fn forward(
     }
     let (present, has_left) = oneshot::channel();
     let body = Upload { exchange: exchange.clone(), body, has_left: Some(has_left) }.boxed_unsync();
-    let response = origins.forward(request, body, extensions(exchange, request, version)).await;
+    let mut extensions = extensions(exchange, request, version);
+    if !may_write {
+        extensions.insert(ReadOnlyClient);
+    }
+    let response = origins.forward(request, body, extensions).await;
     // The rest of the body may still be on its way.
     let _ = present.send(());
     respond(exchange, request, response).await?.ok_or_else(unreadable)

@@ -33,6 +33,14 @@ impl Delivery {
         Self { len: Some(bytes.len() as u64), bytes: Box::pin(stream::iter([Ok(bytes)])) }
     }
 
+    /// Bytes that the node makes itself.
+    pub(crate) fn of_stream(
+        bytes: impl Stream<Item = Result<Bytes, ProxyError>> + Send + 'static,
+        len: Option<u64>,
+    ) -> Self {
+        Self { bytes: Box::pin(bytes), len }
+    }
+
     /// Several ranges, each after its framing. `len` counts all bytes.
     pub(crate) fn multipart(parts: Vec<(Bytes, DeliveryReader)>, end: Bytes, len: u64) -> Self {
         let framing = |bytes| stream::iter([Ok(bytes)]);

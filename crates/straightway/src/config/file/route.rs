@@ -115,6 +115,14 @@ const KEYS: &[(&str, Reader)] = &[
             crate::config::values::fill_connections(text).map(Some)
         });
     }),
+    ("xet_from", |route, value, found| {
+        match route.mirror.as_mut().filter(|mirror| mirror.preset.is_hub()) {
+            Some(mirror) => assign(&mut mirror.xet_from, value, found, mirror::xet_from),
+            None => {
+                found.wrong(&value.span(), "xet_from needs mirror = \"huggingface\"; leave it out")
+            }
+        }
+    }),
     ("connect_timeout", |route, value, found| {
         assign(&mut route.connect_timeout, value, found, patience);
     }),

@@ -2,8 +2,10 @@
 mod digests;
 mod documents;
 mod hosts;
+mod hub;
 mod hub_queries;
 mod last_good;
+mod lfs;
 mod names;
 mod node;
 mod outages;
@@ -14,3 +16,4 @@ mod private;
 mod rights;
 mod transfers;
 mod versions;
+mod xet;

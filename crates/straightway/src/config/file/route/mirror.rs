@@ -1,8 +1,10 @@
 //! The rules for the keys of a route that is a mirror.
+use straightway_mirrors::XET_FROM;
 use toml::de::DeTable;
 
 use crate::config::file::findings::Findings;
 use crate::config::settings::{HostHeader, RouteSettings};
+use crate::config::units::size;
 
 /// Keys whose work the preset does.
 const DECIDED_BY_PRESET: &[&str] = &[
@@ -41,5 +43,15 @@ pub(super) fn check(route: &mut RouteSettings, table: &DeTable<'_>, found: &mut 
         } else if name == "host_header" && route.host_header == HostHeader::Client {
             found.wrong(&value.span(), "a mirror asks its origin under one name for all clients; write that name, or leave it out");
         }
+    }
+}
+
+/// Reads the key `xet_from`.
+pub(super) fn xet_from(text: &str) -> Result<Option<u64>, String> {
+    match size(text)? {
+        len @ ..=XET_FROM => Ok(Some(len)),
+        _ => Err(format!(
+            "the hub's client refuses files above {XET_FROM} bytes without Xet; write at most that"
+        )),
     }
 }

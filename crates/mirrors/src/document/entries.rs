@@ -1,0 +1,68 @@
+//! Spares the entries of large files when the members of a list of files are changed.
+use serde::Deserialize;
+
+use super::json::Members;
+
+/// Longest entry that is read, in bytes. A longer one is changed.
+const MAX_ENTRY_BYTES: usize = 64 * 1024;
+
+/// The place in a list whose entries are objects with a `size`.
+#[derive(Debug)]
+pub(super) struct Entries {
+    pub(super) members: Members,
+    /// An entry with a larger `size` stays as it is.
+    limit: u64,
+    depth: usize,
+    is_in_string: bool,
+    is_escaped: bool,
+    /// The entry so far.
+    held: Vec<u8>,
+}
+
+#[derive(Deserialize)]
+struct SizedEntry {
+    size: u64,
+}
+
+impl Entries {
+    pub(super) fn new(members: Members, limit: u64) -> Self {
+        Self { members, limit, depth: 0, is_in_string: false, is_escaped: false, held: Vec::new() }
+    }
+
+    pub(super) fn push(&mut self, bytes: &[u8], out: &mut Vec<u8>) {
+        for byte in bytes {
+            let is_first = !self.is_in_string && self.depth == 1 && *byte == b'{';
+            self.follow(*byte);
+            if self.held.is_empty() && !is_first {
+                self.members.push(&[*byte], &|_| None, out);
+                continue;
+            }
+            self.held.push(*byte);
+            if self.depth == 1 && self.holds_large_file() {
+                out.append(&mut self.held);
+            } else if self.depth == 1 || self.held.len() > MAX_ENTRY_BYTES {
+                self.flush(out);
+            }
+        }
+    }
+
+    /// Changes the bytes that were held back.
+    pub(super) fn flush(&mut self, out: &mut Vec<u8>) {
+        self.members.push(&self.held, &|_| None, out);
+        self.held.clear();
+    }
+
+    fn follow(&mut self, byte: u8) {
+        match (self.is_in_string, byte) {
+            (_, b'"') if !self.is_escaped => self.is_in_string = !self.is_in_string,
+            (false, b'{' | b'[') => self.depth += 1,
+            (false, b'}' | b']') => self.depth = self.depth.saturating_sub(1),
+            _ => {}
+        }
+        self.is_escaped = self.is_in_string && byte == b'\\' && !self.is_escaped;
+    }
+
+    fn holds_large_file(&self) -> bool {
+        serde_json::from_slice(&self.held).is_ok_and(|SizedEntry { size }| size > self.limit)
+    }
+}

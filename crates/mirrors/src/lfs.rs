@@ -1,0 +1,185 @@
+//! Git LFS at the hub: the batch API names a path at the node for each object, and the node asks for the real link itself.
+use http::StatusCode;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::hub_path::is_repository;
+use crate::preset::is_hex;
+
+/// The media type of the batch API.
+pub const LFS_JSON: &str = "application/vnd.git-lfs+json";
+const OBJECTS: &str = "/info/lfs/objects/";
+
+/// A `POST` of git that may only read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum GitPost<'a> {
+    /// A clone or a fetch.
+    UploadPack,
+    /// A batch for the repository with this path, which lacks `.git`. Only its body says whether it reads.
+    Batch(&'a str),
+}
+
+impl<'a> GitPost<'a> {
+    /// Reads a path below the mirror's.
+    pub fn of(path: &'a str) -> Option<Self> {
+        if let Some(repository) = path.strip_suffix("/git-upload-pack") {
+            return is_repository(repository).then_some(Self::UploadPack);
+        }
+        let repository = path.strip_suffix("batch")?.strip_suffix(OBJECTS)?;
+        let repository = repository.strip_suffix(".git").unwrap_or(repository);
+        is_repository(repository).then_some(Self::Batch(repository))
+    }
+}
+
+/// A large file of a repository.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LfsObject {
+    /// The digits of its SHA-256.
+    pub oid: String,
+    size: u64,
+}
+
+/// A request for the links to some objects.
+#[derive(Debug, Deserialize)]
+pub struct LfsBatch {
+    operation: String,
+    objects: Vec<LfsObject>,
+}
+
+/// The service's answer to a batch.
+#[derive(Debug, Deserialize)]
+pub struct LfsLinks {
+    objects: Vec<Granted>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Granted {
+    oid: String,
+    actions: Option<Actions>,
+    error: Option<ObjectError>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Actions {
+    download: Option<Action>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Action {
+    href: String,
+    #[serde(default)]
+    header: Option<std::collections::BTreeMap<String, String>>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct ObjectError {
+    code: u16,
+    #[serde(default)]
+    message: String,
+}
+
+impl LfsObject {
+    /// Reads the path of an object at the node, `REPOSITORY/info/lfs/objects/OID/SIZE`. Also returns the path of the repository.
+    pub fn of(path: &str) -> Option<(&str, Self)> {
+        let (repository, rest) = path.split_once(OBJECTS)?;
+        let (oid, size) = rest.split_once('/')?;
+        let object = Self { oid: oid.to_owned(), size: size.parse().ok()? };
+        // One spelling, which lies below the rights and the purges of the repository.
+        let is_plain = repository.strip_suffix(".git").is_none() && object.size.to_string() == size;
+        (is_plain && is_repository(repository) && is_hex(oid, 64)).then_some((repository, object))
+    }
+}
+
+impl LfsBatch {
+    /// Reads the body of a request. `None`: it is no download of objects with a SHA-256.
+    pub fn of_download(body: &[u8]) -> Option<Self> {
+        serde_json::from_slice(body).ok().filter(|batch: &Self| {
+            batch.operation == "download" && batch.objects.iter().all(|one| is_hex(&one.oid, 64))
+        })
+    }
+
+    /// The download of one object.
+    pub fn of_object(object: LfsObject) -> Self {
+        Self { operation: "download".to_owned(), objects: vec![object] }
+    }
+
+    /// The path below the mirror's to which the batches of a repository are sent.
+    pub fn path(repository: &str) -> String {
+        format!("{repository}.git{OBJECTS}batch")
+    }
+
+    /// The body for the service. It offers no Xet, and nothing in it could be read as an upload.
+    pub fn to_json(&self) -> String {
+        json!({ "operation": self.operation, "transfers": ["basic"], "objects": self.objects })
+            .to_string()
+    }
+
+    /// The answer for the client. Each object that the service has not refused gets a link below `url`, that of the repository at
+    /// the node, to be asked with `authorization`. `links` is `None` in an outage.
+    ///
+    /// The node sends no fields with a link, so one that needs some stays if `may_see_links`.
+    pub fn answer(
+        &self,
+        links: Option<&LfsLinks>,
+        may_see_links: bool,
+        (url, authorization): (&str, Option<&str>),
+    ) -> String {
+        let granted: std::collections::HashMap<_, _> =
+            links.iter().flat_map(|links| &links.objects).map(|one| (&one.oid, one)).collect();
+        let header = authorization.map_or(json!({}), |value| json!({ "Authorization": value }));
+        let objects = self.objects.iter().map(|LfsObject { oid, size }| {
+            let granted = granted.get(oid);
+            if let Some(error) = granted.and_then(|one| one.error.as_ref()) {
+                return json!({ "oid": oid, "size": size, "error": error }).to_string();
+            }
+            let download = match granted.and_then(|one| one.download()) {
+                Some(action) if may_see_links && action.needs_fields() => json!(action),
+                _ => json!({ "href": format!("{url}{OBJECTS}{oid}/{size}"), "header": header }),
+            };
+            let actions: Value = json!({ "download": download });
+            json!({ "oid": oid, "size": size, "actions": actions }).to_string()
+        });
+        format!(r#"{{"transfer":"basic","objects":[{}]}}"#, objects.collect::<Vec<_>>().join(","))
+    }
+
+    /// The number of its objects.
+    pub fn count(&self) -> usize {
+        self.objects.len()
+    }
+}
+
+impl LfsLinks {
+    /// `None`: this is no answer to a batch.
+    pub fn of(body: &[u8]) -> Option<Self> {
+        serde_json::from_slice(body).ok()
+    }
+
+    /// The link to an object.
+    ///
+    /// # Errors
+    /// The status that stands for the service's reason to give none.
+    pub fn link(&self, oid: &str) -> Result<&str, StatusCode> {
+        let granted = self.objects.iter().find(|one| one.oid == oid);
+        let granted = granted.ok_or(StatusCode::NOT_FOUND)?;
+        match (&granted.error, granted.download()) {
+            (Some(error), _) => Err(StatusCode::from_u16(error.code)
+                .ok()
+                .filter(StatusCode::is_client_error)
+                .unwrap_or(StatusCode::BAD_GATEWAY)),
+            (None, Some(action)) => Ok(&action.href),
+            (None, None) => Err(StatusCode::NOT_FOUND),
+        }
+    }
+}
+
+impl Granted {
+    fn download(&self) -> Option<&Action> {
+        self.actions.as_ref()?.download.as_ref()
+    }
+}
+
+impl Action {
+    fn needs_fields(&self) -> bool {
+        self.header.as_ref().is_some_and(|fields| !fields.is_empty())
+    }
+}

@@ -1,0 +1,74 @@
+//! [`XetFile`]: what the head of a file tells a client about Xet.
+use http::header::{CONTENT_LENGTH, CONTENT_RANGE, ETAG, LINK};
+use http::{HeaderMap, Response};
+
+use super::layout::TermLayout;
+use super::request::TOKEN_QUERY;
+use crate::document::Rewrite;
+use crate::hub_path::{COMMIT, bound, revision_of_file};
+use crate::preset::{Client, header, is_hex};
+
+/// The Python client refuses to fetch a longer file without Xet.
+pub const XET_FROM: u64 = 50_000_000_000;
+/// With a Xet hash in a list, a client skips the `HEAD` that would tell it to do without Xet.
+pub const HIDE_XET: Rewrite = Rewrite::Rename("xetHash", "unusedHash");
+const HASH: &str = "x-xet-hash";
+
+/// One version of a file.
+#[derive(Debug, Clone)]
+pub struct XetFile {
+    /// The path and query below the mirror's that stay with its commit.
+    pub target: String,
+    /// Its `ETag`.
+    pub tag: String,
+    /// Its terms.
+    pub layout: TermLayout,
+    /// The hub's Xet hash, or else the digits of the tag.
+    hash: String,
+}
+
+impl XetFile {
+    /// Reads the head of the file with this path. `None`: it has no hash, or a length that Xet is not offered for.
+    pub fn of(path: &str, head: &HeaderMap) -> Option<Self> {
+        let layout = TermLayout::of(length(head)?)?;
+        let tag = header(head, ETAG.as_str()).filter(|tag| tag.starts_with('"'))?;
+        let hashes = [header(head, HASH), Some(tag.trim_matches('"'))];
+        let hash = hashes.into_iter().flatten().find(|hash| is_hex(hash, 64))?.to_owned();
+        Some(Self { target: bound(path, commit(head)), tag: tag.to_owned(), layout, hash })
+    }
+
+    /// Whether this is its Xet hash or its SHA-256.
+    pub fn has_hash(&self, hash: &str) -> bool {
+        [&*self.hash, self.tag.trim_matches('"')].iter().any(|own| own.eq_ignore_ascii_case(hash))
+    }
+}
+
+/// Replaces the hub's offer of Xet, with which a client would fetch past the node. A file above `from` bytes gets the node's own.
+pub fn announce_xet(client: &Client<'_>, head: &mut Response<()>, from: u64) {
+    if revision_of_file(client.path).is_none() {
+        return;
+    }
+    let is_large = head.status().is_success() && length(head.headers()) > Some(from);
+    let fields = head.headers_mut();
+    let offer = is_large.then(|| XetFile::of(client.path, fields)).flatten().and_then(|file| {
+        let (path, commit) = (client.target.split('?').next()?, commit(fields).unwrap_or_default());
+        let link = format!("<{}{path}?{TOKEN_QUERY}{commit}>; rel=\"xet-auth\"", client.node);
+        Some((file.hash.try_into().ok()?, link.try_into().ok()?))
+    });
+    fields.remove(HASH);
+    fields.remove(LINK);
+    if let Some((hash, link)) = offer {
+        fields.insert(HASH, hash);
+        fields.insert(LINK, link);
+    }
+}
+
+fn commit(head: &HeaderMap) -> Option<&str> {
+    header(head, COMMIT).filter(|commit| is_hex(commit, 40))
+}
+
+fn length(head: &HeaderMap) -> Option<u64> {
+    let of_range = || header(head, CONTENT_RANGE.as_str())?.rsplit('/').next();
+    let stated = header(head, "x-linked-size").or_else(of_range);
+    stated.or_else(|| header(head, CONTENT_LENGTH.as_str()))?.parse().ok()
+}

@@ -1,0 +1,96 @@
+//! [`TermLayout`]: how a plain file is cut into terms and chunks. It follows from the length alone.
+use std::iter::once;
+use std::ops::Range;
+
+/// The longest chunk that clients take.
+pub const XET_CHUNK_BYTES: u64 = 128 << 10;
+const HEADER_BYTES: u64 = 8;
+/// A client holds each term in memory. The hub's own have at most this length.
+const MAX_TERM_BYTES: u64 = 64 << 20;
+const MIN_TERM_BYTES: u64 = 2 << 20;
+/// Terms grow so that a file has about this many.
+const WANTED_TERMS: u64 = 256;
+/// Eight times the hub's limit. It bounds the list of terms.
+const MAX_FILE_BYTES: u64 = 4 << 40;
+
+/// The terms of a file. Each is a xorb of its own, with chunks that are not compressed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TermLayout {
+    file_bytes: u64,
+    term_bytes: u64,
+}
+
+impl TermLayout {
+    /// `None`: the file is empty, or longer than any real one.
+    pub fn of(file_bytes: u64) -> Option<Self> {
+        let term_bytes =
+            (file_bytes / WANTED_TERMS).next_power_of_two().clamp(MIN_TERM_BYTES, MAX_TERM_BYTES);
+        (1..=MAX_FILE_BYTES).contains(&file_bytes).then_some(Self { file_bytes, term_bytes })
+    }
+
+    /// The length of the file.
+    pub fn file_bytes(self) -> u64 {
+        self.file_bytes
+    }
+
+    /// The number of terms.
+    pub fn count(self) -> u64 {
+        self.file_bytes.div_ceil(self.term_bytes)
+    }
+
+    /// The bytes of the file that a term holds. Empty if there is no such term.
+    pub fn bytes(self, term: u64) -> Range<u64> {
+        let at = |term: u64| term.saturating_mul(self.term_bytes).min(self.file_bytes);
+        at(term)..at(term.saturating_add(1))
+    }
+
+    /// The length of a term with the headers of its chunks.
+    pub fn framed_bytes(self, term: u64) -> u64 {
+        let (len, chunks) = self.extent(term);
+        len + chunks * HEADER_BYTES
+    }
+
+    /// The pieces of the JSON that lists the terms with these bytes of the file.
+    ///
+    /// `series` is part of each term's hash, under which a client may cache it. `url` has to be safe in a JSON string.
+    pub fn reconstruction(
+        self,
+        bytes: &Range<u64>,
+        series: u64,
+        url: impl Fn(u64) -> String + Send + 'static,
+    ) -> impl Iterator<Item = String> + Send + 'static {
+        let first = bytes.start / self.term_bytes;
+        let terms = first..bytes.end.div_ceil(self.term_bytes).min(self.count());
+        let comma = move |term| if term == first { "" } else { "," };
+        let listed = terms.clone().map(move |term| {
+            let (comma, (len, chunks)) = (comma(term), self.extent(term));
+            format!(
+                r#"{comma}{{"hash":"{series:032x}{term:032x}","unpacked_length":{len},"range":{{"start":0,"end":{chunks}}}}}"#
+            )
+        });
+        let located = terms.map(move |term| {
+            let (comma, url, chunks) = (comma(term), url(term), self.extent(term).1);
+            let last = self.framed_bytes(term) - 1;
+            format!(
+                r#"{comma}"{series:032x}{term:032x}":[{{"range":{{"start":0,"end":{chunks}}},"url":"{url}","url_range":{{"start":0,"end":{last}}}}}]"#
+            )
+        });
+        once(format!(r#"{{"offset_into_first_range":{},"terms":["#, bytes.start % self.term_bytes))
+            .chain(listed)
+            .chain(once(r#"],"fetch_info":{"#.to_owned()))
+            .chain(located)
+            .chain(once("}}".to_owned()))
+    }
+
+    /// The length of a term, and the number of its chunks.
+    fn extent(self, term: u64) -> (u64, u64) {
+        let Range { start, end } = self.bytes(term);
+        (end - start, (end - start).div_ceil(XET_CHUNK_BYTES))
+    }
+}
+
+/// The header of a chunk of `len` bytes: the version and the length as sent, then the compression and the length as stored.
+pub fn chunk_header(len: u64) -> [u8; 8] {
+    let [low, middle, high, ..] = len.to_le_bytes();
+    [0, low, middle, high, 0, low, middle, high]
+}

@@ -1,0 +1,12 @@
+//! Xet, the protocol by which the hub's client downloads very large files, as the node speaks it for a plain file.
+//!
+//! ```text
+//!   HEAD of the file --> token --> reconstruction (a list of terms) --> each term, in chunks
+//! ```
+mod file;
+mod layout;
+mod request;
+
+pub use file::{HIDE_XET, XET_FROM, XetFile, announce_xet};
+pub use layout::{TermLayout, XET_CHUNK_BYTES, chunk_header};
+pub use request::{XET_FOLDER, XetRequest, XetRevision};

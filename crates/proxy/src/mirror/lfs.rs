@@ -1,0 +1,171 @@
+//! Git LFS downloads: the links of a batch lead to the node, which asks the service for the real link when it has to fetch an object.
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::TryFutureExt as _;
+use futures_util::future::BoxFuture;
+use http::header::{
+    ACCEPT, ACCEPT_ENCODING, AUTHORIZATION, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, HOST,
+    LOCATION,
+};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode};
+use http_body::Body;
+use http_body_util::{BodyExt as _, Collected, Full, Limited};
+use serde_json::json;
+use straightway_caching::Forward;
+use straightway_mirrors::{LFS_JSON, LfsBatch, LfsLinks, LfsObject};
+
+use super::fields::is_outage;
+use super::keys::only;
+use super::service::MirrorService;
+use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
+use crate::reason::Reason;
+use crate::request::ProxyRequest;
+use crate::request::mirrored::set;
+use crate::route::Route;
+use crate::upstream::{OriginBody, OriginClient, OriginError, RequestBody, advice_in};
+
+type Cause = Box<dyn std::error::Error + Send + Sync>;
+
+/// git asks for 100 objects at a time, in about 10 KB. The hub takes 1,000.
+const MAX_BATCH_BYTES: usize = 256 << 10;
+const MAX_LINKS_BYTES: usize = 4 << 20;
+/// The answer repeats the client's login for each object, so their product is limited too.
+const MAX_REPEATED_BYTES: usize = 1 << 20;
+/// How long a client's batch waits for the service, whose answer only spares it the objects that are refused.
+const SILENT_ORIGIN_TIMEOUT: Duration = Duration::from_secs(4);
+/// The fields of a refusal that tell the client why.
+const OF_REFUSAL: [&str; 5] =
+    ["lfs-authenticate", "location", "www-authenticate", "x-error-code", "x-error-message"];
+
+/// The extension of a forwarded request whose client may not change the path. Only its body can show that it reads.
+#[derive(Debug, Clone, Copy)]
+pub struct ReadOnlyClient;
+
+/// Answers the batch for a repository.
+///
+/// # Errors
+/// The body, if the batch is no download and has to be passed on.
+pub(crate) async fn answer_batch(
+    mirrors: &MirrorService,
+    request: &ProxyRequest,
+    repository: &str,
+    body: RequestBody,
+    may_write: bool,
+) -> Result<ProxyResponse, RequestBody> {
+    let refusal =
+        |status, why: &str| respond(request, status, json!({ "message": why }).to_string());
+    let too_long = || refusal(StatusCode::PAYLOAD_TOO_LARGE, "ask for fewer objects at a time");
+    let Ok(body) = read_all(body, MAX_BATCH_BYTES).await else {
+        return Ok(too_long());
+    };
+    let Some(batch) = LfsBatch::of_download(&body) else {
+        let why = "the token allows only downloads; use one that may write";
+        return if may_write { Err(whole(body)) } else { Ok(refusal(StatusCode::FORBIDDEN, why)) };
+    };
+    let (route, own) = (&request.route, request.headers.get(AUTHORIZATION));
+    let login = own.or(request.client.token.as_ref()).and_then(|login| login.to_str().ok());
+    if batch.count() * login.map_or(0, str::len) > MAX_REPEATED_BYTES {
+        return Ok(too_long());
+    }
+    let mut fields = only(&request.headers, &["user-agent", "via"]);
+    let credentials = own.or(route.settings.credentials.as_ref());
+    fields.extend(credentials.map(|value| (AUTHORIZATION, value.clone())));
+    let client = mirrors.cache.bodies.origins.client_for(request);
+    let asking = ask(client, route, repository, &batch, fields);
+    let links = match tokio::time::timeout(SILENT_ORIGIN_TIMEOUT, asking).await {
+        Ok(Ok(answer)) if !answer.status().is_success() && !is_outage(answer.status()) => {
+            let mut head = Response::new(());
+            (*head.status_mut(), *head.headers_mut()) =
+                (answer.status(), only(answer.headers(), &OF_REFUSAL));
+            return Ok(with_text(
+                request,
+                head,
+                json!({ "message": "the hub refuses" }).to_string(),
+            ));
+        }
+        Ok(Ok(answer)) => answer.into_body(),
+        // Each link is judged when it is asked for, so the stored objects can still be had.
+        _ => None,
+    };
+    let url = format!("{}{}{repository}", request.node_url(), route.settings.path);
+    let text = batch.answer(links.as_ref(), credentials == own, (&url, login));
+    Ok(respond(request, StatusCode::OK, text))
+}
+
+/// The response that the service would give if it had the path of an object: a redirect with its digest. `sent` are the fields of the
+/// request for it.
+pub(super) async fn locate(
+    client: &OriginClient,
+    route: &Route,
+    (repository, object): (&str, LfsObject),
+    sent: &HeaderMap,
+) -> Result<Response<OriginBody>, OriginError> {
+    let (oid, batch) = (object.oid.clone(), LfsBatch::of_object(object));
+    let fields = only(sent, &["authorization", "user-agent", "via"]);
+    let (mut head, links) = ask(client, route, repository, &batch, fields).await?.into_parts();
+    let mut kept = only(&head.headers, &OF_REFUSAL);
+    kept.extend(advice_in(&head.headers));
+    head.headers = kept;
+    head.headers.remove(LOCATION);
+    head.status = match links.as_ref().map(|links| links.link(&oid)) {
+        Some(Ok(link)) => {
+            set(&mut head.headers, LOCATION, link.to_owned());
+            set(&mut head.headers, HeaderName::from_static("x-linked-etag"), format!("\"{oid}\""));
+            StatusCode::FOUND
+        }
+        Some(Err(status)) => status,
+        None if head.status.as_u16() < 400 => StatusCode::BAD_GATEWAY,
+        None => head.status,
+    };
+    head.headers.insert(CONTENT_LENGTH, 0.into());
+    Ok(Response::from_parts(head, OriginBody::empty()))
+}
+
+/// Sends a batch to the service. The body of the response is `None` unless it has links.
+async fn ask(
+    client: &OriginClient,
+    route: &Route,
+    repository: &str,
+    batch: &LfsBatch,
+    mut fields: HeaderMap,
+) -> Result<Response<Option<LfsLinks>>, OriginError> {
+    let path = format!("{}{}", route.settings.path, LfsBatch::path(repository)).parse();
+    let target = route.target("", &path.map_err(|error| OriginError::Refused(Box::new(error)))?);
+    let own = [(ACCEPT, LFS_JSON), (CONTENT_TYPE, LFS_JSON), (ACCEPT_ENCODING, "identity")];
+    fields.extend(own.map(|(name, text)| (name, HeaderValue::from_static(text))));
+    let text = batch.to_json();
+    fields.extend([(HOST, target.host), (CONTENT_LENGTH, text.len().into())]);
+    let mut request = Request::new(whole(text.into()));
+    (*request.method_mut(), *request.headers_mut()) = (Method::POST, fields);
+    *request.uri_mut() = target.path_and_query.into();
+    let (head, body) = client.send(route, request).await?.into_parts();
+    let body = read_all(body, MAX_LINKS_BYTES).await.map_err(OriginError::Broken)?;
+    let links = head.status.is_success().then(|| LfsLinks::of(&body)).flatten();
+    Ok(Response::from_parts(head, links))
+}
+
+/// Not an `async fn`, whose future the compiler cannot prove to be `Send` with a boxed error.
+fn read_all<B>(body: B, limit: usize) -> BoxFuture<'static, Result<Bytes, Cause>>
+where
+    B: Body<Data = Bytes, Error: Into<Cause>> + Send + 'static,
+{
+    Box::pin(Limited::new(body, limit).collect().map_ok(Collected::to_bytes))
+}
+
+fn whole(bytes: Bytes) -> RequestBody {
+    Full::new(bytes).map_err(|never| match never {}).boxed_unsync()
+}
+
+fn respond(request: &ProxyRequest, status: StatusCode, text: String) -> ProxyResponse {
+    let mut head = Response::new(());
+    *head.status_mut() = status;
+    with_text(request, head, text)
+}
+
+fn with_text(request: &ProxyRequest, mut head: Response<()>, text: String) -> ProxyResponse {
+    let fields = [(CONTENT_TYPE, LFS_JSON), (CACHE_CONTROL, "no-store")];
+    head.headers_mut().extend(fields.map(|(name, text)| (name, HeaderValue::from_static(text))));
+    let result = CacheResult::bypass(Forward::Bypass, Reason::OwnAnswer);
+    ProxyResponse::new(request, head, ProxyBody::Bytes(text.into()), result)
+}

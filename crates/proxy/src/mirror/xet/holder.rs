@@ -1,0 +1,177 @@
+//! [`TicketHolder`]: makes the plain requests of the mirror that stand behind a request of Xet.
+use std::ops::Range;
+use std::sync::Arc;
+
+use futures_util::StreamExt as _;
+use http::header::{AUTHORIZATION, CONTENT_RANGE, ETAG, IF_MATCH, LOCATION, RANGE};
+use http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
+use straightway_caching::ContentRange;
+use straightway_mirrors::{XetFile, XetRevision};
+
+use super::ticket::TicketLogin;
+use crate::body::delivery::stream::Delivery;
+use crate::cache::response::{CacheResult, ProxyResponse};
+use crate::error::ProxyError;
+use crate::mirror::keys::only;
+use crate::mirror::service::MirrorService;
+use crate::mirror::steps::StepSource;
+use crate::ranges::range_field;
+use crate::request::mirrored::COMPARED;
+use crate::request::{ClientInfo, ProxyRequest};
+use crate::upstream::{OriginError, advice_in};
+
+/// The hub puts 1,000 files of about 300 bytes on a page.
+const MAX_PAGE_BYTES: usize = 4 << 20;
+const MAX_PAGES: usize = 1000;
+/// The fields of a refusal that tell the client why.
+const OF_REFUSAL: [&str; 3] = ["www-authenticate", "x-error-code", "x-error-message"];
+
+/// Why a request of Xet is not answered as the client hopes.
+#[derive(Debug)]
+pub(super) enum XetRefusal {
+    /// By the node, for this reason.
+    Own(StatusCode, &'static str),
+    /// By the hub, with these fields.
+    OfHub(StatusCode, HeaderMap),
+    Failed(ProxyError),
+}
+
+impl XetRefusal {
+    pub(super) const UNKNOWN_FILE: Self =
+        Self::Own(StatusCode::NOT_FOUND, "the token opens no file with this hash");
+}
+
+impl From<ProxyError> for XetRefusal {
+    fn from(error: ProxyError) -> Self {
+        Self::Failed(error)
+    }
+}
+
+/// A client with the login of its ticket.
+pub(super) struct TicketHolder<'a> {
+    pub(super) mirrors: &'a Arc<MirrorService>,
+    pub(super) request: &'a ProxyRequest,
+    pub(super) login: TicketLogin,
+}
+
+/// Bytes of a file.
+pub(super) struct FilePart {
+    pub(super) body: Delivery,
+    /// The offset of its first byte, which may lie before the range that was asked for.
+    pub(super) start: u64,
+    pub(super) result: CacheResult,
+}
+
+impl TicketHolder<'_> {
+    /// The file at a target below the mirror's, if the client may read it.
+    pub(super) async fn describe(&self, target: &str) -> Result<XetFile, XetRefusal> {
+        let response = self.ask(Method::HEAD, target, HeaderMap::new()).await?;
+        let path = target.split('?').next().unwrap_or(target);
+        XetFile::of(path, response.head.headers()).ok_or(XetRefusal::UNKNOWN_FILE)
+    }
+
+    /// The large file of a revision that has this hash, or the first one of its first page.
+    pub(super) async fn find(
+        &self,
+        revision: &XetRevision,
+        hash: Option<&str>,
+    ) -> Result<XetFile, XetRefusal> {
+        let mut next = Some(revision.first_page());
+        for _ in 0..if hash.is_some() { MAX_PAGES } else { 1 } {
+            let Some(target) = next else { break };
+            let response = self.ask(Method::GET, &target, HeaderMap::new()).await?;
+            next = revision.next_page(response.head.headers()).filter(|next| *next != target);
+            if let Some((path, sha256)) = revision.find(&read_page(response).await?, hash) {
+                // A branch may have moved since its list was stored.
+                let file = Some(self.describe(&path).await?).filter(|file| file.has_hash(&sha256));
+                return file.ok_or(XetRefusal::UNKNOWN_FILE);
+            }
+            tokio::task::yield_now().await;
+        }
+        Err(XetRefusal::UNKNOWN_FILE)
+    }
+
+    /// Begins to read the version with this tag. Without a range, the body ends with an error unless it has its digest.
+    pub(super) async fn read(
+        &self,
+        target: &str,
+        tag: &str,
+        range: Option<&Range<u64>>,
+    ) -> Result<FilePart, XetRefusal> {
+        let mut fields = HeaderMap::from_iter([(COMPARED, HeaderValue::from_static("1"))]);
+        fields.extend(tag.try_into().ok().map(|tag| (IF_MATCH, tag)));
+        fields.extend(range.map(|range| (RANGE, range_field(range))));
+        let ProxyResponse { head, body, result } = self.ask(Method::GET, target, fields).await?;
+        let part = head.headers().get(CONTENT_RANGE);
+        let part = part.and_then(|part| ContentRange::parse(part.as_bytes()));
+        // In an outage, the mirror may have only another version.
+        let is_same = head.headers().get(ETAG).is_some_and(|own| own == tag);
+        let body = body
+            .into_delivery()
+            .filter(|_| is_same)
+            .ok_or(ProxyError::from(OriginError::Replaced))?;
+        Ok(FilePart { body, start: part.map_or(0, |part| part.bytes().start), result })
+    }
+
+    /// The successful response of the mirror.
+    async fn ask(
+        &self,
+        method: Method,
+        target: &str,
+        mut fields: HeaderMap,
+    ) -> Result<ProxyResponse, XetRefusal> {
+        let (route, (host, _)) = (&self.request.route, self.request.client_url());
+        let secret = |text: &Option<String>| {
+            let mut value = HeaderValue::try_from(text.as_ref()?).ok()?;
+            value.set_sensitive(true);
+            Some(value)
+        };
+        fields.extend(secret(&self.login.at_hub).map(|login| (AUTHORIZATION, login)));
+        fields.extend(only(&self.request.headers, &["via"]));
+        let client = ClientInfo {
+            token: secret(&self.login.at_node),
+            is_member: false,
+            // This thread reads the bytes, and must not touch the mapping.
+            takes_mapped: false,
+            ..self.request.client.clone()
+        };
+        let (method, fields, client) = (&method, &fields, &client);
+        let get = move |uri: Option<Uri>| async move {
+            let (uri, preset) = uri.zip(self.request.preset()).ok_or(XetRefusal::UNKNOWN_FILE)?;
+            let (method, fields, client) = (method.clone(), fields.clone(), client.clone());
+            let request = ProxyRequest::new(route.clone(), host, method, uri, fields, client);
+            Ok::<_, XetRefusal>(
+                self.mirrors.get(&Arc::new(request), preset, StepSource::Cache).await?,
+            )
+        };
+        let mut response = get(format!("{}{target}", route.settings.path).parse().ok()).await?;
+        // The branch has moved, and the mirror names the path in the commit.
+        if response.head.status() == StatusCode::TEMPORARY_REDIRECT {
+            let moved = response.head.headers().get(LOCATION).and_then(|own| own.to_str().ok());
+            let moved = moved.filter(|moved| moved.starts_with(&route.settings.path));
+            let moved = moved.and_then(|moved| moved.parse().ok());
+            response = get(moved).await?;
+        }
+        match response.head.status() {
+            status if status.is_success() => Ok(response),
+            status => {
+                let mut fields = only(response.head.headers(), &OF_REFUSAL);
+                fields.extend(advice_in(response.head.headers()));
+                Err(XetRefusal::OfHub(status, fields))
+            }
+        }
+    }
+}
+
+async fn read_page(response: ProxyResponse) -> Result<Vec<u8>, ProxyError> {
+    let (mut page, mut body) = (Vec::new(), response.body.into_delivery());
+    while let Some(stream) = &mut body
+        && let Some(bytes) = stream.next().await
+    {
+        page.extend_from_slice(&bytes?);
+        if page.len() > MAX_PAGE_BYTES {
+            return Err(OriginError::Refused("a page of its list is too long".into()).into());
+        }
+    }
+    Ok(page)
+}

@@ -1,0 +1,15 @@
+//! Serves the hub's largest files by Xet's download protocol, from the plain file that the mirror stores.
+//!
+//! Each request of the protocol becomes plain requests of the mirror, with the login that the client showed for its token. So rights,
+//! purges, outages and the cluster work as for any download.
+//!
+//! ```text
+//!   service --> ticket (seals the login and the file)
+//!      +------> holder --> MirrorService::get: the head, a range for each term, the whole file for check
+//!      +------> term ----> check (compares each term with a verified read of the whole file)
+//! ```
+mod check;
+mod holder;
+pub(crate) mod service;
+mod term;
+mod ticket;

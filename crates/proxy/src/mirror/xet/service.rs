@@ -1,0 +1,310 @@
+//! [`XetService`]: answers the requests for tokens, lists of terms and terms.
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::stream;
+use http::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_RANGE, CONTENT_TYPE, RANGE};
+use http::request::Parts;
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Uri};
+use parking_lot::Mutex;
+use serde_json::json;
+use straightway_caching::Forward;
+use straightway_caching::range::{Decision, decide};
+use straightway_mirrors::{TermLayout, XET_FOLDER, XetFile, XetRequest, XetRevision};
+
+use super::check::FileCheck;
+use super::holder::{TicketHolder, XetRefusal};
+use super::term::framed;
+use super::ticket::{TicketKey, TicketLogin, TicketScope, XetTicket};
+use crate::body::delivery::stream::Delivery;
+use crate::bounded_table::BoundedTable;
+use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
+use crate::error::ProxyError;
+use crate::mirror::service::MirrorService;
+use crate::ranges::content_range;
+use crate::reason::Reason;
+use crate::request::ProxyRequest;
+use crate::request::mirrored::set;
+use crate::route::Route;
+use crate::shared::collapse::hints::UrlHint;
+use crate::upstream::OriginError;
+
+/// Files whose checksums are remembered, at 8 bytes for each term.
+const MAX_CHECKS: usize = 4096;
+
+const UNKNOWN_TOKEN: XetRefusal = XetRefusal::Own(
+    StatusCode::UNAUTHORIZED,
+    "the token has expired, or is not of this node; a load balancer must keep a client at one node",
+);
+/// After this status, clients ask for new URLs.
+const UNKNOWN_URL: XetRefusal = XetRefusal::Own(
+    StatusCode::FORBIDDEN,
+    "the URL has expired, or is not of this node; a load balancer must keep a client at one node",
+);
+const UNVERIFIED: XetRefusal = XetRefusal::Own(
+    StatusCode::GONE,
+    "the file does not have its digest, or the node has restarted; download it again",
+);
+const INTERRUPTED: XetRefusal =
+    XetRefusal::Own(StatusCode::BAD_GATEWAY, "the file broke off before it could be verified");
+const TOO_LONG: XetRefusal =
+    XetRefusal::Own(StatusCode::BAD_REQUEST, "the path and the login are too long for a token");
+
+type Answer = Result<ProxyResponse, XetRefusal>;
+
+/// Xet for all mirrors of the hub.
+#[derive(Debug)]
+pub(crate) struct XetService {
+    mirrors: Arc<MirrorService>,
+    /// By the route, the tag and the length. The lock lets the first requests of a download find the same check.
+    checks: Mutex<BoundedTable<Arc<FileCheck>, MAX_CHECKS>>,
+}
+
+/// What a request asks of Xet, if its route speaks that.
+pub(crate) fn xet_request<'a>(
+    route: &Route,
+    method: &Method,
+    uri: &'a Uri,
+) -> Option<XetRequest<'a>> {
+    route.xet_from().filter(|_| method == Method::GET)?;
+    XetRequest::of(uri.path().strip_prefix(&route.settings.path)?, uri.query())
+}
+
+impl XetService {
+    pub(crate) fn new(mirrors: Arc<MirrorService>) -> Self {
+        Self { mirrors, checks: Mutex::default() }
+    }
+
+    /// The target and the node's token that a request with a ticket stands for. The ticket may have expired, which the answer says.
+    pub(crate) fn redeem(&self, route: &Route, request: &Parts) -> Option<(Uri, HeaderMap)> {
+        let asked = xet_request(route, &request.method, &request.uri)?;
+        let XetTicket { target, login, .. } = self.ticket(route, &asked, &request.headers)?;
+        let token = login.at_node.and_then(|token| Some((AUTHORIZATION, token.try_into().ok()?)));
+        Some((
+            format!("{}{target}", route.settings.path).parse().ok()?,
+            token.into_iter().collect(),
+        ))
+    }
+
+    pub(crate) async fn answer(
+        &self,
+        request: &ProxyRequest,
+        asked: XetRequest<'_>,
+    ) -> Result<ProxyResponse, ProxyError> {
+        let ticket = self.ticket(&request.route, &asked, &request.headers);
+        let answer = match asked {
+            XetRequest::FileToken(target) => self.file_token(request, &target).await,
+            XetRequest::RevisionToken(revision) => self.revision_token(request, &revision).await,
+            XetRequest::Reconstruction(None) => {
+                Err(XetRefusal::Own(StatusCode::NOT_FOUND, "the node speaks only /v1/"))
+            }
+            XetRequest::Reconstruction(Some(hash)) => self.list_terms(request, ticket, hash).await,
+            XetRequest::Term(term, _) => self.send_term(request, ticket, term).await,
+        };
+        let (status, fields, why) = match answer {
+            Ok(response) => return Ok(response),
+            Err(XetRefusal::Failed(error)) => return Err(error),
+            Err(XetRefusal::Own(status, why)) => (status, HeaderMap::new(), why),
+            Err(XetRefusal::OfHub(status, fields)) => (status, fields, "the hub refuses the file"),
+        };
+        let body = Delivery::of(json!({ "error": why }).to_string().into());
+        let mut response = document(request, body);
+        *response.head.status_mut() = status;
+        response.head.headers_mut().extend(fields);
+        Ok(response)
+    }
+
+    async fn file_token(&self, request: &ProxyRequest, target: &str) -> Answer {
+        let holder = self.holder(request, login_of(request));
+        let file = holder.describe(target).await?;
+        self.token(request, &XetTicket::new(file.target, TicketScope::File, holder.login))
+    }
+
+    /// The token opens nothing by itself, because each file is asked for with its login. But clients explain only a refusal of the token.
+    async fn revision_token(&self, request: &ProxyRequest, revision: &XetRevision) -> Answer {
+        let holder = self.holder(request, login_of(request));
+        // A gated repository lists its files for all clients, so only a file shows the right to read.
+        match holder.find(revision, None).await {
+            Err(XetRefusal::OfHub(status, fields)) if matches!(status.as_u16(), 401..=404) => {
+                Err(XetRefusal::OfHub(status, fields))
+            }
+            _ => {
+                let path = request.uri.path().strip_prefix(&request.route.settings.path);
+                let target = path.unwrap_or_default().to_owned();
+                self.token(request, &XetTicket::new(target, TicketScope::Revision, holder.login))
+            }
+        }
+    }
+
+    fn token(&self, request: &ProxyRequest, ticket: &XetTicket) -> Answer {
+        let (token, expires) = (self.seal(&request.route, ticket)?, ticket.expires);
+        let url = format!("{}{XET_FOLDER}", mirror_url(request));
+        let text = json!({ "casUrl": url, "accessToken": token, "exp": expires }).to_string();
+        let mut response = document(request, Delivery::of(text.into()));
+        for (name, value) in [
+            ("x-xet-cas-url", url),
+            ("x-xet-access-token", token),
+            ("x-xet-token-expiration", expires.to_string()),
+        ] {
+            set(response.head.headers_mut(), HeaderName::from_static(name), value);
+        }
+        Ok(response)
+    }
+
+    async fn list_terms(
+        &self,
+        request: &ProxyRequest,
+        ticket: Option<XetTicket>,
+        hash: &str,
+    ) -> Answer {
+        let XetTicket { target, scope, login, .. } =
+            ticket.filter(|ticket| !ticket.has_expired()).ok_or(UNKNOWN_TOKEN)?;
+        let holder = self.holder(request, login);
+        let file = match (scope, XetRevision::of(&target)) {
+            (TicketScope::File, _) => Some(holder.describe(&target).await?)
+                .filter(|file| file.has_hash(hash))
+                .ok_or(XetRefusal::UNKNOWN_FILE)?,
+            (TicketScope::Revision, Some(revision)) => holder.find(&revision, Some(hash)).await?,
+            _ => return Err(UNKNOWN_TOKEN),
+        };
+        let len = file.layout.file_bytes();
+        let bytes = match wanted(request, len) {
+            Decision::Single(bytes) => bytes,
+            Decision::Whole | Decision::Multi(_) => 0..len,
+            Decision::Unsatisfiable => {
+                let why = "the range begins behind the end of the file";
+                return Err(XetRefusal::Own(StatusCode::RANGE_NOT_SATISFIABLE, why));
+            }
+        };
+        let check = self.check_for(&request.route, &file)?;
+        let scope = TicketScope::Terms { tag: file.tag, len, check };
+        let token = self.seal(&request.route, &XetTicket::new(file.target, scope, holder.login))?;
+        let base = json!(mirror_url(request)).to_string().trim_matches('"').to_owned();
+        let url = move |term| format!("{base}{}", XetRequest::term_target(term, &token));
+        let pieces = file.layout.reconstruction(&bytes, check, url).map(Bytes::from).map(Ok);
+        Ok(document(request, Delivery::of_stream(stream::iter(pieces), None)))
+    }
+
+    async fn send_term(
+        &self,
+        request: &ProxyRequest,
+        ticket: Option<XetTicket>,
+        term: u64,
+    ) -> Answer {
+        let ticket = ticket.ok_or(UNKNOWN_URL)?;
+        let TicketScope::Terms { tag, len, check: number } = &ticket.scope else {
+            return Err(UNKNOWN_URL);
+        };
+        // Before the expiry, because new URLs would let the client finish with another check.
+        let check = self.checks.lock().get((route_name(&request.route), tag, len));
+        let (check, _) =
+            check.filter(|(own, _)| own.number == *number && !own.is_wrong()).ok_or(UNVERIFIED)?;
+        let layout = TermLayout::of(*len).filter(|own| term < own.count() && !ticket.has_expired());
+        let (layout, holder) = (layout.ok_or(UNKNOWN_URL)?, self.holder(request, ticket.login));
+        // The range first: the whole file would come in one response, which the requests for other terms overtake.
+        let part = holder.read(&ticket.target, tag, Some(&layout.bytes(term))).await?;
+        let whole = async { holder.read(&ticket.target, tag, None).await.map(|part| part.body) };
+        let background = &self.mirrors.cache.bodies.background;
+        check.clone().begin(whole, self.blame(tag), |task| background.spawn(task)).await?;
+        check.want(term);
+        if term + 1 == layout.count() && check.sum(term).await.is_none() {
+            return Err(if check.is_wrong() { UNVERIFIED } else { INTERRUPTED });
+        }
+        let (result, len) = (part.result, layout.framed_bytes(term));
+        let body = framed(part, layout, term, check);
+        let mut response = respond(request, "application/octet-stream", body, result);
+        // Clients ask for all of a term, so other ranges are ignored.
+        if wanted(request, len) == Decision::Single(0..len) {
+            *response.head.status_mut() = StatusCode::PARTIAL_CONTENT;
+            response.head.headers_mut().insert(CONTENT_RANGE, content_range(&(0..len), len));
+        }
+        Ok(response)
+    }
+
+    /// The number of the check for new URLs of a file.
+    fn check_for(&self, route: &Route, file: &XetFile) -> Result<u64, XetRefusal> {
+        let key = (route_name(route), &file.tag, file.layout.file_bytes());
+        let checks = self.checks.lock();
+        if let Some((check, _)) = checks.get(&key).filter(|(check, _)| !check.is_wrong()) {
+            return Ok(check.number);
+        }
+        let number = getrandom::u64().map_err(|_| INTERRUPTED)?;
+        checks.insert(&key, Arc::new(FileCheck::new(number, file.layout)));
+        Ok(number)
+    }
+
+    /// Tells whether the file with this tag has broken off because of its digest. Readers of a shared transfer are not told why.
+    fn blame(&self, tag: &str) -> impl FnOnce(&ProxyError) -> bool + Send + use<> {
+        let bodies = self.mirrors.cache.bodies.clone();
+        let digest = format!("sha256:{}", tag.trim_matches('"'));
+        move |error| {
+            matches!(error, ProxyError::Origin(error) if matches!(**error, OriginError::WrongDigest))
+                || bodies.hints.has(&digest, UrlHint::WrongDigest)
+        }
+    }
+
+    fn holder<'a>(&'a self, request: &'a ProxyRequest, login: TicketLogin) -> TicketHolder<'a> {
+        TicketHolder { mirrors: &self.mirrors, request, login }
+    }
+
+    /// The ticket that a request shows.
+    fn ticket(
+        &self,
+        route: &Route,
+        asked: &XetRequest<'_>,
+        fields: &HeaderMap,
+    ) -> Option<XetTicket> {
+        let text = match asked {
+            XetRequest::FileToken(_) | XetRequest::RevisionToken(_) => return None,
+            XetRequest::Reconstruction(_) => fields.get(AUTHORIZATION)?.to_str().ok()?,
+            XetRequest::Term(_, token) => token,
+        };
+        self.key(route)?.open(text.rsplit(' ').next()?)
+    }
+
+    fn seal(&self, route: &Route, ticket: &XetTicket) -> Result<String, XetRefusal> {
+        self.key(route).and_then(|key| key.seal(ticket)).ok_or(TOO_LONG)
+    }
+
+    fn key(&self, route: &Route) -> Option<TicketKey> {
+        TicketKey::new(self.mirrors.cache.bodies.store.secret(), &route_name(route))
+    }
+}
+
+/// Tells a route from the others, and outlasts a reload.
+fn route_name(route: &Route) -> String {
+    let host = route.settings.host.as_ref().map(ToString::to_string).unwrap_or_default();
+    format!("{host}{}", route.settings.path)
+}
+
+fn mirror_url(request: &ProxyRequest) -> String {
+    format!("{}{}", request.node_url(), request.route.settings.path)
+}
+
+fn login_of(request: &ProxyRequest) -> TicketLogin {
+    let text = |value: Option<&HeaderValue>| Some(value?.to_str().ok()?.to_owned());
+    let (at_hub, at_node) = (request.headers.get(AUTHORIZATION), request.client.token.as_ref());
+    TicketLogin { at_hub: text(at_hub), at_node: text(at_node) }
+}
+
+/// The client's range of `len` bytes.
+fn wanted(request: &ProxyRequest, len: u64) -> Decision {
+    request.headers.get(RANGE).map_or(Decision::Whole, |range| decide(range.as_bytes(), len))
+}
+
+fn document(request: &ProxyRequest, body: Delivery) -> ProxyResponse {
+    let result = CacheResult::bypass(Forward::Bypass, Reason::OwnAnswer);
+    respond(request, "application/json", body, result)
+}
+
+fn respond(
+    request: &ProxyRequest,
+    media_type: &'static str,
+    body: Delivery,
+    result: CacheResult,
+) -> ProxyResponse {
+    let mut head = Response::new(());
+    let fields = [(CONTENT_TYPE, media_type), (CACHE_CONTROL, "no-store")];
+    head.headers_mut().extend(fields.map(|(name, text)| (name, HeaderValue::from_static(text))));
+    ProxyResponse::new(request, head, ProxyBody::Stream(body), result)
+}

@@ -1,0 +1,67 @@
+//! The body of a term: a range of the file in Xet's chunks.
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use crc_fast::Digest;
+use futures_util::stream;
+use straightway_mirrors::{TermLayout, XET_CHUNK_BYTES, chunk_header};
+
+use super::check::{FileCheck, take};
+use super::holder::FilePart;
+use crate::body::delivery::stream::Delivery;
+use crate::body::progress::new_checksum;
+use crate::error::ProxyError;
+use crate::upstream::OriginError;
+
+struct TermReader {
+    part: FilePart,
+    unread: Bytes,
+    /// The bytes of the file that are still to be sent.
+    rest: Range<u64>,
+    /// The offset in the file at which the current chunk ends.
+    chunk_end: u64,
+    sum: Digest,
+    check: Arc<FileCheck>,
+    term: u64,
+}
+
+/// The body ends with an error in place of its last bytes, unless the check has read the same ones.
+pub(super) fn framed(
+    part: FilePart,
+    layout: TermLayout,
+    term: u64,
+    check: Arc<FileCheck>,
+) -> Delivery {
+    let (rest, unread, sum) = (layout.bytes(term), Bytes::new(), new_checksum());
+    let reader = TermReader { part, unread, chunk_end: rest.start, rest, sum, check, term };
+    let pieces = stream::try_unfold(Box::new(reader), |mut reader| async move {
+        Ok(reader.next().await?.map(|bytes| (bytes, reader)))
+    });
+    Delivery::of_stream(pieces, Some(layout.framed_bytes(term)))
+}
+
+impl TermReader {
+    async fn next(&mut self) -> Result<Option<Bytes>, ProxyError> {
+        let Self { part, unread, rest, .. } = self;
+        if rest.is_empty() {
+            return Ok(None);
+        }
+        // The storage may have ignored the range.
+        while part.start < rest.start {
+            part.start += take(&mut part.body, unread, rest.start - part.start).await?.len() as u64;
+        }
+        if rest.start == self.chunk_end {
+            self.chunk_end = rest.end.min(rest.start + XET_CHUNK_BYTES);
+            return Ok(Some(chunk_header(self.chunk_end - rest.start).to_vec().into()));
+        }
+        let bytes = take(&mut part.body, unread, self.chunk_end - rest.start).await?;
+        self.sum.update(&bytes);
+        rest.start += bytes.len() as u64;
+        part.start = rest.start;
+        if rest.is_empty() && self.check.sum(self.term).await != Some(self.sum.finalize()) {
+            return Err(OriginError::WrongDigest.into());
+        }
+        Ok(Some(bytes))
+    }
+}

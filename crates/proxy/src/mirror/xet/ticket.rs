@@ -1,0 +1,119 @@
+//! [`XetTicket`]: the content of a token or of a term's URL.
+//!
+//! Clients send no login with these, and the node needs one to fetch a gated file. So a ticket carries it, and is encrypted.
+use data_encoding::BASE64URL_NOPAD;
+use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+
+use crate::clock::now_ms;
+
+/// As long as the hub's own tokens last. Clients renew both kinds.
+const LIFETIME_SECONDS: u64 = 3600;
+/// Longest sealed ticket. Each URL in a list of terms repeats it.
+const MAX_BYTES: usize = 8 * 1024;
+
+/// What a client may read, and as whom.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct XetTicket {
+    /// The path and query below the mirror's whose rights count.
+    pub(super) target: String,
+    pub(super) scope: TicketScope,
+    pub(super) login: TicketLogin,
+    /// In seconds since the Unix epoch.
+    pub(super) expires: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum TicketScope {
+    /// The list of terms of the file at the target.
+    File,
+    /// That of each file in the revision whose tokens the target hands out.
+    Revision,
+    /// The terms of one version of the file at the target, as long as the check with this number lasts.
+    Terms { tag: String, len: u64, check: u64 },
+}
+
+/// The values of `Authorization`.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct TicketLogin {
+    pub(super) at_hub: Option<String>,
+    pub(super) at_node: Option<String>,
+}
+
+/// Seals and opens the tickets of one route.
+pub(super) struct TicketKey(LessSafeKey);
+
+impl XetTicket {
+    pub(super) fn new(target: String, scope: TicketScope, login: TicketLogin) -> Self {
+        Self { target, scope, login, expires: now_ms() / 1000 + LIFETIME_SECONDS }
+    }
+
+    pub(super) fn has_expired(&self) -> bool {
+        self.expires <= now_ms() / 1000
+    }
+}
+
+impl TicketKey {
+    pub(super) fn new(secret: [u8; 16], route: &str) -> Option<Self> {
+        let key = Sha256::new_with_prefix("xet ticket 1").chain_update(secret).chain_update(route);
+        UnboundKey::new(&CHACHA20_POLY1305, &key.finalize()).ok().map(LessSafeKey::new).map(Self)
+    }
+
+    /// `None`: the ticket is too long.
+    pub(super) fn seal(&self, ticket: &XetTicket) -> Option<String> {
+        let (mut nonce, mut bytes) = ([0; NONCE_LEN], serde_json::to_vec(ticket).ok()?);
+        getrandom::fill(&mut nonce).ok()?;
+        let unique = Nonce::assume_unique_for_key(nonce);
+        self.0.seal_in_place_append_tag(unique, Aad::empty(), &mut bytes).ok()?;
+        bytes.extend(nonce);
+        Some(BASE64URL_NOPAD.encode(&bytes)).filter(|text| text.len() <= MAX_BYTES)
+    }
+
+    /// `None`: this key has not sealed the text.
+    pub(super) fn open(&self, text: &str) -> Option<XetTicket> {
+        let text = Some(text).filter(|text| text.len() <= MAX_BYTES)?;
+        let mut bytes = BASE64URL_NOPAD.decode(text.as_bytes()).ok()?;
+        let (sealed, nonce) = bytes.split_last_chunk_mut::<NONCE_LEN>()?;
+        let nonce = Nonce::assume_unique_for_key(*nonce);
+        serde_json::from_slice(self.0.open_in_place(nonce, Aad::empty(), sealed).ok()?).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn key(secret: u8, route: &str) -> TicketKey {
+        TicketKey::new([secret; 16], route).expect("a key")
+    }
+
+    proptest! {
+        #[test]
+        fn only_the_unchanged_text_opens_and_only_with_its_key(
+            target in ".{0,40}",
+            (at, other) in (any::<prop::sample::Index>(), "[ -~]"),
+        ) {
+            let login = TicketLogin { at_hub: Some("Bearer hf_secret".into()), at_node: None };
+            let ticket = XetTicket::new(target.clone(), TicketScope::File, login);
+            let text = key(1, "/a/").seal(&ticket).expect("a text");
+            prop_assert!(key(1, "/a/").open(&text) == Some(ticket));
+            prop_assert!(key(2, "/a/").open(&text).is_none() && key(1, "/b/").open(&text).is_none());
+            let (mut changed, at) = (text.clone(), at.index(text.len()));
+            changed.replace_range(at..=at, &other);
+            for wrong in [&*changed, &text[..at], &*target] {
+                prop_assert!(wrong == text || key(1, "/a/").open(wrong).is_none());
+            }
+        }
+    }
+
+    #[test]
+    fn a_ticket_expires() {
+        let mut ticket = XetTicket::new(String::new(), TicketScope::File, TicketLogin::default());
+        assert!(!ticket.has_expired());
+        ticket.expires -= LIFETIME_SECONDS;
+        assert!(ticket.has_expired());
+    }
+}

@@ -1,0 +1,68 @@
+//! Git LFS downloads of a cloned model.
+use serde_json::json;
+use straightway_testing::wait_until;
+
+use super::hub::{BODY, FILE, Hub, OID, READER, at_node, private};
+use super::node::Mirror;
+use crate::origins::is_hit;
+use crate::process::{Answer, Client};
+
+const SIZE: [&str; 2] = ["--size", "64MiB"];
+
+/// A batch for the file and for an object that the model lacks.
+fn batch(mirror: &Mirror, operation: &str, login: &str) -> Answer {
+    let objects = [&*OID, &"d".repeat(64)].map(|oid| json!({ "oid": oid, "size": BODY.len() }));
+    let body = json!({ "operation": operation, "transfers": ["xet", "basic"], "objects": objects });
+    let (path, login) = ("/huggingface/org/m.git/info/lfs/objects/batch", login.split_once(": "));
+    let mut client = Client::connect(mirror.node.data).unwrap();
+    client.request("POST", path, login.as_slice(), Some(body.to_string().as_bytes())).unwrap()
+}
+
+/// The target and the login with which git downloads the file.
+fn link(mirror: &Mirror, login: &str) -> (String, String) {
+    let answer = batch(mirror, "download", login).json();
+    let action = &answer["objects"][0]["actions"]["download"];
+    let login = format!("authorization: {}", action["header"]["Authorization"].as_str().unwrap());
+    (at_node(action["href"].as_str().unwrap()).to_owned(), login)
+}
+
+#[test]
+fn an_object_is_the_stored_body_of_its_file_for_those_who_may_read_it() {
+    let mut hub = Hub::start();
+    let mirror = Mirror::start(&hub.route(), &SIZE);
+    wait_until("a hit", || is_hit(&mirror.check(FILE, &[READER], &BODY)));
+    let downloads =
+        |hub: &Hub| hub.storage.count(|asked| asked.field("range") != Some("bytes=0-0"));
+    let (before, (target, login)) = (downloads(&hub), link(&mirror, READER));
+    wait_until("a hit", || is_hit(&mirror.check(&target, &[&login], &BODY)));
+    assert_eq!(downloads(&hub), before);
+    assert_eq!(batch(&mirror, "download", READER).json()["objects"][1]["error"]["code"], 404);
+    assert_eq!(batch(&mirror, "download", "").status, 401);
+    assert_eq!(mirror.get(&target, &[]).status, 401);
+    assert_eq!(mirror.get(&target.replace("/org/m/", "/org/own/"), &[&login]).status, 404);
+    assert!(batch(&mirror, "upload", READER).json()["objects"][0]["actions"]["upload"].is_object());
+
+    hub.origin.stop();
+    mirror.check(&link(&mirror, READER).0, &[&login], &BODY);
+    assert_ne!(mirror.get(&target, &[]).status, 200);
+}
+
+#[test]
+fn an_object_is_verified() {
+    let hub = Hub::start();
+    let mirror = Mirror::start(&hub.route(), &SIZE);
+    hub.set_wrong(true);
+    let (target, login) = link(&mirror, READER);
+    assert!(!mirror.try_get(&target, &[&login]).is_ok_and(|answer| answer.status == 200));
+}
+
+#[test]
+fn a_token_that_may_read_downloads_with_the_credentials_of_the_route() {
+    let (hub, dir) = (Hub::start(), tempfile::tempdir().unwrap());
+    let (settings, token) = private(&hub, dir.path());
+    let mirror = Mirror::start(&settings, &SIZE);
+    let (target, login) = link(&mirror, token);
+    mirror.check(&target, &[&login], &BODY);
+    assert_eq!(mirror.get(&target, &[]).status, 401);
+    assert_eq!(batch(&mirror, "upload", token).status, 403);
+}
