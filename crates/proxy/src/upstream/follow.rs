@@ -272,7 +272,9 @@ impl OriginClient {
     where
         F: Future<Output = Result<Response<OriginBody>, OriginError>>,
     {
-        fields.extend(login.known(elsewhere).map(|value| (AUTHORIZATION, value)));
+        if let Some(known) = login.known(elsewhere) {
+            fields.insert(AUTHORIZATION, known);
+        }
         let response = send(fields.clone()).await?;
         if response.status() != StatusCode::UNAUTHORIZED {
             return Ok(response);
