@@ -149,6 +149,11 @@ pub trait Preset: fmt::Debug + Sync {
         false
     }
 
+    /// The path of the files that `path` describes, if the service keeps descriptions elsewhere. They are as private as the files.
+    fn described_path(&self, _path: &str) -> Option<String> {
+        None
+    }
+
     /// The digest in the headers of a response or redirect of the origin itself.
     fn promised_digest(&self, _headers: &HeaderMap) -> Option<Digest> {
         None

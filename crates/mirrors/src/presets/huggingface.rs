@@ -101,6 +101,11 @@ impl Preset for HuggingFace {
         true
     }
 
+    fn described_path(&self, path: &str) -> Option<String> {
+        let rest = in_api(path).and(path.strip_prefix("api/"))?;
+        Some(format!("{}/", rest.strip_prefix("models/").unwrap_or(rest)))
+    }
+
     fn promised_digest(&self, headers: &HeaderMap) -> Option<Digest> {
         let tag = header(headers, "x-linked-etag").or_else(|| header(headers, "etag"))?;
         let digits = tag.trim_start_matches("W/").trim_matches('"');

@@ -44,6 +44,7 @@ impl Route {
     fn aliases_at_origin(&self, path: &str) -> Vec<String> {
         let Some(mirror) = &self.settings.mirror else { return Vec::new() };
         let (preset, mut names) = (mirror.preset, vec![path.to_owned()]);
+        names.extend(preset.described_path(path));
         // Presets add or rename a first folder (`library/`, `simple/`), and know the default registry by name.
         if let Some((_, rest)) = path.split_once('/') {
             let others = [

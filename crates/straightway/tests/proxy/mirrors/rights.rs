@@ -149,10 +149,13 @@ fn a_private_path_needs_its_token_under_every_name() {
     let [host, backup, other] = [&url, &second, &third].map(|url| url.replace("http://", ""));
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, "a").unwrap();
-    let private = format!("['/npm/@corp', '/v2/corp/', '/v2/{host}/own/', '/v2/{other}/far/']");
+    let private = format!(
+        "['/huggingface/corp/', '/npm/@corp', '/v2/corp/', '/v2/{host}/own/', '/v2/{other}/far/']"
+    );
     let text = format!(
         "private = {private}\n[[token]]\nfile = '{}'\naccess = 'read'\npath = '/npm/@corp'\n\
          [[route]]\nmirror = 'npm'\norigin = ['{url}', '{second}']\n\
+         [[route]]\nmirror = 'huggingface'\norigin = '{url}'\n\
          [[route]]\nmirror = 'docker'\norigin = '{url}'\nallow_hosts = ['{third}']\n",
         file.path().display()
     );
@@ -166,6 +169,7 @@ fn a_private_path_needs_its_token_under_every_name() {
         format!("/v2/{host}/corp/app/tags/list"),
         "/v2/Docker.IO/corp/app/tags/list".to_owned(),
         "/v2/own/app/tags/list".to_owned(),
+        "/huggingface/api/models/corp/app/tree/main".to_owned(),
         format!("/v2/far/app/tags/list?ns={other}"),
     ] {
         for method in ["GET", "HEAD"] {
