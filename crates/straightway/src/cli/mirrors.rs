@@ -11,7 +11,7 @@ use crate::node::host_name;
 /// A mirror of models or images should store files of this size.
 const LARGE_FILE_BYTES: u64 = 8 << 30;
 /// A cache whose largest object is at least that by default.
-const LARGE_CACHE: &str = "40GiB";
+const LARGE_CACHE: &str = "12GiB";
 
 /// The mirrors that requests can reach.
 fn reachable(routes: &[RouteSettings]) -> impl Iterator<Item = (&RouteSettings, &dyn Preset)> {

@@ -94,7 +94,7 @@ fn the_start_prints_the_line_of_each_client_and_warns_of_a_small_cache() {
     assert!(lines.ends_with(&expected), "{lines:#?}");
     let log = setup.log();
     assert_eq!(log.matches("stores files of up to").count(), 1, "{log}");
-    assert!(log.contains("mirror huggingface stores") && log.contains("--size 40GiB"), "{log}");
+    assert!(log.contains("mirror huggingface stores") && log.contains("--size 12GiB"), "{log}");
     assert!(origin.lines().is_empty(), "the start needs no origin");
 }
 
