@@ -291,6 +291,9 @@ impl OriginStream {
             if from < rest.start
                 && checksum.as_ref().is_some_and(|own| own.finalize() != repeated.finalize())
             {
+                if hasher.is_some() {
+                    self.bodies.note_wrong_bytes(&self.request);
+                }
                 return Err(OriginError::Replaced);
             }
             rest.end = rest.end.min(fallback.complete_len().unwrap_or(u64::MAX));

@@ -85,10 +85,15 @@ impl BodyService {
             "a file does not have the digest that the origin promises; it is not stored, and its downloads are cut"
         );
         self.wrong_digests.fetch_add(1, Ordering::Relaxed);
+        self.note_wrong_bytes(request);
+        Err(OriginError::WrongDigest)
+    }
+
+    /// Keeps clients that may have got wrong bytes of a body from completing them with a range.
+    pub(super) fn note_wrong_bytes(&self, request: &ProxyRequest) {
         for name in request.names_of_body() {
             self.hints.note(&name, UrlHint::WrongDigest);
         }
-        Err(OriginError::WrongDigest)
     }
 
     /// The number of bodies that did not have the digest which their origin promised.

@@ -1,4 +1,6 @@
 //! Large bodies: one fill fetches their slices side by side, for all clients.
+use std::sync::Mutex;
+
 use straightway_testing::wait_until;
 
 use crate::origins::{Asked, Front, Origin, Reply};
@@ -155,4 +157,37 @@ fn a_range_that_covers_a_body_without_a_safe_validator_never_joins_two_versions(
         assert_eq!(answer.header("x-version"), Some("2"), "{target}");
         assert!(answer.body == new.body, "{target}: other bytes");
     }
+}
+
+#[test]
+fn a_range_that_gets_no_response_is_asked_for_again() {
+    let origin = Origin::start();
+    let node = start(&origin, 256 * MIB);
+    let file = File::new(1, 3 * SLICE, &[FRESH, TAG]);
+    let (served, (silent, _hold)) = (file.clone(), Reply::status(500).held());
+    let silent = Mutex::new(Some(silent));
+    origin.decides("/a", move |asked| {
+        let is_last = offset(asked) == Some(2 * SLICE);
+        silent.lock().unwrap().take_if(|_| is_last).unwrap_or_else(|| served.reply(asked))
+    });
+    file.check(&node, "/a", "1-", &[]);
+    let is_last = |asked: &Asked| offset(asked) == Some(2 * SLICE);
+    assert_eq!(origin.count(is_last), 2);
+}
+
+#[test]
+fn the_old_version_serves_in_an_outage_until_the_new_one_is_complete() {
+    let origin = Origin::start();
+    let node = start(&origin, 256 * MIB);
+    let lifetime = "cache-control: max-age=0, stale-if-error=3600";
+    let old = File::new(1, 3 * SLICE, &[lifetime, TAG]);
+    let new = File::new(2, 3 * SLICE, &[lifetime, "etag: \"2\""]);
+    old.serve(&origin, "/a");
+    assert!(node.get("/a", &[]).body == old.body, "other bytes");
+    let bytes = || node.admin("/api/stats")["cache"]["bytes"].as_u64().unwrap();
+    wait_until("the body is stored", || bytes() >= 3 * SLICE as u64);
+    origin.answers("/a", [new.whole().cut_at(MIB), Reply::status(403)]);
+    assert!(node.open("GET", "/a", &[]).rest().is_err());
+    origin.answers("/a", [Reply::status(503)]);
+    assert!(node.get("/a", &[]).body == old.body, "other bytes");
 }

@@ -120,7 +120,7 @@ async fn hold(
     None
 }
 
-/// A slice in memory and in the cache, as far as the fill holds it.
+/// A slice as it has arrived and in the cache, as far as the fill holds it.
 type Held = (Option<Arc<SharedBody>>, Option<Object>);
 
 /// `None`: the slice is yet to come. `Some(None)`: it will not.
@@ -133,9 +133,9 @@ fn arrived(
 ) -> Option<Option<Held>> {
     if let Some(slice) = state.fetched.get(&index) {
         let is_kept = slice.kept.as_ref().is_some_and(|(bytes, _)| bytes.is_whole());
-        return slice
-            .is_settled
-            .then(|| Some((is_kept.then(|| slice.body.clone()), slice.object.clone())));
+        // One that a purge has kept from being stored is still where it was written.
+        let body = (is_kept || slice.object.is_none()).then(|| slice.body.clone());
+        return slice.is_settled.then(|| Some((body, slice.object.clone())));
     }
     let is_wanted = state.schedule.interests.values().any(|own| own.slices.contains(&index));
     match state.schedule.known(index) {
@@ -146,13 +146,15 @@ fn arrived(
     }
 }
 
-/// The bytes of a slice that is in memory.
+/// The bytes of a slice that is in memory, or was written and not stored.
 async fn pieces(slice: &SharedBody) -> Option<Vec<Bytes>> {
     let (mut reader, mut pieces) = (slice.reader(0, slice.len), Vec::new());
+    let mut stays = false;
     loop {
         match poll_fn(|cx| reader.poll_next(cx)).await {
             Next::Bytes(bytes) => pieces.push(bytes),
             Next::End => return Some(pieces),
+            Next::Elsewhere if !stays && reader.stay() => stays = true,
             Next::Elsewhere | Next::Broken => return None,
         }
     }

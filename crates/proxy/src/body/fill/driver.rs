@@ -84,8 +84,8 @@ impl Driver {
         if state.schedule.take_news() {
             self.fill.changed.notify_waiters();
         }
-        let running = state.schedule.running();
-        self.bodies.fills.count(std::mem::replace(&mut self.counted, running), running);
+        let active = state.schedule.active();
+        self.bodies.fills.count(std::mem::replace(&mut self.counted, active), active);
         if state.check == DigestCheck::NotBegun
             && digest::is_due(&self.bodies, &self.cause, &self.fill, state)
         {

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
-use super::{digest, driver, request};
+use super::{driver, request};
 use crate::body::service::BodyService;
 use crate::origin::response::OriginResponse;
 use crate::request::ProxyRequest;
@@ -49,7 +49,7 @@ pub(crate) fn begin(
     let mut enrolment =
         Enrolment::with(bodies, request, body, slices.clone(), is_whole, |state| match &response {
             Some(_) if is_whole && !state.schedule.has_stream() => {
-                state.schedule.begin_stream(!digest::is_promised(request, body));
+                state.schedule.begin_stream();
                 true
             }
             Some(_) => {

@@ -61,6 +61,8 @@ pub(crate) struct SliceReader {
     /// Stored slices from the first of `rest` on.
     pinned: VecDeque<Object>,
     enrolment: Option<Enrolment>,
+    /// The fill that ran when the response began. It may be hashing the slices, although the reader needs none from it.
+    found_fill: Option<Arc<SliceFill>>,
 }
 
 impl SliceReader {
@@ -79,6 +81,7 @@ impl SliceReader {
             trusts_head: false,
             pinned: VecDeque::new(),
             enrolment: None,
+            found_fill: None,
         }
     }
 
@@ -93,6 +96,7 @@ impl SliceReader {
         if let Some(fill) = &running {
             self.wait_for_commits(fill).await;
         }
+        self.found_fill.clone_from(&running);
         let has_gap = self.pin_ahead().await;
         let unpinned = self.rest.clone().skip(self.pinned.len()).take(MAX_AHEAD);
         let is_missing = |index: &u64| {
@@ -289,8 +293,7 @@ impl SliceReader {
 
     /// Before the last bytes of the range: waits for the check of the whole body, if one runs. `None`: the reader needs none.
     pub(crate) async fn verdict(&self) -> Option<DigestCheck> {
-        let enrolment = self.enrolment.as_ref()?;
-        let fill = &enrolment.fill;
+        let fill = self.enrolment.as_ref().map(|own| &own.fill).or(self.found_fill.as_ref())?;
         let is_over =
             |check: DigestCheck| !matches!(check, DigestCheck::NotBegun | DigestCheck::At(_));
         if self.awaits_digest() {

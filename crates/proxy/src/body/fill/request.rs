@@ -26,6 +26,8 @@ use crate::upstream::StatusClass;
 /// The pause after a refusal that names none, and the longest one.
 const DEFAULT_PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE: Duration = Duration::from_mins(5);
+/// The least time that a response gets for its head, before another request is sent beside it.
+const LATE_HEAD: Duration = Duration::from_secs(4);
 /// Slices stay in memory for a reader that is at most this many behind.
 const MAX_KEPT_DISTANCE: u64 = 8;
 
@@ -73,8 +75,10 @@ impl SliceJob {
                 state.schedule.fail(index, failure, Instant::now());
             }
         });
-        if matches!(fetched, Err(SliceFailure::Throttled(_))) {
-            let accepted = self.fill.state.lock().schedule.ceiling();
+        let accepted = self.fill.state.lock().schedule.accepted();
+        if let (Err(SliceFailure::Throttled(_) | SliceFailure::Overloaded(_)), Some(accepted)) =
+            (fetched, accepted)
+        {
             self.bodies.fills.note_throttled(&self.request, accepted);
         }
     }
@@ -89,13 +93,27 @@ impl SliceJob {
         let memory = self.memory(index).await.ok_or(SliceFailure::Unavailable)?;
         let response = match response {
             Some(response) => response,
-            None => self.ask(index).await?,
+            None => tokio::select! {
+                answer = self.ask(index) => answer?,
+                answer = self.ask_again_if_late(index) => answer?,
+            },
         };
         if self.fill.change(|state| state.schedule.claim(index)) {
             let stream = OriginStream::slices(self.fallback(), response, bytes);
             self.receive(index, stream, Some(memory), true).await;
         }
         Ok(())
+    }
+
+    /// A straggler may also be a response that does not begin at all.
+    async fn ask_again_if_late(&self, index: u64) -> Result<OriginResponse, SliceFailure> {
+        let began = Instant::now();
+        loop {
+            tokio::time::sleep(LATE_HEAD).await;
+            if self.fill.state.lock().schedule.is_straggler(began.elapsed(), 0.0) {
+                return Box::pin(self.ask(index)).await;
+            }
+        }
     }
 
     /// The origin's response, if it begins with the slice and may be stored for all clients.
@@ -120,7 +138,12 @@ impl SliceJob {
             || status == StatusCode::SERVICE_UNAVAILABLE && others > 0
         {
             let asked = parsed(&response.head.headers, &RETRY_AFTER).map(Duration::from_secs);
-            return Err(SliceFailure::Throttled(asked.unwrap_or(DEFAULT_PAUSE).min(MAX_PAUSE)));
+            let pause = asked.unwrap_or(DEFAULT_PAUSE).min(MAX_PAUSE);
+            return Err(if status.is_server_error() {
+                SliceFailure::Overloaded(pause)
+            } else {
+                SliceFailure::Throttled(pause)
+            });
         }
         let is_gone = match response.verdict(&self.request) {
             _ if status == StatusCode::RANGE_NOT_SATISFIABLE => true,

@@ -2,7 +2,7 @@
 use http::Method;
 use http::StatusCode;
 use http::header::{ACCEPT_RANGES, CONTENT_LENGTH};
-use straightway_caching::Stored;
+use straightway_caching::{Failure, Stored};
 
 use super::OriginFetch;
 use super::step::{FetchStep, FirstBytes};
@@ -15,6 +15,7 @@ use crate::request::mirrored::parsed;
 use crate::shared::collapse::hints::UrlHint;
 use crate::shared::collapse::in_flight::{FetchState, LeaderGuard};
 use crate::shared::sharing::Grant;
+use crate::store::stored_response::StoredResponse;
 
 /// A whole body is sliced if it is longer than this many slices.
 const MAX_WHOLE_SLICES: u64 = 2;
@@ -53,6 +54,22 @@ impl OriginFetch {
             && request.range().is_none()
             && !request.may_expire()
             && !self.cache.bodies.hints.has(request.key(), UrlHint::KeepRange)
+            // A head takes the place of the stale response at once, and a whole body only when it is complete.
+            && (is_too_long || !self.has_copy_for_outage())
+    }
+
+    /// Whether the stale response is a complete file that would be served if the origin failed.
+    fn has_copy_for_outage(&self) -> bool {
+        let Some(stale) = self.stale.as_ref().filter(|stale| stale.head.status() == StatusCode::OK)
+        else {
+            return false;
+        };
+        let store = &self.cache.bodies.store;
+        let is_complete = stale
+            .entry()
+            .and_then(StoredResponse::sliced)
+            .is_none_or(|body| (0..body.count()).all(|index| store.may_hold(&body.key(index))));
+        is_complete && Grant::on_error(stale, &self.request, Failure::Unreachable).is_some()
     }
 
     /// Gives the response back if the cache cannot take it now.

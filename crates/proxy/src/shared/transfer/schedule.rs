@@ -14,6 +14,8 @@ use super::connection_limit::{ConnectionLimit, FillProgress};
 const MAX_REFUSALS: u32 = 3;
 /// The longest `Retry-After` for which readers wait while no request runs.
 const MAX_IDLE_PAUSE: Duration = Duration::from_secs(5);
+/// The same once they have bytes and no stream, because a request of their own would be refused too, and cut them.
+const MAX_PAUSE_UNDER_WAY: Duration = Duration::from_mins(1);
 /// Times that a slice is requested again after a failure, and the pause before that.
 const MAX_RETRIES: u32 = 3;
 const RETRY_PAUSE: Duration = Duration::from_millis(400);
@@ -58,6 +60,8 @@ pub(crate) enum StreamTurn {
 pub(crate) enum SliceFailure {
     /// The origin has too many requests, and wants this pause.
     Throttled(Duration),
+    /// Likewise by a 503, which may also be a short outage.
+    Overloaded(Duration),
     /// The origin or the cache has failed.
     Unavailable,
     /// The origin sends no range of this version.
@@ -68,7 +72,7 @@ pub(crate) enum SliceFailure {
 struct Stream {
     /// The slice at its place, or behind the one that it receives.
     next: u64,
-    /// Whether it is kept unread once ranges have taken over, in case that one of them is of another version.
+    /// Whether it is kept unread once ranges have taken over, in case that they are refused or of another version.
     is_reserve: bool,
 }
 
@@ -91,6 +95,8 @@ pub(crate) struct SliceSchedule {
     paused_until: Option<Instant>,
     refusals: u32,
     was_throttled: bool,
+    /// The end of the pause after the first 503. Only a later one shows that the requests are too many.
+    outage_until: Option<Instant>,
     /// Whether the origin has sent a slice.
     has_begun: bool,
     /// The requests that have failed for each slice that is still missing.
@@ -113,6 +119,7 @@ impl SliceSchedule {
             paused_until: None,
             refusals: 0,
             was_throttled: false,
+            outage_until: None,
             has_begun: false,
             failures: BTreeMap::new(),
             has_news: false,
@@ -120,10 +127,10 @@ impl SliceSchedule {
         }
     }
 
-    /// Notes that a response has the whole body. `is_reserve`: nothing but its validator tells whether ranges fit it.
-    pub(crate) fn begin_stream(&mut self, is_reserve: bool) {
+    /// Notes that a response has the whole body.
+    pub(crate) fn begin_stream(&mut self) {
         self.limit = ConnectionLimit::new(self.limit.ceiling(), true);
-        self.stream = Some(Stream { next: 0, is_reserve });
+        self.stream = Some(Stream { next: 0, is_reserve: true });
     }
 
     pub(crate) fn end_stream(&mut self) {
@@ -190,7 +197,9 @@ impl SliceSchedule {
     /// The slices to request now, each with the reader for which it is. At most `most_ahead` requests may run for slices at which no
     /// client waits.
     pub(crate) fn next_requests(&mut self, now: Instant, most_ahead: usize) -> Vec<(u64, u64)> {
-        let is_long_pause = self.paused_until.is_some_and(|until| until > now + MAX_IDLE_PAUSE);
+        let is_under_way = self.has_begun && !self.has_stream();
+        let longest = if is_under_way { MAX_PAUSE_UNDER_WAY } else { MAX_IDLE_PAUSE };
+        let is_long_pause = self.paused_until.is_some_and(|until| until > now + longest);
         self.are_ranges_useless |= is_long_pause && self.running() == 0;
         let mut wanted = Vec::new();
         for (reader, interest) in &self.interests {
@@ -257,13 +266,18 @@ impl SliceSchedule {
     pub(crate) fn fail(&mut self, index: u64, failure: SliceFailure, now: Instant) {
         let running = self.running();
         let is_retried = match failure {
-            SliceFailure::Throttled(pause) => {
+            SliceFailure::Overloaded(pause) if self.outage_until.is_none_or(|end| now < end) => {
+                self.outage_until.get_or_insert(now + pause);
+                self.paused_until = self.paused_until.max(Some(now + pause));
+                true
+            }
+            SliceFailure::Throttled(pause) | SliceFailure::Overloaded(pause) => {
                 self.limit.lower_to(running);
                 self.paused_until = Some(now + pause);
                 self.refusals += u32::from(running == 0);
                 if let Some(stream) = &mut self.stream {
-                    // It would take one of the few places.
-                    stream.is_reserve = false;
+                    // It would take one of the few places, unless no other request gets one for long.
+                    stream.is_reserve &= pause > MAX_IDLE_PAUSE;
                 }
                 self.was_throttled = true;
                 let is_retried = running > 0 || self.refusals < MAX_REFUSALS;
@@ -329,11 +343,17 @@ impl SliceSchedule {
 
     /// The requests that take a place at the origin.
     pub(crate) fn running(&self) -> usize {
-        let is_receiving = |stream: &Stream| {
-            stream.next.checked_sub(1).is_some_and(|own| self.state(own) == SliceState::Arriving)
-        };
-        let has_stream = self.is_streaming() || self.stream.as_ref().is_some_and(is_receiving);
-        self.ranges + usize::from(has_stream)
+        self.ranges + usize::from(self.is_streaming() || self.is_stream_receiving())
+    }
+
+    /// Those of them that take a place at the node: not a stream that waits for a slow client.
+    pub(crate) fn active(&self) -> usize {
+        self.ranges + usize::from(self.is_stream_receiving())
+    }
+
+    fn is_stream_receiving(&self) -> bool {
+        let own = self.stream.as_ref().and_then(|stream| stream.next.checked_sub(1));
+        own.is_some_and(|own| self.state(own) == SliceState::Arriving)
     }
 
     /// Lets the number of connections follow the speed. `slice_len` is in bytes.
@@ -350,8 +370,9 @@ impl SliceSchedule {
         self.limit.observe(now, FillProgress { received, left, responses });
     }
 
-    pub(crate) fn ceiling(&self) -> usize {
-        self.limit.ceiling()
+    /// The number of requests that the origin has accepted, if it has refused more.
+    pub(crate) fn accepted(&self) -> Option<usize> {
+        self.was_throttled.then(|| self.limit.ceiling())
     }
 
     /// Notes how long a slice of the full length took.

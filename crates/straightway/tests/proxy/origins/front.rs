@@ -90,7 +90,7 @@ impl Front {
             }
             let status = answer.header("cache-status").unwrap_or_default();
             let joined = status.contains("collapsed") && started.elapsed() < EVENT_TIMEOUT;
-            assert!(joined, "{target} does not come from the cache: {status:?} {answer:?}");
+            assert!(joined, "{target} does not come from the cache: {:?}", answer.headers);
         }
     }
 

@@ -8,7 +8,8 @@ fn reading(places: &[Range<u64>], stream: Option<bool>) -> SliceSchedule {
         schedule.interests.insert(reader, interest);
     }
     if let Some(is_reserve) = stream {
-        schedule.begin_stream(is_reserve);
+        schedule.begin_stream();
+        schedule.stream = Some(Stream { next: 0, is_reserve });
         assert_eq!(schedule.stream_turn(), StreamTurn::Take(0));
     }
     schedule
@@ -67,6 +68,49 @@ fn a_refusal_pauses_the_requests_and_lowers_their_number() {
     schedule.end_request();
     assert!(requested(&mut schedule, now).is_empty());
     assert_eq!(requested(&mut schedule, now + pause), [40]);
+}
+
+#[test]
+fn a_long_pause_is_bridged_by_the_stream_or_else_waited_out() {
+    let (pause, now) = (Duration::from_secs(30), Instant::now());
+    for stream in [Some(true), None] {
+        let mut schedule = reading(&[0..9, 0..9], stream);
+        for index in 0..2 {
+            schedule.claim(index);
+            schedule.set(index, SliceState::Complete);
+        }
+        schedule.begin_request(2);
+        schedule.end_request();
+        schedule.fail(2, SliceFailure::Throttled(pause), now);
+        assert!(requested(&mut schedule, now).is_empty());
+        match stream {
+            Some(_) => assert_eq!(schedule.stream_turn(), StreamTurn::Take(2)),
+            None => assert_eq!(requested(&mut schedule, now + pause), [2]),
+        }
+    }
+}
+
+#[test]
+fn only_a_503_that_comes_again_lowers_the_number_of_requests() {
+    let (mut schedule, mut now) = (reading(&[0..9, 20..29, 40..49], None), Instant::now());
+    let pause = Duration::from_secs(1);
+    for accepted in [None, Some(1)] {
+        assert_eq!(requested(&mut schedule, now), [0, 20, 40]);
+        for index in [0, 20, 40] {
+            schedule.end_request();
+            schedule.fail(index, SliceFailure::Overloaded(pause), now);
+        }
+        assert_eq!(schedule.accepted(), accepted);
+        now += pause;
+    }
+}
+
+#[test]
+fn a_stream_that_waits_for_its_client_takes_no_place_from_other_fills() {
+    let mut schedule = reading(&[0..9, 0..9], Some(true));
+    assert_eq!(schedule.active(), 1);
+    schedule.set(0, SliceState::Complete);
+    assert_eq!((schedule.running(), schedule.active()), (1, 0));
 }
 
 #[test]
