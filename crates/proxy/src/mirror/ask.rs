@@ -42,7 +42,7 @@ impl Origin for MirrorService {
                 return Err(OriginError::Refused("the request is not a step of a mirror".into()));
             };
             let ask = Ask { mirrors: &self, request, mirrored, preset };
-            let mut response = match ask.run(method, headers).await {
+            let mut response = match ask.run_for_version(method, headers).await {
                 Ok(response) => response,
                 Err(Unread::Status(status)) => bare(status),
                 Err(Unread::Outage(status, advice)) => {
@@ -66,6 +66,35 @@ impl Origin for MirrorService {
 }
 
 impl Ask<'_> {
+    /// Asks as the client did, and then by the path of the named version if the branch has moved, which it may between any two ranges.
+    async fn run_for_version(
+        &self,
+        method: Method,
+        sent: HeaderMap,
+    ) -> Result<Response<OriginBody>, Unread> {
+        let MirrorStep::Body(BodyName { versioned_path: Some(path), .. }) = &self.mirrored.step
+        else {
+            return self.run(method, sent).await;
+        };
+        let current = Box::pin(self.run(method.clone(), sent.clone())).await;
+        let status = match &current {
+            Ok(response) => response.status(),
+            Err(Unread::Status(status)) => *status,
+            Err(_) => return current,
+        };
+        let may_have_moved = matches!(status.as_u16(), 403 | 404 | 409 | 410 | 416);
+        let moved = may_have_moved
+            .then(|| self.request.route.moved(&self.mirrored.located, path.clone()))
+            .flatten();
+        let Some(located) = moved.map(Arc::new) else { return current };
+        let mirrored = &Mirrored { located, ..self.mirrored.clone() };
+        // After a failure, the current version is better than none.
+        match Box::pin(Ask { mirrored, ..*self }.run(method, sent)).await {
+            Ok(bound) if !fields::is_outage(bound.status()) => Ok(bound),
+            _ => current,
+        }
+    }
+
     async fn run(
         &self,
         method: Method,
@@ -196,9 +225,8 @@ impl Ask<'_> {
         Ok(())
     }
 
-    /// Adds the digest of a file to its fields. `stated` is the one in the origin's own messages, and `relayed` that of another server, which opens no stored body.
-    /// Fails with 409 if the file is not the
-    /// one that its name stands for.
+    /// Adds the digest of a file to its fields. `stated` is the one in the origin's own messages, and `relayed` that of another server,
+    /// which opens no stored body. Fails with 409 if the file is not the one that its name stands for.
     async fn identify(
         &self,
         followed: &Followed,

@@ -16,6 +16,7 @@ mod index;
 mod keys;
 pub(crate) mod lfs;
 pub(crate) mod query;
+mod redirects;
 mod send;
 pub(crate) mod service;
 pub(crate) mod steps;

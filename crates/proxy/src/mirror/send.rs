@@ -56,7 +56,9 @@ impl<'a> ServiceCall<'a> {
         sent: &HeaderMap,
     ) -> Result<Followed, OriginError> {
         let (request, ask) = (self.request, self.send(destination, &Method::GET, sent.clone()));
-        request.redirect.send(self.client, &request.route, (&Method::GET, sent), ask).await
+        let shared = self.mirrors.redirects.of_body(request, self.mirrored);
+        let redirect = shared.as_deref().unwrap_or(&request.redirect);
+        redirect.send(self.client, &request.route, (&Method::GET, sent), ask).await
     }
 
     /// Asks for the head that a `GET` would have. The answer is stored for clients that send one, so only a `GET` can refuse them.

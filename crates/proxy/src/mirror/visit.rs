@@ -201,8 +201,7 @@ impl<'a> Visit<'a> {
                 *named.head.status_mut() = StatusCode::PRECONDITION_FAILED;
                 return Ok(named);
             }
-            let is_stored = !named.result.served.waits_for_origin();
-            let body = self.body_of(name, is_stored.then(|| named.head.headers())).await?;
+            let body = self.body_of(name, named.head.headers()).await?;
             if !opens(&named, &body) {
                 drop(body);
                 return Ok(self.get_in_time(MirrorStep::Whole, None).await?.1);
@@ -218,29 +217,13 @@ impl<'a> Visit<'a> {
         }
     }
 
-    /// Gets the body of a name. `stored` are its fields if it comes from the cache. It may then have answered a `HEAD`, so its version
-    /// counts although the branch has moved since.
-    async fn body_of(&self, name: BodyName, stored: Option<&HeaderMap>) -> Answer {
-        let body = self.get(&self.request(MirrorStep::Body(name.clone()), None)).await?;
-        let bound = stored.filter(|_| is_outdated(&body));
-        let Some(request) = bound.and_then(|named| self.at_version(named, name)) else {
-            return Ok(body);
-        };
-        // After a failure, the current version is better than none.
-        let former = self.get(&request).await.ok();
-        Ok(former.filter(|former| !is_outage(former.head.status())).unwrap_or(body))
-    }
-
-    /// The request for a body by the path that it has in the version of its name.
-    fn at_version(&self, named: &HeaderMap, name: BodyName) -> Option<Arc<ProxyRequest>> {
-        let (route, located) = (&self.client.route, &self.own.located);
-        let path = self.client.preset()?.versioned_path(&located.place.path, named);
-        let path = path.filter(|_| located.elsewhere.is_none())?;
-        let at = format!("{}{path}", route.settings.path).parse().ok()?;
-        let (located, step) = (Arc::new(route.moved(located, path)?), MirrorStep::Body(name));
-        let fields = self.selection(&step);
-        let mirrored = Mirrored { located, step, ..self.own.clone() };
-        Some(Arc::new(keys::request(self.mirrors, self.client, at, mirrored, Method::GET, fields)))
+    /// Gets the body of a name with these fields. The name may have answered a `HEAD`, so its version counts after the branch has moved.
+    async fn body_of(&self, mut name: BodyName, named: &HeaderMap) -> Answer {
+        let (located, preset) = (&self.own.located, self.client.preset());
+        name.versioned_path = preset
+            .filter(|_| located.elsewhere.is_none())
+            .and_then(|preset| preset.versioned_path(&located.place.path, named));
+        self.get(&self.request(MirrorStep::Body(name), None)).await
     }
 
     /// Redirects a client whose `HEAD` has named another version than this name does.

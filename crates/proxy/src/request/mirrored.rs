@@ -25,6 +25,8 @@ pub(crate) const COMPARED: HeaderName = HeaderName::from_static("straightway-com
 const STEP: HeaderName = HeaderName::from_static("straightway-step");
 /// In such a request: the `ETag` of the [`BodyName`].
 const VERSION: HeaderName = HeaderName::from_static("straightway-version");
+/// In such a request: [`BodyName::versioned_path`].
+const VERSIONED_PATH: HeaderName = HeaderName::from_static("straightway-versioned-path");
 
 /// One request that a mirror makes of the cache, on behalf of a client.
 #[derive(Debug, Clone)]
@@ -55,6 +57,8 @@ pub(crate) struct BodyName {
     pub(crate) etag: HeaderValue,
     pub(crate) digest: Option<Digest>,
     pub(crate) len: Option<u64>,
+    /// The path below the mirror's that leads to it after its branch has moved.
+    pub(crate) versioned_path: Option<String>,
 }
 
 impl BodyName {
@@ -65,7 +69,8 @@ impl BodyName {
 
     fn with(etag: &HeaderValue, fields: &HeaderMap) -> Option<Self> {
         let etag = HeaderValue::from_bytes(etag.as_bytes()).ok()?;
-        Some(Self { etag, digest: parsed(fields, &DIGEST), len: parsed(fields, &LENGTH) })
+        let (digest, len) = (parsed(fields, &DIGEST), parsed(fields, &LENGTH));
+        Some(Self { etag, digest, len, versioned_path: None })
     }
 
     /// Adds the fields with its digest and length.
@@ -92,6 +97,9 @@ impl Mirrored {
             MirrorStep::Body(name) => {
                 fields.insert(VERSION, name.etag.clone());
                 name.describe(fields);
+                if let Some(path) = name.versioned_path.clone() {
+                    set(fields, VERSIONED_PATH, path);
+                }
                 "body"
             }
         };
@@ -118,7 +126,10 @@ impl MirrorStep {
             }
             b"whole" => Some(Self::Whole),
             b"name" => Some(Self::Name),
-            b"body" => BodyName::with(fields.get(VERSION)?, fields).map(Self::Body),
+            b"body" => Some(Self::Body(BodyName {
+                versioned_path: parsed(fields, &VERSIONED_PATH),
+                ..BodyName::with(fields.get(VERSION)?, fields)?
+            })),
             _ => None,
         }
     }

@@ -1,6 +1,7 @@
 //! A node as the mirror of registries and hubs, in front of stand-ins for them.
 mod digests;
 mod documents;
+mod fills;
 mod hosts;
 mod hub;
 mod hub_queries;

@@ -38,8 +38,8 @@ fn a_branch_that_moves_between_the_probe_and_the_download_gives_one_version() {
         let service = Service::start(kind, &old);
         let mirror = Mirror::of(&service);
         service.publish_after(BRANCH, &new);
-        let answer = mirror.check(&kind.at_node(BRANCH), &[], &new);
-        assert_eq!(answer.header("x-repo-commit"), Some(format!("{:040}", 1).as_str()));
+        let answer = mirror.check(&kind.at_node(BRANCH), &[], &old);
+        assert_eq!(answer.header("x-repo-commit"), Some("0".repeat(40).as_str()));
         mirror.check(&service.path(0), &[], &old);
         mirror.check(&service.path(1), &[], &new);
     }

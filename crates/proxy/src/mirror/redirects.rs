@@ -1,0 +1,39 @@
+//! [`BodyRedirects`]: the signed URLs of bodies, for clients that fetch one range after the other.
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::bounded_table::BoundedTable;
+use crate::request::ProxyRequest;
+use crate::request::mirrored::{MirrorStep, Mirrored};
+use crate::upstream::LastRedirect;
+
+const MAX_BODIES: usize = 1024;
+/// How long a URL is used, if its server does not refuse it earlier.
+const LIFETIME: Duration = Duration::from_mins(10);
+
+/// The last redirect for each body, path and set of credentials.
+#[derive(Debug, Default)]
+pub(super) struct BodyRedirects(BoundedTable<Arc<LastRedirect>, MAX_BODIES>);
+
+impl BodyRedirects {
+    /// `None`: the request is not for a body behind a name. Only the origin can then say what its URL stands for.
+    pub(super) fn of_body(
+        &self,
+        request: &ProxyRequest,
+        mirrored: &Mirrored,
+    ) -> Option<Arc<LastRedirect>> {
+        let MirrorStep::Body(_) = mirrored.step else { return None };
+        let key = (
+            request.route.id(),
+            request.key(),
+            &mirrored.located.target.key,
+            &mirrored.credentials,
+        );
+        if let Some((known, _)) = self.0.get(key).filter(|(_, age)| *age < LIFETIME) {
+            return Some(known);
+        }
+        let new = Arc::<LastRedirect>::default();
+        self.0.insert(key, new.clone());
+        Some(new)
+    }
+}
