@@ -4,10 +4,12 @@
 #![no_main]
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response};
 use libfuzzer_sys::fuzz_target;
-use straightway_mirrors::{Client, Entry, Origin, PRESETS, Preset};
+use straightway_mirrors::{
+    Client, Entry, HubRepository, HubRequest, ListSearch, Origin, PRESETS, Preset,
+};
 
-const HEADERS: [&str; 5] =
-    ["etag", "docker-content-digest", "x-checksum-sha1", "content-range", "content-length"];
+const HEADERS: [&str; 6] =
+    ["etag", "docker-content-digest", "x-checksum-sha1", "content-range", "content-length", "link"];
 const ORIGINS: [Origin<'_>; 2] = [
     Origin { host: "registry-1.docker.io", path: "" },
     Origin { host: "index.example", path: "/a/+simple/" },
@@ -20,6 +22,20 @@ fn search(preset: &dyn Preset, path: &str, document: &[u8], step: usize) -> Entr
         lookup.search.finish(&mut entry);
     }
     entry
+}
+
+/// The document is a page of a list, a description, and the body of a `POST`.
+fn answer_from_list(request: HubRequest, head: &HeaderMap, document: &[u8]) {
+    let request = request.clone().with_body(document).unwrap_or(request);
+    let (repository, commit) = (&request.repository, "0".repeat(40));
+    HubRepository::commit_in(document, &request.revision);
+    let list = format!("{}/tree/{commit}?", repository.api_path());
+    assert!(repository.next_page(&commit, head).is_none_or(|next| next.starts_with(&list)));
+    let mut search = ListSearch::new(&request, &commit);
+    if search.feed(document).is_ok() {
+        let answer = search.finish().into_body();
+        assert!(answer.is_empty() || serde_json::from_str::<serde_json::Value>(&answer).is_ok());
+    }
 }
 
 fuzz_target!(|data: &[u8]| {
@@ -43,7 +59,11 @@ fuzz_target!(|data: &[u8]| {
     };
     for preset in PRESETS {
         for origin in ORIGINS {
-            let path = preset.locate(path, query, origin).path;
+            let place = preset.locate(path, query, origin);
+            if let Some(request) = HubRequest::of(preset, &place) {
+                answer_from_list(request, &headers, document);
+            }
+            let path = place.path;
             let scope = preset.classify(&path, "").and_then(|resource| resource.scope);
             // A path must not widen what the node's token allows.
             assert!(scope.is_none_or(|scope| scope.split([':', ',', ' ', '&']).count() == 3));

@@ -13,6 +13,7 @@
 
 mod digest;
 mod document;
+mod hub;
 mod hub_path;
 mod lfs;
 mod lookup;
@@ -23,6 +24,7 @@ mod xet;
 
 pub use digest::{Algorithm, Digest, Hasher};
 pub use document::{DocumentError, DocumentFilter, LinkMap, Rewrite, Rewriter};
+pub use hub::{HubQuestion, HubRepository, HubRequest, ListError, ListSearch};
 pub use lfs::{GitPost, LFS_JSON, LfsBatch, LfsLinks, LfsObject};
 pub use lookup::{Entry, Lookup, Search};
 pub use preset::{About, Client, Origin, Place, Preset, Service};

@@ -148,7 +148,7 @@ impl Proxy {
         }
         match answer_without_origin(request) {
             Some(response) => Ok(response),
-            None if is_query(request) => self.mirrors.query(request, body).await,
+            None if is_query(request) => self.mirrors.query_or_known(request, body).await,
             None => self.cache.forward(self.routes.load_full(), request, body, extensions).await,
         }
     }

@@ -4,6 +4,7 @@
 mod digests;
 mod filter;
 mod hubs;
+mod lists;
 mod registries;
 mod rewriter;
 mod table;

@@ -19,7 +19,7 @@ use crate::mirror::service::MirrorService;
 use crate::request::mirrored::{BodyName, DIGEST, LENGTH, MirrorStep, Mirrored, WITNESS, set};
 use crate::request::{CONDITIONS, Origin, ProxyRequest};
 use crate::upstream::fields::change_response;
-use crate::upstream::{Followed, OriginBody, OriginError, StatusClass, advice_in};
+use crate::upstream::{Followed, FromBackup, OriginBody, OriginError, StatusClass, advice_in};
 
 type Answer = Result<Response<OriginBody>, OriginError>;
 
@@ -60,6 +60,12 @@ impl Origin for MirrorService {
             }
             let changes = &request.route.settings.response_headers;
             change_response(response.status(), response.headers_mut(), changes);
+            // A backup's error may only say that it lacks the file.
+            if response.status().as_u16() < 400
+                || response.extensions().get::<FromBackup>().is_none()
+            {
+                self.learn(request, response.status(), response.headers()).await;
+            }
             Ok(response)
         })
     }
@@ -213,8 +219,11 @@ impl Ask<'_> {
         match step {
             // Without a tag, the client gets a response of its own.
             MirrorStep::Name if is_page => drop(kept.remove(ETAG)),
-            // Without credentials, the name of a plain file only answers a `HEAD`.
-            MirrorStep::Name if located.resource.form == Form::File && credentials.is_none() => {}
+            // Without credentials, the name of a plain file only answers a `HEAD`, unless the node has asked for it itself.
+            MirrorStep::Name
+                if located.resource.form == Form::File
+                    && credentials.is_none()
+                    && !self.request.directives().no_cache => {}
             _ => self.identify(followed, (stated, relayed), kept).await?,
         }
         // A file may have a wrong type. Its digest tells it from a page before it is stored.

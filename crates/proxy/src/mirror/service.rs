@@ -1,6 +1,7 @@
 //! [`MirrorService`]: the top layer of the proxy, which turns a client's request into requests of the cache.
 use std::sync::Arc;
 
+use super::lessons::Lessons;
 use super::redirects::BodyRedirects;
 use crate::cache::service::HttpCache;
 use crate::upstream::Tokens;
@@ -10,11 +11,17 @@ use crate::upstream::Tokens;
 pub(crate) struct MirrorService {
     pub(crate) cache: Arc<HttpCache>,
     pub(super) tokens: Tokens,
+    pub(super) lessons: Lessons,
     pub(super) redirects: BodyRedirects,
 }
 
 impl MirrorService {
     pub(crate) fn new(cache: Arc<HttpCache>) -> Self {
-        Self { cache, tokens: Tokens::default(), redirects: BodyRedirects::default() }
+        Self {
+            cache,
+            tokens: Tokens::default(),
+            redirects: BodyRedirects::default(),
+            lessons: Lessons::default(),
+        }
     }
 }

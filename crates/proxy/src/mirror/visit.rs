@@ -1,4 +1,7 @@
 //! A client's request to a mirror: finds the name and the body, and makes the client's response from both.
+pub(super) mod fallback;
+pub(super) mod known;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -73,7 +76,7 @@ impl MirrorService {
             let (visit, of_member) = Visit::new(self, request, preset, located, source);
             match of_member {
                 Some(step) => visit.for_member(step).await,
-                None => Ok(finish(request, preset, visit.run().await?)),
+                None => Ok(finish(request, preset, visit.answer().await?)),
             }
         })
     }
@@ -100,7 +103,7 @@ impl<'a> Visit<'a> {
         let is_at_origin = located.elsewhere.as_ref().is_none_or(|url| client.route.is_origin(url));
         // The index that has to link to a file may need them too.
         let mut credentials = preset
-            .credentials(&as_client(client, &client.node_url()))
+            .credentials(&as_client(client, ""))
             .filter(|_| is_at_origin || located.needs_link);
         if let Some(credentials) = &mut credentials {
             credentials.set_sensitive(true);
@@ -289,10 +292,7 @@ impl<'a> Visit<'a> {
             return Some((step.clone(), response));
         }
         let response = self.stored(anonymous?.clone(), true).await?;
-        // An index may hide a private package with 404, and the client would go on to a public one of that name.
-        let holds = self.own.located.resource.form == Form::Blob
-            || self.own.credentials.is_none()
-            || is_found(&response);
+        let holds = self.own.credentials.is_none() || fallback::is_for_everybody(&response);
         holds.then_some((anonymous?.step.clone(), response))
     }
 

@@ -393,6 +393,11 @@ impl ResponseStore {
         }
     }
 
+    /// The first keys that begin with `prefix`. Those of purged responses may be among them.
+    pub(crate) async fn sorted_keys(&self, prefix: &str, at_most: usize) -> Vec<String> {
+        self.cache.sorted_keys(prefix, at_most).await
+    }
+
     /// Whether a response with this key may be stored, or may be soon. Does not wait for the disk.
     pub fn may_hold(&self, key: &str) -> bool {
         self.cache.may_hold(key)

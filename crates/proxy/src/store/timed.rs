@@ -95,6 +95,12 @@ impl TimedCache {
         Ok(removed)
     }
 
+    /// Has none if the disk fails, or while the keys are being collected after a crash.
+    pub(super) async fn sorted_keys(&self, prefix: &str, at_most: usize) -> Vec<String> {
+        let list = || async { Ok(self.cache.sorted_keys(prefix, None, at_most).await) };
+        self.watch.limit(DISK_TIMEOUT, list).await.ok().flatten().unwrap_or_default()
+    }
+
     pub(super) fn open_known(&self, known: &Known) -> Option<Object> {
         self.cache.open_known(known)
     }

@@ -1,4 +1,6 @@
 //! Names and bodies: what is shared, what a probe costs, what a purge removes, and what a hit costs.
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use straightway_testing::wait_until;
 
 use super::node::{ALWAYS_ASKS, LEN, Mirror, login};
@@ -8,6 +10,13 @@ use crate::origins::{Reply, is_hit};
 use crate::support::pattern;
 
 const BRANCH: &str = "/org/demo/resolve/main/weights";
+
+/// Waits until the node has asked for a file without the login in `fields`, if they have one.
+fn wait_for_public_name(mirror: &Mirror, fields: &[&str]) {
+    wait_until("the name", || {
+        fields.is_empty() || mirror.keys().iter().any(|key| key.ends_with("#name"))
+    });
+}
 
 #[test]
 fn one_blob_under_two_names_is_fetched_and_stored_once_for_each_origin() {
@@ -23,7 +32,7 @@ fn one_blob_under_two_names_is_fetched_and_stored_once_for_each_origin() {
         assert_eq!(service.downloads(), ["whole"]);
     }
     let mut blobs = mirror.keys();
-    blobs.retain(|key| !key.contains("#name"));
+    blobs.retain(|key| !key.contains("#name") && !key.contains("/api/"));
     let mut expected =
         services.each_ref().map(|it| format!("{}/#sha256:{}", it.origin.url(), sha256(&body)));
     blobs.sort();
@@ -65,7 +74,9 @@ fn a_branch_that_has_not_moved_costs_a_probe() {
     for _ in 0..2 {
         mirror.check(&path, &[], &old);
     }
-    assert_eq!(service.origin.lines(), ["HEAD", "GET", "HEAD"].map(|it| format!("{it} {BRANCH}")));
+    let mut lines = service.origin.lines();
+    lines.retain(|line| !line.contains("/api/"));
+    assert_eq!(lines, ["HEAD", "GET", "HEAD"].map(|it| format!("{it} {BRANCH}")));
     service.publish(&new);
     mirror.check(&path, &[], &new);
 }
@@ -141,6 +152,7 @@ fn a_purge_of_a_path_removes_all_its_forms() {
             mirror.check(&service.path(0), fields, &body);
         }
         assert_eq!(service.downloads().len(), round + 1);
+        wait_for_public_name(&mirror, fields);
         assert_eq!(mirror.request("PURGE", &service.path(0), &[]).status, 200);
         let url = format!("{}/demo/-/", service.origin.url());
         assert!(!mirror.keys().iter().any(|key| key.starts_with(&url)), "{:?}", mirror.keys());
@@ -151,9 +163,11 @@ fn a_purge_of_a_path_removes_all_its_forms() {
 fn a_write_removes_all_forms_of_its_document() {
     let service = Service::start(Kind::Npm, b"tarball");
     let (mirror, user) = (Mirror::of(&service), login(ANN));
-    let replies = ["1", "1", "", "2", "2"]
-        .map(|version| Reply::ok(version).with("content-type: application/json"));
-    service.origin.answers("/written", replies);
+    let is_written = AtomicBool::new(false);
+    service.origin.decides("/written", move |asked| {
+        let was_written = is_written.fetch_or(asked.method == "PUT", Ordering::Relaxed);
+        Reply::ok(if was_written { "2" } else { "1" }).with("content-type: application/json")
+    });
     let read = || [&[][..], &[user.as_str()]].map(|fields| mirror.text("/npm/written", fields));
     for _ in 0..2 {
         assert_eq!(read(), ["1", "1"]);
@@ -191,6 +205,7 @@ fn a_hit_is_sent_without_a_copy() {
         let count = |group: &str, name: &str| mirror.node.stats()[group][name].as_u64().unwrap();
         let uncopied = || count("zero_copy", "sendfile_bytes") + count("zero_copy", "writev_bytes");
         wait_until("a hit", || is_hit(&mirror.check(&service.path(0), fields, &body)));
+        wait_for_public_name(&mirror, fields);
         let (copied, sent) = (count("zero_copy", "pread_bytes"), uncopied());
         for _ in 0..3 {
             assert!(is_hit(&mirror.check(&service.path(0), fields, &body)));

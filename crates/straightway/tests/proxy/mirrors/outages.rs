@@ -52,7 +52,7 @@ fn a_moved_tag_keeps_its_former_version_while_the_registry_throttles() {
     let service = Service::start(Kind::Docker, b"old");
     let (mirror, tag) = (Mirror::with(&service, ALWAYS_ASKS), service.index());
     let old = mirror.text(&tag, &[]);
-    wait_until("the name and the body are stored", || mirror.keys().len() >= 2);
+    wait_until("both names and the body are stored", || mirror.keys().len() >= 3);
     service.publish(b"new");
     let Item::Document(new, _) = service.state().items[&tag].clone() else {
         panic!("{tag} is no document");

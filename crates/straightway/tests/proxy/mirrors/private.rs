@@ -121,7 +121,7 @@ fn a_refusal_in_the_background_ends_the_access() {
 fn a_token_is_used_again_and_renewed_once_after_a_401() {
     let service = Service::private(Kind::Docker, b"layer");
     let (mirror, user) = (Mirror::with(&service, ALWAYS_ASKS), login(ANN));
-    let logins = || service.origin.lines().iter().filter(|line| line.contains("/token?")).count();
+    let logins = || service.origin.count(|asked| asked.field("authorization") == Some(ANN));
     for expected in [1, 2] {
         for _ in 0..2 {
             mirror.text(&service.index(), &[&user]);

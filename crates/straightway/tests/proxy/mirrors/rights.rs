@@ -82,7 +82,10 @@ fn a_missing_link_ends_the_access() {
     let (host, wheel) = (origin.address, "/files/demo-1.0.0-py3-none-any.whl");
     let link = format!("<a href=\"{wheel}#sha256={}\">demo</a>", sha256(b"file"));
     origin.answers("/own/simple/demo/", [page(link)]);
-    origin.answers(wheel, [Reply::ok("file").with("etag: \"1\"")]);
+    origin.decides(wheel, |asked| match asked.field("authorization") {
+        Some(_) => Reply::ok("file").with("etag: \"1\""),
+        None => Reply::status(401),
+    });
     let route =
         format!("[[route]]\nmirror = 'pypi'\norigin = 'http://{host}/own/simple/'\n{ALWAYS_ASKS}");
     let mirror = Mirror::start(&route, &SIZE);

@@ -1,0 +1,218 @@
+//! [`ListSearch`]: reads the pages of a list of files, and answers one request as the hub would.
+use std::fmt;
+
+use http::header::{ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_TYPE, ETAG};
+use http::{HeaderName, HeaderValue, Response, StatusCode};
+use serde::de::{SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer as _, Serialize};
+use serde_json::json;
+use thiserror::Error;
+
+use super::request::{ERROR_CODE, HubQuestion, HubRequest, NO_ENTRY};
+use crate::preset::decoded;
+
+/// The hub puts 1,000 entries of about 250 bytes on a page.
+const MAX_PAGE_BYTES: usize = 4 << 20;
+const MAX_PAGES: usize = 100;
+/// Of all pages, and of the answer.
+const MAX_LIST_BYTES: usize = 8 << 20;
+
+/// Why a list answers nothing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+pub enum ListError {
+    /// It is beyond a limit.
+    #[error("the list of files is too long")]
+    TooLong,
+    /// A page is no array of entries.
+    #[error("the list of files is malformed")]
+    Malformed,
+}
+
+/// A search in the list of one commit. It keeps only its answer.
+#[derive(Debug)]
+pub struct ListSearch<'a> {
+    request: &'a HubRequest,
+    commit: &'a str,
+    /// The decoded path of the file or folder that is asked for.
+    path: String,
+    pages: usize,
+    read_bytes: usize,
+    /// Entries in JSON, each behind a comma.
+    found: String,
+    file: Option<ListEntry>,
+    has_folder: bool,
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+struct ListEntry {
+    #[serde(rename = "type")]
+    kind: String,
+    #[serde(default)]
+    oid: String,
+    #[serde(default)]
+    size: u64,
+    path: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lfs: Option<LargeFile>,
+}
+
+#[derive(Debug, Default, Deserialize, Serialize)]
+#[serde(default, rename_all = "camelCase")]
+struct LargeFile {
+    oid: String,
+    size: u64,
+    pointer_size: u64,
+}
+
+impl<'a> ListSearch<'a> {
+    /// Begins the answer to a request whose revision stands for this commit.
+    pub fn new(request: &'a HubRequest, commit: &'a str) -> Self {
+        let path = match &request.question {
+            HubQuestion::File(path) => decoded(path).into_owned(),
+            HubQuestion::Tree { folder, .. } => folder.clone(),
+            _ => String::new(),
+        };
+        let (found, has_folder) = (String::new(), path.is_empty());
+        Self { request, commit, path, pages: 0, read_bytes: 0, found, file: None, has_folder }
+    }
+
+    /// The most bytes that the next page may have.
+    pub fn room(&self) -> usize {
+        let left = MAX_LIST_BYTES.saturating_sub(self.read_bytes);
+        if self.pages < MAX_PAGES { left.min(MAX_PAGE_BYTES) } else { 0 }
+    }
+
+    /// Reads the next page.
+    ///
+    /// # Errors
+    /// The page is malformed or has no [room](Self::room). The search must then not be finished, because it may have missed a file.
+    pub fn feed(&mut self, page: &[u8]) -> Result<(), ListError> {
+        if page.len() > self.room() {
+            return Err(ListError::TooLong);
+        }
+        (self.pages, self.read_bytes) = (self.pages + 1, self.read_bytes + page.len());
+        let mut json = serde_json::Deserializer::from_slice(page);
+        let read = json.deserialize_seq(&mut *self).and_then(|()| json.end());
+        if self.found.len() > MAX_LIST_BYTES {
+            return Err(ListError::TooLong);
+        }
+        read.map_err(|_| ListError::Malformed)
+    }
+
+    fn take(&mut self, entry: ListEntry) -> serde_json::Result<()> {
+        let text = match &self.request.question {
+            HubQuestion::File(_) if entry.is_file() && entry.path == self.path => {
+                self.file = Some(entry);
+                return Ok(());
+            }
+            HubQuestion::Info { has_blobs } if entry.is_file() => entry.sibling(*has_blobs),
+            HubQuestion::Paths(paths) if paths.contains(&entry.path) => {
+                serde_json::to_string(&entry)?
+            }
+            HubQuestion::Tree { is_recursive, .. } => {
+                let Some(inner) = below(&entry.path, &self.path) else { return Ok(()) };
+                self.has_folder = true;
+                if !is_recursive && inner.contains('/') {
+                    return Ok(());
+                }
+                serde_json::to_string(&entry)?
+            }
+            _ => return Ok(()),
+        };
+        self.found.extend([",", &text]);
+        Ok(())
+    }
+
+    /// The answer, after the last page. That for a file which is listed is the one to a `HEAD`.
+    pub fn finish(self) -> Response<String> {
+        let (commit, found) = (json!(self.commit), self.found.get(1..).unwrap_or_default());
+        let mut response = match (&self.request.question, &self.file) {
+            (HubQuestion::File(_), Some(file)) => file.head(),
+            (HubQuestion::File(_), None) => absent(),
+            (HubQuestion::Tree { .. }, _) if !self.has_folder => absent(),
+            (HubQuestion::Tree { .. } | HubQuestion::Paths(_), _) => document(format!("[{found}]")),
+            (HubQuestion::Info { .. }, _) => {
+                let id = json!(self.request.repository.name);
+                document(format!(r#"{{"id":{id},"sha":{commit},"siblings":[{found}]}}"#))
+            }
+            (HubQuestion::Refs, _) => {
+                let name = HubRequest::MAIN;
+                let main = json!({ "name": name, "ref": format!("refs/heads/{name}"), "targetCommit": commit });
+                let refs =
+                    json!({ "branches": [main], "tags": [], "converts": [], "pullRequests": [] });
+                document(refs.to_string())
+            }
+        };
+        HubRequest::set_commit(response.headers_mut(), self.commit);
+        response
+    }
+}
+
+/// Takes one entry at a time, so that a page of tiny entries needs no more memory than its text.
+impl<'de> Visitor<'de> for &mut ListSearch<'_> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a list of files")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut entries: A) -> Result<(), A::Error> {
+        while self.found.len() <= MAX_LIST_BYTES
+            && let Some(entry) = entries.next_element()?
+        {
+            self.take(entry).map_err(serde::de::Error::custom)?;
+        }
+        Ok(())
+    }
+}
+
+impl ListEntry {
+    fn is_file(&self) -> bool {
+        self.kind == "file"
+    }
+
+    /// Its form in the description of a repository.
+    fn sibling(&self, has_blobs: bool) -> String {
+        let mut sibling = json!({ "rfilename": self.path });
+        if has_blobs {
+            (sibling["size"], sibling["blobId"]) = (json!(self.size), json!(self.oid));
+            if let Some(LargeFile { oid, size, pointer_size }) = &self.lfs {
+                sibling["lfs"] =
+                    json!({ "sha256": oid, "size": size, "pointerSize": pointer_size });
+            }
+        }
+        sibling.to_string()
+    }
+
+    fn head(&self) -> Response<String> {
+        let mut response = Response::new(String::new());
+        let fields = response.headers_mut();
+        let digest = self.lfs.as_ref().map_or(&self.oid, |large| &large.oid);
+        if let Ok(tag) = HeaderValue::try_from(format!("\"{digest}\"")) {
+            fields.extend([(ETAG, tag.clone()), (HeaderName::from_static("x-linked-etag"), tag)]);
+        }
+        fields.insert(CONTENT_LENGTH, self.size.into());
+        fields.insert("x-linked-size", self.size.into());
+        fields.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
+        response
+    }
+}
+
+/// The rest of a path that lies in a folder.
+fn below<'a>(path: &'a str, folder: &str) -> Option<&'a str> {
+    if folder.is_empty() { Some(path) } else { path.strip_prefix(folder)?.strip_prefix('/') }
+}
+
+fn document(json: String) -> Response<String> {
+    let mut response = Response::new(json);
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response
+}
+
+fn absent() -> Response<String> {
+    let mut response = document(r#"{"error":"Entry not found"}"#.to_owned());
+    *response.status_mut() = StatusCode::NOT_FOUND;
+    response.headers_mut().insert(ERROR_CODE, HeaderValue::from_static(NO_ENTRY));
+    response.headers_mut().insert("x-error-message", HeaderValue::from_static("Entry not found"));
+    response
+}

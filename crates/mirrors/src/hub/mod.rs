@@ -1,0 +1,6 @@
+//! What the list of a commit's files says about a repository of a model hub.
+mod list;
+mod request;
+
+pub use list::{ListError, ListSearch};
+pub use request::{HubQuestion, HubRepository, HubRequest};

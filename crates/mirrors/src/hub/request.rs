@@ -1,0 +1,234 @@
+//! [`HubRequest`]: what a client asks about a repository, and the paths at which the answer may be stored.
+use std::collections::BTreeSet;
+
+use http::header::LINK;
+use http::{HeaderMap, HeaderValue, StatusCode};
+use serde::Deserialize;
+
+use crate::hub_path::COMMIT;
+use crate::preset::{Place, Preset, decoded, header, is_hex};
+
+pub(super) const ERROR_CODE: &str = "x-error-code";
+/// The error for a file or folder that a visible repository lacks.
+pub(super) const NO_ENTRY: &str = "EntryNotFound";
+const KINDS: [&str; 4] = ["models", "datasets", "spaces", "kernels"];
+
+/// A model, a dataset, a space or a kernel. Its paths are below the mirror's.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct HubRepository {
+    kind: &'static str,
+    pub(super) name: String,
+}
+
+/// A request that the list of a commit's files can answer.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HubRequest {
+    /// The repository that it is about.
+    pub repository: HubRepository,
+    /// A commit, a branch or a tag, percent-encoded.
+    pub revision: String,
+    /// What it asks for.
+    pub question: HubQuestion,
+}
+
+/// What a [`HubRequest`] asks for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum HubQuestion {
+    /// The file with this percent-encoded path.
+    File(String),
+    /// The description of the repository.
+    Info {
+        /// Whether it has to state the sizes and digests of the files.
+        has_blobs: bool,
+    },
+    /// The branches.
+    Refs,
+    /// The entries of a folder.
+    Tree {
+        /// Its path, which is empty for the root.
+        folder: String,
+        /// Whether those of its folders count too.
+        is_recursive: bool,
+    },
+    /// The entries with these paths.
+    Paths(BTreeSet<String>),
+}
+
+impl HubRequest {
+    /// The default branch.
+    pub const MAIN: &str = "main";
+
+    /// Reads the target of a request that the preset caches, or takes for a query.
+    pub fn of(preset: &dyn Preset, place: &Place) -> Option<Self> {
+        if !preset.is_hub() {
+            return None;
+        }
+        let segments: Vec<_> = place.path.split('/').collect();
+        let kind_of = |segment: &str| KINDS.into_iter().find(|kind| *kind == segment);
+        let (kind, rest, is_api) = match &segments[..] {
+            ["api", kind, rest @ ..] => (kind_of(kind)?, rest, true),
+            [first, rest @ ..] => match kind_of(first).filter(|kind| *kind != KINDS[0]) {
+                Some(kind) => (kind, rest, false),
+                None => (KINDS[0], &segments[..], false),
+            },
+            [] => return None,
+        };
+        // Only old repositories have no owner.
+        [2, 1].into_iter().find_map(|len| {
+            let (name, rest) = rest.split_at_checked(len)?;
+            let (revision, question) = match rest {
+                [] if len == 2 && name.ends_with(&["refs"]) => return None,
+                _ if is_api => in_api(rest, place.query.as_deref().unwrap_or_default())?,
+                ["resolve", revision, file @ ..] if !file.is_empty() => {
+                    (*revision, HubQuestion::File(file.join("/")))
+                }
+                _ => return None,
+            };
+            let repository = HubRepository { kind, name: name.join("/") };
+            Some(Self { repository, revision: revision.to_owned(), question })
+        })
+    }
+
+    /// Reads the body of a `POST` to `paths-info`, which is JSON or a form.
+    pub fn with_body(self, body: &[u8]) -> Option<Self> {
+        #[derive(Deserialize)]
+        struct Sent<T> {
+            paths: T,
+        }
+        let HubQuestion::Paths(_) = self.question else { return None };
+        let paths = if body.trim_ascii_start().starts_with(b"{") {
+            let one = |_| serde_json::from_slice(body).map(|Sent { paths }| [paths].into());
+            serde_json::from_slice(body).map(|Sent { paths }| paths).or_else(one).ok()?
+        } else {
+            let values = parameters(str::from_utf8(body).ok()?, "paths");
+            values.map(|path| decoded(&path.replace('+', " ")).into_owned()).collect()
+        };
+        Some(Self { question: HubQuestion::Paths(paths), ..self })
+    }
+
+    /// The revision, if it is a commit.
+    pub fn commit(&self) -> Option<&str> {
+        Some(&*self.revision).filter(|revision| is_hex(revision, 40))
+    }
+
+    /// The commit that the head of a file names.
+    pub fn commit_of(head: &HeaderMap) -> Option<&str> {
+        header(head, COMMIT).filter(|commit| is_hex(commit, 40))
+    }
+
+    /// Makes the head of a file name another commit.
+    pub fn set_commit(head: &mut HeaderMap, commit: &str) {
+        if let Ok(commit) = HeaderValue::from_str(commit) {
+            head.insert(COMMIT, commit);
+        }
+    }
+
+    /// Whether a response shows the repository and says that it lacks the file or folder. Other 404s may hide a private repository.
+    pub fn is_absent(status: StatusCode, head: &HeaderMap) -> bool {
+        status == StatusCode::NOT_FOUND && header(head, ERROR_CODE) == Some(NO_ENTRY)
+    }
+
+    /// Whether a response says that the client may no longer list the repository. A gated one is listed for all clients.
+    pub fn is_withdrawn(status: StatusCode, head: &HeaderMap, has_login: bool) -> bool {
+        match (status, header(head, ERROR_CODE)) {
+            (StatusCode::NOT_FOUND, code) => code == Some("RepoNotFound"),
+            (StatusCode::UNAUTHORIZED, code) => has_login || code != Some("GatedRepo"),
+            (status, _) => has_login && status == StatusCode::FORBIDDEN,
+        }
+    }
+}
+
+/// The revision and the question in the segments behind the name of a repository.
+fn in_api<'a>(segments: &[&'a str], query: &str) -> Option<(&'a str, HubQuestion)> {
+    let is_set = |name| {
+        parameters(query, name).any(|value| value == "1" || value.eq_ignore_ascii_case("true"))
+    };
+    let info = HubQuestion::Info { has_blobs: is_set("blobs") };
+    Some(match segments {
+        [] => (HubRequest::MAIN, info),
+        ["revision", revision] => (*revision, info),
+        ["refs"] => (HubRequest::MAIN, HubQuestion::Refs),
+        ["paths-info", revision] => (*revision, HubQuestion::Paths(BTreeSet::new())),
+        // Only the hub knows where its cursor points.
+        ["tree", rest @ ..] if parameters(query, "cursor").next().is_none() => {
+            let (revision, folder) = rest.split_first().unwrap_or((&HubRequest::MAIN, &[]));
+            let folder = decoded(&folder.join("/")).trim_matches('/').to_owned();
+            (*revision, HubQuestion::Tree { folder, is_recursive: is_set("recursive") })
+        }
+        _ => return None,
+    })
+}
+
+fn parameters<'a>(query: &'a str, name: &'a str) -> impl Iterator<Item = &'a str> {
+    query.split('&').filter_map(move |one| one.strip_prefix(name)?.strip_prefix('='))
+}
+
+impl HubRepository {
+    /// The beginning of the paths that describe it.
+    pub fn api_path(&self) -> String {
+        format!("api/{}/{}", self.kind, self.name)
+    }
+
+    /// The beginning of the paths of its files, up to the revision.
+    pub fn files_path(&self) -> String {
+        let kind = if self.kind == KINDS[0] { String::new() } else { format!("{}/", self.kind) };
+        format!("{kind}{}/resolve/", self.name)
+    }
+
+    /// The first page of the list of a commit's files, as the hub's own client asks for it.
+    pub fn list_path(&self, commit: &str) -> String {
+        format!("{}/tree/{commit}?recursive=true&expand=false", self.api_path())
+    }
+
+    /// The page behind the one with this head. Only the query of the link counts, so a login is sent to no other path.
+    pub fn next_page(&self, commit: &str, head: &HeaderMap) -> Option<String> {
+        let lines = head.get_all(LINK).iter().map(|line| String::from_utf8_lossy(line.as_bytes()));
+        let links = lines.collect::<Vec<_>>().join(",");
+        let is_next = |part: &str| matches!(part.trim(), "rel=\"next\"" | "rel=next");
+        let mut links = links.split('<').filter_map(|link| link.split_once('>'));
+        let (target, _) = links.find(|(_, rest)| rest.split([';', ',']).any(is_next))?;
+        let query = target.split_once('?').map_or("", |(_, query)| query);
+        Some(format!("{}/tree/{commit}?{query}", self.api_path()))
+    }
+
+    /// The documents that may say which commit a revision stands for. The first one is its description.
+    pub fn pointer_paths(&self, revision: &str) -> Vec<String> {
+        let api = self.api_path();
+        let mut paths = vec![format!("{api}/revision/{revision}"), format!("{api}/refs")];
+        paths.extend((revision == HubRequest::MAIN).then_some(api));
+        paths
+    }
+
+    /// The commit that one of these documents gives the revision, and whether the document is its description.
+    pub fn commit_in(document: &[u8], revision: &str) -> Option<(String, bool)> {
+        #[derive(Deserialize)]
+        struct Description {
+            sha: String,
+        }
+        #[derive(Deserialize, Default)]
+        #[serde(default)]
+        struct Refs {
+            branches: Vec<Pointer>,
+            tags: Vec<Pointer>,
+            converts: Vec<Pointer>,
+        }
+        #[derive(Deserialize)]
+        #[serde(rename_all = "camelCase")]
+        struct Pointer {
+            name: String,
+            #[serde(rename = "ref")]
+            full_name: Option<String>,
+            target_commit: String,
+        }
+        // A description has `tags` too, which are words.
+        if let Ok(Description { sha }) = serde_json::from_slice(document) {
+            return is_hex(&sha, 40).then_some((sha, true));
+        }
+        let Refs { branches, tags, converts } = serde_json::from_slice(document).ok()?;
+        let revision = decoded(revision);
+        let is_named =
+            |one: &Pointer| one.name == revision || one.full_name.as_deref() == Some(&revision);
+        let commit = [branches, tags, converts].into_iter().flatten().find(is_named)?.target_commit;
+        is_hex(&commit, 40).then_some((commit, false))
+    }
+}

@@ -1,0 +1,215 @@
+//! What a mirror learns behind an answer of its service, for the next outage. It runs in a task of its own, which no client waits for.
+//!
+//! | after | it stores |
+//! |---|---|
+//! | a response to a login | the service's response without one, if the repository is [public] |
+//! | a file of a hub | the list of its commit, and where the branch points |
+//! | the manifest of a tag | its name by digest |
+mod public;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, join};
+use http::header::CACHE_CONTROL;
+use http::{HeaderMap, Method, Response, StatusCode, request};
+use straightway_caching::ResponseDirectives;
+use straightway_mirrors::{Class, Digest, HubRequest, Preset};
+
+use super::lists::MissingPages;
+use super::reader::{NodePath, OwnReader, ReadFailure, read_body};
+use super::service::MirrorService;
+use super::steps::StepSource;
+use crate::request::mirrored::{DIGEST, FORMER, MirrorStep, Mirrored, WITNESS, parsed, set};
+use crate::request::{Origin, ProxyRequest};
+use crate::upstream::{FOREVER, OriginBody, OriginError};
+
+/// How long a list that is too long is not asked for again.
+const TOO_LONG_LIFETIME: Duration = Duration::from_hours(1);
+/// Longest body that is fetched only to be stored.
+const MAX_OWN_BODY_BYTES: usize = 64 << 20;
+
+/// One answer of a service.
+struct Lesson {
+    mirrors: Arc<MirrorService>,
+    preset: &'static dyn Preset,
+    /// The step that was answered.
+    request: ProxyRequest,
+    mirrored: Mirrored,
+    hub: Option<HubRequest>,
+    status: StatusCode,
+    fields: HeaderMap,
+}
+
+/// An origin that repeats a name which the service has given under another path.
+#[derive(Debug)]
+struct SameName(HeaderMap);
+
+impl MirrorService {
+    /// To be called with the head of each answer to a step, as the cache gets it. Only a refusal waits for its consequences.
+    pub(super) async fn learn(
+        self: &Arc<Self>,
+        request: &ProxyRequest,
+        status: StatusCode,
+        fields: &HeaderMap,
+    ) {
+        let Some((preset, mirrored)) = request.preset().zip(request.mirrored.as_deref()) else {
+            return;
+        };
+        let has_login = mirrored.credentials.is_some();
+        if matches!(mirrored.step, MirrorStep::Body(_)) {
+            return;
+        }
+        let hub = HubRequest::of(preset, &mirrored.located.place);
+        if let Some(hub) =
+            hub.as_ref().filter(|_| HubRequest::is_withdrawn(status, fields, has_login))
+        {
+            return Box::pin(reader(self, request, mirrored).forget(&hub.repository)).await;
+        }
+        let is_name = matches!(mirrored.step, MirrorStep::Name) && status == StatusCode::OK;
+        let may_teach = has_login && matches!(status.as_u16(), 200 | 304 | 404 | 410)
+            || is_name && (hub.is_some() || lasting_path(preset, mirrored, fields).is_some());
+        if !may_teach || ResponseDirectives::of(fields, &[]).no_store {
+            return;
+        }
+        let (path, step) = (path_of(request, mirrored), mirrored.step.clone());
+        let request =
+            reader(self, request, mirrored).request(&path, step, Method::GET, HeaderMap::new());
+        let (mirrors, mirrored, fields) = (self.clone(), mirrored.clone(), fields.clone());
+        let lesson = Lesson { mirrors, preset, request, mirrored, hub, status, fields };
+        self.lessons.tasks.spawn(lesson.run());
+    }
+}
+
+impl Lesson {
+    async fn run(self) {
+        let (own, has_login) = (self.reader(), self.mirrored.credentials.is_some());
+        let is_name =
+            matches!(self.mirrored.step, MirrorStep::Name) && self.status == StatusCode::OK;
+        if is_name {
+            self.name_by_digest().await;
+        }
+        let is_public = has_login && Box::pin(self.is_public()).await;
+        // One list serves all readers of a public repository.
+        if is_name && !(is_public && Box::pin(self.list_commit(own.anonymous())).await) {
+            Box::pin(self.list_commit(own)).await;
+        }
+    }
+
+    fn reader(&self) -> OwnReader<'_> {
+        reader(&self.mirrors, &self.request, &self.mirrored)
+    }
+
+    /// How long a finding holds.
+    fn lifetime(&self) -> Duration {
+        self.request.policy().default_lifetime.unwrap_or_default()
+    }
+
+    /// Stores the name of a tag under the path with its digest too, for the same credentials.
+    async fn name_by_digest(&self) {
+        let reader = self.reader();
+        let path = lasting_path(self.preset, &self.mirrored, &self.fields);
+        let Some(path) = path.and_then(|path| reader.locate(&path)) else { return };
+        let mut fields = self.fields.clone();
+        // It describes another digest.
+        fields.remove(FORMER);
+        if reader.credentials.is_none() {
+            set(&mut fields, CACHE_CONTROL, format!("max-age={}, immutable", FOREVER.as_secs()));
+        }
+        let plain = reader.request(&path, MirrorStep::Name, Method::GET, HeaderMap::new());
+        let mirrored = Mirrored { located: path.located, ..self.mirrored.clone() };
+        let step = (mirrored, Arc::new(SameName(fields)) as _);
+        let (target, fields) = (plain.target.clone(), plain.headers.clone());
+        reader.send(plain.for_mirror(path.at, target, step, Method::GET, fields)).await;
+    }
+
+    /// Stores what a hub says about the commit of a file. Returns whether its list is stored.
+    async fn list_commit(&self, reader: OwnReader<'_>) -> bool {
+        let Some((hub, commit)) = self.hub.as_ref().zip(HubRequest::commit_of(&self.fields)) else {
+            return false;
+        };
+        let lessons = &self.mirrors.lessons;
+        // A purge may have removed the list.
+        let purges = self.mirrors.cache.bodies.in_flight.purges();
+        let key = (self.repository(), reader.credentials, commit, purges);
+        let pointer = lessons.once(("pointer", &key, &hub.revision), async {
+            fetch_pointer(reader, hub, commit).await;
+            (true, self.lifetime())
+        });
+        let list = lessons.once(("list", &key), async {
+            let _permit = lessons.fetches.acquire().await;
+            match reader.search(hub, commit, MissingPages::Fetch).await {
+                Err(ReadFailure::TooLong) => {
+                    let url = self.request.logged_url();
+                    tracing::info!(%url, "the repository has too many files to be listed in an outage");
+                    (false, TOO_LONG_LIFETIME)
+                }
+                found => (found.is_ok(), self.lifetime()),
+            }
+        });
+        join(Box::pin(pointer), Box::pin(list)).await.1
+    }
+
+    /// Identifies the repository. Where the preset names none, each URL is one.
+    fn repository(&self) -> (&str, &str, String) {
+        let located = &self.mirrored.located;
+        let of_preset =
+            || self.preset.repository(&located.place.path).unwrap_or(&located.place.path);
+        let name = self
+            .hub
+            .as_ref()
+            .map_or_else(|| of_preset().to_owned(), |hub| hub.repository.api_path());
+        (&self.request.route.settings.path, &located.root, name)
+    }
+}
+
+/// Stores where the branch of a file points. A file by commit may belong to the default branch. But a stored pointer is then left alone,
+/// because the node may have no file of a newer commit.
+async fn fetch_pointer(reader: OwnReader<'_>, file: &HubRequest, commit: &str) {
+    let is_pinned = file.commit().is_some();
+    let revision = if is_pinned { HubRequest::MAIN } else { &file.revision };
+    let branch = HubRequest { revision: revision.to_owned(), ..file.clone() };
+    if reader.commit_of(&branch).await.is_some_and(|known| is_pinned || known == commit) {
+        return;
+    }
+    if let Some(path) =
+        file.repository.pointer_paths(revision).first().and_then(|path| reader.locate(path))
+        && let Some(response) = reader.fetch(&path, MirrorStep::Whole).await
+    {
+        let _ = read_body(response, MAX_OWN_BODY_BYTES, |_| ()).await;
+    }
+}
+
+/// The path by digest for a name that may change. The service has to state the digest itself.
+fn lasting_path(preset: &dyn Preset, mirrored: &Mirrored, fields: &HeaderMap) -> Option<String> {
+    let located = &mirrored.located;
+    let may_move = located.resource.class == Class::Revalidate && !fields.contains_key(WITNESS);
+    let digest: Digest = may_move.then(|| parsed(fields, &DIGEST))??;
+    preset.lasting_path(&located.place.path, &digest)
+}
+
+fn reader<'a>(
+    mirrors: &'a Arc<MirrorService>,
+    client: &'a ProxyRequest,
+    mirrored: &'a Mirrored,
+) -> OwnReader<'a> {
+    let (host, credentials) =
+        (mirrored.located.place.host.as_deref(), mirrored.credentials.as_ref());
+    OwnReader { mirrors, client, host, credentials, source: &StepSource::Cache }
+}
+
+fn path_of(request: &ProxyRequest, mirrored: &Mirrored) -> NodePath {
+    NodePath { at: request.original.path_and_query.clone(), located: mirrored.located.clone() }
+}
+
+impl Origin for SameName {
+    fn send(
+        self: Arc<Self>,
+        _request: &ProxyRequest,
+        _outgoing: request::Parts,
+    ) -> BoxFuture<'_, Result<Response<OriginBody>, OriginError>> {
+        let mut response = Response::new(OriginBody::empty());
+        *response.headers_mut() = self.0.clone();
+        Box::pin(std::future::ready(Ok(response)))
+    }
+}

@@ -1,0 +1,107 @@
+//! Finds out whether the service gives everybody what it has given a login.
+//!
+//! No response to a login is ever stored for others. The node asks again without the login, and that response is stored as it would be
+//! for an anonymous client. Each path needs its own, because a gated model shows everybody its list and its README.
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG};
+use http::{HeaderMap, Method, StatusCode};
+use sha2::{Digest as _, Sha256};
+use straightway_caching::ResponseDirectives;
+use straightway_mirrors::{Class, Form, HubRequest};
+
+use super::{Lesson, MAX_OWN_BODY_BYTES, path_of};
+use crate::cache::response::ProxyResponse;
+use crate::mirror::reader::{NodePath, read_body};
+use crate::reason::served::Served;
+use crate::request::mirrored::{MirrorStep, parsed};
+
+impl Lesson {
+    /// Has the response stored for everybody, if it is public. The first request of a lifetime decides whether the other paths of the
+    /// repository are tried, so a private one costs one refusal.
+    pub(super) async fn is_public(&self) -> bool {
+        let (lessons, form) = (&self.mirrors.lessons, self.mirrored.located.resource.form);
+        let (closed, path) =
+            (("closed", self.repository()), path_of(&self.request, &self.mirrored));
+        // The list of a hub says which files are absent, and no client of a registry expects a 404.
+        let is_useless = form == Form::Blob && self.status.is_client_error()
+            || parsed(&self.fields, &CONTENT_LENGTH) > Some(MAX_OWN_BODY_BYTES);
+        if is_useless || lessons.has_failed(&closed) {
+            return false;
+        }
+        let is_immutable = self.mirrored.located.resource.class == Class::Immutable;
+        if is_immutable && self.is_stored_for_all(&path).await {
+            return true;
+        }
+        let mut is_first = false;
+        let first = async {
+            is_first = true;
+            (self.ask_without_login(&path).await, self.lifetime())
+        };
+        let key = ("open", self.repository(), matches!(form, Form::Document(_)));
+        let is_public = lessons.once(key, Box::pin(first)).await
+            && (is_first
+                || self.is_stored_for_all(&path).await
+                || self.ask_without_login(&path).await);
+        if !is_public {
+            lessons.fail(&closed, self.lifetime());
+        }
+        is_public
+    }
+
+    async fn is_stored_for_all(&self, path: &NodePath) -> bool {
+        let stored = self.reader().anonymous().stored(path, self.mirrored.step.clone()).await;
+        stored.is_some_and(|stored| {
+            let fields = stored.head.headers();
+            self.has_status_of(&stored)
+                && (self.status.is_client_error() || self.has_tag_of(fields))
+                && HubRequest::commit_of(fields) == HubRequest::commit_of(&self.fields)
+        })
+    }
+
+    /// Returns whether the service gives the same kind of answer.
+    async fn ask_without_login(&self, path: &NodePath) -> bool {
+        let (everybody, step) = (self.reader().anonymous(), &self.mirrored.step);
+        let was_stored = everybody.stored(path, step.clone()).await.is_some();
+        let Some(response) = everybody.fetch(path, step.clone()).await else { return false };
+        let fields = response.head.headers();
+        let is_same = self.has_status_of(&response)
+            && response.result.served != Served::Stale
+            && !ResponseDirectives::of(fields, &[]).no_store;
+        let is_html =
+            fields.get(CONTENT_TYPE).is_some_and(|own| own.as_bytes().starts_with(b"text/html"));
+        let may_be_login_page =
+            is_html && response.head.status().is_success() && !self.has_tag_of(fields);
+        if matches!(step, MirrorStep::Name) || !is_same && !may_be_login_page {
+            return is_same;
+        }
+        let bytes = digest_of(response).await;
+        if !may_be_login_page {
+            return bytes.is_some();
+        }
+        // Only its bytes tell an index from a login page, which other users must not get in place of theirs in an outage.
+        let is_index = match self.reader().stored(path, MirrorStep::Whole).await {
+            Some(own) => bytes.is_some() && digest_of(own).await == bytes,
+            None => false,
+        };
+        if !is_index && !was_stored {
+            let request = everybody.request(path, MirrorStep::Whole, Method::GET, HeaderMap::new());
+            self.mirrors.cache.invalidate(request.key()).await;
+        }
+        is_same && is_index
+    }
+
+    fn has_status_of(&self, other: &ProxyResponse) -> bool {
+        let is_confirmed = self.status == StatusCode::NOT_MODIFIED;
+        other.head.status() == if is_confirmed { StatusCode::OK } else { self.status }
+    }
+
+    fn has_tag_of(&self, other: &HeaderMap) -> bool {
+        self.fields.get(ETAG).is_some_and(|own| other.get(ETAG) == Some(own))
+    }
+}
+
+/// Reads a body to its end.
+async fn digest_of(response: ProxyResponse) -> Option<[u8; 32]> {
+    let mut hasher = Sha256::new();
+    read_body(response, MAX_OWN_BODY_BYTES, |bytes| hasher.update(bytes)).await.ok()?;
+    Some(hasher.finalize().into())
+}

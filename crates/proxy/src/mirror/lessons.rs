@@ -1,0 +1,68 @@
+//! [`Lessons`]: the state of the requests that a mirror makes to learn about a repository.
+use std::hash::Hash;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::{OnceCell, Semaphore};
+
+use crate::bounded_table::BoundedTable;
+use crate::shared::background::BackgroundTasks;
+
+/// Results that are remembered. A forgotten one costs a request.
+const MAX_RESULTS: usize = 16 * 1024;
+/// Lists that are fetched at a time, and stored ones that are searched at a time. Each holds a page in memory.
+const MAX_LISTS: usize = 4;
+
+/// Whether an attempt has succeeded, and how long that holds.
+type Attempt = Arc<OnceCell<(bool, Duration)>>;
+
+#[derive(Debug)]
+pub(super) struct Lessons {
+    /// Apart from the cache's tasks, so that a silent service does not crowd out revalidations.
+    pub(super) tasks: BackgroundTasks,
+    pub(super) fetches: Semaphore,
+    pub(super) searches: Semaphore,
+    attempts: Mutex<BoundedTable<Attempt, MAX_RESULTS>>,
+}
+
+impl Default for Lessons {
+    fn default() -> Self {
+        let [fetches, searches] = [MAX_LISTS; 2].map(Semaphore::new);
+        Self { tasks: BackgroundTasks::default(), fetches, searches, attempts: Mutex::default() }
+    }
+}
+
+impl Lessons {
+    /// The result of the attempt with this key that still holds or is under way, or else of this one.
+    pub(super) async fn once(
+        &self,
+        key: impl Hash,
+        attempt: impl Future<Output = (bool, Duration)>,
+    ) -> bool {
+        let current = {
+            let attempts = self.attempts.lock();
+            let holds =
+                |(own, age): &(Attempt, Duration)| own.get().is_none_or(|(_, end)| age < end);
+            let current = attempts.get(&key).filter(holds).map(|(own, _)| own);
+            current.unwrap_or_else(|| {
+                let new = Attempt::default();
+                attempts.insert(&key, new.clone());
+                new
+            })
+        };
+        current.get_or_init(|| attempt).await.0
+    }
+
+    /// Notes a failure, which holds for this time.
+    pub(super) fn fail(&self, key: impl Hash, lifetime: Duration) {
+        self.attempts.lock().insert(key, Arc::new(OnceCell::new_with(Some((false, lifetime)))));
+    }
+
+    pub(super) fn has_failed(&self, key: impl Hash) -> bool {
+        let found = self.attempts.lock().get(key);
+        found.is_some_and(|(own, age)| {
+            own.get().is_some_and(|(is_good, end)| !is_good && age < *end)
+        })
+    }
+}

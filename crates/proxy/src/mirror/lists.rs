@@ -1,0 +1,137 @@
+//! The lists of a hub's commits, and the documents that say where its branches point. All of them are ordinary stored responses.
+use http::header::{AGE, CONTENT_TYPE};
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
+use straightway_mirrors::{HubQuestion, HubRepository, HubRequest, ListError, ListSearch};
+
+use super::reader::{OwnReader, ReadFailure, read_body};
+use crate::cache::response::ProxyResponse;
+use crate::request::mirrored::{MirrorStep, parsed};
+
+/// Longest description of a repository, or list of its branches, that is read.
+const MAX_POINTER_BYTES: usize = 4 << 20;
+
+/// Whether the hub is asked for the pages that are not stored.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum MissingPages {
+    Fetch,
+    Fail,
+}
+
+impl OwnReader<'_> {
+    /// The answer to a request, from the stored list of its commit. That for a listed file is only its head.
+    pub(super) async fn answer_from_list(self, request: &HubRequest) -> Option<Response<String>> {
+        let commit = self.commit_of(request).await?;
+        if request.question == (HubQuestion::Info { has_blobs: false })
+            && let Some(description) = self.description(request, &commit).await
+        {
+            return Some(description);
+        }
+        let _permit = self.mirrors.lessons.searches.acquire().await.ok()?;
+        self.search(request, &commit, MissingPages::Fail).await.ok()
+    }
+
+    /// The commit that the revision of a request stands for.
+    pub(super) async fn commit_of(self, request: &HubRequest) -> Option<String> {
+        match request.commit() {
+            Some(commit) => Some(commit.to_owned()),
+            None => Some(self.pointer(request).await?.1),
+        }
+    }
+
+    /// The newest stored word on where a branch or a tag points: its age in seconds, and the commit.
+    pub(super) async fn pointer(self, request: &HubRequest) -> Option<(u64, String)> {
+        let mut found = Vec::new();
+        for path in request.repository.pointer_paths(&request.revision) {
+            let Some(path) = self.locate(&path) else { continue };
+            for reader in self.and_anonymous() {
+                let Some(response) = reader.stored(&path, MirrorStep::Whole).await else {
+                    continue;
+                };
+                let age: u64 = parsed(response.head.headers(), &AGE).unwrap_or_default();
+                let _permit = self.mirrors.lessons.searches.acquire().await.ok()?;
+                let document = bytes_of(response, MAX_POINTER_BYTES).await.unwrap_or_default();
+                let commit = HubRepository::commit_in(&document, &request.revision);
+                found.extend(commit.map(|(commit, _)| (age, commit)));
+            }
+        }
+        found.into_iter().min_by_key(|(age, _)| *age)
+    }
+
+    /// The hub's own description of a commit, under any of its paths. It has more than the list, such as tags and the model card.
+    async fn description(self, request: &HubRequest, commit: &str) -> Option<Response<String>> {
+        let _permit = self.mirrors.lessons.searches.acquire().await.ok()?;
+        for revision in [&request.revision, commit, HubRequest::MAIN] {
+            for path in request.repository.pointer_paths(revision) {
+                let Some(path) = self.locate(&path) else { continue };
+                let Some(response) = self.known(&path, MirrorStep::Whole).await else { continue };
+                let document = bytes_of(response, MAX_POINTER_BYTES).await.unwrap_or_default();
+                if HubRepository::commit_in(&document, revision) == Some((commit.to_owned(), true))
+                {
+                    let mut response = Response::new(String::from_utf8(document).ok()?);
+                    let json = HeaderValue::from_static("application/json");
+                    response.headers_mut().insert(CONTENT_TYPE, json);
+                    return Some(response);
+                }
+            }
+        }
+        None
+    }
+
+    /// Reads the whole list of a commit. A part of it could not show that a file is absent.
+    pub(super) async fn search(
+        self,
+        request: &HubRequest,
+        commit: &str,
+        missing: MissingPages,
+    ) -> Result<Response<String>, ReadFailure> {
+        let mut search = ListSearch::new(request, commit);
+        let mut next = Some(request.repository.list_path(commit));
+        while let Some(path) = next {
+            if search.room() == 0 {
+                return Err(ReadFailure::TooLong);
+            }
+            let page = self.page(&path, missing).await.ok_or(ReadFailure::Unavailable)?;
+            next = request.repository.next_page(commit, page.head.headers());
+            search.feed(&bytes_of(page, search.room()).await?).map_err(|error| match error {
+                ListError::TooLong => ReadFailure::TooLong,
+                ListError::Malformed => ReadFailure::Unavailable,
+            })?;
+            tokio::task::yield_now().await;
+        }
+        Ok(search.finish())
+    }
+
+    /// The list of a commit never changes, so a stored page is not revalidated.
+    async fn page(self, path: &str, missing: MissingPages) -> Option<ProxyResponse> {
+        let path = self.locate(path)?;
+        match self.known(&path, MirrorStep::Whole).await {
+            None if missing == MissingPages::Fetch => {
+                self.send(self.request(&path, MirrorStep::Whole, Method::GET, HeaderMap::new()))
+                    .await
+            }
+            known => known,
+        }
+    }
+
+    /// Removes this reader's descriptions and lists of a repository from this node, so that none answers in place of a refused one.
+    pub(super) async fn forget(self, repository: &HubRepository) {
+        let Some(path) = self.locate(&repository.api_path()) else { return };
+        let Some(end) = self.key_end(&path, MirrorStep::Whole) else { return };
+        let prefix = &path.located.target.key;
+        for key in self.keys(prefix).await {
+            let rest = key.strip_prefix(prefix).unwrap_or_default();
+            if rest.starts_with(['/', '?', '#']) && rest.ends_with(&end) {
+                self.mirrors.cache.bodies.store.remove(&key).await;
+            }
+        }
+    }
+}
+
+async fn bytes_of(response: ProxyResponse, limit: usize) -> Result<Vec<u8>, ReadFailure> {
+    if response.head.status() != StatusCode::OK {
+        return Err(ReadFailure::Unavailable);
+    }
+    let mut bytes = Vec::new();
+    read_body(response, limit, |piece| bytes.extend_from_slice(piece)).await?;
+    Ok(bytes)
+}

@@ -1,0 +1,94 @@
+//! The hub's `paths-info`, which the list of a commit answers in an outage.
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http::header::{AUTHORIZATION, CONTENT_ENCODING};
+use http_body::Body as _;
+use http_body_util::{BodyExt as _, Full};
+use straightway_mirrors::{HubRequest, Place};
+use tokio::time::timeout;
+
+use super::fields::is_outage;
+use super::reader::OwnReader;
+use super::service::MirrorService;
+use super::steps::StepSource;
+use super::visit::fallback::KNOWN_AFTER;
+use super::visit::known::from_list;
+use crate::cache::response::ProxyResponse;
+use crate::error::ProxyError;
+use crate::request::ProxyRequest;
+use crate::upstream::{OriginError, RequestBody, StatusClass};
+
+/// Longest body that is kept for a second attempt. A longer one is only passed on.
+const MAX_BODY_BYTES: u64 = 256 << 10;
+
+type Answer = Result<ProxyResponse, ProxyError>;
+
+impl MirrorService {
+    /// As [`Self::query`], with the fallbacks of a `GET`.
+    pub(crate) async fn query_or_known(
+        self: &Arc<Self>,
+        request: &Arc<ProxyRequest>,
+        body: RequestBody,
+    ) -> Answer {
+        let is_short = body.size_hint().exact().is_some_and(|len| len <= MAX_BODY_BYTES);
+        if !is_short || request.headers.contains_key(CONTENT_ENCODING) {
+            return self.query(request, body).await;
+        }
+        let body = timeout(request.route.settings.response_timeout, body.collect()).await;
+        let body = body.map_err(|late| OriginError::Request(late.into()))?;
+        let body = body.map_err(OriginError::Request)?.to_bytes();
+        let answer = self.query_in_time(request, &body).await?;
+        if StatusClass::of(answer.head.status()) != StatusClass::Denied
+            || !request.headers.contains_key(AUTHORIZATION)
+        {
+            return Ok(answer);
+        }
+        let (mut fields, uri) =
+            (request.headers.clone(), request.original.path_and_query.clone().into());
+        fields.remove(AUTHORIZATION);
+        let (route, host, client) =
+            (request.route.clone(), request.client_url().0, request.client.clone());
+        let anonymous =
+            Arc::new(ProxyRequest::new(route, host, request.method.clone(), uri, fields, client));
+        let public = self.query_in_time(&anonymous, &body).await.ok();
+        Ok(public.filter(|public| public.head.status().is_success()).unwrap_or(answer))
+    }
+
+    async fn query_in_time(self: &Arc<Self>, request: &Arc<ProxyRequest>, body: &Bytes) -> Answer {
+        let sent = Full::new(body.clone()).map_err(|never| match never {}).boxed_unsync();
+        let late = async {
+            tokio::time::sleep(KNOWN_AFTER).await;
+            self.known_paths(request, body).await
+        };
+        let answer = tokio::select! {
+            biased;
+            answer = self.query(request, sent) => answer,
+            Some(known) = late => return Ok(known),
+        };
+        if answer.as_ref().is_ok_and(|response| !is_outage(response.head.status())) {
+            return answer;
+        }
+        self.known_paths(request, body).await.map_or(answer, Ok)
+    }
+
+    async fn known_paths(
+        self: &Arc<Self>,
+        client: &ProxyRequest,
+        body: &[u8],
+    ) -> Option<ProxyResponse> {
+        let path =
+            client.original.path_and_query.path().strip_prefix(&client.route.settings.path)?;
+        let place = Place { host: None, path: path.to_owned(), query: None };
+        let asked = HubRequest::of(client.preset()?, &place)?.with_body(body)?;
+        let credentials = client.headers.get(AUTHORIZATION);
+        let reader = OwnReader {
+            mirrors: self,
+            client,
+            host: None,
+            credentials,
+            source: &StepSource::Cache,
+        };
+        Some(from_list(client, reader.answer_from_list(&asked).await?))
+    }
+}

@@ -1,0 +1,149 @@
+//! [`OwnReader`]: the node's requests for other paths than the client has named, with the client's credentials or with none.
+use std::sync::Arc;
+
+use futures_util::StreamExt as _;
+use http::header::{CACHE_CONTROL, CONTENT_LENGTH, VIA};
+use http::uri::PathAndQuery;
+use http::{HeaderMap, HeaderValue, Method};
+
+use super::fields::{is_outage, stale_seconds};
+use super::keys;
+use super::service::MirrorService;
+use super::steps::StepSource;
+use crate::cache::response::ProxyResponse;
+use crate::request::ProxyRequest;
+use crate::request::mirrored::{MirrorStep, Mirrored, parsed};
+use crate::route::{Located, Routed};
+
+/// Most keys that are looked at below one path.
+const MAX_KEYS: usize = 4096;
+
+/// Its requests have the keys that those of a client with the same credentials would have. So it finds only what that client may read.
+#[derive(Clone, Copy)]
+pub(super) struct OwnReader<'a> {
+    pub(super) mirrors: &'a Arc<MirrorService>,
+    pub(super) client: &'a ProxyRequest,
+    /// The host that the client has named in place of the origin.
+    pub(super) host: Option<&'a str>,
+    pub(super) credentials: Option<&'a HeaderValue>,
+    pub(super) source: &'a StepSource,
+}
+
+/// A resource with its path at this node.
+#[derive(Clone)]
+pub(super) struct NodePath {
+    pub(super) at: PathAndQuery,
+    pub(super) located: Arc<Located>,
+}
+
+/// Why a body was not read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ReadFailure {
+    TooLong,
+    Unavailable,
+}
+
+impl OwnReader<'_> {
+    pub(super) fn anonymous(self) -> Self {
+        Self { credentials: None, ..self }
+    }
+
+    /// This reader, and then the anonymous one, whose responses serve everybody.
+    pub(super) fn and_anonymous(self) -> Vec<Self> {
+        [self].into_iter().chain(self.credentials.map(|_| self.anonymous())).collect()
+    }
+
+    /// What a path below the mirror's stands for.
+    pub(super) fn locate(self, path: &str) -> Option<NodePath> {
+        let (route, preset) = (&self.client.route, self.client.preset()?);
+        let path = self.host.map_or_else(|| path.to_owned(), |host| preset.path_on(host, path));
+        let at: PathAndQuery = format!("{}{path}", route.settings.path).parse().ok()?;
+        let Routed::Cached(located) = route.locate(&at.clone().into(), "") else { return None };
+        (located.place.host.as_deref() == self.host)
+            .then(|| NodePath { at, located: located.into() })
+    }
+
+    /// A request whose bytes this thread may read.
+    pub(super) fn request(
+        self,
+        path: &NodePath,
+        step: MirrorStep,
+        method: Method,
+        fields: HeaderMap,
+    ) -> ProxyRequest {
+        let (located, credentials) = (path.located.clone(), self.credentials.cloned());
+        let mirrored = Mirrored { located, step, credentials, listed: Arc::default() };
+        let mut request =
+            keys::request(self.mirrors, self.client, path.at.clone(), mirrored, method, fields);
+        // It begins at this member, and may go to the one that has sent the client's request.
+        request.headers.remove(VIA);
+        (request.client.is_member, request.client.takes_mapped) = (false, false);
+        request
+    }
+
+    /// `None`: the service fails.
+    pub(super) async fn send(self, request: ProxyRequest) -> Option<ProxyResponse> {
+        let getting = self.source.clone().get(self.mirrors.cache.clone(), Arc::new(request));
+        Box::pin(getting).await.ok().filter(|response| !is_outage(response.head.status()))
+    }
+
+    /// Asks the service, also if a fresh response is stored.
+    pub(super) async fn fetch(self, path: &NodePath, step: MirrorStep) -> Option<ProxyResponse> {
+        let fields = [(CACHE_CONTROL, HeaderValue::from_static("no-cache"))].into_iter().collect();
+        self.send(self.request(path, step, Method::GET, fields)).await
+    }
+
+    /// The stored response, if it may stand in for the service.
+    pub(super) async fn stored(self, path: &NodePath, step: MirrorStep) -> Option<ProxyResponse> {
+        self.stored_for(self.request(path, step, Method::GET, HeaderMap::new())).await
+    }
+
+    /// As [`Self::stored`], for any request.
+    pub(super) async fn stored_for(self, mut request: ProxyRequest) -> Option<ProxyResponse> {
+        let directives = format!("only-if-cached, max-stale={}", stale_seconds(request.policy()));
+        request.headers.insert(CACHE_CONTROL, directives.try_into().ok()?);
+        self.send(request).await
+    }
+
+    /// The successful response that is stored for this reader, or else for everybody.
+    pub(super) async fn known(self, path: &NodePath, step: MirrorStep) -> Option<ProxyResponse> {
+        for reader in self.and_anonymous() {
+            let stored = reader.stored(path, step.clone()).await;
+            if stored.as_ref().is_some_and(|response| response.head.status().is_success()) {
+                return stored;
+            }
+        }
+        None
+    }
+
+    /// What follows the URL in the keys of this reader's responses of the same kind, from the `#` on.
+    pub(super) fn key_end(self, path: &NodePath, step: MirrorStep) -> Option<String> {
+        let request = self.request(path, step, Method::GET, HeaderMap::new());
+        request.key().rfind('#').map(|at| request.key()[at..].to_owned())
+    }
+
+    /// The first keys on this node that begin with `prefix`.
+    pub(super) async fn keys(self, prefix: &str) -> Vec<String> {
+        self.mirrors.cache.bodies.store.sorted_keys(prefix, MAX_KEYS).await
+    }
+}
+
+/// Gives the bytes of a response to `take`, unless there are more than `limit`.
+pub(super) async fn read_body(
+    response: ProxyResponse,
+    limit: usize,
+    mut take: impl FnMut(&[u8]),
+) -> Result<(), ReadFailure> {
+    if parsed(response.head.headers(), &CONTENT_LENGTH) > Some(limit) {
+        return Err(ReadFailure::TooLong);
+    }
+    let (Some(mut body), mut left) = (response.body.into_delivery(), limit) else { return Ok(()) };
+    while let Some(bytes) = body.next().await {
+        let bytes = bytes.map_err(|_| ReadFailure::Unavailable)?;
+        left = left.checked_sub(bytes.len()).ok_or(ReadFailure::TooLong)?;
+        take(&bytes);
+        // A long body must not hold up the thread's other clients.
+        tokio::task::coop::consume_budget().await;
+    }
+    Ok(())
+}

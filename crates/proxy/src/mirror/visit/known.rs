@@ -1,0 +1,243 @@
+//! Answers a client from the stored responses for other URLs, while the service fails.
+//!
+//! Only responses that the client could have asked for itself are read. A list never opens a body, because a gated model shows its list
+//! to all clients. That takes a name, for the same file in any revision.
+use std::collections::BTreeSet;
+
+use http::header::{AGE, CACHE_CONTROL, ETAG};
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
+use straightway_caching::CacheStatus;
+use straightway_mirrors::{Form, HubQuestion, HubRequest, Place};
+
+use super::{Visit, as_client, joined, opens, set_body};
+use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
+use crate::mirror::former;
+use crate::mirror::reader::{NodePath, OwnReader};
+use crate::reason::Reason;
+use crate::reason::served::Served;
+use crate::request::ProxyRequest;
+use crate::request::mirrored::{BodyName, MirrorStep, parsed};
+
+/// Most revisions in which a file is looked for, and most names that are tried as a proof of access.
+const MAX_TRIES: usize = 32;
+
+impl Visit<'_> {
+    /// `None`: the node does not know the answer.
+    pub(super) async fn known(&self) -> Option<ProxyResponse> {
+        let hub = self.hub_request();
+        let response = match self.own.located.resource.form {
+            Form::Document(_) => {
+                from_list(self.client, self.reader().answer_from_list(&hub?).await?)
+            }
+            Form::File | Form::Blob => Box::pin(self.known_file(hub)).await?,
+        };
+        Some(self.standing_in(response))
+    }
+
+    /// The file in the commit that its branch has moved to since the stale response with these fields. Otherwise the client would mix
+    /// the files of two commits.
+    pub(super) async fn newer_than(&self, stale: &HeaderMap) -> Option<ProxyResponse> {
+        let (hub, former) = (self.hub_request()?, HubRequest::commit_of(stale)?);
+        let (age, commit) = self.reader().pointer(&hub).await?;
+        if commit == former || Some(age) >= parsed(stale, &AGE) {
+            return None;
+        }
+        let (stored, pinned) =
+            (self.stored_files(&hub).await, HubRequest { revision: commit, ..hub });
+        let named = self.name_in_commit(&pinned, &stored).await.ok()?;
+        let paths = self.in_revisions(&pinned, pinned.commit(), &stored);
+        // Also for `HEAD`, because the stale file is better than a name without bytes.
+        let response = self.stored_body(named, &paths).await?;
+        Some(self.standing_in(response))
+    }
+
+    fn standing_in(&self, mut response: ProxyResponse) -> ProxyResponse {
+        response.restate(Served::Stale, Reason::OriginError);
+        // The lifetime of another URL does not hold for this one.
+        let directives =
+            if self.own.credentials.is_some() { "private, no-cache" } else { "no-cache" };
+        response.head.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static(directives));
+        response
+    }
+
+    fn reader(&self) -> OwnReader<'_> {
+        let (host, credentials) =
+            (self.own.located.place.host.as_deref(), self.own.credentials.as_ref());
+        OwnReader {
+            mirrors: self.mirrors,
+            client: self.client,
+            host,
+            credentials,
+            source: &self.source,
+        }
+    }
+
+    /// With the commit that a `HEAD` has bound the download to.
+    fn hub_request(&self) -> Option<HubRequest> {
+        let (preset, place) = (self.client.preset()?, &self.own.located.place);
+        let bound = preset.bound_path(&as_client(self.client, ""));
+        let bound = bound.map(|path| Place { path, ..place.clone() });
+        bound
+            .and_then(|bound| HubRequest::of(preset, &bound))
+            .or_else(|| HubRequest::of(preset, place))
+    }
+
+    async fn known_file(&self, hub: Option<HubRequest>) -> Option<ProxyResponse> {
+        let (at, located) = (self.client.original.path_and_query.clone(), self.own.located.clone());
+        let own = NodePath { at, located };
+        let mut paths = vec![own.clone()];
+        let mut named = self.reader().known(&own, MirrorStep::Name).await;
+        if let Some(hub) = hub {
+            let stored = self.stored_files(&hub).await;
+            if named.is_none() {
+                let commit = self.reader().commit_of(&hub).await?;
+                let pinned = HubRequest { revision: commit, ..hub.clone() };
+                match self.name_in_commit(&pinned, &stored).await {
+                    Ok(found) => named = Some(found),
+                    Err(listed) => return self.without_name(&pinned, listed?, &stored).await,
+                }
+            }
+            let commit = HubRequest::commit_of(named.as_ref()?.head.headers());
+            paths.extend(self.in_revisions(&hub, commit, &stored));
+        }
+        if self.client.method == Method::HEAD {
+            return self.by_name(named?).await.ok();
+        }
+        self.stored_body(named?, &paths).await
+    }
+
+    /// The name of a file in a commit, or in another revision that has the same bytes. The error is what the list says about the file.
+    async fn name_in_commit(
+        &self,
+        pinned: &HubRequest,
+        stored: &[String],
+    ) -> Result<ProxyResponse, Option<Response<String>>> {
+        let reader = self.reader();
+        let paths = self.in_revisions(pinned, pinned.commit(), stored);
+        let (in_commit, others) = paths.split_first().ok_or(None)?;
+        if let Some(named) = reader.known(in_commit, MirrorStep::Name).await {
+            return Ok(named);
+        }
+        let listed = reader.answer_from_list(pinned).await.ok_or(None)?;
+        let Some(tag) = listed.headers().get(ETAG) else { return Err(Some(listed)) };
+        for path in others {
+            let Some(mut named) = reader.known(path, MirrorStep::Name).await else { continue };
+            let fields = named.head.headers_mut();
+            if let Some(former) = former::restored(fields).filter(|own| own.get(ETAG) == Some(tag))
+            {
+                *fields = former;
+            }
+            if fields.get(ETAG) == Some(tag) {
+                HubRequest::set_commit(fields, &pinned.revision);
+                return Ok(named);
+            }
+        }
+        Err(Some(listed))
+    }
+
+    /// The list says that a file is absent. It also has the head of one, for a client that has been given another file of the repository.
+    async fn without_name(
+        &self,
+        pinned: &HubRequest,
+        listed: Response<String>,
+        stored: &[String],
+    ) -> Option<ProxyResponse> {
+        if listed.status() == StatusCode::NOT_FOUND {
+            return Some(from_list(self.client, listed));
+        }
+        if self.client.method != Method::HEAD {
+            return None;
+        }
+        let (reader, files) = (self.reader(), pinned.repository.files_path());
+        for file in stored.iter().take(MAX_TRIES) {
+            let Some(path) = reader.locate(&format!("{files}{file}")) else { continue };
+            if reader.known(&path, MirrorStep::Name).await.is_some() {
+                return Some(from_list(self.client, listed));
+            }
+        }
+        None
+    }
+
+    /// `REVISION/FILE` of the names that this node has for the client in a repository.
+    async fn stored_files(&self, hub: &HubRequest) -> Vec<String> {
+        const ANY: &str = "revision/file";
+        let reader = self.reader();
+        let Some(path) = reader.locate(&(hub.repository.files_path() + ANY)) else {
+            return Vec::new();
+        };
+        let Some(prefix) = path.located.target.key.strip_suffix(ANY) else { return Vec::new() };
+        let readers = reader.and_anonymous().into_iter();
+        let ends: Vec<_> = readers.filter_map(|one| one.key_end(&path, MirrorStep::Name)).collect();
+        let file = |key: &String| {
+            let rest = key.strip_prefix(prefix)?;
+            ends.iter().find_map(|end| rest.strip_suffix(end)).map(str::to_owned)
+        };
+        reader.keys(prefix).await.iter().filter_map(file).collect()
+    }
+
+    /// The paths of a file in its commit, and then in other revisions. The default branch is always tried, because its names may lie on
+    /// other members.
+    fn in_revisions(
+        &self,
+        hub: &HubRequest,
+        commit: Option<&str>,
+        stored: &[String],
+    ) -> Vec<NodePath> {
+        let HubQuestion::File(file) = &hub.question else { return Vec::new() };
+        let revisions = stored.iter().filter_map(|own| Some(own.split_once('/')?.0));
+        let others: BTreeSet<_> =
+            revisions.filter(|own| Some(*own) != commit && *own != HubRequest::MAIN).collect();
+        let revisions = commit.into_iter().chain([HubRequest::MAIN]).chain(others).take(MAX_TRIES);
+        let files = hub.repository.files_path();
+        revisions.filter_map(|own| self.reader().locate(&format!("{files}{own}/{file}"))).collect()
+    }
+
+    /// The bytes of a name. Those without a SHA-256 lie under the path that has fetched them.
+    async fn stored_body(&self, named: ProxyResponse, paths: &[NodePath]) -> Option<ProxyResponse> {
+        let reader = self.reader();
+        let request = |reader: OwnReader<'_>, path, step: MirrorStep| {
+            let fields = self.selection(&step);
+            let mut request = reader.request(path, step, self.client.method.clone(), fields);
+            request.client.takes_mapped = self.client.client.takes_mapped;
+            request
+        };
+        let is_bytes =
+            |body: &ProxyResponse| matches!(body.head.status().as_u16(), 200 | 206 | 304 | 416);
+        let Some(name) = BodyName::of(named.head.headers()) else {
+            let whole = request(reader.anonymous(), paths.first()?, MirrorStep::Whole);
+            return reader.stored_for(whole).await.filter(is_bytes);
+        };
+        if !self.expects(&name) {
+            return None;
+        }
+        let mut tried = BTreeSet::new();
+        // A tag without a digest means something only at its own URL.
+        let count = if name.digest.is_some() { paths.len() } else { 1 };
+        for path in paths.iter().take(count) {
+            let request = request(reader, path, MirrorStep::Body(name.clone()));
+            if tried.insert(request.key().to_owned())
+                && let Some(body) = reader.stored_for(request).await
+                && is_bytes(&body)
+                && opens(&named, &body)
+            {
+                return Some(joined(named, body));
+            }
+        }
+        None
+    }
+}
+
+/// The client's response for an answer of the list.
+pub(in crate::mirror) fn from_list(
+    request: &ProxyRequest,
+    answer: Response<String>,
+) -> ProxyResponse {
+    let (head, text) = answer.into_parts();
+    let result = CacheResult::new(CacheStatus::hit(0), Served::Stale, Reason::OriginError);
+    let mut response =
+        ProxyResponse::new(request, Response::from_parts(head, ()), ProxyBody::Empty, result);
+    if !text.is_empty() {
+        set_body(request, &mut response, text);
+    }
+    response
+}

@@ -1,0 +1,113 @@
+//! A mirror finds out what is public, although its clients bring logins.
+use straightway_testing::wait_until;
+
+use super::node::{ALWAYS_ASKS, Mirror, login};
+use crate::origins::kinds::Kind;
+use crate::origins::service::{ANN, BOB, EVE, Service};
+use crate::origins::{Origin, Reply};
+
+#[test]
+fn what_one_login_has_fetched_of_a_public_service_serves_everybody_in_an_outage() {
+    use Kind::{Crates, Docker, GitHub, Go, HuggingFace, HuggingFaceGit, Maven, Npm, PyPiOneHost};
+    for kind in [HuggingFace, HuggingFaceGit, Docker, Npm, PyPiOneHost, Crates, Go, Maven, GitHub] {
+        let service = Service::start(kind, b"file");
+        let (mirror, path) = (Mirror::of(&service), service.path(0));
+        mirror.check(&path, &[&login(ANN)], b"file");
+        wait_until("the name for everybody and the body are stored", || {
+            let keys = mirror.keys();
+            let has_body =
+                keys.iter().any(|key| key.contains("#body-") || key.contains("#sha256:"));
+            has_body && keys.iter().any(|key| key.ends_with("#name"))
+        });
+        service.state().outage = Some(429);
+        for fields in [&[][..], &[login(BOB).as_str()]] {
+            mirror.check(&path, fields, b"file");
+        }
+        assert_eq!(service.downloads(), ["whole"], "{kind:?}");
+        if kind == Go {
+            for status in [401, 503] {
+                service.state().outage = Some(status);
+                assert_eq!(mirror.get(&path, &[]).status, status, "after a refusal");
+            }
+        }
+    }
+}
+
+#[test]
+fn an_index_is_stored_for_everybody_as_the_service_shows_it_without_a_login() {
+    let service = Service::start(Kind::Go, b"zip");
+    service.origin.decides(service.kind.index(), |asked| match asked.field("authorization") {
+        Some(ANN) => Reply::ok("v1 v2-private"),
+        Some(_) => Reply::status(503),
+        None => Reply::ok("v1"),
+    });
+    let mirror = Mirror::of(&service);
+    assert_eq!(mirror.text(&service.index(), &[&login(ANN)]), "v1 v2-private");
+    wait_until("both are stored", || mirror.keys().len() == 2);
+    assert_eq!(mirror.text(&service.index(), &[&login(BOB)]), "v1");
+    assert_eq!(mirror.text(&service.index(), &[&login(ANN)]), "v1 v2-private");
+}
+
+#[test]
+fn a_private_repository_is_asked_once_without_the_login() {
+    let service = Service::private(Kind::HuggingFace, b"0");
+    service.publish(b"1");
+    let mirror = Mirror::with(&service, "ttl = '1h'\n");
+    for release in 0..2 {
+        mirror.text(&service.path(release), &[&login(ANN)]);
+        // The list is asked for after the question whether the repository is public.
+        let list = format!("/api/models/org/demo/tree/{release:040}?recursive=true&expand=false");
+        service.origin.wait_for(&list, |asked| !asked.is_empty());
+    }
+    assert_eq!(
+        service
+            .origin
+            .count(|asked| asked.method == "HEAD" && asked.field("authorization").is_none()),
+        1
+    );
+}
+
+#[test]
+fn a_refused_login_gets_what_is_public_and_else_its_refusal() {
+    let origin = Origin::answering(|asked| match asked.field("authorization") {
+        Some(EVE) => Reply::status(401),
+        None if asked.target.starts_with("/token") => Reply::ok(r#"{"token":"t"}"#),
+        None if asked.target.starts_with("/v2/") => {
+            let host = asked.field("host").unwrap();
+            Reply::status(401)
+                .with(format!("www-authenticate: Bearer realm=\"http://{host}/token\""))
+        }
+        _ if asked.target.contains("hidden") => Reply::status(404),
+        None if asked.target.contains("closed") => {
+            Reply::ok("log in").with("content-type: text/html")
+        }
+        _ => Reply::ok("[]").with("etag: \"1\""),
+    });
+    let route = |kind| format!("[[route]]\nmirror = '{kind}'\norigin = '{}'\n", origin.url());
+    let mirror =
+        Mirror::start(&["docker", "go", "huggingface"].map(route).concat(), &["--size", "64MiB"]);
+    for (target, status) in [
+        ("/v2/org/open/manifests/1", 200),
+        ("/go/open/@v/list", 200),
+        ("/go/open/@v/v1.0.0.zip", 200),
+        ("/v2/org/hidden/manifests/1", 401),
+        ("/go/hidden/@v/list", 401),
+        ("/go/closed/@v/v1.0.0.zip", 401),
+    ] {
+        assert_eq!(mirror.get(target, &[&login(EVE)]).status, status, "{target}");
+    }
+    let target = "/huggingface/api/models/org/open/paths-info/main";
+    let info =
+        mirror.node.client().request("POST", target, &[("authorization", EVE)], Some(b"paths=a"));
+    assert_eq!(info.unwrap().status, 200);
+}
+
+#[test]
+fn a_404_without_a_login_does_not_hide_an_image_from_a_login_in_an_outage() {
+    let service = Service::start(Kind::Docker, b"layer");
+    let (mirror, tag) = (Mirror::with(&service, ALWAYS_ASKS), "/v2/org/hidden/manifests/1");
+    assert_eq!(mirror.get(tag, &[]).status, 404);
+    wait_until("the 404 is stored", || !mirror.keys().is_empty());
+    service.state().outage = Some(503);
+    assert_eq!(mirror.get(tag, &[&login(ANN)]).status, 503);
+}
