@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
-use straightway_cache::{Object, Version};
+use straightway_cache::Object;
 use straightway_caching::Stored;
 
 use crate::store::variants::{VARIANTS, VariantList};
@@ -46,8 +46,8 @@ pub(crate) enum DecodedAttributes {
     Alias(Arc<str>),
 }
 
-/// A cached description, by the version of the object.
-type Recent = Option<(Version, DecodedAttributes)>;
+/// Attributes and their description. The version of an object only chooses the slot, because two caches can have the same version.
+type Recent = Option<(Bytes, DecodedAttributes)>;
 
 thread_local! {
     static RECENT: RefCell<Box<[Recent]>> = RefCell::new((0..SLOTS).map(|_| None).collect());
@@ -60,18 +60,19 @@ pub fn is_response(attributes: &[u8]) -> bool {
 
 /// Reads the attributes of an object. `None`: it is no response of an origin.
 pub(crate) fn describe(object: &Object) -> Option<DecodedAttributes> {
-    let version = object.version();
+    let (version, attributes) = (object.version(), object.attributes());
     let mut hasher = std::hash::DefaultHasher::new();
     version.hash(&mut hasher);
     let slot = usize::try_from(hasher.finish() % SLOTS as u64).unwrap_or_default();
     RECENT.with_borrow_mut(|recent| {
         if let Some((known, described)) = &recent[slot]
-            && *known == version
+            && (std::ptr::eq::<[u8]>(&raw const **known, &raw const **attributes)
+                || known == attributes)
         {
             return Some(described.clone());
         }
-        let described = decode(object.attributes().clone())?;
-        recent[slot] = Some((version, described.clone()));
+        let described = decode(attributes.clone())?;
+        recent[slot] = Some((attributes.clone(), described.clone()));
         Some(described)
     })
 }
