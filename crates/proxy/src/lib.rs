@@ -30,6 +30,7 @@ pub use cache::hot::{HotHit, url_hash};
 pub use cache::response::{CacheResult, ProxyBody, ProxyResponse, StoredBody};
 pub use error::ProxyError;
 pub use mirror::lfs::ReadOnlyClient;
+pub use origin::membership::Membership;
 pub use origin::peers::FROM_MEMBER;
 pub use proxy::Proxy;
 pub use reason::Reason;

@@ -12,7 +12,6 @@ use http::request::Parts;
 use http::{Extensions, HeaderMap, HeaderName, HeaderValue, Uri};
 use straightway_cache::{Object, Purge};
 use straightway_caching::Forward;
-use straightway_cluster::Cluster;
 use straightway_mirrors::GitPost;
 
 use crate::body::service::BodyService;
@@ -27,6 +26,7 @@ use crate::mirror::service::MirrorService;
 use crate::mirror::steps::StepSource;
 use crate::mirror::visit::answer_without_origin;
 use crate::mirror::xet::service::{XetService, xet_request};
+use crate::origin::membership::Membership;
 use crate::origin::peers::Peers;
 use crate::origin::service::OriginService;
 use crate::request::ProxyRequest;
@@ -51,7 +51,7 @@ impl Proxy {
         routes: Routes,
         store: ResponseStore,
         clients: Vec<OriginClient>,
-        cluster: Option<Cluster>,
+        cluster: Option<Arc<dyn Membership>>,
     ) -> Self {
         warn_of_limits(&routes, &store);
         let bodies = BodyService::new(OriginService::new(clients, cluster), store);

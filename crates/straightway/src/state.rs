@@ -132,7 +132,8 @@ impl NodeState {
             let first = OriginClient::new(tls.clone());
             let others = (1..self.shards.len()).map(|_| first.another()).collect::<Vec<_>>();
             let clients = std::iter::once(first).chain(others).collect();
-            let (store, cluster) = (self.storage.responses().clone(), self.cluster.clone());
+            let store = self.storage.responses().clone();
+            let cluster = self.cluster.clone().map(|cluster| Arc::new(cluster) as _);
             Arc::new(Proxy::new(Routes::default(), store, clients, cluster))
         });
         origins.set_routes(routes, tls);

@@ -9,11 +9,12 @@ use std::time::Duration;
 
 use http::uri::{Authority, Scheme};
 use http::{HeaderMap, HeaderName, HeaderValue, Uri};
+use straightway_cluster::ClusterError;
 use straightway_cluster::catalogue::{Member, Scope};
-use straightway_cluster::{Cluster, ClusterError};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
+use super::membership::Membership;
 use crate::redact::redacted;
 use crate::route::Route;
 use crate::route::{OriginAddress, RouteSettings};
@@ -40,15 +41,15 @@ const REMOVAL_PAUSE: Duration = Duration::from_secs(5);
 /// The cluster, as far as responses of origins are concerned.
 #[derive(Debug)]
 pub(crate) struct Peers {
-    cluster: Cluster,
+    cluster: Arc<dyn Membership>,
     /// The last purge that was applied here.
     purged: AtomicU64,
     removals: Arc<Semaphore>,
 }
 
 impl Peers {
-    pub(crate) fn new(cluster: Cluster) -> Self {
-        let purged = AtomicU64::new(cluster.catalogue().applied().index);
+    pub(crate) fn new(cluster: Arc<dyn Membership>) -> Self {
+        let purged = AtomicU64::new(cluster.applied());
         let removals = Arc::new(Semaphore::new(MAX_REMOVALS));
         Self { cluster, purged, removals }
     }
@@ -130,7 +131,7 @@ impl Peers {
         };
         let (cluster, key) = (self.cluster.clone(), key.to_owned());
         let removal = tokio::spawn(async move {
-            remove(&cluster, scope, &key).await;
+            remove(&*cluster, scope, &key).await;
             drop(place);
         });
         if timeout(REMOVAL_TIMEOUT, removal).await.is_err() {
@@ -140,7 +141,7 @@ impl Peers {
 
     /// The header for a response to another member. Must be called before the response is looked up.
     pub(crate) fn applied(&self) -> (HeaderName, HeaderValue) {
-        (APPLIED, self.cluster.catalogue().applied().index.into())
+        (APPLIED, self.cluster.applied().into())
     }
 
     /// Removes the headers for members from a member's response. Returns whether the response may have been purged since.
@@ -152,10 +153,10 @@ impl Peers {
 }
 
 /// Purges a key, however long it takes until there is a leader.
-async fn remove(cluster: &Cluster, scope: Scope, key: &str) {
+async fn remove(cluster: &dyn Membership, scope: Scope, key: &str) {
     loop {
         match cluster.purge(scope, key).await {
-            Ok(_) | Err(ClusterError::Stopped { .. }) => return,
+            Ok(()) | Err(ClusterError::Stopped { .. }) => return,
             Err(error) => tracing::debug!(key, %error, "an outdated response was not removed"),
         }
         sleep(REMOVAL_PAUSE).await;

@@ -3,8 +3,8 @@ use std::sync::Arc;
 
 use http::Request;
 use http_body::Body as _;
-use straightway_cluster::Cluster;
 
+use super::membership::Membership;
 use super::peers::Peers;
 use super::response::OriginResponse;
 use crate::request::ProxyRequest;
@@ -34,7 +34,7 @@ pub(crate) enum Via {
 }
 
 impl OriginService {
-    pub(crate) fn new(clients: Vec<OriginClient>, cluster: Option<Cluster>) -> Self {
+    pub(crate) fn new(clients: Vec<OriginClient>, cluster: Option<Arc<dyn Membership>>) -> Self {
         Self { clients: clients.into(), members: cluster.map(Peers::new) }
     }
 

@@ -1,0 +1,55 @@
+//! [`Membership`]: all that the proxy asks of a cluster. The model test answers it without Raft, a network or a real clock.
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use straightway_cluster::catalogue::{Member, Scope};
+use straightway_cluster::{Cluster, ClusterError};
+
+/// One member's view of its cluster.
+pub trait Membership: std::fmt::Debug + Send + Sync {
+    /// The index of the last entry of the log that this member has applied.
+    fn applied(&self) -> u64;
+    /// See [`Cluster::may_serve`].
+    fn may_serve(&self) -> bool;
+    /// See [`Cluster::ready`].
+    fn ready(&self, timeout: Duration) -> BoxFuture<'_, bool>;
+    /// See [`Cluster::keeper`].
+    fn keeper(&self, key: &str) -> Option<Arc<Member>>;
+    /// The text by which another member recognises this one. `None`: they are not connected.
+    fn proof_for(&self, member: u64) -> Option<String>;
+    /// See [`Cluster::others_may_keep`].
+    fn others_may_keep<'a>(&'a self, key: &'a str) -> BoxFuture<'a, bool>;
+    /// See [`Cluster::purge`].
+    fn purge<'a>(&'a self, scope: Scope, key: &'a str) -> BoxFuture<'a, Result<(), ClusterError>>;
+}
+
+impl Membership for Cluster {
+    fn applied(&self) -> u64 {
+        self.catalogue().applied().index
+    }
+
+    fn may_serve(&self) -> bool {
+        Self::may_serve(self)
+    }
+
+    fn ready(&self, timeout: Duration) -> BoxFuture<'_, bool> {
+        Box::pin(Self::ready(self, timeout))
+    }
+
+    fn keeper(&self, key: &str) -> Option<Arc<Member>> {
+        Self::keeper(self, key)
+    }
+
+    fn proof_for(&self, member: u64) -> Option<String> {
+        Self::proof_for(self, member)
+    }
+
+    fn others_may_keep<'a>(&'a self, key: &'a str) -> BoxFuture<'a, bool> {
+        Box::pin(Self::others_may_keep(self, key))
+    }
+
+    fn purge<'a>(&'a self, scope: Scope, key: &'a str) -> BoxFuture<'a, Result<(), ClusterError>> {
+        Box::pin(async move { Self::purge(self, scope, key).await.map(drop) })
+    }
+}
