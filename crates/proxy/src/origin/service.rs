@@ -176,5 +176,10 @@ async fn ask_owner(
     };
     let failed = |error: &OriginError| tracing::debug!(key, %error, "the member that owns a response failed; asking the origin");
     let mut response = sent.inspect_err(failed).ok()?;
-    (!members.may_be_purged(response.headers_mut())).then_some((response, owner))
+    if members.may_be_purged(response.headers_mut()) {
+        // The owner may have asked the origin for this client, who may then get another client's response.
+        request.own_fields.note_cookies(response.headers());
+        return None;
+    }
+    Some((response, owner))
 }
