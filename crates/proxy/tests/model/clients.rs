@@ -12,6 +12,7 @@ use straightway_proxy::{
 };
 use tokio::sync::watch;
 
+use crate::cluster::log::Log;
 use crate::content::Content;
 use crate::history::{History, NEVER, Recorder, State, Visit};
 use crate::scenario::{Client, Condition, Pace, Resource, Vary, Wants};
@@ -27,6 +28,8 @@ pub(crate) struct Node {
     pub(crate) route: Arc<Route>,
     pub(crate) cache: RawDiskCache,
     pub(crate) store: ResponseStore,
+    /// The log of its cluster.
+    pub(crate) log: Option<Arc<Log>>,
     /// The path of the resource. A purge by prefix takes all in its folder.
     pub(crate) uri: Uri,
     /// Without it, all clients ask for `uri`.
@@ -114,7 +117,9 @@ impl Node {
         };
         let mut has_succeeded = true;
         for what in std::iter::once(what).chain(forms) {
-            if is_soft {
+            if let Some(log) = &self.log {
+                log.purge(what, is_soft).await;
+            } else if is_soft {
                 has_succeeded &= self.store.purge_softly(&what).await.is_ok();
                 self.proxy.after_soft_purge(&what);
             } else {

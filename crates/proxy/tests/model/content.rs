@@ -14,9 +14,13 @@ const STRIDE: usize = 4099;
 /// The first day of 2020, long enough ago for the longest guessed lifetime.
 const FIRST_DATE_MS: u64 = 1_577_836_800_000;
 
+/// The longest body that most tests need.
+const USUAL_BYTES: usize = 2 << 20;
+
 /// Each body is another window of these bytes.
-static BYTES: LazyLock<Vec<u8>> =
-    LazyLock::new(|| random_bytes(1, MAX_BODY_BYTES + (MAX_STEPS + 1) * VARIANTS * USERS * STRIDE));
+static BYTES: LazyLock<Vec<u8>> = LazyLock::new(|| bytes_for(USUAL_BYTES));
+/// The same for longer bodies. It takes a second to make.
+static LONG_BYTES: LazyLock<Vec<u8>> = LazyLock::new(|| bytes_for(MAX_BODY_BYTES));
 
 /// One body of the resource.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -51,7 +55,8 @@ impl Content {
 
     pub(crate) fn bytes(self, resource: &Resource) -> &'static [u8] {
         // Every second change keeps the length, so that the length alone does not reveal it.
-        &BYTES[self.number() * STRIDE..][..resource.len + self.version / 2]
+        let bytes = if resource.len > USUAL_BYTES { &LONG_BYTES } else { &BYTES };
+        &bytes[self.number() * STRIDE..][..resource.len + self.version / 2]
     }
 
     /// `server`: the number of the request, for servers that take turns.
@@ -92,4 +97,8 @@ pub(crate) fn satisfiable(field: &str, len: usize) -> Vec<Range<usize>> {
         (!range.is_empty()).then_some(range)
     };
     field.trim_start_matches("bytes=").split(',').filter_map(one).collect()
+}
+
+fn bytes_for(longest: usize) -> Vec<u8> {
+    random_bytes(1, longest + (MAX_STEPS + 1) * VARIANTS * USERS * STRIDE)
 }

@@ -67,7 +67,7 @@ pub(crate) fn generate(seed: u64) -> Scenario {
             steps.push((random.one_of(events), sometimes(random, 3, &soon, Then::Settle)));
         }
     }
-    Scenario { resource, store: Store::Sliced, has_ttl: false, link, faults, steps }
+    Scenario { link, ..Scenario::new(resource, Store::Sliced, faults, steps) }
 }
 
 /// Whether nothing stands against one fill for all clients.
@@ -81,7 +81,9 @@ pub(crate) fn is_undisturbed(scenario: &Scenario, history: &History) -> bool {
         && scenario.resource == Resource { len, hides_users, sets_cookie, ..Resource::PLAIN }
         && history.version == 0
         && history.purges.is_empty()
+        && !scenario.is_cluster
         && !history.lacked_space
+        && !history.has_lost_slices
         && history.visits.iter().all(|visit| is_plain(&visit.client))
         && history.exchanges.iter().all(|exchange| exchange.fault == Fault::None)
 }
@@ -93,11 +95,14 @@ pub(crate) fn cost(scenario: &Scenario, history: &History) -> Result<(), &'stati
     let unanswered = history.visits.iter().filter(|visit| visit.status == 0).count();
     let is_body =
         |one: &&Exchange| one.request.starts_with("GET") && one.body_bytes == scenario.resource.len;
-    if with(200).filter(is_body).count() > 1 + unanswered {
+    // A body of up to two slices is stored whole, so a restart loses all of it.
+    let lost = if scenario.resource.len > 2 * SLICE_BYTES { 0 } else { history.restarts.len() };
+    if with(200).filter(is_body).count() > 1 + unanswered + lost {
         return Err("a body that has a fill is asked for again as a whole");
     }
     let bytes: usize = with(206).filter(|one| one.is_sent).map(|one| one.body_bytes).sum();
-    if bytes > scenario.resource.len + history.visits.len() * SLICE_BYTES {
+    if history.surviving_bytes + bytes > scenario.resource.len + history.visits.len() * SLICE_BYTES
+    {
         return Err("slices are fetched twice");
     }
     Ok(())
@@ -151,5 +156,8 @@ pub(crate) fn situations(history: &History) -> Vec<Situation> {
         (Situation::ChangeBetweenRanges, all().any(is_changed)),
         (Situation::RangeAfterRestart, ranges().any(resumes)),
     ];
-    met.into_iter().filter_map(|(situation, is_met)| is_met.then_some(situation)).collect()
+    met.into_iter()
+        .filter_map(|(situation, is_met)| is_met.then_some(situation))
+        .chain(history.situations.iter().copied())
+        .collect()
 }

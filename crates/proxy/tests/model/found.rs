@@ -1,11 +1,11 @@
 //! Shrunk scenarios that have shown faults. They stay the same when the generator changes.
 use crate::scenario::{
-    Caching, Client, Fault, Framing, Link, Pace, Ranges, Resource, Scenario, Step, Store, Then,
-    User, Validator, Vary, Wants,
+    Caching, Client, ClusterEvent, Fault, Framing, Pace, Ranges, Resource, Scenario, Scope, Step,
+    Store, Then, User, Validator, Vary, Wants,
 };
 
 pub(crate) fn scenarios() -> Vec<(&'static str, Scenario)> {
-    [of_sharing_and_ranges(), without_safe_validator()].concat()
+    [of_sharing_and_ranges(), without_safe_validator(), in_a_cluster()].concat()
 }
 
 fn of_sharing_and_ranges() -> Vec<(&'static str, Scenario)> {
@@ -133,14 +133,16 @@ fn without_safe_validator() -> Vec<(&'static str, Scenario)> {
     ]
 }
 
+fn in_a_cluster() -> Vec<(&'static str, Scenario)> {
+    let start = Step::Start(Client { member: 1, ..Client::PLAIN });
+    let steps = [Step::Cluster(ClusterEvent::CutOff(0)), Step::Purge(Scope::Prefix), start, start];
+    let resource = Resource { sets_cookie: true, ..Resource::PLAIN };
+    let mut cookie = Scenario { is_cluster: true, ..scenario(resource, &[], &steps) };
+    cookie.steps[2].1 = Then::Turns(1);
+    vec![("a cookie comes through an owner that has missed a purge", cookie)]
+}
+
 fn scenario(resource: Resource, faults: &[Fault], steps: &[Step]) -> Scenario {
     let steps = steps.iter().map(|step| (*step, Then::Settle)).collect();
-    Scenario {
-        resource,
-        store: Store::Small,
-        has_ttl: false,
-        link: Link::default(),
-        faults: faults.to_vec(),
-        steps,
-    }
+    Scenario::new(resource, Store::Small, faults.to_vec(), steps)
 }

@@ -1,4 +1,5 @@
 //! The record of a run: what the origin was asked, what the clients got, and in which order.
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use straightway_proxy::Reason;
 
 use crate::content::Content;
 use crate::scenario::{Caching, Client, Fault, Scope, User};
+use crate::tally::Situation;
 
 /// The position of an event among all events of a run.
 pub(crate) type Tick = u64;
@@ -30,6 +32,10 @@ impl Recorder {
         self.ticks.fetch_add(1, Ordering::Relaxed) + 1
     }
 
+    pub(crate) fn note(&self, situation: Situation) {
+        self.history.lock().situations.insert(situation);
+    }
+
     pub(crate) fn now(&self) -> Tick {
         self.ticks.load(Ordering::Relaxed)
     }
@@ -47,6 +53,13 @@ pub(crate) struct History {
     pub(crate) elapsed: Duration,
     /// Whether the cache refused a store, and had got enough bytes for that. It does so if its reclaimer gets no processor for a moment.
     pub(crate) lacked_space: bool,
+    pub(crate) has_lost_slices: bool,
+    /// The bytes of the slices that the cache had after the last crash.
+    pub(crate) surviving_bytes: usize,
+    /// Whether a member may have lost the one that was sending it a body.
+    pub(crate) has_lost_member: bool,
+    /// The situations that the exchanges and visits do not show.
+    pub(crate) situations: BTreeSet<Situation>,
     /// What the run waited for in vain.
     pub(crate) stuck: Option<&'static str>,
 }

@@ -3,16 +3,19 @@
 //! | variable | default | meaning |
 //! |---|---|---|
 //! | `MODEL_SEED` | 0 | the seed of the first scenario; each further one has the next |
-//! | `MODEL_SCENARIOS` | 500, and 80 of [`fills`] | the number of scenarios of each test |
+//! | `MODEL_SCENARIOS` | 60 to 500 | the number of scenarios of each test |
 //! | `MODEL_REPEATS` | 1 | the runs of each scenario, to find a race again |
 //! | `MODEL_FAILURES` | 1 | the number of failures after which the test stops |
 //! | `MODEL_SHRINK` | 60 | the seconds after which a failing scenario is not made smaller any more |
 #![expect(clippy::expect_used, reason = "a test fails by a panic")]
 
 mod clients;
+mod cluster;
 mod content;
+mod driver;
 mod fills;
 mod found;
+mod gaps;
 mod history;
 mod mirror;
 mod oracle;
@@ -21,7 +24,9 @@ mod reasons;
 mod run;
 mod scenario;
 mod shrink;
+mod slices;
 mod tally;
+mod threads;
 
 use history::History;
 use oracle::{Violation, judge};
@@ -35,6 +40,8 @@ const TRIES: usize = 2;
 const REPEATS: usize = 20;
 const SCENARIOS: u64 = 500;
 const FILL_SCENARIOS: u64 = 80;
+/// The scenarios of [`gaps`] and of [`cluster`] behind a mirror. A route gets twice as many.
+const SHORT_SERIES: u64 = 60;
 
 #[test]
 fn every_client_gets_what_the_origin_would_give_it() {
@@ -45,6 +52,16 @@ fn every_client_gets_what_the_origin_would_give_it() {
 fn fills_give_every_client_what_the_origin_would_give_it() {
     let expected = [fills::SITUATIONS.as_slice(), &[Situation::ChangeBetweenRanges]].concat();
     run_series(fills::generate, FILL_SCENARIOS).check(&expected);
+}
+
+#[test]
+fn crashes_and_lost_slices_never_join_two_versions() {
+    run_series(gaps::generate, 2 * SHORT_SERIES).check(&gaps::SITUATIONS);
+}
+
+#[test]
+fn every_member_gives_its_clients_what_the_origin_would() {
+    run_series(cluster::generate, 2 * SHORT_SERIES).check(&cluster::SITUATIONS);
 }
 
 fn run_series(generate: fn(u64) -> Scenario, count: u64) -> Tally {
@@ -97,7 +114,7 @@ fn report(bench: &mut Bench, seed: u64, scenario: Scenario, mut failure: (Violat
             violation.map(|violation| failure = (violation, history)).is_some()
         })
     });
-    let Scenario { resource, store, has_ttl, link, faults, steps } = shrunk;
+    let Scenario { resource, store, has_ttl, link, faults, steps, .. } = shrunk;
     println!("  {resource:?}\n  store: {store:?}, ttl: {has_ttl}, {link:?}, faults: {faults:?}");
     for step in steps {
         println!("  {step:?}");

@@ -267,6 +267,7 @@ impl Case<'_> {
         }
         // A client does not wait for a validation in the background.
         let is_due = self.resource.sets_cookie
+            && !self.history.has_lost_member
             && self.resource.caching != Caching::Revalidating
             && self.own().any(|own| {
                 own.is_answer() && own.fault == Fault::None && own.ended < self.visit.answered
@@ -375,7 +376,7 @@ impl Case<'_> {
     /// Whether the origin could not have completed the response.
     fn may_be_cut(&self, content: Content) -> bool {
         let exchanges = &self.history.exchanges;
-        let is_broken = exchanges.iter().any(Exchange::is_broken);
+        let is_broken = exchanges.iter().any(Exchange::is_broken) || self.history.has_lost_member;
         let can_resume =
             self.resource.validator.is_safe() && self.resource.ranges != Ranges::Ignored;
         // The rest of a content is gone if the origin has another one for this client.
@@ -392,7 +393,10 @@ impl Case<'_> {
             && self.own().count() >= UNLUCKY_REQUESTS;
         // No range names the rest of such a body.
         let is_generated = self.visit.client.wants == Wants::TwoRanges || self.visit.status == 416;
-        let is_lost = is_broken || self.history.lacked_space || is_in_parts && is_recent;
+        let is_lost = is_broken
+            || self.history.lacked_space
+            || self.history.has_lost_slices
+            || is_in_parts && is_recent;
         self.tally.excuses(&[
             (Excuse::NotResumable, is_broken && (!can_resume || is_generated)),
             (Excuse::Replaced, is_gone && is_lost),
@@ -456,6 +460,7 @@ fn asked_once(scenario: &Scenario, history: &History) -> Verdict {
             && (scenario.resource.len + history.version) as u64 <= SMALL_OBJECT_BYTES;
     // Long bodies evict each other, and each list of codings may need a request to learn its variant.
     let applies = has_room
+        && !scenario.is_cluster
         && !history.lacked_space
         && scenario.resource.len < MAX_BODY_BYTES
         && scenario.resource.vary != Vary::Encoding

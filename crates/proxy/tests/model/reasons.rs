@@ -37,6 +37,7 @@ pub(crate) fn of_route(scenario: &Scenario, history: &History, number: usize) ->
             scenario.store != Store::Roomy || resource.framing == Framing::UntilClose
         }
         Reason::Status | Reason::OriginError => has_refused || exchanges().any(Exchange::is_broken),
+        Reason::OtherMember => scenario.is_cluster,
         Reason::NotYetStored
         | Reason::Expired
         | Reason::Superseded
@@ -80,7 +81,10 @@ fn stated(visit: &Visit) -> Result<Option<Reason>, &'static str> {
     if visit.reason.is_none() != (visit.served == "hit") {
         return Err("exactly the hits have no reason");
     }
-    let detail = visit.field("cache-status").and_then(|status| status.split_once("detail="));
+    // An owner's entry comes first.
+    let own = visit.headers.get_all("cache-status").iter().next_back();
+    let detail =
+        own.and_then(|status| status.to_str().ok()).and_then(|status| status.split_once("detail="));
     let expected = visit.reason.filter(|reason| reason.is_detail()).map(Reason::name);
     if detail.map(|(_, detail)| detail) != expected {
         return Err("Cache-Status names another reason");

@@ -10,6 +10,7 @@ pub(crate) const SLICE_BYTES: usize = 8 * 1024;
 pub(crate) const MAX_BODY_BYTES: usize = 28 << 20;
 /// Most steps of a scenario, which also limits its clients and versions.
 pub(crate) const MAX_STEPS: usize = 12;
+pub(crate) const MEMBERS: usize = 3;
 
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Scenario {
@@ -18,6 +19,8 @@ pub(crate) struct Scenario {
     /// Whether the route sets a lifetime for responses that state none.
     pub(crate) has_ttl: bool,
     pub(crate) link: Link,
+    /// Whether [`MEMBERS`] proxies form a cluster, each with a cache of its own.
+    pub(crate) is_cluster: bool,
     /// The fault of each request, in the order in which the origin gets them. Later requests have none.
     pub(crate) faults: Vec<Fault>,
     pub(crate) steps: Vec<(Step, Then)>,
@@ -159,6 +162,26 @@ pub(crate) enum Step {
     Pass(u64),
     /// The proxy stores what has arrived, and ends with all its tasks and clients. A new one gets the cache.
     Restart,
+    /// As `Restart`, but the proxy ends wherever its tasks are. The cache stays open.
+    Crash,
+    /// The cache loses the slices whose index has its bit set here, as by an eviction or a loss of power.
+    Lose(u64),
+    Cluster(ClusterEvent),
+}
+
+/// The numbers are members.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum ClusterEvent {
+    /// It applies no purges, and these wait for it.
+    Lag(usize),
+    /// It applies no purges and loses its serve lease, so these are answered without it.
+    CutOff(usize),
+    /// All members apply the log again.
+    CatchUp,
+    /// It becomes the owner of all keys, for the members that apply the log.
+    Own(usize),
+    /// The connections between the members break.
+    Sever,
 }
 
 /// When the next step follows.
@@ -186,6 +209,8 @@ pub(crate) struct Client {
     pub(crate) wants: Wants,
     pub(crate) condition: Condition,
     pub(crate) pace: Pace,
+    /// The member that it asks.
+    pub(crate) member: usize,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -242,7 +267,7 @@ impl Resource {
         framing: Framing::Length,
     };
 
-    fn generate(random: &mut Random) -> Self {
+    pub(crate) fn generate(random: &mut Random) -> Self {
         use {Caching as C, Validator as V};
         let lens = [0, 1, 100, 100, 3000, 8192, 8193, 12_000, 16_383, 16_384, 40_000, 200_000];
         let caching = [C::MaxAge, C::Public, C::Unstated, C::NoCache, C::MaxAgeZero, C::Expired];
@@ -279,6 +304,7 @@ impl Client {
         wants: Wants::Whole,
         condition: Condition::None,
         pace: Pace::Fast,
+        member: 0,
     };
 
     pub(crate) fn generate(random: &mut Random, len: usize, mix: Mix) -> Self {
@@ -340,6 +366,12 @@ impl User {
     }
 }
 
+impl Step {
+    pub(crate) fn ends_life(self) -> bool {
+        matches!(self, Self::Restart | Self::Crash)
+    }
+}
+
 impl Fault {
     /// Whether the response is lost, and not only late.
     pub(crate) fn is_failure(self) -> bool {
@@ -359,6 +391,24 @@ impl Validator {
 }
 
 impl Scenario {
+    /// One node before an origin without limits.
+    pub(crate) fn new(
+        resource: Resource,
+        store: Store,
+        faults: Vec<Fault>,
+        steps: Vec<(Step, Then)>,
+    ) -> Self {
+        Self {
+            resource,
+            store,
+            has_ttl: false,
+            link: Link::default(),
+            is_cluster: false,
+            faults,
+            steps,
+        }
+    }
+
     pub(crate) fn generate(seed: u64) -> Self {
         let random = &mut Random::new(seed);
         let mut resource = Resource::generate(random);
@@ -392,7 +442,7 @@ impl Scenario {
             (if index == 0 { start } else { step }, sometimes(random, 3, &soon, Then::Settle))
         });
         let steps = steps.collect();
-        Self { resource, store, has_ttl: random.one_in(6), link: Link::default(), faults, steps }
+        Self { has_ttl: random.one_in(6), ..Self::new(resource, store, faults, steps) }
     }
 }
 
@@ -404,7 +454,7 @@ pub(crate) struct Mix {
     pub(crate) has_conditions: bool,
 }
 
-fn fault(random: &mut Random, may_fail: bool) -> Fault {
+pub(crate) fn fault(random: &mut Random, may_fail: bool) -> Fault {
     let at = below(random, 8);
     let refusal = Fault::Refuse(random.one_of(&[429, 503]));
     let failures = [Fault::Cut(at), Fault::Cut(at), Fault::Stall(at), refusal, Fault::Disconnect];

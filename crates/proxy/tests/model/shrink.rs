@@ -58,6 +58,7 @@ fn simpler(scenario: &Scenario) -> Vec<Scenario> {
             Client { wants: plain.wants, ..client },
             Client { condition: plain.condition, ..client },
             Client { pace: plain.pace, ..client },
+            Client { member: plain.member, ..client },
         ] {
             add(&|it| it.steps[index].0 = Step::Start(client));
         }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Runs with an excuse that are allowed beyond its share, so that a short series does not fail by chance.
 const SPARE_RUNS: u64 = 3;
 /// A series of this many runs must meet each situation.
-const LONG_SERIES: u64 = 80;
+const LONG_SERIES: u64 = 60;
 
 /// Why the oracle lets a run pass that breaks a promise.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,7 +48,7 @@ impl Excuse {
     }
 }
 
-/// What the scenarios of fills are meant to bring about.
+/// What the scenarios of a series are meant to bring about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Situation {
     RangesBesideWholeResponse,
@@ -57,6 +57,12 @@ pub(crate) enum Situation {
     ChangeBetweenRanges,
     RangeAfterRestart,
     RenewedSignature,
+    CrashDuringFill,
+    LostSlice,
+    /// An owner is asked that has not applied a purge, and another member has.
+    LaggingOwner,
+    /// A member is asked that has missed a purge which was answered.
+    MissedPurge,
 }
 
 /// The counts of one series of runs.

@@ -14,19 +14,32 @@ use crate::run::Bench;
 use crate::scenario::Scenario;
 use crate::shrink::shrink;
 use crate::tally::{Situation, Tally};
-use crate::{FILL_SCENARIOS, SCENARIOS, TRIES, fills, variable};
+use crate::{FILL_SCENARIOS, SCENARIOS, SHORT_SERIES, TRIES, cluster, fills, gaps, variable};
 use scenario::Mirror;
 use service::Service;
 
 #[test]
 fn every_client_gets_what_the_service_promises_it() {
-    run_series(Mirror::generate, SCENARIOS).check(&[]);
+    run_series(|seed| Mirror::generate(Scenario::generate(seed), seed), SCENARIOS).check(&[]);
 }
 
 #[test]
 fn fills_give_every_client_what_the_service_promises_it() {
     let expected = [fills::SITUATIONS.as_slice(), &[Situation::RenewedSignature]].concat();
-    run_series(Mirror::generate_fill, FILL_SCENARIOS).check(&expected);
+    run_series(|seed| Mirror::generate_fill(fills::generate(seed), seed), FILL_SCENARIOS)
+        .check(&expected);
+}
+
+#[test]
+fn crashes_and_lost_slices_break_no_promise() {
+    let generate = |seed| Mirror::generate_fill(gaps::generate(seed), seed);
+    run_series(generate, SHORT_SERIES).check(&[Situation::LostSlice]);
+}
+
+#[test]
+fn every_member_keeps_the_promises() {
+    let generate = |seed| Mirror::generate(cluster::generate(seed), seed);
+    run_series(generate, SHORT_SERIES).check(&cluster::SITUATIONS);
 }
 
 fn run_series(generate: fn(u64) -> (Mirror, Scenario), count: u64) -> Tally {

@@ -139,7 +139,8 @@ impl Case<'_> {
                 (Excuse::Replaced, visit.client.is_abroad && history.version > 0),
                 (
                     Excuse::NotResumable,
-                    resource.validator != Validator::Strong || failures > 0 && has_no_rest,
+                    resource.validator != Validator::Strong
+                        || (failures > 0 || history.has_lost_member) && has_no_rest,
                 ),
                 (Excuse::ManyFailures, failures > MAX_FAILURES),
                 (Excuse::Crowded, history.is_crowded()),

@@ -1,7 +1,6 @@
 //! What a scenario needs beyond a plain one to run behind a mirror.
 use straightway_testing::Random;
 
-use crate::fills;
 use crate::scenario::{Client, Pace, Scenario, Step, Store, User, Validator, Vary, sometimes};
 
 /// Longest body. Each request for it costs a hash at the service.
@@ -35,13 +34,15 @@ pub(super) enum Kind {
 }
 
 impl Mirror {
-    pub(super) fn generate(seed: u64) -> (Self, Scenario) {
-        Self::around(Scenario::generate(seed), &mut Random::new(!seed))
+    /// Puts the scenario of a seed behind a mirror.
+    pub(super) fn generate(scenario: Scenario, seed: u64) -> (Self, Scenario) {
+        Self::around(scenario, &mut Random::new(!seed))
     }
 
-    pub(super) fn generate_fill(seed: u64) -> (Self, Scenario) {
+    /// As [`Self::generate`], with signatures that may serve several ranges.
+    pub(super) fn generate_fill(scenario: Scenario, seed: u64) -> (Self, Scenario) {
         let random = &mut Random::new(!seed);
-        let (mirror, scenario) = Self::around(fills::generate(seed), random);
+        let (mirror, scenario) = Self::around(scenario, random);
         (Self { signature_uses: random.one_of(&[1, 16, 16, usize::MAX]), ..mirror }, scenario)
     }
 
