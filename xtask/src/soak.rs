@@ -125,5 +125,6 @@ fn exercise(deployment: &Deployment, clients: u32, report: &Report, mut random: 
         }
         usage::watch(deployment, report);
     });
+    report.add(excuses::ORIGIN_FAILURES, deployment.site.failures());
     aftermath::check(deployment, report);
 }

@@ -10,11 +10,11 @@ use straightway_testing::Random;
 use straightway_testing::http::Answer;
 use straightway_testing::origin::Origin;
 
-use super::excuses::Excuse;
+use super::excuses::{CONTROL_REQUESTS, Excuse, REQUESTS};
 use super::hub::Hub;
 use super::node::{Node, holds_in_time};
 use super::origin;
-use super::report::{REQUESTS, Report};
+use super::report::Report;
 use super::site::Site;
 
 /// How long the other members may take to notice that a member is back.
@@ -110,10 +110,13 @@ impl Deployment {
         report: &Report,
     ) -> Option<Answer> {
         report.count(REQUESTS);
+        report.count(CONTROL_REQUESTS);
         match result {
             Ok(answer) if expected.contains(&answer.status) => return Some(answer),
             Err(error) if is_timeout(&error) => report.violation("hang", what),
-            _ if self.was_troubled_since(since) => report.excuse(Excuse::NodeInTrouble),
+            failed if self.was_troubled_since(since) => {
+                report.excuse_trouble(failed.as_ref().err());
+            }
             // On a busy machine, a majority may miss its deadline at any time. `aftermath` checks that the cluster recovers.
             Ok(answer) if answer.status == 503 && self.is_cluster() => {
                 report.excuse(Excuse::NoMajority);

@@ -15,6 +15,9 @@ pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(8);
 pub(super) const ANY: &str = "/site/any/";
 /// How long a failure of the origin may take to reach the clients of a node on a busy machine.
 const ECHO: Duration = Duration::from_secs(2);
+/// The same for a cut that cannot be resumed. Clients join such a body until the node has read up to the cut, and a slow disk or a slow
+/// client holds that back.
+const LONG_ECHO: Duration = Duration::from_secs(10);
 
 /// Starts the server.
 pub(super) fn start(site: Arc<Site>, random: &mut Random) -> Origin {
@@ -120,7 +123,7 @@ impl Exchange<'_> {
         let stall = if self.random.one_in(10) { STALL_TIMEOUT + ECHO } else { Duration::ZERO };
         let file = file.clone();
         let fail = move || {
-            file.note_failure(stall + ECHO);
+            file.note_failure(stall + if file.can_resume() { ECHO } else { LONG_ECHO });
             thread::sleep(stall);
         };
         reply.calls_at(cut, fail).cut_at(cut)

@@ -9,10 +9,10 @@ use straightway_testing::Random;
 use straightway_testing::http::{Answer, Client, content_range, selected};
 
 use super::deployment::{Deployment, is_timeout};
-use super::excuses::Excuse;
+use super::excuses::{AT_RISK, Excuse, OVERTAKEN, REQUESTS};
 use super::hub;
 use super::node::Node;
-use super::report::{REQUESTS, Report};
+use super::report::Report;
 use super::site::{File, MIB, SLICE};
 
 /// The average rate of one client.
@@ -188,6 +188,8 @@ impl<'a> Download<'a> {
         report.add("bytes checked", self.received);
         report.add("bytes checked of models", self.received * u64::from(self.file.is_model()));
         report.count(REQUESTS);
+        report.add(OVERTAKEN, self.is_overtaken().into());
+        report.add(AT_RISK, self.is_at_risk(deployment).into());
         let Err(end) = result else { return true };
         match end {
             End::Left => report.count("clients that left"),
@@ -195,9 +197,12 @@ impl<'a> Download<'a> {
                 report.violation(kind, format_args!("{self}: {detail}"));
             }
             End::Broken(error) if is_timeout(&error) => report.violation("hang", self),
-            End::Status(_) | End::Broken(_)
-                if let Some(excuse) = self.excuse(&end, opened, deployment) =>
-            {
+            // Trouble of another member is no cause, because the node can ask the origin itself.
+            End::Broken(error) if self.node.was_troubled_since(opened) => {
+                report.excuse_trouble(Some(&error));
+            }
+            End::Status(_) if self.node.was_troubled_since(opened) => report.excuse_trouble(None),
+            End::Status(_) | End::Broken(_) if let Some(excuse) = self.excuse(&end, deployment) => {
                 report.excuse(excuse);
             }
             End::Broken(error) => {
@@ -215,11 +220,7 @@ impl<'a> Download<'a> {
         false
     }
 
-    fn excuse(&self, end: &End, opened: Instant, deployment: &Deployment) -> Option<Excuse> {
-        // Trouble of another member is no cause, because the node can ask the origin itself.
-        if self.node.was_troubled_since(opened) {
-            return Some(Excuse::NodeInTrouble);
-        }
+    fn excuse(&self, end: &End, deployment: &Deployment) -> Option<Excuse> {
         if self.file.has_failed_since(self.began) {
             return Some(Excuse::OriginFailed);
         }
@@ -227,12 +228,21 @@ impl<'a> Download<'a> {
         let status = self.cache_status.as_deref().filter(|_| matches!(end, End::Broken(_)))?;
         if is_plain_hit(status, self.file.len(self.version)) {
             None
-        } else if self.file.version() > self.version {
+        } else if self.is_overtaken() {
             Some(Excuse::FileChanged)
         } else {
-            let has_lost_member = deployment.was_troubled_since(self.began);
-            (has_lost_member && !self.file.can_resume()).then_some(Excuse::MemberLost)
+            self.is_at_risk(deployment).then_some(Excuse::MemberLost)
         }
+    }
+
+    fn is_overtaken(&self) -> bool {
+        self.file.version() > self.version
+    }
+
+    fn is_at_risk(&self, deployment: &Deployment) -> bool {
+        deployment.is_cluster()
+            && deployment.was_troubled_since(self.began)
+            && !self.file.can_resume()
     }
 }
 

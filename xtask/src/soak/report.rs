@@ -1,6 +1,7 @@
 //! The clock of a run, its counters and its violations.
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -8,8 +9,6 @@ use straightway_testing::Random;
 
 use super::excuses::Excuse;
 
-/// The counter that the limits of excuses refer to.
-pub(super) const REQUESTS: &str = "requests";
 /// Violations of one kind that are printed. Further ones are only counted.
 const SHOWN: u64 = 10;
 
@@ -62,6 +61,16 @@ impl Report {
         *lock(&self.excuses).entry(excuse).or_default() += 1;
     }
 
+    /// Excuses the error of a request to a node in trouble. Clients repeat refused connections for as long as the machine takes to start
+    /// a node, so these have no limit.
+    pub(super) fn excuse_trouble(&self, error: Option<&io::Error>) {
+        if error.is_some_and(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
+            self.count("connections refused by a node that was down");
+        } else {
+            self.excuse(Excuse::NodeInTrouble);
+        }
+    }
+
     pub(super) fn violation(&self, kind: &'static str, detail: impl Display) {
         let mut violations = lock(&self.violations);
         let (count, _) = violations.entry(kind).or_insert_with(|| (0, detail.to_string()));
@@ -76,9 +85,10 @@ impl Report {
         for (counter, count) in lock(&self.counters).iter() {
             println!("{count:>14} {counter}");
         }
-        let requests = lock(&self.counters).get(REQUESTS).copied().unwrap_or_default();
+        let counted =
+            |counter: &str| lock(&self.counters).get(counter).copied().unwrap_or_default();
         for (excuse, &count) in lock(&self.excuses).iter() {
-            let (name, limit) = (excuse.name(), excuse.limit(requests));
+            let (name, limit) = (excuse.name(), excuse.limit(counted));
             println!("{count:>14} excused, of at most {limit}: {name}");
             if count > limit {
                 self.violation("too many excuses", format_args!("{count} {name}"));
@@ -99,15 +109,16 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::soak::excuses::OVERTAKEN;
 
     #[test]
     fn an_excuse_that_applies_too_often_is_a_violation() {
         let violations = |times| {
             let report = Report::new(Duration::ZERO);
-            report.add(REQUESTS, 1000);
+            report.add(OVERTAKEN, 100);
             (0..times).for_each(|_| report.excuse(Excuse::FileChanged));
             report.close().len()
         };
-        assert_eq!([violations(20), violations(21)], [0, 1]);
+        assert_eq!([violations(45), violations(46)], [0, 1]);
     }
 }

@@ -1,5 +1,5 @@
 //! The files of an origin: how they are served, their current versions, and which versions have been purged.
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -53,12 +53,18 @@ pub(super) struct File {
     floor: AtomicU32,
     /// The end of the origin's last failure.
     failed_until: Mutex<Option<Instant>>,
+    failures: AtomicU64,
 }
 
 impl Site {
     pub(super) fn new(random: &mut Random) -> Self {
         let files = (0..FILES).map(|number| Arc::new(File::new(number, random))).collect();
         Self { files, is_calm: AtomicBool::new(false) }
+    }
+
+    /// The requests that the origin and the hub have failed.
+    pub(super) fn failures(&self) -> u64 {
+        self.files.iter().map(|file| file.failures.load(SeqCst)).sum()
     }
 
     /// The file for the next request.
@@ -103,6 +109,7 @@ impl File {
             version: AtomicU32::new(1),
             floor: AtomicU32::new(1),
             failed_until: Mutex::new(None),
+            failures: AtomicU64::new(0),
         };
         if !is_model {
             return file;
@@ -160,6 +167,7 @@ impl File {
 
     /// Notes that the origin fails a request for this file, and takes this long to do so.
     pub(super) fn note_failure(&self, lasting: Duration) {
+        self.failures.fetch_add(1, SeqCst);
         let mut until = lock(&self.failed_until);
         *until = (*until).max(Some(Instant::now() + lasting));
     }

@@ -39,7 +39,8 @@ pub(super) fn watch(deployment: &Deployment, report: &Report) {
     } else {
         report.violation("too much memory", line);
     }
-    let slack = [if report.duration < WARM_AFTER { 64 } else { 8 }, 24, 2];
+    // A quarter of a short run is one burst of load, for which a node opens connections and starts threads that hash.
+    let slack = if report.duration < WARM_AFTER { [64, 64, 8] } else { [8, 24, 2] };
     for (column, name) in NAMES.iter().enumerate() {
         let values: Vec<u64> = samples.iter().map(|sample| sample[column]).collect();
         let Some((early, late)) = medians(&values) else {
