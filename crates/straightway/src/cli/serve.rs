@@ -99,7 +99,7 @@ impl Serve {
             let limit =
                 if has_max_object { ready.cache.max_object } else { ready.cache.capacity / 8 * 7 };
             mirrors::warn_of_small_cache(&routes, limit, has_max_object);
-            told = announce(ready, size, &routes);
+            told = announce(ready, size, limit, &routes);
         }));
         tracing.end();
         // The node has ended. A thread that still waits for a file of the settings must not keep the process alive.
@@ -211,8 +211,13 @@ fn file_len(path: &Path) -> u64 {
 }
 
 /// Prints a line for each listener, the state of the cache, the routes and mirrors, and READY as the last line.
-/// `size`: the length of the cache file before the start and now.
-fn announce(ready: &Ready, size: (u64, u64), routes: &[RouteSettings]) -> std::io::Result<()> {
+/// `size`: the length of the cache file before the start and now. `max_response`: the limit on a response of known length.
+fn announce(
+    ready: &Ready,
+    size: (u64, u64),
+    max_response: u64,
+    routes: &[RouteSettings],
+) -> std::io::Result<()> {
     let mut out = std::io::stdout().lock();
     let scheme = if ready.tls { "https" } else { "http" };
     for address in &ready.data {
@@ -236,9 +241,14 @@ fn announce(ready: &Ready, size: (u64, u64), routes: &[RouteSettings]) -> std::i
         }
         (_, now) => format!("{} file", human_bytes(now)),
     };
+    let responses = if max_response > cache.max_object {
+        format!(", responses of known length up to {}", human_bytes(max_response))
+    } else {
+        String::new()
+    };
     writeln!(
         out,
-        "cache {file}, {} for data in {} regions of {}, objects up to {}",
+        "cache {file}, {} for data in {} regions of {}, objects up to {}{responses}",
         human_bytes(cache.capacity),
         cache.regions,
         human_bytes(cache.region_size),

@@ -402,3 +402,10 @@ fn format_keeps_a_sound_cache() {
         "other sizes: started empty"
     );
 }
+
+#[test]
+fn the_start_names_the_limits_of_objects_and_of_responses() {
+    let lines = Setup::new().node.lines.join("\n");
+    let limits = "objects up to 16.0 MiB, responses of known length up to 50.8 MiB\n";
+    assert!(lines.contains(limits), "{lines}");
+}
