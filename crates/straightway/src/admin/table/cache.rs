@@ -5,7 +5,7 @@ use super::stat::{Kind, Stat};
 
 /// Statistics of the cache: group `cache`.
 pub const CACHE: &[Stat<CacheStats>] = stats! {
-    Gauge objects "" "Objects in the index." |s| s.objects;
+    Gauge objects "" "Objects in the index. The head and each slice of a large response count as one each." |s| s.objects;
     Gauge bytes "bytes" "Bytes of live extents, headers included." |s| s.bytes;
     Gauge capacity "bytes" "Bytes that the data area holds." |s| s.capacity;
     Counter hits "" "Lookups that found a live object." |s| s.hits;
