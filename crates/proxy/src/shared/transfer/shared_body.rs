@@ -101,7 +101,8 @@ impl SharedBody {
             return None;
         }
         // Another response may have taken the place of this one since, or a 304 may have given it a newer head.
-        let entry = self.store.reopen(&self.own_key).await.ok()??;
+        // The readers of a transfer are no hit, however far they fall behind.
+        let entry = self.store.uncounted().reopen(&self.own_key).await.ok()??;
         let is_this = entry.head.times().received == self.head.times().received
             && entry.head.headers().get(ETAG) == self.head.headers().get(ETAG)
             && entry.object.len() == self.arrived();
