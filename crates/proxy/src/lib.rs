@@ -36,7 +36,7 @@ pub use proxy::Proxy;
 pub use reason::Reason;
 pub use reason::served::Served;
 pub use redact::redacted;
-pub use request::{ClientInfo, ProxyRequest};
+pub use request::{ClientInfo, ProxyRequest, WARMING};
 pub use route::{Route, RouteId, Routes, reading};
 pub use store::attributes::is_response;
 pub use store::purge::may_cover_responses;

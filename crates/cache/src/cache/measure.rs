@@ -1,8 +1,19 @@
 //! Tells what takes the space of a cache.
+use std::time::Duration;
+
 use crate::cache::RawDiskCache;
 use crate::list::measure::measure;
 
 impl RawDiskCache {
+    /// The live bytes of the segments that were hit in this last time. Hot objects keep their neighbours, because eviction frees
+    /// whole segments. Looks at all segments.
+    #[doc(hidden)]
+    pub fn bytes_hit_within(&self, time: Duration) -> u64 {
+        let segments = &self.engine().catalog.segments;
+        let (was_hit, space) = (segments.last_hits.within(time), segments.space.lock());
+        space.map.segments().filter(|it| was_hit(it.first)).map(|it| it.live_bytes).sum()
+    }
+
     /// Visits each object whose key begins with one of `prefixes`, of which none may begin with another. `visit` gets the key, the
     /// bytes that the object takes in the file, and its attributes, which may be left out unless it `needs_attributes`. Blocks.
     ///

@@ -300,6 +300,7 @@ impl<'a> Reclaimer<'a> {
             // map says that it is free.
             let freed = eviction.catalog.segments.pins.try_free(*leader);
             if freed {
+                eviction.catalog.segments.last_hits.forget(*leader);
                 eviction.catalog.segments.space.lock().map.free(*leader);
             }
             !freed

@@ -5,7 +5,7 @@
 //! miss, and never another object's bytes.
 use std::sync::Arc;
 
-use super::object::Object;
+use super::object::{Object, Pinned};
 use super::pin::Unpin;
 use crate::error::CacheError;
 use crate::format::location::Location;
@@ -15,6 +15,21 @@ use crate::read::side::ReadSide;
 use crate::state::description::Description;
 
 impl Object {
+    /// Gives the object a mark of use, and notes the hit in its segments.
+    pub(super) fn note_use(&self) {
+        let Pinned { reads, description, location, leader, since, hold, .. } = &*self.0;
+        reads.catalog.index.touch(description.hash, *location);
+        let last_hits = &reads.catalog.segments.last_hits;
+        // A record without bytes says nothing about its neighbours, and is also read to store other objects.
+        match hold {
+            Some(hold) => {
+                hold.places.segments.iter().for_each(|(leader, _)| last_hits.note(*leader, *since));
+            }
+            None if description.meta.len > 0 => last_hits.note(*leader, *since),
+            None => {}
+        }
+    }
+
     /// Turns damage into a miss if opening the object would have done so on its first read.
     pub(crate) fn or_miss<T>(&self, read: Result<T, CacheError>) -> Result<Option<T>, CacheError> {
         match read {
@@ -121,7 +136,7 @@ impl ReadSide {
     /// Whether a key has a live object, which then counts as used.
     pub(crate) async fn touch(self: &Arc<Self>, key: &str) -> Result<bool, CacheError> {
         let Some(object) = self.find(key, false).await? else { return Ok(false) };
-        self.catalog.index.touch(object.0.description.hash, object.0.location);
+        object.note_use();
         Ok(true)
     }
 
@@ -158,7 +173,7 @@ impl ReadSide {
                 Err(error) => return Err(error),
             }
         }
-        self.catalog.index.touch(object.0.description.hash, object.0.location);
+        object.note_use();
         self.catalog.counters.hits.add(1);
         Ok(Some(object))
     }

@@ -44,7 +44,7 @@ impl ReadSide {
         if object.len() <= self.verify_ahead && !is_verified {
             return None;
         }
-        self.catalog.index.touch(description.hash, location);
+        object.note_use();
         self.catalog.counters.hits.add(1);
         Some(object)
     }

@@ -12,6 +12,7 @@ use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
 
 use crate::io::Keep;
+use crate::segment::last_hits::LastHits;
 use crate::segment::pin::PinTable;
 use crate::segment::space::{Kind, Opened, Reservation, SpaceMap};
 
@@ -21,6 +22,7 @@ pub(crate) struct Segments {
     pub(crate) pins: PinTable,
     pub(crate) space: Mutex<Space>,
     pub(crate) demand: Demand,
+    pub(crate) last_hits: LastHits,
     /// The number of reservations that may still be written, by the first region of their segment. Grows only under the lock of `space`.
     writers: Box<[AtomicU32]>,
     /// Regions in the data area.
@@ -122,7 +124,8 @@ impl Segments {
     pub(crate) fn new(map: SpaceMap, pins: PinTable, regions: u32) -> Arc<Self> {
         let space = Mutex::new(Space { map, opens: Vec::new() });
         let writers = (0..regions).map(|_| AtomicU32::new(0)).collect();
-        Arc::new(Self { pins, space, demand: Demand::default(), writers, regions })
+        let last_hits = LastHits::new(regions);
+        Arc::new(Self { pins, space, demand: Demand::default(), last_hits, writers, regions })
     }
 
     /// Whether a range of the file lies in one segment of large extents, and is not written again before that segment is freed.

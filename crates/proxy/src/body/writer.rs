@@ -102,12 +102,12 @@ impl BodyWriter {
         &self.shared
     }
 
-    /// Receives a whole body in a task of its own, and lets the followers read it. `is_for_client`: a client's request caused it.
-    pub(crate) fn start(self, response: OriginResponse, is_for_client: bool) {
+    /// Receives a whole body in a task of its own, and lets the followers read it. Beyond `limit`, it is only passed on.
+    /// `is_for_client`: a client's request caused it.
+    pub(crate) fn start(self, response: OriginResponse, mut limit: u64, is_for_client: bool) {
         self.guard.publish(FetchState::Arriving(self.shared.clone()));
         let is_short = self.shared.len.is_some_and(|len| len <= UNIT_BYTES);
-        let (Fallback { bodies, request, .. }, len) = (&self.fallback, self.shared.len);
-        let mut limit = bodies.max_object(request, len);
+        let len = self.shared.len;
         if len.is_none() && !response.body.has_certain_end() {
             limit = limit.min(MAX_UNCERTAIN_BYTES);
         }
@@ -146,12 +146,14 @@ impl BodyWriter {
         let filled = tokio::select! {
             biased;
             filled = fill(&publisher, &mut upstream, sink) => filled,
-            () = keep_refused_readable(&following, publisher.arrival()), if shared.len.is_none() => return,
+            () = keep_refused_readable(&following, publisher.arrival()), if len.is_none_or(|len| len > left) => return,
             () = unread(publisher.arrival()), if is_for_client && shared.len.is_none() => return,
         };
         let key = request.key();
         match filled {
             Ok(()) => {}
+            // The fetch has known that, and has named the reason.
+            Err(Unfilled::Store(NotStored::TooLong)) if len.is_some() => {}
             Err(Unfilled::Upstream(error)) => {
                 if matches!(error, OriginError::WrongDigest | OriginError::Refused(_)) {
                     shared.refuse();

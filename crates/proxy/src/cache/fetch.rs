@@ -2,6 +2,7 @@
 //!
 //! [`OriginFetch::run`] sends the request as its [`FetchPlan`] says. The response confirms the stale one, is stored whole or begins a fill, or
 //! is passed on. If a change to the request has made it useless for the client, the request is repeated as the client sent it.
+mod excess;
 mod refused;
 mod sliced;
 mod step;
@@ -295,23 +296,18 @@ impl OriginFetch {
             )
         };
         let (part, len) = response.extent();
-        let limit = self.cache.bodies.max_object(&request, len);
-        let is_too_long = len.map_or(limit == 0, |len| len > limit);
-        if storable.is_ok() && !is_too_long {
-            self.cache.bodies.hints.forget(request.key(), self.hit_for_pass());
-        } else if let Some(len) = len.filter(|_| storable.is_ok()) {
-            self.cache.bodies.note_too_large(&request, len, limit);
-        }
         // A copy of a personal response would outlast a refusal that only the owner has seen.
         let is_left_to_owner = self.owner == OwnerRole::Relays
             && status.is_success()
             && len.is_none_or(|len| len > SMALL_BYTES)
             || response.owner.is_some() && request.is_personal();
+        let excess = self.excess(len, storable.is_ok(), is_left_to_owner);
+        let is_too_long = excess.is_some();
         let (response, obstacle) = match storable {
             Ok(Storable::Whole(head) | Storable::Part(head, _))
                 if !is_left_to_owner && self.is_sliced(&head, &response, is_too_long) =>
             {
-                match Box::pin(self.store_sliced(head, response, is_too_long)).await {
+                match Box::pin(self.store_sliced(head, response, excess)).await {
                     Ok(step) => return step,
                     Err(response) => (*response, StoreObstacle::Cache),
                 }
@@ -323,8 +319,14 @@ impl OriginFetch {
             {
                 (response, StoreObstacle::Range)
             }
-            Ok(Storable::Whole(head)) if !is_too_long => {
-                match self.store_whole(head, len, response).await {
+            Ok(Storable::Whole(head))
+                if !is_too_long
+                    || self.shares_excess()
+                        && self.is_for_client
+                        && self.stale.is_none()
+                        && !is_left_to_owner =>
+            {
+                match self.store_whole(head, len, response, excess).await {
                     Ok(step) => return step,
                     Err(response) => (*response, StoreObstacle::Cache),
                 }
@@ -345,38 +347,54 @@ impl OriginFetch {
                     self.note_unshared(status);
                 }
                 let rule = refused.err().filter(|rule| *rule != NotStored::Part);
-                (response, rule.map_or(StoreObstacle::Length, StoreObstacle::Rule))
+                let length = StoreObstacle::Length(excess.unwrap_or(Reason::TooLarge));
+                (response, rule.map_or(length, StoreObstacle::Rule))
             }
         };
         self.remove_stale(status).await;
         self.pass(response, obstacle)
     }
 
-    /// Begins to store a whole body while the clients read it. Gives the response back if the cache cannot take it now.
+    /// Begins to store a whole body while the clients read it. Gives the response back if the cache cannot take it now. With an `excess`,
+    /// the clients only share it.
     async fn store_whole(
         &mut self,
         head: Stored,
         len: Option<u64>,
         mut response: OriginResponse,
+        excess: Option<Reason>,
     ) -> Result<FetchStep, Box<OriginResponse>> {
-        let Some(writer) = self.begin_body(head, len).await else { return Err(Box::new(response)) };
+        let Some(writer) = self.begin_body(head, len, excess.is_none()).await else {
+            return Err(Box::new(response));
+        };
         let (shared, fields) =
             (writer.shared().clone(), std::mem::take(&mut response.head.headers));
         let first_bytes = FirstBytes::Whole(shared.reader(0, None));
         let (status, last) =
             (self.status(response.head.status), self.cache.bodies.refusals.forget(&self.request));
-        // Without a length, only the last response tells that this one will outgrow the limit too.
-        let result = if len.is_none() && last == Some(Reason::TooLarge) {
+        let bodies = &self.cache.bodies;
+        let mut limit = bodies.max_object(&self.request, len);
+        let result = if let Some(reason) = excess {
+            limit = bodies.store.joinable_bytes();
+            bodies.refusals.note(&self.request, reason, response.head.status, &fields, len);
+            CacheResult::new(status, Served::Miss, reason)
+        } else if len.is_none() && last == Some(Reason::TooLarge) {
+            // Without a length, only the last response tells that this one will outgrow the limit too.
             CacheResult::new(status, Served::Miss, Reason::TooLarge)
         } else {
             let reason = Reason::of_fetched(&self.request, self.why, &shared.head);
             CacheResult::new(status.stored(), Served::Miss, reason)
         };
-        writer.start(response, self.is_for_client);
+        writer.start(response, limit, self.is_for_client);
         Ok(FetchStep::cached(Grant::caused(shared.into(), fields), result, Some(first_bytes)))
     }
 
-    async fn begin_body(&mut self, head: Stored, len: Option<u64>) -> Option<BodyWriter> {
+    async fn begin_body(
+        &mut self,
+        head: Stored,
+        len: Option<u64>,
+        is_kept: bool,
+    ) -> Option<BodyWriter> {
         self.claim(&head)?;
         let dropped = |why: &dyn std::fmt::Display| {
             warn_of_dropped_store(&self.cache.bodies, &self.request, why);
@@ -389,7 +407,8 @@ impl OriginFetch {
             dropped(&"too many others are being stored");
             return None;
         };
-        let begun = self.cache.bodies.store.begin(&self.request, &head, len).await;
+        let begun =
+            self.cache.bodies.store.begin(&self.request, &head, len.filter(|_| is_kept)).await;
         let (writer, own_key) = begun.inspect_err(|error| dropped(error)).ok()?;
         self.replace_stale(&own_key).await;
         let fallback = Fallback::new(&self.cache.bodies, &self.request, Arc::new(head), len);

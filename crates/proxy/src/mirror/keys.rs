@@ -17,8 +17,8 @@ use sha2::{Digest as _, Sha256};
 use straightway_mirrors::{Algorithm, Form, Resource, Rewrite};
 
 use crate::mirror::service::MirrorService;
-use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorStep, Mirrored};
+use crate::request::{ProxyRequest, WARMING};
 use crate::route::Target;
 use crate::upstream::OWN_AGENT;
 
@@ -32,7 +32,7 @@ pub(super) fn request(
     method: Method,
     mut fields: HeaderMap,
 ) -> ProxyRequest {
-    fields.extend(only(&client.headers, &["via"]));
+    fields.extend(only(&client.headers, &["via", WARMING]));
     // Not the client's: with one that the origin refuses, it could have the responses of all others removed.
     fields.insert(USER_AGENT, OWN_AGENT);
     fields.insert(ACCEPT, HeaderValue::from_static(mirrored.located.resource.accept));

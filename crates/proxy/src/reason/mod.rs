@@ -52,6 +52,8 @@ reasons! {
     Credentials = "credentials",
     /// The body is longer than the largest object.
     TooLarge = "too-large",
+    /// The body does not fit beside the objects that were hit lately.
+    NoRoom = "no-room",
     /// Responses with this status are not stored, or only with a lifetime.
     Status = "status",
     /// The response has `Vary: *`.

@@ -31,6 +31,8 @@ pub(crate) static CONDITIONS: [HeaderName; 4] =
     [IF_MATCH, IF_NONE_MATCH, IF_MODIFIED_SINCE, IF_UNMODIFIED_SINCE];
 /// The fields of a client that a revalidation in the background keeps. They say nothing about the user.
 const HARMLESS: [&str; 5] = ["accept", "accept-encoding", "accept-language", "user-agent", "via"];
+/// The field by which `warm` has a large body stored even in place of hot responses.
+pub const WARMING: &str = "straightway-warm";
 /// Longest host with its port (RFC 1035 §2.3.4). Each link of a rewritten document repeats it.
 const MAX_HOST_BYTES: usize = 260;
 
@@ -436,6 +438,16 @@ impl ProxyRequest {
     /// The range that the origin would be asked for.
     pub(crate) fn range(&self) -> Option<&HeaderValue> {
         self.sent().get(RANGE).filter(|_| self.method == Method::GET)
+    }
+
+    /// Whether it asks for all of a body.
+    pub(crate) fn wants_whole(&self) -> bool {
+        self.range().is_none_or(|range| range == "bytes=0-")
+    }
+
+    /// Whether the client asks in order to have the response stored.
+    pub(crate) fn is_warming(&self) -> bool {
+        self.headers.contains_key(WARMING)
     }
 
     /// The request for the origin, with these fields.

@@ -1,4 +1,5 @@
 //! Responses of origins in the cache.
+mod admission;
 pub(crate) mod attributes;
 pub(crate) mod find;
 pub(crate) mod in_cache;

@@ -6,7 +6,7 @@
 //! request finds its variants any more.
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use http::header::{ACCEPT_LANGUAGE, CONTENT_LANGUAGE, CONTENT_TYPE, HeaderMap, VARY};
 use straightway_buffer::{BufferError, PooledBuffer};
@@ -16,6 +16,7 @@ use straightway_cache::{
 use straightway_caching::{Stored, Timestamp};
 use tokio::sync::Mutex;
 
+use crate::bounded_table::BoundedTable;
 use crate::request::ProxyRequest;
 use crate::store::attributes::{self, ALIAS, DecodedAttributes, Slices, describe};
 use crate::store::marker::PurgeMarker;
@@ -35,6 +36,9 @@ const MAX_DISCARDED: usize = 64 * 1024;
 /// Longest media type that the cache keeps; it is only for lists, as the head has it too.
 const MAX_CONTENT_TYPE_BYTES: usize = 256;
 
+/// When each of 1,024 large bodies was refused the last three times, the earliest time first.
+type RefusalTimes = BoundedTable<[Option<Instant>; 3], 1024>;
+
 /// The responses of origins in a cache.
 #[derive(Debug, Clone)]
 pub struct ResponseStore {
@@ -43,6 +47,7 @@ pub struct ResponseStore {
     pub(super) marker: Option<Arc<PurgeMarker>>,
     pub(crate) soft_purges: Arc<SoftPurges>,
     oversized: Arc<OversizeWarnings>,
+    pub(super) refusal_times: Arc<RefusalTimes>,
     max_object: u64,
     /// Whether `max_object` is the cache's default, and no setting.
     has_default_limit: bool,
@@ -61,6 +66,7 @@ impl ResponseStore {
             marker: None,
             soft_purges,
             oversized,
+            refusal_times: Arc::default(),
             max_object,
             has_default_limit: false,
             list_locks,

@@ -129,6 +129,14 @@ impl TimedCache {
         self.cache.info().capacity
     }
 
+    pub(super) fn used_bytes(&self) -> u64 {
+        self.cache.stats().bytes
+    }
+
+    pub(super) fn bytes_hit_within(&self, time: Duration) -> u64 {
+        self.cache.bytes_hit_within(time)
+    }
+
     pub(super) fn largest_possible(&self) -> u64 {
         self.cache.largest_possible()
     }

@@ -36,6 +36,7 @@ pub(crate) fn of_route(scenario: &Scenario, history: &History, number: usize) ->
         Reason::TooLarge => {
             scenario.store != Store::Roomy || resource.framing == Framing::UntilClose
         }
+        Reason::NoRoom => scenario.store == Store::Sliced,
         Reason::Status | Reason::OriginError => has_refused || exchanges().any(Exchange::is_broken),
         Reason::OtherMember => scenario.is_cluster,
         Reason::NotYetStored

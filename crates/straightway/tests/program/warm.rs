@@ -218,3 +218,24 @@ fn a_list_is_warmed_to_its_end_in_any_encoding() {
     assert!(elsewhere.code == Some(2) && elsewhere.stderr.contains("is not at the node"));
     assert!(other.lines().is_empty() && origin.asked("/d").is_empty());
 }
+
+#[test]
+fn a_large_file_is_warmed_in_place_of_hot_ones() {
+    let origin = Origin::start();
+    let [hot, large] = [16, 36].map(|mib| {
+        let body = "x".repeat(mib << 20);
+        let checksum = format!("x-checksum-sha256: {}", hex(&body));
+        Reply::ok(body).with(checksum)
+    });
+    origin.otherwise(move |asked| if asked.target.contains("hot") { &hot } else { &large }.clone());
+    let setup = Setup::start("", &["--mirror", &format!("maven={}", origin.url())]);
+    let path = |name: &str| format!("/maven/org/{name}/1/{name}-1.jar");
+    let status = |name: &str| {
+        let answer = setup.node.client().get(&path(name)).unwrap();
+        answer.header("cache-status").unwrap().to_owned()
+    };
+    straightway_testing::wait_until("a hit", || status("hot").starts_with("straightway; hit"));
+    assert!(status("other").ends_with("detail=no-room"));
+    let summary = warm(&setup, &[&path("large"), "--json"], &[], b"").summary(0);
+    assert_eq!(summary["fetched"]["files"], 1, "{summary}");
+}

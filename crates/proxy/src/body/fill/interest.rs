@@ -13,6 +13,7 @@ use crate::origin::response::OriginResponse;
 use crate::request::ProxyRequest;
 use crate::shared::transfer::fill_table::{DigestCheck, FillState, SliceFill};
 use crate::shared::transfer::schedule::{ReaderInterest, SliceSchedule};
+use crate::store::responses::ResponseStore;
 use crate::store::stored_response::SlicedBody;
 
 /// Most slices that are fetched ahead of a reader.
@@ -35,19 +36,26 @@ pub(crate) struct Enrolment {
 
 /// Begins a fill with the response that has brought its head. That has the body from `start` up to `end`, or further.
 ///
-/// The result keeps the first slices for the client until it has a reader.
+/// The result keeps the first slices for the client until it has a reader. `is_transient`: the body is not kept.
 pub(crate) fn begin(
     bodies: &Arc<BodyService>,
     request: &Arc<ProxyRequest>,
     body: &SlicedBody,
     bytes: Range<u64>,
     response: Option<OriginResponse>,
+    is_transient: bool,
 ) -> Enrolment {
     let slices = body.indices(&bytes);
     let is_whole = slices == (0..body.count()) && bytes.end - bytes.start == body.len;
     // In one step, so that the driver does not request the slice of the response again.
-    let mut enrolment =
-        Enrolment::with(bodies, request, body, slices.clone(), is_whole, |state| match &response {
+    let mut enrolment = Enrolment::with(
+        bodies,
+        request,
+        body,
+        slices.clone(),
+        is_whole,
+        || is_transient,
+        |state| match &response {
             Some(_) if is_whole && !state.schedule.has_stream() => {
                 state.schedule.begin_stream();
                 true
@@ -57,7 +65,8 @@ pub(crate) fn begin(
                 false
             }
             None => false,
-        });
+        },
+    );
     enrolment.0.outlives_reader = true;
     let (enrolment, is_stream) = enrolment;
     if let Some(response) = response {
@@ -80,7 +89,11 @@ impl Enrolment {
         slices: Range<u64>,
         is_whole: bool,
     ) -> Self {
-        Self::with(bodies, request, body, slices, is_whole, |_| ()).0
+        let is_transient = || {
+            body.len > bodies.max_object(request, Some(body.len))
+                || is_whole && !has_room_for_rest(&bodies.store, request, body)
+        };
+        Self::with(bodies, request, body, slices, is_whole, is_transient, |_| ()).0
     }
 
     fn with<T>(
@@ -89,11 +102,12 @@ impl Enrolment {
         body: &SlicedBody,
         slices: Range<u64>,
         is_whole: bool,
+        is_transient: impl FnOnce() -> bool,
         prepare: impl FnOnce(&mut FillState) -> T,
     ) -> (Self, T) {
         let mut fills = bodies.fills.fills.lock();
         let fill = fills.entry(body.slices.number).or_insert_with(|| {
-            let fill = Arc::new(new_fill(bodies, request, body));
+            let fill = Arc::new(new_fill(bodies, request, body, is_transient()));
             tokio::spawn(Box::pin(driver::drive(bodies.clone(), request.clone(), fill.clone())));
             fill
         });
@@ -144,8 +158,19 @@ impl Drop for Enrolment {
     }
 }
 
-fn new_fill(bodies: &BodyService, request: &ProxyRequest, body: &SlicedBody) -> SliceFill {
-    let is_transient = body.len > bodies.max_object(request, Some(body.len));
+/// Whether the missing slices of a body are admitted. Its head may have outlived most of them.
+fn has_room_for_rest(store: &ResponseStore, request: &ProxyRequest, body: &SlicedBody) -> bool {
+    let missing = (0..body.count()).filter(|index| !store.may_hold(&body.key(*index)));
+    let bytes = missing.map(|index| body.bytes(index)).map(|bytes| bytes.end - bytes.start);
+    !store.needs_admission(request, body.len) || store.admits(request, bytes.sum())
+}
+
+fn new_fill(
+    bodies: &BodyService,
+    request: &ProxyRequest,
+    body: &SlicedBody,
+    is_transient: bool,
+) -> SliceFill {
     let window = if is_transient {
         (bodies.store.capacity() / TRANSIENT_PART / body.slices.len).clamp(2, WINDOW)
     } else {

@@ -15,7 +15,8 @@ pub(super) enum StoreObstacle {
     Rule(NotStored),
     /// It says nothing that could replace the stored response.
     Unrelated,
-    Length,
+    /// It is too large to keep, always or now.
+    Length(Reason),
     /// It is not a slice, and the client's range cannot be cut from it.
     Range,
     /// Another member keeps it.
@@ -31,7 +32,7 @@ impl OriginFetch {
         let reason = match obstacle {
             StoreObstacle::Rule(rule) => Reason::of_refusal(request, rule, &head.into()),
             StoreObstacle::Unrelated => Reason::of_message(request, head.status),
-            StoreObstacle::Length => Reason::TooLarge,
+            StoreObstacle::Length(reason) => reason,
             StoreObstacle::Owner => Reason::OtherMember,
             StoreObstacle::Range if self.owner == OwnerRole::Relays => Reason::OtherMember,
             StoreObstacle::Range if self.cache.bodies.store.is_stalled() => Reason::CannotStore,

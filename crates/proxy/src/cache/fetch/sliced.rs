@@ -34,12 +34,8 @@ impl OriginFetch {
         if !head.has_safe_validator() {
             return false;
         }
-        // A limit that the operator has set keeps the bytes out of the cache altogether.
-        let has_own_limit =
-            !store.has_default_limit() || request.route.settings.max_object.is_some();
-        let is_whole_wanted = request.range().is_none_or(|range| range == "bytes=0-");
         let is_asked_in_slices = part.is_some() && request.range().is_none();
-        if is_too_long && !is_asked_in_slices && (has_own_limit || !is_whole_wanted) {
+        if is_too_long && !is_asked_in_slices && !self.shares_excess() {
             return false;
         }
         if part.is_some() {
@@ -77,7 +73,7 @@ impl OriginFetch {
         &mut self,
         head: Stored,
         response: OriginResponse,
-        is_too_long: bool,
+        excess: Option<Reason>,
     ) -> Result<FetchStep, Box<OriginResponse>> {
         let cache = &self.cache.clone();
         let Some((mark, slices)) =
@@ -100,15 +96,9 @@ impl OriginFetch {
             Some(_) => self.status(response.head.status).status(response.head.status),
             None => self.status(response.head.status),
         };
-        let (status, reason) = if is_too_long {
-            cache.bodies.refusals.note(
-                request,
-                Reason::TooLarge,
-                head.status(),
-                &fields,
-                Some(body.len),
-            );
-            (status, Reason::TooLarge)
+        let (status, reason) = if let Some(reason) = excess {
+            cache.bodies.refusals.note(request, reason, head.status(), &fields, Some(body.len));
+            (status, reason)
         } else {
             cache.bodies.refusals.forget(request);
             (status.stored(), Reason::of_fetched(request, self.why, &head))
@@ -125,7 +115,7 @@ impl OriginFetch {
             (None, Some(response))
         };
         // In this order, so that the followers find the fill.
-        let enrolment = fill::begin(&cache.bodies, request, &body, bytes, first);
+        let enrolment = fill::begin(&cache.bodies, request, &body, bytes, first, excess.is_some());
         self.publish(FetchState::Stored(entry.clone().into(), status));
         Ok(match unused {
             Some(range) if self.plan.suits(request, range.head.status) => {

@@ -28,7 +28,7 @@ const MAX_THROTTLED: usize = 1024;
 #[derive(Debug)]
 pub(crate) struct SliceFill {
     pub(crate) body: SlicedBody,
-    /// Whether the body is too large for the cache, so that each slice is removed once the readers have passed it.
+    /// Whether the body is not kept, so that each slice is removed once the readers have passed it.
     pub(crate) is_transient: bool,
     /// Most slices that are fetched ahead of a reader, and by which a reader may be ahead of the check of the digest.
     pub(crate) window: u64,
@@ -158,6 +158,14 @@ impl FillTable {
             drop(announced.changed().await);
         }
         self.fills.lock().get(&number).cloned()
+    }
+
+    /// Whether a request should not join the fill of a body that is not kept: it has no reader left, or the request may store the body.
+    pub(crate) fn is_useless_to(&self, request: &ProxyRequest, number: u64) -> bool {
+        let fill = self.fills.lock().get(&number).filter(|fill| fill.is_transient).cloned();
+        fill.is_some_and(|fill| {
+            request.is_warming() || fill.state.lock().schedule.interests.is_empty()
+        })
     }
 
     /// Notes that a fill has `now` requests running in place of `before`.

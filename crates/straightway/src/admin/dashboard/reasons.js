@@ -16,6 +16,7 @@ const MEANINGS = {
   "private": "the origin says that it is for one user",
   "credentials": "the request had a cookie or a token",
   "too-large": "larger than max_object",
+  "no-room": "would have pushed out hot objects",
   "status": "responses with this status are not stored",
   "vary-all": "the response has Vary: *",
   "stream": "a stream of events",

@@ -234,6 +234,9 @@ fn remark(reason: Reason) -> &'static str {
         Reason::OtherMember => {
             "That is usual. A member makes a copy of its own if a response is small or hot."
         }
+        Reason::NoRoom => {
+            "It is stored once those are idle. straightway warm stores it in their place, and a larger --size holds both."
+        }
         Reason::Superseded => "The next response can be stored.",
         Reason::CannotStore => {
             "See straightway stat and the log for a full cache, a failing disk, or a response with too many headers or tags."

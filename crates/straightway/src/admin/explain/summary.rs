@@ -78,6 +78,7 @@ fn cause(reason: Reason) -> &'static str {
             "the request had credentials, and the origin does not say that it is the same for all users"
         }
         Reason::TooLarge => "the body is too large",
+        Reason::NoRoom => "the body does not fit beside the objects that were hit lately",
         Reason::Status => "its status does not allow storing it",
         Reason::VaryAll => "it varies by more than request headers",
         Reason::Stream => "it is a stream of events",

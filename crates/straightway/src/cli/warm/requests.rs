@@ -6,6 +6,7 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use straightway_caching::{CACHE_STATUS, resolve_reference};
+use straightway_proxy::WARMING;
 
 use super::error::{WarmError, shown};
 use crate::cli::output::Bar;
@@ -141,6 +142,7 @@ impl Requests {
         let mut at = path.to_owned();
         for _ in 0..=MAX_REDIRECTS {
             let mut headers = HeaderMap::from_iter([(USER_AGENT, HeaderValue::from_static(AGENT))]);
+            headers.insert(WARMING, HeaderValue::from_static("?1"));
             // A redirect may lead to another route, whose origin must not get the login.
             headers.extend(login.take().map(|login| (AUTHORIZATION, login.clone())));
             let reply = self.client.send(method.clone(), &at, headers, None).await;

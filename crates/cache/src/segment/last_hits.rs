@@ -1,0 +1,56 @@
+//! When each segment was last hit. Unlike marks of use, this also ages while nothing is evicted.
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+/// The time of the last hit in each segment, by its leader. It is not saved.
+#[derive(Debug)]
+pub(crate) struct LastHits {
+    start: Instant,
+    /// The millisecond of the hit, counted from 1. 0: there was none.
+    ticks: Box<[AtomicU64]>,
+}
+
+impl LastHits {
+    pub(crate) fn new(regions: u32) -> Self {
+        Self { start: Instant::now(), ticks: (0..regions).map(|_| AtomicU64::new(0)).collect() }
+    }
+
+    /// Notes a hit in a segment that the caller pins.
+    pub(crate) fn note(&self, leader: u32, at: Instant) {
+        let since_start = at.saturating_duration_since(self.start);
+        let now = since_start.as_secs() * 1000 + u64::from(since_start.subsec_millis()) + 1;
+        let last = &self.ticks[leader as usize];
+        // Most hits then only read the cache line, which all threads share.
+        if last.load(Ordering::Relaxed) < now {
+            last.store(now, Ordering::Relaxed);
+        }
+    }
+
+    /// To be called before a segment is reused.
+    pub(crate) fn forget(&self, leader: u32) {
+        self.ticks[leader as usize].store(0, Ordering::Relaxed);
+    }
+
+    /// Tells for a leader whether its segment was hit in this last time. The first millisecond of that time may be left out.
+    pub(crate) fn within(&self, time: Duration) -> impl Fn(u32) -> bool + '_ {
+        let before = self.start.elapsed().checked_sub(time).map_or(0, |it| it.as_millis() + 1);
+        move |leader| u128::from(self.ticks[leader as usize].load(Ordering::Relaxed)) > before
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hit_counts_until_it_is_too_old_or_its_segment_is_reused() {
+        let hits = LastHits::new(3);
+        let hit = |time| [0, 1, 2].map(hits.within(time));
+        hits.note(0, Instant::now());
+        hits.note(1, Instant::now());
+        assert_eq!(hit(Duration::MAX), [true, true, false]);
+        assert_eq!(hit(Duration::ZERO), [false; 3]);
+        hits.forget(0);
+        assert_eq!(hit(Duration::MAX), [false, true, false]);
+    }
+}

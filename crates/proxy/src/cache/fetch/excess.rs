@@ -1,0 +1,43 @@
+//! Decides whether a body is too large to keep, and whether its readers share it all the same.
+use super::OriginFetch;
+use crate::reason::Reason;
+use crate::shared::sharing::CachedResponse;
+use crate::store::stored_response::StoredResponse;
+
+impl OriginFetch {
+    /// Why a body is too large to keep, if it is.
+    pub(super) fn excess(
+        &self,
+        len: Option<u64>,
+        may_store: bool,
+        is_left_to_owner: bool,
+    ) -> Option<Reason> {
+        let (bodies, request) = (&self.cache.bodies, &self.request);
+        let limit = bodies.max_object(request, len);
+        if len.map_or(limit == 0, |len| len > limit) {
+            if let Some(len) = len.filter(|_| may_store) {
+                bodies.note_too_large(request, len, limit);
+            }
+            return Some(Reason::TooLarge);
+        }
+        if !may_store {
+            return None;
+        }
+        // A new version takes the space of the old one.
+        let stale = self.stale.as_ref().and_then(CachedResponse::entry);
+        let more = len.unwrap_or(0).saturating_sub(stale.map_or(0, StoredResponse::len));
+        if !is_left_to_owner && !bodies.store.admits(request, more) {
+            return Some(Reason::NoRoom);
+        }
+        bodies.hints.forget(request.key(), self.hit_for_pass());
+        None
+    }
+
+    /// Whether the readers of a body that is too large share its transfer. A limit that the operator has set keeps the bytes out of the
+    /// cache altogether.
+    pub(super) fn shares_excess(&self) -> bool {
+        self.cache.bodies.store.has_default_limit()
+            && self.request.route.settings.max_object.is_none()
+            && self.request.wants_whole()
+    }
+}

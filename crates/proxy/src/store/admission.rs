@@ -1,0 +1,54 @@
+//! Whether a large body may take its space in the cache now.
+//!
+//! Eviction protects hot objects from a scan, because each scanned object makes room for the next one. A body that takes most of the
+//! cache needs all its space at once. So it is admitted only if it fits into the free space, or leaves ample room for the objects
+//! that were hit lately.
+use std::time::{Duration, Instant};
+
+use crate::request::ProxyRequest;
+use crate::store::responses::ResponseStore;
+
+/// Older hits keep no body out.
+const LATELY: Duration = Duration::from_hours(1);
+/// A body leaves this many times the hot bytes. A working set is larger than its hits so far, because new objects need time in the cache
+/// to be hit, and a body that is hit itself does not give its space back.
+const HEADROOM: u64 = 4;
+/// The part of the cache that a whole body takes for the moment although it is not kept.
+const JOINABLE_PART: u64 = 64;
+
+impl ResponseStore {
+    /// Whether a body of `len` bytes needs [`Self::admits`]. A limit that the operator has set holds without conditions.
+    pub(crate) fn needs_admission(&self, request: &ProxyRequest, len: u64) -> bool {
+        len > self.max_object()
+            && self.has_default_limit()
+            && request.route.settings.max_object.is_none()
+            && !request.is_warming()
+    }
+
+    /// Whether `len` more bytes may be stored for a request. A refusal counts towards a later admission.
+    pub(crate) fn admits(&self, request: &ProxyRequest, len: u64) -> bool {
+        if !self.needs_admission(request, len)
+            || self.cache.used_bytes() + len <= self.largest_possible()
+        {
+            return true;
+        }
+        let mut refusals = self.refusal_times.get(request.key()).unwrap_or_default().0;
+        // Responses that were idle during all these requests are less wanted than the body.
+        let lately = refusals[0].map_or(LATELY, |at| at.elapsed().min(LATELY));
+        if len + HEADROOM * self.cache.bytes_hit_within(lately) <= self.capacity() {
+            return true;
+        }
+        // One download may be thousands of ranges.
+        if request.wants_whole() {
+            refusals[0] = Some(Instant::now());
+            refusals.rotate_left(1);
+            self.refusal_times.insert(request.key(), refusals);
+        }
+        false
+    }
+
+    /// The first bytes of a whole body that are written although it is not kept, so that further clients can join its transfer.
+    pub(crate) fn joinable_bytes(&self) -> u64 {
+        self.capacity() / JOINABLE_PART
+    }
+}
