@@ -19,7 +19,7 @@ const JOINABLE_PART: u64 = 64;
 impl ResponseStore {
     /// Whether a body of `len` bytes needs [`Self::admits`]. A limit that the operator has set holds without conditions.
     pub(crate) fn needs_admission(&self, request: &ProxyRequest, len: u64) -> bool {
-        len > self.max_object()
+        len > self.max_object().max(self.capacity() / 4)
             && self.has_default_limit()
             && request.route.settings.max_object.is_none()
             && !request.is_warming()
