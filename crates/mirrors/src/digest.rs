@@ -14,6 +14,8 @@ pub enum Algorithm {
     Sha512,
     /// SHA-1.
     Sha1,
+    /// SHA-1, as a publisher has uploaded it beside the file. It may be wrong, and clients accept the file all the same.
+    UploadedSha1,
     /// SHA-1 of `blob LENGTH\0` and the bytes, by which git names a file.
     GitSha1,
     /// BLAKE2b with 256 bits.
@@ -21,10 +23,11 @@ pub enum Algorithm {
 }
 
 /// Each algorithm with its name and the bytes of its digests.
-const ALGORITHMS: [(Algorithm, &str, usize); 5] = [
+const ALGORITHMS: [(Algorithm, &str, usize); 6] = [
     (Algorithm::Sha256, "sha256", 32),
     (Algorithm::Sha512, "sha512", 64),
     (Algorithm::Sha1, "sha1", 20),
+    (Algorithm::UploadedSha1, "uploaded-sha1", 20),
     (Algorithm::GitSha1, "git-sha1", 20),
     (Algorithm::Blake2b256, "blake2b-256", 32),
 ];
@@ -56,6 +59,13 @@ impl Digest {
         self.algorithm
     }
 
+    /// The same digest, as one that a file must have.
+    #[must_use]
+    pub fn binding(self) -> Self {
+        let is_uploaded = self.algorithm == Algorithm::UploadedSha1;
+        if is_uploaded { Self { algorithm: Algorithm::Sha1, ..self } } else { self }
+    }
+
     /// Its digits, in lower case.
     pub fn hex(&self) -> String {
         HEXLOWER.encode(&self.bytes)
@@ -66,7 +76,7 @@ impl Digest {
         let state = match self.algorithm {
             Algorithm::Sha256 => State::Sha256(sha2::Sha256::new()),
             Algorithm::Sha512 => State::Sha512(sha2::Sha512::new()),
-            Algorithm::Sha1 => State::Sha1(sha1::Sha1::new()),
+            Algorithm::Sha1 | Algorithm::UploadedSha1 => State::Sha1(sha1::Sha1::new()),
             Algorithm::GitSha1 => {
                 State::Sha1(sha1::Sha1::new_with_prefix(format!("blob {}\0", len?)))
             }
@@ -121,12 +131,22 @@ impl Hasher {
 
     /// Whether the bytes so far have the promised digest.
     pub fn matches(&self) -> bool {
-        let promised = &*self.promised.bytes;
-        match self.state.clone() {
-            State::Sha256(state) => state.finalize()[..] == *promised,
-            State::Sha512(state) => state.finalize()[..] == *promised,
-            State::Sha1(state) => state.finalize()[..] == *promised,
-            State::Blake2b256(state) => state.finalize()[..] == *promised,
-        }
+        self.actual() == self.promised
+    }
+
+    /// Whether bytes without the promised digest are wrong.
+    pub fn is_binding(&self) -> bool {
+        self.promised.algorithm != Algorithm::UploadedSha1
+    }
+
+    /// The digest of the bytes so far.
+    pub fn actual(&self) -> Digest {
+        let bytes = match self.state.clone() {
+            State::Sha256(state) => state.finalize()[..].into(),
+            State::Sha512(state) => state.finalize()[..].into(),
+            State::Sha1(state) => state.finalize()[..].into(),
+            State::Blake2b256(state) => state.finalize()[..].into(),
+        };
+        Digest { algorithm: self.promised.algorithm, bytes }
     }
 }

@@ -50,7 +50,7 @@ impl Preset for Maven {
         let search = in_document(|bytes, _| {
             // The name of the file may stand before or after the digits.
             let mut words = std::str::from_utf8(bytes).ok()?.split_whitespace();
-            let digest = words.find_map(|word| Digest::from_hex(Algorithm::Sha1, word));
+            let digest = words.find_map(|word| Digest::from_hex(Algorithm::UploadedSha1, word));
             Some(Entry { link: None, digest })
         });
         vec![Lookup { path: format!("{path}.sha1"), resource: Resource::package(), search }]

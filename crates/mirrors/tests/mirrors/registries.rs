@@ -390,7 +390,7 @@ fn maven_takes_the_digest_from_a_header_or_a_file() {
         assert!(lookup_paths("maven", without).is_empty(), "{without}");
     }
     for file in ["{40}", "{40}  a-1.jar\r\n", "SHA1(a-1.jar)= {40}\n"] {
-        assert_found("maven", jar, &[file], None, Some("sha1:{40}"));
+        assert_found("maven", jar, &[file], None, Some("uploaded-sha1:{40}"));
     }
     assert_found("maven", jar, &["<html>Log in</html>"], None, None);
 }

@@ -276,7 +276,10 @@ impl Fallback {
 
     /// The digest against which the body is checked.
     fn digest(&self) -> Option<&http::HeaderValue> {
-        self.head.headers().get(DIGEST).filter(|_| self.hasher().is_some())
+        self.head
+            .headers()
+            .get(DIGEST)
+            .filter(|_| self.hasher().is_some_and(|own| own.is_binding()))
     }
 
     fn has_strong_tag(&self) -> bool {

@@ -4,8 +4,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use parking_lot::Mutex;
+use straightway_cache::Purge;
 use straightway_mirrors::Hasher;
 
+use crate::bounded_table::BoundedTable;
 use crate::origin::service::OriginService;
 use crate::reason::refusals::Refusals;
 use crate::reason::too_large::TooLarge;
@@ -17,6 +19,9 @@ use crate::shared::collapse::in_flight::InFlightTable;
 use crate::shared::transfer::fill_table::FillTable;
 use crate::store::responses::ResponseStore;
 use crate::upstream::OriginError;
+
+/// Most bodies with a wrong uploaded checksum that are remembered.
+const MAX_TOLERATED: usize = 4096;
 
 /// The layer between the cache and the origins. It moves bytes, and does not decide which response answers a request.
 #[derive(Debug)]
@@ -33,6 +38,8 @@ pub(crate) struct BodyService {
     /// When the log last named a store that was dropped.
     pub(super) dropped_store: Mutex<Option<Instant>>,
     wrong_digests: AtomicU64,
+    /// The keys and digests of bodies that were delivered without their uploaded checksum.
+    tolerated: BoundedTable<(), MAX_TOLERATED>,
 }
 
 impl BodyService {
@@ -49,6 +56,7 @@ impl BodyService {
             too_large: TooLarge::default(),
             dropped_store: Mutex::default(),
             wrong_digests: AtomicU64::new(0),
+            tolerated: BoundedTable::default(),
         }
     }
 
@@ -80,6 +88,10 @@ impl BodyService {
         if hasher.matches() {
             return Ok(());
         }
+        if !hasher.is_binding() {
+            self.tolerate(request, hasher);
+            return Ok(());
+        }
         tracing::error!(
             url = &*request.logged_url(),
             "a file does not have the digest that the origin promises; it is not stored, and its downloads are cut"
@@ -93,6 +105,27 @@ impl BodyService {
     pub(super) fn note_wrong_bytes(&self, request: &ProxyRequest) {
         for name in request.names_of_body() {
             self.hints.note(&name, UrlHint::WrongDigest);
+        }
+    }
+
+    /// Lets a body pass that lacks the checksum which its publisher has uploaded. Either may be wrong, so the body is only stored once
+    /// the same bytes arrive again.
+    fn tolerate(&self, request: &ProxyRequest, hasher: &Hasher) {
+        let (key, actual) = (request.key().to_owned(), hasher.actual().hex());
+        let is_repeated = self.tolerated.get((&key, &actual)).is_some();
+        tracing::warn!(
+            url = &*request.logged_url(),
+            sha1 = actual,
+            "a file does not have the checksum in its .sha1 at the origin; it is delivered, and stored if it arrives twice with these bytes"
+        );
+        if !is_repeated {
+            self.tolerated.insert((&key, &actual), ());
+            self.in_flight.outdate(&Purge::Key(key.clone()));
+            // The head of a body in slices is stored already.
+            let store = self.store.clone();
+            self.background.spawn(async move {
+                store.remove(&key).await;
+            });
         }
     }
 

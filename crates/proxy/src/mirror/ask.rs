@@ -16,7 +16,9 @@ use super::index::{self, Unread};
 use super::send::{Destination, ServiceCall};
 use super::{document, fields, former, keys};
 use crate::mirror::service::MirrorService;
-use crate::request::mirrored::{BodyName, DIGEST, LENGTH, MirrorStep, Mirrored, WITNESS, set};
+use crate::request::mirrored::{
+    BodyName, DIGEST, LENGTH, MirrorStep, Mirrored, WITNESS, parsed, set,
+};
 use crate::request::{CONDITIONS, Origin, ProxyRequest};
 use crate::upstream::fields::change_response;
 use crate::upstream::{Followed, FromBackup, OriginBody, OriginError, StatusClass, advice_in};
@@ -227,6 +229,9 @@ impl Ask<'_> {
             _ => self.identify(followed, (stated, relayed), kept).await?,
         }
         // A file may have a wrong type. Its digest tells it from a page before it is stored.
+        if let Some(digest) = parsed::<Digest>(kept, &DIGEST).filter(|_| is_page) {
+            set(kept, DIGEST, digest.binding().to_string());
+        }
         let is_verified = kept.contains_key(DIGEST) && followed.response.status() == StatusCode::OK;
         if is_page && !is_verified {
             fields::forbid_storing(kept);

@@ -42,6 +42,31 @@ fn a_wrong_byte_cuts_the_download_whatever_promises_the_digest() {
 }
 
 #[test]
+fn a_file_without_its_uploaded_checksum_is_delivered_and_only_stored_if_it_arrives_twice() {
+    let service = Service::start(Kind::MavenSha1File, b"jar");
+    let mirror = Mirror::of(&service);
+    service.state().wrong_downloads = 1;
+    mirror.check(&service.path(0), &[], b"kar");
+    wait_until("a warning", || mirror.log().contains("does not have the checksum in its .sha1"));
+    wait_until("a hit", || is_hit(&mirror.check(&service.path(0), &[], b"jar")));
+
+    service.publish(b"jar");
+    service.state().wrong_downloads = usize::MAX;
+    wait_until("a hit", || is_hit(&mirror.check(&service.path(1), &[], b"kar")));
+}
+
+#[test]
+fn a_page_without_the_uploaded_checksum_is_not_taken_for_the_file() {
+    let service = Service::start(Kind::MavenSha1File, b"jar");
+    let mirror = Mirror::of(&service);
+    for _ in 0..3 {
+        service.change_download(|_| Reply::ok("<p>Log in").with("content-type: text/html"));
+        drop(mirror.try_get(&service.path(0), &[]));
+    }
+    mirror.check(&service.path(0), &[], b"jar");
+}
+
+#[test]
 fn all_clients_of_a_transfer_get_its_first_bytes_at_once_and_its_end_only_if_it_is_right() {
     let body = pattern(1, LEN);
     for kind in BOTH_FORMS {

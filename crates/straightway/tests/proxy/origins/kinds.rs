@@ -5,7 +5,7 @@ use bytes::Bytes;
 use data_encoding::HEXLOWER;
 use sha2::Digest as _;
 
-/// A preset, and one of the ways in which its services promise a digest.
+/// A preset, and one of the ways in which its services promise a digest which a file must have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     Apt,
@@ -58,14 +58,13 @@ pub struct Release {
 
 impl Kind {
     /// Those that promise a digest.
-    pub const VERIFIED: [Self; 10] = [
+    pub const VERIFIED: [Self; 9] = [
         Self::AptByHash,
         Self::Crates,
         Self::Docker,
         Self::HuggingFace,
         Self::HuggingFaceGit,
         Self::Maven,
-        Self::MavenSha1File,
         Self::Npm,
         Self::PyPi,
         Self::PyPiOneHost,
