@@ -130,10 +130,7 @@ impl OriginFetch {
             let answer = self.cache.bodies.origins.send(&self.request, outgoing, via).await;
             let head = answer.as_ref().map(|own| (own.head.status, &own.head.extensions));
             self.verdict = AnswerVerdict::of(&self.request, head);
-            // A stored refusal opens nothing.
-            if self.verdict == AnswerVerdict::Refusal
-                && self.stale.as_ref().is_none_or(|own| own.head.status() != StatusCode::FORBIDDEN)
-            {
+            if self.verdict == AnswerVerdict::Refusal && self.ends_access() {
                 self.cache.invalidate_stale(&self.request).await;
             }
             let step = match answer {
@@ -145,6 +142,12 @@ impl OriginFetch {
                 FetchStep::Repeat(plan) => self.plan = plan,
             }
         }
+    }
+
+    /// Whether a refusal removes the stored response. A stored refusal opens nothing, and that of a public file may be about the range.
+    fn ends_access(&self) -> bool {
+        self.stale.as_ref().is_none_or(|own| own.head.status() != StatusCode::FORBIDDEN)
+            && (self.request.is_personal() || !self.plan.changes_range(&self.request))
     }
 
     /// Answers with the response to a request that was sent unchanged, and stores it if that is allowed.

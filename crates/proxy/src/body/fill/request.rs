@@ -151,8 +151,8 @@ impl SliceJob {
             _ if status == StatusCode::OK => bytes.is_some() || !self.request.is_for_shared_body(),
             _ if status.is_success() => true,
             AnswerVerdict::Successor => StatusClass::of(status) == StatusClass::Missing,
-            AnswerVerdict::Refusal => true,
-            AnswerVerdict::Outage(_) | AnswerVerdict::Unrelated => false,
+            // A refusal may be that of the range, or of one connection too many.
+            AnswerVerdict::Refusal | AnswerVerdict::Outage(_) | AnswerVerdict::Unrelated => false,
         };
         if !is_gone {
             return Err(SliceFailure::Unavailable);

@@ -81,6 +81,21 @@ fn an_error_about_the_request_discards_nothing() {
 }
 
 #[test]
+fn the_refusal_of_a_range_that_the_node_has_widened_discards_nothing() {
+    let origin = Origin::answering(|_| version(BODY));
+    let mirror = mirror_of(&["github"], &origin, ALWAYS_ASKS);
+    let asset = "/github/o/r/releases/download/v1/asset";
+    mirror.check(asset, &[], BODY);
+    wait_for_key(&mirror, "asset");
+    origin.otherwise(|asked| {
+        Reply::status(if asked.field("range") == Some("bytes=1-2") { 503 } else { 403 })
+    });
+    for _ in 0..2 {
+        assert_eq!(mirror.get(asset, &["range: bytes=1-2"]).body, BODY[1..3]);
+    }
+}
+
+#[test]
 fn the_403_of_a_bucket_serves_only_in_an_outage_and_only_its_own_clients() {
     let bucket = Origin::answering(|_| Reply::status(403));
     let (mirror, page) = (mirror_of(&["pypi"], &bucket, ""), "/pypi/simple/demo/");
