@@ -3,7 +3,7 @@ use http::header::LOCATION;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 
 use crate::digest::{Algorithm, Digest};
-use crate::hub_path::{BOUND, COMMIT, bound, in_api, is_name, revision_of_file};
+use crate::hub_path::{BOUND, COMMIT, bound, in_api, is_name, is_repository, revision_of_file};
 use crate::lfs::LfsObject;
 use crate::preset::{About, Client, Origin, Place, Preset, Service, decoded, header, is_hex};
 use crate::resource::{Class, Form, Resource};
@@ -102,6 +102,11 @@ impl Preset for HuggingFace {
     }
 
     fn described_path(&self, path: &str) -> Option<String> {
+        if let Some((repository, rest)) = path.split_once(".git/")
+            && is_repository(repository)
+        {
+            return Some(format!("{repository}/{rest}"));
+        }
         let rest = in_api(path).and(path.strip_prefix("api/"))?;
         Some(format!("{}/", rest.strip_prefix("models/").unwrap_or(rest)))
     }

@@ -48,6 +48,16 @@ fn an_object_is_the_stored_body_of_its_file_for_those_who_may_read_it() {
 }
 
 #[test]
+fn the_paths_of_git_are_as_private_as_the_files() {
+    let (hub, dir) = (Hub::start(), tempfile::tempdir().unwrap());
+    let (settings, token) = private(&hub, dir.path());
+    let mirror =
+        Mirror::start(&settings.replacen("/huggingface/", "/huggingface/org/m/", 1), &SIZE);
+    assert_eq!(batch(&mirror, "download", "").status, 401);
+    assert_eq!(batch(&mirror, "download", token).status, 200);
+}
+
+#[test]
 fn an_object_is_verified() {
     let hub = Hub::start();
     let mirror = Mirror::start(&hub.route(), &SIZE);
