@@ -36,6 +36,16 @@ fn answer_from_list(request: HubRequest, head: &HeaderMap, document: &[u8]) {
         let answer = search.finish().into_body();
         assert!(answer.is_empty() || serde_json::from_str::<serde_json::Value>(&answer).is_ok());
     }
+/// Searches the document as each kind of index that a client may have got.
+fn search_in(preset: &dyn Preset, path: &str, document: &[u8], step: usize) -> [Entry; 3] {
+    ["InRelease", "Packages", "Packages.gz"].map(|index| {
+        let mut entry = Entry::default();
+        if let Some(mut search) = preset.search_in(index, path, &format!("/{path}")) {
+            document.chunks(step).for_each(|piece| search.feed(piece));
+            search.finish(&mut entry);
+        }
+        entry
+    })
 }
 
 fuzz_target!(|data: &[u8]| {
@@ -72,6 +82,17 @@ fuzz_target!(|data: &[u8]| {
                 search(preset, &path, document, usize::MAX)
             );
         }
+        // Damaged gzip ends a search at a place that depends on the pieces.
+        assert_eq!(
+            search_in(preset, path, document, 3)[..2],
+            search_in(preset, path, document, usize::MAX)[..2]
+        );
+        assert!(preset.identity(path).is_none_or(|usual| usual != path));
+        assert!(preset.members("a/InRelease", document).iter().all(|own| !own.path.contains("..")));
+        preset.locate_at_origin(path, query, ORIGINS[1]);
+        preset.ties(path);
+        preset.changed_by(path);
+        preset.with_login(document, true);
         if let Some(digest) = preset.promised_digest(&headers) {
             preset.lasting_path(path, &digest);
             assert_eq!(digest.to_string().parse(), Ok(digest));

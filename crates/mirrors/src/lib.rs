@@ -21,6 +21,7 @@ mod preset;
 mod presets;
 mod resource;
 mod xet;
+mod ties;
 
 pub use digest::{Algorithm, Digest, Hasher};
 pub use document::{DocumentError, DocumentFilter, LinkMap, Rewrite, Rewriter};
@@ -34,3 +35,4 @@ pub use xet::{
     HIDE_XET, TermLayout, XET_CHUNK_BYTES, XET_FOLDER, XET_FROM, XetFile, XetRequest, XetRevision,
     announce_xet, chunk_header,
 };
+pub use ties::{Duty, Member, Ties};

@@ -1,5 +1,6 @@
 //! Searches in a service's index for the link and the digest of a file.
 use crate::digest::Digest;
+use crate::document::DocumentFilter;
 use crate::resource::Resource;
 
 /// Longest document or line that is parsed as a whole, in bytes. Nothing is found in a longer one.
@@ -7,6 +8,8 @@ const MAX_RECORD_BYTES: usize = 4 << 20;
 /// Bytes on each side of a text that [`around`] keeps, and the places that it tries.
 const CONTEXT_BYTES: usize = 8 * 1024;
 const MAX_ATTEMPTS: usize = 8;
+/// Decoded bytes that [`in_beginning`] searches.
+const MAX_BEGINNING_BYTES: usize = 16 << 20;
 
 /// A document that may describe a file.
 pub struct Lookup {
@@ -25,6 +28,8 @@ pub struct Entry {
     pub link: Option<String>,
     /// Its digest.
     pub digest: Option<Digest>,
+    /// Whether the link wants the origin's login, also on another host.
+    pub needs_login: bool,
 }
 
 /// A search in a document of any length, in bounded memory.
@@ -44,7 +49,9 @@ pub(crate) fn in_document(
 }
 
 /// Parses each line of a document, until one describes the file.
-pub(crate) fn in_lines(parse: impl Fn(&[u8]) -> Option<Entry> + Send + 'static) -> Box<dyn Search> {
+pub(crate) fn in_lines(
+    parse: impl FnMut(&[u8]) -> Option<Entry> + Send + 'static,
+) -> Box<dyn Search> {
     Box::new(InLines { parse, line: Record::default(), found: None })
 }
 
@@ -56,10 +63,22 @@ pub(crate) fn around(
     Box::new(Around { text, parse, window: Vec::new(), searched: 0, attempts: 0, found: None })
 }
 
+/// Searches the beginning of a file that may be compressed. The limit keeps the lists of whole distributions from being decoded for
+/// each of their packages.
+pub(crate) fn in_beginning(is_gzip: bool, search: Box<dyn Search>) -> Box<dyn Search> {
+    let filter = Some(DocumentFilter::new(is_gzip, None));
+    Box::new(InBeginning { filter, search, left: MAX_BEGINNING_BYTES })
+}
+
 impl Entry {
+    pub(crate) fn new(link: Option<String>, digest: Option<Digest>) -> Self {
+        Self { link, digest, needs_login: false }
+    }
+
     /// Takes what another lookup has found, and returns whether there is any.
     pub(crate) fn add(&mut self, found: Option<Self>) -> bool {
-        let Some(Self { link, digest }) = found else { return false };
+        let Some(Self { link, digest, needs_login }) = found else { return false };
+        self.needs_login |= needs_login;
         self.link = link.or(self.link.take());
         self.digest = digest.or(self.digest.take());
         true
@@ -108,7 +127,7 @@ struct InLines<P> {
     found: Option<Entry>,
 }
 
-impl<P: Fn(&[u8]) -> Option<Entry> + Send> Search for InLines<P> {
+impl<P: FnMut(&[u8]) -> Option<Entry> + Send> Search for InLines<P> {
     fn feed(&mut self, mut bytes: &[u8]) {
         while self.found.is_none() {
             let Some(end) = memchr::memchr(b'\n', bytes) else { return self.line.push(bytes) };
@@ -163,5 +182,42 @@ impl<P: Fn(&[u8], usize) -> Option<Entry> + Send> Search for Around<P> {
     fn finish(mut self: Box<Self>, entry: &mut Entry) -> bool {
         self.search(self.window.len());
         entry.add(self.found)
+    }
+}
+
+struct InBeginning {
+    /// `None`: the search has ended.
+    filter: Option<DocumentFilter>,
+    search: Box<dyn Search>,
+    left: usize,
+}
+
+impl InBeginning {
+    fn pass(&mut self, decoded: &[u8]) {
+        let decoded = &decoded[..decoded.len().min(self.left)];
+        self.left -= decoded.len();
+        self.search.feed(decoded);
+    }
+}
+
+impl Search for InBeginning {
+    fn feed(&mut self, mut bytes: &[u8]) {
+        while let Some(filter) = self.filter.as_mut().filter(|_| !bytes.is_empty()) {
+            let mut decoded = Vec::new();
+            let taken = filter.step(bytes, &mut decoded);
+            self.pass(&decoded);
+            match taken {
+                Ok(taken) if self.left > 0 => bytes = &bytes[taken..],
+                _ => self.filter = None,
+            }
+        }
+    }
+
+    fn finish(mut self: Box<Self>, entry: &mut Entry) -> bool {
+        let mut decoded = Vec::new();
+        if self.filter.take().is_some_and(|filter| filter.finish(&mut decoded).is_ok()) {
+            self.pass(&decoded);
+        }
+        self.search.finish(entry)
     }
 }

@@ -5,8 +5,9 @@ use http::{HeaderMap, HeaderValue, Method, Response};
 use percent_encoding::percent_decode_str;
 
 use crate::digest::Digest;
-use crate::lookup::Lookup;
+use crate::lookup::{Lookup, Search};
 use crate::resource::Resource;
+use crate::ties::{Member, Ties};
 
 /// The facts about a preset.
 #[derive(Debug)]
@@ -97,7 +98,7 @@ pub struct Client<'a> {
     pub node: &'a str,
 }
 
-/// One kind of service. All paths are percent-encoded as the client sent them.
+/// One kind of service. All paths are percent-encoded.
 pub trait Preset: fmt::Debug + Sync {
     /// The facts about it.
     fn about(&self) -> &'static About;
@@ -133,6 +134,26 @@ pub trait Preset: fmt::Debug + Sync {
         Place::of(path, query)
     }
 
+    /// Reads a path once more, if the mirror does not serve the host that [`Self::locate`] has found in it.
+    fn locate_at_origin(
+        &self,
+        _path: &str,
+        _query: Option<&str>,
+        _origin: Origin<'_>,
+    ) -> Option<Place> {
+        None
+    }
+
+    /// The usual name of a path, if the service has several for it. `path` has no needless escapes, and may be the beginning of one.
+    fn identity(&self, _path: &str) -> Option<String> {
+        None
+    }
+
+    /// Whether a 404 for this spelling of a path holds for all others. A bucket reads a plus sign as a space.
+    fn is_unambiguous(&self, typed: &str) -> bool {
+        !file_name(typed).contains('+')
+    }
+
     /// The path below the mirror's for a path on another host; the reverse of [`Self::locate`].
     fn path_on(&self, host: &str, path: &str) -> String {
         format!("-/{host}/{path}")
@@ -152,6 +173,37 @@ pub trait Preset: fmt::Debug + Sync {
     /// The path of the files that `path` describes, if the service keeps descriptions elsewhere. They are as private as the files.
     fn described_path(&self, _path: &str) -> Option<String> {
         None
+    }
+
+    /// How a path depends on others.
+    fn ties(&self, _path: &str) -> Option<Ties> {
+        None
+    }
+
+    /// Finds a file in an index of its family; the other arguments are those of [`Self::lookups`]. `None`: the index cannot be searched,
+    /// so each new version of it may name other bytes.
+    fn search_in(&self, _index: &str, _path: &str, _wanted: &str) -> Option<Box<dyn Search>> {
+        None
+    }
+
+    /// The files that the index at `path` lists, for [`Duty::RenewMembers`](crate::Duty::RenewMembers).
+    fn members(&self, _path: &str, _index: &[u8]) -> Vec<Member> {
+        Vec::new()
+    }
+
+    /// The body of `path`, for [`Duty::ComputeChecksum`](crate::Duty::ComputeChecksum).
+    fn checksum(&self, _path: &str, _index: &[u8]) -> Option<String> {
+        None
+    }
+
+    /// The changed document, for [`Duty::StateLogin`](crate::Duty::StateLogin).
+    fn with_login(&self, _document: &[u8], _is_required: bool) -> Option<String> {
+        None
+    }
+
+    /// How the paths begin whose pointers a successful `POST`, `PUT` or `DELETE` of this path may have moved. None for a query.
+    fn changed_by(&self, _path: &str) -> Vec<String> {
+        vec![String::new()]
     }
 
     /// The digest in the headers of a response or redirect of the origin itself.
@@ -228,6 +280,11 @@ pub(crate) fn folder(path: &str) -> String {
 /// The last segment of a path.
 pub(crate) fn file_name(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or(path)
+}
+
+/// What stands before [`file_name`], with its slash.
+pub(crate) fn parent(path: &str) -> &str {
+    &path[..path.len() - file_name(path).len()]
 }
 
 /// A percent-encoded text as it is meant.

@@ -36,6 +36,8 @@ pub struct Resource {
     pub digest: Option<Digest>,
     /// Whether only the [lookups](crate::Preset::lookups) tell its URL.
     pub is_located_by_index: bool,
+    /// Whether any other page of the server could have such a path. The route's credentials must not open those to all clients.
+    pub is_guessed: bool,
     /// What a token must allow, if the service wants the node to log in.
     pub scope: Option<String>,
 }
@@ -51,6 +53,7 @@ impl Resource {
             accept: Self::ANY,
             digest: None,
             is_located_by_index: false,
+            is_guessed: false,
             scope: None,
         }
     }

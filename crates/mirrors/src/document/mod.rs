@@ -2,6 +2,7 @@
 //!
 //! They are not parsed, because some have 40 MB. [`json`] and [`html`] only find the places of links.
 mod entries;
+pub(crate) mod elements;
 mod filter;
 pub(crate) mod html;
 mod json;

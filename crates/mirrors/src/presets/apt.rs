@@ -1,10 +1,18 @@
 //! Repositories of Debian packages. apt checks them against the signed index itself.
 use crate::digest::{Algorithm, Digest};
-use crate::preset::{About, Preset, file_name, is_hex};
-use crate::resource::Resource;
+use crate::lookup::{Entry, Search, in_beginning, in_lines};
+use crate::preset::{About, Preset, decoded, file_name, is_hex, parent};
+use crate::resource::{Class, Resource};
+use crate::ties::{Duty, Member, Ties};
 
 /// Endings of binary and source packages.
 const PACKAGES: [&str; 4] = [".deb", ".udeb", ".ddeb", ".dsc"];
+/// The family of all packages. A path does not tell which suites list it.
+const POOL: &str = "";
+/// Most folders between a release file and one of its members, and most members with the bytes of their names.
+const MAX_DEPTH: usize = 4;
+const MAX_MEMBERS: usize = 4096;
+const MAX_NAME_BYTES: usize = 256;
 
 #[derive(Debug)]
 pub(super) struct Apt;
@@ -43,4 +51,83 @@ impl Preset for Apt {
             || (is_in_pool || has_version) && PACKAGES.iter().any(|end| name.ends_with(end));
         Some(if is_package { Resource::package() } else { Resource::changing_file() })
     }
+
+    fn ties(&self, path: &str) -> Option<Ties> {
+        if self.classify(path, "")?.class == Class::Immutable {
+            return (!path.contains("/by-hash/")).then(|| Ties::file(POOL));
+        }
+        let (family, name) = (|folder: &str| format!("/{folder}"), file_name(path));
+        if is_release(name) {
+            let describes = vec![POOL.to_owned(), family(parent(path)), path.to_owned()];
+            return Some(Ties { describes, duty: Some(Duty::RenewMembers), ..Ties::default() });
+        }
+        if name == "Release.gpg" {
+            return Some(Ties::file(path.trim_end_matches(".gpg")));
+        }
+        let folders = std::iter::successors(Some(parent(path)), |folder| {
+            folder.strip_suffix('/').map(parent)
+        });
+        let lists_packages = matches!(name.split('.').next(), Some("Packages" | "Sources"));
+        Some(Ties {
+            describes: lists_packages.then(|| POOL.to_owned()).into_iter().collect(),
+            belongs_to: folders.take(MAX_DEPTH + 1).map(family).collect(),
+            duty: None,
+        })
+    }
+
+    fn search_in(&self, index: &str, path: &str, _wanted: &str) -> Option<Box<dyn Search>> {
+        let name = file_name(index);
+        if self.classify(path, "")?.class == Class::Immutable {
+            let is_readable = matches!(name, "Packages" | "Packages.gz");
+            return is_readable.then(|| in_beginning(name != "Packages", in_packages(path)));
+        }
+        let member = path.strip_prefix(parent(index)).filter(|member| *member != "Release.gpg")?;
+        let member = decoded(member).into_owned();
+        Some(in_lines(move |line| {
+            let (digest, _) = listed(line).filter(|(_, name)| *name == member)?;
+            Some(Entry::new(None, Some(digest)))
+        }))
+    }
+
+    fn members(&self, path: &str, index: &[u8]) -> Vec<Member> {
+        let is_plain = |name: &str| {
+            let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-+@".contains(&byte);
+            name.len() <= MAX_NAME_BYTES && name.bytes().all(is_allowed) && !name.contains("..")
+        };
+        let lines = index.split(|byte| *byte == b'\n').filter_map(listed);
+        let members = lines.filter(|(_, name)| is_plain(name) && !is_release(file_name(name)));
+        let members = members.map(|(digest, name)| {
+            let path = format!("{}{name}", parent(path));
+            Member { by_hash: format!("{}by-hash/SHA256/{}", parent(&path), digest.hex()), path }
+        });
+        members.take(MAX_MEMBERS).collect()
+    }
+}
+
+fn is_release(name: &str) -> bool {
+    matches!(name, "InRelease" | "Release")
+}
+
+/// The SHA-256 and the name in a line ` HASH SIZE NAME` of a release file.
+fn listed(line: &[u8]) -> Option<(Digest, &str)> {
+    let mut words = std::str::from_utf8(line.strip_prefix(b" ")?).ok()?.split_ascii_whitespace();
+    let digest = Digest::from_hex(Algorithm::Sha256, words.next()?)?;
+    Some((digest, words.nth(1)?.trim_start_matches("./")))
+}
+
+/// Finds the paragraph of a package. Its `Filename` is relative to the URL in apt's sources, which the node does not know.
+fn in_packages(path: &str) -> Box<dyn Search> {
+    let (path, mut is_named, mut digest) = (format!("/{}", decoded(path)), false, None);
+    in_lines(move |line| {
+        let value = |field: &[u8]| std::str::from_utf8(line.strip_prefix(field)?.trim_ascii()).ok();
+        if line.trim_ascii().is_empty() {
+            (is_named, digest) = (false, None);
+        } else if let Some(name) = value(b"Filename:") {
+            let before = path.strip_suffix(name.trim_start_matches("./"));
+            is_named = before.is_some_and(|before| before.ends_with('/'));
+        } else if let Some(digits) = value(b"SHA256:") {
+            digest = Digest::from_hex(Algorithm::Sha256, digits);
+        }
+        (is_named && digest.is_some()).then(|| Entry::new(None, digest.take()))
+    })
 }

@@ -1,6 +1,7 @@
 //! conda channels. No digest is checked, because the index that has them is too large to search for each package.
-use crate::preset::{About, Preset, file_name, is_hex};
+use crate::preset::{About, Preset, file_name, is_hex, parent};
 use crate::resource::Resource;
+use crate::ties::Ties;
 
 #[derive(Debug)]
 pub(super) struct Conda;
@@ -12,6 +13,14 @@ impl Preset for Conda {
 
     fn client_setting(&self, url: &str) -> String {
         format!("CONDA_CHANNEL_ALIAS={url} MAMBA_CHANNEL_ALIAS={url}")
+    }
+
+    fn ties(&self, path: &str) -> Option<Ties> {
+        let name = file_name(path);
+        if [".conda", ".tar.bz2"].iter().any(|end| name.ends_with(end)) {
+            return Some(Ties::file(parent(path)));
+        }
+        name.contains("repodata").then(|| Ties::index(parent(path)))
     }
 
     fn classify(&self, path: &str, _accept: &str) -> Option<Resource> {

@@ -5,9 +5,10 @@ use serde::Deserialize;
 
 use crate::digest::{Algorithm, Digest};
 use crate::document::Rewrite;
-use crate::lookup::{Entry, Lookup, in_document, in_lines};
+use crate::lookup::{Entry, Lookup, Search, in_document, in_lines};
 use crate::preset::{About, Preset, decoded};
 use crate::resource::Resource;
+use crate::ties::{Duty, Ties};
 
 const CONFIG: &str = "config.json";
 /// cargo appends `/NAME/VERSION/download`.
@@ -22,6 +23,8 @@ pub(super) struct Crates;
 #[derive(Deserialize)]
 struct Config {
     dl: String,
+    #[serde(rename = "auth-required")]
+    needs_login: Option<bool>,
 }
 
 /// A line of an index file.
@@ -61,19 +64,14 @@ impl Preset for Crates {
 
     fn lookups(&self, path: &str, _wanted: &str) -> Vec<Lookup> {
         let Some((name, version)) = download(path) else { return Vec::new() };
-        let (wanted, index) = (version.clone(), index_path(&name));
-        let checksum = in_lines(move |line| {
-            memchr::memmem::find(line, wanted.as_bytes())?;
-            let release: Release = serde_json::from_slice(line).ok()?;
-            let digest = Digest::from_hex(Algorithm::Sha256, &release.cksum);
-            (release.vers == wanted).then_some(Entry { link: None, digest })
-        });
+        let (index, checksum) = (index_path(&name), in_index(version.clone()));
         let link = in_document(move |bytes, found| {
-            let Config { dl } = serde_json::from_slice(bytes).ok()?;
+            let Config { dl, needs_login } = serde_json::from_slice(bytes).ok()?;
             let dl = Some(dl).filter(|dl| dl.len() <= MAX_TEMPLATE_BYTES)?;
             Some(Entry {
                 link: Some(link(&dl, &name, &version, found.digest.as_ref()?)),
                 digest: None,
+                needs_login: needs_login == Some(true),
             })
         });
         vec![
@@ -81,6 +79,36 @@ impl Preset for Crates {
             Lookup { path: CONFIG.to_owned(), resource: Resource::index(None), search: link },
         ]
     }
+
+    fn ties(&self, path: &str) -> Option<Ties> {
+        Some(match download(path) {
+            Some((name, _)) => Ties::file(index_path(&name)),
+            None if path == CONFIG => Ties { duty: Some(Duty::StateLogin), ..Ties::default() },
+            None => Ties::index(path),
+        })
+    }
+
+    fn search_in(&self, _index: &str, path: &str, _wanted: &str) -> Option<Box<dyn Search>> {
+        download(path).map(|(_, version)| in_index(version))
+    }
+
+    fn with_login(&self, document: &[u8], is_required: bool) -> Option<String> {
+        let mut config: serde_json::Value = serde_json::from_slice(document).ok()?;
+        let members = config.as_object_mut()?;
+        members.remove("auth-required");
+        members.extend(is_required.then(|| ("auth-required".to_owned(), true.into())));
+        Some(config.to_string())
+    }
+}
+
+/// Finds the checksum of a version in the index file of its crate.
+fn in_index(version: String) -> Box<dyn Search> {
+    in_lines(move |line| {
+        memchr::memmem::find(line, version.as_bytes())?;
+        let release: Release = serde_json::from_slice(line).ok()?;
+        let digest = Digest::from_hex(Algorithm::Sha256, &release.cksum);
+        (release.vers == version).then(|| Entry::new(None, digest))
+    })
 }
 
 /// The name and the version in the path of a download.

@@ -4,12 +4,12 @@
 //! encoding, which needs no state and no origin.
 use data_encoding::BASE64URL_NOPAD;
 use http::header::{CONTENT_TYPE, LOCATION, WWW_AUTHENTICATE};
-use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode};
 use serde_json::json;
 
 use crate::digest::{Algorithm, Digest};
 use crate::preset::{
-    About, Client, Origin, Place, Preset, Service, decoded, folder, header, host_in,
+    About, Client, Origin, Place, Preset, Service, decoded, file_name, folder, header, host_in,
 };
 use crate::resource::{Class, Form, Resource};
 
@@ -19,6 +19,7 @@ const DEFAULT_NAMES: [&str; 3] = ["docker.io", "index.docker.io", HUB];
 /// All types, whatever the client accepts: registries answer by this field without saying so in `Vary`.
 const MANIFESTS: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, \
      application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.docker.distribution.manifest.v2+json";
+const OLLAMA: &str = "registry.ollama.ai";
 const ANONYMOUS: &str = "anonymous";
 
 #[derive(Debug)]
@@ -32,10 +33,10 @@ impl Preset for Docker {
             has_fixed_path: true,
             service: Service::Public {
                 origin: "https://registry-1.docker.io",
-                hosts: &["ghcr.io", "quay.io", "registry.k8s.io", "registry.ollama.ai"],
+                hosts: &["ghcr.io", "quay.io", "registry.k8s.io", OLLAMA],
             },
             has_large_files: true,
-            kept_headers: &["docker-content-digest", "oci-filters-applied"],
+            kept_headers: &["docker-content-digest", "oci-filters-applied", "warning"],
         }
     }
 
@@ -57,21 +58,34 @@ impl Preset for Docker {
             .into_iter()
             .flat_map(|query| query.split('&'))
             .partition(|one| one.starts_with("ns="));
-        let in_path = path.split_once('/').and_then(|(first, rest)| Some((host_in(first)?, rest)));
-        let (host, path) = match (namespaces.first(), in_path) {
-            (Some(named), _) => (Some(decoded(&named["ns=".len()..]).to_ascii_lowercase()), path),
-            (None, Some((host, rest))) if endpoint(rest).is_some() => (Some(host), rest),
-            _ => (None, path),
+        let (host, path) = match (namespaces.first(), named_registry(path)) {
+            (Some(named), _) => {
+                (Some(decoded(&named["ns=".len()..]).to_ascii_lowercase()), path.to_owned())
+            }
+            (None, Some((host, rest))) => (Some(host), rest),
+            (None, None) => (None, path.to_owned()),
         };
         let host = host.filter(|host| host != origin.host && !DEFAULT_NAMES.contains(&&**host));
         let is_official = host.is_none()
             && origin.host == HUB
-            && endpoint(path).is_some_and(|(name, ..)| !name.contains('/'));
+            && endpoint(&path).is_some_and(|(name, ..)| !name.contains('/'));
         Place {
             host,
-            path: if is_official { format!("library/{path}") } else { path.to_owned() },
+            path: if is_official { format!("library/{path}") } else { path },
             query: (!others.is_empty()).then(|| others.join("&")),
         }
+    }
+
+    fn locate_at_origin(
+        &self,
+        path: &str,
+        query: Option<&str>,
+        origin: Origin<'_>,
+    ) -> Option<Place> {
+        // The owners on Docker Hub have no dot.
+        let may_be_name = origin.host != HUB && namespace(query).is_none();
+        let place = Place { host: None, path: path.to_owned(), query: query.map(str::to_owned) };
+        (may_be_name && endpoint(path).is_some()).then_some(place)
     }
 
     fn path_on(&self, host: &str, path: &str) -> String {
@@ -118,12 +132,13 @@ impl Preset for Docker {
         Some(match client.path {
             // After a 404 for `POST`, containerd asks with `GET`.
             "token" if is_read => token(client),
-            "token" => error(StatusCode::NOT_FOUND, "ask for a token with GET"),
-            _ if !is_read => error(StatusCode::METHOD_NOT_ALLOWED, "a mirror takes no pushes"),
+            "token" => error(StatusCode::NOT_FOUND, "", "ask for a token with GET"),
+            _ if !is_read => error(StatusCode::METHOD_NOT_ALLOWED, "", "a mirror takes no pushes"),
             "" if has_login => reply(StatusCode::OK, "{}".to_owned()),
-            "" => error(StatusCode::UNAUTHORIZED, "ask for a token"),
-            path if endpoint(path).is_none() && endpoint(after_host(path)).is_none() => {
-                error(StatusCode::NOT_FOUND, "a mirror only serves manifests, blobs and tags")
+            "" => error(StatusCode::UNAUTHORIZED, "", "ask for a token"),
+            path if endpoint(path).is_none() && named_registry(path).is_none() => {
+                let message = "a mirror only serves manifests, blobs and tags";
+                error(StatusCode::NOT_FOUND, action_of(path), message)
             }
             _ => return None,
         })
@@ -131,7 +146,7 @@ impl Preset for Docker {
 
     fn unknown_host(&self, host: &str) -> Option<Response<String>> {
         let message = format!("this mirror does not serve {host}; add it to allow_hosts");
-        Some(error(StatusCode::NOT_FOUND, &message))
+        Some(error(StatusCode::NOT_FOUND, "tags", &message))
     }
 
     fn credentials(&self, client: &Client<'_>) -> Option<HeaderValue> {
@@ -159,17 +174,32 @@ impl Preset for Docker {
                 format!("Bearer realm=\"{}/v2/token\",service=\"straightway\"", client.node);
             set(WWW_AUTHENTICATE, &realm);
         }
-        let action = endpoint(client.path).or_else(|| endpoint(after_host(client.path)));
+        let action = action_of(client.path);
+        if let Some(named) = namespace(client.target.split_once('?').map(|(_, query)| query)) {
+            set(HeaderName::from_static("oci-namespace"), &decoded(named));
+        }
         // Ollama asks for its ranges there, and fails without it.
-        if status.is_success() && matches!(action, Some((_, "blobs", _))) {
+        if status.is_success() && action == "blobs" {
             set(LOCATION, client.target);
         }
+        // A registry leaves it out of a redirect, and its storage does not know it.
+        if let Some(digest) = digest_in(&decoded(file_name(client.path)))
+            && status.is_success()
+            && action != "referrers"
+        {
+            set(HeaderName::from_static("docker-content-digest"), &digest.to_string());
+        }
         // The answer to a probe has no body, and clients show their users what an error's body says.
+        let message = match status.as_u16() {
+            401 | 403 | 404 => "the registry does not have this, or does not let you read it",
+            429 => "the registry limits requests; try again later, or log in",
+            400 | 500.. => "the registry has failed to answer this request",
+            _ => return None,
+        };
         let is_bare = header(headers, "content-length").is_none_or(|len| len == "0");
-        (action.is_some() && is_bare && matches!(status.as_u16(), 401 | 403 | 404)).then(|| {
+        (!action.is_empty() && is_bare).then(|| {
             headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-            error(status, "the registry does not have this, or does not let you read it")
-                .into_body()
+            error(status, action, message).into_body()
         })
     }
 }
@@ -190,8 +220,37 @@ fn endpoint(path: &str) -> Option<(&str, &str, &str)> {
     (is_known && name.split('/').all(is_word)).then_some((name, action, reference))
 }
 
-fn after_host(path: &str) -> &str {
-    path.split_once('/').filter(|(first, _)| host_in(first).is_some()).map_or("", |(_, rest)| rest)
+/// The last segment but one, or nothing.
+fn action_of(path: &str) -> &str {
+    path.rsplit('/').nth(1).unwrap_or_default()
+}
+
+/// The value of `ns`, by which containerd names the registry.
+fn namespace(query: Option<&str>) -> Option<&str> {
+    query?.split('&').find_map(|one| one.strip_prefix("ns="))
+}
+
+/// The registry that the first segment of a path names, and the path there.
+fn named_registry(path: &str) -> Option<(String, String)> {
+    let (first, rest) = path.split_once('/')?;
+    let (host, path) = match first.strip_prefix('_') {
+        Some(packed) => {
+            let (host, owner) = packed.split_once("__").unwrap_or((packed, "library"));
+            (unpacked_host(host), format!("{owner}/{rest}"))
+        }
+        None => (host_in(first)?, rest.to_owned()),
+    };
+    (endpoint(rest).is_some() && endpoint(&path).is_some()).then_some((host, path))
+}
+
+/// The host in `_HOST__OWNER`. Ollama's names have one segment for both, without dots or colons. No OCI name begins like that.
+fn unpacked_host(packed: &str) -> String {
+    let host = packed.to_ascii_lowercase().replace('_', ".");
+    match host.rsplit_once('-') {
+        _ if host == "ollama" => OLLAMA.to_owned(),
+        Some((name, port)) if port.parse::<u16>().is_ok() => format!("{name}:{port}"),
+        _ => host,
+    }
 }
 
 fn digest_in(text: &str) -> Option<Digest> {
@@ -211,11 +270,16 @@ fn token(client: &Client<'_>) -> Response<String> {
     reply(StatusCode::OK, document.to_string())
 }
 
-fn error(status: StatusCode, message: &str) -> Response<String> {
-    let code = match status {
-        StatusCode::UNAUTHORIZED => "UNAUTHORIZED",
-        StatusCode::FORBIDDEN => "DENIED",
-        StatusCode::NOT_FOUND => "MANIFEST_UNKNOWN",
+/// An error with the code that the OCI distribution specification has for it.
+fn error(status: StatusCode, action: &str, message: &str) -> Response<String> {
+    let code = match (status.as_u16(), action) {
+        (401, _) => "UNAUTHORIZED",
+        (403, _) => "DENIED",
+        (404, "blobs") => "BLOB_UNKNOWN",
+        (404, "manifests") => "MANIFEST_UNKNOWN",
+        (404, "tags" | "referrers") => "NAME_UNKNOWN",
+        (429, _) => "TOOMANYREQUESTS",
+        (500.., _) => "UNAVAILABLE",
         _ => "UNSUPPORTED",
     };
     reply(status, json!({ "errors": [{ "code": code, "message": message }] }).to_string())

@@ -14,6 +14,11 @@ impl Preset for Go {
         format!("GOPROXY={url}")
     }
 
+    fn is_unambiguous(&self, _typed: &str) -> bool {
+        // go always sends the plus sign of `+incompatible`, and needs these 404s offline.
+        true
+    }
+
     fn classify(&self, path: &str, _accept: &str) -> Option<Resource> {
         let path = decoded(path);
         if let Some(rest) = path.strip_prefix("sumdb/") {

@@ -111,6 +111,10 @@ impl Preset for HuggingFace {
         Some(format!("{}/", rest.strip_prefix("models/").unwrap_or(rest)))
     }
 
+    fn changed_by(&self, path: &str) -> Vec<String> {
+        super::hub_writes::changed_by(path)
+    }
+
     fn promised_digest(&self, headers: &HeaderMap) -> Option<Digest> {
         let tag = header(headers, "x-linked-etag").or_else(|| header(headers, "etag"))?;
         let digits = tag.trim_start_matches("W/").trim_matches('"');

@@ -1,13 +1,17 @@
 //! Maven repositories.
+use data_encoding::HEXLOWER;
 use http::HeaderMap;
+use sha2::Digest as _;
 
 use crate::digest::{Algorithm, Digest};
 use crate::lookup::{Entry, Lookup, in_document};
-use crate::preset::{About, Preset, decoded, file_name, header};
+use crate::preset::{About, Preset, decoded, file_name, header, parent};
 use crate::resource::Resource;
+use crate::ties::{Duty, Ties};
 
 /// Extensions of the files that accompany an artifact, and have no checksum of their own.
 const CHECKS: [&str; 5] = ["sha1", "md5", "sha256", "sha512", "asc"];
+const METADATA: &str = "maven-metadata.xml";
 
 #[derive(Debug)]
 pub(super) struct Maven;
@@ -34,7 +38,7 @@ impl Preset for Maven {
 
     fn classify(&self, path: &str, _accept: &str) -> Option<Resource> {
         // As a document it is not verified: repositories regenerate it, and its checksum lags behind.
-        if file_name(path) == "maven-metadata.xml" {
+        if file_name(path) == METADATA {
             return Some(Resource::index(None));
         }
         file_name(path).contains('.').then(|| {
@@ -51,9 +55,43 @@ impl Preset for Maven {
             // The name of the file may stand before or after the digits.
             let mut words = std::str::from_utf8(bytes).ok()?.split_whitespace();
             let digest = words.find_map(|word| Digest::from_hex(Algorithm::UploadedSha1, word));
-            Some(Entry { link: None, digest })
+            Some(Entry::new(None, digest))
         });
         vec![Lookup { path: format!("{path}.sha1"), resource: Resource::package(), search }]
+    }
+
+    fn ties(&self, path: &str) -> Option<Ties> {
+        if is_released(path) {
+            return None;
+        }
+        let Some((checked, end)) = path.rsplit_once('.').filter(|(_, end)| CHECKS.contains(end))
+        else {
+            return Some(Ties::index(path));
+        };
+        let is_computed = file_name(checked) == METADATA && end != "asc";
+        Some(Ties { duty: is_computed.then_some(Duty::ComputeChecksum), ..Ties::file(checked) })
+    }
+
+    fn checksum(&self, path: &str, index: &[u8]) -> Option<String> {
+        Some(match path.rsplit('.').next()? {
+            "md5" => HEXLOWER.encode(&md5::Md5::digest(index)),
+            "sha1" => HEXLOWER.encode(&sha1::Sha1::digest(index)),
+            "sha256" => HEXLOWER.encode(&sha2::Sha256::digest(index)),
+            "sha512" => HEXLOWER.encode(&sha2::Sha512::digest(index)),
+            _ => return None,
+        })
+    }
+
+    fn changed_by(&self, path: &str) -> Vec<String> {
+        let (folder, name) = (parent(path), file_name(path));
+        vec![match name {
+            _ if name.starts_with(METADATA) => folder.to_owned(),
+            // The repository may list a new version in the metadata of its artifact by itself.
+            _ if name.is_empty() || name.contains('.') => {
+                parent(folder.trim_end_matches('/')).to_owned()
+            }
+            _ => String::new(),
+        }]
     }
 
     fn promised_digest(&self, headers: &HeaderMap) -> Option<Digest> {

@@ -3,9 +3,10 @@ use serde::Deserialize;
 
 use crate::digest::{Algorithm, Digest};
 use crate::document::Rewrite;
-use crate::lookup::{Entry, Lookup, around, in_document};
+use crate::lookup::{Entry, Lookup, Search, around, in_document};
 use crate::preset::{About, Origin, Place, Preset, decoded, file_name, is_hex};
 use crate::resource::Resource;
+use crate::ties::Ties;
 
 const DIST: &[u8] = b"\"dist\"";
 const FULL: &str = "application/json";
@@ -63,24 +64,61 @@ impl Preset for Npm {
         let in_version = in_document(|bytes, _| {
             Some(serde_json::from_slice::<Version>(bytes).ok()?.dist.into())
         });
-        // Some registries have no document for a version.
-        let file = format!("/{}-{version}.tgz", file_name(&name));
-        let in_package = around(file.clone(), move |bytes, at| {
-            let start = memchr::memmem::rfind(&bytes[..at], DIST)? + DIST.len();
-            let value = bytes[start..].trim_ascii_start().strip_prefix(b":")?;
-            let dist: Dist =
-                serde_json::Deserializer::from_slice(value).into_iter().next()?.ok()?;
-            dist.tarball.as_ref()?.contains(&file).then(|| dist.into())
-        });
         vec![
             Lookup {
                 path: format!("{package}/{version}"),
                 resource: document(FULL),
                 search: in_version,
             },
-            Lookup { path: package, resource: document(SHORT), search: in_package },
+            // Some registries have no document for a version.
+            Lookup {
+                path: package,
+                resource: document(SHORT),
+                search: in_package(&name, &version),
+            },
         ]
     }
+
+    fn identity(&self, path: &str) -> Option<String> {
+        let (scope, name) = path.split_once("%2F")?;
+        (scope.starts_with('@') && !scope.contains('/')).then(|| format!("{scope}/{name}"))
+    }
+
+    fn ties(&self, path: &str) -> Option<Ties> {
+        match tarball(path) {
+            Some((name, _)) => Some(Ties::file(name)),
+            None => (!is_named_by_hash(path)).then(|| Ties::index(package_of(path))),
+        }
+    }
+
+    fn search_in(&self, _index: &str, path: &str, _wanted: &str) -> Option<Box<dyn Search>> {
+        tarball(path).map(|(name, version)| in_package(&name, &version))
+    }
+
+    fn changed_by(&self, path: &str) -> Vec<String> {
+        let path = decoded(path);
+        // The other endpoints below `-/` are logins and queries, such as that of `npm audit`.
+        let named = Some(path.strip_prefix("-/package/").unwrap_or(&path));
+        let named = named.filter(|named| !named.starts_with(['-', '_']));
+        named.map(|named| package_of(named).to_owned()).into_iter().collect()
+    }
+}
+
+/// The name of the package with which a decoded path begins.
+fn package_of(path: &str) -> &str {
+    let mut slashes = path.match_indices('/');
+    slashes.nth(usize::from(path.starts_with('@'))).map_or(path, |(end, _)| &path[..end])
+}
+
+/// Finds a version in the document of its package.
+fn in_package(name: &str, version: &str) -> Box<dyn Search> {
+    let file = format!("/{}-{version}.tgz", file_name(name));
+    around(file.clone(), move |bytes, at| {
+        let start = memchr::memmem::rfind(&bytes[..at], DIST)? + DIST.len();
+        let value = bytes[start..].trim_ascii_start().strip_prefix(b":")?;
+        let dist: Dist = serde_json::Deserializer::from_slice(value).into_iter().next()?.ok()?;
+        dist.tarball.as_ref()?.contains(&file).then(|| dist.into())
+    })
 }
 
 impl From<Dist> for Entry {
@@ -89,7 +127,7 @@ impl From<Dist> for Entry {
         let digest = hashes
             .find_map(|hash| Digest::from_base64(Algorithm::Sha512, hash.strip_prefix("sha512-")?))
             .or_else(|| Digest::from_hex(Algorithm::Sha1, dist.shasum.as_deref()?));
-        Self { link: dist.tarball, digest }
+        Self::new(dist.tarball, digest)
     }
 }
 

@@ -1,18 +1,25 @@
 //! Python package indexes (PEP 503 and 691).
+use serde_json::Value;
+
 use crate::digest::{Algorithm, Digest};
 use crate::document::Rewrite;
+use crate::document::elements::Elements;
 use crate::document::html::{Piece, Tags, attribute};
 use crate::lookup::{Entry, Lookup, Search};
-use crate::preset::{About, Origin, Place, Preset, decoded, file_name, folder};
+use crate::preset::{About, Origin, Place, Preset, decoded, file_name, folder, parent};
 use crate::resource::Resource;
+use crate::ties::Ties;
 
 const HTML: &str = "text/html";
-const JSON_TYPE: &str = "application/vnd.pypi.simple.v1+json";
+const JSON_TYPES: [&str; 2] =
+    ["application/vnd.pypi.simple.v1+json", "application/vnd.pypi.simple.latest+json"];
 /// Clients that ask for JSON take HTML too, which is all that some indexes have.
 const JSON: &str = "application/vnd.pypi.simple.v1+json, text/html; q=0.01";
 const ARCHIVES: [&str; 7] = [".whl", ".tar.gz", ".zip", ".tar.bz2", ".tar.xz", ".tgz", ".egg"];
 /// The ending of the file that has the metadata of an archive (PEP 658).
 const METADATA: &str = ".metadata";
+/// The family of the pages for `--find-links`, which may link to any file.
+const ANY_PROJECT: &str = "";
 
 #[derive(Debug)]
 pub(super) struct PyPi;
@@ -58,15 +65,18 @@ impl Preset for PyPi {
                 Some(Resource { digest, ..Resource::package() })
             }
             [.., name] if is_archive(name.trim_end_matches(METADATA)) => Some(Resource::package()),
-            // Not any folder, because `credentials_file` would open the server's other pages to all.
             [""] | [_, ""] | [.., "simple" | "+simple", _] | [.., "simple" | "+simple", _, ""] => {
-                Some(page(if accept.contains(JSON_TYPE) { JSON } else { HTML }))
+                Some(page(form_for(accept)))
             }
             // The clients of this API do not resolve links.
             ["pypi", _, "json"] | ["pypi", _, _, "json"] => Some(Resource {
                 accept: "application/json",
                 ..Resource::index(Some(Rewrite::Urls("url")))
             }),
+            // An index in any folder, or a page for `--find-links`.
+            [.., name] if name.is_empty() || is_link_page(name) => {
+                Some(Resource { is_guessed: true, ..page(form_for(accept)) })
+            }
             _ => None,
         }
     }
@@ -78,8 +88,51 @@ impl Preset for PyPi {
             .into_iter()
             .flat_map(|folder| projects.iter().map(move |project| format!("{folder}{project}/")));
         let search = || Box::new(InPage::new(wanted));
-        pages.map(|path| Lookup { path, resource: page(HTML), search: search() }).collect()
+        pages.map(|path| Lookup { path, resource: page(JSON), search: search() }).collect()
     }
+
+    fn identity(&self, path: &str) -> Option<String> {
+        let (before, name) = path.strip_suffix('/').unwrap_or(path).rsplit_once('/')?;
+        let is_page = matches!(file_name(before), "simple" | "+simple")
+            && name.ends_with(|last: char| last.is_ascii_alphanumeric())
+            && !is_archive(name.trim_end_matches(METADATA))
+            && !is_link_page(name);
+        let normal = format!("{before}/{}/", normal_name(name).filter(|_| is_page)?);
+        (normal != path).then_some(normal)
+    }
+
+    fn is_unambiguous(&self, typed: &str) -> bool {
+        // A static index has only the normal name.
+        !file_name(typed).contains('+') && self.identity(typed).is_none()
+    }
+
+    fn ties(&self, path: &str) -> Option<Ties> {
+        let name = file_name(path);
+        if is_link_page(name) {
+            return Some(Ties::index(ANY_PROJECT));
+        }
+        let family =
+            |folder: &str| normal_name(file_name(folder.trim_end_matches('/'))).unwrap_or_default();
+        if !is_archive(name.trim_end_matches(METADATA)) {
+            return (name != "json").then(|| Ties::index(family(path)));
+        }
+        let mut belongs_to = projects(&decoded(name));
+        // The listing of a folder is a page for `--find-links` too.
+        belongs_to.extend([family(parent(path)), ANY_PROJECT.to_owned()]);
+        Some(Ties { belongs_to, ..Ties::default() })
+    }
+
+    fn search_in(&self, _index: &str, _path: &str, wanted: &str) -> Option<Box<dyn Search>> {
+        Some(Box::new(InPage::new(wanted)))
+    }
+}
+
+fn form_for(accept: &str) -> &'static str {
+    if JSON_TYPES.iter().any(|json| accept.contains(json)) { JSON } else { HTML }
+}
+
+fn is_link_page(name: &str) -> bool {
+    [".html", ".htm"].iter().any(|end| name.ends_with(end))
 }
 
 fn page(accept: &'static str) -> Resource {
@@ -121,48 +174,98 @@ fn normal_name(name: &str) -> Option<String> {
 
 /// Finds the link to a file in a rewritten page.
 struct InPage {
+    wanted: WantedFile,
+    /// Known from the first character.
+    syntax: Option<Syntax>,
+    found: Option<Entry>,
+}
+
+enum Syntax {
+    Html(Tags),
+    Json(Elements),
+}
+
+struct WantedFile {
     /// The decoded path of the archive.
     archive: String,
     /// Whether the file is the metadata of the archive.
     is_metadata: bool,
-    tags: Tags,
-    found: Option<Entry>,
 }
 
 impl InPage {
     fn new(wanted: &str) -> Self {
-        Self {
-            archive: decoded(wanted.trim_end_matches(METADATA)).into_owned(),
-            is_metadata: wanted.ends_with(METADATA),
-            tags: Tags::default(),
-            found: None,
-        }
+        let path = decoded(wanted);
+        let archive = path.trim_end_matches(METADATA).to_owned();
+        let wanted = WantedFile { is_metadata: archive != path, archive };
+        Self { wanted, syntax: None, found: None }
+    }
+}
+
+impl WantedFile {
+    /// The link to the file, if `url` is that of the archive.
+    fn link(&self, url: &str) -> Option<String> {
+        let url = url.split('#').next()?;
+        let (path, query) = url.split_at(url.find('?').unwrap_or(url.len()));
+        let end = if self.is_metadata { METADATA } else { "" };
+        (decoded(path) == self.archive).then(|| format!("{path}{end}{query}"))
+    }
+
+    fn in_tag(&self, tag: &[u8]) -> Option<Entry> {
+        let href = attribute(tag, "href")?;
+        let link = self.link(&href)?;
+        let hash = if self.is_metadata {
+            let names = ["data-core-metadata", "data-dist-info-metadata"];
+            names.into_iter().find_map(|name| attribute(tag, name)).map(String::from)
+        } else {
+            href.split_once('#').map(|(_, hash)| hash.to_owned())
+        };
+        let digest = hash.and_then(|hash| {
+            hash.split('&').find_map(|one| one.replacen('=', ":", 1).parse().ok())
+        });
+        Some(Entry::new(Some(link), digest))
+    }
+
+    fn in_element(&self, element: &[u8]) -> Option<Entry> {
+        // No spelling escapes this end of the name, and most elements need not be parsed.
+        let is_plain = |one: char| one.is_ascii_alphanumeric() || "._-".contains(one);
+        memchr::memmem::find(
+            element,
+            self.archive.rsplit(|one| !is_plain(one)).next()?.as_bytes(),
+        )?;
+        let file: Value = serde_json::from_slice(element).ok()?;
+        let link = self.link(file.get("url")?.as_str()?)?;
+        let names: &[&str] =
+            if self.is_metadata { &["core-metadata", "dist-info-metadata"] } else { &["hashes"] };
+        let hashes = names.iter().find_map(|name| file.get(name));
+        let digest = ["sha256", "sha512", "sha1"]
+            .into_iter()
+            .find_map(|name| format!("{name}:{}", hashes?.get(name)?.as_str()?).parse().ok());
+        Some(Entry::new(Some(link), digest))
     }
 }
 
 impl Search for InPage {
     fn feed(&mut self, bytes: &[u8]) {
-        let Self { archive, is_metadata, tags, found } = self;
-        let entry = |tag: &[u8]| {
-            let href = attribute(tag, "href")?;
-            let path = href.split(['#', '?']).next().filter(|path| decoded(path) == **archive)?;
-            let (link, hash) = if *is_metadata {
-                let names = ["data-core-metadata", "data-dist-info-metadata"];
-                let hash = names.into_iter().find_map(|name| attribute(tag, name));
-                (format!("{path}{METADATA}"), hash.map(String::from))
-            } else {
-                (path.to_owned(), href.split_once('#').map(|(_, hash)| hash.to_owned()))
-            };
-            let digest = hash.and_then(|hash| {
-                hash.split('&').find_map(|one| one.replacen('=', ":", 1).parse().ok())
+        let Self { wanted, syntax, found } = self;
+        if let (None, Some(first)) = (&syntax, bytes.trim_ascii_start().first()) {
+            *syntax = Some(match first {
+                b'{' => Syntax::Json(Elements::default()),
+                _ => Syntax::Html(Tags::default()),
             });
-            Some(Entry { link: Some(link), digest })
-        };
-        tags.push(bytes, |piece| {
-            if let (Piece::Tag(tag), None) = (piece, &found) {
-                *found = entry(tag);
-            }
-        });
+        }
+        match syntax.as_mut().filter(|_| found.is_none()) {
+            Some(Syntax::Html(tags)) => tags.push(bytes, |piece| {
+                if let (Piece::Tag(tag), None) = (piece, &found) {
+                    *found = wanted.in_tag(tag);
+                }
+            }),
+            Some(Syntax::Json(elements)) => elements.push(bytes, |element| {
+                if found.is_none() {
+                    *found = wanted.in_element(element);
+                }
+            }),
+            None => {}
+        }
     }
 
     fn finish(self: Box<Self>, entry: &mut Entry) -> bool {

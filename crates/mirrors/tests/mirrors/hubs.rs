@@ -184,6 +184,8 @@ fn docker_chooses_the_registry() {
         (HUB, "other.example/app/manifests/3", "other.example app/manifests/3"),
         (HUB, "a.b/manifests/3", "library/a.b/manifests/3"),
         (HUB, "a.b/app/manifests/3?ns=other.example", "other.example a.b/app/manifests/3"),
+        (HUB, "_ollama/tiny/manifests/3", "registry.ollama.ai library/tiny/manifests/3"),
+        (HUB, "_my-own_example-81__o/a.b/tags/list", "my-own.example:81 o/a.b/tags/list"),
         ("own.example", "alpine/manifests/3", "alpine/manifests/3"),
         ("own.example", "own.example/alpine/manifests/3", "alpine/manifests/3"),
     ] {

@@ -9,3 +9,4 @@ mod registries;
 mod rewriter;
 mod table;
 mod xet;
+mod ties;

@@ -90,7 +90,10 @@ fn pypi_tells_pages_from_files() {
         PACKAGE,
         &["packages/a-1.tar.gz", "simple/a-1.zip", "+f/1/2/a-1-py3-none-any.whl.metadata"],
     );
-    assert_kind("pypi", PASSED, &["+login", "+api", "manage/account/token/", "a.metadata"]);
+    assert_kind("pypi", PASSED, &["+login", "+api", "a.metadata"]);
+    for (path, is_guessed) in [("simple/a/", false), ("whl/cu128/a/", true), ("whl/a.html", true)] {
+        assert_eq!(resource("pypi", path, "").is_guessed, is_guessed, "{path}");
+    }
 
     let json = "application/vnd.pypi.simple.v1+json";
     assert!(

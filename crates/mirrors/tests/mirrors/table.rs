@@ -78,6 +78,7 @@ pub(crate) fn assert_found(
     let expected = Entry {
         link: link.map(filled),
         digest: digest.map(|digest| filled(digest).parse().unwrap()),
+        needs_login: false,
     };
     for step in [usize::MAX, 7, 1] {
         let mut entry = Entry::default();

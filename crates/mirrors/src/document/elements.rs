@@ -1,0 +1,41 @@
+//! Finds the objects in the arrays of a JSON object, such as the files on a project's page, in a stream.
+
+/// Longest object in bytes. A longer one is skipped.
+const MAX_ELEMENT_BYTES: usize = 32 * 1024;
+/// The nesting inside an element: the document, the array, the element.
+const DEPTH: usize = 3;
+
+/// The place in a document.
+#[derive(Debug, Default)]
+pub(crate) struct Elements {
+    /// The element so far.
+    held: Vec<u8>,
+    depth: usize,
+    is_in_string: bool,
+    is_escaped: bool,
+}
+
+impl Elements {
+    pub(crate) fn push(&mut self, bytes: &[u8], mut take: impl FnMut(&[u8])) {
+        for &byte in bytes {
+            let before = self.depth;
+            match byte {
+                _ if self.is_escaped => self.is_escaped = false,
+                b'"' => self.is_in_string = !self.is_in_string,
+                _ if self.is_in_string => self.is_escaped = byte == b'\\',
+                b'{' | b'[' => self.depth += 1,
+                b'}' | b']' => self.depth = self.depth.saturating_sub(1),
+                _ => {}
+            }
+            if before.max(self.depth) >= DEPTH && self.held.len() <= MAX_ELEMENT_BYTES {
+                self.held.push(byte);
+            }
+            if before == DEPTH && self.depth < DEPTH {
+                if self.held.len() <= MAX_ELEMENT_BYTES {
+                    take(&self.held);
+                }
+                self.held.clear();
+            }
+        }
+    }
+}

@@ -1,0 +1,33 @@
+//! Which repository of the Hugging Face hub a request changes.
+
+/// The endpoints of a repository that change its branches, its tags or its readers. Other `POST`s are queries, or prepare an upload.
+const WRITES: [&str; 7] =
+    ["branch", "commit", "discussions", "lfs-files", "settings", "super-squash", "tag"];
+
+/// See [`Preset::changed_by`](crate::Preset::changed_by).
+pub(super) fn changed_by(path: &str) -> Vec<String> {
+    let segments: Vec<_> = path.split('/').collect();
+    match segments[..] {
+        // Only the body names the repository that is created, moved or deleted.
+        ["api", "repos", ..] | ["api", _, _, _, "duplicate"] => vec![String::new()],
+        // Old repositories have no owner.
+        ["api", kind, ref rest @ ..] => [1, 2]
+            .into_iter()
+            .filter(|len| rest.get(*len).is_some_and(|action| WRITES.contains(action)))
+            .flat_map(|len| prefixes(kind, &rest[..len]))
+            .collect(),
+        [kind @ ("datasets" | "spaces" | "kernels"), ref name @ .., "git-receive-pack"] => {
+            prefixes(kind, name).into()
+        }
+        [ref name @ .., "git-receive-pack"] => prefixes("models", name).into(),
+        _ => Vec::new(),
+    }
+}
+
+/// How the paths of a repository's descriptions and files begin.
+fn prefixes(kind: &str, name: &[&str]) -> [String; 2] {
+    let name = name.join("/");
+    let name = name.strip_suffix(".git").unwrap_or(&name);
+    let files = if kind == "models" { format!("{name}/") } else { format!("{kind}/{name}/") };
+    [format!("api/{kind}/{name}"), files]
+}

@@ -1,0 +1,42 @@
+//! [`Ties`]: which responses of a service must come from one version.
+
+/// How a path depends on others. A *family* is any text that an index and its files have in common, such as the name of their project.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Ties {
+    /// The families whose files it describes.
+    pub describes: Vec<String>,
+    /// The families whose indexes may describe it.
+    pub belongs_to: Vec<String>,
+    /// What else the node does with it.
+    pub duty: Option<Duty>,
+}
+
+/// What the node does with a path, besides keeping it at the version of its index.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Duty {
+    /// A new version of it brings the new versions of its stored [members](crate::Preset::members).
+    RenewMembers,
+    /// It is [computed](crate::Preset::checksum) from the index that the client has just got.
+    ComputeChecksum,
+    /// It [tells clients](crate::Preset::with_login) whether to log in, which the node decides.
+    StateLogin,
+}
+
+/// A file that changes together with the index that lists it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Member {
+    /// Its path below the mirror's.
+    pub path: String,
+    /// The path that names this version of it.
+    pub by_hash: String,
+}
+
+impl Ties {
+    pub(crate) fn index(family: impl Into<String>) -> Self {
+        Self { describes: vec![family.into()], ..Self::default() }
+    }
+
+    pub(crate) fn file(family: impl Into<String>) -> Self {
+        Self { belongs_to: vec![family.into()], ..Self::default() }
+    }
+}

@@ -1,0 +1,134 @@
+//! Which paths belong together, and what an index says about its files.
+use std::io::Write as _;
+
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
+use serde_json::json;
+use straightway_mirrors::{Entry, PRESETS};
+
+use crate::table::{SHA256, filled, preset};
+
+fn found(name: &str, index: &str, path: &str, document: &[u8], step: usize) -> Option<Entry> {
+    let mut search = preset(name).search_in(index, path, &format!("/{path}"))?;
+    document.chunks(step).for_each(|piece| search.feed(piece));
+    let mut entry = Entry::default();
+    search.finish(&mut entry).then_some(entry)
+}
+
+#[test]
+fn a_file_is_in_a_family_of_its_index() {
+    for (name, index, file) in [
+        ("pypi", "simple/a-b/", "packages/A.b-1-py3-none-any.whl.metadata"),
+        ("pypi", "whl/cu128/a/", "whl/a-1.tar.gz"),
+        ("pypi", "whl/stable.html", "a-1.zip"),
+        ("pypi", "wheels/", "wheels/a-1.zip"),
+        ("npm", "@s/a", "@s/a/-/a-1.0.0.tgz"),
+        ("npm", "a/latest", "a/-/a-1.0.0.tgz"),
+        ("crates", "ab/cd/abcd", "-/crates/Abcd/1.0.0/download"),
+        ("conda", "c/noarch/repodata.json.zst", "c/noarch/a-1-0.conda"),
+        ("maven", "g/a/maven-metadata.xml", "g/a/maven-metadata.xml.sha1"),
+        ("maven", "a/1-SNAPSHOT/a-1-SNAPSHOT.jar", "a/1-SNAPSHOT/a-1-SNAPSHOT.jar.md5"),
+        ("apt", "dists/s/InRelease", "dists/s/main/binary-all/Packages.xz"),
+        ("apt", "dists/s/InRelease", "pool/a_1_all.deb"),
+        ("apt", "Release", "Release.gpg"),
+        ("apt", "Release", "Packages"),
+        ("apt", "Packages.gz", "a_1_all.deb"),
+    ] {
+        let [index, file] = [index, file].map(|path| preset(name).ties(path).unwrap());
+        assert!(
+            index.describes.iter().any(|own| file.belongs_to.contains(own)),
+            "{index:?} {file:?}"
+        );
+    }
+}
+
+#[test]
+fn a_write_names_its_repository_and_a_query_none() {
+    for (name, path, expected) in [
+        ("huggingface", "api/models/o/m/commit/main", &["api/models/o/m", "o/m/"][..]),
+        ("huggingface", "api/datasets/d/tag/main", &["api/datasets/d", "datasets/d/"]),
+        ("huggingface", "spaces/o/s.git/git-receive-pack", &["api/spaces/o/s", "spaces/o/s/"]),
+        ("huggingface", "api/repos/create", &[""]),
+        ("huggingface", "api/models/o/m/preupload/main", &[]),
+        ("huggingface", "o/m.git/info/lfs/objects/batch", &[]),
+        ("npm", "@s%2Fa/-rev/1", &["@s/a"]),
+        ("npm", "-/package/a/dist-tags/next", &["a"]),
+        ("npm", "-/npm/v1/security/advisories/bulk", &[]),
+        ("maven", "g/a/1/a-1.jar", &["g/a/"]),
+        ("maven", "g/a/maven-metadata.xml.sha1", &["g/a/"]),
+        ("github", "o/r.git/git-upload-pack", &[]),
+        ("pypi", "legacy/", &[""]),
+    ] {
+        assert_eq!(preset(name).changed_by(path), expected, "{path}");
+    }
+}
+
+#[test]
+fn apt_reads_release_files_and_lists_of_packages() {
+    let digest = |entry: Option<Entry>| Some(entry?.digest?.hex());
+    let release = filled("SHA1:\n {40} 1 m/Packages\nSHA256:\n {64} 1 m/Packages\n {64} 1 ../a\n");
+    let entry = found("apt", "s/InRelease", "s/m/Packages", release.as_bytes(), 7);
+    assert_eq!(digest(entry).as_deref(), Some(SHA256));
+    let members = preset("apt").members("s/InRelease", release.as_bytes());
+    let members: Vec<_> = members.iter().map(|own| [&*own.path, &*own.by_hash]).collect();
+    assert_eq!(members, [["s/m/Packages", &filled("s/m/by-hash/SHA256/{64}")]]);
+
+    let list = filled("Filename: b_1_all.deb\n\nSHA256: {64}\r\nFilename: ./a_1+b_all.deb\n");
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    encoder.write_all(list.as_bytes()).unwrap();
+    for (index, bytes) in [("Packages", list.into()), ("Packages.gz", encoder.finish().unwrap())] {
+        let of = |path| digest(found("apt", index, path, &bytes, 7));
+        assert_eq!(of("r/a_1%2Bb_all.deb").as_deref(), Some(SHA256));
+        assert_eq!([of("b_1_all.deb"), of("xa_1+b_all.deb")], [None, None]);
+    }
+}
+
+#[test]
+fn a_search_skips_an_overlong_element_and_ends_in_an_overlong_list() {
+    let file = json!({ "url": "/a-1.zip", "hashes": { "sha256": SHA256 } });
+    let page = json!({ "files": [{ "url": "/a-1.zip", "x": "x".repeat(1 << 16) }, file] });
+    let entry = found("pypi", "", "a-1.zip", page.to_string().as_bytes(), 4096);
+    assert!(entry.unwrap().digest.is_some());
+    let list = " ".repeat(17 << 20) + &filled("\nFilename: a_1_all.deb\nSHA256: {64}\n");
+    assert_eq!(found("apt", "Packages", "a_1_all.deb", list.as_bytes(), usize::MAX), None);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+    #[test]
+    fn pypi_finds_a_file_among_any_others_in_json(
+        texts in prop::collection::vec(r#"[\[\]{}"\\a é]{0,8}"#, 0..5),
+        step in 1..50usize,
+    ) {
+        let other = |text| json!({ "url": text, "yanked": text, "hashes": { "a": [text] } });
+        let mut files: Vec<_> = texts.iter().map(other).collect();
+        files.push(json!({ "url": "/a-1%2B2.zip?s=1", "core-metadata": { "sha256": SHA256 } }));
+        let page = format!(" {}", json!({ "alternates": texts, "files": files }));
+        let entry = found("pypi", "", "a-1+2.zip.metadata", page.as_bytes(), step).unwrap();
+        prop_assert_eq!(entry.link.unwrap(), "/a-1%2B2.zip.metadata?s=1");
+        prop_assert_eq!(entry.digest.unwrap().hex(), SHA256);
+    }
+
+    #[test]
+    fn no_search_depends_on_the_pieces(
+        parts in prop::collection::vec(
+            prop::sample::select(&[
+                "{", "[", "]", "}", "\"", "\\", "\n", " ", "{64}", " 1 ", "a_1_all.deb", "Filename: ",
+                "SHA256: ", "{\"url\":\"/a-1.zip\"}", "Packages", "é",
+            ][..]),
+            0..30,
+        ),
+        step in 1..9usize,
+    ) {
+        let document = filled(&parts.concat()).into_bytes();
+        for one in PRESETS {
+            for (index, path) in [("Release", "Packages"), ("Packages", "a_1_all.deb"), ("", "a-1.zip")] {
+                let of = |step| found(one.about().name, index, path, &document, step);
+                prop_assert_eq!(of(step), of(usize::MAX));
+            }
+            one.members("Release", &document);
+            one.with_login(&document, true);
+        }
+    }
+}
