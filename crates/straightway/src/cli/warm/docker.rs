@@ -73,6 +73,20 @@ impl FromStr for Image {
 }
 
 impl Image {
+    /// Reads the name of a model as `ollama pull` takes it.
+    pub(super) fn of_ollama(text: &str) -> Result<Self, String> {
+        let start = match text.matches('/').count() {
+            0 => "_ollama/",
+            1 => "_ollama__",
+            _ => "",
+        };
+        format!("{start}{text}").parse().map_err(|_| {
+            format!(
+                "{text:?} is no model; write ollama:MODEL, ollama:MODEL:TAG or ollama:OWNER/MODEL"
+            )
+        })
+    }
+
     /// Reads the manifests of these platforms, and returns their blobs.
     pub(super) async fn files(
         &self,
@@ -83,14 +97,11 @@ impl Image {
         let (repository, first) = self.first_manifest(requests, login).await?;
         let own = [Platform::of_this_machine()];
         let platforms = if platforms.is_empty() { &own } else { platforms };
-        // Clients ask for the manifest of a tag again by its digest.
-        let digest = if is_digest(&self.reference) {
-            self.reference.clone()
-        } else {
-            let stated = first.headers.get("docker-content-digest");
-            let stated = stated.and_then(|digest| digest.to_str().ok());
-            stated.map_or_else(|| sha256(&first.bytes), str::to_owned)
-        };
+        let stated = first.headers.get("docker-content-digest").and_then(|own| own.to_str().ok());
+        let named = Some(&*self.reference).filter(|own| is_digest(own)).or(stated);
+        let digest = named.map_or_else(|| sha256(&first.bytes), str::to_owned);
+        // Clients ask for the manifest of a tag again by its digest. Ollama does not, and its registry names none and knows only tags.
+        let mut by_tag = named.is_none().then_some(first.value);
         let at = |action: &str, digest: &str| {
             let path = format!("{repository}/{action}/{digest}");
             let refused =
@@ -108,7 +119,10 @@ impl Image {
                 return Err(WarmError::unusable(&repository, why));
             }
             let Manifest { manifests, config, layers } =
-                requests.document(&path, login).await?.value;
+                match (requests.document(&path, login).await, by_tag.take()) {
+                    (Err(_), Some(manifest)) => manifest,
+                    (by_digest, _) => by_digest?.value,
+                };
             if let Some(listed) = manifests {
                 let chosen = choose(&listed, platforms);
                 pending.extend(chosen.map_err(|why| WarmError::unusable(&path, why))?);
@@ -249,6 +263,10 @@ mod tests {
             (&format!("host.example/a:1@{digest}"), "host.example/a", &digest),
         ] {
             assert_eq!(text.parse(), Ok(Image { name: name.into(), reference: reference.into() }));
+        }
+        for (text, name) in [("a:1", "_ollama/a"), ("o/a", "_ollama__o/a"), ("h.x/o/a", "h.x/o/a")]
+        {
+            assert_eq!(Image::of_ollama(text).expect(text).name, name);
         }
         for text in ["", "a:", "a/../b", "a@sha256:1", "a?b", "/a"] {
             assert!(text.parse::<Image>().is_err(), "{text}");

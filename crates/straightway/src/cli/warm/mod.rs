@@ -30,7 +30,7 @@ pub(super) struct Warm {
     #[arg(
         value_name = "WHAT",
         required_unless_present = "file",
-        help = "A path or URL at the node, huggingface:ORG/MODEL[@REVISION], or docker:IMAGE[:TAG|@DIGEST]"
+        help = "A path or URL at the node, huggingface:ORG/MODEL[@REVISION], docker:IMAGE[:TAG|@DIGEST], or ollama:MODEL[:TAG]"
     )]
     targets: Vec<String>,
     /// File with one of those on each line; - for standard input

@@ -85,10 +85,11 @@ fn read(text: &str, client: &Client) -> Result<Target, String> {
         "huggingface" => rest.parse().map(Target::Model),
         // skopeo writes two slashes.
         "docker" => rest.strip_prefix("//").unwrap_or(rest).parse().map(Target::Image),
+        "ollama" => Image::of_ollama(rest).map(Target::Image),
         "http" | "https" => at_node(text, client).map(Target::Path),
         _ if text.starts_with('/') => Ok(Target::Path(encoded(text))),
         _ => Err(format!(
-            "{:?} cannot be warmed; write /PATH, a URL at the node, huggingface:ORG/MODEL or docker:IMAGE",
+            "{:?} cannot be warmed; write /PATH, a URL at the node, huggingface:ORG/MODEL, docker:IMAGE or ollama:MODEL",
             shown(text.rsplit('@').next().filter(|_| text.contains("://")).unwrap_or(text)),
         )),
     }
