@@ -20,8 +20,8 @@ mod lookup;
 mod preset;
 mod presets;
 mod resource;
-mod xet;
 mod ties;
+mod xet;
 
 pub use digest::{Algorithm, Digest, Hasher};
 pub use document::{DocumentError, DocumentFilter, LinkMap, Rewrite, Rewriter};
@@ -31,8 +31,8 @@ pub use lookup::{Entry, Lookup, Search};
 pub use preset::{About, Client, Origin, Place, Preset, Service};
 pub use presets::{PRESETS, named};
 pub use resource::{Class, Form, Resource};
+pub use ties::{IndexMember, NodeDuty, PathTies};
 pub use xet::{
     HIDE_XET, TermLayout, XET_CHUNK_BYTES, XET_FOLDER, XET_FROM, XetFile, XetRequest, XetRevision,
     announce_xet, chunk_header,
 };
-pub use ties::{Duty, Member, Ties};

@@ -7,7 +7,7 @@ use percent_encoding::percent_decode_str;
 use crate::digest::Digest;
 use crate::lookup::{Lookup, Search};
 use crate::resource::Resource;
-use crate::ties::{Member, Ties};
+use crate::ties::{IndexMember, PathTies};
 
 /// The facts about a preset.
 #[derive(Debug)]
@@ -176,7 +176,7 @@ pub trait Preset: fmt::Debug + Sync {
     }
 
     /// How a path depends on others.
-    fn ties(&self, _path: &str) -> Option<Ties> {
+    fn ties(&self, _path: &str) -> Option<PathTies> {
         None
     }
 
@@ -186,17 +186,17 @@ pub trait Preset: fmt::Debug + Sync {
         None
     }
 
-    /// The files that the index at `path` lists, for [`Duty::RenewMembers`](crate::Duty::RenewMembers).
-    fn members(&self, _path: &str, _index: &[u8]) -> Vec<Member> {
+    /// The files that the index at `path` lists, for [`NodeDuty::RenewMembers`](crate::NodeDuty::RenewMembers).
+    fn members(&self, _path: &str, _index: &[u8]) -> Vec<IndexMember> {
         Vec::new()
     }
 
-    /// The body of `path`, for [`Duty::ComputeChecksum`](crate::Duty::ComputeChecksum).
+    /// The body of `path`, for [`NodeDuty::ComputeChecksum`](crate::NodeDuty::ComputeChecksum).
     fn checksum(&self, _path: &str, _index: &[u8]) -> Option<String> {
         None
     }
 
-    /// The changed document, for [`Duty::StateLogin`](crate::Duty::StateLogin).
+    /// The changed document, for [`NodeDuty::StateLogin`](crate::NodeDuty::StateLogin).
     fn with_login(&self, _document: &[u8], _is_required: bool) -> Option<String> {
         None
     }

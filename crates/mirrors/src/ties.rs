@@ -1,19 +1,19 @@
-//! [`Ties`]: which responses of a service must come from one version.
+//! [`PathTies`]: which responses of a service must come from one version.
 
 /// How a path depends on others. A *family* is any text that an index and its files have in common, such as the name of their project.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Ties {
+pub struct PathTies {
     /// The families whose files it describes.
     pub describes: Vec<String>,
     /// The families whose indexes may describe it.
     pub belongs_to: Vec<String>,
     /// What else the node does with it.
-    pub duty: Option<Duty>,
+    pub duty: Option<NodeDuty>,
 }
 
 /// What the node does with a path, besides keeping it at the version of its index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Duty {
+pub enum NodeDuty {
     /// A new version of it brings the new versions of its stored [members](crate::Preset::members).
     RenewMembers,
     /// It is [computed](crate::Preset::checksum) from the index that the client has just got.
@@ -24,14 +24,14 @@ pub enum Duty {
 
 /// A file that changes together with the index that lists it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Member {
+pub struct IndexMember {
     /// Its path below the mirror's.
     pub path: String,
     /// The path that names this version of it.
     pub by_hash: String,
 }
 
-impl Ties {
+impl PathTies {
     pub(crate) fn index(family: impl Into<String>) -> Self {
         Self { describes: vec![family.into()], ..Self::default() }
     }

@@ -7,7 +7,7 @@ const DEPTH: usize = 3;
 
 /// The place in a document.
 #[derive(Debug, Default)]
-pub(crate) struct Elements {
+pub(crate) struct JsonElements {
     /// The element so far.
     held: Vec<u8>,
     depth: usize,
@@ -15,7 +15,7 @@ pub(crate) struct Elements {
     is_escaped: bool,
 }
 
-impl Elements {
+impl JsonElements {
     pub(crate) fn push(&mut self, bytes: &[u8], mut take: impl FnMut(&[u8])) {
         for &byte in bytes {
             let before = self.depth;

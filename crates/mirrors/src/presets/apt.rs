@@ -3,7 +3,7 @@ use crate::digest::{Algorithm, Digest};
 use crate::lookup::{Entry, Search, in_beginning, in_lines};
 use crate::preset::{About, Preset, decoded, file_name, is_hex, parent};
 use crate::resource::{Class, Resource};
-use crate::ties::{Duty, Member, Ties};
+use crate::ties::{IndexMember, NodeDuty, PathTies};
 
 /// Endings of binary and source packages.
 const PACKAGES: [&str; 4] = [".deb", ".udeb", ".ddeb", ".dsc"];
@@ -52,23 +52,27 @@ impl Preset for Apt {
         Some(if is_package { Resource::package() } else { Resource::changing_file() })
     }
 
-    fn ties(&self, path: &str) -> Option<Ties> {
+    fn ties(&self, path: &str) -> Option<PathTies> {
         if self.classify(path, "")?.class == Class::Immutable {
-            return (!path.contains("/by-hash/")).then(|| Ties::file(POOL));
+            return (!path.contains("/by-hash/")).then(|| PathTies::file(POOL));
         }
         let (family, name) = (|folder: &str| format!("/{folder}"), file_name(path));
         if is_release(name) {
             let describes = vec![POOL.to_owned(), family(parent(path)), path.to_owned()];
-            return Some(Ties { describes, duty: Some(Duty::RenewMembers), ..Ties::default() });
+            return Some(PathTies {
+                describes,
+                duty: Some(NodeDuty::RenewMembers),
+                ..PathTies::default()
+            });
         }
         if name == "Release.gpg" {
-            return Some(Ties::file(path.trim_end_matches(".gpg")));
+            return Some(PathTies::file(path.trim_end_matches(".gpg")));
         }
         let folders = std::iter::successors(Some(parent(path)), |folder| {
             folder.strip_suffix('/').map(parent)
         });
         let lists_packages = matches!(name.split('.').next(), Some("Packages" | "Sources"));
-        Some(Ties {
+        Some(PathTies {
             describes: lists_packages.then(|| POOL.to_owned()).into_iter().collect(),
             belongs_to: folders.take(MAX_DEPTH + 1).map(family).collect(),
             duty: None,
@@ -89,7 +93,7 @@ impl Preset for Apt {
         }))
     }
 
-    fn members(&self, path: &str, index: &[u8]) -> Vec<Member> {
+    fn members(&self, path: &str, index: &[u8]) -> Vec<IndexMember> {
         let is_plain = |name: &str| {
             let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-+@".contains(&byte);
             name.len() <= MAX_NAME_BYTES && name.bytes().all(is_allowed) && !name.contains("..")
@@ -98,7 +102,10 @@ impl Preset for Apt {
         let members = lines.filter(|(_, name)| is_plain(name) && !is_release(file_name(name)));
         let members = members.map(|(digest, name)| {
             let path = format!("{}{name}", parent(path));
-            Member { by_hash: format!("{}by-hash/SHA256/{}", parent(&path), digest.hex()), path }
+            IndexMember {
+                by_hash: format!("{}by-hash/SHA256/{}", parent(&path), digest.hex()),
+                path,
+            }
         });
         members.take(MAX_MEMBERS).collect()
     }

@@ -1,7 +1,7 @@
 //! conda channels. No digest is checked, because the index that has them is too large to search for each package.
 use crate::preset::{About, Preset, file_name, is_hex, parent};
 use crate::resource::Resource;
-use crate::ties::Ties;
+use crate::ties::PathTies;
 
 #[derive(Debug)]
 pub(super) struct Conda;
@@ -15,12 +15,12 @@ impl Preset for Conda {
         format!("CONDA_CHANNEL_ALIAS={url} MAMBA_CHANNEL_ALIAS={url}")
     }
 
-    fn ties(&self, path: &str) -> Option<Ties> {
+    fn ties(&self, path: &str) -> Option<PathTies> {
         let name = file_name(path);
         if [".conda", ".tar.bz2"].iter().any(|end| name.ends_with(end)) {
-            return Some(Ties::file(parent(path)));
+            return Some(PathTies::file(parent(path)));
         }
-        name.contains("repodata").then(|| Ties::index(parent(path)))
+        name.contains("repodata").then(|| PathTies::index(parent(path)))
     }
 
     fn classify(&self, path: &str, _accept: &str) -> Option<Resource> {

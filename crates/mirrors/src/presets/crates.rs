@@ -8,7 +8,7 @@ use crate::document::Rewrite;
 use crate::lookup::{Entry, Lookup, Search, in_document, in_lines};
 use crate::preset::{About, Preset, decoded};
 use crate::resource::Resource;
-use crate::ties::{Duty, Ties};
+use crate::ties::{NodeDuty, PathTies};
 
 const CONFIG: &str = "config.json";
 /// cargo appends `/NAME/VERSION/download`.
@@ -80,11 +80,13 @@ impl Preset for Crates {
         ]
     }
 
-    fn ties(&self, path: &str) -> Option<Ties> {
+    fn ties(&self, path: &str) -> Option<PathTies> {
         Some(match download(path) {
-            Some((name, _)) => Ties::file(index_path(&name)),
-            None if path == CONFIG => Ties { duty: Some(Duty::StateLogin), ..Ties::default() },
-            None => Ties::index(path),
+            Some((name, _)) => PathTies::file(index_path(&name)),
+            None if path == CONFIG => {
+                PathTies { duty: Some(NodeDuty::StateLogin), ..PathTies::default() }
+            }
+            None => PathTies::index(path),
         })
     }
 

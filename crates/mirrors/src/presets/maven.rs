@@ -7,7 +7,7 @@ use crate::digest::{Algorithm, Digest};
 use crate::lookup::{Entry, Lookup, in_document};
 use crate::preset::{About, Preset, decoded, file_name, header, parent};
 use crate::resource::Resource;
-use crate::ties::{Duty, Ties};
+use crate::ties::{NodeDuty, PathTies};
 
 /// Extensions of the files that accompany an artifact, and have no checksum of their own.
 const CHECKS: [&str; 5] = ["sha1", "md5", "sha256", "sha512", "asc"];
@@ -60,16 +60,19 @@ impl Preset for Maven {
         vec![Lookup { path: format!("{path}.sha1"), resource: Resource::package(), search }]
     }
 
-    fn ties(&self, path: &str) -> Option<Ties> {
+    fn ties(&self, path: &str) -> Option<PathTies> {
         if is_released(path) {
             return None;
         }
         let Some((checked, end)) = path.rsplit_once('.').filter(|(_, end)| CHECKS.contains(end))
         else {
-            return Some(Ties::index(path));
+            return Some(PathTies::index(path));
         };
         let is_computed = file_name(checked) == METADATA && end != "asc";
-        Some(Ties { duty: is_computed.then_some(Duty::ComputeChecksum), ..Ties::file(checked) })
+        Some(PathTies {
+            duty: is_computed.then_some(NodeDuty::ComputeChecksum),
+            ..PathTies::file(checked)
+        })
     }
 
     fn checksum(&self, path: &str, index: &[u8]) -> Option<String> {

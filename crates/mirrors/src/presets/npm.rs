@@ -6,7 +6,7 @@ use crate::document::Rewrite;
 use crate::lookup::{Entry, Lookup, Search, around, in_document};
 use crate::preset::{About, Origin, Place, Preset, decoded, file_name, is_hex};
 use crate::resource::Resource;
-use crate::ties::Ties;
+use crate::ties::PathTies;
 
 const DIST: &[u8] = b"\"dist\"";
 const FULL: &str = "application/json";
@@ -84,10 +84,10 @@ impl Preset for Npm {
         (scope.starts_with('@') && !scope.contains('/')).then(|| format!("{scope}/{name}"))
     }
 
-    fn ties(&self, path: &str) -> Option<Ties> {
+    fn ties(&self, path: &str) -> Option<PathTies> {
         match tarball(path) {
-            Some((name, _)) => Some(Ties::file(name)),
-            None => (!is_named_by_hash(path)).then(|| Ties::index(package_of(path))),
+            Some((name, _)) => Some(PathTies::file(name)),
+            None => (!is_named_by_hash(path)).then(|| PathTies::index(package_of(path))),
         }
     }
 

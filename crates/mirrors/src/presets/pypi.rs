@@ -3,12 +3,12 @@ use serde_json::Value;
 
 use crate::digest::{Algorithm, Digest};
 use crate::document::Rewrite;
-use crate::document::elements::Elements;
+use crate::document::elements::JsonElements;
 use crate::document::html::{Piece, Tags, attribute};
 use crate::lookup::{Entry, Lookup, Search};
 use crate::preset::{About, Origin, Place, Preset, decoded, file_name, folder, parent};
 use crate::resource::Resource;
-use crate::ties::Ties;
+use crate::ties::PathTies;
 
 const HTML: &str = "text/html";
 const JSON_TYPES: [&str; 2] =
@@ -106,20 +106,20 @@ impl Preset for PyPi {
         !file_name(typed).contains('+') && self.identity(typed).is_none()
     }
 
-    fn ties(&self, path: &str) -> Option<Ties> {
+    fn ties(&self, path: &str) -> Option<PathTies> {
         let name = file_name(path);
         if is_link_page(name) {
-            return Some(Ties::index(ANY_PROJECT));
+            return Some(PathTies::index(ANY_PROJECT));
         }
         let family =
             |folder: &str| normal_name(file_name(folder.trim_end_matches('/'))).unwrap_or_default();
         if !is_archive(name.trim_end_matches(METADATA)) {
-            return (name != "json").then(|| Ties::index(family(path)));
+            return (name != "json").then(|| PathTies::index(family(path)));
         }
         let mut belongs_to = projects(&decoded(name));
         // The listing of a folder is a page for `--find-links` too.
         belongs_to.extend([family(parent(path)), ANY_PROJECT.to_owned()]);
-        Some(Ties { belongs_to, ..Ties::default() })
+        Some(PathTies { belongs_to, ..PathTies::default() })
     }
 
     fn search_in(&self, _index: &str, _path: &str, wanted: &str) -> Option<Box<dyn Search>> {
@@ -182,7 +182,7 @@ struct InPage {
 
 enum Syntax {
     Html(Tags),
-    Json(Elements),
+    Json(JsonElements),
 }
 
 struct WantedFile {
@@ -249,7 +249,7 @@ impl Search for InPage {
         let Self { wanted, syntax, found } = self;
         if let (None, Some(first)) = (&syntax, bytes.trim_ascii_start().first()) {
             *syntax = Some(match first {
-                b'{' => Syntax::Json(Elements::default()),
+                b'{' => Syntax::Json(JsonElements::default()),
                 _ => Syntax::Html(Tags::default()),
             });
         }

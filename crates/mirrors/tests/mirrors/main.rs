@@ -8,5 +8,5 @@ mod lists;
 mod registries;
 mod rewriter;
 mod table;
-mod xet;
 mod ties;
+mod xet;

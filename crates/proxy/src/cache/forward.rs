@@ -91,7 +91,12 @@ impl HttpCache {
         let key_of = |uri: http::Uri| {
             if uri == request.uri { request.key().to_owned() } else { uri.to_string() }
         };
-        let keys: Vec<String> = uris.into_iter().map(key_of).collect();
+        let mut keys: Vec<String> = uris.into_iter().map(key_of).collect();
+        if request.preset().is_some() && !keys.is_empty() {
+            keys.extend(routes.identities(request.key()));
+            let changed = request.route.changed_by(request.original.path_and_query.path());
+            join_all(changed.iter().map(|prefix| self.outdate_pointers(prefix))).await;
+        }
         let mut purges = 0;
         for key in &keys {
             purges += self.invalidate(key).await;

@@ -21,6 +21,7 @@ use crate::origin::verdict::AnswerVerdict;
 use crate::reason::Reason;
 use crate::reason::served::Served;
 use crate::request::ProxyRequest;
+use crate::request::listed::IndexStanding;
 use crate::shared::background::DetachableFuture;
 use crate::shared::collapse::in_flight::{CollapseRole, FetchState, InFlight, LeaderGuard};
 use crate::shared::sharing::{CachedResponse, Grant};
@@ -153,6 +154,11 @@ impl LookupDecision {
             match request.policy().look_up(&head, found.response.as_slice(), now) {
                 Lookup::Serve(response) => (response, Served::Hit),
                 Lookup::ServeAndValidate(response) => (response, Served::Stale),
+                Lookup::Validate(response, Forward::Stale)
+                    if request.standing_of(&response.head) == Some(IndexStanding::Bound) =>
+                {
+                    (response, Served::Hit)
+                }
                 Lookup::Validate(response, why) => {
                     return Self::Fetch(Some(response.clone()), why);
                 }

@@ -7,6 +7,7 @@ use straightway_caching::Timestamp;
 
 use crate::cache::service::HttpCache;
 use crate::request::ProxyRequest;
+use crate::request::listed::IndexStanding;
 use crate::shared::collapse::in_flight::InFlight;
 use crate::shared::sharing::CachedResponse;
 use crate::store::find::StoreLookup;
@@ -67,7 +68,7 @@ impl HttpCache {
             entry.slices.is_some_and(|it| self.bodies.fills.is_useless_to(request, it.number))
         });
         let mut response = found.entry.take().map(CachedResponse::from);
-        self.apply_soft_purges(request, &mut response);
+        self.outdate(request, &mut response);
         let is_fresh = |response: &CachedResponse| {
             !response.head.is_never_fresh() && response.head.freshness().is_fresh(now())
         };
@@ -80,7 +81,7 @@ impl HttpCache {
                 body.is_stored().await;
                 found = find_stored(store, request).await;
                 response = found.entry.take().map(CachedResponse::from);
-                self.apply_soft_purges(request, &mut response);
+                self.outdate(request, &mut response);
             } else {
                 response = Some(body.into());
             }
@@ -94,10 +95,19 @@ impl HttpCache {
         LookupCandidate { response, variants: found.variants, purges, now: now(), unsure_until }
     }
 
-    /// Makes a stored response stale if a soft purge covers it. A mirror's shared body stays fresh: its name is revalidated in its place.
-    fn apply_soft_purges(&self, request: &ProxyRequest, response: &mut Option<CachedResponse>) {
-        if let Some(response) = response
-            && let Some(stale) = self.bodies.store.soft_purges.marked(request.key(), &response.head)
+    /// Makes a stored response stale if a soft purge covers it or its index has changed, and hides one that its index has replaced. A
+    /// mirror's shared body stays fresh: its name is revalidated in its place.
+    fn outdate(&self, request: &ProxyRequest, found: &mut Option<CachedResponse>) {
+        let Some(response) = found else { return };
+        let (purges, head) = (&self.bodies.store.soft_purges, &response.head);
+        let stale = match request.standing_of(head) {
+            Some(IndexStanding::Replaced) => return *found = None,
+            Some(IndexStanding::Doubted(since_ms)) => {
+                Some(head.stale_since(Timestamp::from_unix_ms(since_ms).min(now())))
+            }
+            _ => purges.marked(request.key(), head, || request.pointer(head)),
+        };
+        if let Some(stale) = stale
             && !request.is_for_shared_body()
         {
             response.head = Arc::new(stale);

@@ -7,6 +7,7 @@ use straightway_cluster::catalogue::Scope;
 use crate::body::service::BodyService;
 use crate::cache::heat::RelayHeat;
 use crate::request::ProxyRequest;
+use crate::store::soft_purges::pointer_rule;
 
 /// The cache of the responses of origins. The steps of a request are in the files beside this one.
 #[derive(Debug)]
@@ -37,6 +38,18 @@ impl HttpCache {
         self.bodies.store.remove_variants(key).await;
         if let Some(members) = &self.bodies.origins.members {
             members.remove(Scope::Prefix, &prefix).await;
+        }
+    }
+
+    /// Makes a mirror's pointers and 404s below a prefix stale, on all members. They stay stored for an outage.
+    pub(crate) async fn outdate_pointers(&self, prefix: &str) {
+        let rule = pointer_rule(prefix);
+        let is_done = match &self.bodies.origins.members {
+            Some(members) => members.purge_softly(&rule).await,
+            None => false,
+        };
+        if !is_done && let Err(error) = self.bodies.store.purge_softly(&Purge::Prefix(rule)).await {
+            tracing::warn!(%error, "after a restart, a mirror may serve pointers from before a write");
         }
     }
 

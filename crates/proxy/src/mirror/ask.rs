@@ -8,7 +8,6 @@ use http::header::{
 };
 use http::{Extensions, HeaderMap, HeaderValue, Method, Response, StatusCode, request};
 use http_body::Body as _;
-use percent_encoding::percent_decode_str;
 use straightway_caching::resolve_reference;
 use straightway_mirrors::{Digest, Form, Preset};
 
@@ -206,10 +205,7 @@ impl Ask<'_> {
 
     /// Whether the origin's index links to the path that the client has asked for.
     async fn is_linked(&self) -> Result<bool, Unread> {
-        let Some(link) = &self.entry().await?.link else { return Ok(false) };
-        let path = link.strip_prefix(&self.request.node_url()).unwrap_or(link);
-        let (path, asked) = (path.split('?').next(), self.request.original.path_and_query.path());
-        Ok(percent_decode_str(path.unwrap_or_default()).eq(percent_decode_str(asked)))
+        Ok(self.entry().await?.link.as_ref().is_some_and(|link| self.request.is_target_of(link)))
     }
 
     /// Decides what a successful response says about a file, and keeps a page from taking its place.

@@ -7,7 +7,7 @@ use http::header::{
 };
 use http::{HeaderMap, HeaderValue, StatusCode};
 use straightway_caching::{Policy, ResponseDirectives, resolve_reference};
-use straightway_mirrors::{Class, Digest, Form, Preset};
+use straightway_mirrors::{Class, Digest, Form, Preset, Resource};
 
 use super::keys::only;
 use crate::request::mirrored::{MirrorStep, Mirrored, parsed, set};
@@ -143,7 +143,7 @@ fn lifetime(
             None => policy.default_lifetime,
             stated => return stated,
         },
-        _ if is_body => None,
+        _ if is_body || mirrored.located.is_ambiguous => None,
         (404 | 410, _) => policy.not_found_lifetime,
         // A bucket says so for a file that it lacks. It only serves in an outage, so that access begins at once.
         (403, _) if resource.form != Form::Blob => {
@@ -170,6 +170,12 @@ pub(super) fn is_page(located: &Located, followed: &Followed) -> bool {
     match &*media_type.trim().to_ascii_lowercase() {
         "text/html" | "application/xhtml+xml" => return true,
         "application/json" | "application/problem+json" | "application/xml" => {}
+        // Ollama's registry sends its manifests like this.
+        "text/plain"
+            if located.resource.accept != Resource::ANY && followed.redirects.is_empty() =>
+        {
+            return false;
+        }
         other if other.starts_with("text/") => {}
         _ => return false,
     }

@@ -46,12 +46,17 @@ pub(super) async fn entry<'a>(
     preset: &dyn Preset,
 ) -> Result<&'a Entry, Unread> {
     let lookups =
-        || preset.lookups(&mirrored.located.place.path, request.original.path_and_query.path());
+        || preset.lookups(mirrored.located.spelled_path(), request.original.path_and_query.path());
     let search = || async {
         // After a wrong digest, the stored document may be what is wrong.
         let is_doubted =
             mirrors.cache.bodies.hints.has(&mirrored.located.target.key, UrlHint::WrongDigest);
-        let (mut entry, mut refusal) = (Entry::default(), None);
+        let listed = Box::pin(mirrors.current_entry(request, mirrored, is_doubted)).await;
+        let (mut entry, mut refusal) = (listed.unwrap_or_default(), None);
+        if entry.link.is_some() {
+            return Ok(entry);
+        }
+        let is_listed = entry.digest.is_some() && !mirrored.located.needs_link;
         for number in 0..lookups().len() {
             let mut next = Some(if is_doubted { Source::Confirmed } else { Source::Stored });
             while let Some((source, lookup)) = next.zip(lookups().into_iter().nth(number)) {
@@ -66,7 +71,8 @@ pub(super) async fn entry<'a>(
                 return Ok(entry);
             }
         }
-        refusal.map_or(Ok(entry), Err)
+        let is_enough = is_listed && !mirrored.located.resource.is_located_by_index;
+        refusal.filter(|_| !is_enough).map_or(Ok(entry), Err)
     };
     mirrored.listed.get_or_try_init(search).await
 }

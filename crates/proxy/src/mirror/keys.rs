@@ -7,6 +7,8 @@
 //! | a name | `URL#name`, `URL#name-HASH` |
 //! | a blob | `ORIGIN/#sha256:HEX` |
 //! | another body behind names | `URL#body-HASH` |
+//!
+//! `URL` has one spelling for all clients. For a signed link of an index, it ends with `#link-HASH` in place of the signature.
 use std::sync::Arc;
 
 use data_encoding::HEXLOWER;
@@ -46,8 +48,26 @@ pub(super) fn only(fields: &HeaderMap, names: &[&str]) -> HeaderMap {
     named.map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
-fn key(mirrors: &MirrorService, client: &ProxyRequest, mirrored: &Mirrored) -> String {
-    let (url, resource) = (&mirrored.located.target.key, &mirrored.located.resource);
+/// The key of a step. Earlier versions stored it in the client's spelling, and such a response stays in use until it is removed.
+pub(super) fn key(mirrors: &MirrorService, client: &ProxyRequest, mirrored: &Mirrored) -> String {
+    let own = key_at(mirrors, client, mirrored, &mirrored.located.target.key);
+    let store = &mirrors.cache.bodies.store;
+    match &mirrored.located.spelled {
+        Some(spelled) if !store.may_hold(&own) => {
+            let former = key_at(mirrors, client, mirrored, &spelled.key);
+            if store.may_hold(&former) { former } else { own }
+        }
+        _ => own,
+    }
+}
+
+fn key_at(
+    mirrors: &MirrorService,
+    client: &ProxyRequest,
+    mirrored: &Mirrored,
+    url: &str,
+) -> String {
+    let resource = &mirrored.located.resource;
     match &mirrored.step {
         MirrorStep::Body(name) => match &name.digest {
             Some(digest)
@@ -62,7 +82,7 @@ fn key(mirrors: &MirrorService, client: &ProxyRequest, mirrored: &Mirrored) -> S
             None => format!("{url}#name"),
         },
         MirrorStep::Whole => match reader(client, mirrored) {
-            None if has_one_form(resource) => url.clone(),
+            None if has_one_form(resource) => url.to_owned(),
             reader => {
                 let links =
                     resource.rewrite().map(|rewrite| links(client, rewrite)).unwrap_or_default();

@@ -116,7 +116,9 @@ impl<'a> ServiceCall<'a> {
     ) -> Result<Followed, OriginError> {
         let route = &*self.request.route;
         let elsewhere = match destination {
-            Destination::Url(url) if !route.is_origin(url) => Some(url),
+            Destination::Url(url) if !route.is_origin(url) && !self.mirrored.is_login_linked() => {
+                Some(url)
+            }
             _ => None,
         };
         let send = |fields| self.send_once(destination, method, fields);

@@ -3,6 +3,7 @@ use std::sync::Arc;
 
 use super::lessons::Lessons;
 use super::redirects::BodyRedirects;
+use super::served::VersionTables;
 use crate::cache::service::HttpCache;
 use crate::upstream::Tokens;
 
@@ -13,6 +14,7 @@ pub(crate) struct MirrorService {
     pub(super) tokens: Tokens,
     pub(super) lessons: Lessons,
     pub(super) redirects: BodyRedirects,
+    pub(super) versions: VersionTables,
 }
 
 impl MirrorService {
@@ -22,6 +24,7 @@ impl MirrorService {
             tokens: Tokens::default(),
             redirects: BodyRedirects::default(),
             lessons: Lessons::default(),
+            versions: VersionTables::default(),
         }
     }
 }

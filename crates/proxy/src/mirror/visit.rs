@@ -73,12 +73,29 @@ impl MirrorService {
                     return Ok(own_answer(request, preset, answer));
                 }
             };
-            let (visit, of_member) = Visit::new(self, request, preset, located, source);
-            match of_member {
-                Some(step) => visit.for_member(step).await,
-                None => Ok(finish(request, preset, visit.answer().await?)),
+            if matches!(source, StepSource::Cache)
+                && !request.client.is_member
+                && let Some(ties) = preset.ties(&located.place.path)
+            {
+                return self.visit_tied(request, preset, located, ties).await;
             }
+            self.visit(request, preset, located, source).await
         })
+    }
+
+    /// Answers a request for a resource that the mirror caches.
+    pub(super) async fn visit(
+        self: &Arc<Self>,
+        request: &Arc<ProxyRequest>,
+        preset: &'static dyn Preset,
+        located: Located,
+        source: StepSource,
+    ) -> Answer {
+        let (visit, of_member) = Visit::new(self, request, preset, located, source);
+        match of_member {
+            Some(step) => visit.for_member(step).await,
+            None => Ok(finish(request, preset, visit.answer().await?)),
+        }
     }
 }
 

@@ -139,6 +139,12 @@ impl Peers {
         }
     }
 
+    /// Makes the responses with a prefix stale on all members. `false`: that has not happened in time.
+    pub(crate) async fn purge_softly(&self, prefix: &str) -> bool {
+        let purging = self.cluster.purge_softly(Scope::Prefix, prefix);
+        matches!(timeout(REMOVAL_TIMEOUT, purging).await, Ok(Ok(())))
+    }
+
     /// The header for a response to another member. Must be called before the response is looked up.
     pub(crate) fn applied(&self) -> (HeaderName, HeaderValue) {
         (APPLIED, self.cluster.applied().into())

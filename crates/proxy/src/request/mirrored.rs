@@ -27,6 +27,8 @@ const STEP: HeaderName = HeaderName::from_static("straightway-step");
 const VERSION: HeaderName = HeaderName::from_static("straightway-version");
 /// In such a request: [`BodyName::versioned_path`].
 const VERSIONED_PATH: HeaderName = HeaderName::from_static("straightway-versioned-path");
+/// In such a request: the [`FileListing`](crate::route::FileListing).
+const LISTING: HeaderName = HeaderName::from_static("straightway-listing");
 
 /// One request that a mirror makes of the cache, on behalf of a client.
 #[derive(Debug, Clone)]
@@ -88,6 +90,11 @@ impl Mirrored {
         self.credentials.is_some() && !matches!(self.step, MirrorStep::Body(_))
     }
 
+    /// Whether the origin's index wants its login sent to the link of the file, wherever that leads.
+    pub(crate) fn is_login_linked(&self) -> bool {
+        self.listed.get().is_some_and(|entry| entry.needs_login)
+    }
+
     /// Tells another member what is asked for.
     pub(crate) fn tell_member(&self, fields: &mut HeaderMap) {
         let step = match &self.step {
@@ -104,6 +111,9 @@ impl Mirrored {
             }
         };
         fields.insert(STEP, HeaderValue::from_static(step));
+        if let Some(Ok(listing)) = self.located.listing.as_ref().map(serde_json::to_string) {
+            set(fields, LISTING, listing);
+        }
         fields.extend(self.credentials.clone().map(|credentials| (AUTHORIZATION, credentials)));
     }
 }
@@ -119,6 +129,11 @@ impl MirrorStep {
 
     /// What another member has asked for. It may want a document without its rewriting.
     pub(crate) fn of_member(fields: &HeaderMap, located: &mut Located) -> Option<Self> {
+        if let Some(Ok(listing)) =
+            fields.get(LISTING).map(|own| serde_json::from_slice(own.as_bytes()))
+        {
+            located.set_listing(listing);
+        }
         match fields.get(STEP)?.as_bytes() {
             b"unchanged" => {
                 located.resource.form = Form::Document(None);

@@ -1,4 +1,5 @@
 //! [`ProxyRequest`]: a client's request, and the one place where it is changed for the origin.
+pub(crate) mod listed;
 pub(crate) mod mirrored;
 mod own_fields;
 
@@ -490,7 +491,7 @@ fn signs_fields(query: &str) -> bool {
 }
 
 /// Whether a query has a parameter such as those with which CDNs and object stores limit the life of a URL.
-fn looks_signed(query: &str) -> bool {
+pub(crate) fn looks_signed(query: &str) -> bool {
     let mut names =
         query.split('&').filter_map(|one| one.split('=').next()).map(str::to_ascii_lowercase);
     names.any(|name| {

@@ -3,12 +3,12 @@ use std::time::Duration;
 
 use http::uri::{Authority, Scheme};
 use http::{HeaderValue, Uri};
-use percent_encoding::percent_decode_str;
 use straightway_mirrors::{Origin, Place, Preset, Resource, Service};
 
 use super::allow::Reach;
+use super::listing::FileListing;
 use super::settings::{HostHeader, MirrorSettings, OriginAddress, RouteSettings};
-use super::{Route, Routes, Target, has_host_characters, shorten, without_default_port};
+use super::{Route, Routes, Target, has_host_characters, shorten, spelling, without_default_port};
 
 /// How long a mirror uses a response that may change and names no lifetime, and a 404.
 const DEFAULT_TTL: Duration = Duration::from_mins(1);
@@ -26,8 +26,10 @@ pub(crate) enum Routed {
 #[derive(Debug, Clone)]
 pub(crate) struct Located {
     pub(crate) resource: Resource,
+    /// In the one spelling that all clients share.
     pub(crate) place: Place,
-    /// Its key is the URL. Those of the stored responses may continue with `#`.
+    /// The origin gets the client's spelling, which a signature may cover. The key is the URL of `place`.
+    /// Those of the stored responses may continue with `#`.
     pub(crate) target: Target,
     /// How the URLs of the service begin. Its blobs are stored below that.
     pub(crate) root: String,
@@ -35,6 +37,41 @@ pub(crate) struct Located {
     pub(crate) elsewhere: Option<Uri>,
     /// Whether that host is only asked for files that the origin's index links to.
     pub(crate) needs_link: bool,
+    /// Set if the client spells it otherwise.
+    pub(crate) spelled: Option<Box<ClientSpelling>>,
+    /// Whether the origin may have it although it answers 404 to the client's spelling.
+    pub(crate) is_ambiguous: bool,
+    pub(crate) listing: Option<Box<FileListing>>,
+}
+
+/// A resource in a client's spelling.
+#[derive(Debug, Clone)]
+pub(crate) struct ClientSpelling {
+    pub(crate) path: String,
+    pub(crate) key: String,
+}
+
+impl Located {
+    /// The path of `place` as the origin gets it.
+    pub(crate) fn spelled_path(&self) -> &str {
+        self.spelled.as_ref().map_or(&self.place.path, |spelled| &spelled.path)
+    }
+
+    /// Adds what an index says about it.
+    pub(crate) fn set_listing(&mut self, listing: FileListing) {
+        if let Some((id, (url, _))) = listing.link_id.as_ref().zip(self.target.key.split_once('?'))
+        {
+            // No target has a `#`, so only a client that holds a link of the index gets this key.
+            let mut key = format!("{url}#link-{id}");
+            shorten(&mut key);
+            let key = std::mem::replace(&mut self.target.key, key);
+            let path = &self.place.path;
+            self.spelled
+                .get_or_insert_with(|| Box::new(ClientSpelling { path: path.clone(), key }));
+            self.needs_link = false;
+        }
+        self.listing = Some(Box::new(listing));
+    }
 }
 
 impl RouteSettings {
@@ -114,17 +151,86 @@ impl Route {
         else {
             return Routed::Passed;
         };
-        let path = uri.path().strip_prefix(&self.settings.path).unwrap_or_default();
+        let typed = uri.path().strip_prefix(&self.settings.path).unwrap_or_default();
         let origin = Origin { host: authority.as_str(), path: &mirror.origin_path };
-        let place = mirror.preset.locate(path, uri.query(), origin);
-        let resource =
-            mirror.preset.classify(&place.path, accept).filter(|_| is_plain(&place.path));
-        let host = place.host.clone();
-        match (resource.and_then(|resource| self.located(mirror, place, resource)), host) {
-            (Some(located), _) => Routed::Cached(Box::new(located)),
-            (None, Some(host)) => Routed::Refused(host),
-            (None, None) => Routed::Passed,
+        let (preset, target) = (mirror.preset, (typed, uri.query()));
+        let routed = self.locate_by(mirror, target, accept, |path, query| {
+            Some(preset.locate(path, query, origin))
+        });
+        match routed {
+            Some(Routed::Refused(host)) => self
+                .locate_by(mirror, target, accept, |path, query| {
+                    preset.locate_at_origin(path, query, origin)
+                })
+                .unwrap_or(Routed::Refused(host)),
+            routed => routed.unwrap_or(Routed::Passed),
         }
+    }
+
+    /// As [`Self::locate`], by one way to read a path and a query.
+    fn locate_by(
+        &self,
+        mirror: &MirrorSettings,
+        (typed, typed_query): (&str, Option<&str>),
+        accept: &str,
+        read: impl Fn(&str, Option<&str>) -> Option<Place>,
+    ) -> Option<Routed> {
+        let (preset, is_simple) = (mirror.preset, spelling::is_simple(typed));
+        let path = if is_simple { typed.into() } else { spelling::path(typed) };
+        let query = typed_query.and_then(spelling::query);
+        let mut place = read(&path, query.as_deref())?;
+        if place.host.is_some() {
+            self.move_to_origin(preset, &mut place);
+        }
+        // Unless a spelling hides from the preset what it would change, such as a host.
+        let mut spelled = if is_simple && query.as_deref() == typed_query {
+            None
+        } else {
+            read(typed, typed_query).filter(|own| {
+                *own != place && own.host == place.host && spelling::path(&own.path) == place.path
+            })
+        };
+        if let Some(usual) = preset.identity(&place.path).filter(|_| place.host.is_none()) {
+            spelled.get_or_insert_with(|| place.clone());
+            place.path = usual;
+        }
+        let resource = preset.classify(&place.path, accept).filter(|resource| {
+            (is_simple || spelling::is_resolved(&place.path))
+                && (!resource.is_guessed || place.host.is_none() && self.opens_all_pages(mirror))
+        });
+        let host = place.host.clone();
+        let Some(mut located) = resource.and_then(|own| self.located(mirror, place, own)) else {
+            return Some(host.map_or(Routed::Passed, Routed::Refused));
+        };
+        if let Some(own) =
+            spelled.and_then(|own| self.located(mirror, own, located.resource.clone()))
+        {
+            located.target.path_and_query = own.target.path_and_query;
+            located.elsewhere = own.elsewhere;
+            located.spelled =
+                Some(Box::new(ClientSpelling { path: own.place.path, key: own.target.key }));
+        }
+        located.is_ambiguous = !preset.is_unambiguous(located.spelled_path());
+        Some(Routed::Cached(Box::new(located)))
+    }
+
+    /// Drops a host that only stands for an origin.
+    fn move_to_origin(&self, preset: &dyn Preset, place: &mut Place) {
+        let below = place.host.as_ref().filter(|host| has_host_characters(host)).and_then(|host| {
+            let scheme = self.scheme_of(&host.parse().ok()?);
+            let url = format!("{scheme}://{host}{}{}", preset.base_of_others(), place.path);
+            self.below_origin(&url.parse().ok()?).map(str::to_owned)
+        });
+        if let Some(path) = below {
+            (place.host, place.path) = (None, path);
+        }
+    }
+
+    /// Whether clients may read any page below the origin. With the route's credentials, the operator must have named a folder for that.
+    fn opens_all_pages(&self, mirror: &MirrorSettings) -> bool {
+        let named = mirror.origin_path.trim_end_matches('/');
+        self.settings.credentials.is_none()
+            || !named.is_empty() && mirror.preset.base(named).trim_end_matches('/') == named
     }
 
     /// The same place with another path.
@@ -151,6 +257,9 @@ impl Route {
                 root,
                 elsewhere: None,
                 needs_link: false,
+                spelled: None,
+                is_ambiguous: false,
+                listing: None,
             });
         };
         let authority: Authority = host.parse().ok().filter(|_| has_host_characters(host))?;
@@ -173,7 +282,17 @@ impl Route {
         shorten(&mut key);
         let (path_and_query, host) = (url.path_and_query()?.clone(), host.try_into().ok()?);
         let target = Target { path_and_query, host, key };
-        Some(Located { resource, place, target, root, elsewhere: Some(url), needs_link })
+        Some(Located {
+            resource,
+            place,
+            target,
+            root,
+            elsewhere: Some(url),
+            needs_link,
+            spelled: None,
+            is_ambiguous: false,
+            listing: None,
+        })
     }
 
     /// The path and query at this node for a URL that the origin has named. `None`: the mirror would not serve it.
@@ -222,10 +341,4 @@ impl Route {
             self.origin_scheme(authority).or_else(|| self.settings.allowed_scheme(authority));
         named.unwrap_or(Scheme::HTTPS)
     }
-}
-
-/// Whether no server resolves the path to one that a preset would judge otherwise.
-fn is_plain(path: &str) -> bool {
-    let decoded = percent_decode_str(path).decode_utf8_lossy();
-    decoded.split(['/', '\\', ';']).all(|segment| !matches!(segment, "." | ".."))
 }

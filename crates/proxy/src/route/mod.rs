@@ -7,6 +7,8 @@ mod aliases;
 mod allow;
 mod bypass;
 mod hosts;
+mod identity;
+mod listing;
 mod location;
 mod mirror;
 mod names;
@@ -17,6 +19,7 @@ mod queries;
 mod query;
 pub mod reading;
 mod settings;
+mod spelling;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -36,6 +39,7 @@ use thiserror::Error;
 
 pub(crate) use allow::{Reach, is_public};
 pub use hosts::{AllowedHost, HostPattern, ServedHost, has_host_characters};
+pub(crate) use listing::{FileListing, IndexPage, LifetimeRule};
 pub(crate) use mirror::{Located, Routed};
 use names::Names;
 pub use names::RouteId;

@@ -88,7 +88,7 @@ impl<'a> Owners<'a> {
         let parsed: Uri = url.parse().ok()?;
         let found = self.routes.all.iter().position(|route| {
             let path = route.path_for(&parsed).and_then(|path| path.parse::<Uri>().ok());
-            path.is_some_and(|path| route.key("", &path) == url)
+            path.is_some_and(|path| route.spelled_key("", &path) == url)
         });
         self.mirrors.insert(server.to_owned(), found);
         found

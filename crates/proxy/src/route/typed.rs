@@ -14,6 +14,8 @@ const IN_TARGET: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'#').add(b'<').a
 pub struct Resolved {
     /// The key, as [`Route::key`] gives it.
     pub key: String,
+    /// The same, as [`Route::spelled_key`] gives it.
+    pub spelled_key: String,
     /// The `Host` of the request.
     pub host: String,
     /// Its path and query.
@@ -47,11 +49,12 @@ impl Routes {
                 && route.is_named_by(host, node)
                 && let Ok(uri) = start.parse::<Uri>()
             {
-                let mut prefix = route.key(host, &uri);
+                let mut prefix = route.spelled_key(host, &uri);
                 // Without the query that the route ignores, `/a?v=1` would cover `/abc`.
                 if uri.query().is_some() && !prefix.contains('?') {
                     prefix.push('?');
                 }
+                prefixes.extend(self.identities(&prefix));
                 prefixes.push(prefix);
             }
             if is_inside && route.settings.pattern.is_none() {
@@ -84,7 +87,8 @@ impl Routes {
         self.all.iter().find_map(|route| {
             let (host, target) = route.request_for(url, node)?;
             // An earlier route may take that request.
-            self.resolve_request(&host, target, |_| true).filter(|found| found.key == url)
+            self.resolve_request(&host, target, |_| true)
+                .filter(|found| found.key == url || found.spelled_key == url)
         })
     }
 
@@ -99,7 +103,8 @@ impl Routes {
         if route.settings.origins.is_empty() || !counts(route) {
             return None;
         }
-        Some(Resolved { key: route.key(host, &uri), host: host.to_owned(), target })
+        let (key, spelled_key) = (route.key(host, &uri), route.spelled_key(host, &uri));
+        Some(Resolved { key, spelled_key, host: host.to_owned(), target })
     }
 }
 

@@ -6,7 +6,7 @@ pub(crate) mod in_cache;
 mod marker;
 pub(crate) mod purge;
 pub(crate) mod responses;
-mod soft_purges;
+pub(crate) mod soft_purges;
 mod soft_rules;
 pub(crate) mod stored_response;
 pub(crate) mod tags;

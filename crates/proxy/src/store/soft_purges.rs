@@ -15,12 +15,14 @@ use straightway_caching::{Stored, Timestamp};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use super::soft_rules::SoftRules;
+use super::soft_rules::{POINTERS, SoftRules};
 use super::tags::tags;
 use crate::clock::now_ms;
 
 /// How long a purge waits for the file.
 const FILE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Bytes of a URL that tell pointers apart.
+const MAX_POINTER_BYTES: usize = 512;
 
 /// The rules in force, and the file that keeps them over a restart.
 #[derive(Debug, Default)]
@@ -73,13 +75,20 @@ impl SoftPurges {
         self.count.load(Ordering::Acquire)
     }
 
-    /// The head as a purge has left it. `None`: no purge covers the response.
-    pub(crate) fn marked(&self, key: &str, head: &Stored) -> Option<Stored> {
+    /// The head as a purge has left it. `None`: no purge covers the response. `pointer` gives its URL if it is a mirror's pointer.
+    pub(crate) fn marked<'a>(
+        &self,
+        key: &str,
+        head: &Stored,
+        pointer: impl FnOnce() -> Option<&'a str>,
+    ) -> Option<Stored> {
         let requested_ms = head.times().requested.unix_ms();
         if requested_ms > self.newest_ms.load(Ordering::Acquire) {
             return None;
         }
-        let purged_ms = self.rules.load().newest_for(key, || tags(head));
+        let rules = self.rules.load();
+        let moved_ms = pointer().map_or(0, |url| rules.newest_by_prefix(&pointer_rule(url)));
+        let purged_ms = rules.newest_for(key, || tags(head)).max(moved_ms);
         // The clock may have gone back.
         (requested_ms <= purged_ms)
             .then(|| head.stale_since(Timestamp::from_unix_ms(purged_ms.min(now_ms()))))
@@ -129,6 +138,12 @@ impl SoftPurges {
         });
         self.save().await
     }
+}
+
+/// The prefix whose soft purge covers a mirror's pointers below a URL, and none of its other responses. Some services ignore case.
+pub(crate) fn pointer_rule(url: &str) -> String {
+    let url = &url[..url.floor_char_boundary(MAX_POINTER_BYTES)];
+    format!("{POINTERS}{}", url.to_ascii_lowercase())
 }
 
 fn read(path: &Path) -> io::Result<SoftRules> {

@@ -12,6 +12,8 @@ const MAX_RULES: usize = 1024;
 const MAX_BYTES: usize = 256 * 1024;
 /// A rule that lies further in the future comes from a wrong clock, and would keep its responses stale until then.
 const MAX_AHEAD_MS: u64 = 3_600_000;
+/// Begins the rules for the pointers of mirrors. No key begins like this.
+pub(super) const POINTERS: &str = "http://#";
 
 /// The time of the last soft purge of each key, prefix and tag, in milliseconds since the Unix epoch. 0 stands for none.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -60,6 +62,17 @@ impl SoftRules {
             if self.each().count() <= MAX_RULES && bytes <= MAX_BYTES {
                 return;
             }
+            // Writes through mirrors must not make other responses stale.
+            let pointers = self
+                .prefixes
+                .iter()
+                .filter(|(text, _)| text.strip_prefix(POINTERS).is_some_and(|url| !url.is_empty()));
+            if let Some((time, text)) = pointers.map(|(text, time)| (*time, text.clone())).min() {
+                self.prefixes.remove(&text);
+                let of_all = self.prefixes.entry(POINTERS.to_owned()).or_default();
+                *of_all = time.max(*of_all);
+                continue;
+            }
             self.all = self.each().map(|(_, time)| *time).min().unwrap_or(all);
         }
     }
@@ -90,7 +103,7 @@ impl SoftRules {
         exact.copied().fold(self.all.max(self.newest_by_prefix(key)), u64::max)
     }
 
-    fn newest_by_prefix(&self, key: &str) -> u64 {
+    pub(super) fn newest_by_prefix(&self, key: &str) -> u64 {
         let (mut newest, mut end) = (0, Included(key));
         while let Some((prefix, time)) = self.prefixes.range::<str, _>((Unbounded, end)).next_back()
         {
@@ -117,6 +130,15 @@ mod tests {
 
     fn newest(rules: &SoftRules, key: &str, tag: &str) -> u64 {
         rules.newest_for(key, || [tag].into_iter())
+    }
+
+    #[test]
+    fn rules_for_pointers_are_folded_into_one_that_covers_nothing_else() {
+        let mut rules = SoftRules::default();
+        for time in 1..=MAX_RULES as u64 + 2 {
+            rules.add(&Purge::Prefix(format!("{POINTERS}{time}/")), time);
+        }
+        assert_eq!((rules.newest_by_prefix(&format!("{POINTERS}1/")), rules.all), (3, 0));
     }
 
     #[test]

@@ -24,7 +24,11 @@ pub(super) fn answer(node: &NodeState, query: &str) -> Result<Value, Problem> {
     if is_prefix {
         return Ok(json!({ "keys": routes.resolve_prefix(&typed, &host) }));
     }
-    let keys: Vec<String> =
-        routes.resolve(&typed, &host).into_iter().map(|found| found.key).collect();
+    let mut keys: Vec<String> = routes
+        .resolve(&typed, &host)
+        .into_iter()
+        .flat_map(|found| [found.key, found.spelled_key])
+        .collect();
+    keys.dedup();
     Ok(json!({ "keys": keys }))
 }

@@ -86,7 +86,7 @@ pub(super) async fn answer(
         let target: Uri = found.target.parse().map_err(|_| Problem::not_found())?;
         let route = routes.choose(&found.host, target.path()).ok().flatten();
         authorize_purge(node, headers, route.ok_or_else(Problem::not_found)?, &target)?;
-        return remove(node, found.key).await.map(Some);
+        return remove(node, found.spelled_key).await.map(Some);
     }
     // Such as a mirror's blob, or a response of a former route.
     let may_be_key = is_typed && is_url(&name);

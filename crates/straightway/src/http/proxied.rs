@@ -40,7 +40,7 @@ pub(super) async fn answer(
 ) -> Result<Response<Body>, Problem> {
     if parts.method.as_str() == "PURGE" {
         authorize_purge(exchange.node(), &parts.headers, &route, &parts.uri)?;
-        let key = route.key(host_of(&parts.uri, &parts.headers), &parts.uri);
+        let key = route.spelled_key(host_of(&parts.uri, &parts.headers), &parts.uri);
         return Box::pin(purge::answer_key(exchange, &parts.headers, key)).await;
     }
     let is_read = matches!(parts.method, Method::GET | Method::HEAD);

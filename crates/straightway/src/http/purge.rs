@@ -127,15 +127,24 @@ fn is_soft(headers: &HeaderMap) -> Result<bool, Problem> {
     })
 }
 
-/// A purge, and that of the other forms which a mirror keeps of its key.
+/// A purge, and those of the other spellings and forms which a mirror keeps of it.
 fn with_forms(node: &NodeState, what: Purge) -> Vec<Purge> {
-    let forms = match (&what, node.proxied()) {
-        (Purge::Key(key), Some(origins)) if origins.routes.load().may_have_forms(key) => {
-            Some(Purge::Prefix(format!("{key}#")))
-        }
-        _ => None,
+    let Some(routes) = node.proxied().map(|origins| origins.routes.load()) else {
+        return vec![what];
     };
-    std::iter::once(what).chain(forms).collect()
+    let spellings = |typed: String| routes.identities(&typed).into_iter().chain([typed]);
+    let forms = |key: String| {
+        // A file whose links are signed is stored without the signature.
+        let linked = key.split_once('?').map(|(url, _)| format!("{url}#link-"));
+        let others = routes.may_have_forms(&key).then(|| [Some(format!("{key}#")), linked]);
+        let others = others.into_iter().flatten().flatten().map(Purge::Prefix);
+        std::iter::once(Purge::Key(key)).chain(others)
+    };
+    match what {
+        Purge::Key(key) => spellings(key).flat_map(forms).collect(),
+        Purge::Prefix(prefix) => spellings(prefix).map(Purge::Prefix).collect(),
+        _ => vec![what],
+    }
 }
 
 async fn purge_exactly(node: &NodeState, what: Purge) -> Result<Purged, Problem> {

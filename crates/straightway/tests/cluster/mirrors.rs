@@ -1,6 +1,7 @@
 //! Three members that mirror a service: a file is fetched once for all of them, and private files stay private on each.
 use crate::nodes::Nodes;
-use crate::scripted::kinds::Kind;
+use crate::scripted::Reply;
+use crate::scripted::kinds::{Kind, sha256};
 use crate::scripted::service::{ANN, BOB, EVE, Service};
 use crate::support::pattern;
 
@@ -59,5 +60,29 @@ fn a_private_file_is_fetched_once_for_all_users_and_no_member_gives_it_to_strang
             }
         }
         assert_eq!(service.downloads(), ["whole"], "{kind:?}");
+    }
+}
+
+#[test]
+fn after_an_upload_each_member_has_the_new_page_and_the_file_that_it_names() {
+    let services = [Service::start(Kind::PyPiOneHost, b"")];
+    let (nodes, [service]) = (start(&services), &services);
+    let wheel = "/files/demo-1.0.0-py3-none-any.whl";
+    service.origin.answers("/legacy/", [Reply::status(200)]);
+    for body in ["first", "second"] {
+        let link = format!("<a href=\"{wheel}#sha256={}\">", sha256(body.as_bytes()));
+        service.origin.answers(wheel, [Reply::ok(body)]);
+        service
+            .origin
+            .answers(service.kind.index(), [Reply::ok(link).with(format!("etag: \"{body}\""))]);
+        nodes.wait_for("all members follow the upload", |nodes| {
+            nodes.client(0).request("POST", "/pypi/legacy/", &[], Some(b"")).unwrap();
+            (0..3).all(|at| {
+                nodes.get(at, &service.index(), &[]).text().contains(&sha256(body.as_bytes()))
+            })
+        });
+        for at in 0..3 {
+            assert_eq!(nodes.get(at, &service.path(0), &[]).text(), body, "at member {at}");
+        }
     }
 }

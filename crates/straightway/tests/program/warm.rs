@@ -176,6 +176,27 @@ fn a_warmed_image_can_be_pulled_offline() {
 }
 
 #[test]
+fn a_model_is_warmed_from_a_registry_that_knows_manifests_only_by_tag() {
+    let (registry, layer) =
+        (Origin::start(), format!("/v2/library/tiny/blobs/{}", digest("layer")));
+    let manifest = json!({ "layers": [{ "digest": digest("layer"), "size": 5 }] }).to_string();
+    registry.otherwise(|_| Reply::status(500));
+    registry.answers(
+        "/v2/library/tiny/manifests/latest",
+        [Reply::ok(manifest.clone()).with("content-type: text/plain")],
+    );
+    registry.answers(&layer, [Reply::ok("layer")]);
+    let setup = Setup::start(&format!("mirror = 'docker={}'", registry.url()), &[]);
+    let model = format!("ollama:{}/library/tiny", registry.address);
+    assert_eq!(warm(&setup, &[&model, "--json"], &[], b"").summary(0)["fetched"]["files"], 1);
+    setup.reload(&format!("offline = true\nmirror = 'docker={}'", registry.url()));
+    assert_eq!(
+        read(&setup, "/v2/library/tiny/manifests/latest", "Bearer anonymous"),
+        Some(manifest)
+    );
+}
+
+#[test]
 fn a_list_is_warmed_to_its_end_in_any_encoding() {
     let (origin, other) = (Origin::start(), Origin::start());
     let away = format!("location: {}/file?signed", other.url());

@@ -157,7 +157,7 @@ pub(crate) fn note(
     // Read before the rules, because a purge may have come since the lookup.
     let soft_purges = cache.bodies.store.soft_purges.count();
     if !is_the_only_fit
-        || cache.bodies.store.soft_purges.marked(request.key(), head).is_some()
+        || cache.bodies.store.soft_purges.marked(request.key(), head, || None).is_some()
         || is_personal
         || object.is_empty()
         || head.status() != StatusCode::OK

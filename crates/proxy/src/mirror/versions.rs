@@ -1,0 +1,419 @@
+//! Keeps an index and its files at one version.
+//!
+//! The node notes each index that a client gets. A request for a file then carries a [`FileListing`], by which the cache tells a stored
+//! response of that version from an older one. So the files of an unchanged index cost no request to the origin.
+use std::sync::Arc;
+use std::time::Duration;
+
+use data_encoding::HEXLOWER;
+use futures_util::future::BoxFuture;
+use futures_util::{StreamExt as _, stream};
+use http::header::{ACCEPT, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, ETAG, LAST_MODIFIED};
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use percent_encoding::percent_decode_str;
+use sha2::{Digest as _, Sha256};
+use straightway_mirrors::{Class, Entry, IndexMember, NodeDuty, PathTies, Preset, Search};
+use tokio::time::timeout;
+
+use super::keys;
+use super::served::{IndexFinding, ServedIndex, reader};
+use super::service::MirrorService;
+use super::steps::StepSource;
+use crate::body::delivery::stream::Delivery;
+use crate::cache::response::{ProxyBody, ProxyResponse};
+use crate::clock::now_ms;
+use crate::error::ProxyError;
+use crate::reason::served::Served;
+use crate::request::mirrored::{MirrorStep, Mirrored};
+use crate::request::{ClientInfo, ProxyRequest, looks_signed};
+use crate::route::{FileListing, IndexPage, LifetimeRule, Located, Routed};
+
+/// How long a client waits for an index that it has got before, and for the members of a new one.
+const INDEX_TIMEOUT: Duration = Duration::from_secs(4);
+/// Longest index that is read into memory, in bytes.
+const MAX_INDEX_BYTES: usize = 4 << 20;
+/// Members of a new index that are fetched at a time.
+const MEMBER_FETCHES: usize = 4;
+
+type Answer = Result<ProxyResponse, ProxyError>;
+
+impl MirrorService {
+    /// As [`Self::visit`], for a path that depends on others.
+    pub(super) fn visit_tied<'a>(
+        self: &'a Arc<Self>,
+        client: &'a Arc<ProxyRequest>,
+        preset: &'static dyn Preset,
+        mut located: Located,
+        ties: PathTies,
+    ) -> BoxFuture<'a, Answer> {
+        Box::pin(async move {
+            if let Some(duty) = ties.duty
+                && let Some(response) = self.compute(client, preset, &located, &ties, duty).await
+            {
+                return Ok(response);
+            }
+            let is_noted = !ties.describes.is_empty()
+                && client.method == Method::GET
+                && located.elsewhere.is_none()
+                && located.place.query.is_none();
+            let page = is_noted.then(|| page_of(client, &located));
+            if let Some(listing) = self.listing(client, preset, &located, &ties.belongs_to).await {
+                located.set_listing(listing);
+            }
+            let response = self.visit(client, preset, located, StepSource::Cache).await?;
+            if let Some(page) =
+                page.filter(|_| matches!(response.head.status().as_u16(), 200 | 304))
+            {
+                let renewed = (ties.duty == Some(NodeDuty::RenewMembers)).then(|| page.clone());
+                if self.versions.note(client, &ties.describes, page, &response)
+                    && response.result.served != Served::Stale
+                    && let Some(page) = renewed
+                {
+                    self.renew_members(client, preset, page).await;
+                }
+            }
+            Ok(response)
+        })
+    }
+
+    /// What the index of a listing says now about the file that is being fetched. An index that changes with its files is confirmed
+    /// first, so that the node does not store a file of a newer version beside it.
+    pub(super) async fn current_entry(
+        self: &Arc<Self>,
+        request: &ProxyRequest,
+        mirrored: &Mirrored,
+        is_doubted: bool,
+    ) -> Option<Entry> {
+        let (located, wanted) = (&mirrored.located, request.original.path_and_query.path());
+        let listing = located.listing.as_ref()?;
+        let digest = listing.digest.as_ref().and_then(|digest| digest.parse().ok());
+        let link = listing.link_id.as_ref().map(|_| wanted.to_owned());
+        let listed = Entry { link, digest, ..Entry::default() };
+        let Some(page) = listing.index.as_ref().filter(|_| listed.link.is_none()) else {
+            return Some(listed);
+        };
+        let search = || request.preset()?.search_in(&page.path, &located.place.path, wanted);
+        let (credentials, mut rule) = (mirrored.credentials.as_ref(), LifetimeRule::Fresh);
+        if is_doubted || located.resource.class == Class::Revalidate {
+            let began_ms = now_ms();
+            let confirmed =
+                self.read(request, credentials, page, LifetimeRule::Since(began_ms + 1)).await;
+            if let Some((index, search)) = confirmed.zip(search()) {
+                let is_new = index.result.served == Served::Miss;
+                let entry = find(index, search).await.ok()?;
+                if !is_new {
+                    return entry;
+                }
+            }
+            // Until the new version is stored, clients would get the former one. This lookup waits for that.
+            rule = LifetimeRule::Since(began_ms);
+        }
+        let search = search()?;
+        let index = self.read(request, credentials, page, rule).await;
+        match index {
+            Some(index) => find(index, search).await.ok()?,
+            // The client's credentials do not go to the host of a file, so the index may be closed to this request.
+            None => Some(listed),
+        }
+    }
+
+    /// What the indexes that such a client has got say about a file.
+    async fn listing(
+        self: &Arc<Self>,
+        client: &ProxyRequest,
+        preset: &dyn Preset,
+        located: &Located,
+        families: &[String],
+    ) -> Option<FileListing> {
+        let may_change = located.resource.class == Class::Revalidate;
+        let mut newest: Option<Arc<ServedIndex>> = None;
+        for family in families {
+            for index in self.versions.of(client, family) {
+                match self.finding(client, preset, located, &index).await {
+                    Some(IndexFinding::Listed { digest, query }) => {
+                        return Some(self.listed(client, located, &index, digest, query));
+                    }
+                    Some(IndexFinding::Unsearchable) if may_doubt(client, &index) => {
+                        newest =
+                            newest.filter(|own| own.since_ms >= index.since_ms).or(Some(index));
+                    }
+                    Some(_) => {}
+                    None => self.versions.forget(client, family, &index.page),
+                }
+            }
+        }
+        newest.map(|index| FileListing {
+            since_ms: index.since_ms,
+            index: may_change.then(|| index.page.clone()),
+            ..FileListing::default()
+        })
+    }
+
+    /// The listing of a file that an index has. `query` stands for that of its link.
+    fn listed(
+        &self,
+        client: &ProxyRequest,
+        located: &Located,
+        index: &ServedIndex,
+        digest: Option<String>,
+        query: Option<[u8; 16]>,
+    ) -> FileListing {
+        let target = &client.original.path_and_query;
+        let signature = target.query().filter(|own| digest.is_some() || looks_signed(own));
+        let link_id = signature.and_then(|signature| {
+            // The index may have been signed anew since this client has got it.
+            let key = (reader(client), target.as_str(), &index.page.path, &digest);
+            if query == Some(fingerprint(signature)) {
+                self.versions.links.insert(key, ());
+            }
+            self.versions.links.get(key)?;
+            let named = format!("{} {}", index.page.path, digest.as_deref().unwrap_or_default());
+            Some(HEXLOWER.encode(&fingerprint(&named)))
+        });
+        let is_judged =
+            located.resource.digest.is_none() && (digest.is_some() || may_doubt(client, index));
+        let binds = located.resource.class == Class::Revalidate && index.binds();
+        FileListing {
+            since_ms: if is_judged { index.since_ms } else { 0 },
+            digest,
+            rule: if binds { LifetimeRule::Listed } else { LifetimeRule::Fresh },
+            index: Some(index.page.clone()),
+            link_id,
+        }
+    }
+
+    /// Searches a version of an index for a file, once. `None`: it cannot be read.
+    async fn finding(
+        self: &Arc<Self>,
+        client: &ProxyRequest,
+        preset: &dyn Preset,
+        located: &Located,
+        index: &ServedIndex,
+    ) -> Option<IndexFinding> {
+        let wanted = client.original.path_and_query.path();
+        if let Some((known, _)) = self.versions.findings.get((index.id, wanted)) {
+            return Some(known);
+        }
+        let Some(search) = preset.search_in(&index.page.path, &located.place.path, wanted) else {
+            return Some(IndexFinding::Unsearchable);
+        };
+        let searching = async {
+            find(
+                self.read(client, reader(client).1, &index.page, LifetimeRule::Stored).await?,
+                search,
+            )
+            .await
+            .ok()
+        };
+        let finding = match timeout(INDEX_TIMEOUT, searching).await.ok()?? {
+            Some(Entry { link, digest, .. }) => IndexFinding::Listed {
+                digest: digest.map(|digest| digest.to_string()),
+                query: link.and_then(|link| {
+                    let (_, query) = link.split_once('?').filter(|_| client.is_target_of(&link))?;
+                    Some(fingerprint(query))
+                }),
+            },
+            None => IndexFinding::Unlisted,
+        };
+        self.versions.findings.insert((index.id, wanted), finding.clone());
+        Some(finding)
+    }
+
+    /// Makes a response from a document. `None`: the origin's response is the right one.
+    async fn compute(
+        self: &Arc<Self>,
+        client: &ProxyRequest,
+        preset: &dyn Preset,
+        located: &Located,
+        ties: &PathTies,
+        duty: NodeDuty,
+    ) -> Option<ProxyResponse> {
+        let (credentials, needs_token) = (reader(client).1, client.client.token.is_some());
+        let (page, rule) = match duty {
+            NodeDuty::ComputeChecksum => {
+                let indexes = self.versions.of(client, ties.belongs_to.first()?);
+                (indexes.first().filter(|index| index.binds())?.page.clone(), LifetimeRule::Stored)
+            }
+            NodeDuty::StateLogin
+                if needs_token
+                    || credentials.is_none() && client.route.settings.credentials.is_some() =>
+            {
+                (page_of(client, located), LifetimeRule::Fresh)
+            }
+            NodeDuty::StateLogin | NodeDuty::RenewMembers => return None,
+        };
+        let mut response = self.read(client, credentials, &page, rule).await?;
+        let document = collect(std::mem::replace(&mut response.body, ProxyBody::Empty)).await?;
+        let fields = response.head.headers_mut();
+        let text = if duty == NodeDuty::ComputeChecksum {
+            fields.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
+            preset.checksum(&located.place.path, &document)?
+        } else {
+            preset.with_login(&document, needs_token)?
+        };
+        for name in [ETAG, LAST_MODIFIED] {
+            fields.remove(name);
+        }
+        for name in preset.about().kept_headers {
+            fields.remove(*name);
+        }
+        fields.insert(CONTENT_LENGTH, text.len().into());
+        if client.method == Method::GET {
+            response.body = ProxyBody::Stream(Delivery::of(text.into()));
+        }
+        Some(response)
+    }
+
+    /// Fetches the members of a new index of which an earlier version is stored. In an outage, the earlier ones would be of no use.
+    async fn renew_members(
+        self: &Arc<Self>,
+        client: &Arc<ProxyRequest>,
+        preset: &'static dyn Preset,
+        page: IndexPage,
+    ) {
+        let (mirrors, client) = (self.clone(), client.clone());
+        let (running, ended) = tokio::sync::oneshot::channel::<()>();
+        self.cache.bodies.background.spawn(async move {
+            let paths = mirrors.outdated_members(&client, preset, &page).await;
+            let fetch = |path: String| mirrors.fetch_member(&client, preset, path);
+            stream::iter(paths.unwrap_or_default())
+                .for_each_concurrent(MEMBER_FETCHES, fetch)
+                .await;
+            drop(running);
+        });
+        drop(timeout(INDEX_TIMEOUT, ended).await);
+    }
+
+    async fn outdated_members(
+        self: &Arc<Self>,
+        client: &ProxyRequest,
+        preset: &dyn Preset,
+        page: &IndexPage,
+    ) -> Option<Vec<String>> {
+        let index = self.read(client, reader(client).1, page, LifetimeRule::Stored).await?;
+        let members: Arc<[IndexMember]> =
+            preset.members(&page.path, &collect(index.body).await?).into();
+        let key = (reader(client), &page.path);
+        let former = self.versions.members.get(key).map(|(former, _)| former).unwrap_or_default();
+        self.versions.members.insert(key, members.clone());
+        let mut paths = Vec::new();
+        for member in members.iter() {
+            if self.may_hold(client, &member.path) {
+                paths.push(member.path.clone());
+            }
+            if let Some(old) = former.iter().find(|old| old.path == member.path)
+                && old != member
+                && self.may_hold(client, &old.by_hash)
+            {
+                paths.push(member.by_hash.clone());
+            }
+            tokio::task::coop::consume_budget().await;
+        }
+        Some(paths)
+    }
+
+    async fn fetch_member(
+        self: &Arc<Self>,
+        client: &ProxyRequest,
+        preset: &'static dyn Preset,
+        path: String,
+    ) {
+        let target = format!("{}{path}", client.route.settings.path);
+        if let Some(request) = own_request(client, reader(client).1, &target, "")
+            && let Ok(response) = self.get(&request, preset, StepSource::Cache).await
+            && !response.result.served.is_from_cache()
+            && let Some(mut body) = response.body.into_delivery()
+        {
+            while let Some(Ok(_)) = body.next().await {}
+        }
+    }
+
+    /// Whether this node may have a response for a path that the client can read.
+    fn may_hold(&self, client: &ProxyRequest, path: &str) -> bool {
+        let uri = format!("{}{path}", client.route.settings.path).parse().unwrap_or_default();
+        let Routed::Cached(located) = client.route.locate(&uri, "") else { return false };
+        let located = Arc::from(located);
+        let own = reader(client).1.map(|own| (MirrorStep::Name, Some(own.clone())));
+        [(MirrorStep::Whole, None)].into_iter().chain(own).any(|(step, credentials)| {
+            let located = Arc::clone(&located);
+            let mirrored = Mirrored { located, step, credentials, listed: Arc::default() };
+            self.cache.bodies.store.may_hold(&keys::key(self, client, &mirrored))
+        })
+    }
+
+    /// Gets an index as a client with these credentials would. `None`: the status is not 200.
+    async fn read(
+        self: &Arc<Self>,
+        client: &ProxyRequest,
+        credentials: Option<&HeaderValue>,
+        page: &IndexPage,
+        rule: LifetimeRule,
+    ) -> Option<ProxyResponse> {
+        let request = own_request(client, credentials, &page.target, &page.accept)?;
+        let Routed::Cached(mut located) = request.route.locate(&request.uri, &page.accept) else {
+            return None;
+        };
+        located.set_listing(FileListing { rule, ..FileListing::default() });
+        let visit = self.visit(&request, client.preset()?, *located, StepSource::Cache);
+        Box::pin(visit).await.ok().filter(|response| response.head.status() == StatusCode::OK)
+    }
+}
+
+/// Whether a change of an index has its files revalidated. In an outage, each would wait for the origin in vain. But a client with
+/// credentials must still get its own copy, and not an older one that was fetched without any.
+fn may_doubt(client: &ProxyRequest, index: &ServedIndex) -> bool {
+    !index.is_stale || reader(client).1.is_some()
+}
+
+fn page_of(client: &ProxyRequest, located: &Located) -> IndexPage {
+    IndexPage {
+        target: client.original.path_and_query.path().to_owned(),
+        path: located.place.path.clone(),
+        accept: located.resource.accept.to_owned(),
+    }
+}
+
+/// A `GET` that the node sends to its own mirror, on behalf of a client.
+fn own_request(
+    client: &ProxyRequest,
+    credentials: Option<&HeaderValue>,
+    target: &str,
+    accept: &str,
+) -> Option<Arc<ProxyRequest>> {
+    let mut fields = HeaderMap::from_iter([(ACCEPT, accept.try_into().ok()?)]);
+    fields.extend(credentials.map(|own| (AUTHORIZATION, own.clone())));
+    // This thread reads the bytes, and must not touch the mapping.
+    let info = ClientInfo { takes_mapped: false, is_member: false, ..client.client.clone() };
+    let (route, host, uri) = (client.route.clone(), client.client_url().0, target.parse().ok()?);
+    Some(Arc::new(ProxyRequest::new(route, host, Method::GET, uri, fields, info)))
+}
+
+/// The entry of a file in an index, if it has one.
+async fn find(
+    index: ProxyResponse,
+    mut search: Box<dyn Search>,
+) -> Result<Option<Entry>, ProxyError> {
+    if let Some(mut body) = index.body.into_delivery() {
+        while let Some(bytes) = body.next().await {
+            search.feed(&bytes?);
+            tokio::task::coop::consume_budget().await;
+        }
+    }
+    let mut entry = Entry::default();
+    Ok(search.finish(&mut entry).then_some(entry))
+}
+
+async fn collect(body: ProxyBody) -> Option<Vec<u8>> {
+    let (mut body, mut all) = (body.into_delivery()?, Vec::new());
+    while let Some(bytes) = body.next().await {
+        let bytes = bytes.ok().filter(|bytes| all.len() + bytes.len() <= MAX_INDEX_BYTES)?;
+        all.extend_from_slice(&bytes);
+    }
+    Some(all)
+}
+
+/// Stands for a percent-encoded text of any length.
+fn fingerprint(text: &str) -> [u8; 16] {
+    let digest = Sha256::digest(percent_decode_str(text).collect::<Vec<_>>());
+    std::array::from_fn(|at| digest[at])
+}

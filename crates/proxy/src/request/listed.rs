@@ -1,0 +1,72 @@
+//! Compares a mirror's stored response with the index that the client has got, and with the writes that went through the node.
+use http::StatusCode;
+use http::header::{ETAG, LAST_MODIFIED};
+use percent_encoding::percent_decode_str;
+use straightway_caching::Stored;
+use straightway_mirrors::Class;
+
+use super::ProxyRequest;
+use super::mirrored::{DIGEST, MirrorStep};
+use crate::route::LifetimeRule;
+
+/// What a stored response is to a client that has got an index.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum IndexStanding {
+    /// It is of the client's version, and is served even if its lifetime is over.
+    Bound,
+    /// The index has changed since this time, so the origin must confirm the response.
+    Doubted(u64),
+    /// The index names other bytes.
+    Replaced,
+}
+
+impl ProxyRequest {
+    /// `None`: the lifetime of the response decides.
+    pub(crate) fn standing_of(&self, head: &Stored) -> Option<IndexStanding> {
+        let mirrored = self.mirrored.as_ref()?;
+        let listing = mirrored.located.listing.as_ref()?;
+        let requested_ms = head.times().requested.unix_ms();
+        match listing.rule {
+            // Its name is judged in its place.
+            _ if matches!(mirrored.step, MirrorStep::Body(_)) => return None,
+            // After a purge that this member may have missed.
+            _ if head.freshness().must_validate() => return None,
+            LifetimeRule::Stored => return Some(IndexStanding::Bound),
+            LifetimeRule::Since(ms) => {
+                return (requested_ms < ms).then_some(IndexStanding::Doubted(ms));
+            }
+            _ => {}
+        }
+        let (fields, since_ms) = (head.headers(), listing.since_ms);
+        let digests =
+            listing.digest.as_deref().zip(fields.get(DIGEST).and_then(|own| own.to_str().ok()));
+        match digests.filter(|(a, b)| a.split(':').next() == b.split(':').next()) {
+            Some((listed, own)) if listed == own => {
+                (listing.rule == LifetimeRule::Listed).then_some(IndexStanding::Bound)
+            }
+            // An index that is older than a file says nothing about it.
+            Some(_) => (requested_ms <= since_ms).then_some(IndexStanding::Replaced),
+            None => {
+                // Without a validator, each change of an index would cost all of its files.
+                let is_cheap = head.status() != StatusCode::OK
+                    || fields.contains_key(ETAG)
+                    || fields.contains_key(LAST_MODIFIED);
+                (requested_ms < since_ms && is_cheap).then_some(IndexStanding::Doubted(since_ms))
+            }
+        }
+    }
+
+    /// Whether a link of a rewritten index has the path that the client asks for.
+    pub(crate) fn is_target_of(&self, link: &str) -> bool {
+        let path = link.strip_prefix(&self.node_url()).unwrap_or(link).split('?').next();
+        percent_decode_str(path.unwrap_or_default())
+            .eq(percent_decode_str(self.original.path_and_query.path()))
+    }
+
+    /// The URL of a mirror's response that a write to its repository can outdate: one that may change, or a 404.
+    pub(crate) fn pointer(&self, head: &Stored) -> Option<&str> {
+        let located = &self.mirrored.as_ref()?.located;
+        (located.resource.class == Class::Revalidate || head.status() != StatusCode::OK)
+            .then_some(&located.target.key)
+    }
+}

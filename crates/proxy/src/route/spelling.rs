@@ -1,0 +1,113 @@
+//! The one spelling of a path or query under which a mirror knows it (RFC 3986 §6.2.2).
+use std::borrow::Cow;
+
+use percent_encoding::{percent_decode_str, percent_encode_byte};
+
+/// The path without `.` segments and needless escapes. An escaped slash, backslash or semicolon stays, because servers tell it from
+/// the plain one.
+pub(super) fn path(typed: &str) -> Cow<'_, str> {
+    if is_simple(typed) {
+        return typed.into();
+    }
+    let mut segments: Vec<_> =
+        typed.split('/').map(|segment| respelled(segment, is_plain_in_path, b";\\")).collect();
+    // The last one may be the beginning of a name, in a prefix.
+    let last = segments.pop();
+    segments.retain(|segment| segment != ".");
+    segments.extend(last);
+    let path = segments.join("/");
+    if path == typed { typed.into() } else { path.into() }
+}
+
+/// The query with its parameters in the order of their names. `None`: it has none.
+pub(super) fn query(typed: &str) -> Option<String> {
+    let is_plain = |byte: u8| is_unreserved(byte) || b":@/,".contains(&byte);
+    let parameters = typed.split('&').filter(|one| !one.is_empty());
+    let mut parameters: Vec<_> = parameters.map(|one| respelled(one, is_plain, b"=+;")).collect();
+    // Stable, because the values of one name are a list.
+    parameters.sort_by(|a, b| a.split('=').next().cmp(&b.split('=').next()));
+    (!parameters.is_empty()).then(|| parameters.join("&"))
+}
+
+/// Whether no server resolves the path to one that a preset would judge otherwise.
+pub(super) fn is_resolved(path: &str) -> bool {
+    let decoded = percent_decode_str(path).decode_utf8_lossy();
+    decoded.split(['/', '\\', ';']).all(|segment| !matches!(segment, "." | ".."))
+}
+
+/// Whether a path has no escape and no segment that begins with a dot, as most have.
+pub(super) fn is_simple(path: &str) -> bool {
+    let (mut rest, mut before) = (path.as_bytes(), b'/');
+    while let [byte, after @ ..] = rest {
+        match *byte {
+            b'.' if before == b'/' => return false,
+            b'a'..=b'z' | b'0'..=b'9' | b'/' => {}
+            other if is_plain_in_path(other) => {}
+            _ => return false,
+        }
+        (rest, before) = (after, *byte);
+    }
+    true
+}
+
+fn is_unreserved(byte: u8) -> bool {
+    matches!(byte, b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~')
+}
+
+fn is_plain_in_path(byte: u8) -> bool {
+    is_unreserved(byte) || b"!$&'()*+,=:@".contains(&byte)
+}
+
+/// Escapes exactly the bytes that are not plain, with capital digits. `delimiters` keep the form that they have.
+fn respelled(text: &str, is_plain: impl Fn(u8) -> bool, delimiters: &[u8]) -> String {
+    let (mut out, mut rest) = (String::with_capacity(text.len()), text.as_bytes());
+    let digit = |byte: &u8| char::from(*byte).to_digit(16).and_then(|own| u8::try_from(own).ok());
+    while let [first, after @ ..] = rest {
+        let escaped = match after {
+            [high, low, ..] if *first == b'%' => digit(high).zip(digit(low)),
+            _ => None,
+        };
+        let byte = escaped.map_or(*first, |(high, low)| high << 4 | low);
+        if is_plain(byte) || escaped.is_none() && delimiters.contains(&byte) {
+            out.push(byte.into());
+        } else {
+            out.push_str(percent_encode_byte(byte));
+        }
+        rest = &rest[if escaped.is_some() { 3 } else { 1 }..];
+    }
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn spellings_of_one_path_become_the_same() {
+        for (typed, expected) in [
+            ("a/b+c~1:2.deb", "a/b+c~1:2.deb"),
+            ("./a/%2e/b%2bc%7E1%3a2.deb", "a/b+c~1:2.deb"),
+            ("%40a%2fb/.", "@a%2Fb/."),
+            ("a//.b/../c", "a//.b/../c"),
+            ("a;b%3bc%20[é]", "a;b%3Bc%20%5B%C3%A9%5D"),
+            ("%2%46%", "%252F%25"),
+        ] {
+            assert_eq!(path(typed), expected);
+        }
+        assert_eq!(query("z=%61%2b+&&b=2%2f&b=1").as_deref(), Some("b=2/&b=1&z=a%2B+"));
+        assert_eq!(query("&"), None);
+    }
+
+    #[test]
+    fn a_respelled_path_means_the_same_and_stays() {
+        let parts = ["a", "%", "2", "F", "%2f", "%2B", "+", "/", ";", "%3b", "%25", "é"];
+        for number in 0..parts.len().pow(4) {
+            let part = |place: u32| parts[number / parts.len().pow(place) % parts.len()];
+            let typed: String = (0..4).map(part).collect();
+            let own = path(&typed);
+            assert!(percent_decode_str(&own).eq(percent_decode_str(&typed)), "{typed}");
+            assert_eq!(own.matches('/').count(), typed.matches('/').count(), "{typed}");
+            assert_eq!(path(&own), own);
+        }
+    }
+}
