@@ -149,6 +149,11 @@ pub trait Preset: fmt::Debug + Sync {
         None
     }
 
+    /// Whether the service ignores the case of the names of its repositories.
+    fn ignores_case(&self) -> bool {
+        false
+    }
+
     /// Whether a 404 for this spelling of a path holds for all others. A bucket reads a plus sign as a space.
     fn is_unambiguous(&self, typed: &str) -> bool {
         !file_name(typed).contains('+')

@@ -92,6 +92,12 @@ impl Tokens {
         self.rules.read().private.may_hold(path)
     }
 
+    /// The private paths that differ from these only by case.
+    pub(crate) fn private_in_other_case(&self, paths: &[String]) -> Vec<String> {
+        let rules = self.rules.read();
+        paths.iter().flat_map(|path| rules.private.in_their_case(path)).collect()
+    }
+
     /// Checks whether a request with these headers may do this.
     pub(crate) fn judge(&self, headers: &HeaderMap, act: Act<'_>) -> Result<(), Refused> {
         let rules = self.rules.read();

@@ -21,6 +21,10 @@ impl Preset for GitHub {
         format!("{url}/ in place of https://github.com/ in the URLs of releases")
     }
 
+    fn ignores_case(&self) -> bool {
+        true
+    }
+
     fn changed_by(&self, path: &str) -> Vec<String> {
         let pushed = path.strip_suffix("/git-receive-pack");
         pushed.map(|name| format!("{}/", name.trim_end_matches(".git"))).into_iter().collect()

@@ -111,6 +111,10 @@ impl Preset for HuggingFace {
         Some(format!("{}/", rest.strip_prefix("models/").unwrap_or(rest)))
     }
 
+    fn ignores_case(&self) -> bool {
+        true
+    }
+
     fn changed_by(&self, path: &str) -> Vec<String> {
         super::hub_writes::changed_by(path)
     }

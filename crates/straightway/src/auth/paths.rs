@@ -33,6 +33,17 @@ impl Paths {
         readings(path).any(|path| self.begin(&path, true))
     }
 
+    /// The path as it is written in each prefix that differs from its beginning only by case.
+    pub(super) fn in_their_case(&self, path: &str) -> Vec<String> {
+        let folder = format!("{path}/");
+        let respelled = |prefix: &str| {
+            let start = folder.get(..prefix.len()).filter(|start| *start != prefix)?;
+            let rest = path.get(prefix.len()..).unwrap_or_default();
+            start.eq_ignore_ascii_case(prefix).then(|| format!("{prefix}{rest}"))
+        };
+        self.all.iter().filter_map(|prefix| respelled(prefix.as_str())).collect()
+    }
+
     /// Whether every reading of a request path begins with one of the prefixes.
     pub(super) fn hold(&self, path: &str) -> bool {
         self.hold_all(path, false)

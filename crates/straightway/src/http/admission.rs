@@ -79,8 +79,11 @@ fn private(node: &NodeState, parts: &Parts) -> Option<Problem> {
     let Err(problem) = authorize(node, &parts.headers, Act::Read(path)) else {
         let routes = node.proxied()?.routes.load();
         let route = routes.choose(proxied::host_of(&parts.uri, &parts.headers), path).ok()??;
-        return authorize_aliases(node, &parts.headers, &route.aliases(&parts.uri), Act::Read)
-            .err();
+        let mut aliases = route.aliases(&parts.uri);
+        if route.ignores_case() {
+            aliases.extend(node.tokens.private_in_other_case(&aliases));
+        }
+        return authorize_aliases(node, &parts.headers, &aliases, Act::Read).err();
     };
     let is_health = path == health::PATH
         && node.proxied().is_none_or(|origins| {

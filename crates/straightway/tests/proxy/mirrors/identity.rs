@@ -98,3 +98,21 @@ fn a_name_with_a_dot_is_no_host_unless_the_mirror_serves_it() {
     assert_eq!(mirror.text(&format!("/v2/_{packed}__jane/tiny/tags/list"), &[]), "{ }");
     assert_eq!(site.origin.lines().len(), 1);
 }
+
+#[test]
+fn a_private_path_holds_for_every_spelling_that_the_service_takes() {
+    let (site, file) = (Site::start(), tempfile::NamedTempFile::new().unwrap());
+    // The password in `ANN`.
+    std::fs::write(&file, "a").unwrap();
+    let text = format!(
+        "private = ['/huggingface/Corp/', '/pypi/simple/a-b/']\n[[token]]\nfile = '{}'\naccess = 'read'\n{}{}",
+        file.path().display(),
+        site.route("huggingface"),
+        site.route("pypi"),
+    );
+    let mirror = Mirror::start(&text, &["--size", "64MiB"]);
+    for path in ["/huggingface/cORP/m/resolve/main/a", "/pypi/simple/A.b"] {
+        assert_eq!(mirror.get(path, &[]).status, 401, "{path}");
+        assert_eq!(mirror.get(path, &[&login(ANN)]).status, 404, "{path}");
+    }
+}
