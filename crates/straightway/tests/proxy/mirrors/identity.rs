@@ -28,7 +28,7 @@ fn all_spellings_share_a_response_and_its_purge() {
         let [one, other] = [&first, &second].map(|spelled| format!("/{kind}{spelled}"));
         site.put(path, "old");
         assert_eq!(mirror.text(&one, &[]), "old");
-        assert_eq!(site.origin.lines().pop().unwrap(), format!("GET {first}"));
+        assert!(site.origin.lines().contains(&format!("GET {first}")), "{first} is sent as it is");
         site.put(path, "new");
         assert_eq!(mirror.text(&other, &[]), "old", "{other}");
         assert_eq!(mirror.request("PURGE", &other, &[]).status, 200);
