@@ -36,6 +36,8 @@ fn answer_from_list(request: HubRequest, head: &HeaderMap, document: &[u8]) {
         let answer = search.finish().into_body();
         assert!(answer.is_empty() || serde_json::from_str::<serde_json::Value>(&answer).is_ok());
     }
+}
+
 /// Searches the document as each kind of index that a client may have got.
 fn search_in(preset: &dyn Preset, path: &str, document: &[u8], step: usize) -> [Entry; 3] {
     ["InRelease", "Packages", "Packages.gz"].map(|index| {

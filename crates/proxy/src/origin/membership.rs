@@ -22,6 +22,10 @@ pub trait Membership: std::fmt::Debug + Send + Sync {
     fn others_may_keep<'a>(&'a self, key: &'a str) -> BoxFuture<'a, bool>;
     /// See [`Cluster::purge`].
     fn purge<'a>(&'a self, scope: Scope, key: &'a str) -> BoxFuture<'a, Result<(), ClusterError>>;
+    /// See [`Cluster::purge_softly`]. `false`: the other members may not know of it.
+    fn purge_softly<'a>(&'a self, _prefix: &'a str) -> BoxFuture<'a, bool> {
+        Box::pin(std::future::ready(false))
+    }
 }
 
 impl Membership for Cluster {
@@ -51,5 +55,9 @@ impl Membership for Cluster {
 
     fn purge<'a>(&'a self, scope: Scope, key: &'a str) -> BoxFuture<'a, Result<(), ClusterError>> {
         Box::pin(async move { Self::purge(self, scope, key).await.map(drop) })
+    }
+
+    fn purge_softly<'a>(&'a self, prefix: &'a str) -> BoxFuture<'a, bool> {
+        Box::pin(async move { Self::purge_softly(self, Scope::Prefix, prefix).await.is_ok() })
     }
 }

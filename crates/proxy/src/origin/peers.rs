@@ -141,8 +141,7 @@ impl Peers {
 
     /// Makes the responses with a prefix stale on all members. `false`: that has not happened in time.
     pub(crate) async fn purge_softly(&self, prefix: &str) -> bool {
-        let purging = self.cluster.purge_softly(Scope::Prefix, prefix);
-        matches!(timeout(REMOVAL_TIMEOUT, purging).await, Ok(Ok(())))
+        timeout(REMOVAL_TIMEOUT, self.cluster.purge_softly(prefix)).await.unwrap_or(false)
     }
 
     /// The header for a response to another member. Must be called before the response is looked up.
