@@ -54,6 +54,9 @@ struct ListEntry {
     path: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     lfs: Option<LargeFile>,
+    /// Only a file that needs Xet has it, and `HfFileSystem` cannot download such a file without it.
+    #[serde(rename = "xetHash", skip_serializing_if = "Option::is_none")]
+    xet_hash: Option<String>,
 }
 
 #[derive(Debug, Default, Deserialize, Serialize)]
