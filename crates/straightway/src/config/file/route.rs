@@ -119,7 +119,7 @@ const KEYS: &[(&str, Reader)] = &[
         match route.mirror.as_mut().filter(|mirror| mirror.preset.is_hub()) {
             Some(mirror) => assign(&mut mirror.xet_from, value, found, mirror::xet_from),
             None => {
-                found.wrong(&value.span(), "xet_from needs mirror = \"huggingface\"; leave it out")
+                found.wrong(&value.span(), "xet_from needs mirror = \"huggingface\"; leave it out");
             }
         }
     }),
