@@ -14,7 +14,7 @@ use crate::mirror::service::MirrorService;
 use crate::reason::served::Served;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorStep, Mirrored};
-use crate::route::{Located, Routed};
+use crate::route::{Located, Routed, spelling};
 use crate::shared::collapse::hints::UrlHint;
 use crate::upstream::{OriginError, StatusClass, advice_in};
 
@@ -45,8 +45,16 @@ pub(super) async fn entry<'a>(
     mirrored: &'a Mirrored,
     preset: &dyn Preset,
 ) -> Result<&'a Entry, Unread> {
-    let lookups =
-        || preset.lookups(mirrored.located.spelled_path(), request.original.path_and_query.path());
+    let lookups = || {
+        let wanted = spelling::path(request.original.path_and_query.path());
+        // The index is asked for as the client spells the name, if the preset reads that spelling.
+        let spelled = preset.lookups(mirrored.located.spelled_path(), &wanted);
+        if spelled.is_empty() {
+            preset.lookups(&mirrored.located.place.path, &wanted)
+        } else {
+            spelled
+        }
+    };
     let search = || async {
         // After a wrong digest, the stored document may be what is wrong.
         let is_doubted =

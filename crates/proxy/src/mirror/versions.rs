@@ -26,7 +26,7 @@ use crate::error::ProxyError;
 use crate::reason::served::Served;
 use crate::request::mirrored::{MirrorStep, Mirrored};
 use crate::request::{ClientInfo, ProxyRequest, looks_signed};
-use crate::route::{FileListing, IndexPage, LifetimeRule, Located, Routed};
+use crate::route::{FileListing, IndexPage, LifetimeRule, Located, Routed, spelling};
 
 /// How long a client waits for an index that it has got before, and for the members of a new one.
 const INDEX_TIMEOUT: Duration = Duration::from_secs(4);
@@ -92,6 +92,7 @@ impl MirrorService {
         let Some(page) = listing.index.as_ref().filter(|_| listed.link.is_none()) else {
             return Some(listed);
         };
+        let wanted = &*spelling::path(wanted);
         let search = || request.preset()?.search_in(&page.path, &located.place.path, wanted);
         let (credentials, mut rule) = (mirrored.credentials.as_ref(), LifetimeRule::Fresh);
         if is_doubted || located.resource.class == Class::Revalidate {
@@ -190,7 +191,7 @@ impl MirrorService {
         located: &Located,
         index: &ServedIndex,
     ) -> Option<IndexFinding> {
-        let wanted = client.original.path_and_query.path();
+        let wanted = &*spelling::path(client.original.path_and_query.path());
         if let Some((known, _)) = self.versions.findings.get((index.id, wanted)) {
             return Some(known);
         }

@@ -27,7 +27,7 @@ use crate::request::ProxyRequest;
 use crate::request::mirrored::{
     BodyName, COMPARED, DIGEST, FORMER, LENGTH, MirrorStep, Mirrored, VERIFIED, WITNESS,
 };
-use crate::route::{Located, Routed};
+use crate::route::{Located, Routed, spelling};
 use crate::shared::collapse::hints::UrlHint;
 use crate::upstream::{FromBackup, OriginError, StatusClass};
 
@@ -102,7 +102,9 @@ impl MirrorService {
 /// The response to a request that a mirror answers without its origin.
 pub(crate) fn answer_without_origin(request: &ProxyRequest) -> Option<ProxyResponse> {
     let preset = request.preset()?;
-    let answer = preset.answer(&as_client(request, &request.node_url()))?;
+    let node = request.node_url();
+    let client = as_client(request, &node);
+    let answer = preset.answer(&Client { path: &spelling::path(client.path), ..client })?;
     Some(own_answer(request, preset, answer))
 }
 

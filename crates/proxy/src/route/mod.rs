@@ -19,7 +19,7 @@ mod queries;
 mod query;
 pub mod reading;
 mod settings;
-mod spelling;
+pub(crate) mod spelling;
 mod table;
 #[cfg(test)]
 mod tests;
