@@ -4,6 +4,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
+use percent_encoding::percent_decode_str;
 
 use super::kinds::{Item, Kind, Release, sha256};
 use super::{Asked, Hold, Origin, Reply};
@@ -30,6 +31,10 @@ pub struct State {
     /// The status of all answers.
     pub outage: Option<u16>,
     pub login: Login,
+    /// Whether it decodes escapes and drops `./` in paths, as most servers do.
+    pub decodes_paths: bool,
+    /// Whether it agrees to each `PUT` and `POST` of a reader. They change nothing.
+    pub takes_uploads: bool,
     /// The valid tokens, with the credentials that they were given for.
     pub tokens: HashMap<String, Option<String>>,
     /// The number of further downloads that have a wrong byte.
@@ -104,6 +109,14 @@ impl Service {
         self.state().releases[release].0.path.clone()
     }
 
+    /// The URL of that file at the service.
+    pub fn url(&self, release: usize) -> String {
+        let state = self.state();
+        let mut items = state.releases[release].0.items.iter();
+        let (place, _) = items.find(|(_, item)| !matches!(item, Item::Document(..))).unwrap();
+        if place.starts_with('/') { self.origin.url() + place } else { place.clone() }
+    }
+
     /// What the index at the node says about a release.
     pub fn mention(&self, release: usize) -> String {
         self.state().releases[release].0.mention.clone()
@@ -149,6 +162,16 @@ impl Service {
 }
 
 impl State {
+    /// Whether a client with these credentials may not read.
+    pub fn refuses(&self, user: Option<&str>) -> bool {
+        self.readers.as_ref().is_some_and(|readers| !readers.contains(&user.unwrap_or_default()))
+    }
+
+    fn item(&self, place: &str) -> Option<Item> {
+        let decoded = percent_decode_str(place).decode_utf8_lossy().replace("/./", "/");
+        self.items.get(if self.decodes_paths { decoded.as_str() } else { place }).cloned()
+    }
+
     fn publish(&mut self, kind: Kind, body: &[u8]) {
         let urls = [self.origin_url.as_str(), self.files_url.as_str()];
         let release = kind.release(self.releases.len(), body, urls);
@@ -178,14 +201,13 @@ impl State {
                 format!("Bearer realm=\"{}/token\",service=\"demo\"", self.origin_url),
             ),
         };
-        let may_read = user.is_some_and(|user| {
-            let user = user.unwrap_or_default();
-            self.readers.as_ref().is_none_or(|readers| readers.contains(&user.as_str()))
-        });
-        if !may_read {
+        if user.is_none_or(|user| self.refuses(user.as_deref())) {
             return Reply::status(401).with(format!("www-authenticate: {challenge}"));
         }
-        self.reply(self.items.get(&asked.target).cloned(), asked).with("set-cookie: session=1")
+        if self.takes_uploads && matches!(asked.method.as_str(), "PUT" | "POST") {
+            return Reply::ok("{}");
+        }
+        self.reply(self.item(&asked.target), asked).with("set-cookie: session=1")
     }
 
     fn at_files(&mut self, asked: &Asked) -> Reply {
@@ -195,7 +217,7 @@ impl State {
         }
         let url = format!("{}{}", self.files_url, asked.target);
         if !url.contains(SIGNED) {
-            return self.reply(self.items.get(&url).cloned(), asked);
+            return self.reply(self.item(&url), asked);
         }
         // A signature holds once, and only for `GET`.
         match self.items.remove(&url).filter(|_| asked.method == "GET") {
