@@ -66,6 +66,7 @@ const CLIENTS: &[(&str, &str, &str)] = &[
     ("aria2c", "aria2", "downloads from a list"),
     ("bazel", "bazel-bootstrap", "builds with a remote cache"),
     ("ccache", "ccache", "compiles with a remote cache"),
+    ("ctr", "containerd", "pulls images"),
     ("curl", "curl", "uploads a repository"),
     ("docker-registry", "docker-registry", "serves images behind a mirror"),
     ("git-lfs", "git-lfs", "stores large files"),
@@ -85,17 +86,23 @@ const CLIENTS: &[(&str, &str, &str)] = &[
 
 /// Programs from the Python package index, and the requirement for each.
 const FROM_PYPI: &[(&str, &str)] = &[
+    ("datasets-cli", "datasets>=4,<6"),
     ("devpi-server", "devpi-server>=6,<7"),
     ("hf", "huggingface_hub>=1,<3"),
     ("jupyter-server", "jupyter-server>=2,<3"),
     ("pypi-server", "pypiserver>=2,<3"),
+    ("transformers", "transformers>=5,<7"),
     ("uv", "uv"),
 ];
 
 /// Where programs are installed that Debian does not have, or has too old.
 const PLACE: &str = "target/clients";
 /// Folders below [`PLACE`] in which npm, micromamba, cargo and pip put programs.
-const FOLDERS: [&str; 4] = ["node_modules/.bin", "conda/bin", "bin", "python/bin"];
+const FOLDERS: [&str; 6] =
+    ["node_modules/.bin", "conda/bin", "bin", "python/bin", "llama-server/bin", "ollama/bin"];
+/// Programs from conda-forge, and the package of each. Each gets an environment with its name, because their libraries conflict.
+const FROM_CONDA: [(&str, &str); 2] =
+    [("llama-server", "llama.cpp=*=cpu*"), ("ollama", "ollama=*=cpu*")];
 
 /// Has package managers install through the node, from registries that the tests start, and other programs keep their files in it.
 pub(super) fn clients(tally: &mut Tally) {
@@ -108,7 +115,7 @@ pub(super) fn clients(tally: &mut Tally) {
     let sccache = if has_conda { ("micromamba", &conda[..]) } else { ("cargo", &cargo[..]) };
     let npm = ("npm", &npm[..]);
     for (package, (installer, arguments)) in
-        [("nx", npm), ("turbo", npm), ("verdaccio@6", npm), ("sccache", sccache)]
+        [("nx", npm), ("turbo", npm), ("pnpm@10", npm), ("verdaccio@6", npm), ("sccache", sccache)]
     {
         let program = package.split_once('@').map_or(package, |(program, _)| program);
         let is_there =
@@ -120,6 +127,7 @@ pub(super) fn clients(tally: &mut Tally) {
         }
     }
     install_from_pypi();
+    install_from_conda();
     let here = std::env::current_dir().unwrap_or_default().join(PLACE);
     let mut path = std::env::var("PATH").unwrap_or_default();
     for folder in FOLDERS {
@@ -145,6 +153,20 @@ fn install_from_pypi() {
         succeeds(
             Command::new("pip3").args(["--python", &environment, "install", "-q"]).args(packages),
         );
+    }
+}
+
+/// Installs the missing ones of [`FROM_CONDA`], if micromamba is there.
+fn install_from_conda() {
+    for (program, package) in FROM_CONDA {
+        let environment = format!("{PLACE}/{program}");
+        let is_there = Path::new(&environment).join("bin").join(program).exists();
+        if !is_there && !super::is_installed(program) && super::is_installed("micromamba") {
+            println!("installing {program} in {environment} by micromamba");
+            let arguments =
+                ["create", "-y", "-q", "-p", &environment, "-c", "conda-forge", package];
+            succeeds(Command::new("micromamba").args(arguments));
+        }
     }
 }
 

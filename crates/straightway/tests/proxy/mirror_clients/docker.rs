@@ -1,4 +1,4 @@
-//! skopeo, with the registry of the project distribution.
+//! skopeo and containerd's `ctr`, with the registry of the project distribution.
 use super::site::{Mirror, Site};
 use crate::clients::are_there;
 
@@ -36,6 +36,27 @@ copy $login docker://$NODE/acme/demo:latest dir:image
 tar -xzOf image/$(ls -S image | head -n 1) payload.bin > got
 ";
 
+/// A containerd of its own, which only stores content. It resolves the tag, and then asks for the manifest by its digest.
+const CTR: &str = r#"
+cat > containerd.toml <<END
+version = 2
+root = "$HOME/root"
+state = "$HOME/state"
+disabled_plugins = ["io.containerd.grpc.v1.cri", "io.containerd.internal.v1.opt"]
+grpc = { address = "$HOME/containerd.sock", uid = $(id -u), gid = $(id -g) }
+ttrpc = { address = "$HOME/ttrpc.sock", uid = $(id -u), gid = $(id -g) }
+END
+mkfifo log
+containerd --config containerd.toml > log 2>&1 &
+trap "kill $!" EXIT
+exec 3< log
+sed -un '/successfully booted/q' <&3
+cat <&3 > containerd.log &
+ctr --address containerd.sock content fetch --plain-http "$NODE/acme/demo:latest"
+blobs=root/io.containerd.content.v1.content/blobs/sha256
+tar -xzOf "$blobs/$(ls -S $blobs | head -n 1)" payload.bin > got
+"#;
+
 fn start<'a>(site: &'a Site, settings: &str) -> Mirror<'a> {
     let server = site.real_server(&[settings, REGISTRY].concat());
     site.fill(&server, &[SKOPEO, PUSH].concat());
@@ -53,6 +74,16 @@ fn skopeo_pulls_from_a_registry() {
         return;
     }
     start(&Site::new(), "").serves(&pull("--src-no-creds"));
+}
+
+#[test]
+#[ignore = "a step of its own: cargo xtask test --clients"]
+fn ctr_pulls_from_a_registry() {
+    if are_there(&["ctr", "containerd", "skopeo", "docker-registry"]) {
+        start(&Site::new(), "").serves(CTR);
+        start(&Site::new(), "").serves_after(&pull("--src-no-creds"), CTR);
+        start(&Site::new(), "").serves_after_warm("docker:acme/demo", CTR);
+    }
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! npm, with Verdaccio.
-use super::site::Site;
+//! npm and pnpm, with Verdaccio.
+use super::site::{Mirror, Site};
 use crate::clients::are_there;
 
 const VERDACCIO: &str = "
@@ -29,14 +29,32 @@ npm install --globalconfig none --no-audit --no-fund --no-update-notifier --fetc
 cp node_modules/@acme/demo/payload.bin got
 ";
 
+const PNPM: &str = "
+echo '{}' > package.json
+pnpm add --registry http://$NODE/npm/ --fetch-retries 0 --config.update-notifier=false @acme/demo
+cp node_modules/@acme/demo/payload.bin got
+";
+
+fn start(site: &Site) -> Mirror<'_> {
+    let server = site.real_server(VERDACCIO);
+    site.fill(&server, PUBLISH);
+    site.mirror("npm", "", vec![server])
+}
+
 #[test]
 #[ignore = "a step of its own: cargo xtask test --clients"]
 fn npm_installs_from_verdaccio() {
     if !are_there(&["npm", "verdaccio"]) {
         return;
     }
-    let site = Site::new();
-    let server = site.real_server(VERDACCIO);
-    site.fill(&server, PUBLISH);
-    site.mirror("npm", "", vec![server]).serves(NPM);
+    start(&Site::new()).serves(NPM);
+}
+
+#[test]
+#[ignore = "a step of its own: cargo xtask test --clients"]
+fn pnpm_installs_from_verdaccio() {
+    if are_there(&["pnpm", "npm", "verdaccio"]) {
+        start(&Site::new()).serves(PNPM);
+        start(&Site::new()).serves_after(NPM, PNPM);
+    }
 }

@@ -5,6 +5,7 @@
 //! | `PAYLOAD` | the file that the package must contain |
 //! | `PORT` | where a server must listen |
 //! | `SERVER`, `NODE` | host and port of the server for a script that fills it, and of the node for a client |
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -45,6 +46,15 @@ impl Site {
     /// Serves the files that scripts leave in the server's home.
     pub(super) fn static_server(&self) -> Server {
         Server::of_folder(self.server_home())
+    }
+
+    /// The files that scripts have left at the top of the server's home.
+    pub(super) fn files(&self) -> BTreeMap<String, Vec<u8>> {
+        let entries = fs::read_dir(self.server_home()).unwrap().map(Result::unwrap);
+        let read = |one: fs::DirEntry| {
+            Some((one.file_name().into_string().ok()?, fs::read(one.path()).ok()?))
+        };
+        entries.filter_map(read).collect()
     }
 
     /// Starts a server by a script that ends with `exec`.
@@ -123,6 +133,20 @@ impl Mirror<'_> {
         self.downloads_once(client);
         self.stop_servers();
         assert_eq!(self.downloads("without-server", client), 0);
+    }
+
+    /// Has a client fetch the payload without the servers, after another one has fetched it with them.
+    pub(super) fn serves_after(&mut self, other: &str, client: &str) {
+        assert_eq!(self.downloads("other", other), 1, "downloads for the other client");
+        self.stop_servers();
+        assert_eq!(self.downloads("without-server", client), 0);
+    }
+
+    /// Likewise after `warm` of this name.
+    pub(super) fn serves_after_warm(&mut self, name: &str, client: &str) {
+        let program = env!("CARGO_BIN_EXE_straightway");
+        let warm = format!("'{program}' warm --url http://$NODE {name}; cp \"$PAYLOAD\" got");
+        self.serves_after(&warm, client);
     }
 
     /// The first two machines of [`Self::serves`].
