@@ -93,10 +93,7 @@ impl SliceJob {
         let memory = self.memory(index).await.ok_or(SliceFailure::Unavailable)?;
         let response = match response {
             Some(response) => response,
-            None => tokio::select! {
-                answer = self.ask(index) => answer?,
-                answer = self.ask_again_if_late(index) => answer?,
-            },
+            None => self.ask_in_time(index).await?,
         };
         if self.fill.change(|state| state.schedule.claim(index)) {
             let stream = OriginStream::slices(self.fallback(), response, bytes);
@@ -105,14 +102,20 @@ impl SliceJob {
         Ok(())
     }
 
-    /// A straggler may also be a response that does not begin at all.
-    async fn ask_again_if_late(&self, index: u64) -> Result<OriginResponse, SliceFailure> {
+    /// Asks a second time if the response is a straggler that does not begin at all.
+    async fn ask_in_time(&self, index: u64) -> Result<OriginResponse, SliceFailure> {
         let began = Instant::now();
-        loop {
-            tokio::time::sleep(LATE_HEAD).await;
-            if self.fill.state.lock().schedule.is_straggler(began.elapsed(), 0.0) {
-                return Box::pin(self.ask(index)).await;
+        let second = async {
+            loop {
+                tokio::time::sleep(LATE_HEAD).await;
+                if self.fill.state.lock().schedule.is_straggler(began.elapsed(), 0.0) {
+                    return Box::pin(self.ask(index)).await;
+                }
             }
+        };
+        tokio::select! {
+            answer = self.ask(index) => answer,
+            answer = second => answer,
         }
     }
 
