@@ -44,7 +44,7 @@ impl<'a> Oracle<'a> {
         self.newest
     }
 
-    /// The pointers are dropped, so an outage may find them missing.
+    /// The pointers need not outlast it.
     pub(super) fn note_upload(&mut self) {
         self.uploaded = self.newest;
         self.fetched.retain(|(wanted, _)| matches!(wanted, Wanted::File(_)));
@@ -89,8 +89,11 @@ impl<'a> Oracle<'a> {
 
     fn is_right(&self, wanted: Wanted, outcome: &Outcome) -> bool {
         let Outcome { direct, through_node: node, is_outage, .. } = outcome;
-        let is_current = self.scenario.always_asks && !is_outage;
-        let oldest = if is_current { self.newest } else { self.uploaded };
+        let oldest = match (is_outage, self.scenario.always_asks) {
+            (true, _) => 0,
+            (false, true) => self.newest,
+            (false, false) => self.uploaded,
+        };
         let is_file = |release: usize| node.body == random_bytes(release as u64, FILE_BYTES);
         match wanted {
             Wanted::File(release) => node.body == direct.body || is_file(release),
