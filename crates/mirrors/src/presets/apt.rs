@@ -83,7 +83,7 @@ impl Preset for Apt {
         let name = file_name(index);
         if self.classify(path, "")?.class == Class::Immutable {
             let is_readable = matches!(name, "Packages" | "Packages.gz");
-            return is_readable.then(|| in_beginning(name != "Packages", in_packages(path)));
+            return is_readable.then(|| in_beginning(name != "Packages", in_packages(index, path)));
         }
         let member = path.strip_prefix(parent(index)).filter(|member| *member != "Release.gpg")?;
         let member = decoded(member).into_owned();
@@ -123,15 +123,20 @@ fn listed(line: &[u8]) -> Option<(Digest, &str)> {
 }
 
 /// Finds the paragraph of a package. Its `Filename` is relative to the URL in apt's sources, which the node does not know.
-fn in_packages(path: &str) -> Box<dyn Search> {
+fn in_packages(index: &str, path: &str) -> Box<dyn Search> {
+    let index = format!("/{}", decoded(index));
     let (path, mut is_named, mut digest) = (format!("/{}", decoded(path)), false, None);
     in_lines(move |line| {
         let value = |field: &[u8]| std::str::from_utf8(line.strip_prefix(field)?.trim_ascii()).ok();
         if line.trim_ascii().is_empty() {
             (is_named, digest) = (false, None);
         } else if let Some(name) = value(b"Filename:") {
-            let before = path.strip_suffix(name.trim_start_matches("./"));
-            is_named = before.is_some_and(|before| before.ends_with('/'));
+            let name = name.trim_start_matches("./");
+            let root = path.strip_suffix(name).filter(|root| root.ends_with('/'));
+            // Another repository of the origin may have other bytes under the same name.
+            let list = root.and_then(|root| index.strip_prefix(root));
+            is_named = list
+                .is_some_and(|list| list.starts_with("dists/") || name.starts_with(parent(list)));
         } else if let Some(digits) = value(b"SHA256:") {
             digest = Digest::from_hex(Algorithm::Sha256, digits);
         }

@@ -76,10 +76,13 @@ fn apt_reads_release_files_and_lists_of_packages() {
     let list = filled("Filename: b_1_all.deb\n\nSHA256: {64}\r\nFilename: ./a_1+b_all.deb\n");
     let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     encoder.write_all(list.as_bytes()).unwrap();
-    for (index, bytes) in [("Packages", list.into()), ("Packages.gz", encoder.finish().unwrap())] {
+    for (index, bytes) in
+        [("r/Packages", list.into()), ("r/Packages.gz", encoder.finish().unwrap())]
+    {
         let of = |path| digest(found("apt", index, path, &bytes, 7));
         assert_eq!(of("r/a_1%2Bb_all.deb").as_deref(), Some(SHA256));
-        assert_eq!([of("b_1_all.deb"), of("xa_1+b_all.deb")], [None, None]);
+        assert_eq!([of("r/b_1_all.deb"), of("r/xa_1+b_all.deb")], [None, None]);
+        assert_eq!(of("other/a_1+b_all.deb"), None, "it is of another repository");
     }
 }
 
