@@ -182,16 +182,19 @@ impl Route {
         if place.host.is_some() {
             self.move_to_origin(preset, &mut place);
         }
-        // Unless a spelling hides from the preset what it would change, such as a host.
-        let mut spelled = if is_simple && query.as_deref() == typed_query {
+        let is_usual = is_simple && query.as_deref() == typed_query;
+        // The answer is stored for all spellings, so the origin gets only those that real clients need.
+        let mut spelled = if is_usual || query.is_none() && spelling::escapes_a_word(typed) {
             None
         } else {
+            // Unless a spelling hides from the preset what it would change, such as a host.
             read(typed, typed_query).filter(|own| {
                 *own != place && own.host == place.host && spelling::path(&own.path) == place.path
             })
         };
         if let Some(usual) = preset.identity(&place.path).filter(|_| place.host.is_none()) {
-            spelled.get_or_insert_with(|| place.clone());
+            let is_alike = preset.is_unambiguous(&place.path);
+            spelled = is_alike.then(|| spelled.unwrap_or_else(|| place.clone()));
             place.path = usual;
         }
         let resource = preset.classify(&place.path, accept).filter(|resource| {

@@ -50,6 +50,14 @@ pub(super) fn is_simple(path: &str) -> bool {
     true
 }
 
+/// Whether a path escapes a letter, a digit or one of `-._`, as no client has to.
+pub(super) fn escapes_a_word(path: &str) -> bool {
+    path.split('%').skip(1).any(|rest| {
+        let byte = rest.get(..2).and_then(|digits| u8::from_str_radix(digits, 16).ok());
+        byte.is_some_and(|byte| byte != b'~' && is_unreserved(byte))
+    })
+}
+
 fn is_unreserved(byte: u8) -> bool {
     matches!(byte, b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~')
 }

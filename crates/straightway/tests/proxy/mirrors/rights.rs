@@ -220,3 +220,17 @@ fn uploads_and_purges_are_judged_under_every_name() {
         assert_eq!(mirror.request(method, target, fields).status, status, "{method} {target}");
     }
 }
+
+#[test]
+fn an_odd_spelling_does_not_decide_what_other_clients_get() {
+    let origin = Origin::answering(|asked| match asked.target.as_str() {
+        "/simple/my-app/" => page("own".to_owned()),
+        _ => page("foreign".to_owned()),
+    });
+    for odd in ["/pypi/simple/My_App/", "/pypi/simple/%6dy-app/"] {
+        let route = format!("[[route]]\nmirror = 'pypi'\norigin = '{}/simple/'\n", origin.url());
+        let mirror = Mirror::start(&route, &SIZE);
+        mirror.get(odd, &[]);
+        assert_eq!(mirror.text("/pypi/simple/my-app/", &[]), "own", "after {odd}");
+    }
+}
