@@ -168,7 +168,10 @@ impl MirrorService {
                 self.versions.links.insert(key, ());
             }
             self.versions.links.get(key)?;
-            let named = format!("{} {}", index.page.path, digest.as_deref().unwrap_or_default());
+            // A link that is shown without a login proves nothing about one that is shown with it.
+            let (digits, has_login) =
+                (digest.as_deref().unwrap_or_default(), reader(client).1.is_some());
+            let named = format!("{} {digits} {has_login}", index.page.path);
             Some(HEXLOWER.encode(&fingerprint(&named)))
         });
         let is_judged =
