@@ -213,7 +213,10 @@ impl Ask<'_> {
         let Mirrored { located, step, credentials, .. } = self.mirrored;
         let stated = followed.own_fields().find_map(|own| self.preset.promised_digest(own));
         let relayed = fields::relayed_digest(self.preset, followed);
-        let is_page = stated.is_none() && relayed.is_none() && fields::is_page(located, followed);
+        // The digest of an object of Git LFS only repeats the one that the client has named.
+        let is_repeated = self.request.route.lfs_object(&located.place.path).is_some();
+        let is_page = (is_repeated || stated.is_none() && relayed.is_none())
+            && fields::is_page(located, followed);
         match step {
             // Without a tag, the client gets a response of its own.
             MirrorStep::Name if is_page => drop(kept.remove(ETAG)),
