@@ -183,7 +183,10 @@ async fn fetch_pointer(reader: OwnReader<'_>, file: &HubRequest, commit: &str) {
 /// The path by digest for a name that may change. The service has to state the digest itself.
 fn lasting_path(preset: &dyn Preset, mirrored: &Mirrored, fields: &HeaderMap) -> Option<String> {
     let located = &mirrored.located;
-    let may_move = located.resource.class == Class::Revalidate && !fields.contains_key(WITNESS);
+    // A query may hold the secret that has opened it.
+    let may_move = located.resource.class == Class::Revalidate
+        && located.place.query.is_none()
+        && !fields.contains_key(WITNESS);
     let digest: Digest = may_move.then(|| parsed(fields, &DIGEST))??;
     preset.lasting_path(&located.place.path, &digest)
 }
