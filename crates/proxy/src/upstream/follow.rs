@@ -130,6 +130,17 @@ impl Followed {
     }
 }
 
+/// Copies the values, which are slices of a connection's read buffer and would keep all of it.
+fn detached(mut fields: HeaderMap) -> HeaderMap {
+    for value in fields.values_mut() {
+        if let Ok(mut copy) = HeaderValue::from_bytes(value.as_bytes()) {
+            copy.set_sensitive(value.is_sensitive());
+            *value = copy;
+        }
+    }
+    fields
+}
+
 impl OriginClient {
     /// Sends a `GET` or `HEAD` to a URL, if the route may ask its server. `is_for_origin`: an origin gets the route's own fields and
     /// credentials with it.
@@ -220,8 +231,13 @@ impl OriginClient {
                     response.extensions_mut().insert(mark);
                 }
                 let has_body = method == Method::GET && response.status().is_success();
-                let target =
-                    RedirectTarget { url, fields: headers, has_left, redirects, later_redirects };
+                let target = RedirectTarget {
+                    url,
+                    fields: detached(headers),
+                    has_left,
+                    redirects,
+                    later_redirects,
+                };
                 let followed = target.followed(response);
                 return Ok(Followed { target: has_body.then(|| Arc::new(target)), ..followed });
             };
@@ -231,9 +247,9 @@ impl OriginClient {
             let (head, body) = response.into_parts();
             drain(body).await;
             if has_left {
-                later_redirects.push(head.headers);
+                later_redirects.push(detached(head.headers));
             } else {
-                redirects.push(head.headers);
+                redirects.push(detached(head.headers));
                 next = at_origin(&route.settings, &headers, &url, &next).unwrap_or(next);
                 has_left = !is_same_server(&url, &next);
             }
