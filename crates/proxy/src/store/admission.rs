@@ -25,8 +25,8 @@ impl ResponseStore {
             && !request.is_warming()
     }
 
-    /// Whether `len` more bytes may be stored for a request. A refusal counts towards a later admission.
-    pub(crate) fn admits(&self, request: &ProxyRequest, len: u64) -> bool {
+    /// Whether `len` more bytes may be stored for a body of which `stored` are there. A refusal counts towards a later admission.
+    pub(crate) fn admits(&self, request: &ProxyRequest, len: u64, stored: u64) -> bool {
         if !self.needs_admission(request, len)
             || self.cache.used_bytes() + len <= self.largest_possible()
         {
@@ -35,7 +35,9 @@ impl ResponseStore {
         let mut refusals = self.refusal_times.get(request.key()).unwrap_or_default().0;
         // Responses that were idle during all these requests are less wanted than the body.
         let lately = refusals[0].map_or(LATELY, |at| at.elapsed().min(LATELY));
-        if len + HEADROOM * self.cache.bytes_hit_within(lately) <= self.capacity() {
+        // The reader has just opened the body's own slices.
+        let hot = self.cache.bytes_hit_within(lately).saturating_sub(stored);
+        if stored + len + HEADROOM * hot <= self.capacity() {
             return true;
         }
         // One download may be thousands of ranges.

@@ -162,7 +162,10 @@ impl Drop for Enrolment {
 fn has_room_for_rest(store: &ResponseStore, request: &ProxyRequest, body: &SlicedBody) -> bool {
     let missing = (0..body.count()).filter(|index| !store.may_hold(&body.key(*index)));
     let bytes = missing.map(|index| body.bytes(index)).map(|bytes| bytes.end - bytes.start);
-    !store.needs_admission(request, body.len) || store.admits(request, bytes.sum())
+    !store.needs_admission(request, body.len) || {
+        let rest: u64 = bytes.sum();
+        store.admits(request, rest, body.len - rest)
+    }
 }
 
 fn new_fill(

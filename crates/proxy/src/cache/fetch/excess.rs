@@ -26,7 +26,7 @@ impl OriginFetch {
         // A new version takes the space of the old one.
         let stale = self.stale.as_ref().and_then(CachedResponse::entry);
         let more = len.unwrap_or(0).saturating_sub(stale.map_or(0, StoredResponse::len));
-        if !is_left_to_owner && !bodies.store.admits(request, more) {
+        if !is_left_to_owner && !bodies.store.admits(request, more, 0) {
             return Some(Reason::NoRoom);
         }
         bodies.hints.forget(request.key(), self.hit_for_pass());
