@@ -14,7 +14,7 @@ use super::connection_limit::{ConnectionLimit, FillProgress};
 const MAX_REFUSALS: u32 = 3;
 /// The longest `Retry-After` for which readers wait while no request runs.
 const MAX_IDLE_PAUSE: Duration = Duration::from_secs(5);
-/// The same once they have bytes and no stream, because a request of their own would be refused too, and cut them.
+/// The same once they have bytes and no stream near them, because a request of their own would be refused too, and cut them.
 const MAX_PAUSE_UNDER_WAY: Duration = Duration::from_mins(1);
 /// Times that a slice is requested again after a failure, and the pause before that.
 const MAX_RETRIES: u32 = 3;
@@ -197,9 +197,8 @@ impl SliceSchedule {
     /// The slices to request now, each with the reader for which it is. At most `most_ahead` requests may run for slices at which no
     /// client waits.
     pub(crate) fn next_requests(&mut self, now: Instant, most_ahead: usize) -> Vec<(u64, u64)> {
-        let is_under_way = self.has_begun && !self.has_stream();
-        let longest = if is_under_way { MAX_PAUSE_UNDER_WAY } else { MAX_IDLE_PAUSE };
-        let is_long_pause = self.paused_until.is_some_and(|until| until > now + longest);
+        let is_long_pause =
+            self.paused_until.is_some_and(|until| until > now + self.longest_pause());
         self.are_ranges_useless |= is_long_pause && self.running() == 0;
         let mut wanted = Vec::new();
         for (reader, interest) in &self.interests {
@@ -238,6 +237,18 @@ impl SliceSchedule {
             }
         }
         requests
+    }
+
+    /// The longest pause that costs the readers less than the end of the ranges would.
+    fn longest_pause(&self) -> Duration {
+        let Some(stream) = &self.stream else {
+            return if self.has_begun { MAX_PAUSE_UNDER_WAY } else { MAX_IDLE_PAUSE };
+        };
+        // The stream has to read up to their place first.
+        let place = self.interests.values().map(|own| own.slices.start).max().unwrap_or(0);
+        let behind = u32::try_from(place.saturating_sub(stream.next)).unwrap_or(u32::MAX);
+        let each = self.times.last().copied().unwrap_or_default();
+        each.saturating_mul(behind).clamp(MAX_IDLE_PAUSE, MAX_PAUSE_UNDER_WAY)
     }
 
     /// Notes that a range is requested for a slice.

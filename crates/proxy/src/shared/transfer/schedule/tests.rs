@@ -91,6 +91,13 @@ fn a_long_pause_is_bridged_by_the_stream_or_else_waited_out() {
 }
 
 #[test]
+fn a_pause_is_waited_out_if_the_stream_would_need_longer_to_catch_up() {
+    let mut schedule = reading(&[0..99, 20..99], Some(true));
+    schedule.note_time(Duration::from_secs(2));
+    assert_eq!(schedule.longest_pause(), Duration::from_secs(38));
+}
+
+#[test]
 fn only_a_503_that_comes_again_lowers_the_number_of_requests() {
     let (mut schedule, mut now) = (reading(&[0..9, 20..29, 40..49], None), Instant::now());
     let pause = Duration::from_secs(1);
