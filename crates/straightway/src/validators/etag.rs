@@ -1,5 +1,4 @@
 //! Entity tags (RFC 9110 §8.8.3): made from the digest of the body, compared strongly or weakly.
-use data_encoding::HEXLOWER;
 use straightway_cache::ObjectMeta;
 
 pub use straightway_caching::etag::{Comparison, EntityTag, list};
@@ -19,7 +18,11 @@ pub fn of(meta: &ObjectMeta) -> String {
 pub fn of_digest(digest: &[u8; 32]) -> String {
     let mut tag = String::with_capacity(2 * TAG_DIGEST_BYTES + 2);
     tag.push('"');
-    HEXLOWER.encode_append(&digest[..TAG_DIGEST_BYTES], &mut tag);
+    for byte in &digest[..TAG_DIGEST_BYTES] {
+        for nibble in [byte >> 4, byte & 15] {
+            tag.push(char::from_digit(u32::from(nibble), 16).unwrap_or('0'));
+        }
+    }
     tag.push('"');
     tag
 }
