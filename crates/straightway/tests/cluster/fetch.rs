@@ -123,7 +123,8 @@ fn readers_that_do_not_read_do_not_block_others() {
     // More than there are transfers at a time, from one member to another.
     let mut slow = Vec::new();
     for (at, path) in paths.iter().enumerate() {
-        let other = without(&nodes, path);
+        // On a slow disk, a third copy may have arrived during the later puts.
+        let other = if nodes.holds(1, path) { 2 } else { 1 };
         slow.push((at, begin(&nodes, other, path, "")));
         slow.push((at, begin(&nodes, other, path, "range: bytes=0-\r\n")));
     }
