@@ -184,6 +184,9 @@ impl Tally {
         self.failed += seen.failed;
         self.ignored += seen.ignored;
         self.skips.extend(seen.skips);
+        if !good {
+            self.details.extend(seen.failures);
+        }
         let ran = seen.passed + seen.failed > 0;
         if good && !ran {
             self.note(name, bare);
@@ -388,6 +391,8 @@ const FUZZ: &[&str] = &[
     "presets",
 ];
 const FUZZ_SECONDS: u32 = 4;
+/// Most inputs for a target, so that a faster machine does not reach inputs that no earlier run has tried.
+const FUZZ_RUNS: u32 = 200_000;
 
 /// Fuzz targets for the node. The ordinary tests run the same checks on seeded inputs.
 const FUZZ_NODE: &[&str] = &["key", "digest", "settings", "rights", "request", "response"];
@@ -425,20 +430,28 @@ fn fuzz(tally: &mut Tally, manifest: &str, targets: &[&'static str]) {
             // After a failure all output, otherwise only the number of executions.
             let shown = |line: &&str| !good || line.starts_with("stat::number_of_executed");
             said.lines().filter(shown).for_each(|line| println!("{target}: {line}"));
+            let reason = said.lines().skip_while(|line| !line.contains("panicked at")).take(4);
+            tally.details.extend(reason.filter(|_| !good).map(|line| format!("{target}: {line}")));
             tally.note(target, good);
         }
     }
 }
 
-/// Whether the target has found nothing, and its output.
+/// Whether the target has found nothing, and its output. `FUZZ_SEED` chooses other inputs than the usual ones.
 fn run_fuzzer(host: &str, target: &str) -> (bool, String) {
-    // New findings go to another folder, because the corpus in the repository is selected by hand.
-    let found = format!("target/fuzz/found/{target}");
-    let seconds = format!("-max_total_time={FUZZ_SECONDS}");
-    let prefix = format!("-artifact_prefix=target/fuzz/found/{target}-");
-    let run = std::fs::create_dir_all(&found).and_then(|()| {
+    let seed = std::env::var("FUZZ_SEED").unwrap_or_else(|_| "1".to_owned());
+    // Named one by one, because the order in a folder differs between machines, and the fuzzer would add to it.
+    let corpus = std::fs::read_dir(format!("fuzz/corpus/{target}")).into_iter().flatten().flatten();
+    let corpus: BTreeSet<_> = corpus.map(|file| file.path().display().to_string()).collect();
+    let run = std::fs::create_dir_all("target/fuzz/found").and_then(|()| {
         Command::new(format!("target/fuzz/{host}/debug/{target}"))
-            .args([&found, &format!("fuzz/corpus/{target}"), &seconds, &prefix])
+            .args(
+                (!corpus.is_empty())
+                    .then(|| format!("-seed_inputs={}", Vec::from_iter(corpus).join(","))),
+            )
+            .args([format!("-seed={seed}"), format!("-runs={FUZZ_RUNS}")])
+            .arg(format!("-max_total_time={FUZZ_SECONDS}"))
+            .arg(format!("-artifact_prefix=target/fuzz/found/{target}-"))
             .args(["-max_len=2048", "-print_final_stats=1", "-verbosity=0"])
             .output()
     });
@@ -519,7 +532,7 @@ mod tests {
     fn a_check_counts_as_one_and_tests_as_many() {
         let mut tally = Tally::default();
         tally.take("fmt", Seen::default(), true, true);
-        let seen = Seen { passed: 7, failed: 2, ignored: 1, skips: Vec::new() };
+        let seen = Seen { passed: 7, failed: 2, ignored: 1, ..Seen::default() };
         tally.take("tests", seen, false, false);
         assert_eq!(closing(tally, true), ("8 passed, 2 failed, 1 skipped".to_owned(), false));
     }

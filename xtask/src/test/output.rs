@@ -1,5 +1,9 @@
-//! Output of test runners: passed on as it arrives, and searched for totals and skipped tests.
+//! Output of test runners: passed on as it arrives, and searched for totals, skipped tests and the reasons of failures.
 use std::io::{BufRead, BufReader, Read, Write};
+
+/// How much of a panic is repeated at the end of the run: lines for each test, and characters for each line.
+const MAX_PANIC_LINES: usize = 12;
+const MAX_LINE_CHARS: usize = 400;
 
 /// The results in the output of one command.
 #[derive(Debug, Default)]
@@ -9,21 +13,73 @@ pub(super) struct Seen {
     /// Tests that the runner left out. Tests that skipped themselves are in `skips`.
     pub(super) ignored: u64,
     pub(super) skips: Vec<String>,
+    /// The failed tests, each with the beginning of its panic.
+    pub(super) failures: Vec<String>,
 }
 
-/// Copies a pipe line by line until it ends.
+/// Where a runner is in its output.
+#[derive(Default)]
+struct Place {
+    /// Behind nextest's totals, where it prints the output of the tests that have passed.
+    is_behind_summary: bool,
+    /// In the output of a failed test: the number of lines that may still be kept.
+    room: Option<usize>,
+    is_in_panic: bool,
+    is_hidden: bool,
+}
+
+/// Copies a pipe line by line until it ends. What passing tests have printed is only searched.
 pub(super) fn follow(pipe: impl Read, mut onto: impl Write) -> Seen {
-    let mut seen = Seen::default();
+    let (mut seen, mut place) = (Seen::default(), Place::default());
     let mut pipe = BufReader::new(pipe);
     let mut line = Vec::new();
     // Lines need not be UTF-8: a reader that stopped at a stray byte would stall the command behind a full pipe.
     while pipe.read_until(b'\n', &mut line).is_ok_and(|read| read > 0) {
-        // The reader of our output may be gone. The command continues.
-        let _unheard = onto.write_all(&line).and_then(|()| onto.flush());
-        seen.line(&String::from_utf8_lossy(&line));
+        let text = String::from_utf8_lossy(&line);
+        seen.line(&text);
+        if place.keeps(&text) {
+            seen.failures.push(text.trim_end().chars().take(MAX_LINE_CHARS).collect());
+        }
+        if !place.is_hidden {
+            // The reader of our output may be gone. The command continues.
+            let _unheard = onto.write_all(&line).and_then(|()| onto.flush());
+        }
         line.clear();
     }
     seen
+}
+
+impl Place {
+    /// Moves on by a line. Returns whether it names a failed test or belongs to its panic.
+    fn keeps(&mut self, line: &str) -> bool {
+        let text = line.trim();
+        if let Some(status) = nextest_status(text) {
+            self.is_behind_summary |= status == "Summary";
+            let is_good = matches!(status, "PASS" | "LEAK" | "SLOW" | "SKIP" | "Summary");
+            self.is_hidden = self.is_behind_summary && matches!(status, "PASS" | "LEAK");
+            // Behind the totals, the failures are only named again.
+            self.room = (!is_good && !self.is_behind_summary).then_some(MAX_PANIC_LINES);
+            self.is_in_panic = false;
+            return self.room.is_some();
+        }
+        // Cargo's own runner does not indent.
+        if line.starts_with("failures:") || line.starts_with("test result:") {
+            self.room = line.starts_with("failures:").then_some(MAX_PANIC_LINES);
+        }
+        self.is_in_panic |= text.starts_with("thread '") && text.contains(" panicked at ");
+        self.is_in_panic &= !text.starts_with("stack backtrace:") && !text.starts_with("note: run");
+        let Some(room) = self.room.as_mut().filter(|room| **room > 0) else { return false };
+        let is_kept = self.is_in_panic && !text.is_empty();
+        *room -= usize::from(is_kept);
+        is_kept
+    }
+}
+
+/// The first word of a line such as `FAIL [   0.012s] (1/2) crate test`.
+fn nextest_status(text: &str) -> Option<&str> {
+    let (status, rest) = text.split_once(" [")?;
+    let seconds = rest.split_once("s] ")?.0.trim_start_matches(['>', ' ']);
+    (!status.contains(' ') && seconds.parse::<f64>().is_ok()).then_some(status)
 }
 
 impl Seen {
@@ -32,6 +88,7 @@ impl Seen {
         self.failed += other.failed;
         self.ignored += other.ignored;
         self.skips.extend(other.skips);
+        self.failures.extend(other.failures);
     }
 
     fn line(&mut self, line: &str) {
@@ -95,6 +152,28 @@ mod tests {
         let seen =
             read("  SKIP no loop device\n  SKIP [   0.1s] (1/2) cache places\nnot a SKIP here\n");
         assert_eq!(seen.skips, ["SKIP no loop device"]);
+    }
+
+    #[test]
+    fn the_panics_of_failed_tests_are_kept_and_the_output_of_the_others_is_hidden() {
+        let failed =
+            ["  FAIL [ 4.0s] (1/3) a", "    thread 'a' (7) panicked at a.rs:1:", "    why"];
+        let late = "  TIMEOUT [300.0s] (2/3) b";
+        let before = format!(
+            "{}\n    its log\n{}\n    stack backtrace:\n    0: a\n{late}\n  PASS [ 0.1s] (3/3) c\n  \
+             Summary [ 5.9s] 3 tests run: 1 passed\n",
+            failed[0],
+            failed[1..].join("\n")
+        );
+        let hidden = "  PASS [ 0.1s] (3/3) c\n    thread 'c' panicked at c.rs:1:\n    SKIP this\n";
+        let mut shown = Vec::new();
+        let seen = follow(format!("{before}{hidden}{}\n", failed[0]).as_bytes(), &mut shown);
+        assert_eq!(seen.failures, [&failed[..], &[late]].concat());
+        assert_eq!(seen.skips, ["SKIP this"]);
+        assert_eq!(String::from_utf8_lossy(&shown), format!("{before}{}\n", failed[0]));
+
+        let cargo = "failures:\n\n---- a stdout ----\nthread 'a' panicked at a.rs:1:\nwhy\nnote: run with\n";
+        assert_eq!(read(cargo).failures, ["thread 'a' panicked at a.rs:1:", "why"]);
     }
 
     #[test]
