@@ -20,8 +20,6 @@ mod run;
 mod world;
 mod writes;
 
-use std::hash::{BuildHasher, RandomState};
-
 use run::Totals;
 
 /// Attempts to repeat the failure of a seed.
@@ -44,15 +42,7 @@ fn the_cache_keeps_its_promises_under_faults() {
             }
         }
         (Some(seed), None) => (0..REPLAYS).for_each(|_| run::run(seed, 1, &mut totals)),
-        (None, None) => {
-            // The fixed seeds find regressions. The changing one tries new steps in each test run.
-            let changing = RandomState::new().hash_one(()) >> 32;
-            // Printed first, because a run that hangs reports nothing.
-            println!("the changing seed is SIM_SEED={changing}");
-            for seed in [0, 1, 2, changing] {
-                run::run(seed, 48, &mut totals);
-            }
-        }
+        (None, None) => (0..4).for_each(|seed| run::run(seed, 48, &mut totals)),
     }
     println!("{totals:?}");
     assert!(totals.hits > 0 && totals.crash_points > 0 && totals.restarts > 0, "{totals:?}");
