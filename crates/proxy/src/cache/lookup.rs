@@ -72,18 +72,28 @@ impl HttpCache {
         let is_fresh = |response: &CachedResponse| {
             !response.head.is_never_fresh() && response.head.freshness().is_fresh(now())
         };
-        if !response.as_ref().is_some_and(is_fresh)
-            && let Some(body) =
-                self.bodies.in_flight.arriving(request.key(), |head| request.fits(head))
-        {
-            if body.has_ended() {
-                // Only the last step of storing it is under way.
-                body.is_stored().await;
+        if !response.as_ref().is_some_and(is_fresh) {
+            let has_successor =
+                match self.bodies.in_flight.arriving(request.key(), |head| request.fits(head)) {
+                    Some(body) if body.has_ended() => {
+                        // Only the last step of storing it is under way.
+                        body.is_stored().await;
+                        true
+                    }
+                    Some(body) => {
+                        response = Some(body.into());
+                        false
+                    }
+                    // A store that has ended while the disk was read is in neither place.
+                    None => response
+                        .as_ref()
+                        .and_then(CachedResponse::entry)
+                        .is_some_and(|entry| store.has_replaced(entry)),
+                };
+            if has_successor {
                 found = find_stored(store, request).await;
                 response = found.entry.take().map(CachedResponse::from);
                 self.outdate(request, &mut response);
-            } else {
-                response = Some(body.into());
             }
         }
         if unsure_until.is_some() {

@@ -3,8 +3,8 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::HeaderValue;
 use http::header::{AGE, AUTHORIZATION, DATE, ETAG, LAST_MODIFIED};
+use http::{HeaderMap, HeaderValue};
 use parking_lot::Mutex;
 use straightway_mirrors::IndexMember;
 use tokio::time::Instant;
@@ -65,6 +65,8 @@ pub(super) struct ServedIndex {
     pub(super) since_ms: u64,
     /// Whether it stood in for an origin that had failed.
     pub(super) is_stale: bool,
+    /// The hash of its validator.
+    tag: Option<u64>,
     served: Instant,
 }
 
@@ -88,7 +90,7 @@ impl VersionTables {
             return false;
         }
         let (fields, served) = (response.head.headers(), response.result.served);
-        let validator = fields.get(ETAG).or_else(|| fields.get(LAST_MODIFIED));
+        let validator = validator(fields);
         let tag = self.hasher.hash_one(validator.or_else(|| fields.get(DATE)));
         let key = (reader(client), &page.path, &page.accept);
         let _changing = self.changing.lock();
@@ -107,7 +109,8 @@ impl VersionTables {
             self.tags.insert(key, (tag, since_ms));
         }
         let (id, is_stale) = (self.hasher.hash_one((key, tag, since_ms)), served == Served::Stale);
-        let index = Arc::new(ServedIndex { page, id, since_ms, is_stale, served: Instant::now() });
+        let (tag, served) = (validator.map(|_| tag), Instant::now());
+        let index = Arc::new(ServedIndex { page, id, since_ms, is_stale, tag, served });
         for family in families {
             let mut indexes = self.without(client, family, &index.page);
             indexes.truncate(MAX_INDEXES - 1);
@@ -115,6 +118,11 @@ impl VersionTables {
             self.families.insert((reader(client), family.as_str()), indexes);
         }
         known.is_none()
+    }
+
+    /// Whether the validator in these fields is that of another version.
+    pub(super) fn differs(&self, index: &ServedIndex, fields: &HeaderMap) -> bool {
+        index.tag.is_some_and(|tag| tag != self.hasher.hash_one(validator(fields)))
     }
 
     /// The indexes of a family that clients with the same credentials have got.
@@ -138,6 +146,10 @@ impl VersionTables {
         indexes.retain(|own| (&own.page.path, &own.page.accept) != (&page.path, &page.accept));
         indexes
     }
+}
+
+fn validator(fields: &HeaderMap) -> Option<&HeaderValue> {
+    fields.get(ETAG).or_else(|| fields.get(LAST_MODIFIED))
 }
 
 /// The mirror and the credentials of a client's request.

@@ -202,12 +202,15 @@ impl MirrorService {
             return Some(IndexFinding::Unsearchable);
         };
         let searching = async {
-            find(
-                self.read(client, reader(client).1, &index.page, LifetimeRule::Stored).await?,
-                search,
-            )
-            .await
-            .ok()
+            let read = |rule| self.read(client, reader(client).1, &index.page, rule);
+            let mut stored = read(LifetimeRule::Stored).await?;
+            // The version that the client has got may not have been stored, and the finding lasts as long as that version does.
+            if self.versions.differs(index, stored.head.headers()) {
+                stored = read(LifetimeRule::Since(index.since_ms))
+                    .await
+                    .filter(|confirmed| confirmed.result.served != Served::Stale)?;
+            }
+            find(stored, search).await.ok()
         };
         let finding = match timeout(INDEX_TIMEOUT, searching).await.ok()?? {
             Some(Entry { link, digest, .. }) => IndexFinding::Listed {

@@ -40,6 +40,11 @@ impl ResponseStore {
         })
     }
 
+    /// Whether a response that was found has been replaced or removed since.
+    pub(crate) fn has_replaced(&self, entry: &StoredResponse) -> bool {
+        !self.cache.is_current(&entry.object.known())
+    }
+
     async fn find_variant(
         &self,
         request: &ProxyRequest,

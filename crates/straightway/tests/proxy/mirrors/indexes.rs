@@ -4,6 +4,7 @@ use sha2::Digest as _;
 
 use super::node::{ALWAYS_ASKS, Mirror, login};
 use super::site::{Site, page};
+use crate::origins::Reply;
 use crate::origins::kinds::sha256;
 use crate::origins::service::ANN;
 
@@ -39,6 +40,28 @@ fn a_replaced_wheel_follows_its_page() {
     for index in ["/simple/a/", "/whl/cu128/a/", "/whl/stable.html"] {
         replace("pypi", index, [wheel; 2], |body| page(wheel, body));
     }
+}
+
+#[test]
+fn a_wheel_follows_a_page_that_could_not_be_stored_at_first() {
+    let (site, wheel) = (Site::start(), "/a-1-py3-none-any.whl");
+    let (mirror, file) = (site.mirror("pypi", ALWAYS_ASKS), format!("/pypi{wheel}"));
+    site.put(wheel, "first");
+    site.put("/simple/a/", &page(wheel, "first"));
+    mirror.text("/pypi/simple/a/", &[]);
+    assert_eq!(mirror.text(&file, &[]), "first");
+
+    site.put(wheel, "second");
+    let new = Reply::ok(page(wheel, "second")).with("etag: \"2\"");
+    let (held, hold) = new.clone().held_at(new.body_len() - 2);
+    site.origin.answers("/simple/a/", [held.cut_at(new.body_len() - 1), Reply::status(503)]);
+    let client = mirror.open("/pypi/simple/a/", &[]);
+    hold.release();
+    assert!(client.rest().is_err());
+    site.origin.answers("/simple/a/", [new]);
+    mirror.text(&file, &[]);
+    assert_eq!(mirror.text("/pypi/simple/a/", &[]), page(&file, "second"));
+    assert_eq!(mirror.text(&file, &[]), "second");
 }
 
 #[test]
