@@ -3,63 +3,60 @@
 use std::fs::File;
 use std::io::Write;
 use std::os::unix::fs::FileExt;
-use std::time::{Duration, Instant};
 
 use crate::nodes::{Nodes, Setup};
 use crate::process::{Answer, Client, body_of};
 
-/// A third node gets a copy if the transfer takes longer than this, plus one second for each 16 MiB.
-const HEDGE: Duration = Duration::from_secs(1);
 /// More bytes than a socket's buffers hold.
 const LARGE: usize = 20_000_000;
 
-fn start() -> Nodes {
-    Nodes::start_with(3, &["--copies", "2"])
+/// The node that lacks the objects of [`start`].
+const OTHER: usize = 2;
+
+/// Three nodes, of which the last one takes no object above `max_object`.
+fn start_limited(max_object: &str) -> Nodes {
+    let small =
+        Setup { args: ["--max-object", max_object].map(str::to_owned).into(), ..Setup::default() };
+    Nodes::start_as(3, &["--copies", "2"], vec![Setup::default(), Setup::default(), small])
 }
 
-/// Puts an object that two nodes hold. A slow `PUT` may get a third copy after its answer, so it is deleted and repeated.
+/// Three nodes, and objects with these paths and lengths on two of them.
 ///
-/// From the fifth attempt on, a slow `PUT` is accepted too, because requiring a fast one would assert the speed of the machine. The
-/// precondition itself is always checked: this fails unless one node lacks the object.
+/// A slow `PUT` gets a third copy, even after its answer. So [`OTHER`] refuses the objects until all are stored.
+fn start<const N: usize>(objects: [(&str, usize); N]) -> (Nodes, [Vec<u8>; N]) {
+    let mut nodes = start_limited("64KiB");
+    let bodies = objects.map(|(path, len)| put(&nodes, 0, path, len));
+    nodes.kill(OTHER);
+    nodes.setups[OTHER] = Setup::default();
+    nodes.restart(OTHER);
+    for (path, _) in objects {
+        assert_eq!([0, 1, OTHER].map(|at| nodes.holds(at, path)), [true, true, false], "{path}");
+    }
+    nodes.wait_until_all_hear_each_other();
+    (nodes, bodies)
+}
+
 fn put(nodes: &Nodes, at: usize, path: &str, len: usize) -> Vec<u8> {
     let body = body_of(path, 1, len);
-    let patience = HEDGE + Duration::from_secs((len >> 24) as u64);
-    for turn in 0..20 {
-        let begun = Instant::now();
-        assert_eq!(nodes.client(at).put(path, &body).expect("an answer"), 201, "{path}");
-        let soon = begun.elapsed() < patience || turn >= 4;
-        if soon && (0..3).any(|at| !nodes.holds(at, path)) {
-            return body;
-        }
-        assert_eq!(ask(nodes, at, "DELETE", path, &[]).status, 204);
-    }
-    panic!("{path} is on three nodes again and again");
+    assert_eq!(nodes.client(at).put(path, &body).expect("an answer"), 201, "{path}");
+    body
 }
 
 fn ask(nodes: &Nodes, at: usize, method: &str, path: &str, headers: &[(&str, &str)]) -> Answer {
     nodes.client(at).request(method, path, headers, None).expect("an answer")
 }
 
-/// The node that has not got an object which was [`put`] on node 0.
-fn without(nodes: &Nodes, path: &str) -> usize {
-    let without: Vec<_> = [1, 2].into_iter().filter(|at| !nodes.holds(*at, path)).collect();
-    assert_eq!(without.len(), 1, "of three, two hold {path}");
-    without[0]
-}
-
 #[test]
 fn a_remote_object_supports_conditions_and_ranges_and_is_fetched_once() {
-    let nodes = start();
-    let body = put(&nodes, 0, "/film", 3_000_000);
-    let other = without(&nodes, "/film");
+    let (nodes, [body, short]) = start([("/film", 3_000_000), ("/short", 100_000)]);
     let etag = ask(&nodes, 0, "HEAD", "/film", &[]).header("etag").expect("a tag").to_owned();
 
     // None of this brings the object here.
-    let same = ask(&nodes, other, "GET", "/film", &[("if-none-match", &etag)]);
+    let same = ask(&nodes, OTHER, "GET", "/film", &[("if-none-match", &etag)]);
     assert_eq!((same.status, same.body.len()), (304, 0));
-    let changed = ask(&nodes, other, "GET", "/film", &[("if-match", "\"another\"")]);
+    let changed = ask(&nodes, OTHER, "GET", "/film", &[("if-match", "\"another\"")]);
     assert_eq!(changed.status, 412);
-    let outside = ask(&nodes, other, "GET", "/film", &[("range", "bytes=3000000-")]);
+    let outside = ask(&nodes, OTHER, "GET", "/film", &[("range", "bytes=3000000-")]);
     assert_eq!(outside.status, 416);
     assert_eq!(outside.header("content-range"), Some("bytes */3000000"));
     for (range, from, to) in [
@@ -67,31 +64,29 @@ fn a_remote_object_supports_conditions_and_ranges_and_is_fetched_once() {
         ("bytes=70000-2000000", 70_000, 2_000_001),
         ("bytes=-100", 2_999_900, 3_000_000),
     ] {
-        let answer = ask(&nodes, other, "GET", "/film", &[("range", range)]);
+        let answer = ask(&nodes, OTHER, "GET", "/film", &[("range", range)]);
         assert_eq!(answer.status, 206, "{range}");
         assert!(answer.body == body[from..to], "{range}");
         let told = format!("bytes {from}-{}/3000000", to - 1);
         assert_eq!(answer.header("content-range"), Some(told.as_str()));
         assert_eq!(answer.header("etag"), Some(etag.as_str()));
     }
-    assert!(!nodes.holds(other, "/film"));
+    assert!(!nodes.holds(OTHER, "/film"));
 
     // Many clients ask for several ranges at once: the whole object is fetched, and only once. It is short, because a client that
     // has waited for two seconds is served by a fetch of its own.
-    let body = put(&nodes, 0, "/short", 100_000);
-    let other = without(&nodes, "/short");
     let sent = |nodes: &Nodes| {
-        let others = (0..3).filter(|at| *at != other);
+        let others = (0..3).filter(|at| *at != OTHER);
         others.map(|at| nodes.stat(at, "transfers_sent")).sum::<u64>()
     };
     let before = sent(&nodes);
     std::thread::scope(|scope| {
         for reader in 0..8 {
-            let (nodes, body) = (&nodes, &body);
+            let (nodes, body) = (&nodes, &short);
             scope.spawn(move || {
                 let several = [("range", "bytes=0-9,1000-1009")];
                 let headers = if reader == 0 { &several[..] } else { &[] };
-                let answer = ask(nodes, other, "GET", "/short", headers);
+                let answer = ask(nodes, OTHER, "GET", "/short", headers);
                 if reader == 0 {
                     assert_eq!(answer.status, 206);
                 } else {
@@ -103,7 +98,7 @@ fn a_remote_object_supports_conditions_and_ranges_and_is_fetched_once() {
     // The sender counts a transfer after its last byte, which may be after the object was served.
     nodes.wait_for("it is counted", |nodes| sent(nodes) > before);
     assert_eq!(sent(&nodes) - before, 1, "it is fetched once");
-    assert!(nodes.holds(other, "/short"));
+    assert!(nodes.holds(OTHER, "/short"));
     assert_eq!(sent(&nodes) - before, 1, "and not once more behind it");
 }
 
@@ -117,16 +112,13 @@ fn begin(nodes: &Nodes, at: usize, path: &str, range: &str) -> Client {
 
 #[test]
 fn readers_that_do_not_read_do_not_block_others() {
-    let nodes = start();
-    let paths: Vec<_> = (0..6).map(|n| format!("/slow/{n}")).collect();
-    let bodies: Vec<_> = paths.iter().map(|path| put(&nodes, 0, path, LARGE)).collect();
+    let paths: [_; 6] = std::array::from_fn(|n| format!("/slow/{n}"));
+    let (nodes, bodies) = start(paths.each_ref().map(|path| (path.as_str(), LARGE)));
     // More than there are transfers at a time, from one member to another.
     let mut slow = Vec::new();
     for (at, path) in paths.iter().enumerate() {
-        // On a slow disk, a third copy may have arrived during the later puts.
-        let other = if nodes.holds(1, path) { 2 } else { 1 };
-        slow.push((at, begin(&nodes, other, path, "")));
-        slow.push((at, begin(&nodes, other, path, "range: bytes=0-\r\n")));
+        slow.push((at, begin(&nodes, OTHER, path, "")));
+        slow.push((at, begin(&nodes, OTHER, path, "range: bytes=0-\r\n")));
     }
     for (at, path) in paths.iter().enumerate() {
         nodes.wait_for("it is there all the same", |nodes| {
@@ -143,12 +135,10 @@ fn readers_that_do_not_read_do_not_block_others() {
 
 #[test]
 fn a_holder_that_goes_in_the_middle_is_followed_by_another() {
-    let mut nodes = start();
-    let body = put(&nodes, 0, "/long", LARGE);
-    let other = without(&nodes, "/long");
+    let (mut nodes, [body]) = start([("/long", LARGE)]);
     // Whichever of the two it comes from.
-    for gone in [3 - other, 0] {
-        let mut reader = begin(&nodes, other, "/long", "range: bytes=0-\r\n");
+    for gone in [1, 0] {
+        let mut reader = begin(&nodes, OTHER, "/long", "range: bytes=0-\r\n");
         let first = reader.stream.fill_some().expect("its first bytes");
         assert!(first > 0);
         nodes.kill(gone);
@@ -161,7 +151,7 @@ fn a_holder_that_goes_in_the_middle_is_followed_by_another() {
             read.is_ok_and(|answer| answer.status == 200)
         });
     }
-    assert!(!nodes.holds(other, "/long"));
+    assert!(!nodes.holds(OTHER, "/long"));
 }
 
 trait FillSome {
@@ -177,19 +167,17 @@ impl<R: std::io::BufRead> FillSome for R {
 
 #[test]
 fn a_lost_object_is_reported_before_an_answer_begins() {
-    let mut nodes = start();
-    put(&nodes, 0, "/lost", 300_000);
-    let other = without(&nodes, "/lost");
-    for at in [0, 3 - other] {
+    let (mut nodes, _) = start([("/lost", 300_000)]);
+    for at in [0, 1] {
         nodes.kill(at);
         std::fs::remove_file(nodes.cache(at)).expect("removed");
         nodes.restart(at);
     }
     // The holders notice the loss only when they are asked for the object. The entry is removed together with its last holder.
-    let holders = [0, 3 - other];
+    let holders = [0, 1];
     let linearizable = ("consistency", "linearizable");
     for headers in [&[linearizable][..], &[linearizable, ("range", "bytes=5-9")]] {
-        let answer = ask(&nodes, other, "GET", "/lost", headers);
+        let answer = ask(&nodes, OTHER, "GET", "/lost", headers);
         assert_eq!(answer.status, 503);
         assert_eq!(answer.header("content-type"), Some("application/problem+json"));
     }
@@ -204,7 +192,7 @@ fn a_lost_object_is_reported_before_an_answer_begins() {
     for at in 0..3 {
         nodes.assert_gone(at, "/lost", &[linearizable]);
     }
-    let again = nodes.client(other).put("/lost", b"again").expect("an answer");
+    let again = nodes.client(OTHER).put("/lost", b"again").expect("an answer");
     assert!([201, 204].contains(&again), "{again}");
     for at in 0..3 {
         let answer = nodes.get(at, "/lost", &[linearizable]);
@@ -214,9 +202,7 @@ fn a_lost_object_is_reported_before_an_answer_begins() {
 
 #[test]
 fn several_ranges_of_an_object_that_does_not_fit_return_all_of_it() {
-    let small =
-        Setup { args: ["--max-object", "1MiB"].map(str::to_owned).into(), ..Setup::default() };
-    let nodes = Nodes::start_as(3, &[], vec![Setup::default(), Setup::default(), small]);
+    let nodes = start_limited("1MiB");
     let body = put(&nodes, 0, "/film", 3_000_000);
     assert!(!nodes.holds(2, "/film"));
     let answer = ask(&nodes, 2, "GET", "/film", &[("range", "bytes=0-9,1000-1009")]);
@@ -228,7 +214,7 @@ fn several_ranges_of_an_object_that_does_not_fit_return_all_of_it() {
 
 #[test]
 fn bytes_that_rot_on_one_member_come_from_another() {
-    let mut nodes = start();
+    let mut nodes = Nodes::start_with(3, &["--copies", "2"]);
     let body = put(&nodes, 0, "/rotten", 3_000_000);
     nodes.signal(0, "TERM");
     nodes.nodes[0].take().expect("it runs").child.wait().expect("it ends");

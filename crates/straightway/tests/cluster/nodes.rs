@@ -83,18 +83,22 @@ impl Nodes {
                 })
             })
         });
-        if nodes.extra.iter().any(|flag| flag == "--origin") {
-            // Until then, they may take different members for the owner of a response, and each would ask the origin.
-            nodes.wait_for("all hear each other", |nodes| {
-                (0..count).all(|at| {
-                    nodes.status(at).is_some_and(|status| {
-                        let members = status["members"].as_array().expect("members");
-                        members.iter().all(|member| member["healthy"] == true)
-                    })
-                })
-            });
+        // Until then, they may take different members for the owner of a response, and each would ask the origin.
+        if nodes.extra.iter().any(|flag| ["--origin", "--mirror", "--config"].contains(&&**flag)) {
+            nodes.wait_until_all_hear_each_other();
         }
         nodes
+    }
+
+    pub fn wait_until_all_hear_each_other(&self) {
+        self.wait_for("all hear each other", |nodes| {
+            (0..nodes.nodes.len()).all(|at| {
+                nodes.status(at).is_some_and(|status| {
+                    let members = status["members"].as_array().expect("members");
+                    members.iter().all(|member| member["healthy"] == true)
+                })
+            })
+        });
     }
 
     fn home(&self, at: usize) -> &Path {
