@@ -173,6 +173,11 @@ impl Proxy {
         self.bodies().wrong_digests()
     }
 
+    /// The number of tasks that no client waits for, such as revalidations.
+    pub fn background_tasks(&self) -> usize {
+        self.mirrors.background_tasks()
+    }
+
     /// Adds the counters of each origin.
     pub fn add_counts_to(&self, totals: &mut Vec<OriginStats>) {
         self.bodies().origins.add_counts_to(totals);

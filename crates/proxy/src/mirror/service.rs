@@ -27,4 +27,9 @@ impl MirrorService {
             versions: VersionTables::default(),
         }
     }
+
+    /// The tasks that no client waits for, with those of the cache.
+    pub(crate) fn background_tasks(&self) -> usize {
+        self.cache.bodies.background.running() + self.lessons.tasks.running()
+    }
 }

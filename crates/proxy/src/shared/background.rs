@@ -31,6 +31,10 @@ impl BackgroundTasks {
             }));
         }
     }
+
+    pub(crate) fn running(&self) -> usize {
+        MAX_TASKS - self.0.available_permits()
+    }
 }
 
 /// A future that runs in its client's task. If the client leaves, the unfinished future is given to `on_leave`.

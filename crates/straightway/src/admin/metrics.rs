@@ -403,6 +403,7 @@ mod tests {
         registry.register_collector(Box::new(Only(Routed {
             configured: 1,
             wrong_digests: 3,
+            background_tasks: 0,
             served,
             by_route,
         })));

@@ -1,6 +1,7 @@
 //! A process that mirrors services, and its clients.
 use std::io;
 
+use straightway_testing::wait_until;
 use tempfile::TempDir;
 
 use crate::origins::Incoming;
@@ -93,6 +94,11 @@ impl Mirror {
     pub(super) fn check_cut(&self, target: &str) {
         let answer = self.try_get(target, &[]).map(|answer| (answer.status, answer.headers));
         assert!(answer.is_err(), "{target} ends well: {answer:?}");
+    }
+
+    /// Waits for what the node does behind its answers. A later request could join that, and get an answer from before a change.
+    pub(super) fn wait_until_idle(&self) {
+        wait_until("the node is idle", || self.node.stats()["routes"]["background_tasks"] == 0);
     }
 
     /// The descriptions of all stored objects.

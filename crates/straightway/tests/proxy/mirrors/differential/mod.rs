@@ -14,8 +14,6 @@ use oracle::{Oracle, Outcome};
 use scenario::{Ask, Scenario, Step, Wanted};
 
 const FILE_BYTES: usize = 3000;
-/// Runs of a scenario that must all show a difference.
-const RUNS: usize = 3;
 
 #[test]
 fn a_hub_answers_the_same_through_the_node() {
@@ -45,11 +43,7 @@ fn compare(kinds: &[Kind]) {
     for &kind in kinds {
         for seed in first..first + count {
             let scenario = Scenario::generate(kind, seed);
-            // A request may join one that the node has begun in the background before the last change at the service. Its answer is
-            // then rightly a moment old. That depends on timing, whereas a wrong rule shows in every run.
-            if let Err(history) =
-                (1..RUNS).fold(run(&scenario), |last, _| last.or_else(|_| run(&scenario)))
-            {
+            if let Err(history) = run(&scenario) {
                 failures.push(format!("{kind:?}, MODEL_SEED={seed}:\n{}", history.join("\n")));
             }
         }
@@ -111,6 +105,7 @@ fn ask_both(service: &Service, mirror: &Mirror, ask: Ask) -> (Outcome, String) {
     fields.extend(ask.user.map(super::node::login));
     let fields: Vec<_> = fields.iter().map(String::as_str).collect();
     let through_node = mirror.request(ask.method, &path, &fields);
+    mirror.wait_until_idle();
     let downloads = service.downloads().len() - before.len();
     // The oracle needs to know what the service would have said.
     let outage = service.state().outage.take();
