@@ -87,7 +87,7 @@ enum Task {
 enum Bench {
     /// Lookups, beside foyer and cacache
     Lookup,
-    /// The node's hits, misses, ranges and stores, beside nginx, Traffic Server and Varnish; as root
+    /// The node's whole workloads, hits, misses, ranges and stores, beside nginx, Traffic Server and Varnish; as root
     #[value(aliases = ["http", "proxy"])]
     Node,
     /// Hot hits while cold objects are read from a slow disk, beside nginx and Varnish; as root

@@ -1,4 +1,5 @@
 //! Installs, starts and measures the servers of the benchmarks in `bin/`.
+pub mod group;
 pub mod install;
 pub mod processes;
 pub mod sys;

@@ -5,7 +5,6 @@
 //! hot object every 2 ms each. They do so first alone, then beside sixteen clients that ask for the other objects without a pause, with
 //! popularities after Zipf's law (0.9). Rounds are interleaved. It needs root. Options: `--memory-mib N`, `--disk-mib N` per second,
 //! `--seconds N` per cell, `--rounds N`, `--only NAME` (may be repeated). `STRAIGHTWAY` names another binary.
-mod group;
 mod load;
 mod servers;
 
@@ -14,8 +13,8 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use bench_servers::group::Group;
 use bench_servers::install;
-use group::Group;
 use load::{Objects, Seen};
 use servers::{NAMES, OURS, Server, names};
 
@@ -61,7 +60,8 @@ fn main() {
     let options = Options::parse();
     let root = bench_servers::folder();
     fs::create_dir_all(root.path().join("www")).expect("a folder");
-    let new_group = || Group::new(options.memory_mib << 20, options.disk_mib << 20, root.path());
+    let new_group =
+        || Group::new(options.memory_mib << 20)?.limit_reads(root.path(), options.disk_mib << 20);
     if let Err(reason) = new_group() {
         println!("SKIP no group with little memory and a slow disk can be made here: {reason}");
         return;

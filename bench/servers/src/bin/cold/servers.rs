@@ -5,9 +5,9 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use bench_servers::group::Group;
 use bench_servers::processes;
 
-use crate::group::Group;
 use crate::load::{Connection, Objects};
 
 pub const OURS: &str = "straightway";
@@ -155,12 +155,8 @@ pub fn names(objects: Objects) -> impl Iterator<Item = String> {
 /// A program on core 0, which joins the group before it starts.
 fn inside(group: Option<&Group>, program: &str) -> Command {
     let mut command = Command::new("sh");
-    let doors: String = group
-        .into_iter()
-        .flat_map(Group::doors)
-        .map(|door| format!("echo $$ > {} && ", door.display()))
-        .collect();
-    command.args(["-c", &format!("{doors}exec taskset -c 0 \"$@\""), "sh", program]);
+    let joining = group.map(Group::joining).unwrap_or_default();
+    command.args(["-c", &format!("{joining}exec taskset -c 0 \"$@\""), "sh", program]);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     command
 }

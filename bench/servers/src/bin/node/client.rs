@@ -13,6 +13,7 @@ use rustls::ClientConfig;
 use crate::data::Data;
 use crate::sys;
 use crate::tls::{Record, Session};
+use crate::workload::Object;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 const READ_BYTES: usize = 256 << 10;
@@ -98,6 +99,23 @@ impl<'a> Client<'a> {
     }
 
     pub fn run(&mut self, requests: Requests, until: Until) -> io::Result<Done> {
+        self.drive(until, |turn| (requests, turn % requests.objects))
+    }
+
+    /// Asks for the objects in their order, each on the next free connection.
+    pub fn replay(&mut self, prefix: &str, trace: &[Object], bodies: Bodies) -> io::Result<Done> {
+        self.drive(Until::Count(trace.len() as u64), |turn| {
+            let Object { number, size } = trace[turn as usize];
+            (Requests { bodies, ..Requests::get(prefix, size, 1) }, number)
+        })
+    }
+
+    /// `nth` gives the form of each request, and the number of its object.
+    fn drive<'r>(
+        &mut self,
+        until: Until,
+        nth: impl Fn(u64) -> (Requests<'r>, u64),
+    ) -> io::Result<Done> {
         let (most, seconds) = match until {
             Until::Seconds(seconds) => (u64::MAX, seconds),
             Until::Count(count) => (count, f64::INFINITY),
@@ -106,7 +124,7 @@ impl<'a> Client<'a> {
         let timeout = Timespec { tv_sec: PATIENCE.as_secs() as i64, tv_nsec: 0 };
         let (began, mut asked, mut finished) = (Instant::now(), 0, 0);
         for connection in self.connections.iter_mut().take(most as usize) {
-            connection.ask(self.data, requests, asked)?;
+            connection.ask(self.data, nth(asked))?;
             asked += 1;
         }
         while finished < asked {
@@ -123,7 +141,7 @@ impl<'a> Client<'a> {
                 if connection.advance(self.data, &mut buffer)? {
                     finished += 1;
                     if has_time && asked < most {
-                        connection.ask(self.data, requests, asked)?;
+                        connection.ask(self.data, nth(asked))?;
                         asked += 1;
                     }
                 }
@@ -157,9 +175,8 @@ impl Connection {
         Ok(Self { socket, tls, response: Response::default() })
     }
 
-    fn ask(&mut self, data: &Data, requests: Requests, turn: u64) -> io::Result<()> {
-        let Requests { prefix, size, objects, kind, bodies } = requests;
-        let number = turn % objects;
+    fn ask(&mut self, data: &Data, (requests, number): (Requests, u64)) -> io::Result<()> {
+        let Requests { prefix, size, kind, bodies, .. } = requests;
         let (method, object, at, len, field) = match kind {
             Kind::Get => ("GET", number, data.start_of(size, number), size, String::new()),
             Kind::Put => (

@@ -1,4 +1,6 @@
 //! The file that all bodies are parts of. The object `/ANYTHING/SIZE/N` has the SIZE bytes from N * SIZE on, modulo the file's length.
+//!
+//! An object that would reach beyond the end of the file ends with it instead.
 use std::fs::File;
 use std::io::{self, Write};
 use std::path::Path;
@@ -49,7 +51,8 @@ impl Data {
 
     /// Where an object begins in the file.
     pub fn start_of(&self, size: u64, number: u64) -> u64 {
-        number * size % self.mapping.bytes().len() as u64
+        let len = self.mapping.bytes().len() as u64;
+        (number * size % len).min(len.saturating_sub(size))
     }
 }
 

@@ -3,11 +3,11 @@ use std::rc::Rc;
 use std::{env, fs, io};
 
 use crate::client::{Requests, Until};
-use crate::data::{GIB, KIB};
+use crate::data::{GIB, KIB, MIB};
 use crate::network::Peer;
 use crate::report::Role;
 use crate::rig::{Listener, ORIGIN_PORT, Rig};
-use crate::server::Server;
+use crate::server::{Home, Server};
 
 /// A server at one setting.
 #[derive(Clone)]
@@ -40,14 +40,18 @@ impl Contestant {
 
 /// The node, nginx with sendfile, and Traffic Server.
 pub fn proxies(rig: &Rig, workers: usize) -> io::Result<[Contestant; 3]> {
-    Ok([node(rig, workers, true)?, nginx(rig, workers)?, traffic_server(rig, workers)?])
+    Ok([
+        node(rig, rig.new_home()?, workers, true)?,
+        nginx(rig.new_home()?, workers)?,
+        traffic_server(rig, rig.new_home()?, workers)?,
+    ])
 }
 
-fn cache_bytes(rig: &Rig) -> u64 {
+pub fn cache_bytes(rig: &Rig) -> u64 {
     (8 * rig.options.data_bytes).max(GIB)
 }
 
-pub fn node(rig: &Rig, workers: usize, has_origin: bool) -> io::Result<Contestant> {
+pub fn node(rig: &Rig, home: Home, workers: usize, has_origin: bool) -> io::Result<Contestant> {
     let origin =
         if has_origin { format!("--origin http://127.0.0.1:{ORIGIN_PORT}") } else { String::new() };
     let arguments = format!(
@@ -60,12 +64,12 @@ pub fn node(rig: &Rig, workers: usize, has_origin: bool) -> io::Result<Contestan
     Ok(Contestant::new(
         "Straightway",
         Role::Node,
-        Server::start(rig.new_folder()?, &words, 8100, workers, "READY")?,
+        Server::start(home, &words, 8100, workers, "READY")?,
     ))
 }
 
-pub fn nginx(rig: &Rig, workers: usize) -> io::Result<Contestant> {
-    let folder = rig.new_folder()?;
+pub fn nginx(home: Home, workers: usize) -> io::Result<Contestant> {
+    let folder = &home.folder;
     let settings = include_str!("../../../engines/nginx/proxy.conf");
     let settings = settings
         .replace("WORKERS", &workers.to_string())
@@ -77,12 +81,17 @@ pub fn nginx(rig: &Rig, workers: usize) -> io::Result<Contestant> {
     )?;
     let prefix = folder.path().display().to_string();
     let server =
-        Server::start(folder, &["nginx", "-p", &prefix, "-c", "nginx.conf"], 8110, workers, "")?;
+        Server::start(home, &["nginx", "-p", &prefix, "-c", "nginx.conf"], 8110, workers, "")?;
     Ok(Contestant::new("nginx, sendfile", Role::Rival, server))
 }
 
 pub fn nginx_corked(nginx: &Contestant) -> Contestant {
     nginx.variant("nginx, tcp_nopush", 8112)
+}
+
+/// With `tcp_nopush`, and threads that wait for the disk in place of the worker.
+pub fn nginx_threaded(nginx: &Contestant) -> Contestant {
+    nginx.variant("nginx, aio threads", 8116)
 }
 
 /// Without sendfile, and with large buffers for TLS.
@@ -92,31 +101,44 @@ pub fn nginx_copying(nginx: &Contestant) -> Contestant {
 
 /// It stores in memory, and leaves TLS to other programs.
 pub fn varnish(rig: &Rig, workers: usize) -> io::Result<Contestant> {
-    let folder = rig.new_folder()?;
-    let state = folder.path().display().to_string();
+    let home = rig.new_home()?;
+    let state = home.folder.path().display().to_string();
     let arguments = format!(
         "varnishd -F -j none -T none -a 0.0.0.0:8120 -b 127.0.0.1:{ORIGIN_PORT} -s malloc,3g -p thread_pools={workers} \
          -p thread_pool_min=100 -p thread_queue_limit=20000 -p workspace_client=128k -p timeout_idle=300 -p listen_depth=4096 \
          -p cli_timeout=3600 -p thread_pool_watchdog=3600 -n"
     );
     let words: Vec<&str> = arguments.split(' ').chain([&*state]).collect();
-    Ok(Contestant::new("Varnish", Role::Rival, Server::start(folder, &words, 8120, workers, "")?))
+    Ok(Contestant::new("Varnish", Role::Rival, Server::start(home, &words, 8120, workers, "")?))
 }
 
-fn traffic_server(rig: &Rig, workers: usize) -> io::Result<Contestant> {
-    let folder = rig.new_folder()?;
+/// In a group, its own buffers are made to fit into 1 GiB.
+pub fn traffic_server(rig: &Rig, home: Home, workers: usize) -> io::Result<Contestant> {
+    let folder = &home.folder;
+    let less_memory = format!(
+        "CONFIG proxy.config.cache.ram_cache.size INT {}\nCONFIG proxy.config.cache.agg_write_backlog INT {}\n",
+        384 * MIB,
+        256 * MIB
+    );
+    let records = if home.group.is_some() { &*less_memory } else { "" };
     let (root, etc) = (folder.path().display().to_string(), folder.path().join("etc"));
     let origin = format!("http://127.0.0.1:{ORIGIN_PORT}");
     let remap = format!(
         "map http://bench/range/ {origin}/range/ @plugin=cache_range_requests.so\nmap http://bench/ {origin}/\nmap https://bench/ {origin}/\n"
     );
-    bench_servers::traffic_server::configure(folder.path(), workers, cache_bytes(rig), &remap, "")?;
+    bench_servers::traffic_server::configure(
+        folder.path(),
+        workers,
+        cache_bytes(rig),
+        &remap,
+        records,
+    )?;
     fs::write(
         etc.join("ssl_multicert.config"),
         format!("dest_ip=* ssl_cert_name={root}/../cert.pem ssl_key_name={root}/../key.pem\n"),
     )?;
     let server = Server::start(
-        folder,
+        home,
         &["env", &format!("TS_RUNROOT={root}"), "traffic_server"],
         8130,
         workers,
@@ -149,5 +171,5 @@ fn this_program(
 ) -> io::Result<Contestant> {
     let program = env::current_exe()?.display().to_string();
     let words = [&[&*program][..], &arguments].concat();
-    Ok(Contestant::new(name, Role::Floor, Server::start(rig.new_folder()?, &words, port, 1, "")?))
+    Ok(Contestant::new(name, Role::Floor, Server::start(rig.new_home()?, &words, port, 1, "")?))
 }

@@ -30,6 +30,14 @@ pub enum Way {
     BySize,
 }
 
+/// What has been served so far.
+#[derive(Default)]
+pub struct Served {
+    pub requests: AtomicU64,
+    /// Bytes of bodies that sockets have taken, except below `/herd/`.
+    pub bytes: AtomicU64,
+}
+
 /// Serves as a process of its own.
 pub fn run(way: &str, port: &str, data: &Path) -> io::Result<()> {
     let way = match way {
@@ -39,7 +47,7 @@ pub fn run(way: &str, port: &str, data: &Path) -> io::Result<()> {
         _ => Way::BySize,
     };
     let data = Arc::new(Data::open(data)?);
-    serve(&listen(port.parse().map_err(io::Error::other)?)?, &data, way, &AtomicU64::new(0))
+    serve(&listen(port.parse().map_err(io::Error::other)?)?, &data, way, &Served::default())
 }
 
 pub fn listen(port: u16) -> io::Result<TcpListener> {
@@ -48,12 +56,12 @@ pub fn listen(port: u16) -> io::Result<TcpListener> {
     Ok(listener)
 }
 
-/// Serves until the process ends, and counts the requests.
+/// Serves until the process ends.
 pub fn serve(
     listener: &TcpListener,
     data: &Arc<Data>,
     way: Way,
-    requests: &AtomicU64,
+    served: &Served,
 ) -> io::Result<()> {
     const LISTENER: u64 = u64::MAX;
     let poller = epoll::create(epoll::CreateFlags::CLOEXEC)?;
@@ -97,13 +105,13 @@ pub fn serve(
             } else {
                 Ok(None)
             };
-            requests.fetch_add(u64::from(matches!(asked, Ok(Some(_)))), Ordering::Relaxed);
+            served.requests.fetch_add(u64::from(matches!(asked, Ok(Some(_)))), Ordering::Relaxed);
             if let Ok(Some(Pace::Herd)) = asked {
                 epoll::delete(&poller, &connection.socket)?;
                 let (connection, data) = (slot.take(), data.clone());
                 thread::spawn(move || connection.map(|connection| connection.send_slowly(&data)));
             } else if asked
-                .and_then(|_| connection.send(data))
+                .and_then(|_| connection.send(data, served))
                 .is_err_and(|error| error.kind() != ErrorKind::WouldBlock)
             {
                 *slot = None;
@@ -163,7 +171,7 @@ impl Connection {
     }
 
     /// Sends until the response is out or the socket is full.
-    fn send(&mut self, data: &Data) -> io::Result<()> {
+    fn send(&mut self, data: &Data, served: &Served) -> io::Result<()> {
         while self.left > 0 {
             let head = &self.head[self.head_sent..];
             let sent =
@@ -187,6 +195,7 @@ impl Connection {
                     rustix::net::send(&self.socket, head, SendFlags::MORE)?
                 };
             let of_body = sent.saturating_sub(head.len()) as u64;
+            served.bytes.fetch_add(of_body, Ordering::Relaxed);
             self.head_sent += sent.min(head.len());
             (self.at, self.left) = (self.at + of_body, self.left - of_body);
             if self.way == Way::Corked && self.left == 0 {

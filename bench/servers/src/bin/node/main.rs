@@ -6,6 +6,7 @@ mod client;
 mod data;
 mod engines;
 mod floor;
+mod loop_disk;
 mod meter;
 mod network;
 mod options;
@@ -15,6 +16,7 @@ mod report;
 mod rig;
 mod server;
 mod tls;
+mod workload;
 
 use std::io;
 use std::path::Path;

@@ -141,10 +141,19 @@ fn seconds_by_process(pids: &[u32]) -> HashMap<u32, f64> {
     pids.iter().filter_map(|&pid| Some((pid, sys::processor_seconds(pid)?))).collect()
 }
 
+/// Bytes that the processes have read from the disk.
+pub fn read_bytes(pids: &[u32]) -> u64 {
+    disk_bytes(pids, "read_bytes: ")
+}
+
 fn written_bytes(pids: &[u32]) -> u64 {
+    disk_bytes(pids, "write_bytes: ")
+}
+
+fn disk_bytes(pids: &[u32], counter: &str) -> u64 {
     let of_process = |pid| {
         let counts = fs::read_to_string(format!("/proc/{pid}/io")).ok()?;
-        counts.lines().find_map(|line| line.strip_prefix("write_bytes: ")?.parse::<u64>().ok())
+        counts.lines().find_map(|line| line.strip_prefix(counter)?.parse::<u64>().ok())
     };
     pids.iter().filter_map(of_process).sum()
 }

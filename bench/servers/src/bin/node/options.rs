@@ -3,7 +3,10 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::{fs, io};
 
-const USAGE: &str = "usage: cargo xtask bench node [PART...] [--binary PATH] [--docs] [--rounds N] [--seconds S] [--data-mib N]";
+use crate::workload;
+
+const USAGE: &str = "usage: cargo xtask bench node [PART...] [--binary PATH] [--docs] [--rounds N] [--seconds S] [--data-mib N] \
+    [--workload NAME]... [--rival TEXT]...";
 
 pub struct Options {
     pub binary: PathBuf,
@@ -14,8 +17,11 @@ pub struct Options {
     pub data_bytes: u64,
     /// Whether the table and the chart go into the manual.
     pub writes_docs: bool,
-    /// Empty for all.
+    /// Empty for all, like the next two.
     parts: Vec<String>,
+    workloads: Vec<String>,
+    /// Parts of names.
+    rivals: Vec<String>,
 }
 
 impl Options {
@@ -29,6 +35,8 @@ impl Options {
             data_bytes: 1 << 30,
             writes_docs: false,
             parts: Vec::new(),
+            workloads: Vec::new(),
+            rivals: Vec::new(),
         };
         let mut arguments = arguments.iter().copied();
         while let Some(argument) = arguments.next() {
@@ -43,6 +51,10 @@ impl Options {
                 "--data-mib" => value(arguments.next())
                     .filter(|mib| [64, 128, 256, 512, 1024].contains(mib))
                     .map(|mib: u64| options.data_bytes = mib << 20),
+                "--workload" => value(arguments.next())
+                    .filter(|name: &String| workload::ALL.iter().any(|known| known.name == name))
+                    .map(|name| options.workloads.push(name)),
+                "--rival" => value(arguments.next()).map(|text| options.rivals.push(text)),
                 "--docs" => {
                     options.writes_docs = true;
                     Some(())
@@ -60,6 +72,14 @@ impl Options {
 
     pub fn wants(&self, part: &str) -> bool {
         self.parts.is_empty() || self.parts.iter().any(|wanted| wanted == part)
+    }
+
+    pub fn wants_workload(&self, name: &str) -> bool {
+        self.workloads.is_empty() || self.workloads.iter().any(|wanted| wanted == name)
+    }
+
+    pub fn wants_rival(&self, name: &str) -> bool {
+        self.rivals.is_empty() || self.rivals.iter().any(|text| name.contains(text))
     }
 }
 

@@ -27,7 +27,7 @@ pub struct Figures {
     role: Role,
     median: Sample,
     /// The range of the rounds' costs, as a share of their median.
-    spread: f64,
+    pub spread: f64,
 }
 
 impl Figures {
@@ -105,6 +105,7 @@ pub struct Report {
     /// The machine and the options, as a sentence.
     conditions: String,
     rows: Vec<Row>,
+    first_tables: Vec<String>,
     tables: Vec<String>,
     notes: Vec<String>,
     pub has_failures: bool,
@@ -129,6 +130,7 @@ impl Report {
         Self {
             conditions,
             rows: Vec::new(),
+            first_tables: Vec::new(),
             tables: Vec::new(),
             notes: Vec::new(),
             has_failures: false,
@@ -150,6 +152,11 @@ impl Report {
         if let Some(row) = self.rows.last_mut() {
             row.figures.push(figures);
         }
+    }
+
+    /// Adds Markdown that precedes the main table.
+    pub fn add_first_table(&mut self, table: String) {
+        self.first_tables.push(table);
     }
 
     /// Adds Markdown that follows the main table.
@@ -193,6 +200,7 @@ impl Report {
             self.conditions,
             stolen_share * 100.0
         )];
+        blocks.extend(self.first_tables.iter().cloned());
         if !self.rows.is_empty() {
             blocks.push(format!(
                 "![The node's cost in each case, as a multiple of the cheapest rival's]({CHART})\n"

@@ -1,9 +1,9 @@
 //! What all parts run on: the network, the data, the origin and the meter.
-use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
+use std::{fs, io};
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustls::ClientConfig;
@@ -11,10 +11,11 @@ use tempfile::TempDir;
 
 use crate::client::Client;
 use crate::data::Data;
-use crate::floor::{self, Way};
+use crate::floor::{self, Served, Way};
 use crate::meter::Meter;
 use crate::network::{Network, Peer, output};
 use crate::options::Options;
+use crate::server::Home;
 use crate::{sys, tls};
 
 pub const ORIGIN_PORT: u16 = 8000;
@@ -32,7 +33,7 @@ pub struct Rig {
     pub meter: Meter,
     data: Arc<Data>,
     tls: Arc<ClientConfig>,
-    origin_requests: Arc<AtomicU64>,
+    origin: Arc<Served>,
     /// Has `data`, `cert.pem`, `key.pem`, and a folder for each server.
     folder: TempDir,
 }
@@ -54,20 +55,28 @@ impl Rig {
         output(Command::new("openssl").args(certify.split(' ')).current_dir(&folder))?;
         let tls = tls::config(&folder.path().join("cert.pem"))?;
         let data = Arc::new(Data::create(&folder.path().join("data"), options.data_bytes)?);
-        let origin_requests = Arc::new(AtomicU64::new(0));
-        let (listener, bodies, requests) =
-            (floor::listen(ORIGIN_PORT)?, data.clone(), origin_requests.clone());
+        let origin = Arc::new(Served::default());
+        let (listener, bodies, served) =
+            (floor::listen(ORIGIN_PORT)?, data.clone(), origin.clone());
         std::thread::spawn(move || {
-            let ended = floor::serve(&listener, &bodies, Way::BySize, &requests);
+            let ended = floor::serve(&listener, &bodies, Way::BySize, &served);
             eprintln!("the origin has stopped: {ended:?}");
         });
         let meter = Meter::new(folder.path(), client_core, options.data_bytes)?;
-        Ok(Self { options, network, meter, data, tls, origin_requests, folder })
+        Ok(Self { options, network, meter, data, tls, origin, folder })
     }
 
-    /// An empty folder, whose parent has the data and the certificate.
-    pub fn new_folder(&self) -> io::Result<TempDir> {
-        TempDir::new_in(&self.folder)
+    /// A home without limits, whose parent has the data and the certificate.
+    pub fn new_home(&self) -> io::Result<Home> {
+        self.new_home_in(self.folder.path())
+    }
+
+    /// A home without limits in `parent`, which gets the certificate.
+    pub fn new_home_in(&self, parent: &Path) -> io::Result<Home> {
+        for name in ["cert.pem", "key.pem"].into_iter().filter(|name| !parent.join(name).exists()) {
+            fs::copy(self.path(name), parent.join(name))?;
+        }
+        Ok(Home { group: None, folder: TempDir::new_in(parent)? })
     }
 
     pub fn path(&self, name: &str) -> PathBuf {
@@ -82,6 +91,10 @@ impl Rig {
     }
 
     pub fn origin_requests(&self) -> u64 {
-        self.origin_requests.load(Ordering::Relaxed)
+        self.origin.requests.load(Ordering::Relaxed)
+    }
+
+    pub fn origin_bytes(&self) -> u64 {
+        self.origin.bytes.load(Ordering::Relaxed)
     }
 }

@@ -8,6 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use bench_servers::group::Group;
 use bench_servers::processes::tree;
 use rustix::fs::{Advice, fadvise};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
@@ -16,6 +17,13 @@ use tempfile::TempDir;
 use crate::sys::{self, Mapping};
 
 const PATIENCE: Duration = Duration::from_secs(90);
+
+/// Where a server runs.
+pub struct Home {
+    /// Its limits. Dropped before the folder, because that waits for the server's last process.
+    pub group: Option<Group>,
+    pub folder: TempDir,
+}
 
 /// Killed and removed when dropped.
 pub struct Server {
@@ -27,27 +35,29 @@ pub struct Server {
     command: RefCell<Command>,
     process: RefCell<Child>,
     held: RefCell<Vec<Mapping>>,
-    folder: TempDir,
+    home: Home,
 }
 
 /// The server runs until this is dropped.
 pub struct Awake<'a>(&'a Server);
 
 impl Server {
-    /// Starts the program that `words` name in `folder`, and waits until it is ready.
+    /// Starts the program that `words` name in `home`, and waits until it is ready.
     pub fn start(
-        folder: TempDir,
+        home: Home,
         words: &[&str],
         port: u16,
         cores: usize,
         ready: &'static str,
     ) -> io::Result<Self> {
-        let log = File::options().create(true).append(true).open(folder.path().join("log"))?;
-        let mut command = Command::new("taskset");
+        let log = File::options().create(true).append(true).open(home.folder.path().join("log"))?;
+        let mut command = Command::new("sh");
+        let joining = home.group.as_ref().map(Group::joining).unwrap_or_default();
         command
+            .args(["-c", &format!("{joining}exec taskset \"$@\""), "sh"])
             .args(["-c", &format!("0-{}", cores - 1)])
             .args(words)
-            .current_dir(&folder)
+            .current_dir(&home.folder)
             .process_group(0);
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let process = command.spawn()?.into();
@@ -58,7 +68,7 @@ impl Server {
             command: command.into(),
             process,
             held: RefCell::default(),
-            folder,
+            home,
         };
         server.wait_until_ready()?;
         Ok(server)
@@ -86,7 +96,7 @@ impl Server {
 
     /// Keeps those pages of its cache in memory that are there now. Some machines drop idle pages although memory is free.
     pub fn hold_cache(&self) -> io::Result<()> {
-        let held = files(&self.folder.path().join("cache"))
+        let held = files(&self.home.folder.path().join("cache"))
             .into_iter()
             .map(|path| Mapping::hold(&File::open(path)?));
         self.held.replace(held.collect::<io::Result<_>>()?);
@@ -94,7 +104,7 @@ impl Server {
     }
 
     pub fn drop_pages(&self) -> io::Result<()> {
-        files(self.folder.path())
+        files(self.home.folder.path())
             .into_iter()
             .try_for_each(|path| Ok(fadvise(File::open(path)?, 0, None, Advice::DontNeed)?))
     }
@@ -105,7 +115,7 @@ impl Server {
         kill_process(Pid::from_child(&self.process.borrow()), Signal::TERM)?;
         self.wait("end", || Ok(self.process.borrow_mut().try_wait()?.is_some()))?;
         self.drop_pages()?;
-        fs::write(self.folder.path().join("log"), "")?;
+        fs::write(self.home.folder.path().join("log"), "")?;
         *self.process.borrow_mut() = self.command.borrow_mut().spawn()?;
         self.wait_until_ready()
     }
@@ -146,7 +156,7 @@ impl Server {
     }
 
     fn log(&self) -> String {
-        fs::read_to_string(self.folder.path().join("log")).unwrap_or_default()
+        fs::read_to_string(self.home.folder.path().join("log")).unwrap_or_default()
     }
 
     fn signal(&self, signal: Signal) {

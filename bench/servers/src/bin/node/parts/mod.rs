@@ -3,6 +3,7 @@ mod herd;
 mod hits;
 mod rounds;
 mod stores;
+mod workloads;
 
 use std::io;
 
@@ -11,7 +12,9 @@ use crate::rig::Rig;
 
 type Part = fn(&Rig, &mut Report) -> io::Result<()>;
 
-pub const ALL: [(&str, Part); 9] = [
+pub const ALL: [(&str, Part); 11] = [
+    ("workloads", workloads::on_the_disk),
+    ("throttled", workloads::throttled),
     ("hits", hits::sizes),
     ("tls", hits::tls),
     ("connections", hits::connections),

@@ -7,6 +7,17 @@ use crate::report::{Figures, Report, Role};
 use crate::rig::Rig;
 use crate::sys;
 
+/// A contestant, or the way to start one.
+pub trait Entrant {
+    fn name_and_role(&self) -> (&'static str, Role);
+}
+
+impl Entrant for Contestant {
+    fn name_and_role(&self) -> (&'static str, Role) {
+        (self.name, self.role)
+    }
+}
+
 /// The results of one contestant, one for each round.
 pub struct Rounds<T> {
     pub name: &'static str,
@@ -22,17 +33,21 @@ impl<T> Rounds<T> {
 
 /// Calls `one` for each contestant in each round. Each round begins with another contestant. A rival that fails is left out with a note.
 /// If the node fails, there are no results.
-pub fn interleave<T>(
+pub fn interleave<E: Entrant, T>(
     rig: &Rig,
     report: &mut Report,
     title: &str,
-    contestants: &[Contestant],
-    one: impl Fn(&Contestant, usize) -> io::Result<T>,
+    contestants: &[E],
+    one: impl Fn(&E, usize) -> io::Result<T>,
 ) -> io::Result<Vec<Rounds<T>>> {
     let (count, rounds) = (contestants.len(), rig.options.rounds);
     let mut all: Vec<_> = contestants
         .iter()
-        .map(|&Contestant { name, role, .. }| Some(Rounds { name, role, results: Vec::new() }))
+        .map(E::name_and_role)
+        .map(|(name, role)| {
+            let is_wanted = role != Role::Rival || rig.options.wants_rival(name);
+            is_wanted.then(|| Rounds { name, role, results: Vec::new() })
+        })
         .collect();
     for round in 0..rounds {
         for index in (0..count).map(|turn| (turn + round * (count / rounds).max(1)) % count) {

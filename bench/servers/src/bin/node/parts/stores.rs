@@ -131,8 +131,8 @@ pub fn cold(rig: &Rig, report: &mut Report) -> io::Result<()> {
 pub fn put(rig: &Rig, report: &mut Report) -> io::Result<()> {
     let size = rig.options.data_bytes;
     let all = [
-        engines::node(rig, 1, false)?,
-        Contestant { name: "nginx, WebDAV", ..engines::nginx(rig, 1)? },
+        engines::node(rig, rig.new_home()?, 1, false)?,
+        Contestant { name: "nginx, WebDAV", ..engines::nginx(rig.new_home()?, 1)? },
     ];
     case(rig, report, &format!("PUT {}", size_name(size)), &all, |contestant, round| {
         let prefix = format!("put/{round}");

@@ -1,0 +1,140 @@
+//! A control group with little memory and a slow disk, for one server at a time.
+use std::fs;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+const TOP: &str = "/sys/fs/cgroup";
+
+/// Removed when dropped. Errors say what this machine lacks.
+pub struct Group {
+    /// One with cgroup v2, one for each controller with v1.
+    folders: Vec<PathBuf>,
+    /// Files of other groups, each with the line that lifts our limit there.
+    to_lift: Vec<(PathBuf, String)>,
+}
+
+impl Group {
+    /// Makes a group for processes that may keep `memory` bytes, page cache included.
+    pub fn new(memory: u64) -> Result<Self, String> {
+        let mut group = Self { folders: Vec::new(), to_lift: Vec::new() };
+        let (parent, limit, swap) = if is_v2() {
+            // At the top, because a group that has processes, as ours, may have none with limits below it.
+            (TOP.into(), "memory.max", "memory.swap.max")
+        } else {
+            (own("memory")?, "memory.limit_in_bytes", "memory.swappiness")
+        };
+        let folder = group.make(&parent)?;
+        write(&folder.join(limit), &memory.to_string())?;
+        // A kernel without swap lacks this file.
+        drop(write(&folder.join(swap), "0"));
+        Ok(group)
+    }
+
+    /// Limits reads from the device that `on` lies on to `bps` bytes a second.
+    pub fn limit_reads(mut self, on: &Path, bps: u64) -> Result<Self, String> {
+        let device = device_of(on)?;
+        if is_v2() {
+            write(&self.folders[0].join("io.max"), &format!("{device} rbps={bps}"))?;
+        } else {
+            let folder = self.make(&own("blkio")?)?;
+            write(&folder.join("blkio.throttle.read_bps_device"), &format!("{device} {bps}"))?;
+        }
+        Ok(self)
+    }
+
+    /// Limits reads and writes, writeback included, to `bps` bytes a second each.
+    ///
+    /// Other programs must not use the device that `on` lies on. cgroup v1 charges all writeback to the top group, so the limit is set
+    /// there, and in this program's group, where its children stay.
+    pub fn limit_private_disk(mut self, on: &Path, bps: u64) -> Result<Self, String> {
+        let device = device_of(on)?;
+        if is_v2() {
+            write(&self.folders[0].join("io.max"), &format!("{device} rbps={bps} wbps={bps}"))?;
+            return Ok(self);
+        }
+        for folder in [Path::new(TOP).join("blkio"), own("blkio")?] {
+            for way in ["read", "write"] {
+                let file = folder.join(format!("blkio.throttle.{way}_bps_device"));
+                write(&file, &format!("{device} {bps}"))?;
+                self.to_lift.push((file, format!("{device} 0")));
+            }
+        }
+        Ok(self)
+    }
+
+    /// The start of a shell command that makes the shell join the group. It ends with `&&`.
+    pub fn joining(&self) -> String {
+        let join = |folder: &PathBuf| format!("echo $$ > '{}/cgroup.procs' && ", folder.display());
+        self.folders.iter().map(join).collect()
+    }
+
+    fn make(&mut self, parent: &Path) -> Result<PathBuf, String> {
+        let folder = parent.join(format!("straightway-bench-{}", std::process::id()));
+        fs::create_dir(&folder)
+            .map_err(|error| format!("{} cannot be made: {error}", folder.display()))?;
+        self.folders.push(folder.clone());
+        Ok(folder)
+    }
+}
+
+impl Drop for Group {
+    fn drop(&mut self) {
+        for (file, line) in &self.to_lift {
+            if let Err(error) = write(file, line) {
+                eprintln!("a limit is left behind: {error}");
+            }
+        }
+        let began = Instant::now();
+        for folder in &self.folders {
+            // The workers of a killed server may end after it.
+            while has_processes(folder) && began.elapsed() < Duration::from_secs(10) {
+                sleep(Duration::from_millis(20));
+            }
+            if let Err(error) = fs::remove_dir(folder) {
+                eprintln!("{} is left behind: {error}", folder.display());
+            }
+        }
+    }
+}
+
+fn has_processes(folder: &Path) -> bool {
+    fs::read(folder.join("cgroup.procs")).is_ok_and(|pids| !pids.is_empty())
+}
+
+fn is_v2() -> bool {
+    fs::read_to_string(format!("{TOP}/cgroup.controllers")).is_ok_and(|all| all.contains("memory"))
+}
+
+/// The group that this program is in: what is below it keeps all limits that were set for us.
+fn own(controller: &str) -> Result<PathBuf, String> {
+    let groups = fs::read_to_string("/proc/self/cgroup")
+        .map_err(|error| format!("no control groups: {error}"))?;
+    let path = groups.lines().find_map(|line| {
+        let mut fields = line.splitn(3, ':').skip(1);
+        fields.next()?.split(',').any(|name| name == controller).then(|| fields.next())?
+    });
+    let path = path.ok_or_else(|| format!("no cgroup controller {controller}"))?;
+    Ok(Path::new(TOP).join(controller).join(path.trim_start_matches('/')))
+}
+
+/// The disk under a path, as `MAJOR:MINOR`: limits are set for whole disks.
+pub fn device_of(path: &Path) -> Result<String, String> {
+    let number = fs::metadata(path).map_err(|error| format!("{}: {error}", path.display()))?.dev();
+    let (major, minor) = (number >> 8 & 0xfff, number & 0xff | number >> 12 & 0xf_ff00);
+    let entry = PathBuf::from(format!("/sys/dev/block/{major}:{minor}"));
+    let entry =
+        entry.canonicalize().map_err(|_| format!("{} lies on no block device", path.display()))?;
+    let disk =
+        if entry.join("partition").exists() { entry.parent().unwrap_or(&entry) } else { &entry };
+    let found = fs::read_to_string(disk.join("dev"))
+        .map_err(|error| format!("{}: {error}", disk.display()))?;
+    Ok(found.trim().to_owned())
+}
+
+fn write(path: &Path, value: &str) -> Result<(), String> {
+    fs::write(path, value)
+        .map_err(|error: io::Error| format!("{} does not take {value:?}: {error}", path.display()))
+}
