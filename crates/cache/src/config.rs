@@ -48,7 +48,7 @@ fn index_memory_for(size: u64, system_memory: Option<u64>) -> u64 {
 }
 
 /// Bytes of memory of the machine, or the lowest limit of this process's control groups. `None`: the system does not say.
-fn system_memory() -> Option<u64> {
+pub(crate) fn system_memory() -> Option<u64> {
     let field = |file: &str, name: &str| {
         let text = std::fs::read_to_string(file).ok()?;
         text.lines().find_map(|line| Some(line.strip_prefix(name)?.trim().to_owned()))

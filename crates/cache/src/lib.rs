@@ -28,6 +28,7 @@ mod engine;
 mod error;
 mod evict;
 mod format;
+mod frames;
 mod info;
 mod io;
 mod keys;
@@ -56,6 +57,7 @@ mod write;
 mod zero_copy;
 
 pub use cache::RawDiskCache;
+pub use cache::memory::MemoryStats;
 #[doc(hidden)]
 pub use cache::send::Sending;
 pub use check::fsck::{FsckDamage, FsckProgress, FsckReport, fsck};
@@ -65,6 +67,8 @@ pub use config::CacheBuilder;
 pub use device::watch::{DiskWait, DiskWatch};
 pub use error::CacheError;
 pub use evict::policy;
+#[doc(hidden)]
+pub use frames::buffer::BodyBuffer;
 pub use info::{CacheInfo, SegmentInfo, SegmentKind};
 pub use io::IoMode;
 pub use list::iter::ObjectIter;

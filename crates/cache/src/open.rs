@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use straightway_buffer::{BufferPool, LargeBufferPool, PoolConfig};
 
 use crate::check::presence::Place;
-use crate::config::{CacheBuilder, DEFAULT_SIZE};
+use crate::config::{CacheBuilder, DEFAULT_SIZE, system_memory};
 use crate::device::file::{self, Access};
 use crate::device::{CacheFile, Device};
 use crate::durable::checkpoint;
@@ -19,6 +19,7 @@ use crate::format::layout::{Layout, PROBE_BYTES};
 use crate::format::superblock::{Superblock, VERSION};
 use crate::format::units::{BLOCK_BYTES, LONG_BUFFER_BYTES};
 use crate::format::{BLOCK_BYTES as BLOCK, FormatError};
+use crate::frames::Frames;
 use crate::info::CacheInfo;
 use crate::io::pool::BlockingPool;
 use crate::io::probe::{Hazard, rewrite_hazard};
@@ -483,6 +484,8 @@ fn assemble(
     let disk = Arc::new(Disk {
         long_buffers: BufferPool::in_huge_pages("long", LONG_BUFFER_BYTES, KEPT_LONG_BUFFERS)?,
         spare_buffers: BufferPool::new(spare_buffers())?,
+        // Twice the file, because short bodies leave parts of frames empty.
+        frames: Frames::new(system_memory().unwrap_or(u64::MAX).min(2 * layout.size)),
         path: builder.path,
         layout,
         align: layout.align(),

@@ -135,8 +135,13 @@ impl ZeroCopyManager {
 
     /// Whether `len` mapped bytes leave by `sendfile` if measured costs do not count.
     pub(crate) fn prefers_sendfile(&self, len: u64) -> bool {
+        self.sendfile_safe && self.prefers_reference(len)
+    }
+
+    /// Whether the settings want `len` bytes to be sent by reference.
+    pub(crate) fn prefers_reference(&self, len: u64) -> bool {
         let config = self.config();
-        self.sendfile_safe && config.enable_sendfile && len >= config.mmap_threshold as u64
+        config.enable_sendfile && len >= config.mmap_threshold as u64
     }
 
     pub(crate) fn choose_by(&self, config: ZeroCopyConfig, len: u64) -> ReadPath {

@@ -259,6 +259,11 @@ impl Storage {
         self.disk.locate(slice)
     }
 
+    /// Whether a slice lies in a frame.
+    pub(crate) fn is_in_frame(&self, slice: &[u8]) -> bool {
+        self.disk.is_in_frame(slice)
+    }
+
     /// Sends slices to a socket without waiting for it or for the disk; may send less. Mapped bytes leave only verified. `object` is
     /// the one that they are expected to belong to.
     pub(crate) fn send(

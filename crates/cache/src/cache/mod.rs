@@ -2,6 +2,7 @@
 mod compat;
 mod listed;
 mod measure;
+pub(crate) mod memory;
 mod renew;
 pub(crate) mod send;
 

@@ -87,6 +87,13 @@ impl RawDiskCache {
         self.engine().reads.open_expired(key, true).await
     }
 
+    /// As [`Self::open_expired`], but nothing of the body is read yet. For objects that are pinned long before their turn, which then
+    /// begins with [`Object::verify`].
+    #[doc(hidden)]
+    pub async fn open_unverified(&self, key: &str) -> Result<Option<Object>, CacheError> {
+        self.engine().reads.open_unverified(key).await
+    }
+
     /// As [`Self::open_expired`]. Unless `is_use`, it counts neither as a lookup nor as a use.
     #[doc(hidden)]
     pub async fn find_expired(

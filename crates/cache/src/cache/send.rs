@@ -44,7 +44,8 @@ impl RawDiskCache {
     /// Sends slices in order to a socket, without waiting for it or for the disk; may send less. Mapped bytes leave only from verified
     /// pages. Others are verified by their object: `object`, or one that was [lent](Object::lend).
     ///
-    /// With [`ReadPath::Pread`], the caller has chosen no way for mapped bytes. Long ones then leave by `sendfile`, and are counted here.
+    /// With [`ReadPath::Sendfile`], bytes in frames leave by reference too. With [`ReadPath::Pread`], the caller has chosen no way. Long
+    /// runs of mapped or framed bytes then leave by reference, and are counted here.
     ///
     /// # Errors
     /// As for [`Self::try_send`].
@@ -56,7 +57,17 @@ impl RawDiskCache {
         slices: &[IoSlice<'_>],
         way: ReadPath,
     ) -> io::Result<Sending> {
-        let Some((index, whole)) = self.first_mapped_within(slices, WHOLE_PART_BYTES) else {
+        let mapped = self.first_mapped_within(slices, WHOLE_PART_BYTES);
+        if self.engine().disk.frames.is_on()
+            && let Some(sending) = self.send_framed(
+                socket,
+                &slices[..mapped.map_or(slices.len(), |(index, _)| index)],
+                way,
+            )
+        {
+            return sending.map(Sending::Sent);
+        }
+        let Some((index, whole)) = mapped else {
             return send_slices(socket, slices, false).map(Sending::Sent);
         };
         let reads = &self.engine().reads;
@@ -83,6 +94,41 @@ impl RawDiskCache {
             }
         }
         Ok(Sending::Sent(sent))
+    }
+
+    /// Sends the slices up to the first run in frames, and that run by reference. `None`: copying suits better, and nothing was sent.
+    fn send_framed(
+        &self,
+        socket: BorrowedFd<'_>,
+        slices: &[IoSlice<'_>],
+        way: ReadPath,
+    ) -> Option<io::Result<usize>> {
+        let (frames, zero_copy) = (&self.engine().disk.frames, self.zero_copy());
+        let run = frames.first_run(slices)?;
+        let (before, run) = (&slices[..run.start], &slices[run]);
+        let len = |slices: &[IoSlice<'_>]| slices.iter().map(|slice| slice.len()).sum::<usize>();
+        let is_counted = way == ReadPath::Pread && zero_copy.prefers_reference(len(run) as u64);
+        if way != ReadPath::Sendfile && !is_counted {
+            return None;
+        }
+        let head = match len(before) {
+            0 => 0,
+            wanted => match send_slices(socket, before, true) {
+                Ok(sent) if sent == wanted => sent,
+                short => return Some(short),
+            },
+        };
+        match frames.splice(socket, run) {
+            Some(Ok(sent)) => {
+                if is_counted {
+                    zero_copy.record(ReadPath::Sendfile, sent as u64);
+                }
+                Some(Ok(head + sent))
+            }
+            // The next call meets the same error.
+            _ if head > 0 => Some(Ok(head)),
+            failed => failed,
+        }
     }
 
     /// The part of the cache file that [`Self::try_send`] would send next of these slices. `None`: no slice lies in the

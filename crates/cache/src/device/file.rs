@@ -1,6 +1,6 @@
 //! A cache file or block device: one descriptor for reading through the page cache, one for writing past it.
 use std::fs::{File, Metadata, OpenOptions};
-use std::io::{self, IoSlice};
+use std::io::{self, IoSlice, IoSliceMut};
 use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{FileExt, FileTypeExt, OpenOptionsExt};
@@ -36,6 +36,16 @@ pub(crate) trait Device: Send + Sync + 'static {
     /// here, and nothing was read.
     fn read_now(&self, _buffer: &mut [u8], _offset: u64) -> io::Result<Option<usize>> {
         Ok(None)
+    }
+
+    /// Fills buffers one behind the other, with `O_DIRECT` if the system supports it. Addresses, lengths and offset are multiples
+    /// of 4096.
+    fn read_direct(&self, buffers: &mut [IoSliceMut<'_>], mut offset: u64) -> io::Result<()> {
+        for buffer in buffers {
+            self.read_at(buffer, offset)?;
+            offset += buffer.len() as u64;
+        }
+        Ok(())
     }
 
     /// Writes with `O_DIRECT` if the system supports it. Address, length and offset are multiples of 4096.
@@ -371,6 +381,20 @@ impl Device for CacheFile {
 
     fn read_now(&self, buffer: &mut [u8], offset: u64) -> io::Result<Option<usize>> {
         self.read_now.read(&self.buffered, buffer, offset)
+    }
+
+    fn read_direct(&self, mut buffers: &mut [IoSliceMut<'_>], mut offset: u64) -> io::Result<()> {
+        let _watched = self.watch.begin();
+        let file = self.direct.as_ref().unwrap_or(&self.buffered);
+        while !buffers.is_empty() {
+            let read = rustix::io::retry_on_intr(|| rustix::io::preadv(file, buffers, offset))?;
+            if read == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            IoSliceMut::advance_slices(&mut buffers, read);
+            offset += read as u64;
+        }
+        Ok(())
     }
 
     fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<()> {

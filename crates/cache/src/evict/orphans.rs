@@ -3,6 +3,7 @@ use std::sync::Arc;
 
 use crate::durable::change::Change;
 use crate::evict::Eviction;
+use crate::format::part;
 use crate::read::Object;
 use crate::state::description::Description;
 use crate::state::orphans::{Orphan, Search};
@@ -23,6 +24,9 @@ pub(crate) fn run(eviction: &Arc<Eviction>) {
             }
             other => {
                 let Some((body, parts)) = eviction.body_of(&other) else { continue };
+                let most_bytes =
+                    (parts + 1) * u64::from(part::bytes(eviction.disk.layout.region_size));
+                eviction.disk.frames.forget(body, most_bytes);
                 let removed = (0..parts).step_by(TOGETHER).all(|from| {
                     let hashes = (from..parts.min(from + TOGETHER as u64))
                         .map(|part| eviction.catalog.part_hash(body, part))

@@ -61,11 +61,17 @@ fn write_pattern(
 }
 
 fn queue_by_sendfile(file: &CacheFile, range: FileRange) -> io::Result<(TcpStream, usize)> {
+    let (sender, receiver) = socket_pair()?;
+    let sent = file.queue_by_reference(sender.as_fd(), range)?;
+    Ok((receiver, sent))
+}
+
+/// A connection over loopback: a sender that does not wait, and its receiver.
+pub(crate) fn socket_pair() -> io::Result<(TcpStream, TcpStream)> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let sender = TcpStream::connect(listener.local_addr()?)?;
     let (receiver, _) = listener.accept()?;
     receiver.set_read_timeout(Some(PATIENCE))?;
     sender.set_nonblocking(true)?;
-    let sent = file.queue_by_reference(sender.as_fd(), range)?;
-    Ok((receiver, sent))
+    Ok((sender, receiver))
 }

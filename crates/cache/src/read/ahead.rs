@@ -19,6 +19,9 @@ impl Object {
     #[doc(hidden)]
     pub fn read_ahead(&self, rest: &Range<u64>, until: u64, is_cold: bool) -> u64 {
         let mut until = if (rest.start..=rest.end).contains(&until) { until } else { rest.start };
+        if let Some(divided) = self.framed() {
+            return self.read_windows_ahead(divided, rest, until);
+        }
         let end = rest.end.min(self.len()).min(rest.start + self.run_windows() * WINDOW_BYTES);
         while until < end {
             let run = self.first_run(&(until..rest.end));

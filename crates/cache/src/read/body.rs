@@ -159,8 +159,10 @@ impl Object {
 
     /// Verifies the windows that were not verified since the cache was opened. Returns at once the second time, even if
     /// the system has dropped the pages. Senders check [`Self::is_in_memory`].
-    pub(crate) async fn verify(&self) -> Result<(), CacheError> {
+    #[doc(hidden)]
+    pub async fn verify(&self) -> Result<(), CacheError> {
         match self.divided() {
+            Some(divided) if self.is_framed() => self.verify_framed(divided).await,
             Some(divided) => self.verify_parts(divided).await,
             None => self.verify_inline().await,
         }
@@ -169,8 +171,11 @@ impl Object {
     /// Copies the range into a pooled buffer, and counts the copy under `reason`. Above 64 KiB, the buffer is allocated
     /// for this call. The copy is verified. Pages that are not in memory are read on a
     /// thread that may block.
+    ///
+    /// With [frames](crate::RawDiskCache::set_memory), a range for [`Reason::Encrypt`] may be a slice of one instead of a copy.
     pub async fn read(&self, range: Range<u64>, reason: Reason) -> Result<Bytes, CacheError> {
         match self.divided() {
+            Some(divided) if self.is_framed() => self.read_framed(divided, range, reason).await,
             Some(divided) => self.read_parts(divided, range, reason).await,
             None => self.read_inline(range, reason).await,
         }

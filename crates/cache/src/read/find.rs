@@ -157,24 +157,34 @@ impl ReadSide {
         if is_use { self.serve(found).await } else { Ok(found) }
     }
 
-    async fn serve(self: &Arc<Self>, found: Option<Object>) -> Result<Option<Object>, CacheError> {
-        let Some(object) = found else {
-            self.catalog.counters.misses.add(1);
-            return Ok(None);
-        };
-        if object.len() <= self.verify_ahead {
-            match object.verify().await {
-                Ok(()) => {}
-                // The damage was counted and logged where it was found. For the reader it is a miss.
-                Err(CacheError::Corrupt { .. } | CacheError::Io { .. }) => {
-                    self.catalog.counters.misses.add(1);
-                    return Ok(None);
-                }
-                Err(error) => return Err(error),
+    /// As [`Self::open_expired`] for a use, but the reader has to [verify](Object::verify) the object.
+    pub(crate) async fn open_unverified(
+        self: &Arc<Self>,
+        key: &str,
+    ) -> Result<Option<Object>, CacheError> {
+        let found = self.find(key, true).await?;
+        Ok(self.count_lookup(found))
+    }
+
+    fn count_lookup(&self, found: Option<Object>) -> Option<Object> {
+        match &found {
+            Some(object) => {
+                object.note_use();
+                self.catalog.counters.hits.add(1);
             }
+            None => self.catalog.counters.misses.add(1),
         }
-        object.note_use();
-        self.catalog.counters.hits.add(1);
-        Ok(Some(object))
+        found
+    }
+
+    async fn serve(self: &Arc<Self>, found: Option<Object>) -> Result<Option<Object>, CacheError> {
+        let is_sound = match &found {
+            Some(object) if object.len() <= self.verify_ahead => {
+                // The damage was counted and logged where it was found. For the reader it is a miss.
+                object.or_miss(object.verify().await)?.is_some()
+            }
+            _ => true,
+        };
+        Ok(self.count_lookup(found.filter(|_| is_sound)))
     }
 }

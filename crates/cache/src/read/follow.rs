@@ -3,15 +3,17 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use straightway_buffer::Reason;
+use straightway_buffer::{Reason, copy_counted};
 
 use crate::error::CacheError;
 use crate::format::location::Location;
+use crate::frames::{FRAME_WINDOW, WindowKey};
 use crate::meta::Version;
 use crate::read::Object;
 use crate::read::object::OVERDUE;
 use crate::read::pin::Unpin;
 use crate::read::side::ReadSide;
+use crate::read::window::index;
 use crate::state::progress::{Progress, Written};
 
 /// A large body that is still being written. Readers get the bytes that are on the device, whether the object is ever
@@ -72,7 +74,7 @@ impl Following {
         }
     }
 
-    /// As [`Self::read`], but always a copy, of at most `most` bytes: for bytes that this program itself reads, such as to encrypt
+    /// As [`Self::read`], but never mapped, and at most `most` bytes: for bytes that this program itself reads, such as to encrypt
     /// them, and for a socket that must not wait for the disk.
     ///
     /// # Errors
@@ -81,9 +83,31 @@ impl Following {
     /// # Cancel safety
     /// Dropping the future loses nothing.
     pub async fn copy(&self, at: u64, most: usize) -> Result<Option<Bytes>, CacheError> {
+        // Before the wait too, because the bytes are in their frame before they are on the device.
+        if let Some(bytes) = self.in_frame(at, most) {
+            return Ok(Some(bytes));
+        }
         let Some((part, from, to)) = self.progress.part_at(at).await? else { return Ok(None) };
+        if let Some(bytes) = self.in_frame(at, most) {
+            return Ok(Some(bytes));
+        }
         let range = from..to.min(from.saturating_add(most as u64));
         self.open(part).await?.read(range, Reason::SmallRead).await.map(Some)
+    }
+
+    /// The bytes from `at` on, if they are still in the frame that received them.
+    fn in_frame(&self, at: u64, most: usize) -> Option<Bytes> {
+        let frames = &self.reads.disk.frames;
+        let window = frames
+            .peek(WindowKey { body: *self.progress.body.get()?, number: at / FRAME_WINDOW })?;
+        let start = index(at % FRAME_WINDOW);
+        let bytes = window.slice(start..window.len().min(start.saturating_add(most)));
+        let bytes = bytes.filter(|bytes| bytes.len() > 0)?;
+        frames.lend(&bytes).or_else(|| {
+            let mut copy = vec![0; bytes.len()];
+            copy_counted(&mut copy, bytes.as_ref(), Reason::SmallRead);
+            Some(copy.into())
+        })
     }
 
     /// Pins the parts that are written so far.

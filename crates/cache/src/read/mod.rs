@@ -3,10 +3,11 @@
 //! ```text
 //! find, known      a key or an earlier handle -> a pinned object, or a miss
 //! body, slices     its bytes, wherever they lie
+//! framed, window   a body in parts through frames, past the page cache
 //! parts, hold      a body in parts; each part is read like an object of its own
 //! ahead            a long body in runs, ahead of its reader
 //! inline           a body in one extent
-//! verify           the one way from the disk to a reader
+//! verify           the way from the disk to a reader through the page cache
 //! folios           when the disk is read in large folios
 //! lent             the object behind a mapped slice
 //! side             what all readers share
@@ -18,6 +19,7 @@ mod body;
 mod find;
 mod folios;
 pub(crate) mod follow;
+mod framed;
 mod header;
 pub(crate) mod hold;
 mod inline;
@@ -32,6 +34,7 @@ pub(crate) mod pressure;
 mod side;
 mod slices;
 mod verify;
+mod window;
 
 pub use known::Known;
 pub use object::Object;

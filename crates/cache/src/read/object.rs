@@ -183,8 +183,13 @@ impl Object {
     }
 
     pub(crate) fn copied(&self, buffer: PooledBuffer, reason: Reason) -> Bytes {
+        straightway_buffer::count_copied(buffer.len(), reason);
+        self.hand_out(buffer)
+    }
+
+    /// Counts a copy for a reader in the cache's statistics.
+    pub(super) fn hand_out(&self, buffer: PooledBuffer) -> Bytes {
         let len = buffer.len();
-        straightway_buffer::count_copied(len, reason);
         self.0.reads.zero_copy.count_copied(len as u64);
         self.0.reads.zero_copy.record(ReadPath::Pread, len as u64);
         buffer.freeze()

@@ -42,7 +42,7 @@ impl Object {
         })
     }
 
-    fn place(&self, part: u64) -> Result<(Location, Version), CacheError> {
+    pub(super) fn place(&self, part: u64) -> Result<(Location, Version), CacheError> {
         let place = self.hold().and_then(|hold| hold.places.parts.get(usize::try_from(part).ok()?));
         let (location, seq) = *place.ok_or(CacheError::Closed)?;
         Ok((location, Version { unit: location.unit(), seq }))
@@ -290,12 +290,12 @@ impl Object {
         Some(self.pinning(JoinedBytes(joined)))
     }
 
-    fn corrupt(&self) -> CacheError {
+    pub(super) fn corrupt(&self) -> CacheError {
         CacheError::Corrupt { key: self.meta().key.clone() }
     }
 
     /// Reports damage to a part as damage to its object, and drops the object.
-    fn spoiled(&self, error: CacheError) -> CacheError {
+    pub(super) fn spoiled(&self, error: CacheError) -> CacheError {
         match error {
             CacheError::Corrupt { .. } => {
                 self.give_up(Removal::Corrupt);

@@ -1,4 +1,4 @@
-//! The one way from the disk to a reader: every read of a body's bytes is in this file.
+//! The way from the disk to a reader through the page cache. The only other one is `window.rs`.
 //!
 //! That an extent passed its checksums once says nothing about the next read from the disk. So bytes leave only in two ways:
 //!
@@ -15,7 +15,6 @@ use super::folios::LONG_BODY_BYTES;
 use super::object::Pinned;
 use crate::error::CacheError;
 use crate::format::crc32c;
-use crate::format::extent::Stamp;
 use crate::format::units::CHUNK_BYTES;
 use crate::io::stall;
 use crate::observe::Removal;
@@ -221,13 +220,10 @@ impl Pinned {
 
     fn load_sums(&self) -> Result<&[[u8; 4]], CacheError> {
         let description = &self.description;
-        let mut sums = vec![[0; 4]; description.chunks() + usize::from(description.is_stamped)];
-        let read = self.reads.disk.device.read_at(sums.as_flattened_mut(), description.trailer);
+        let mut trailer = vec![0; description.trailer_len()];
+        let read = self.reads.disk.device.read_at(&mut trailer, description.trailer);
         read.map_err(|source| self.unreadable(source))?;
-        let stamp = Stamp { hash: description.hash, stored_ms: description.meta.stored_ms };
-        if description.is_stamped && sums.pop() != Some(stamp.after(sums.as_flattened())) {
-            return Err(self.corrupt());
-        }
+        let sums = description.sums_in(&trailer).ok_or_else(|| self.corrupt())?;
         Ok(description.sums.get_or_init(|| sums.into()))
     }
 

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 
-use crate::format::extent::{Annex, ExtentView};
+use crate::format::extent::{Annex, ExtentView, Stamp};
 use crate::format::location::{Location, Role};
 use crate::format::units::{CHUNK_BYTES, UNIT_BYTES};
 use crate::meta::{ObjectMeta, Version};
@@ -158,6 +158,19 @@ impl Description {
     pub(crate) fn chunks(&self) -> usize {
         let inline = if self.annex.divided.is_some() { 0 } else { self.meta.len };
         usize::try_from(inline.div_ceil(CHUNK_BYTES as u64)).unwrap_or(usize::MAX / 8)
+    }
+
+    /// Bytes of the checksums and their stamp.
+    pub(crate) fn trailer_len(&self) -> usize {
+        4 * (self.chunks() + usize::from(self.is_stamped))
+    }
+
+    /// The checksums with which these bytes begin, if they belong to this extent.
+    pub(crate) fn sums_in<'a>(&self, trailer: &'a [u8]) -> Option<&'a [[u8; 4]]> {
+        let (sums, rest) = trailer.as_chunks().0.split_at_checked(self.chunks())?;
+        let stamp = Stamp { hash: self.hash, stored_ms: self.meta.stored_ms };
+        let is_own = !self.is_stamped || rest.first() == Some(&stamp.after(sums.as_flattened()));
+        is_own.then_some(sums)
     }
 
     /// The newest generation whose purges are known not to cover it.

@@ -12,6 +12,8 @@ use crate::error::CacheError;
 use crate::format::extent::{ExtentHeader, MAX_HEADER_BYTES};
 use crate::format::layout::Layout;
 use crate::format::units::{BLOCK, BLOCK_BYTES, LONG_BUFFER_BYTES};
+use crate::frames::Frames;
+use crate::frames::buffer::BodyBuffer;
 use crate::io::IoEngine;
 use crate::io::pool::BlockingPool;
 use crate::stats::Counters;
@@ -31,7 +33,8 @@ pub(crate) struct Disk {
     pub(crate) io: Arc<dyn IoEngine>,
     pub(crate) blocking: Arc<BlockingPool>,
     pub(crate) buffers: LargeBufferPool,
-    /// For long bodies. A pool of its own, because idle buffers of one size would leave no room in a pool for those of another.
+    pub(crate) frames: Frames,
+    /// For long bodies that get no frame. A pool of its own, because idle buffers of one size would leave no room in a pool for those of another.
     pub(crate) long_buffers: BufferPool,
     /// For long bodies while a few slow ones hold all that `long_buffers` keeps.
     pub(crate) spare_buffers: BufferPool,
@@ -79,6 +82,18 @@ impl Disk {
     /// An aligned buffer from the pool.
     pub(crate) fn aligned(&self, len: usize) -> io::Result<PooledBuffer> {
         self.buffers.acquire(len).map_err(|error| io::Error::new(io::ErrorKind::OutOfMemory, error))
+    }
+
+    /// As [`RawDiskCache::body_buffer`](crate::RawDiskCache::body_buffer).
+    pub(crate) fn body_buffer(
+        &self,
+        written: u64,
+        left: Option<u64>,
+    ) -> Result<Option<BodyBuffer>, BufferError> {
+        match self.frames.buffer(written, left) {
+            None => Ok(self.long_buffer(left.unwrap_or(0))?.map(BodyBuffer::from)),
+            framed => Ok(framed),
+        }
     }
 
     /// A long buffer if the missing bytes of a body fill it, so that no body holds much more memory than its length.

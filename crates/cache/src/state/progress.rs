@@ -1,5 +1,5 @@
 //! The written parts of an unfinished body, shared by its writer and its readers.
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -12,6 +12,8 @@ use crate::format::location::Location;
 pub(crate) struct Progress {
     state: Mutex<State>,
     changed: Notify,
+    /// The number of the body, once it has one.
+    pub(crate) body: OnceLock<u64>,
 }
 
 /// A written part.

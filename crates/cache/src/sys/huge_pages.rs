@@ -1,9 +1,13 @@
 //! Which memory of this process may lie in transparent huge pages (`PR_SET_THP_DISABLE`).
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, io};
 
 /// `PR_THP_DISABLE_EXCEPT_ADVISED` of `linux/prctl.h`, since Linux 6.18.
 const EXCEPT_ADVISED: libc::c_ulong = 1 << 1;
+
+/// Whether [`only_where_advised`] has had to forbid all huge pages.
+static IS_BANNED: AtomicBool = AtomicBool::new(false);
 
 /// Allows huge pages only for memory that asks for them. Where the system cannot make that exception, it forbids them for all memory.
 /// A ban that the process has inherited stays.
@@ -13,7 +17,20 @@ pub(crate) fn only_where_advised() -> io::Result<()> {
     if unsafe { libc::prctl(libc::PR_GET_THP_DISABLE, unused, unused, unused, unused) } > 0 {
         return Ok(());
     }
-    disable(EXCEPT_ADVISED).or_else(|_| if is_the_default() { Ok(()) } else { disable(0) })
+    if disable(true, EXCEPT_ADVISED).is_err() && !is_the_default() {
+        disable(true, 0)?;
+        IS_BANNED.store(true, Ordering::Relaxed);
+    }
+    Ok(())
+}
+
+/// Lifts such a ban for the sake of frames, which cost 512 page faults each without huge pages. The heap gets them too.
+pub(crate) fn allow_advised() {
+    if IS_BANNED.swap(false, Ordering::Relaxed)
+        && let Err(error) = disable(false, 0)
+    {
+        tracing::debug!(%error, "frames get no huge pages");
+    }
 }
 
 /// Whether the system gives huge pages of any size only on request.
@@ -26,10 +43,10 @@ fn is_the_default() -> bool {
     says(root, "[madvise]") && !sizes.any(|size| says(&size.path(), "[always]"))
 }
 
-fn disable(flags: libc::c_ulong) -> io::Result<()> {
-    let (yes, unused): (libc::c_ulong, libc::c_ulong) = (1, 0);
+fn disable(is_disabled: bool, flags: libc::c_ulong) -> io::Result<()> {
+    let (value, unused): (libc::c_ulong, libc::c_ulong) = (is_disabled.into(), 0);
     // SAFETY: PR_SET_THP_DISABLE(2const): all arguments are numbers, and the call changes no byte of memory.
-    let result = unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, yes, flags, unused, unused) };
+    let result = unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, value, flags, unused, unused) };
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
@@ -58,7 +75,7 @@ mod tests {
         let before = is_eligible(&advised);
         super::only_where_advised().expect("set");
         assert_ne!(is_eligible(&plain), Some(true));
-        if super::disable(super::EXCEPT_ADVISED).is_ok() {
+        if super::disable(true, super::EXCEPT_ADVISED).is_ok() {
             assert_eq!(is_eligible(&advised), before);
         }
     }

@@ -1,4 +1,5 @@
 //! All unsafe code of the crate: the mapping, and the system calls and instructions that no safe crate wraps.
+pub(crate) mod arena;
 #[cfg(target_arch = "x86_64")]
 pub(crate) mod crc;
 #[cfg(target_os = "linux")]
@@ -14,4 +15,6 @@ pub(crate) mod ring;
 pub(crate) mod schedule;
 #[cfg(any(target_os = "macos", target_os = "freebsd"))]
 pub(crate) mod sendfile;
+#[cfg(target_os = "linux")]
+pub(crate) mod splice;
 pub(crate) mod zeroed;

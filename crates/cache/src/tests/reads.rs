@@ -28,7 +28,18 @@ impl World {
     /// Reads a range of an object. Returns whether that succeeded.
     fn read_range(&mut self, version: &Version, object: &Object, from: usize, to: usize) -> bool {
         self.note(format!("read {from}..{to} of version {}", version.id));
-        let read = self.drive(object.read(from as u64..to as u64, Reason::SmallRead));
+        let read = self.drive(async {
+            if !object.is_framed() || from.is_multiple_of(2) == to.is_multiple_of(2) {
+                return object.read(from as u64..to as u64, Reason::SmallRead).await.map(Vec::from);
+            }
+            let (mut bytes, mut ahead) = (Vec::new(), 0);
+            while from + bytes.len() < to {
+                let rest = (from + bytes.len()) as u64..to as u64;
+                ahead = object.read_ahead(&rest, ahead, true);
+                bytes.extend(object.next_bytes(rest).await?);
+            }
+            Ok(bytes)
+        });
         let Ok(bytes) = read.inspect_err(|error| self.refused(error)) else { return false };
         assert!(bytes == version.body()[from..to], "a reader got wrong bytes of {version:?}");
         true

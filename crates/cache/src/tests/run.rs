@@ -69,6 +69,8 @@ pub(super) fn run(seed: u64, stride: u64, totals: &mut Totals) {
     world.builder.verify_ahead = random.one_of(&[0, 64 << 20]);
     world.builder.metadata_cache = random.one_of(&[4096, 1 << 20]);
     let trouble = Trouble::new(&mut random);
+    // By the seed, so that the fixed seeds have each: no frames, too few, and enough.
+    world.memory = [0, 4 << 20, 16 << 20][(seed % 3) as usize];
     let outcome = catch_unwind(AssertUnwindSafe(|| {
         world.start(None);
         // Each step has its own numbers, so that its outcome does not change the steps after it.

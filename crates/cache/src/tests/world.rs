@@ -31,6 +31,8 @@ pub(super) struct World {
     pub(super) keys: Vec<String>,
     pub(super) layout: Layout,
     pub(super) builder: CacheBuilder,
+    /// Bytes for frames.
+    pub(super) memory: u64,
     pub(super) clock: Arc<ManualClock>,
     pub(super) disk: Arc<SimulatedDisk>,
     pub(super) uploads: Vec<Upload>,
@@ -80,6 +82,7 @@ impl World {
             keys,
             layout,
             builder,
+            memory: 0,
             clock,
             disk: SimulatedDisk::new(medium.clone(), seed),
             uploads: Vec::new(),
@@ -237,6 +240,7 @@ impl World {
                 Err(error) => assert!(self.disk.errors() > errors, "no start: {error:?}"),
             }
         }
+        self.cache().set_memory(self.memory);
         self.threads.wait_until_idle();
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
-use straightway_buffer::{AppendBuffer, Reason, copy_counted};
+use straightway_buffer::{Reason, copy_counted};
 
 use crate::durable::change::Current;
 use crate::error::CacheError;
@@ -16,6 +16,7 @@ use crate::format::extent::{
     MAX_TAGS_AND_ATTRIBUTES_BYTES,
 };
 use crate::format::units::{BLOCK, CHUNK_BYTES};
+use crate::frames::buffer::BodyBuffer;
 use crate::meta::{ObjectMeta, Version};
 use crate::read::follow::Following;
 use crate::state::progress::Reporter;
@@ -79,7 +80,7 @@ pub struct ObjectWriter {
     /// The chunk being filled.
     tail: Tail,
     /// The buffer for the next chunks of a long body. If it ends inside a chunk, `tail` is that part of it.
-    long: Option<AppendBuffer>,
+    long: Option<BodyBuffer>,
     large: Option<Box<PartWriter>>,
     /// The state that readers of the unfinished body share, if there are any.
     reporter: Option<Reporter>,
@@ -299,28 +300,26 @@ impl ObjectWriter {
     }
 
     /// The long buffer in which the body goes on, if there is one.
-    fn take_long(&mut self) -> Result<Option<AppendBuffer>, CacheError> {
+    fn take_long(&mut self) -> Result<Option<BodyBuffer>, CacheError> {
         let long = self.long.take().filter(|long| long.len() % CHUNK_BYTES == self.tail.len());
         if long.is_some() || !self.tail.is_empty() {
             return Ok(long);
         }
-        let left = self.announced.map_or(0, |len| len - self.written);
-        Ok(self.writes.disk.long_buffer(left)?.map(AppendBuffer::from))
+        let left = self.announced.map(|len| len - self.written);
+        Ok(self.writes.disk.body_buffer(self.written, left)?)
     }
 
     /// Copies bytes into a long buffer, at most up to the end of a chunk. Returns their number.
-    fn append(&mut self, mut long: AppendBuffer, bytes: &[u8]) -> Result<usize, CacheError> {
+    fn append(&mut self, mut long: BodyBuffer, bytes: &[u8]) -> Result<usize, CacheError> {
         let start = long.len() - self.tail.len();
-        let room = &mut long.unfilled()[..CHUNK_BYTES - self.tail.len()];
-        let taken = copy_counted(room, bytes, Reason::Ingest);
+        let bytes = &bytes[..bytes.len().min(CHUNK_BYTES - self.tail.len())];
+        let taken = copy_counted(long.unfilled(), bytes, Reason::Ingest);
         long.advance(taken)?;
         self.written += taken as u64;
         let mut tail = long.filled();
         tail.advance(start);
         self.tail = Tail::Shared(tail);
-        if !long.unfilled().is_empty() {
-            self.long = Some(long);
-        }
+        self.long = if long.unfilled().is_empty() { long.into_next() } else { Some(long) };
         Ok(taken)
     }
 

@@ -19,6 +19,7 @@ use crate::format::extent::{self, Annex, ExtentHeader};
 use crate::format::location::{Location, Role};
 use crate::format::part::{self, Divided};
 use crate::format::units::{BLOCK, CHUNK_BYTES, UNIT_BYTES};
+use crate::frames::buffer::WindowKeeper;
 use crate::io::{Completion, Keep};
 use crate::meta::ObjectMeta;
 use crate::segment::reserve::{Lane, Need};
@@ -61,6 +62,7 @@ pub(crate) struct PartWriter {
     share: Option<Share>,
     lane: Option<Arc<Lane>>,
     progress: Arc<Progress>,
+    windows: WindowKeeper,
 }
 
 /// A body of this many parts asks for segments of its own.
@@ -88,7 +90,9 @@ impl PartWriter {
         let owner = Annex { attributes, ..Annex::default() };
         let common =
             Common { owner, generation, now_ms: writes.catalog.clock.now_ms(), divided, kind };
+        progress.body.get_or_init(|| divided.body);
         Ok(Self {
+            windows: WindowKeeper::new(divided.body),
             writes: writes.clone(),
             common,
             chunks: Vec::new(),
@@ -115,6 +119,7 @@ impl PartWriter {
             share.note_active(self.writes.catalog.clock.now_ms());
         }
         self.sums.push(crc32c(&chunk));
+        self.windows.add(&self.writes.disk.frames, &chunk, false);
         self.chunks.push(chunk);
         self.send_full(0).await
     }
@@ -187,6 +192,9 @@ impl PartWriter {
         let mut sums = std::mem::take(&mut self.sums);
         if !last.is_empty() {
             sums.push(crc32c(&last));
+        }
+        if let Tail::Shared(last) = &last {
+            self.windows.add(&self.writes.disk.frames, last, true);
         }
         self.place(chunks, last, &sums).await
     }

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use bytes::{Buf as _, Bytes};
 use futures_util::FutureExt as _;
 use straightway_arrival::{Arrival, Publisher, Sink, Unfilled, Upstream, fill};
-use straightway_buffer::{AppendBuffer, BufferError};
-use straightway_cache::{CacheError, Following};
+use straightway_buffer::BufferError;
+use straightway_cache::{BodyBuffer, CacheError, Following};
 use thiserror::Error;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::task::JoinHandle;
@@ -249,7 +249,7 @@ struct Transfer {
     /// Bytes that were read.
     read: u64,
     /// The buffer that is partly filled.
-    buffer: Option<AppendBuffer>,
+    buffer: Option<BodyBuffer>,
     /// Takes the stream behind a slice.
     rest: Option<oneshot::Sender<OriginStream>>,
 }
@@ -263,16 +263,15 @@ impl Transfer {
     async fn read(&mut self) -> Result<Option<Received>, OriginError> {
         let is_open = |stream: &&mut OriginStream| self.left != Some(0) && !stream.is_at_end();
         let Some(stream) = self.stream.as_mut().filter(is_open) else { return Ok(None) };
+        let is_between = self.buffer.as_ref().is_none_or(|buffer| buffer.len() == 0);
+        if is_between && self.read > 0 && self.read.is_multiple_of(BURST_BYTES) {
+            tokio::task::yield_now().await;
+        }
         let buffer = match &mut self.buffer {
             Some(buffer) => buffer,
-            none => {
-                if self.read > 0 && self.read.is_multiple_of(BURST_BYTES) {
-                    tokio::task::yield_now().await;
-                }
-                none.insert(
-                    stream.bodies.store.receive_buffer(self.left).map_err(no_buffer)?.into(),
-                )
-            }
+            none => none.insert(
+                stream.bodies.store.receive_buffer(self.read, self.left).map_err(no_buffer)?,
+            ),
         };
         let from = buffer.len();
         let most = usize::try_from(self.left.unwrap_or(u64::MAX)).unwrap_or(usize::MAX);
@@ -282,7 +281,7 @@ impl Transfer {
         let is_full = buffer.unfilled().is_empty();
         let received = (read > 0).then(|| Received { buffer: buffer.filled(), from, is_full });
         if is_full {
-            self.buffer = None;
+            self.buffer = self.buffer.take().and_then(BodyBuffer::into_next);
         }
         self.read += read as u64;
         self.left = self.left.map(|left| left - read as u64);

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use http::header::{ACCEPT_LANGUAGE, CONTENT_LANGUAGE, CONTENT_TYPE, HeaderMap, VARY};
-use straightway_buffer::{BufferError, PooledBuffer};
+use straightway_buffer::BufferError;
 use straightway_cache::{
-    CacheError, DiskWatch, Known, Object, ObjectMeta, RawDiskCache, StoreOptions,
+    BodyBuffer, CacheError, DiskWatch, Known, Object, ObjectMeta, RawDiskCache, StoreOptions,
 };
 use straightway_caching::{Stored, Timestamp};
 use tokio::sync::Mutex;
@@ -273,6 +273,20 @@ impl ResponseStore {
         (object.len() == bytes.end - bytes.start).then_some(object)
     }
 
+    /// As [`Self::open_slice`], long before the slice is read. Its turn begins with [`Self::is_sound`].
+    pub(crate) async fn pin_slice(&self, body: &SlicedBody, index: u64) -> Option<Object> {
+        let (key, bytes) = (body.key(index), body.bytes(index));
+        let object = self.cache.open_unverified(&key).await.ok()??;
+        (object.len() == bytes.end - bytes.start).then_some(object)
+    }
+
+    /// Verifies a pinned slice, as opening it would have.
+    pub(crate) async fn is_sound(&self, slice: &Object) -> bool {
+        let verified = self.cache.watch.limit(DISK_TIMEOUT, || slice.verify()).await;
+        // The reader of a stalled disk knows best what to do.
+        matches!(verified, Ok(()) | Err(CacheError::Stalled))
+    }
+
     /// The head of a sliced body as it is stored now. `None`: it was removed or replaced.
     pub(crate) async fn head_of(&self, body: &SlicedBody) -> Option<StoredResponse> {
         self.reopen(&body.head_key).await.ok()?.filter(|entry| entry.slices == Some(body.slices))
@@ -298,8 +312,12 @@ impl ResponseStore {
     }
 
     /// The next buffer for a body of which `left` bytes are missing, if that is known. The cache writes it to the device without a copy.
-    pub(crate) fn receive_buffer(&self, left: Option<u64>) -> Result<PooledBuffer, BufferError> {
-        self.cache.receive_buffer(left)
+    pub(crate) fn receive_buffer(
+        &self,
+        read: u64,
+        left: Option<u64>,
+    ) -> Result<BodyBuffer, BufferError> {
+        self.cache.receive_buffer(read, left)
     }
 
     /// Has responses stored at once that have arrived completely.

@@ -2,9 +2,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use straightway_buffer::{BufferError, BufferTier, PooledBuffer};
+use straightway_buffer::{BufferError, BufferTier};
 use straightway_cache::{
-    CacheError, DiskWatch, Known, Object, ObjectWriter, Purge, RawDiskCache, StoreOptions,
+    BodyBuffer, CacheError, DiskWatch, Known, Object, ObjectWriter, Purge, RawDiskCache,
+    StoreOptions,
 };
 
 use crate::store::in_cache::InCache;
@@ -32,6 +33,10 @@ impl TimedCache {
         key: &'a str,
     ) -> impl Future<Output = Result<Option<Object>, CacheError>> + 'a {
         self.watch.limit(DISK_TIMEOUT, || self.cache.find_expired(key, self.counts))
+    }
+
+    pub(super) async fn open_unverified(&self, key: &str) -> Result<Option<Object>, CacheError> {
+        self.watch.limit(DISK_TIMEOUT, || self.cache.open_unverified(key)).await
     }
 
     pub(super) async fn writer(
@@ -117,12 +122,16 @@ impl TimedCache {
         self.cache.secret()
     }
 
-    pub(super) fn receive_buffer(&self, left: Option<u64>) -> Result<PooledBuffer, BufferError> {
-        if let Some(long) = self.cache.long_buffer(left.unwrap_or(0))? {
+    pub(super) fn receive_buffer(
+        &self,
+        read: u64,
+        left: Option<u64>,
+    ) -> Result<BodyBuffer, BufferError> {
+        if let Some(long) = self.cache.body_buffer(read, left)? {
             return Ok(long);
         }
         let tier = left.and_then(|left| BufferTier::for_size(left.try_into().ok()?));
-        self.cache.buffers().acquire_tier(tier.unwrap_or(BufferTier::Large))
+        self.cache.buffers().acquire_tier(tier.unwrap_or(BufferTier::Large)).map(BodyBuffer::from)
     }
 
     pub(super) fn capacity(&self) -> u64 {

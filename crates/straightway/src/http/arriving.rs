@@ -12,7 +12,7 @@ use straightway_cache::{CacheError, DiskWait};
 use straightway_proxy::DISK_TIMEOUT;
 
 use super::exchange::{Exchange, Phase};
-use super::object_body::{BodyError, ObjectBody};
+use super::object_body::{BodyError, BodyForm, ObjectBody};
 use crate::objects::{Arriving, Finding, Next, ObjectError, Rest, Source};
 
 /// A body that is served while it arrives.
@@ -134,7 +134,7 @@ impl ArrivingBody {
                     Ok(Rest::Here(object)) => {
                         self.rest.end = self.rest.end.min(object.len());
                         let (exchange, rest) = (self.exchange.clone(), self.rest.clone());
-                        let body = ObjectBody::single(exchange, object, None, rest);
+                        let body = ObjectBody::single(exchange, object, BodyForm::Copied, rest);
                         self.way = Way::Here(Box::new(body));
                     }
                     Err(error) => return self.lost(Some(error)),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use http::header::{CONTENT_RANGE, CONTENT_TYPE, HeaderMap};
 use http::{HeaderValue, Method, Response, StatusCode};
-use straightway_cache::{CacheError, Object, ReadPath, Slices};
+use straightway_cache::{CacheError, Object, ReadPath};
 use straightway_proxy::ranges::{MultipartFraming, content_range};
 use straightway_proxy::read_plan::ReadPlan;
 
@@ -15,7 +15,7 @@ use super::body::Body;
 use super::cache_status::{CACHE_STATUS, HIT, MEMBER_HIT};
 use super::exchange::Exchange;
 use super::key;
-use super::object_body::{COPY_BYTES, ObjectBody, Piece, WINDOW_BYTES};
+use super::object_body::{BodyForm, COPY_BYTES, ObjectBody, Piece, WINDOW_BYTES};
 use super::object_headers::{self, Known, ObjectHeaders};
 use super::plan;
 use super::problem::Problem;
@@ -210,34 +210,44 @@ pub(super) async fn single(
     range: Range<u64>,
 ) -> Result<Body, CacheError> {
     let len = range.end - range.start;
-    let Some((way, mapped)) = way_out(exchange, object, len) else {
-        exchange.start_body(ReadPath::Pread, len, None);
-        if len <= COPY_BYTES {
-            return Ok(Body::Once(object.read(range, exchange.copy_reason()).await?));
+    let (way, form) = way_out(exchange, object, len);
+    // The first bytes are read before the head is sent, so that damage is a miss.
+    let (first, is_cold) = match &form {
+        BodyForm::Copied => {
+            exchange.start_body(way, len, None);
+            if len <= COPY_BYTES {
+                return Ok(Body::Once(object.read(range, exchange.copy_reason()).await?));
+            }
+            let body = ObjectBody::single(exchange.clone(), object.clone(), form, range);
+            return Ok(Body::Object(Box::new(body)));
         }
-        return Ok(Body::Object(Box::new(ObjectBody::single(
-            exchange.clone(),
-            object.clone(),
-            None,
-            range,
-        ))));
+        BodyForm::Framed => match object.next_bytes_now(&range) {
+            Some(first) => (Some(first), false),
+            None => (Some(Box::pin(object.next_bytes(range.clone())).await?), true),
+        },
+        BodyForm::Mapped(slices) => {
+            let first = range.start..range.end.min(range.start.saturating_add(WINDOW_BYTES));
+            let is_cold = !object.is_ready(first.clone());
+            if is_cold {
+                object.prepare(first).await?;
+            }
+            let together = range.end <= object.window_at(range.start).end;
+            (together.then(|| slices.slice(range.clone())).flatten(), is_cold)
+        }
     };
-    // Before the head is sent, so that damage is a miss.
-    let first = range.start..range.end.min(range.start.saturating_add(WINDOW_BYTES));
-    let is_cold = !object.is_ready(first.clone());
-    if is_cold {
-        object.prepare(first).await?;
-    }
-    exchange.start_body(way, len, Some(object.clone()));
+    let is_whole = first.as_ref().is_some_and(|first| first.len() as u64 == len);
+    let needs_pin = !is_whole || matches!(form, BodyForm::Mapped(_));
+    exchange.start_body(way, len, needs_pin.then(|| object.clone()));
     if is_cold {
         exchange.note_cold();
     }
-    let together = range.end <= object.window_at(range.start).end;
-    if let Some(bytes) = together.then(|| mapped.slice(range.clone())).flatten() {
-        return Ok(Body::Once(bytes));
-    }
-    let body = ObjectBody::single(exchange.clone(), object.clone(), Some(mapped), range);
-    Ok(Body::Object(Box::new(body)))
+    Ok(match first {
+        Some(whole) if is_whole => Body::Once(whole),
+        first => {
+            let body = ObjectBody::single(exchange.clone(), object.clone(), form, range);
+            Body::Object(Box::new(body.starting_with(first)))
+        }
+    })
 }
 
 /// The body of several ranges (RFC 9110 §14.6).
@@ -256,19 +266,21 @@ fn several(
     }
     pieces.push_back(Piece::Framing(framing.end()));
     let len = ranges.iter().map(|range| range.end - range.start).sum();
-    let (way, mapped) = way_out(exchange, object, len)
-        .map_or((ReadPath::Pread, None), |(way, mapped)| (way, Some(mapped)));
+    let (way, form) = way_out(exchange, object, len);
     exchange.start_body(way, len, Some(object.clone()));
-    Body::Object(Box::new(ObjectBody::several(exchange.clone(), object.clone(), mapped, pieces)))
+    Body::Object(Box::new(ObjectBody::several(exchange.clone(), object.clone(), form, pieces)))
 }
 
-/// How to send the object without a copy, and its mapping. `None`: it has to be copied.
-fn way_out(exchange: &Exchange, object: &Object, len: u64) -> Option<(ReadPath, Slices)> {
+/// How to send `len` bytes of the object, without a copy if that can be done.
+fn way_out(exchange: &Exchange, object: &Object, len: u64) -> (ReadPath, BodyForm) {
+    let copied = (ReadPath::Pread, BodyForm::Copied);
     if exchange.copies() || object.is_better_copied() {
-        return None;
+        return copied;
     }
     match object.way_to_send(len, false) {
-        ReadPath::Pread => None,
-        way => Some((way, object.slices()?)),
+        ReadPath::Pread if object.is_framed() => (ReadPath::Mapped, BodyForm::Framed),
+        ReadPath::Pread => copied,
+        way if object.is_framed() => (way, BodyForm::Framed),
+        way => object.slices().map_or(copied, |slices| (way, BodyForm::Mapped(slices))),
     }
 }

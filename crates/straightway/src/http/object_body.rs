@@ -1,4 +1,4 @@
-//! The body of a stored object: slices of the mapping if the socket can send these, otherwise copies.
+//! The body of a stored object: frames or slices of the mapping if the socket can send these, otherwise copies.
 //!
 //! A long body is sent in windows. Each window is verified before it is handed on, while the body can still go on from another
 //! source. Meanwhile the next ones are verified in the background. The cache checks again right before each send. A window that fails
@@ -69,14 +69,22 @@ pub(crate) enum Piece {
     Span(Range<u64>),
 }
 
+/// The form in which a body is handed on.
+#[derive(Debug)]
+pub(crate) enum BodyForm {
+    Framed,
+    Mapped(Slices),
+    /// Short pieces that user code may read. They are copies, unless they lie in a frame.
+    Copied,
+}
+
 type Job = Pin<Box<dyn Future<Output = Result<Bytes, CacheError>> + Send>>;
 
 /// An object on its way out, piece by piece.
 pub struct ObjectBody {
     exchange: Arc<Exchange>,
     object: Object,
-    /// The body in the mapping; `None` where bytes are copied.
-    mapped: Option<Slices>,
+    form: BodyForm,
     span: Range<u64>,
     rest: VecDeque<Piece>,
     pub(super) remaining: u64,
@@ -100,17 +108,17 @@ impl ObjectBody {
     pub(crate) fn single(
         exchange: Arc<Exchange>,
         object: Object,
-        mapped: Option<Slices>,
+        form: BodyForm,
         range: Range<u64>,
     ) -> Self {
         let remaining = range.end - range.start;
-        if mapped.is_none() {
+        if matches!(form, BodyForm::Copied) {
             exchange.set_object(Some(object.clone()));
         }
         Self {
             exchange,
             object,
-            mapped,
+            form,
             span: range,
             rest: VecDeque::new(),
             remaining,
@@ -119,15 +127,21 @@ impl ObjectBody {
         }
     }
 
+    /// Begins with these bytes of the range, if some are given.
+    pub(crate) fn starting_with(mut self, first: Option<Bytes>) -> Self {
+        self.job = first.map(|first| Box::pin(std::future::ready(Ok(first))) as Job);
+        self
+    }
+
     /// A body of several pieces.
     pub(crate) fn several(
         exchange: Arc<Exchange>,
         object: Object,
-        mapped: Option<Slices>,
+        form: BodyForm,
         pieces: VecDeque<Piece>,
     ) -> Self {
         let remaining = pieces.iter().map(Piece::len).sum();
-        Self { exchange, object, mapped, span: 0..0, rest: pieces, remaining, job: None, ahead: 0 }
+        Self { exchange, object, form, span: 0..0, rest: pieces, remaining, job: None, ahead: 0 }
     }
 
     pub(super) fn poll_piece(
@@ -155,25 +169,31 @@ impl ObjectBody {
                 return Poll::Ready(Some(Err(BodyError::Cache(error))));
             }
         };
-        self.span.start = window.end;
-        self.remaining -= window.end - window.start;
+        self.span.start += bytes.len() as u64;
+        self.remaining -= bytes.len() as u64;
         self.look_ahead();
         Poll::Ready(Some(Ok(bytes)))
     }
 
-    /// The window's bytes, once they are verified.
+    /// The window's bytes once they are verified, or those of them that lie in one frame.
     fn poll_window(
         &mut self,
         cx: &mut Context<'_>,
         window: &Range<u64>,
     ) -> Poll<Result<Bytes, CacheError>> {
-        if self.job.is_none()
-            && let Some(bytes) = self.mapped_window(window)
-        {
-            if self.object.is_ready(window.clone()) {
-                return Poll::Ready(Ok(bytes));
+        if self.job.is_none() {
+            let ready = match &self.form {
+                BodyForm::Framed => self.object.next_bytes_now(window),
+                BodyForm::Mapped(slices) => {
+                    slices.slice(window.clone()).filter(|_| self.object.is_ready(window.clone()))
+                }
+                BodyForm::Copied => None,
+            };
+            match ready {
+                Some(bytes) => return Poll::Ready(Ok(bytes)),
+                // A copy does not tell whether it came from the disk.
+                None => self.exchange.note_cold(),
             }
-            self.exchange.note_cold();
         }
         let mut job = self.job.take().unwrap_or_else(|| self.start(window.clone()));
         let result = job.as_mut().poll(cx);
@@ -186,30 +206,31 @@ impl ObjectBody {
     fn start(&self, window: Range<u64>) -> Job {
         let object = self.object.clone();
         let reason = self.exchange.copy_reason();
-        match self.mapped_window(&window) {
+        let mapped = match &self.form {
+            BodyForm::Framed => return Box::pin(async move { object.next_bytes(window).await }),
+            BodyForm::Mapped(slices) => slices.slice(window.clone()),
+            BodyForm::Copied => None,
+        };
+        match mapped {
             Some(bytes) => Box::pin(async move { object.prepare(window).await.map(|()| bytes) }),
             None => Box::pin(async move { object.read(window, reason).await }),
         }
     }
 
-    fn mapped_window(&self, window: &Range<u64>) -> Option<Bytes> {
-        self.mapped.as_ref()?.slice(window.clone())
-    }
-
     /// Has the next windows read and verified while this one is being sent.
     fn look_ahead(&mut self) {
-        // A copy does not tell whether it came from the disk.
-        let is_cold = self.mapped.is_none() || self.exchange.is_cold();
-        self.ahead = self.object.read_ahead(&self.span, self.ahead, is_cold);
+        self.ahead = self.object.read_ahead(&self.span, self.ahead, self.exchange.is_cold());
     }
 
     /// The first part of a span, ending where the cache ends what it verifies together, or at a multiple of what is copied at
     /// a time.
     fn window(&self, span: &Range<u64>) -> Range<u64> {
-        let end = if self.mapped.is_some() {
-            self.object.window_at(span.start).end
-        } else {
-            (span.start / COPY_BYTES).saturating_add(1).saturating_mul(COPY_BYTES)
+        let end = match self.form {
+            BodyForm::Framed => span.end,
+            BodyForm::Mapped(_) => self.object.window_at(span.start).end,
+            BodyForm::Copied => {
+                (span.start / COPY_BYTES).saturating_add(1).saturating_mul(COPY_BYTES)
+            }
         };
         span.start..end.min(span.end)
     }
@@ -217,8 +238,8 @@ impl ObjectBody {
 
 impl Drop for ObjectBody {
     fn drop(&mut self) {
-        if self.mapped.is_none() {
-            // Only copies are queued, which need no pin.
+        if !matches!(self.form, BodyForm::Mapped(_)) {
+            // Only copies or frames are queued, which need no pin.
             self.exchange.set_object(None);
         }
         self.exchange.enter(Phase::Flushing);

@@ -12,9 +12,9 @@ const LONG_BYTES: u64 = 1 << 20;
 pub(super) struct Cork(bool);
 
 impl Cork {
-    /// Corks for the mapped bytes of a long body. Other bytes may be the last ones for a while, so they leave at once.
-    pub(super) fn before_send(&mut self, tcp: &TcpStream, is_mapped: bool, body_len: u64) {
-        self.set(tcp, is_mapped && body_len >= LONG_BYTES);
+    /// Corks for the stored bytes of a long body. Other bytes may be the last ones for a while, so they leave at once.
+    pub(super) fn before_send(&mut self, tcp: &TcpStream, is_stored: bool, body_len: u64) {
+        self.set(tcp, is_stored && body_len >= LONG_BYTES);
     }
 
     pub(super) fn is_on(&self) -> bool {

@@ -43,6 +43,16 @@ use crate::http::exchange::{Exchange, Phase, Reading};
 /// The longest slice that is a head or a part's framing. A longer one outside the mapping, in a body that was handed over
 /// mapped, has been copied.
 const LONGEST_FRAMING_BYTES: usize = 16 * 1024;
+/// The longest slice of a body that is still arriving.
+const LONGEST_ARRIVING_BYTES: usize = 256 * 1024;
+
+/// Where the long slices of a write lie.
+#[derive(Default)]
+struct LongSlices {
+    /// Whether some belong to a stored body, so that more follow at once.
+    are_stored: bool,
+    are_framed: bool,
+}
 
 /// One connection's socket, as hyper sees it.
 pub(crate) struct Socket<T: Transport> {
@@ -236,27 +246,31 @@ impl<T: Transport> Socket<T> {
         self.poll_backlog(cx).map_ok(|()| None)
     }
 
-    /// Counts body bytes that hyper copied, and refuses mapped ones where they would be read by encryption. Returns whether a long
-    /// slice is mapped.
-    fn inspect(&self, slices: &[IoSlice<'_>]) -> io::Result<bool> {
-        let mut has_mapped = false;
+    /// Counts body bytes that hyper copied, and refuses mapped ones where they would be read by encryption.
+    fn inspect(&self, slices: &[IoSlice<'_>]) -> io::Result<LongSlices> {
+        let mut found = LongSlices::default();
         let counters = self.exchange.counters();
         for slice in slices.iter().filter(|slice| slice.len() > LONGEST_FRAMING_BYTES) {
-            let mapped = self.exchange.node().storage.locate(slice).is_some();
+            let storage = &self.exchange.node().storage;
+            let mapped = storage.locate(slice).is_some();
             if mapped && self.exchange.is_encrypted() {
                 bump(&counters.mapped_bytes_refused, slice.len() as u64);
                 return Err(io::Error::other("mapped bytes must not be encrypted in place"));
             }
-            if !mapped && self.exchange.way().is_some_and(|way| way != ReadPath::Pread) {
+            let is_uncopied = self.exchange.way().is_some_and(|way| way != ReadPath::Pread);
+            let framed = !mapped && storage.is_in_frame(slice);
+            if is_uncopied && !mapped && !framed {
                 bump(&counters.flattened_bytes, slice.len() as u64);
             }
-            has_mapped |= mapped;
+            found.are_framed |= framed;
+            found.are_stored |=
+                mapped || framed && (is_uncopied || slice.len() > LONGEST_ARRIVING_BYTES);
         }
-        Ok(has_mapped)
+        Ok(found)
     }
 }
 
-/// Has [`TcpStream::poll_write_ready`] wait if another thread has filled the socket: tokio has not seen that.
+/// Has [`TcpStream::poll_write_ready`] wait if the socket is full, although tokio has not seen it refuse any bytes.
 fn wait_if_full(tcp: &TcpStream) {
     let full = tcp.try_io(Interest::WRITABLE, || {
         let mut socket = [PollFd::new(tcp, PollFlags::OUT)];
@@ -309,8 +323,9 @@ impl<T: Transport> Write for Socket<T> {
             }
             _ => slices,
         };
-        let is_mapped = this.inspect(slices)? && this.pace.is_none();
-        this.cork.before_send(this.io.inner().tcp(), is_mapped, this.exchange.body_len());
+        let long = this.inspect(slices)?;
+        let is_stored = long.are_stored && this.pace.is_none();
+        this.cork.before_send(this.io.inner().tcp(), is_stored, this.exchange.body_len());
         let started = this.exchange.is_measured().then(Instant::now);
         let result = this.poll_send(cx, slices);
         let cost_ns = started
@@ -318,6 +333,13 @@ impl<T: Transport> Write for Socket<T> {
         match &result {
             Poll::Ready(Ok(bytes)) => {
                 this.exchange.sent(*bytes, cost_ns);
+                if long.are_framed
+                    && let Some(tcp) = this.io.inner().bare()
+                    && *bytes < slices.iter().map(|slice| slice.len()).sum()
+                {
+                    // Otherwise the next call would put pages into a pipe only to learn that.
+                    wait_if_full(tcp);
+                }
                 if this.is_http2 {
                     // Its flushes are rare, and progress must keep the connection open.
                     this.exchange.flushed();

@@ -4,3 +4,4 @@
 //! own offset, by an [`OriginStream`](super::origin_stream::OriginStream).
 pub(crate) mod reader;
 pub(crate) mod stream;
+mod way;

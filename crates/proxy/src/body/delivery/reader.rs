@@ -8,11 +8,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use crc_fast::Digest;
 use straightway_arrival::{Next, Reader as SharedReader};
-use straightway_buffer::Reason;
 use straightway_cache::{CacheError, Object};
 use straightway_caching::Stored;
 use tokio::time::{Instant, timeout};
 
+use super::way::BodyWay;
 use crate::body::fallback::{Fallback, OnOutage};
 use crate::body::fill::reader::{OpenSlice, SliceReader, SliceSource};
 use crate::body::origin_stream::OriginStream;
@@ -26,8 +26,6 @@ use crate::store::stored_response::StoredResponse;
 use crate::store::timed::DISK_TIMEOUT;
 use crate::upstream::OriginError;
 
-/// Bytes that are copied at a time where they have to be.
-const COPY_BYTES: u64 = 64 * 1024;
 /// How long in all a reader lets slower ones hold back a body that is not stored.
 const HOLD_BACK_TIMEOUT: Duration = Duration::from_millis(250);
 /// The same, after the origin was unavailable when the reader wanted to leave.
@@ -231,7 +229,7 @@ impl DeliveryReader {
         let Source::Object { object, .. } = &self.source else { return None };
         let (mut checksum, mut at) = (Box::new(new_checksum()), self.progress.start);
         while at < self.progress.rest.start {
-            let read = || read_object(object, at..self.progress.rest.start, false);
+            let read = || BodyWay::Copied.read(object, at..self.progress.rest.start);
             let bytes =
                 self.fallback.bodies.store.disk_watch().limit(DISK_TIMEOUT, read).await.ok()?;
             checksum.update(&bytes);
@@ -287,17 +285,23 @@ impl DeliveryReader {
                 if wanted.is_empty() {
                     return ReadStep::End;
                 }
-                // A checksum would read the mapping on this thread, which must not wait for the disk.
-                let takes_mapped =
-                    self.fallback.request.client.takes_mapped && self.progress.checksum.is_none();
-                let window = wanted.start..wanted.end.min(object.window_at(wanted.start).end);
-                let is_cold = !takes_mapped || !object.is_ready(window.clone());
-                self.read_ahead =
-                    object.read_ahead(&(window.end..wanted.end), self.read_ahead, is_cold);
-                if let Some(bytes) = object.slice(window).filter(|_| !is_cold) {
+                let way =
+                    BodyWay::of(object, &self.fallback.request, self.progress.checksum.is_some());
+                let ready = way.now(object, &wanted);
+                let window_end = ready.as_ref().map(|bytes| wanted.start + bytes.len() as u64);
+                let rest = window_end.unwrap_or(wanted.start)..wanted.end;
+                let before = self.read_ahead;
+                self.read_ahead = object.read_ahead(&rest, before, ready.is_none());
+                if before < object.len()
+                    && self.read_ahead == object.len()
+                    && let Some(next) = self.slices.as_ref().and_then(|slices| slices.next_stored())
+                {
+                    next.read_ahead(&(0..next.len()), 0, ready.is_none());
+                }
+                if let Some(bytes) = ready {
                     return ReadStep::Bytes(bytes);
                 }
-                let read = || read_object(object, wanted, takes_mapped);
+                let read = || way.read(object, wanted);
                 let read = if *stays {
                     Box::pin(read()).await
                 } else {
@@ -374,18 +378,4 @@ async fn read_shared(reader: &mut SharedReader, wait_left: &mut Duration) -> Opt
     let next = Box::pin(timeout(*wait_left, poll_fn(|cx| reader.poll_next(cx)))).await;
     *wait_left = wait_left.saturating_sub(began.elapsed());
     next.ok()
-}
-
-/// The first bytes of this range of an object.
-async fn read_object(
-    object: &Object,
-    wanted: Range<u64>,
-    takes_mapped: bool,
-) -> Result<Bytes, CacheError> {
-    let start = wanted.start;
-    let window = start..wanted.end.min(object.window_at(start).end);
-    if let Some(bytes) = takes_mapped.then(|| object.slice(window.clone())).flatten() {
-        return object.prepare(window).await.map(|()| bytes);
-    }
-    object.read(start..wanted.end.min(start + COPY_BYTES), Reason::SmallRead).await
 }

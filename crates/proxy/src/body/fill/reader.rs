@@ -168,7 +168,7 @@ impl SliceReader {
     async fn pin_ahead(&mut self) -> bool {
         let unpinned = self.rest.clone().take(MAX_AHEAD).skip(self.pinned.len());
         for index in unpinned.take(PINNED_AT_ONCE) {
-            match self.bodies.store.open_slice(&self.body, index).await {
+            match self.bodies.store.pin_slice(&self.body, index).await {
                 Some(object) => self.pinned.push_back(object),
                 None => return true,
             }
@@ -178,7 +178,7 @@ impl SliceReader {
 
     async fn is_verified(&self) -> bool {
         for index in self.rest.clone().skip(self.pinned.len()) {
-            let slice = self.bodies.store.open_slice(&self.body, index).await;
+            let slice = self.bodies.store.pin_slice(&self.body, index).await;
             if !slice.is_some_and(|slice| digest::covers(&self.body, &slice)) {
                 return false;
             }
@@ -205,6 +205,11 @@ impl SliceReader {
             .get_or_insert_with(|| Enrolment::new(bodies, request, body, rest.clone(), *is_whole))
     }
 
+    /// The stored slice that follows the open one.
+    pub(crate) fn next_stored(&self) -> Option<&Object> {
+        self.pinned.front()
+    }
+
     /// Whether the reader has to keep a checksum for [`Self::verdict`].
     pub(crate) fn awaits_digest(&self) -> bool {
         self.is_whole && !self.trusts_head && digest::is_promised(&self.request, &self.body)
@@ -215,7 +220,9 @@ impl SliceReader {
         let index = offset / self.body.slices.len;
         self.rest.start = index;
         let stored = match self.pinned.pop_front() {
-            Some(object) if !object.is_revoked() => Some(object),
+            Some(object) if !object.is_revoked() => {
+                self.bodies.store.is_sound(&object).await.then_some(object)
+            }
             None if self.enrolment.is_some() => None,
             _ => self.bodies.store.open_slice(&self.body, index).await,
         };

@@ -1,0 +1,61 @@
+//! The memory that a cache takes for long bodies.
+use crate::cache::RawDiskCache;
+use crate::frames::buffer::BodyBuffer;
+
+/// The memory for long bodies, in bytes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MemoryStats {
+    /// What frames may take now.
+    pub limit: u64,
+    /// What they take.
+    pub resident: u64,
+    /// Of that, what readers and writers hold.
+    pub lent: u64,
+    /// Bytes of long bodies that readers found in memory, since the cache was opened.
+    pub bytes_from_memory: u64,
+    /// Those that had to be read from the disk for them.
+    pub bytes_from_disk: u64,
+}
+
+impl RawDiskCache {
+    /// Lets the cache keep bodies of 64 KiB or more in up to `bytes` of memory of its own, in frames of 2 MiB. They are then read
+    /// past the page cache, and stay in memory when they are stored. The default is 0, which leaves all reads to the page cache.
+    ///
+    /// A lower limit gives memory back at once, except frames that readers hold. The call may block for that.
+    pub fn set_memory(&self, bytes: u64) {
+        self.engine().disk.frames.set_limit(bytes);
+    }
+
+    /// The state of the memory that [`Self::set_memory`] allows.
+    pub fn memory_stats(&self) -> MemoryStats {
+        let frames = &self.engine().disk.frames;
+        MemoryStats {
+            limit: frames.limit(),
+            resident: frames.resident(),
+            lent: frames.lent(),
+            bytes_from_memory: frames.bytes_from_memory.read(),
+            bytes_from_disk: frames.bytes_from_disk.read(),
+        }
+    }
+
+    /// An empty buffer for a long body that has `written` bytes, and of which `left` are missing if that is known. `None`: a short
+    /// buffer serves as well.
+    ///
+    /// # Errors
+    /// The system has no memory.
+    #[doc(hidden)]
+    pub fn body_buffer(
+        &self,
+        written: u64,
+        left: Option<u64>,
+    ) -> Result<Option<BodyBuffer>, straightway_buffer::BufferError> {
+        self.engine().disk.body_buffer(written, left)
+    }
+
+    /// Whether a slice lies in a frame. Compares addresses only.
+    #[doc(hidden)]
+    pub fn is_in_frame(&self, slice: &[u8]) -> bool {
+        self.engine().disk.frames.contains(slice)
+    }
+}

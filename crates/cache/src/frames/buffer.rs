@@ -1,0 +1,122 @@
+//! The memory into which a body is received. If that is a frame, the bytes stay there for their readers.
+use bytes::Bytes;
+use straightway_buffer::{AppendBuffer, BufferError, PooledBuffer};
+
+use super::{FRAME_WINDOW, Frames, Origin, WindowKey};
+use crate::format::units::{CHUNK_BYTES, LONG_BUFFER_BYTES};
+use crate::sys::arena::{FRAME_BYTES, FrameBytes, FrameSpace};
+
+/// An aligned buffer for the next bytes of a body, with the methods of an [`AppendBuffer`]. It has at most 256 KiB, so that its bytes
+/// are still in the processor's cache when their checksums are made.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct BodyBuffer(Memory);
+
+#[derive(Debug)]
+enum Memory {
+    Pooled(AppendBuffer),
+    /// The rest of a window.
+    Framed(FrameSpace),
+}
+
+impl From<PooledBuffer> for BodyBuffer {
+    fn from(buffer: PooledBuffer) -> Self {
+        Self(Memory::Pooled(buffer.into()))
+    }
+}
+
+impl BodyBuffer {
+    /// As [`AppendBuffer::len`].
+    #[expect(clippy::len_without_is_empty, reason = "no caller asks that")]
+    pub fn len(&self) -> usize {
+        match &self.0 {
+            Memory::Pooled(buffer) => buffer.len(),
+            Memory::Framed(space) => space.len(),
+        }
+    }
+
+    /// As [`AppendBuffer::unfilled`].
+    pub fn unfilled(&mut self) -> &mut [u8] {
+        match &mut self.0 {
+            Memory::Pooled(buffer) => buffer.unfilled(),
+            Memory::Framed(space) => {
+                let most = LONG_BUFFER_BYTES - space.len();
+                let unfilled = space.unfilled();
+                let len = unfilled.len().min(most);
+                &mut unfilled[..len]
+            }
+        }
+    }
+
+    /// As [`AppendBuffer::advance`].
+    pub fn advance(&mut self, len: usize) -> Result<(), BufferError> {
+        let capacity = self.unfilled().len();
+        match &mut self.0 {
+            Memory::Pooled(buffer) => return buffer.advance(len),
+            Memory::Framed(space) if len <= capacity => space.advance(len),
+            Memory::Framed(_) => return Err(BufferError::BeyondCapacity { len, capacity }),
+        }
+        Ok(())
+    }
+
+    /// As [`AppendBuffer::filled`].
+    pub fn filled(&self) -> Bytes {
+        match &self.0 {
+            Memory::Pooled(buffer) => buffer.filled(),
+            Memory::Framed(space) => space.filled().lend(),
+        }
+    }
+
+    /// The buffer that has to follow this full one, if its window goes on.
+    pub fn into_next(self) -> Option<Self> {
+        let Memory::Framed(mut space) = self.0 else { return None };
+        space.skip_filled();
+        (!space.unfilled().is_empty()).then_some(Self(Memory::Framed(space)))
+    }
+}
+
+impl Frames {
+    /// A buffer in a frame, if a window of a long body begins `at` this offset. `left` is the number of missing bytes, if it is known.
+    pub(crate) fn buffer(&self, at: u64, left: Option<u64>) -> Option<BodyBuffer> {
+        // A body of unknown length is mostly short, until it has filled a window.
+        let is_long = at > 0 || left.is_some_and(|left| left >= CHUNK_BYTES as u64);
+        if !is_long || !at.is_multiple_of(FRAME_WINDOW) || left == Some(0) || !self.may_lend() {
+            return None;
+        }
+        let left = left.and_then(|left| usize::try_from(left).ok());
+        let space = self.space(left.map_or(FRAME_BYTES, |left| left.min(FRAME_BYTES)))?;
+        Some(BodyBuffer(Memory::Framed(space)))
+    }
+}
+
+/// Keeps the windows of a body that is being written, as far as their bytes lie side by side in a frame.
+#[derive(Debug)]
+pub(crate) struct WindowKeeper {
+    body: u64,
+    written: u64,
+    /// The current window so far.
+    window: Option<FrameBytes>,
+}
+
+impl WindowKeeper {
+    pub(crate) fn new(body: u64) -> Self {
+        Self { body, written: 0, window: None }
+    }
+
+    /// Takes the next chunk of the body, from which its checksum was made.
+    pub(crate) fn add(&mut self, frames: &Frames, chunk: &Bytes, is_last: bool) {
+        if self.written.is_multiple_of(FRAME_WINDOW) {
+            self.window = frames.arena().and_then(|arena| arena.adopt(chunk));
+        } else if !chunk.is_empty() {
+            self.window.take_if(|window| !window.extend(chunk));
+        }
+        let key = WindowKey { body: self.body, number: self.written / FRAME_WINDOW };
+        self.written += chunk.len() as u64;
+        // Also before the window is whole, for the readers that follow the body.
+        if let Some(window) = &self.window
+            && (is_last || window.len().is_multiple_of(LONG_BUFFER_BYTES))
+        {
+            frames.keep(key, window.clone(), Origin::Memory);
+        }
+    }
+}

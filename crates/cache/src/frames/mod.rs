@@ -1,0 +1,256 @@
+//! Frames: memory of the cache's own for long bodies, which so pass by the page cache.
+//!
+//! A body in parts is kept in *windows* of 2 MiB. A whole window fills a frame, and the short last ones of several bodies share one.
+//! A window is received into its frame or read into it with `O_DIRECT`, and is verified there. The system can neither drop nor change
+//! it, so user code may read it, and a socket gets it by reference.
+//!
+//! ```text
+//! buffer   the memory into which a body is received, and what stays of it
+//! table    which windows are in memory, and which frame is evicted next
+//! uses     how often a window was read, also after its eviction
+//! send     frames on their way to a socket
+//! ```
+//! `read/framed.rs` reads objects through frames, and `sys/arena.rs` has their memory.
+pub(crate) mod buffer;
+pub(crate) mod send;
+mod table;
+mod uses;
+
+use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::watch;
+
+use self::table::FrameTable;
+pub(crate) use self::table::{Origin, WindowKey};
+pub(crate) use self::uses::ReaderId;
+use crate::stats::Counter;
+use crate::sys::arena::{Arena, FRAME_BYTES, Frame, FrameBytes, FrameSpace};
+
+/// Bytes of a body in a window.
+pub(crate) const FRAME_WINDOW: u64 = FRAME_BYTES as u64;
+/// Evictions for one new frame. An evicted frame is not free at once if it is being read, and another thread may take it.
+const EVICTIONS: usize = 8;
+/// Most windows that are read ahead of a reader.
+const MOST_AHEAD: usize = 4;
+
+/// The frames of a cache. Takes no memory until it has a limit.
+#[derive(Debug)]
+pub(crate) struct Frames {
+    /// `None` inside: the system has refused the addresses.
+    arena: OnceLock<Option<Arc<Arena>>>,
+    /// Bytes above which no limit is of use.
+    most_bytes: u64,
+    /// In frames.
+    limit: AtomicUsize,
+    /// Whether the test of `send.rs` has passed.
+    can_splice: AtomicBool,
+    table: RwLock<FrameTable>,
+    /// The windows that are being read from the disk. Each channel is closed at the end.
+    loads: Arc<Mutex<HashMap<WindowKey, watch::Receiver<()>>>>,
+    /// Bytes for readers whose window was in memory already.
+    pub(crate) bytes_from_memory: Counter,
+    /// Bytes for readers for whom their window was read.
+    pub(crate) bytes_from_disk: Counter,
+}
+
+/// Shows that a window is being read from the disk, until it is dropped.
+#[derive(Debug)]
+pub(crate) struct LoadTicket {
+    loads: Arc<Mutex<HashMap<WindowKey, watch::Receiver<()>>>>,
+    key: WindowKey,
+    _ended: watch::Sender<()>,
+}
+
+impl Drop for LoadTicket {
+    fn drop(&mut self) {
+        self.loads.lock().remove(&self.key);
+    }
+}
+
+impl Frames {
+    pub(crate) fn new(most_bytes: u64) -> Self {
+        Self {
+            arena: OnceLock::new(),
+            most_bytes,
+            limit: AtomicUsize::new(0),
+            can_splice: AtomicBool::new(false),
+            table: RwLock::default(),
+            loads: Arc::default(),
+            bytes_from_memory: Counter::default(),
+            bytes_from_disk: Counter::default(),
+        }
+    }
+
+    /// Sets the memory that frames may take, and gives the rest back to the system, except what readers hold. May block.
+    pub(crate) fn set_limit(&self, bytes: u64) {
+        let wanted = frames_in(bytes);
+        let arena = if wanted > 0 { self.reserve(wanted) } else { self.arena() };
+        let Some(arena) = arena else { return };
+        let limit = wanted.min(arena.capacity());
+        self.limit.store(limit, Ordering::Relaxed);
+        while arena.in_use() > limit && self.table.write().evict(limit) {
+            arena.trim(limit);
+        }
+        arena.trim(limit);
+    }
+
+    /// The arena, with addresses for later limits too if the system has that many.
+    fn reserve(&self, wanted: usize) -> Option<&Arc<Arena>> {
+        let arena = self.arena.get_or_init(|| {
+            #[cfg(target_os = "linux")]
+            crate::sys::huge_pages::allow_advised();
+            let most = frames_in(self.most_bytes);
+            let arena = Arena::new(most).or_else(|_| Arena::new(wanted.min(most)));
+            let arena = arena.inspect_err(|error| {
+                tracing::warn!(%error, "the system gives no memory for frames; long bodies pass the page cache");
+            });
+            self.can_splice.store(arena.is_ok() && send::is_splice_safe(), Ordering::Relaxed);
+            arena.ok()
+        });
+        arena.as_ref()
+    }
+
+    fn arena(&self) -> Option<&Arc<Arena>> {
+        self.arena.get()?.as_ref()
+    }
+
+    fn frame_limit(&self) -> usize {
+        self.limit.load(Ordering::Relaxed)
+    }
+
+    /// Whether frames may take any memory.
+    pub(crate) fn is_on(&self) -> bool {
+        self.frame_limit() > 0
+    }
+
+    /// The limit in bytes.
+    pub(crate) fn limit(&self) -> u64 {
+        bytes_in(self.frame_limit())
+    }
+
+    /// Bytes that frames take from the system now.
+    pub(crate) fn resident(&self) -> u64 {
+        bytes_in(self.arena().map_or(0, |arena| arena.resident()))
+    }
+
+    /// Bytes of the frames that readers or writers hold.
+    pub(crate) fn lent(&self) -> u64 {
+        bytes_in(self.arena().map_or(0, |arena| arena.lent()))
+    }
+
+    /// Whether a slice lies in a frame. Compares addresses only.
+    pub(crate) fn contains(&self, slice: &[u8]) -> bool {
+        self.arena().is_some_and(|arena| arena.contains(slice))
+    }
+
+    /// Whether another frame may be held by a client, which can stall. Half of them stay free of that, so that they can be evicted.
+    pub(crate) fn may_lend(&self) -> bool {
+        self.lent() < self.limit() / 2
+    }
+
+    /// Hands bytes to a reader, unless [too many frames](Self::may_lend) are lent.
+    pub(crate) fn lend(&self, bytes: &FrameBytes) -> Option<Bytes> {
+        (bytes.frame().is_lent() || self.may_lend()).then(|| bytes.clone().lend())
+    }
+
+    /// The number of windows to read ahead of a reader: fewer for many readers, so that none is evicted before its turn.
+    pub(crate) fn windows_ahead(&self) -> u64 {
+        let readers = self.arena().map_or(0, |arena| arena.lent()).max(1);
+        (table::probation_frames(self.frame_limit()) / readers / 2).min(MOST_AHEAD) as u64
+    }
+
+    /// Memory for a window of `len` bytes. `None`: no frame can be had.
+    pub(crate) fn space(&self, len: usize) -> Option<FrameSpace> {
+        if len < FRAME_BYTES
+            && let Some(space) = self.table.write().cut_shared(len)
+        {
+            return Some(space);
+        }
+        let frame = self.new_frame()?;
+        let space = frame.cut(len)?;
+        if frame.room() > 0 {
+            self.table.write().share(frame, self.frame_limit());
+        }
+        Some(space)
+    }
+
+    fn new_frame(&self) -> Option<Arc<Frame>> {
+        let arena = self.arena()?;
+        for _ in 0..EVICTIONS {
+            let limit = self.frame_limit();
+            if let Some(frame) = arena.take(limit) {
+                return Some(frame);
+            }
+            if !self.table.write().evict(limit) {
+                break;
+            }
+        }
+        None
+    }
+
+    /// Keeps verified bytes with which a window begins.
+    pub(crate) fn keep(&self, key: WindowKey, bytes: FrameBytes, origin: Origin) {
+        self.table.write().insert(key, bytes, origin, self.frame_limit());
+    }
+
+    /// Whether the first `len` bytes of a window are in memory.
+    pub(crate) fn has(&self, key: WindowKey, len: usize) -> bool {
+        self.table.read().peek(key).is_some_and(|bytes| bytes.len() >= len)
+    }
+
+    /// The bytes of a window that are in memory. Counts no use.
+    pub(crate) fn peek(&self, key: WindowKey) -> Option<FrameBytes> {
+        self.table.read().peek(key).cloned()
+    }
+
+    /// A range of a window, if it is in memory, and whether it was read from the disk for this reader. Counts a use.
+    pub(crate) fn find(
+        &self,
+        key: WindowKey,
+        range: Range<usize>,
+        reader: ReaderId,
+    ) -> Option<(FrameBytes, Origin)> {
+        self.table.read().find(key, range, reader)
+    }
+
+    /// Counts bytes that a reader has got.
+    pub(crate) fn count(&self, bytes: usize, origin: Origin) {
+        match origin {
+            Origin::Memory => self.bytes_from_memory.add(bytes as u64),
+            Origin::Disk => self.bytes_from_disk.add(bytes as u64),
+        }
+    }
+
+    /// Frees the windows of a removed body that has at most `len` bytes.
+    pub(crate) fn forget(&self, body: u64, len: u64) {
+        if self.arena().is_some() {
+            for number in 0..len.div_ceil(FRAME_WINDOW) {
+                self.table.write().remove(WindowKey { body, number });
+            }
+        }
+    }
+
+    /// Announces a read of a window. If another one is under way, the error is a channel that is closed at its end.
+    pub(crate) fn begin_load(&self, key: WindowKey) -> Result<LoadTicket, watch::Receiver<()>> {
+        let mut loads = self.loads.lock();
+        if let Some(other) = loads.get(&key) {
+            return Err(other.clone());
+        }
+        let (ended, waiting) = watch::channel(());
+        loads.insert(key, waiting);
+        Ok(LoadTicket { loads: self.loads.clone(), key, _ended: ended })
+    }
+}
+
+fn frames_in(bytes: u64) -> usize {
+    usize::try_from(bytes / FRAME_WINDOW).unwrap_or(usize::MAX)
+}
+
+fn bytes_in(frames: usize) -> u64 {
+    frames as u64 * FRAME_WINDOW
+}

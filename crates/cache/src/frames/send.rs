@@ -1,0 +1,100 @@
+//! Frames on their way to a socket: by reference where a test at the start has shown that to be safe.
+use std::io::{self, IoSlice};
+use std::ops::Range;
+use std::os::fd::BorrowedFd;
+use std::sync::atomic::Ordering;
+
+use super::Frames;
+
+impl Frames {
+    /// The first run of slices that lie in frames, if they can be sent by reference.
+    pub(crate) fn first_run(&self, slices: &[IoSlice<'_>]) -> Option<Range<usize>> {
+        let arena = self.arena().filter(|_| self.can_splice.load(Ordering::Relaxed))?;
+        let start = slices.iter().position(|slice| arena.contains(slice))?;
+        let count = slices[start..].iter().take_while(|slice| arena.contains(slice)).count();
+        Some(start..start + count)
+    }
+
+    /// Sends the first bytes of such a run. `None`: the system has no pipe, so they have to be copied.
+    pub(crate) fn splice(
+        &self,
+        socket: BorrowedFd<'_>,
+        run: &[IoSlice<'_>],
+    ) -> Option<io::Result<usize>> {
+        system::splice(self.arena()?, socket, run)
+    }
+}
+
+/// Whether bytes in a socket's queue keep their value when their frame is used again. They would belong to another object then.
+pub(super) fn is_splice_safe() -> bool {
+    let outcome = system::reuse_queued_frame();
+    if !matches!(outcome, Ok(true)) {
+        tracing::info!(?outcome, "vmsplice is not safe here, so frames are copied into sockets");
+    }
+    outcome.unwrap_or(false)
+}
+
+#[cfg(target_os = "linux")]
+mod system {
+    use std::cell::Cell;
+    use std::io::{self, IoSlice, Read as _};
+    use std::os::fd::{AsFd as _, BorrowedFd};
+
+    use crate::io::probe::socket_pair;
+    use crate::sys::arena::Arena;
+    use crate::sys::splice::SplicePipe;
+
+    const PROBE_BYTES: usize = 16 * 1024;
+
+    thread_local! {
+        static PIPE: Cell<Option<SplicePipe>> = const { Cell::new(None) };
+    }
+
+    pub(super) fn splice(
+        arena: &Arena,
+        socket: BorrowedFd<'_>,
+        run: &[IoSlice<'_>],
+    ) -> Option<io::Result<usize>> {
+        let pipe = PIPE.take().or_else(|| SplicePipe::new().ok())?;
+        let (sent, pipe) = pipe.send(arena, socket, run)?;
+        PIPE.set(pipe);
+        Some(sent)
+    }
+
+    /// Sends a frame, fills it anew, and only then reads the socket. Returns whether that gives the old bytes.
+    pub(super) fn reuse_queued_frame() -> io::Result<bool> {
+        let (arena, (sender, mut receiver)) = (Arena::new(1)?, socket_pair()?);
+        let filled = |byte| {
+            let mut space = arena.take(1)?.cut(PROBE_BYTES)?;
+            space.unfilled().fill(byte);
+            space.advance(PROBE_BYTES);
+            Some(space.filled())
+        };
+        let old = filled(0xa5).ok_or(io::ErrorKind::OutOfMemory)?;
+        let spliced =
+            SplicePipe::new()?.send(&arena, sender.as_fd(), &[IoSlice::new(old.as_ref())]);
+        let mut received = vec![0; spliced.ok_or(io::ErrorKind::Unsupported)?.0?];
+        drop(old);
+        let _new = filled(0x5a).ok_or(io::ErrorKind::OutOfMemory)?;
+        receiver.read_exact(&mut received)?;
+        Ok(!received.is_empty() && received.iter().all(|byte| *byte == 0xa5))
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+mod system {
+    use super::{BorrowedFd, IoSlice, io};
+    use crate::sys::arena::Arena;
+
+    pub(super) fn splice(
+        _: &Arena,
+        _: BorrowedFd<'_>,
+        _: &[IoSlice<'_>],
+    ) -> Option<io::Result<usize>> {
+        None
+    }
+
+    pub(super) fn reuse_queued_frame() -> io::Result<bool> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+}

@@ -1,0 +1,78 @@
+//! How often windows were read. The counts outlive an eviction, and halve as other windows are read again.
+use std::num::NonZeroU64;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+
+/// Tells readers apart, so that one who takes a window in several steps counts once.
+pub(crate) type ReaderId = NonZeroU64;
+
+/// The highest count. It bounds the time for which a window that was once hot stays.
+const MOST_USES: u32 = 15;
+const COUNT_BITS: u32 = MOST_USES.count_ones();
+/// The counts halve after this many repeated uses for each window that is remembered.
+const USES_BEFORE_HALVING: u64 = 2;
+/// Evicted windows that are remembered for each frame.
+const GHOSTS_PER_FRAME: usize = 16;
+
+/// A count, with the number of halvings at which it was right.
+#[derive(Debug, Default)]
+pub(super) struct UseCount(AtomicU32);
+
+/// The clock of the counts, and those of evicted windows.
+#[derive(Debug, Default)]
+pub(super) struct UseHistory {
+    halvings: AtomicU32,
+    /// Uses since the last halving. A first use is none of them, so a scan ages nothing.
+    repeats: AtomicU64,
+    /// By the hash of a window: its upper half, and the count. A newer window takes the place of an older one.
+    ghosts: Vec<(u32, u32)>,
+    /// The number of windows in memory, as of the last insertion.
+    windows: usize,
+}
+
+impl UseHistory {
+    pub(super) fn count(&self, uses: &UseCount) -> u32 {
+        let (stored, now) = (uses.0.load(Ordering::Relaxed), self.halvings.load(Ordering::Relaxed));
+        let age = (now << COUNT_BITS).wrapping_sub(stored & !MOST_USES) >> COUNT_BITS;
+        (stored & MOST_USES).checked_shr(age).unwrap_or(0)
+    }
+
+    /// Counts a use. Of two at the same time, one may be lost.
+    pub(super) fn add(&self, uses: &UseCount) {
+        let (before, now) = (self.count(uses), self.halvings.load(Ordering::Relaxed));
+        uses.0.store(now << COUNT_BITS | (before + 1).min(MOST_USES), Ordering::Relaxed);
+        let period = USES_BEFORE_HALVING * (self.ghosts.len() + self.windows) as u64;
+        if before > 0 && self.repeats.fetch_add(1, Ordering::Relaxed) >= period {
+            self.repeats.store(0, Ordering::Relaxed);
+            self.halvings.store(now.wrapping_add(1), Ordering::Relaxed);
+        }
+    }
+
+    /// Makes room for the ghosts of this many frames. Growing forgets them, so it doubles.
+    pub(super) fn fit(&mut self, frames: usize, windows: usize) {
+        self.windows = windows;
+        let wanted = (frames * GHOSTS_PER_FRAME).next_power_of_two();
+        if self.ghosts.len() < wanted {
+            self.ghosts = vec![(0, 0); wanted];
+        }
+    }
+
+    /// Remembers the count of a window that is evicted.
+    pub(super) fn remember(&mut self, hash: u64, uses: &UseCount) {
+        let (place, mark) = self.place(hash);
+        if let Some(ghost) = self.ghosts.get_mut(place) {
+            *ghost = (mark, uses.0.load(Ordering::Relaxed));
+        }
+    }
+
+    /// The count with which a window returns.
+    pub(super) fn recall(&self, hash: u64) -> UseCount {
+        let (place, mark) = self.place(hash);
+        let ghost = self.ghosts.get(place).filter(|(own, _)| *own == mark);
+        UseCount(AtomicU32::new(ghost.map_or(0, |(_, uses)| *uses)))
+    }
+
+    #[expect(clippy::cast_possible_truncation, reason = "each is a part of the hash")]
+    fn place(&self, hash: u64) -> (usize, u32) {
+        (hash as usize & self.ghosts.len().wrapping_sub(1), (hash >> 32) as u32)
+    }
+}

@@ -1,0 +1,225 @@
+//! Reads a body in parts through [frames](crate::frames).
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use straightway_buffer::{Reason, copy_counted};
+
+use super::object::Object;
+use super::window::index;
+use crate::error::CacheError;
+use crate::format::part::Divided;
+use crate::format::units::CHUNK_BYTES;
+use crate::frames::{FRAME_WINDOW, Frames, LoadTicket, Origin, ReaderId, WindowKey};
+use crate::sys::arena::FrameBytes;
+use crate::zero_copy::ReadPath;
+
+/// A window of an object's body.
+#[derive(Debug, Clone)]
+struct BodyWindow {
+    divided: Divided,
+    key: WindowKey,
+    /// In the body.
+    range: Range<u64>,
+}
+
+impl BodyWindow {
+    fn len(&self) -> usize {
+        index(self.range.end - self.range.start)
+    }
+
+    /// Where the first bytes of a range of the body lie in the window.
+    fn part_of(&self, range: &Range<u64>) -> Range<usize> {
+        let end = range.end.min(self.range.end);
+        index(range.start - self.range.start)..index(end - self.range.start)
+    }
+}
+
+impl Object {
+    /// Whether the body is read through frames, so that [`Self::next_bytes`] costs less than a [slice](Self::slice) of the mapping.
+    #[doc(hidden)]
+    pub fn is_framed(&self) -> bool {
+        self.framed().is_some()
+    }
+
+    /// The first bytes of a range, if they can be had from a frame at once.
+    #[doc(hidden)]
+    pub fn next_bytes_now(&self, range: &Range<u64>) -> Option<Bytes> {
+        self.check(range).ok().filter(|()| !range.is_empty())?;
+        let window = self.window(self.framed()?, range.start);
+        let (bytes, origin) = self.frames().find(window.key, window.part_of(range), self.id())?;
+        self.frames().lend(&bytes).inspect(|bytes| self.frames().count(bytes.len(), origin))
+    }
+
+    /// The first bytes of a range, verified. They lie in a frame, which user code may read and which pins no space on the disk. Where
+    /// none can be lent, they are a short copy.
+    ///
+    /// # Errors
+    /// As for [`Self::prepare`].
+    #[doc(hidden)]
+    pub async fn next_bytes(&self, range: Range<u64>) -> Result<Bytes, CacheError> {
+        self.check(&range)?;
+        if let Some(divided) = self.framed().filter(|_| !range.is_empty())
+            && let Some((bytes, origin)) = self.in_frame(divided, &range).await?
+            && let Some(bytes) = self.frames().lend(&bytes)
+        {
+            self.frames().count(bytes.len(), origin);
+            return Ok(bytes);
+        }
+        let end = range.end.min((range.start + 1).next_multiple_of(CHUNK_BYTES as u64));
+        self.read(range.start..end, Reason::SmallRead).await
+    }
+
+    /// How the body is divided, if it is read through frames.
+    pub(super) fn framed(&self) -> Option<Divided> {
+        self.divided().filter(|_| self.frames().is_on() && self.hold().is_some())
+    }
+
+    /// As [`Self::read`]. Bytes for a cipher need no copy if they lie in one frame.
+    pub(super) async fn read_framed(
+        &self,
+        divided: Divided,
+        range: Range<u64>,
+        reason: Reason,
+    ) -> Result<Bytes, CacheError> {
+        self.check(&range)?;
+        let (mut copy, mut at) = (None, range.start);
+        while at < range.end {
+            let Some((bytes, origin)) = self.in_frame(divided, &(at..range.end)).await? else {
+                return self.read_parts(divided, range, reason).await;
+            };
+            self.frames().count(bytes.len(), origin);
+            if reason == Reason::Encrypt
+                && bytes.len() as u64 == range.end - range.start
+                && let Some(bytes) = self.frames().lend(&bytes)
+            {
+                self.reads().zero_copy.record(ReadPath::Mapped, bytes.len() as u64);
+                return Ok(bytes);
+            }
+            let copy = match &mut copy {
+                Some(copy) => copy,
+                none => none.insert(self.buffer_for(&range)?),
+            };
+            at += copy_counted(&mut copy[index(at - range.start)..], bytes.as_ref(), reason) as u64;
+        }
+        Ok(copy.map_or_else(Bytes::new, |copy| self.hand_out(copy)))
+    }
+
+    /// Starts to read the next windows of `rest`, as [`Self::read_ahead`].
+    pub(super) fn read_windows_ahead(
+        &self,
+        divided: Divided,
+        rest: &Range<u64>,
+        until: u64,
+    ) -> u64 {
+        let ahead = (rest.start / FRAME_WINDOW + self.frames().windows_ahead()) * FRAME_WINDOW;
+        let mut at = until;
+        while at < rest.end.min(self.len()).min(ahead) {
+            let window = self.window(divided, at);
+            at = window.range.end;
+            if !self.has(&window)
+                && let Ok(ticket) = self.frames().begin_load(window.key)
+            {
+                let object = self.clone();
+                let load = move || drop(object.load_blocking(&window, Some(ticket)));
+                self.reads().disk.blocking.try_run(load);
+            }
+        }
+        at.min(rest.end)
+    }
+
+    /// Verifies the windows that are not in memory, unless that was done since the cache was opened.
+    pub(super) async fn verify_framed(&self, divided: Divided) -> Result<(), CacheError> {
+        let (whole, mut ahead) = (0..self.len(), 0);
+        if self.are_parts_verified(divided, &whole) {
+            return Ok(());
+        }
+        for at in whole.clone().step_by(index(FRAME_WINDOW)) {
+            let window = self.window(divided, at);
+            if self.has(&window) {
+                continue;
+            }
+            let rest = window.range.end..whole.end;
+            ahead = self.read_windows_ahead(divided, &rest, ahead.max(rest.start));
+            if self.load(window).await?.is_none() {
+                return self.verify_parts(divided).await;
+            }
+        }
+        let parts = self.hold().into_iter().flat_map(|hold| &hold.places.verified);
+        parts.for_each(|is_verified| is_verified.store(true, Ordering::Release));
+        Ok(())
+    }
+
+    /// The first bytes of a range that is not empty. `None`: no frame can be had.
+    async fn in_frame(
+        &self,
+        divided: Divided,
+        range: &Range<u64>,
+    ) -> Result<Option<(FrameBytes, Origin)>, CacheError> {
+        let window = self.window(divided, range.start);
+        let (key, wanted) = (window.key, window.part_of(range));
+        if let Some(found) = self.frames().find(key, wanted.clone(), self.id()) {
+            return Ok(Some(found));
+        }
+        let Some(whole) = Box::pin(self.load(window)).await? else { return Ok(None) };
+        // It may be evicted already.
+        let unlisted = whole.slice(wanted.clone()).map(|bytes| (bytes, Origin::Disk));
+        Ok(self.frames().find(key, wanted, self.id()).or(unlisted))
+    }
+
+    /// Reads a window, or waits for the read that is under way.
+    async fn load(&self, window: BodyWindow) -> Result<Option<FrameBytes>, CacheError> {
+        let ticket = match self.frames().begin_load(window.key) {
+            Ok(ticket) => Some(ticket),
+            Err(mut other) => {
+                while other.changed().await.is_ok() {}
+                if let Some(bytes) = self.whole(&window) {
+                    return Ok(Some(bytes));
+                }
+                None
+            }
+        };
+        let object = self.clone();
+        let job = self.reads().disk.blocking.run(move || object.load_blocking(&window, ticket));
+        job.await.ok_or(CacheError::Closed)?
+    }
+
+    fn load_blocking(
+        &self,
+        window: &BodyWindow,
+        _ticket: Option<LoadTicket>,
+    ) -> Result<Option<FrameBytes>, CacheError> {
+        if let Some(bytes) = self.whole(window) {
+            return Ok(Some(bytes));
+        }
+        let Some(mut space) = self.frames().space(window.len()) else { return Ok(None) };
+        self.read_window(window.divided, &window.range, space.unfilled())?;
+        space.advance(window.len());
+        self.frames().keep(window.key, space.filled(), Origin::Disk);
+        Ok(Some(space.filled()))
+    }
+
+    /// The window with a byte of the body.
+    fn window(&self, divided: Divided, at: u64) -> BodyWindow {
+        let number = at / FRAME_WINDOW;
+        let range = number * FRAME_WINDOW..((number + 1) * FRAME_WINDOW).min(self.len());
+        BodyWindow { divided, key: WindowKey { body: divided.body, number }, range }
+    }
+
+    fn has(&self, window: &BodyWindow) -> bool {
+        self.frames().has(window.key, window.len())
+    }
+
+    fn whole(&self, window: &BodyWindow) -> Option<FrameBytes> {
+        self.frames().peek(window.key)?.slice(0..window.len())
+    }
+
+    fn frames(&self) -> &Frames {
+        &self.reads().disk.frames
+    }
+
+    /// The time at which the object was opened, which two readers hardly share.
+    fn id(&self) -> ReaderId {
+        ReaderId::MIN.saturating_add(self.reads().up_ns(self.0.since))
+    }
+}

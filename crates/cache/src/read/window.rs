@@ -1,0 +1,138 @@
+//! Reads a window of a body in parts from the disk into a frame, past the page cache, and verifies it there.
+//!
+//! Headers and checksums come with the same call wherever they are adjacent to the bytes, so no state of a part is kept.
+use std::io::{self, IoSliceMut};
+use std::ops::Range;
+
+use straightway_buffer::{Reason, copy_counted};
+
+use super::object::Object;
+use crate::device::Device;
+use crate::error::CacheError;
+use crate::format::crc32c;
+use crate::format::part::Divided;
+use crate::format::units::{BLOCK, BLOCK_BYTES, CHUNK_BYTES, UNIT_BYTES, large_extent_len};
+use crate::meta::Version;
+
+/// Memory for the rest of a part: a block for its header, and two for its last bytes with the checksums.
+const AROUND_BYTES: usize = 3 * BLOCK;
+
+/// The bytes of one part in a window.
+struct Piece {
+    version: Version,
+    hash: u64,
+    part_len: usize,
+    /// In the part. Begins at a chunk.
+    wanted: Range<usize>,
+}
+
+impl Piece {
+    /// Bytes of the part's body in whole blocks. The others share a block with the checksums.
+    fn aligned_len(&self) -> usize {
+        self.part_len / BLOCK * BLOCK
+    }
+
+    /// The file offset of a byte of the part's body.
+    fn offset(&self, at: usize) -> u64 {
+        self.version.unit * UNIT_BYTES + BLOCK_BYTES + at as u64
+    }
+}
+
+impl Object {
+    /// Fills aligned memory with the verified bytes of a range that begins at a chunk, and ends at one or with the body. Blocks.
+    pub(super) fn read_window(
+        &self,
+        divided: Divided,
+        range: &Range<u64>,
+        memory: &mut [u8],
+    ) -> Result<(), CacheError> {
+        let (disk, pieces) = (&self.reads().disk, self.window_pieces(divided, range)?);
+        let mut around = disk.buffers.acquire(pieces.len() * AROUND_BYTES)?;
+        around.set_len(pieces.len() * AROUND_BYTES)?;
+        let mut segments = Vec::with_capacity(3 * pieces.len());
+        for (piece, bytes, around) in split(&pieces, memory, &mut around) {
+            let (header, end) = around.split_at_mut(BLOCK);
+            let whole_blocks = piece.wanted.end.min(piece.aligned_len()) - piece.wanted.start;
+            let extent_end =
+                piece.offset(0) - BLOCK_BYTES + large_extent_len(piece.part_len as u64);
+            let end_at = piece.offset(piece.aligned_len());
+            let end_len = index(extent_end.min(disk.layout.size).saturating_sub(end_at));
+            segments.push((piece.offset(0) - BLOCK_BYTES, header));
+            segments.push((piece.offset(piece.wanted.start), &mut bytes[..whole_blocks]));
+            segments.push((end_at, &mut end[..end_len.min(2 * BLOCK)]));
+        }
+        self.reads().zero_copy.count_cold();
+        let read = read_segments(&*disk.device, segments);
+        read.map_err(|source| self.spoiled(disk.io_error("reading an object", source)))?;
+        let is_sound = split(&pieces, memory, &mut around)
+            .all(|(piece, bytes, around)| self.complete_and_check(piece, bytes, around).is_some());
+        if is_sound { Ok(()) } else { Err(self.spoiled(self.corrupt())) }
+    }
+
+    fn window_pieces(
+        &self,
+        divided: Divided,
+        range: &Range<u64>,
+    ) -> Result<Vec<Piece>, CacheError> {
+        let piece = |(part, wanted): (u64, Range<u64>)| {
+            let whole = divided.range(part, self.len());
+            Ok(Piece {
+                version: self.place(part)?.1,
+                hash: self.reads().catalog.part_hash(divided.body, part),
+                part_len: index(whole.end - whole.start),
+                wanted: index(wanted.start)..index(wanted.end),
+            })
+        };
+        self.pieces(divided, range).map(piece).collect()
+    }
+
+    /// Adds the bytes that were read with the checksums, and compares all with these. `None`: the part is damaged.
+    fn complete_and_check(&self, piece: &Piece, bytes: &mut [u8], around: &[u8]) -> Option<()> {
+        let (header, end) = around.split_at(BLOCK);
+        let (last, trailer) = end.split_at(piece.part_len - piece.aligned_len());
+        if let Some(rest) = bytes.get_mut(piece.aligned_len() - piece.wanted.start..) {
+            copy_counted(rest, last, Reason::Checksums);
+        }
+        let part = self.reads().parse_header(header, piece.version)?;
+        let is_this = part.hash == piece.hash
+            && part.meta.len == piece.part_len as u64
+            && part.body == piece.offset(0);
+        let sums = part.sums_in(trailer).filter(|_| is_this)?;
+        let mut expected = sums.iter().skip(piece.wanted.start / CHUNK_BYTES);
+        let is_right = |chunk| expected.next() == Some(&crc32c(chunk).to_le_bytes());
+        bytes.chunks(CHUNK_BYTES).all(is_right).then_some(())
+    }
+}
+
+/// Each piece with its bytes in the window, and its share of the other memory.
+fn split<'a>(
+    pieces: &'a [Piece],
+    mut memory: &'a mut [u8],
+    around: &'a mut [u8],
+) -> impl Iterator<Item = (&'a Piece, &'a mut [u8], &'a mut [u8])> {
+    pieces.iter().zip(around.chunks_mut(AROUND_BYTES)).map(move |(piece, around)| {
+        let bytes;
+        (bytes, memory) = std::mem::take(&mut memory).split_at_mut(piece.wanted.len());
+        (piece, bytes, around)
+    })
+}
+
+/// Reads into buffers from their offsets, with one call for each run of adjacent ones.
+fn read_segments(device: &dyn Device, segments: Vec<(u64, &mut [u8])>) -> io::Result<()> {
+    let (mut run, mut place) = (Vec::with_capacity(segments.len()), 0..0);
+    for (offset, buffer) in segments.into_iter().filter(|(_, buffer)| !buffer.is_empty()) {
+        if offset != place.end {
+            device.read_direct(&mut run, place.start)?;
+            run.clear();
+            place = offset..offset;
+        }
+        place.end += buffer.len() as u64;
+        run.push(IoSliceMut::new(buffer));
+    }
+    device.read_direct(&mut run, place.start)
+}
+
+/// An offset in a part or a window, as an index.
+pub(super) fn index(offset: u64) -> usize {
+    usize::try_from(offset).unwrap_or(usize::MAX)
+}

@@ -1,0 +1,377 @@
+//! The memory of frames: one range of addresses, of which each frame is a huge page.
+//!
+//! ```text
+//! Arena ── take ──> Frame ── cut ──> FrameSpace ── advance ──> FrameBytes ── lend ──> Bytes
+//!                                    one writer               never changes again
+//! ```
+//! A frame is cut once, from its start to its end. It returns to the arena when nothing refers to it.
+use std::io;
+use std::ops::Range;
+use std::slice;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use memmap2::{MmapOptions, MmapRaw};
+use parking_lot::Mutex;
+
+/// Bytes of a frame: a huge page, where pages have 4 KiB.
+pub(crate) const FRAME_BYTES: usize = 2 << 20;
+/// Spaces begin at multiples of this, as direct I/O requires.
+const ALIGN: usize = 4096;
+
+/// The addresses of all frames. Memory is only taken from the system when a frame is written.
+///
+/// Invariant: the index of a slot belongs to at most one [`Frame`], or is in one list of `free`.
+#[derive(Debug)]
+pub(crate) struct Arena {
+    map: MmapRaw,
+    /// The offset of the first frame in the mapping.
+    start: usize,
+    slots: Box<[Slot]>,
+    free: Mutex<FreeSlots>,
+    lent: AtomicUsize,
+}
+
+#[derive(Debug, Default)]
+struct Slot {
+    frame: Mutex<Weak<Frame>>,
+    /// Whether a socket may refer to its pages.
+    is_spliced: AtomicBool,
+}
+
+#[derive(Debug)]
+struct FreeSlots {
+    with_pages: Vec<usize>,
+    without_pages: Vec<usize>,
+    /// The number of slots that are in neither list.
+    in_use: usize,
+}
+
+/// One huge page of the arena.
+#[derive(Debug)]
+pub(crate) struct Frame {
+    arena: Arc<Arena>,
+    index: usize,
+    /// Bytes that belong to spaces.
+    cut: AtomicUsize,
+    loans: AtomicUsize,
+}
+
+/// Counts a frame as used by a reader or a writer.
+#[derive(Debug)]
+struct Loan(Arc<Frame>);
+
+/// A part of a frame that is filled from its start.
+///
+/// Invariant: nothing else refers to the bytes of `unfilled`, whose start never moves back.
+#[derive(Debug)]
+pub(crate) struct FrameSpace {
+    loan: Loan,
+    start: usize,
+    unfilled: Range<usize>,
+}
+
+/// Bytes of a frame that a [`FrameSpace`] has filled, so that they cannot change as long as the frame exists.
+#[derive(Debug, Clone)]
+pub(crate) struct FrameBytes {
+    frame: Arc<Frame>,
+    range: Range<usize>,
+}
+
+impl Arena {
+    /// Reserves the addresses of this many frames.
+    pub(crate) fn new(frames: usize) -> io::Result<Arc<Self>> {
+        let len = frames.checked_add(1).and_then(|frames| frames.checked_mul(FRAME_BYTES));
+        let mut options = MmapOptions::new();
+        let map = options.len(len.ok_or(io::ErrorKind::OutOfMemory)?).no_reserve_swap().map_anon();
+        let map = MmapRaw::from(map?);
+        #[cfg(all(target_os = "linux", not(miri)))]
+        for advice in [memmap2::Advice::HugePage, memmap2::Advice::DontDump] {
+            if let Err(error) = map.advise(advice) {
+                tracing::debug!(%error, ?advice, "the system refuses an advice for frames");
+            }
+        }
+        let address = map.as_ptr().addr();
+        let without_pages = (0..frames).rev().collect();
+        Ok(Arc::new(Self {
+            map,
+            start: address.next_multiple_of(FRAME_BYTES) - address,
+            slots: (0..frames).map(|_| Slot::default()).collect(),
+            free: Mutex::new(FreeSlots { with_pages: Vec::new(), without_pages, in_use: 0 }),
+            lent: AtomicUsize::new(0),
+        }))
+    }
+
+    /// The number of frames for which it has addresses.
+    pub(crate) fn capacity(&self) -> usize {
+        self.slots.len()
+    }
+
+    pub(crate) fn in_use(&self) -> usize {
+        self.free.lock().in_use
+    }
+
+    /// The number of frames that take memory, in use or not.
+    pub(crate) fn resident(&self) -> usize {
+        let free = self.free.lock();
+        free.in_use + free.with_pages.len()
+    }
+
+    /// The number of frames that readers or writers hold.
+    pub(crate) fn lent(&self) -> usize {
+        self.lent.load(Ordering::Relaxed)
+    }
+
+    /// An empty frame, unless `limit` frames are in use. It may hold bytes of an earlier use.
+    pub(crate) fn take(self: &Arc<Self>, limit: usize) -> Option<Arc<Frame>> {
+        let mut free = self.free.lock();
+        if free.in_use >= limit {
+            return None;
+        }
+        let index = free.with_pages.pop().or_else(|| free.without_pages.pop())?;
+        free.in_use += 1;
+        drop(free);
+        // Not earlier, because the system then mostly gives the same page back, which a virtual machine need not ask its host for.
+        if self.slots[index].is_spliced.load(Ordering::Relaxed) && !self.release(index) {
+            return None;
+        }
+        let (cut, loans) = Default::default();
+        let frame = Arc::new(Frame { arena: self.clone(), index, cut, loans });
+        *self.slots[index].frame.lock() = Arc::downgrade(&frame);
+        Some(frame)
+    }
+
+    /// Gives the memory of unused frames back to the system, as long as more than `limit` frames take any.
+    pub(crate) fn trim(&self, limit: usize) {
+        loop {
+            let mut free = self.free.lock();
+            let is_over = free.in_use + free.with_pages.len() > limit;
+            let Some(index) = free.with_pages.pop_if(|_| is_over) else { return };
+            free.in_use += 1;
+            drop(free);
+            if self.release(index) {
+                let mut free = self.free.lock();
+                free.in_use -= 1;
+                free.without_pages.push(index);
+            }
+        }
+    }
+
+    /// Parts a slot that the caller has taken from its pages, so that sockets which refer to them keep their bytes. `false`: the
+    /// system refuses, and the slot must never be used again.
+    fn release(&self, index: usize) -> bool {
+        let (advice, offset) = (memmap2::UncheckedAdvice::DontNeed, self.offset_of(index));
+        // SAFETY: madvise(2): the bytes of the range become zeros. The slot has no frame, so nothing refers to them.
+        let released = unsafe { self.map.unchecked_advise_range(advice, offset, FRAME_BYTES) };
+        if let Err(error) = &released {
+            tracing::warn!(%error, "a frame cannot get new pages, and is no longer used");
+        }
+        self.slots[index].is_spliced.store(false, Ordering::Relaxed);
+        released.is_ok()
+    }
+
+    fn offset_of(&self, index: usize) -> usize {
+        self.start + index * FRAME_BYTES
+    }
+
+    /// The slot in which a slice lies, and its range there. Compares addresses only.
+    fn locate(&self, slice: &[u8]) -> Option<(&Slot, Range<usize>)> {
+        let offset = slice.as_ptr().addr().checked_sub(self.map.as_ptr().addr() + self.start)?;
+        let range = offset % FRAME_BYTES..offset % FRAME_BYTES + slice.len();
+        let slot = self.slots.get(offset / FRAME_BYTES)?;
+        (!slice.is_empty() && range.end <= FRAME_BYTES).then_some((slot, range))
+    }
+
+    /// Whether a slice lies in a frame.
+    pub(crate) fn contains(&self, slice: &[u8]) -> bool {
+        self.locate(slice).is_some()
+    }
+
+    /// Notes that a socket may refer to the pages of a slice after it was dropped. `false`: it lies in no frame.
+    #[cfg(target_os = "linux")]
+    pub(super) fn note_spliced(&self, slice: &[u8]) -> bool {
+        // The slice holds its frame, whose return through `free` publishes this.
+        self.locate(slice).map(|(slot, _)| slot.is_spliced.store(true, Ordering::Relaxed)).is_some()
+    }
+
+    /// The same bytes without a loan, if they lie in a frame. They are filled, because only [`FrameBytes::lend`] makes such [`Bytes`].
+    pub(crate) fn adopt(&self, bytes: &Bytes) -> Option<FrameBytes> {
+        let (slot, range) = self.locate(bytes)?;
+        Some(FrameBytes { frame: slot.frame.lock().upgrade()?, range })
+    }
+}
+
+impl Frame {
+    /// A number that no other frame has while this one exists.
+    pub(crate) fn index(&self) -> usize {
+        self.index
+    }
+
+    /// Bytes that are not cut yet.
+    pub(crate) fn room(&self) -> usize {
+        FRAME_BYTES - self.cut.load(Ordering::Relaxed)
+    }
+
+    /// Whether a reader or a writer holds it.
+    pub(crate) fn is_lent(&self) -> bool {
+        self.loans.load(Ordering::Relaxed) > 0
+    }
+
+    /// The next `len` bytes, if it has that many.
+    pub(crate) fn cut(self: &Arc<Self>, len: usize) -> Option<FrameSpace> {
+        let rounded = len.checked_next_multiple_of(ALIGN)?;
+        let end = |cut: usize| cut.checked_add(rounded).filter(|end| *end <= FRAME_BYTES);
+        let start = self.cut.fetch_update(Ordering::Relaxed, Ordering::Relaxed, end).ok()?;
+        Some(FrameSpace { loan: Loan::of(self), start, unfilled: start..start + len })
+    }
+
+    fn pointer(&self, at: usize) -> *mut u8 {
+        self.arena.map.as_mut_ptr().wrapping_add(self.arena.offset_of(self.index) + at)
+    }
+}
+
+impl Drop for Frame {
+    fn drop(&mut self) {
+        let mut free = self.arena.free.lock();
+        free.in_use -= 1;
+        free.with_pages.push(self.index);
+    }
+}
+
+impl Loan {
+    fn of(frame: &Arc<Frame>) -> Self {
+        if frame.loans.fetch_add(1, Ordering::AcqRel) == 0 {
+            frame.arena.lent.fetch_add(1, Ordering::Relaxed);
+        }
+        Self(frame.clone())
+    }
+}
+
+impl Drop for Loan {
+    fn drop(&mut self) {
+        if self.0.loans.fetch_sub(1, Ordering::AcqRel) == 1 {
+            self.0.arena.lent.fetch_sub(1, Ordering::Relaxed);
+        }
+    }
+}
+
+impl FrameSpace {
+    /// The memory behind the filled bytes. It may hold bytes of an earlier use.
+    pub(crate) fn unfilled(&mut self) -> &mut [u8] {
+        let start = self.loan.0.pointer(self.unfilled.start);
+        // SAFETY: the range lies in the frame, which keeps the mapping, and mapped bytes are initialised. By the invariant only this
+        // space refers to them, and it is borrowed exclusively.
+        unsafe { slice::from_raw_parts_mut(start, self.unfilled.len()) }
+    }
+
+    /// Counts the first `len` bytes of [`Self::unfilled`] as filled, or all of them if they are fewer.
+    pub(crate) fn advance(&mut self, len: usize) {
+        self.unfilled.start += len.min(self.unfilled.len());
+    }
+
+    /// The number of filled bytes.
+    pub(crate) fn len(&self) -> usize {
+        self.unfilled.start - self.start
+    }
+
+    pub(crate) fn filled(&self) -> FrameBytes {
+        FrameBytes { frame: self.loan.0.clone(), range: self.start..self.unfilled.start }
+    }
+
+    /// Lets the space begin behind its filled bytes.
+    pub(crate) fn skip_filled(&mut self) {
+        self.start = self.unfilled.start;
+    }
+}
+
+impl FrameBytes {
+    pub(crate) fn frame(&self) -> &Arc<Frame> {
+        &self.frame
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.range.len()
+    }
+
+    /// A range of these bytes, if they have all of it.
+    pub(crate) fn slice(&self, range: Range<usize>) -> Option<Self> {
+        (range.start <= range.end && range.end <= self.len()).then(|| Self {
+            frame: self.frame.clone(),
+            range: self.range.start + range.start..self.range.start + range.end,
+        })
+    }
+
+    /// Adds bytes that follow these in the same frame. `false`: they lie elsewhere. They are filled, as for [`Arena::adopt`].
+    pub(crate) fn extend(&mut self, bytes: &Bytes) -> bool {
+        let follows = bytes.as_ptr() == self.frame.pointer(self.range.end)
+            && self.range.end + bytes.len() <= FRAME_BYTES;
+        if follows {
+            self.range.end += bytes.len();
+        }
+        follows
+    }
+
+    /// Hands the bytes to a reader. The frame counts as lent until all clones are dropped.
+    pub(crate) fn lend(self) -> Bytes {
+        Bytes::from_owner(Lent { _loan: Loan::of(&self.frame), bytes: self })
+    }
+}
+
+impl AsRef<[u8]> for FrameBytes {
+    fn as_ref(&self) -> &[u8] {
+        // SAFETY: the range lies in the frame, which keeps the mapping. These bytes are filled, so no space reaches them, and the slot
+        // gets another frame only after this one was dropped.
+        unsafe { slice::from_raw_parts(self.frame.pointer(self.range.start), self.len()) }
+    }
+}
+
+struct Lent {
+    bytes: FrameBytes,
+    _loan: Loan,
+}
+
+impl AsRef<[u8]> for Lent {
+    fn as_ref(&self) -> &[u8] {
+        self.bytes.as_ref()
+    }
+}
+
+#[cfg(test)]
+#[cfg(not(any(miri, loom)))]
+mod tests {
+    use super::*;
+
+    fn filled(frame: &Arc<Frame>, byte: u8, len: usize) -> FrameBytes {
+        let mut space = frame.cut(len).expect("room");
+        space.unfilled().fill(byte);
+        space.advance(len);
+        space.filled()
+    }
+
+    #[test]
+    fn spaces_are_aligned_and_apart() {
+        let frame = Arena::new(1).expect("addresses").take(1).expect("a frame");
+        let (first, second) = (filled(&frame, 1, 5000), filled(&frame, 2, 100));
+        assert!(first.as_ref() == [1; 5000] && second.as_ref() == [2; 100]);
+        assert_eq!(first.as_ref().as_ptr().addr() % FRAME_BYTES, 0);
+        assert_eq!(second.as_ref().as_ptr().addr() % FRAME_BYTES, 2 * ALIGN);
+        assert!(frame.cut(frame.room() + 1).is_none() && frame.cut(frame.room()).is_some());
+    }
+
+    #[test]
+    fn a_frame_is_reused_only_after_its_last_reader() {
+        let arena = Arena::new(2).expect("addresses");
+        let bytes = filled(&arena.take(1).expect("a frame"), 7, 10).lend();
+        let mut adopted = arena.adopt(&bytes.slice(..4)).expect("in a frame");
+        assert!(!adopted.extend(&bytes.slice(5..)) && adopted.extend(&bytes.slice(4..)));
+        assert_eq!((arena.lent(), adopted.as_ref()), (1, &bytes[..]));
+        assert!(arena.adopt(&Bytes::from_static(b"elsewhere")).is_none());
+        drop(bytes);
+        assert!(arena.lent() == 0 && arena.take(1).is_none());
+        drop(adopted);
+        assert_eq!((arena.in_use(), arena.resident()), (0, 1));
+        arena.trim(0);
+        assert_eq!(arena.resident(), 0);
+    }
+}

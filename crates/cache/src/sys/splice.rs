@@ -1,0 +1,62 @@
+//! Sends the pages of frames to a socket by reference: `vmsplice` puts them into a pipe, and `splice` moves them on.
+use std::fs::File;
+use std::io::{self, IoSlice};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+
+use rustix::pipe::{self, IoSliceRaw, PipeFlags, SpliceFlags};
+
+use super::arena::Arena;
+
+/// What Linux lets a pipe hold by default, if it is asked.
+const PIPE_BYTES: usize = 1 << 20;
+/// Limit on the slices that one call sends.
+const MOST_SLICES: usize = 16;
+
+/// A pipe that is empty between calls, so that one serves all sockets of a thread.
+#[derive(Debug)]
+pub(crate) struct SplicePipe {
+    reader: OwnedFd,
+    writer: OwnedFd,
+    /// Takes the pages for which a socket had no room.
+    null: File,
+}
+
+impl SplicePipe {
+    pub(crate) fn new() -> io::Result<Self> {
+        let (reader, writer) = pipe::pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK)?;
+        if let Err(error) = pipe::fcntl_setpipe_size(&writer, PIPE_BYTES) {
+            tracing::debug!(%error, "a pipe stays small");
+        }
+        Ok(Self { reader, writer, null: File::options().write(true).open("/dev/null")? })
+    }
+
+    /// Sends the first bytes of slices that lie in frames. Does not wait for a non-blocking socket.
+    ///
+    /// Also returns the pipe, unless it could not be emptied. `None`: the pipe took nothing, and the bytes have to be copied.
+    pub(crate) fn send(
+        self,
+        arena: &Arena,
+        socket: BorrowedFd<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Option<(io::Result<usize>, Option<Self>)> {
+        let framed = slices.iter().take(MOST_SLICES).take_while(|slice| arena.note_spliced(slice));
+        let mut raw = [const { &[] as &[u8] }; MOST_SLICES];
+        let count = raw.iter_mut().zip(framed).map(|(raw, slice)| *raw = slice).count();
+        let offered: usize = raw.iter().map(|slice| slice.len()).sum();
+        let raw = raw.map(IoSliceRaw::from_slice);
+        // SAFETY: vmsplice(2): with the writing end of a pipe, the memory is only read. The system may do that after the call, and
+        // these frames get new pages before they are written again, because they are marked as spliced.
+        let piped = unsafe { pipe::vmsplice(&self.writer, &raw[..count], SpliceFlags::NONBLOCK) };
+        let piped = piped.ok().filter(|piped| *piped > 0)?;
+        let more = if piped < offered { SpliceFlags::MORE } else { SpliceFlags::empty() };
+        let sent = self.move_to(socket, piped, more);
+        let left = piped - sent.as_ref().unwrap_or(&0);
+        let is_empty = left == 0
+            || self.move_to(self.null.as_fd(), left, SpliceFlags::empty()).ok() == Some(left);
+        Some((sent, is_empty.then_some(self)))
+    }
+
+    fn move_to(&self, target: BorrowedFd<'_>, len: usize, flags: SpliceFlags) -> io::Result<usize> {
+        Ok(pipe::splice(&self.reader, None, target, None, len, flags | SpliceFlags::NONBLOCK)?)
+    }
+}

@@ -1,0 +1,72 @@
+//! The form in which a reader gets the bytes of a stored object.
+use std::ops::Range;
+
+use bytes::Bytes;
+use straightway_buffer::Reason;
+use straightway_cache::{CacheError, Object};
+
+use crate::request::ProxyRequest;
+
+/// Bytes at a time for a reader that copies them.
+const COPY_BYTES: u64 = 64 * 1024;
+
+/// How an object is read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum BodyWay {
+    /// Whole windows of frames.
+    Framed,
+    /// Slices of the mapping.
+    Mapped,
+    /// Short pieces that user code may read. They are copies, unless they lie in a frame.
+    Copied,
+}
+
+impl BodyWay {
+    pub(super) fn of(object: &Object, request: &ProxyRequest, has_checksum: bool) -> Self {
+        if !request.client.takes_mapped {
+            Self::Copied
+        } else if object.is_framed() {
+            Self::Framed
+        } else if has_checksum {
+            // A checksum would read the mapping on this thread, which must not wait for the disk.
+            Self::Copied
+        } else {
+            Self::Mapped
+        }
+    }
+
+    /// The first bytes of a range, if they need neither a wait nor a copy.
+    pub(super) fn now(self, object: &Object, wanted: &Range<u64>) -> Option<Bytes> {
+        match self {
+            Self::Framed => object.next_bytes_now(wanted),
+            Self::Mapped => {
+                let window = mapped_window(object, wanted);
+                object.is_ready(window.clone()).then(|| object.slice(window))?
+            }
+            Self::Copied => None,
+        }
+    }
+
+    /// The first bytes of a range.
+    pub(super) async fn read(
+        self,
+        object: &Object,
+        wanted: Range<u64>,
+    ) -> Result<Bytes, CacheError> {
+        if self == Self::Framed {
+            return object.next_bytes(wanted).await;
+        }
+        let window = mapped_window(object, &wanted);
+        if let Some(bytes) = (self == Self::Mapped).then(|| object.slice(window.clone())).flatten()
+        {
+            return object.prepare(window).await.map(|()| bytes);
+        }
+        let reason = if object.is_framed() { Reason::Encrypt } else { Reason::SmallRead };
+        let end = wanted.end.min((wanted.start + 1).next_multiple_of(COPY_BYTES));
+        object.read(wanted.start..end, reason).await
+    }
+}
+
+fn mapped_window(object: &Object, wanted: &Range<u64>) -> Range<u64> {
+    wanted.start..wanted.end.min(object.window_at(wanted.start).end)
+}
