@@ -11,8 +11,6 @@ use thiserror::Error;
 use super::request::{ERROR_CODE, HubQuestion, HubRequest, NO_ENTRY};
 use crate::preset::decoded;
 
-/// The hub puts 1,000 entries of about 250 bytes on a page.
-const MAX_PAGE_BYTES: usize = 4 << 20;
 const MAX_PAGES: usize = 100;
 /// Of all pages, and of the answer.
 const MAX_LIST_BYTES: usize = 8 << 20;
@@ -68,6 +66,9 @@ struct LargeFile {
 }
 
 impl<'a> ListSearch<'a> {
+    /// The longest page that is read. The hub puts 1,000 entries of about 300 bytes on one.
+    pub const MAX_PAGE_BYTES: usize = 4 << 20;
+
     /// Begins the answer to a request whose revision stands for this commit.
     pub fn new(request: &'a HubRequest, commit: &'a str) -> Self {
         let path = match &request.question {
@@ -82,7 +83,7 @@ impl<'a> ListSearch<'a> {
     /// The most bytes that the next page may have.
     pub fn room(&self) -> usize {
         let left = MAX_LIST_BYTES.saturating_sub(self.read_bytes);
-        if self.pages < MAX_PAGES { left.min(MAX_PAGE_BYTES) } else { 0 }
+        if self.pages < MAX_PAGES { left.min(Self::MAX_PAGE_BYTES) } else { 0 }
     }
 
     /// Reads the next page.

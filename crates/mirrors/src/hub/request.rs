@@ -164,6 +164,11 @@ fn parameters<'a>(query: &'a str, name: &'a str) -> impl Iterator<Item = &'a str
 }
 
 impl HubRepository {
+    /// `None`: the hub has no such kind.
+    pub(crate) fn new(kind: &str, name: String) -> Option<Self> {
+        KINDS.into_iter().find(|own| *own == kind).map(|kind| Self { kind, name })
+    }
+
     /// The beginning of the paths that describe it.
     pub fn api_path(&self) -> String {
         format!("api/{}/{}", self.kind, self.name)
@@ -175,20 +180,20 @@ impl HubRepository {
         format!("{kind}{}/resolve/", self.name)
     }
 
-    /// The first page of the list of a commit's files, as the hub's own client asks for it.
-    pub fn list_path(&self, commit: &str) -> String {
-        format!("{}/tree/{commit}?recursive=true&expand=false", self.api_path())
+    /// The first page of the list of a revision's files, as the hub's own client asks for it.
+    pub fn list_path(&self, revision: &str) -> String {
+        format!("{}/tree/{revision}?recursive=true&expand=false", self.api_path())
     }
 
     /// The page behind the one with this head. Only the query of the link counts, so a login is sent to no other path.
-    pub fn next_page(&self, commit: &str, head: &HeaderMap) -> Option<String> {
+    pub fn next_page(&self, revision: &str, head: &HeaderMap) -> Option<String> {
         let lines = head.get_all(LINK).iter().map(|line| String::from_utf8_lossy(line.as_bytes()));
         let links = lines.collect::<Vec<_>>().join(",");
         let is_next = |part: &str| matches!(part.trim(), "rel=\"next\"" | "rel=next");
         let mut links = links.split('<').filter_map(|link| link.split_once('>'));
         let (target, _) = links.find(|(_, rest)| rest.split([';', ',']).any(is_next))?;
         let query = target.split_once('?').map_or("", |(_, query)| query);
-        Some(format!("{}/tree/{commit}?{query}", self.api_path()))
+        Some(format!("{}/tree/{revision}?{query}", self.api_path()))
     }
 
     /// The documents that may say which commit a revision stands for. The first one is its description.

@@ -5,7 +5,8 @@ use http::{HeaderMap, Response};
 use super::layout::TermLayout;
 use super::request::TOKEN_QUERY;
 use crate::document::Rewrite;
-use crate::hub_path::{COMMIT, bound, revision_of_file};
+use crate::hub::HubRequest;
+use crate::hub_path::{bound, revision_of_file};
 use crate::preset::{Client, header, is_hex};
 
 /// The Python client refuses to fetch a longer file without Xet.
@@ -34,7 +35,8 @@ impl XetFile {
         let tag = header(head, ETAG.as_str()).filter(|tag| tag.starts_with('"'))?;
         let hashes = [header(head, HASH), Some(tag.trim_matches('"'))];
         let hash = hashes.into_iter().flatten().find(|hash| is_hex(hash, 64))?.to_owned();
-        Some(Self { target: bound(path, commit(head)), tag: tag.to_owned(), layout, hash })
+        let target = bound(path, HubRequest::commit_of(head));
+        Some(Self { target, tag: tag.to_owned(), layout, hash })
     }
 
     /// Whether this is its Xet hash or its SHA-256.
@@ -51,7 +53,8 @@ pub fn announce_xet(client: &Client<'_>, head: &mut Response<()>, from: u64) {
     let is_large = head.status().is_success() && length(head.headers()) > Some(from);
     let fields = head.headers_mut();
     let offer = is_large.then(|| XetFile::of(client.path, fields)).flatten().and_then(|file| {
-        let (path, commit) = (client.target.split('?').next()?, commit(fields).unwrap_or_default());
+        let path = client.target.split('?').next()?;
+        let commit = HubRequest::commit_of(fields).unwrap_or_default();
         let link = format!("<{}{path}?{TOKEN_QUERY}{commit}>; rel=\"xet-auth\"", client.node);
         Some((file.hash.try_into().ok()?, link.try_into().ok()?))
     });
@@ -61,10 +64,6 @@ pub fn announce_xet(client: &Client<'_>, head: &mut Response<()>, from: u64) {
         fields.insert(HASH, hash);
         fields.insert(LINK, link);
     }
-}
-
-fn commit(head: &HeaderMap) -> Option<&str> {
-    header(head, COMMIT).filter(|commit| is_hex(commit, 40))
 }
 
 fn length(head: &HeaderMap) -> Option<u64> {

@@ -1,11 +1,10 @@
 //! [`XetRequest`]: the requests of a download by Xet, and the search for a hash in a list of files.
-use http::HeaderMap;
-use http::header::LINK;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 
+use crate::hub::HubRepository;
 use crate::hub_path::{bound, in_api, is_name, revision_of_file};
-use crate::preset::{header, is_hex};
+use crate::preset::is_hex;
 
 /// The path below the mirror's at which the node stands in for Xet's servers.
 pub const XET_FOLDER: &str = "-/xet";
@@ -59,13 +58,13 @@ impl<'a> XetRequest<'a> {
     }
 }
 
-/// A revision of a repository. Its paths are below the mirror's.
+/// A revision whose files share one token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct XetRevision {
-    /// The path of its list of files.
-    list: String,
-    /// The beginning of the paths of its files.
-    files: String,
+    /// The repository that has it.
+    pub repository: HubRepository,
+    /// A commit, a branch or a tag, percent-encoded.
+    pub name: String,
 }
 
 #[derive(Deserialize)]
@@ -85,31 +84,17 @@ struct LargeFile {
 impl XetRevision {
     /// Reads the path at which the hub hands out tokens for reading.
     pub fn of(path: &str) -> Option<Self> {
-        let (repository, revision) = path.strip_prefix("api/")?.split_once("/xet-read-token/")?;
-        let is_repository = match in_api(path)? {
-            (_, rest) if rest.len() == 4 => rest[2] == "xet-read-token" && is_name(rest[1]),
-            (may_lack_owner, rest) => may_lack_owner && rest.len() == 3,
+        let (may_lack_owner, rest) = in_api(path)?;
+        let [repository @ .., "xet-read-token", name] = &rest[..] else { return None };
+        let is_repository = match repository {
+            [_, own] => is_name(own),
+            _ => may_lack_owner && repository.len() == 1,
         };
-        let name = repository.strip_prefix("models/").unwrap_or(repository);
-        (is_repository && !revision.is_empty() && !revision.contains('/')).then(|| Self {
-            list: format!("api/{repository}/tree/{revision}"),
-            files: format!("{name}/resolve/{revision}/"),
-        })
+        let repository = HubRepository::new(path.split('/').nth(1)?, repository.join("/"))?;
+        (is_repository && !name.is_empty()).then(|| Self { repository, name: (*name).to_owned() })
     }
 
-    /// The first page of its list, as the hub's own client asks for it.
-    pub fn first_page(&self) -> String {
-        format!("{}?recursive=true&expand=false", self.list)
-    }
-
-    /// The page behind the one with this head. Only the query of the link counts, so a login is sent to no other path.
-    pub fn next_page(&self, head: &HeaderMap) -> Option<String> {
-        let mut links = header(head, LINK.as_str())?.split('<');
-        let link = links.find(|link| link.contains("rel=\"next\""))?.split_once('>')?.0;
-        Some(format!("{}?{}", self.list, link.split_once('?')?.1))
-    }
-
-    /// The path and the SHA-256 of the large file on a page that has this hash, or of the first one.
+    /// The path and the SHA-256 of the large file with this hash on a page of its list, or of the first one.
     pub fn find(&self, page: &[u8], hash: Option<&str>) -> Option<(String, String)> {
         serde_json::from_slice::<Vec<ListedFile>>(page).ok()?.into_iter().find_map(|file| {
             let oid = file.lfs?.oid;
@@ -117,7 +102,8 @@ impl XetRevision {
                 file.xet_hash.iter().chain([&oid]).any(|own| own.eq_ignore_ascii_case(hash))
             });
             let path = utf8_percent_encode(&file.path, IN_PATH);
-            is_wanted.then(|| (format!("{}{path}", self.files), oid))
+            is_wanted
+                .then(|| (format!("{}{}/{path}", self.repository.files_path(), self.name), oid))
         })
     }
 }

@@ -55,7 +55,8 @@ fn the_node_answers_only_for_tokens_that_read_a_repository() {
         ("api/spaces/a/xet-read-token/main", None),
     ] {
         let expected = first_page.map(|page| format!("{page}?recursive=true&expand=false"));
-        assert_eq!(XetRevision::of(path).map(|revision| revision.first_page()), expected);
+        let listed = XetRevision::of(path).map(|own| own.repository.list_path(&own.name));
+        assert_eq!(listed, expected);
     }
 }
 

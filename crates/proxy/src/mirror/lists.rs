@@ -127,7 +127,10 @@ impl OwnReader<'_> {
     }
 }
 
-async fn bytes_of(response: ProxyResponse, limit: usize) -> Result<Vec<u8>, ReadFailure> {
+pub(super) async fn bytes_of(
+    response: ProxyResponse,
+    limit: usize,
+) -> Result<Vec<u8>, ReadFailure> {
     if response.head.status() != StatusCode::OK {
         return Err(ReadFailure::Unavailable);
     }

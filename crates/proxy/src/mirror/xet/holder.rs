@@ -2,17 +2,17 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use futures_util::StreamExt as _;
 use http::header::{AUTHORIZATION, CONTENT_RANGE, ETAG, IF_MATCH, LOCATION, RANGE};
 use http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
 use straightway_caching::ContentRange;
-use straightway_mirrors::{XetFile, XetRevision};
+use straightway_mirrors::{ListSearch, XetFile, XetRevision};
 
 use super::ticket::TicketLogin;
 use crate::body::delivery::stream::Delivery;
 use crate::cache::response::{CacheResult, ProxyResponse};
 use crate::error::ProxyError;
 use crate::mirror::keys::only;
+use crate::mirror::lists::bytes_of;
 use crate::mirror::service::MirrorService;
 use crate::mirror::steps::StepSource;
 use crate::ranges::range_field;
@@ -20,8 +20,7 @@ use crate::request::mirrored::COMPARED;
 use crate::request::{ClientInfo, ProxyRequest};
 use crate::upstream::{OriginError, advice_in};
 
-/// The hub puts 1,000 files of about 300 bytes on a page.
-const MAX_PAGE_BYTES: usize = 4 << 20;
+/// Pages of a list that are searched for a hash.
 const MAX_PAGES: usize = 1000;
 /// The fields of a refusal that tell the client why.
 const OF_REFUSAL: [&str; 3] = ["www-authenticate", "x-error-code", "x-error-message"];
@@ -39,6 +38,8 @@ pub(super) enum XetRefusal {
 impl XetRefusal {
     pub(super) const UNKNOWN_FILE: Self =
         Self::Own(StatusCode::NOT_FOUND, "the token opens no file with this hash");
+    const UNREAD_LIST: Self =
+        Self::Own(StatusCode::BAD_GATEWAY, "a page of the hub's list is too long, or broke off");
 }
 
 impl From<ProxyError> for XetRefusal {
@@ -76,12 +77,16 @@ impl TicketHolder<'_> {
         revision: &XetRevision,
         hash: Option<&str>,
     ) -> Result<XetFile, XetRefusal> {
-        let mut next = Some(revision.first_page());
+        let XetRevision { repository, name } = revision;
+        let mut next = Some(repository.list_path(name));
         for _ in 0..if hash.is_some() { MAX_PAGES } else { 1 } {
             let Some(target) = next else { break };
             let response = self.ask(Method::GET, &target, HeaderMap::new()).await?;
-            next = revision.next_page(response.head.headers()).filter(|next| *next != target);
-            if let Some((path, sha256)) = revision.find(&read_page(response).await?, hash) {
+            next =
+                repository.next_page(name, response.head.headers()).filter(|next| *next != target);
+            let page = bytes_of(response, ListSearch::MAX_PAGE_BYTES).await;
+            let page = page.map_err(|_| XetRefusal::UNREAD_LIST)?;
+            if let Some((path, sha256)) = revision.find(&page, hash) {
                 // A branch may have moved since its list was stored.
                 let file = Some(self.describe(&path).await?).filter(|file| file.has_hash(&sha256));
                 return file.ok_or(XetRefusal::UNKNOWN_FILE);
@@ -161,17 +166,4 @@ impl TicketHolder<'_> {
             }
         }
     }
-}
-
-async fn read_page(response: ProxyResponse) -> Result<Vec<u8>, ProxyError> {
-    let (mut page, mut body) = (Vec::new(), response.body.into_delivery());
-    while let Some(stream) = &mut body
-        && let Some(bytes) = stream.next().await
-    {
-        page.extend_from_slice(&bytes?);
-        if page.len() > MAX_PAGE_BYTES {
-            return Err(OriginError::Refused("a page of its list is too long".into()).into());
-        }
-    }
-    Ok(page)
 }
