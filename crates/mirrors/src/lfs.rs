@@ -124,11 +124,12 @@ impl LfsBatch {
         may_see_links: bool,
         (url, authorization): (&str, Option<&str>),
     ) -> String {
-        let granted: std::collections::HashMap<_, _> =
+        let mut granted: std::collections::HashMap<_, _> =
             links.iter().flat_map(|links| &links.objects).map(|one| (&one.oid, one)).collect();
         let header = authorization.map_or(json!({}), |value| json!({ "Authorization": value }));
         let objects = self.objects.iter().map(|LfsObject { oid, size }| {
-            let granted = granted.get(oid);
+            // Once, so that a batch which repeats an object cannot multiply the service's text.
+            let granted = granted.remove(oid);
             if let Some(error) = granted.and_then(|one| one.error.as_ref()) {
                 return json!({ "oid": oid, "size": size, "error": error }).to_string();
             }

@@ -77,6 +77,18 @@ fn only_a_plain_download_is_a_batch_that_reads() {
     }
 }
 
+#[test]
+fn an_object_that_a_batch_repeats_does_not_multiply_the_answer_of_the_service() {
+    let oid = filled("{64}");
+    let objects = vec![json!({ "oid": oid, "size": 1 }); 100];
+    let batch = json!({ "operation": "download", "objects": objects }).to_string();
+    let error = json!({ "code": 404, "message": "a".repeat(100_000) });
+    let links = json!({ "objects": [{ "oid": oid, "error": error }] }).to_string();
+    let batch = LfsBatch::of_download(batch.as_bytes()).unwrap();
+    let answer = batch.answer(LfsLinks::of(links.as_bytes()).as_ref(), true, ("", None));
+    assert!(answer.len() < 200_000, "{} bytes", answer.len());
+}
+
 fn spared(text: &[u8], step: usize) -> Vec<u8> {
     let mut rewriter = Rewriter::new(HIDE_XET, "", Box::new(|_| None)).sparing_above(Some(100));
     let mut out = Vec::new();

@@ -30,7 +30,7 @@ type Cause = Box<dyn std::error::Error + Send + Sync>;
 /// git asks for 100 objects at a time, in about 10 KB. The hub takes 1,000.
 const MAX_BATCH_BYTES: usize = 256 << 10;
 const MAX_LINKS_BYTES: usize = 4 << 20;
-/// The answer repeats the client's login for each object, so their product is limited too.
+/// The answer repeats the repository's URL and the client's login for each object, so their product is limited too.
 const MAX_REPEATED_BYTES: usize = 1 << 20;
 /// How long a client's batch waits for the service, whose answer only spares it the objects that are refused.
 const SILENT_ORIGIN_TIMEOUT: Duration = Duration::from_secs(4);
@@ -65,7 +65,8 @@ pub(crate) async fn answer_batch(
     };
     let (route, own) = (&request.route, request.headers.get(AUTHORIZATION));
     let login = own.or(request.client.token.as_ref()).and_then(|login| login.to_str().ok());
-    if batch.count() * login.map_or(0, str::len) > MAX_REPEATED_BYTES {
+    let url = format!("{}{}{repository}", request.node_url(), route.settings.path);
+    if batch.count() * (url.len() + login.map_or(0, str::len)) > MAX_REPEATED_BYTES {
         return Ok(too_long());
     }
     let mut fields = only(&request.headers, &["user-agent", "via"]);
@@ -88,7 +89,6 @@ pub(crate) async fn answer_batch(
         // Each link is judged when it is asked for, so the stored objects can still be had.
         _ => None,
     };
-    let url = format!("{}{}{repository}", request.node_url(), route.settings.path);
     let text = batch.answer(links.as_ref(), credentials == own, (&url, login));
     Ok(respond(request, StatusCode::OK, text))
 }

@@ -4,7 +4,7 @@ use straightway_testing::wait_until;
 
 use super::hub::{BODY, FILE, Hub, OID, READER, at_node, private};
 use super::node::Mirror;
-use crate::origins::is_hit;
+use crate::origins::{Reply, is_hit};
 use crate::process::{Answer, Client};
 
 const SIZE: [&str; 2] = ["--size", "64MiB"];
@@ -45,6 +45,37 @@ fn an_object_is_the_stored_body_of_its_file_for_those_who_may_read_it() {
     hub.origin.stop();
     mirror.check(&link(&mirror, READER).0, &[&login], &BODY);
     assert_ne!(mirror.get(&target, &[]).status, 200);
+}
+
+#[test]
+fn a_login_page_opens_no_stored_object() {
+    let hub = Hub::start();
+    let mirror = Mirror::start(&hub.route(), &SIZE);
+    wait_until("a hit", || is_hit(&mirror.check(FILE, &[READER], &BODY)));
+    let page = || Reply::ok("<html>Sign in</html>").with("content-type: text/html");
+    let actions = json!({ "download": { "href": format!("{}/login", hub.storage.url()) } });
+    let links = json!({ "objects": [{ "oid": *OID, "actions": actions }] });
+    hub.storage.otherwise(move |_| page());
+    // The page stands in for the answer to the batch, or for the object behind its link.
+    for (repository, answer) in [("a", page()), ("b", Reply::ok(links.to_string()))] {
+        hub.origin.answers(&format!("/org/{repository}.git/info/lfs/objects/batch"), [answer]);
+        let target =
+            format!("/huggingface/org/{repository}/info/lfs/objects/{}/{}", *OID, BODY.len());
+        let answer = mirror.try_get(&target, &["authorization: Bearer hf_stranger"]);
+        assert!(!answer.is_ok_and(|answer| answer.status == 200), "{repository}");
+    }
+    assert_ne!(hub.storage.count(|asked| asked.target == "/login"), 0);
+}
+
+#[test]
+fn a_batch_whose_answer_would_repeat_a_long_path_is_refused() {
+    let hub = Hub::start();
+    let mirror = Mirror::start(&hub.route(), &SIZE);
+    let objects = vec![json!({ "oid": *OID, "size": 1 }); 2000];
+    let body = json!({ "operation": "download", "objects": objects }).to_string();
+    let path = format!("/huggingface/org/{}.git/info/lfs/objects/batch", "m".repeat(1000));
+    let mut client = Client::connect(mirror.node.data).unwrap();
+    assert_eq!(client.request("POST", &path, &[], Some(body.as_bytes())).unwrap().status, 413);
 }
 
 #[test]
