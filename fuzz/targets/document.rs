@@ -6,16 +6,13 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use libfuzzer_sys::fuzz_target;
 use serde_json::Value;
-use straightway_mirrors::{DocumentFilter, Rewrite, Rewriter};
+use straightway_mirrors::{DocumentFilter, HIDE_XET, Rewrite, Rewriter};
 
 type Map = fn(&str) -> Option<String>;
 
 const HTML: (Rewrite, &str) = (Rewrite::Paths("url"), "text/html");
-const JSON: [(Rewrite, &str); 3] = [
-    (Rewrite::Paths("url"), "application/json"),
-    (Rewrite::Urls("tarball"), ""),
-    (Rewrite::Rename("xetHash", "other"), ""),
-];
+const JSON: [(Rewrite, &str); 3] =
+    [(Rewrite::Paths("url"), "application/json"), (Rewrite::Urls("tarball"), ""), (HIDE_XET, "")];
 
 /// `None`: the document is refused.
 fn filtered(
@@ -25,7 +22,9 @@ fn filtered(
     bytes: &[u8],
     step: usize,
 ) -> Option<Vec<u8>> {
-    let rewriter = Rewriter::new(rewrite, media_type, Box::new(map));
+    // The entries of a list keep their Xet hash above this size.
+    let xet_from = (rewrite == HIDE_XET).then_some(9);
+    let rewriter = Rewriter::new(rewrite, media_type, Box::new(map)).sparing_above(xet_from);
     let (mut filter, mut out) = (DocumentFilter::new(is_gzip, Some(rewriter)), Vec::new());
     for mut piece in bytes.chunks(step) {
         while !piece.is_empty() {

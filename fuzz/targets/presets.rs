@@ -1,15 +1,26 @@
 //! Paths and headers of a hostile client, and documents of a hostile origin: no preset panics, and no search depends on the split.
 //!
-//! The input has a line with the target, a line with the value of all headers, and the document.
+//! The input has a line with the target, a line with the value of all headers, and the document. For Git LFS, the document is both the
+//! client's batch and the service's answer.
 #![no_main]
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response};
 use libfuzzer_sys::fuzz_target;
+use serde_json::Value;
 use straightway_mirrors::{
-    Client, Entry, HubRepository, HubRequest, ListSearch, Origin, PRESETS, Preset,
+    Client, Entry, GitPost, HubRepository, HubRequest, LfsBatch, LfsLinks, LfsObject, ListSearch,
+    Origin, PRESETS, Preset, XetFile, XetRequest, announce_xet,
 };
 
-const HEADERS: [&str; 6] =
-    ["etag", "docker-content-digest", "x-checksum-sha1", "content-range", "content-length", "link"];
+const HEADERS: [&str; 8] = [
+    "etag",
+    "docker-content-digest",
+    "x-checksum-sha1",
+    "x-repo-commit",
+    "x-xet-hash",
+    "content-range",
+    "content-length",
+    "link",
+];
 const ORIGINS: [Origin<'_>; 2] = [
     Origin { host: "registry-1.docker.io", path: "" },
     Origin { host: "index.example", path: "/a/+simple/" },
@@ -34,7 +45,67 @@ fn answer_from_list(request: HubRequest, head: &HeaderMap, document: &[u8]) {
     let mut search = ListSearch::new(&request, &commit);
     if search.feed(document).is_ok() {
         let answer = search.finish().into_body();
-        assert!(answer.is_empty() || serde_json::from_str::<serde_json::Value>(&answer).is_ok());
+        assert!(answer.is_empty() || serde_json::from_str::<Value>(&answer).is_ok());
+    }
+}
+
+/// The document is a page of a list. It is also the length of a file, because the value of the headers has to be its tag.
+fn read_xet(client: &Client<'_>, query: Option<&str>, headers: &HeaderMap, document: &[u8]) {
+    let hash = client.authorization.and_then(|value| value.to_str().ok());
+    match XetRequest::of(client.path, query) {
+        Some(XetRequest::FileToken(target)) => assert!(target.starts_with(client.path)),
+        Some(XetRequest::RevisionToken(revision)) => {
+            let files = format!("{}{}/", revision.repository.files_path(), revision.name);
+            for (path, _) in [None, hash].into_iter().flat_map(|one| revision.find(document, one)) {
+                assert!(path.strip_prefix(&files).is_some_and(|file| !file.contains(['?', '#'])));
+            }
+        }
+        Some(XetRequest::Term(term, token)) => {
+            let target = XetRequest::term_target(term, token);
+            let (path, query) = target.split_once('?').unwrap();
+            assert_eq!(XetRequest::of(path, Some(query)), Some(XetRequest::Term(term, token)));
+        }
+        Some(XetRequest::Reconstruction(_)) | None => {}
+    }
+    let mut head = Response::new(());
+    *head.headers_mut() = headers.clone();
+    if let Some(len) = str::from_utf8(document).ok().and_then(|len| len.trim().parse().ok()) {
+        head.headers_mut().insert("x-linked-size", len);
+    }
+    if let Some(XetFile { layout, .. }) = XetFile::of(client.path, head.headers()) {
+        let (len, last) = (layout.file_bytes(), layout.count() - 1);
+        assert!(layout.bytes(last).end == len && layout.bytes(u64::MAX).is_empty());
+        let text: String = layout.reconstruction(&(len - 1..len), 0, |_| String::new()).collect();
+        let listed: Value = serde_json::from_str(&text).unwrap();
+        assert_eq!(listed["terms"][0]["unpacked_length"], len - layout.bytes(last).start);
+    }
+    announce_xet(client, &mut head, 0);
+}
+
+fn read_lfs(client: &Client<'_>, document: &[u8]) {
+    if let Some(GitPost::Batch(repository)) = GitPost::of(client.path) {
+        assert_eq!(GitPost::of(&LfsBatch::path(repository)), Some(GitPost::Batch(repository)));
+    }
+    let (object, links) = (LfsObject::of(client.path), LfsLinks::of(document));
+    if let Some(((_, object), links)) = object.as_ref().zip(links.as_ref())
+        && let Err(status) = links.link(&object.oid)
+    {
+        assert!(status.as_u16() >= 400);
+    }
+    let of_path = object.map(|(_, object)| LfsBatch::of_object(object));
+    for batch in of_path.into_iter().chain(LfsBatch::of_download(document)) {
+        // The service must not read an upload in the batch that the node sends on.
+        assert!(LfsBatch::of_download(batch.to_json().as_bytes()).is_some());
+        let login = client.authorization.and_then(|value| value.to_str().ok());
+        let answer = batch.answer(links.as_ref(), false, ("a/b", login));
+        let answer: Value = serde_json::from_str(&answer).unwrap();
+        let objects = answer["objects"].as_array().unwrap();
+        assert_eq!(objects.len(), batch.count());
+        // A link of the service may hold the route's credentials.
+        let mut hrefs = objects.iter().flat_map(|one| one["actions"]["download"]["href"].as_str());
+        assert!(hrefs.all(|href| LfsObject::of(href).is_some_and(|(own, _)| own == "a/b")));
+        let answer = batch.answer(links.as_ref(), true, (client.target, login));
+        assert!(serde_json::from_str::<Value>(&answer).is_ok());
     }
 }
 
@@ -69,6 +140,8 @@ fuzz_target!(|data: &[u8]| {
         has_node_token: false,
         node: "http://node",
     };
+    read_xet(&client, query, &headers, document);
+    read_lfs(&client, document);
     for preset in PRESETS {
         for origin in ORIGINS {
             let place = preset.locate(path, query, origin);
