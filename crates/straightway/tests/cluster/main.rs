@@ -17,6 +17,7 @@ mod lists;
 mod load;
 mod members;
 mod mirror_refusals;
+mod mirror_xet;
 mod mirrors;
 mod namespaces;
 mod nodes;

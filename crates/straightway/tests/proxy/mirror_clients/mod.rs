@@ -15,3 +15,4 @@ mod ollama;
 mod pypi;
 mod server;
 mod site;
+mod xet;
