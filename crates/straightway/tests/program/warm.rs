@@ -176,6 +176,20 @@ fn a_warmed_image_can_be_pulled_offline() {
 }
 
 #[test]
+fn a_manifest_that_names_itself_is_refused() {
+    let own = digest("no manifest can hold its true digest");
+    let platform = json!({ "os": "linux", "architecture": "arm64" });
+    let index = json!({ "manifests": [{ "digest": own, "platform": platform }] }).to_string();
+    let registry = Origin::answering(move |_| {
+        Reply::ok(index.clone()).with(format!("docker-content-digest: {own}"))
+    });
+    let setup = Setup::start(&format!("mirror = 'docker={}'", registry.url()), &[]);
+    let ran = warm(&setup, &["docker:library/app:1", "--platform=all"], &[], b"");
+    assert_eq!(ran.code, Some(1), "{}", ran.stderr);
+    assert!(registry.lines().len() < 20, "{:?}", registry.lines());
+}
+
+#[test]
 fn a_model_is_warmed_from_a_registry_that_knows_manifests_only_by_tag() {
     let (registry, layer) =
         (Origin::start(), format!("/v2/library/tiny/blobs/{}", digest("layer")));
