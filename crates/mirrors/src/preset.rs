@@ -109,6 +109,16 @@ pub trait Preset: fmt::Debug + Sync {
     /// What a path stands for, given the client's `Accept`. `None`: requests for it are passed on, and nothing is stored.
     fn classify(&self, path: &str, accept: &str) -> Option<Resource>;
 
+    /// The other [`Resource::accept`] of a document that has two forms.
+    fn other_form(&self, _form: &str) -> Option<&'static str> {
+        None
+    }
+
+    /// Whether a client with this `Accept` can read a document in its [other form](Self::other_form), which has this `Content-Type`.
+    fn is_readable(&self, _accept: &str, _content_type: &str) -> bool {
+        true
+    }
+
     /// Whether a `POST` to this path only reads what a `GET` of another one could.
     fn is_query(&self, _path: &str) -> bool {
         false

@@ -58,6 +58,15 @@ impl Preset for Npm {
         is_document.then(|| document(if accept.contains(SHORT_TYPE) { SHORT } else { FULL }))
     }
 
+    fn other_form(&self, form: &str) -> Option<&'static str> {
+        // The short form lacks only what an installation does not need.
+        match form {
+            SHORT => Some(FULL),
+            FULL => Some(SHORT),
+            _ => None,
+        }
+    }
+
     fn lookups(&self, path: &str, _wanted: &str) -> Vec<Lookup> {
         let Some((name, version)) = tarball(&decoded(path)) else { return Vec::new() };
         let package = name.replace('/', "%2f");

@@ -81,6 +81,19 @@ impl Preset for PyPi {
         }
     }
 
+    fn other_form(&self, form: &str) -> Option<&'static str> {
+        match form {
+            HTML => Some(JSON),
+            JSON => Some(HTML),
+            _ => None,
+        }
+    }
+
+    fn is_readable(&self, accept: &str, content_type: &str) -> bool {
+        let syntax = if content_type.contains("json") { "+json" } else { "html" };
+        accept.is_empty() || accept.contains("*/*") || accept.contains(syntax)
+    }
+
     fn lookups(&self, path: &str, wanted: &str) -> Vec<Lookup> {
         let projects = projects(&decoded(file_name(path)));
         // Some indexes have their pages at the top.

@@ -15,6 +15,7 @@ use super::index::{self, Unread};
 use super::send::{Destination, ServiceCall};
 use super::{document, fields, former, keys};
 use crate::mirror::service::MirrorService;
+use crate::origin::verdict::AnswerVerdict;
 use crate::request::mirrored::{
     BodyName, DIGEST, LENGTH, MirrorStep, Mirrored, WITNESS, parsed, set,
 };
@@ -43,16 +44,21 @@ impl Origin for MirrorService {
                 return Err(OriginError::Refused("the request is not a step of a mirror".into()));
             };
             let ask = Ask { mirrors: &self, request, mirrored, preset };
-            let mut response = match ask.run_for_version(method, headers).await {
-                Ok(response) => response,
-                Err(Unread::Status(status)) => bare(status),
+            let answer = match ask.run_for_version(method, headers).await {
+                Ok(response) => Ok(response),
+                Err(Unread::Status(status)) => Ok(bare(status)),
                 Err(Unread::Outage(status, advice)) => {
                     let mut response = bare(status);
                     response.headers_mut().extend(advice);
-                    response
+                    Ok(response)
                 }
-                Err(Unread::Error(error)) => return Err(error),
+                Err(Unread::Error(error)) => Err(error),
             };
+            let head = answer.as_ref().map(|own| (own.status(), own.extensions()));
+            if AnswerVerdict::of(request, head) == AnswerVerdict::Refusal {
+                Box::pin(self.forget_other_form(request)).await;
+            }
+            let mut response = answer?;
             // The rules of caching serve a stale response only for some errors, and a mirror for all.
             if fields::is_outage(response.status())
                 && !matches!(response.status().as_u16(), 429 | 502..=504)

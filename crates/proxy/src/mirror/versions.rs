@@ -19,6 +19,7 @@ use super::keys;
 use super::served::{IndexFinding, ServedIndex, reader};
 use super::service::MirrorService;
 use super::steps::StepSource;
+use super::visit::forms::OtherForm;
 use crate::body::delivery::stream::Delivery;
 use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::clock::now_ms;
@@ -61,9 +62,12 @@ impl MirrorService {
                 located.set_listing(listing);
             }
             let response = self.visit(client, preset, located, StepSource::Cache).await?;
-            if let Some(page) =
+            if let Some(mut page) =
                 page.filter(|_| matches!(response.head.status().as_u16(), 200 | 304))
             {
+                if let Some(OtherForm(accept)) = response.head.extensions().get() {
+                    (*accept).clone_into(&mut page.accept);
+                }
                 let renewed = (ties.duty == Some(NodeDuty::RenewMembers)).then(|| page.clone());
                 if self.versions.note(client, &ties.describes, page, &response)
                     && response.result.served != Served::Stale

@@ -1,5 +1,6 @@
 //! A client's request to a mirror: finds the name and the body, and makes the client's response from both.
 pub(super) mod fallback;
+pub(super) mod forms;
 pub(super) mod known;
 
 use std::sync::Arc;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::poll_immediate;
+use http::StatusCode;
 use straightway_caching::ResponseDirectives;
 use straightway_mirrors::{Form, HubRequest};
 
@@ -71,6 +72,9 @@ impl Visit<'_> {
                 }
             }
         };
+        if answer.as_ref().is_ok_and(|own| own.head.status() == StatusCode::NOT_ACCEPTABLE) {
+            return Box::pin(self.run_in_other_form()).await.map_or(answer, Ok);
+        }
         let is_backup = self.own.credentials.is_none() && answer.as_ref().is_ok_and(has_failed);
         if is_refusal(&answer) && !is_backup {
             self.forget_name().await;

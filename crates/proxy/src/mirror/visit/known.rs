@@ -26,9 +26,10 @@ impl Visit<'_> {
     pub(super) async fn known(&self) -> Option<ProxyResponse> {
         let hub = self.hub_request();
         let response = match self.own.located.resource.form {
-            Form::Document(_) => {
-                from_list(self.client, self.reader().answer_from_list(&hub?).await?)
-            }
+            Form::Document(_) => match hub {
+                Some(hub) => from_list(self.client, self.reader().answer_from_list(&hub).await?),
+                None => Box::pin(self.stored_in_other_form()).await?,
+            },
             Form::File | Form::Blob => Box::pin(self.known_file(hub)).await?,
         };
         Some(self.standing_in(response))
@@ -60,7 +61,7 @@ impl Visit<'_> {
         response
     }
 
-    fn reader(&self) -> OwnReader<'_> {
+    pub(super) fn reader(&self) -> OwnReader<'_> {
         let (host, credentials) =
             (self.own.located.place.host.as_deref(), self.own.credentials.as_ref());
         OwnReader {
@@ -70,6 +71,24 @@ impl Visit<'_> {
             credentials,
             source: &self.source,
         }
+    }
+
+    pub(super) fn node_path(&self) -> NodePath {
+        let (at, located) = (self.client.original.path_and_query.clone(), self.own.located.clone());
+        NodePath { at, located }
+    }
+
+    /// A reader's request whose response goes to the client.
+    pub(super) fn for_client(
+        &self,
+        reader: OwnReader<'_>,
+        path: &NodePath,
+        step: MirrorStep,
+        fields: HeaderMap,
+    ) -> ProxyRequest {
+        let mut request = reader.request(path, step, self.client.method.clone(), fields);
+        request.client.takes_mapped = self.client.client.takes_mapped;
+        request
     }
 
     /// With the commit that a `HEAD` has bound the download to.
@@ -83,8 +102,7 @@ impl Visit<'_> {
     }
 
     async fn known_file(&self, hub: Option<HubRequest>) -> Option<ProxyResponse> {
-        let (at, located) = (self.client.original.path_and_query.clone(), self.own.located.clone());
-        let own = NodePath { at, located };
+        let own = self.node_path();
         let mut paths = vec![own.clone()];
         let mut named = self.reader().known(&own, MirrorStep::Name).await;
         if let Some(hub) = hub {
@@ -197,9 +215,7 @@ impl Visit<'_> {
         let reader = self.reader();
         let request = |reader: OwnReader<'_>, path, step: MirrorStep| {
             let fields = self.selection(&step);
-            let mut request = reader.request(path, step, self.client.method.clone(), fields);
-            request.client.takes_mapped = self.client.client.takes_mapped;
-            request
+            self.for_client(reader, path, step, fields)
         };
         let is_bytes =
             |body: &ProxyResponse| matches!(body.head.status().as_u16(), 200 | 206 | 304 | 416);

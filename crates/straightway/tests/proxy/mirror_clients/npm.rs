@@ -56,5 +56,6 @@ fn pnpm_installs_from_verdaccio() {
     if are_there(&["pnpm", "npm", "verdaccio"]) {
         start(&Site::new()).serves(PNPM);
         start(&Site::new()).serves_after(NPM, PNPM);
+        start(&Site::new()).serves_after(PNPM, NPM);
     }
 }

@@ -1,6 +1,7 @@
 //! A process that mirrors services, and its clients.
 use std::io;
 
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use straightway_testing::wait_until;
 use tempfile::TempDir;
 
@@ -110,6 +111,21 @@ impl Mirror {
 
     pub(super) fn keys(&self) -> Vec<String> {
         self.objects().iter().map(|object| object["key"].as_str().unwrap().to_owned()).collect()
+    }
+
+    /// What `explain` foresees for a `GET`.
+    pub(super) fn foreseen(&self, target: &str) -> serde_json::Value {
+        let url = utf8_percent_encode(target, NON_ALPHANUMERIC);
+        let told =
+            Client::connect(self.node.admin).unwrap().get(&format!("/api/explain?url={url}"));
+        serde_json::from_slice::<serde_json::Value>(&told.unwrap().body).unwrap()["result"].take()
+    }
+
+    /// Waits until this many stored keys have this part.
+    pub(super) fn wait_for_keys(&self, part: &str, count: usize) {
+        wait_until(&format!("{count} keys with {part:?}"), || {
+            self.keys().iter().filter(|key| key.contains(part)).count() >= count
+        });
     }
 
     pub(super) fn log(&self) -> String {

@@ -1,0 +1,85 @@
+//! A document that its service has in two forms, of which `Accept` chooses one. The other one answers if the chosen one cannot.
+use std::sync::Arc;
+
+use http::header::{ACCEPT, CONTENT_TYPE, ETAG, LAST_MODIFIED};
+use http::{HeaderMap, HeaderName};
+use straightway_mirrors::Resource;
+
+use super::Visit;
+use super::fallback::is_for_everybody;
+use crate::cache::response::ProxyResponse;
+use crate::mirror::keys;
+use crate::mirror::reader::NodePath;
+use crate::mirror::service::MirrorService;
+use crate::request::ProxyRequest;
+use crate::request::mirrored::{MirrorStep, Mirrored};
+use crate::route::Located;
+
+/// The extension of a response in another form than the client has chosen, with the `Accept` of that form.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::mirror) struct OtherForm(pub(in crate::mirror) &'static str);
+
+impl Visit<'_> {
+    /// The stored response in the other form, for an outage.
+    pub(super) async fn stored_in_other_form(&self) -> Option<ProxyResponse> {
+        let other = in_other_form(self.client, &self.own)?;
+        let path = NodePath { located: other.located.clone(), ..self.node_path() };
+        for reader in self.reader().and_anonymous() {
+            // The client's conditions are about its own form.
+            let request = self.for_client(reader, &path, MirrorStep::Whole, HeaderMap::new());
+            if let Some(response) = reader.stored_for(request).await {
+                let is_own = reader.credentials.is_some() == self.own.credentials.is_some();
+                let holds = is_own || is_for_everybody(&response);
+                return self.if_readable(response, &other).filter(|_| holds);
+            }
+        }
+        None
+    }
+
+    /// The response in the other form, for a service that lacks the chosen one.
+    pub(super) async fn run_in_other_form(&self) -> Option<ProxyResponse> {
+        let own = in_other_form(self.client, &self.own)?;
+        let other = Visit { own, source: self.source.clone(), ..*self };
+        let response = other.run().await.ok().filter(|own| own.head.status().as_u16() < 400)?;
+        self.if_readable(response, &other.own)
+    }
+
+    fn if_readable(&self, mut response: ProxyResponse, form: &Mirrored) -> Option<ProxyResponse> {
+        let accept = text(&self.client.headers, &ACCEPT);
+        let content_type = text(response.head.headers(), &CONTENT_TYPE);
+        if response.head.status().is_success()
+            && !self.client.preset()?.is_readable(accept, content_type)
+        {
+            return None;
+        }
+        // Both forms may have the same validators, and a 304 would then leave the client with this one.
+        for name in [ETAG, LAST_MODIFIED] {
+            response.head.headers_mut().remove(name);
+        }
+        response.head.extensions_mut().insert(OtherForm(form.located.resource.accept));
+        Some(response)
+    }
+}
+
+impl MirrorService {
+    /// Removes the other form of a refused step, which would restore the access in the next outage.
+    pub(in crate::mirror) async fn forget_other_form(&self, request: &ProxyRequest) {
+        if let Some(other) = request.mirrored.as_ref().and_then(|own| in_other_form(request, own)) {
+            self.cache.bodies.store.remove(&keys::key(self, request, &other)).await;
+        }
+    }
+}
+
+fn in_other_form(request: &ProxyRequest, mirrored: &Mirrored) -> Option<Mirrored> {
+    let located = &*mirrored.located;
+    let accept = request.preset()?.other_form(located.resource.accept)?;
+    let resource = Resource { accept, ..located.resource.clone() };
+    Some(Mirrored {
+        located: Arc::new(Located { resource, ..located.clone() }),
+        ..mirrored.clone()
+    })
+}
+
+fn text<'a>(fields: &'a HeaderMap, name: &HeaderName) -> &'a str {
+    fields.get(name).and_then(|own| own.to_str().ok()).unwrap_or_default()
+}
