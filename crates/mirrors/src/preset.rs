@@ -159,6 +159,11 @@ pub trait Preset: fmt::Debug + Sync {
         None
     }
 
+    /// How the service's own clients spell a path that has no needless escapes, if they spell it otherwise.
+    fn usual_spelling(&self, _path: &str) -> Option<String> {
+        None
+    }
+
     /// Whether the service ignores the case of the names of its repositories.
     fn ignores_case(&self) -> bool {
         false

@@ -14,6 +14,10 @@ impl Preset for Go {
         format!("GOPROXY={url}")
     }
 
+    fn usual_spelling(&self, path: &str) -> Option<String> {
+        Some(path.replace('!', "%21"))
+    }
+
     fn is_unambiguous(&self, _typed: &str) -> bool {
         // go always sends the plus sign of `+incompatible`, and needs these 404s offline.
         true

@@ -93,6 +93,10 @@ impl Preset for Npm {
         (scope.starts_with('@') && !scope.contains('/')).then(|| format!("{scope}/{name}"))
     }
 
+    fn usual_spelling(&self, path: &str) -> Option<String> {
+        (path.starts_with('@') && !path.contains("/-/")).then(|| path.replacen('/', "%2f", 1))
+    }
+
     fn ties(&self, path: &str) -> Option<PathTies> {
         match tarball(path) {
             Some((name, _)) => Some(PathTies::file(name)),

@@ -3,8 +3,8 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use http::header::{
-    ACCEPT_ENCODING, ACCEPT_RANGES, CACHE_CONTROL, CONTENT_LENGTH, ETAG, IF_NONE_MATCH, IF_RANGE,
-    RANGE,
+    ACCEPT_ENCODING, ACCEPT_RANGES, CACHE_CONTROL, CONTENT_LENGTH, ETAG, IF_MODIFIED_SINCE,
+    IF_NONE_MATCH, IF_RANGE, RANGE,
 };
 use http::{Extensions, HeaderMap, HeaderValue, Method, Response, StatusCode, request};
 use http_body::Body as _;
@@ -123,12 +123,14 @@ impl Ask<'_> {
         self.prepare(&mut sent);
         let call = ServiceCall::new(self.mirrors, self.request, self.mirrored);
         let destination = self.destination().await?;
-        let followed = if matches!(step, MirrorStep::Name) || method == Method::HEAD {
-            call.probe(&destination, sent).await
-        } else {
-            self.get(&call, &destination, &sent).await
-        };
-        let followed = followed.map_err(Unread::Error)?;
+        let followed = self.send(&call, &destination, &method, &sent).await;
+        let mut followed = followed.map_err(Unread::Error)?;
+        if let Some(other) = self.second_try(followed.response.status(), destination, &mut sent)
+            && let Ok(second) = Box::pin(self.send(&call, &other, &method, &sent)).await
+            && StatusClass::of(second.response.status()) == StatusClass::Found
+        {
+            followed = second;
+        }
         let mut kept = fields::kept(&self.request.route, self.preset, self.mirrored, &followed);
         let is_file = !matches!(resource.form, Form::Document(_));
         if is_file && followed.response.status().is_success() && method == Method::GET {
@@ -183,6 +185,41 @@ impl Ask<'_> {
             return Err(Unread::Error(OriginError::NotLinked(host)));
         }
         Ok(Destination::of(located))
+    }
+
+    async fn send(
+        &self,
+        call: &ServiceCall<'_>,
+        destination: &Destination,
+        method: &Method,
+        sent: &HeaderMap,
+    ) -> Result<Followed, OriginError> {
+        if matches!(self.mirrored.step, MirrorStep::Name) || method == Method::HEAD {
+            call.probe(destination, sent.clone()).await
+        } else {
+            self.get(call, destination, sent).await
+        }
+    }
+
+    /// Where to ask once more, if an error may be about this request alone. It would otherwise count for all clients.
+    fn second_try(
+        &self,
+        status: StatusCode,
+        first: Destination,
+        sent: &mut HeaderMap,
+    ) -> Option<Destination> {
+        match status.as_u16() {
+            403 | 404 | 410 => {
+                let usual = self.request.route.in_usual_spelling(&self.mirrored.located)?;
+                (!fields::is_signed(&usual)).then(|| Destination::of(&usual))
+            }
+            // Some servers fail on a condition, and the stored response would stand in for ever.
+            500 | 501 => {
+                let removed = [IF_NONE_MATCH, IF_MODIFIED_SINCE].map(|name| sent.remove(name));
+                removed.iter().any(Option::is_some).then_some(first)
+            }
+            _ => None,
+        }
     }
 
     /// Asks for a body by the path that has its digest, or else as the client did: some registries serve manifests only by tag.

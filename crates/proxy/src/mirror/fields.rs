@@ -10,6 +10,7 @@ use straightway_caching::{Policy, ResponseDirectives, resolve_reference};
 use straightway_mirrors::{Class, Digest, Form, Preset, Resource};
 
 use super::keys::only;
+use crate::request::looks_signed;
 use crate::request::mirrored::{MirrorStep, Mirrored, parsed, set};
 use crate::route::{Located, Route};
 use crate::upstream::{FOREVER, Followed, StatusClass, advice_in};
@@ -152,6 +153,11 @@ fn lifetime(
         _ => None,
     };
     chosen.map(|chosen| (chosen, None))
+}
+
+/// Whether the query may be what opens the resource.
+pub(super) fn is_signed(located: &Located) -> bool {
+    located.place.query.as_deref().is_some_and(looks_signed)
 }
 
 /// The digest that another server states in the service's own terms, as the hub does behind a mirror that redirects to it.

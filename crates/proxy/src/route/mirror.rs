@@ -242,6 +242,16 @@ impl Route {
         self.located(self.settings.mirror.as_ref()?, place, located.resource.clone())
     }
 
+    /// The resource as the service's own clients spell it. `None`: this client does so too, or that may mean another file.
+    pub(crate) fn in_usual_spelling(&self, located: &Located) -> Option<Located> {
+        let (preset, path) = (self.settings.mirror.as_ref()?.preset, &located.place.path);
+        let usual = preset.usual_spelling(path).unwrap_or_else(|| path.clone());
+        let is_other = !usual.eq_ignore_ascii_case(located.spelled_path())
+            && preset.is_unambiguous(&usual)
+            && !located.resource.is_located_by_index;
+        is_other.then(|| self.moved(located, usual))?
+    }
+
     fn located(
         &self,
         mirror: &MirrorSettings,

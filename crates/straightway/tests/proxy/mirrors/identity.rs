@@ -62,6 +62,26 @@ fn a_404_of_a_bucket_for_a_plus_sign_does_not_hide_the_file() {
 }
 
 #[test]
+fn an_error_for_an_unusual_spelling_does_not_hide_the_resource() {
+    let site = Site::start();
+    let routes = ["npm", "apt", "go"].map(|kind| site.route(kind)).concat();
+    let mirror = Mirror::start(&routes, &["--size", "64MiB"]);
+    for (kind, odd, usual) in [
+        ("npm", "/@s/a", "/@s%2fa"),
+        ("npm", "/%40s%2Fb", "/@s%2fb"),
+        ("apt", "/./Release", "/Release"),
+        ("go", "/!a/@v/list", "/%21a/@v/list"),
+    ] {
+        site.origin.decides(usual, |_| Reply::ok("found"));
+        for path in [odd, usual] {
+            assert_eq!(mirror.text(&format!("/{kind}{path}"), &[]), "found", "{path}");
+        }
+    }
+    assert_eq!(mirror.get("/npm/@s%2Fabsent", &[]).status, 404);
+    assert_eq!(site.requests("absent"), 1, "the usual spelling is asked for once");
+}
+
+#[test]
 fn links_that_are_signed_anew_share_a_file_that_no_other_link_opens() {
     let (index, bucket) = (Site::start(), Site::start());
     let keys = format!("{ALWAYS_ASKS}allow_hosts = ['{}']", bucket.origin.address);

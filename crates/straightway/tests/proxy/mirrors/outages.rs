@@ -17,6 +17,20 @@ fn a_response_without_a_lifetime_or_a_validator_serves_in_an_outage() {
 }
 
 #[test]
+fn a_failure_on_a_condition_is_no_outage() {
+    let service = Service::start(Kind::Go, b"zip");
+    let (mirror, index) = (Mirror::with(&service, ALWAYS_ASKS), service.kind.index());
+    for list in ["v1", "v1 v2"] {
+        service.origin.decides(index, move |asked| match asked.field("if-none-match") {
+            Some(_) => Reply::status(500),
+            None => Reply::ok(list).with(format!("etag: \"{}\"", list.len())),
+        });
+        assert_eq!(mirror.text(&service.index(), &[]), list);
+        mirror.wait_for_keys("", 1);
+    }
+}
+
+#[test]
 fn after_a_soft_purge_the_service_is_asked_again_and_no_shared_body_is_fetched() {
     for kind in [Kind::HuggingFace, Kind::Docker, Kind::Maven] {
         let service = Service::start(kind, b"file");
