@@ -128,6 +128,7 @@ fn lifetime(
     let (status, resource) = (response.status(), &mirrored.located.resource);
     // A 304 does not say what it confirms, and an earlier version may have stored a login page.
     let may_be_page = status == StatusCode::NOT_MODIFIED && !followed.redirects.is_empty();
+    let is_linked = mirrored.located.listing.as_ref().is_some_and(|own| own.link_id.is_some());
     let stated = || {
         let first = followed.own_fields().next()?;
         let directives = ResponseDirectives::of(first, &[]);
@@ -138,6 +139,10 @@ fn lifetime(
         (200 | 206 | 304, _) if is_body => Some(FOREVER),
         // So that lost access ends.
         (200 | 206 | 304, _) if mirrored.is_personal() => policy.default_lifetime,
+        // Likewise, because a signature expires. For a link of an index, the index is asked instead.
+        (200 | 206 | 304, Class::Immutable) if is_signed(&mirrored.located) && !is_linked => {
+            policy.default_lifetime
+        }
         (200 | 206 | 304, Class::Immutable) if may_be_page => policy.default_lifetime,
         (200 | 206 | 304, Class::Immutable) => Some(FOREVER),
         (200 | 206 | 304, Class::Revalidate) => match stated() {

@@ -33,6 +33,8 @@ pub(super) struct VersionTables {
     pub(super) findings: BoundedTable<IndexFinding, MAX_VERSIONS>,
     /// The signed links that were found in an index.
     pub(super) links: BoundedTable<(), MAX_FAMILIES>,
+    /// The files behind such links that the origin's index has listed again.
+    pub(super) confirmed: BoundedTable<(), MAX_FAMILIES>,
     /// Those of the last version of an index.
     pub(super) members: BoundedTable<Arc<[IndexMember]>, MAX_INDEXES>,
     /// The one that was served last comes first.
@@ -73,7 +75,12 @@ pub(super) struct ServedIndex {
 impl ServedIndex {
     /// Whether a client may still be on its way to the files of this version.
     pub(super) fn binds(&self) -> bool {
-        self.served.elapsed() < BINDING
+        self.age() < BINDING
+    }
+
+    /// The time since a client has got it.
+    pub(super) fn age(&self) -> Duration {
+        self.served.elapsed()
     }
 }
 

@@ -15,10 +15,12 @@ use sha2::{Digest as _, Sha256};
 use straightway_mirrors::{Class, Entry, IndexMember, NodeDuty, PathTies, Preset, Search};
 use tokio::time::timeout;
 
+use super::fields::is_outage;
 use super::keys;
 use super::served::{IndexFinding, ServedIndex, reader};
 use super::service::MirrorService;
 use super::steps::StepSource;
+use super::visit::Visit;
 use super::visit::forms::OtherForm;
 use crate::body::delivery::stream::Delivery;
 use crate::cache::response::{ProxyBody, ProxyResponse};
@@ -28,6 +30,7 @@ use crate::reason::served::Served;
 use crate::request::mirrored::{MirrorStep, Mirrored};
 use crate::request::{ClientInfo, ProxyRequest, looks_signed};
 use crate::route::{FileListing, IndexPage, LifetimeRule, Located, Routed, spelling};
+use crate::upstream::OriginError;
 
 /// How long a client waits for an index that it has got before, and for the members of a new one.
 const INDEX_TIMEOUT: Duration = Duration::from_secs(4);
@@ -122,6 +125,63 @@ impl MirrorService {
         }
     }
 
+    /// Adds what earlier searches of an index have found about a file, without any request.
+    pub(super) fn add_known_listing(
+        &self,
+        client: &ProxyRequest,
+        located: &mut Located,
+        ties: &PathTies,
+    ) {
+        let wanted = &*spelling::path(client.original.path_and_query.path());
+        for index in ties.belongs_to.iter().flat_map(|family| self.versions.of(client, family)) {
+            if let Some((IndexFinding::Listed { digest, query }, _)) =
+                self.versions.findings.get((index.id, wanted))
+            {
+                return located.set_listing(self.listed(client, located, &index, digest, query));
+            }
+        }
+    }
+
+    /// Whether a signed link still opens its stored file. The storage does not see it, so the right ends when the index no longer
+    /// shows the file to this client. That is asked once in a lifetime, and holds during an outage.
+    async fn link_holds(
+        self: &Arc<Self>,
+        client: &ProxyRequest,
+        located: &Located,
+        index: &ServedIndex,
+    ) -> bool {
+        let (page, wanted) = (&index.page, &*spelling::path(client.original.path_and_query.path()));
+        let lifetime = client.policy().default_lifetime.unwrap_or_default();
+        let key = (reader(client), &page.path, wanted);
+        if index.age() < lifetime
+            || self.versions.confirmed.get(key).is_some_and(|((), age)| age < lifetime)
+        {
+            return true;
+        }
+        let asking = async {
+            let (preset, source) = (client.preset()?, StepSource::Origin);
+            let (request, at) = page_request(client, reader(client).1, page)?;
+            let (visit, _) = Visit::new(self, &request, preset, *at, source.clone());
+            // Past the cache, because other clients hold the links of the stored page.
+            match source.get(self.cache.clone(), visit.request(MirrorStep::Whole, None)).await {
+                Ok(answer) if answer.head.status() == StatusCode::OK => {
+                    let search = preset.search_in(&page.path, &located.place.path, wanted)?;
+                    Some(find(answer, search).await.ok()?.is_some())
+                }
+                Ok(answer) => Some(is_outage(answer.head.status())),
+                Err(ProxyError::Origin(error)) => {
+                    Some(!matches!(*error, OriginError::Forbidden(_)))
+                }
+                Err(_) => None,
+            }
+        };
+        let holds = timeout(INDEX_TIMEOUT, asking).await.ok().flatten().unwrap_or(true);
+        if holds {
+            self.versions.confirmed.insert(key, ());
+        }
+        holds
+    }
+
     /// What the indexes that such a client has got say about a file.
     async fn listing(
         self: &Arc<Self>,
@@ -136,7 +196,13 @@ impl MirrorService {
             for index in self.versions.of(client, family) {
                 match self.finding(client, preset, located, &index).await {
                     Some(IndexFinding::Listed { digest, query }) => {
-                        return Some(self.listed(client, located, &index, digest, query));
+                        let listing = self.listed(client, located, &index, digest, query);
+                        if listing.link_id.is_none()
+                            || Box::pin(self.link_holds(client, located, &index)).await
+                        {
+                            return Some(listing);
+                        }
+                        self.versions.forget(client, family, &index.page);
                     }
                     Some(IndexFinding::Unsearchable) if may_doubt(client, &index) => {
                         newest =
@@ -360,10 +426,7 @@ impl MirrorService {
         page: &IndexPage,
         rule: LifetimeRule,
     ) -> Option<ProxyResponse> {
-        let request = own_request(client, credentials, &page.target, &page.accept)?;
-        let Routed::Cached(mut located) = request.route.locate(&request.uri, &page.accept) else {
-            return None;
-        };
+        let (request, mut located) = page_request(client, credentials, page)?;
         located.set_listing(FileListing { rule, ..FileListing::default() });
         let visit = self.visit(&request, client.preset()?, *located, StepSource::Cache);
         Box::pin(visit).await.ok().filter(|response| response.head.status() == StatusCode::OK)
@@ -382,6 +445,19 @@ fn page_of(client: &ProxyRequest, located: &Located) -> IndexPage {
         path: located.place.path.clone(),
         accept: located.resource.accept.to_owned(),
     }
+}
+
+/// The request for an index, and what it stands for.
+fn page_request(
+    client: &ProxyRequest,
+    credentials: Option<&HeaderValue>,
+    page: &IndexPage,
+) -> Option<(Arc<ProxyRequest>, Box<Located>)> {
+    let request = own_request(client, credentials, &page.target, &page.accept)?;
+    let Routed::Cached(located) = request.route.locate(&request.uri, &page.accept) else {
+        return None;
+    };
+    Some((request, located))
 }
 
 /// A `GET` that the node sends to its own mirror, on behalf of a client.

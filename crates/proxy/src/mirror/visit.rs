@@ -63,7 +63,7 @@ impl MirrorService {
             if let Some(response) = answer_without_origin(request) {
                 return Ok(response);
             }
-            let located = match locate(request) {
+            let mut located = match locate(request) {
                 Routed::Cached(located) => *located,
                 Routed::Passed => {
                     let passed = source.pass(&self.cache, request).await?;
@@ -74,11 +74,13 @@ impl MirrorService {
                     return Ok(own_answer(request, preset, answer));
                 }
             };
-            if matches!(source, StepSource::Cache)
-                && !request.client.is_member
+            if !request.client.is_member
                 && let Some(ties) = preset.ties(&located.place.path)
             {
-                return self.visit_tied(request, preset, located, ties).await;
+                if matches!(source, StepSource::Cache) {
+                    return self.visit_tied(request, preset, located, ties).await;
+                }
+                self.add_known_listing(request, &mut located, &ties);
             }
             self.visit(request, preset, located, source).await
         })

@@ -22,6 +22,7 @@ mod private;
 mod protocols;
 mod public;
 mod rights;
+mod signed_links;
 mod site;
 mod transfers;
 mod versions;
