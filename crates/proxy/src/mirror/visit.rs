@@ -2,6 +2,7 @@
 pub(super) mod fallback;
 pub(super) mod forms;
 pub(super) mod known;
+mod one_body;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -191,6 +192,12 @@ impl<'a> Visit<'a> {
         {
             return Ok((anonymous.step.clone(), response));
         }
+        if matches!(own, MirrorStep::Whole)
+            && matches!(self.own.located.resource.form, Form::File)
+            && let Some(named) = Box::pin(self.public_name()).await
+        {
+            return Ok((MirrorStep::Name, named));
+        }
         self.get_in_time(own, anonymous).await
     }
 
@@ -226,8 +233,15 @@ impl<'a> Visit<'a> {
                 *named.head.status_mut() = StatusCode::PRECONDITION_FAILED;
                 return Ok(named);
             }
-            let body = self.body_of(name, named.head.headers()).await?;
-            if !opens(&named, &body) {
+            let request = self.request_for_body(name, named.head.headers());
+            if matches!(self.own.located.resource.form, Form::File)
+                && !self.mirrors.cache.bodies.store.may_hold(request.key())
+                && let Some(whole) = Box::pin(self.public_body(&request)).await
+            {
+                return Ok(joined(named, whole));
+            }
+            let body = self.get(&request).await?;
+            if !opens(&named.head, &body.head) {
                 drop(body);
                 return Ok(self.get_in_time(MirrorStep::Whole, None).await?.1);
             }
@@ -242,13 +256,13 @@ impl<'a> Visit<'a> {
         }
     }
 
-    /// Gets the body of a name with these fields. The name may have answered a `HEAD`, so its version counts after the branch has moved.
-    async fn body_of(&self, mut name: BodyName, named: &HeaderMap) -> Answer {
+    /// The name with these fields may have answered a `HEAD`, so its version counts after the branch has moved.
+    fn request_for_body(&self, mut name: BodyName, named: &HeaderMap) -> Arc<ProxyRequest> {
         let (located, preset) = (&self.own.located, self.client.preset());
         name.versioned_path = preset
             .filter(|_| located.elsewhere.is_none())
             .and_then(|preset| preset.versioned_path(&located.place.path, named));
-        self.get(&self.request(MirrorStep::Body(name), None)).await
+        self.request(MirrorStep::Body(name), None)
     }
 
     /// Redirects a client whose `HEAD` has named another version than this name does.
@@ -422,9 +436,9 @@ fn is_outdated(body: &ProxyResponse) -> bool {
 }
 
 /// Whether a name proves the right to the bytes in this response.
-fn opens(named: &ProxyResponse, body: &ProxyResponse) -> bool {
-    let [of_name, of_body] = [named, body].map(|response| response.head.headers().get(WITNESS));
-    of_name.is_none() || of_name == of_body || !body.head.status().is_success()
+fn opens(named: &Response<()>, body: &Response<()>) -> bool {
+    let [of_name, of_body] = [named, body].map(|head| head.headers().get(WITNESS));
+    of_name.is_none() || of_name == of_body || !body.status().is_success()
 }
 
 /// The body's status and bytes with the name's fields.

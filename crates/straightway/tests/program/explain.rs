@@ -4,7 +4,7 @@ use straightway_testing::wait_until;
 
 use crate::behind_routes::run;
 use crate::mirrors::Setup;
-use crate::origins::{Origin, Reply, is_hit};
+use crate::origins::{Asked, Origin, Reply, is_hit};
 use crate::process::Answer;
 
 type Fields<'a> = &'a [(&'a str, &'a str)];
@@ -126,12 +126,19 @@ fn the_advice_for_a_mirror_works() {
 #[test]
 fn a_mirror_explains_names_and_credentials() {
     let origin = Origin::start();
-    origin.otherwise(|_| Reply::ok("module").with("etag: \"1\""));
+    let module = || Reply::ok("module").with("etag: \"1\"");
+    origin.otherwise(move |asked| {
+        asked.field("authorization").map_or(Reply::status(403), |_| module())
+    });
     let setup = Setup::start("", &["--mirror", &format!("go={}", origin.url())]);
     let path = "/go/a.example/m/@v/v1.0.0.zip";
     let (user, other) = ([("authorization", "Bearer a")], [("authorization", "Bearer b")]);
     get(&setup, path, &user);
     wait_until("a hit", || explain(&setup, path, &user)["result"] == "hit");
+    // The node asks whether it is public, with `HEAD` and then with `GET`.
+    let is_anonymous =
+        |asked: &Asked| asked.method == "GET" && asked.field("authorization").is_none();
+    wait_until("the request without the login", || origin.count(is_anonymous) > 0);
     let (stored, requests) = (explain(&setup, path, &user)["stored"].take(), origin.lines().len());
     assert_eq!(json!([stored["len"], stored["lifetime_source"]]), json!([6, "ttl"]));
     for fields in [&other[..], &[]] {
@@ -140,6 +147,7 @@ fn a_mirror_explains_names_and_credentials() {
     }
     assert_eq!(origin.lines().len(), requests);
 
+    origin.otherwise(move |_| module());
     get(&setup, path, &[]);
     wait_until("a hit for all", || explain(&setup, path, &other)["result"] == "hit");
     assert!(is_hit(&get(&setup, path, &other)));

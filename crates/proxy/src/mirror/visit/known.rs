@@ -234,7 +234,7 @@ impl Visit<'_> {
             if tried.insert(request.key().to_owned())
                 && let Some(body) = reader.stored_for(request).await
                 && is_bytes(&body)
-                && opens(&named, &body)
+                && opens(&named.head, &body.head)
             {
                 return Some(joined(named, body));
             }

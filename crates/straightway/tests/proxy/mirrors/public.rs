@@ -2,7 +2,8 @@
 use straightway_testing::wait_until;
 
 use super::node::{ALWAYS_ASKS, Mirror, login};
-use crate::origins::kinds::Kind;
+use super::site::Site;
+use crate::origins::kinds::{Kind, sha256};
 use crate::origins::service::{ANN, BOB, EVE, Service};
 use crate::origins::{Origin, Reply};
 
@@ -24,13 +25,72 @@ fn what_one_login_has_fetched_of_a_public_service_serves_everybody_in_an_outage(
             mirror.check(&path, fields, b"file");
         }
         assert_eq!(service.downloads(), ["whole"], "{kind:?}");
-        if kind == Go {
+        if kind == GitHub {
+            assert_eq!(mirror.request("PURGE", &path, &["soft-purge: 1"]).status, 200);
             for status in [401, 503] {
                 service.state().outage = Some(status);
                 assert_eq!(mirror.get(&path, &[]).status, status, "after a refusal");
             }
         }
     }
+}
+
+#[test]
+fn a_public_file_is_downloaded_once_for_clients_with_and_without_a_login() {
+    let ann = login(ANN);
+    for (kind, keys) in [(Kind::Npm, ""), (Kind::Go, ""), (Kind::GitHub, ALWAYS_ASKS)] {
+        for is_login_first in [true, false] {
+            let service = Service::start(kind, b"file");
+            let (mirror, path) = (Mirror::with(&service, keys), service.path(0));
+            if is_login_first {
+                mirror.check(&path, &[&ann], b"file");
+                mirror.wait_for_keys("#body-", 1);
+                mirror.wait_for_keys("#name", 2);
+            } else {
+                mirror.check(&path, &[], b"file");
+                wait_until("the file is stored", || mirror.keys().contains(&service.url(0)));
+            }
+            for fields in [&[][..], &[ann.as_str()]] {
+                mirror.check(&path, fields, b"file");
+                let range = mirror.get(&path, &[fields, &["range: bytes=1-2"]].concat());
+                assert_eq!((range.status, &range.body[..]), (206, &b"il"[..]));
+            }
+            assert_eq!(service.downloads(), ["whole"], "{kind:?}, {is_login_first}");
+        }
+    }
+}
+
+#[test]
+fn a_file_that_differs_for_a_login_is_not_shared() {
+    let site = Site::start();
+    site.origin.otherwise(|asked| {
+        let body = if asked.field("authorization").is_some() { "secret" } else { "public" };
+        Reply::ok(body).with(format!("etag: \"{body}\""))
+    });
+    let (mirror, ann) = (site.mirror("github", ALWAYS_ASKS), login(ANN));
+    let [one, other] = ["a", "b"].map(|file| format!("/github/o/r/releases/download/1/{file}"));
+    assert_eq!(mirror.text(&one, &[&ann]), "secret");
+    mirror.wait_for_keys("/1/a#", 3);
+    assert_eq!(mirror.text(&one, &[]), "public");
+    assert_eq!(mirror.text(&other, &[]), "public");
+    mirror.wait_for_keys("/1/b", 1);
+    assert_eq!(mirror.text(&other, &[&ann]), "secret");
+}
+
+#[test]
+fn a_manifest_that_a_query_has_opened_gets_no_name_by_its_digest() {
+    let site = Site::start();
+    let digest = |body: &str| format!("sha256:{}", sha256(body.as_bytes()));
+    for (tag, body) in [("1?secret=1", "{}"), ("2", "{ }")] {
+        let reply = Reply::ok(body).with(format!("docker-content-digest: {}", digest(body)));
+        site.origin.answers(&format!("/v2/o/a/manifests/{tag}"), [reply]);
+    }
+    let mirror = site.mirror("docker", "");
+    assert_eq!(mirror.text("/v2/o/a/manifests/1?secret=1", &[]), "{}");
+    // A wrong name would be made at about the same time as this one.
+    mirror.text("/v2/o/a/manifests/2", &[]);
+    mirror.wait_for_keys(&format!("/manifests/{}", digest("{ }")), 1);
+    assert_eq!(mirror.get(&format!("/v2/o/a/manifests/{}", digest("{}")), &[]).status, 404);
 }
 
 #[test]

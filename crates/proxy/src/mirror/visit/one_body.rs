@@ -1,0 +1,67 @@
+//! A plain file lies under its URL if a client without a login has fetched it, and behind a name if one with a login has. Each kind of
+//! client uses the body of the other kind, so that a public file is downloaded once.
+use std::sync::Arc;
+
+use http::header::ETAG;
+use http::{HeaderMap, Method, Response, StatusCode};
+use straightway_mirrors::Digest;
+
+use super::{Visit, opens};
+use crate::cache::response::ProxyResponse;
+use crate::mirror::reader::NodePath;
+use crate::request::ProxyRequest;
+use crate::request::mirrored::{BodyName, DIGEST, MirrorStep, Mirrored, parsed};
+use crate::route::Located;
+
+impl Visit<'_> {
+    /// The name for everybody, if its body is here. Only the service's answer to a request without a login makes that name.
+    pub(super) async fn public_name(&self) -> Option<ProxyResponse> {
+        let stored = self.reader().stored(&self.node_path(), MirrorStep::Name).await?;
+        if !self.has_body(&stored.head).await || self.has_whole().await {
+            return None;
+        }
+        let name = Mirrored { step: MirrorStep::Name, ..self.own.clone() };
+        if let Some(fresh) = self.stored(name, false).await
+            && fresh.head.headers().get(ETAG) == stored.head.headers().get(ETAG)
+        {
+            return Some(fresh);
+        }
+        let confirmed = self.get(&self.request(MirrorStep::Name, Some("no-cache"))).await.ok()?;
+        self.has_body(&confirmed.head).await.then_some(confirmed)
+    }
+
+    /// Whether any version lies under the URL. It has to be renewed then, because the node reads it as the index that clients have got.
+    async fn has_whole(&self) -> bool {
+        let located = Arc::new(Located { listing: None, ..(*self.own.located).clone() });
+        let (reader, path) = (self.reader(), NodePath { located, ..self.node_path() });
+        let request = reader.request(&path, MirrorStep::Whole, Method::HEAD, HeaderMap::new());
+        reader.stored_for(request).await.is_some()
+    }
+
+    /// Whether the body of a name is stored or arriving.
+    async fn has_body(&self, named: &Response<()>) -> bool {
+        let is_found = named.status() == StatusCode::OK;
+        let Some(name) = BodyName::of(named.headers()).filter(|_| is_found) else {
+            return false;
+        };
+        let (reader, step) = (self.reader(), MirrorStep::Body(name));
+        let request = reader.request(&self.node_path(), step, Method::HEAD, HeaderMap::new());
+        self.mirrors.cache.bodies.in_flight.arriving(request.key(), |_| true).is_some()
+            || reader.stored_for(request).await.is_some_and(|body| opens(named, &body.head))
+    }
+
+    /// The file that is stored for everybody, if it has the bytes that this request for a body asks for.
+    pub(super) async fn public_body(&self, request: &ProxyRequest) -> Option<ProxyResponse> {
+        let step = &request.mirrored.as_ref()?.step;
+        let MirrorStep::Body(name) = step else { return None };
+        let (everybody, path) = (self.reader().anonymous(), self.node_path());
+        let whole = self.for_client(everybody, &path, MirrorStep::Whole, self.selection(step));
+        let whole = everybody.stored_for(whole).await?;
+        let fields = whole.head.headers();
+        let is_same = match &name.digest {
+            Some(digest) => parsed::<Digest>(fields, &DIGEST).as_ref() == Some(digest),
+            None => fields.get(ETAG) == Some(&name.etag),
+        };
+        (is_same && matches!(whole.head.status().as_u16(), 200 | 206 | 304)).then_some(whole)
+    }
+}
