@@ -437,3 +437,21 @@ fn is_same_server(one: &Uri, other: &Uri) -> bool {
         && port(one) == port(other)
         && hosts.is_some_and(|(one, other)| one.eq_ignore_ascii_case(other))
 }
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+
+    #[test]
+    fn detached_fields_release_their_buffer_and_stay_sensitive() {
+        let buffer = Bytes::from(b"secret and the rest".to_vec());
+        let mut value = HeaderValue::from_maybe_shared(buffer.slice(..6)).unwrap();
+        value.set_sensitive(true);
+        assert!(!buffer.is_unique());
+        let fields = detached(HeaderMap::from_iter([(AUTHORIZATION, value)]));
+        assert!(buffer.is_unique());
+        assert!(fields[AUTHORIZATION] == "secret" && fields[AUTHORIZATION].is_sensitive());
+    }
+}
