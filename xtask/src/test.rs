@@ -1,4 +1,5 @@
 //! `cargo xtask test`: runs all steps in order, times each of them, and ends with one line of totals.
+mod ahead;
 mod autobahn;
 mod output;
 mod package;
@@ -69,22 +70,7 @@ const STEPS: &[Step] = &[
             ["doc", "--workspace", "--all-features", "--no-deps", "--document-private-items"];
         tally.cargo("doc", &args, &[("RUSTDOCFLAGS", "-D warnings")]);
     }),
-    ("loom", |tally, _| {
-        let environment = [("RUSTFLAGS", "--cfg loom"), ("CARGO_TARGET_DIR", "target/loom")];
-        tally.tests(
-            "loom",
-            &[
-                "test",
-                "--release",
-                "--lib",
-                "--package",
-                "models",
-                "--package",
-                "straightway-buffer",
-            ],
-            &environment,
-        );
-    }),
+    ("loom", |tally, _| tally.tests("loom", LOOM, LOOM_ENVIRONMENT)),
     ("autobahn", autobahn),
     ("miri", miri),
     ("fuzz", |tally, _| fuzz(tally, "fuzz/Cargo.toml", FUZZ)),
@@ -92,6 +78,11 @@ const STEPS: &[Step] = &[
     ("tidy", |tally, _| tally.note("tidy", crate::tidy::run(false))),
     ("deny", deny),
 ];
+
+const LOOM: &[&str] =
+    &["test", "--release", "--lib", "--package", "models", "--package", "straightway-buffer"];
+const LOOM_ENVIRONMENT: &[(&str, &str)] =
+    &[("RUSTFLAGS", "--cfg loom"), ("CARGO_TARGET_DIR", "target/loom")];
 
 /// The tests of `--quick`.
 const QUICK: Step = ("tests", |tally, _| quick::tests(tally));
@@ -108,7 +99,12 @@ pub(crate) fn run(slow: bool, only: Option<&str>) -> bool {
         Some(only) => only == name,
         None => !matches!(name, "package" | "fuzz-node") && (slow || name != "clients"),
     };
-    run_steps(STEPS.iter().copied().filter(|(name, _)| is_wanted(name)), slow)
+    let steps = STEPS.iter().copied().filter(|(name, _)| is_wanted(name));
+    let is_ahead = |name| name == "tests" && only.is_none();
+    run_steps(
+        steps.map(|step| if is_ahead(step.0) { (step.0, tests_and_builds as _) } else { step }),
+        slow,
+    )
 }
 
 /// Runs what finds most faults soon after an edit; `true` when all went well.
@@ -328,6 +324,14 @@ fn tests(tally: &mut Tally, slow: bool) {
     }
 }
 
+fn tests_and_builds(tally: &mut Tally, slow: bool) {
+    let (host, loom) = (host(), [LOOM, &["--no-run"]].concat());
+    let fuzzers = ["build", "--manifest-path", "fuzz/Cargo.toml", "--target", &host];
+    ahead::beside(&[(&fuzzers, FUZZ_ENVIRONMENT), (&loom, LOOM_ENVIRONMENT)], || {
+        tests(tally, slow)
+    });
+}
+
 /// Builds the node and the examples as the step `tests` does, so that nothing is built twice.
 fn build_tests() -> bool {
     proxy::succeeds(crate::cargo().args(["test", "--no-run", "--quiet"]).args(WHICH))
@@ -407,18 +411,23 @@ fn fuzz_node(tally: &mut Tally) {
     fuzz(tally, "fuzz/node/Cargo.toml", FUZZ_NODE);
 }
 
-/// Builds the targets with the coverage of the stable compiler, and runs each of them on its corpus.
+/// The coverage of the stable compiler.
+const COVERAGE: &str = "-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \
+    -Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table \
+    -Ccodegen-units=1 --cfg fuzzing";
+const FUZZ_ENVIRONMENT: &[(&str, &str)] =
+    &[("RUSTFLAGS", COVERAGE), ("CARGO_TARGET_DIR", "target/fuzz")];
+
+/// The target of the fuzzers. With `--target`, their flags do not apply to build scripts.
+fn host() -> String {
+    answers("rustc", "--print host-tuple").unwrap_or_default()
+}
+
+/// Builds the targets, and runs each of them on its corpus.
 fn fuzz(tally: &mut Tally, manifest: &str, targets: &[&'static str]) {
-    const COVERAGE: &str = "-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \
-        -Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table \
-        -Ccodegen-units=1 --cfg fuzzing";
-    let environment = [("RUSTFLAGS", COVERAGE), ("CARGO_TARGET_DIR", "target/fuzz")];
-    // With `--target`, the flags do not apply to build scripts.
-    let host = answers("rustc", "-vV").unwrap_or_default();
-    let host =
-        host.lines().find_map(|line| line.strip_prefix("host: ")).unwrap_or_default().to_owned();
+    let host = host();
     let build = ["build", "--manifest-path", manifest, "--target", &host];
-    tally.cargo("fuzz build", &build, &environment);
+    tally.cargo("fuzz build", &build, FUZZ_ENVIRONMENT);
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     for together in targets.chunks(cores) {
         let runs: Vec<_> = std::thread::scope(|scope| {
