@@ -3,10 +3,9 @@
 #![allow(clippy::expect_used, reason = "a test that cannot go on says so")]
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{Receiver, Sender, channel};
 
-use straightway_testing::Random;
+use straightway_testing::{PATIENCE, Random};
 
 use crate::process::{Client, Node, body_of};
 
@@ -39,7 +38,7 @@ fn write_until_it_dies(
     writer: u64,
     round: u64,
     model: &mut Model,
-    done: &AtomicU64,
+    done: &Sender<()>,
 ) {
     let Ok(mut client) = Client::connect(data) else { return };
     let mut random = Random::new(0x5eed ^ (round << 20) ^ (writer << 8));
@@ -57,7 +56,7 @@ fn write_until_it_dies(
                 Ok(answer) => panic!("purging gave {}", answer.status),
                 Err(_) => return,
             }
-            done.fetch_add(1, Ordering::SeqCst);
+            done.send(()).expect("the test counts");
             continue;
         }
         let key = format!("w{writer}-k{}", random.below(KEYS_EACH));
@@ -97,7 +96,7 @@ fn write_until_it_dies(
                 Err(_) => false,
             },
         };
-        done.fetch_add(1, Ordering::SeqCst);
+        done.send(()).expect("the test counts");
         if !alive {
             return;
         }
@@ -125,9 +124,9 @@ fn check(key: &str, status: u16, body: &[u8], allowed: &Allowed) {
 }
 
 /// Kills the node after this number of answered requests: a point in its work, not in time.
-fn kill_after(node: Node, requests: u64, done: &AtomicU64) {
-    while done.load(Ordering::SeqCst) < requests {
-        std::thread::yield_now();
+fn kill_after(node: Node, requests: u64, done: &Receiver<()>) {
+    for _ in 0..requests {
+        done.recv_timeout(PATIENCE).expect("a request ends");
     }
     node.kill();
 }
@@ -150,7 +149,7 @@ fn nothing_wrong_old_or_deleted_is_served_after_kill_nine() {
                 served += u64::from(answer.status == 200);
             }
         }
-        let (addresses, done) = ((node.data, node.admin), Arc::new(AtomicU64::new(0)));
+        let (addresses, (done, counted)) = ((node.data, node.admin), channel());
         let requests = 20 + random.below(400);
         std::thread::scope(|scope| {
             for (writer, model) in models.iter_mut().enumerate() {
@@ -159,7 +158,7 @@ fn nothing_wrong_old_or_deleted_is_served_after_kill_nine() {
                     write_until_it_dies(addresses, writer as u64, round, model, &done);
                 });
             }
-            kill_after(node, requests, &done);
+            kill_after(node, requests, &counted);
         });
     }
     assert!(
