@@ -3,6 +3,7 @@ use std::fmt;
 use std::io::{self, BufWriter, Write};
 use std::net::TcpStream;
 use std::ops::Range;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -11,6 +12,8 @@ use bytes::Bytes;
 
 use super::request::Asked;
 use crate::http::{content_range, selected};
+
+static HELD_REPLIES: AtomicUsize = AtomicUsize::new(0);
 
 /// A response as the origin sends it.
 #[derive(Debug, Clone)]
@@ -47,6 +50,11 @@ enum Event {
 pub struct Hold(Sender<()>);
 
 impl Hold {
+    /// Whether any reply of this process is waiting for its release.
+    pub fn is_any_reached() -> bool {
+        HELD_REPLIES.load(Ordering::SeqCst) > 0
+    }
+
     /// Lets the responses go on.
     pub fn release(self) {
         drop(self.0);
@@ -176,7 +184,11 @@ impl Reply {
         let (sender, receiver) = channel();
         let released = Mutex::new(receiver);
         // An error is the release: the other end was dropped.
-        let wait = move || released.lock().unwrap().recv().unwrap_or_default();
+        let wait = move || {
+            HELD_REPLIES.fetch_add(1, Ordering::SeqCst);
+            released.lock().unwrap().recv().unwrap_or_default();
+            HELD_REPLIES.fetch_sub(1, Ordering::SeqCst);
+        };
         self.events.push((offset, Event::Call(Arc::new(wait))));
         (self, Hold(sender))
     }

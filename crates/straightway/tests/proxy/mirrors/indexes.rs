@@ -54,7 +54,7 @@ fn a_wheel_follows_a_page_that_could_not_be_stored_at_first() {
     site.put(wheel, "second");
     let new = Reply::ok(page(wheel, "second")).with("etag: \"2\"");
     let (held, hold) = new.clone().held_at(new.body_len() - 2);
-    site.origin.answers("/simple/a/", [held.cut_at(new.body_len() - 1), Reply::status(503)]);
+    site.origin.answers("/simple/a/", [held.cut_at(new.body_len() - 1), Reply::status(403)]);
     let client = mirror.open("/pypi/simple/a/", &[]);
     hold.release();
     assert!(client.rest().is_err());

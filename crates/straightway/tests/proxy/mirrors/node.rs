@@ -2,6 +2,7 @@
 use std::io;
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use straightway_testing::origin::Hold;
 use straightway_testing::wait_until;
 use tempfile::TempDir;
 
@@ -32,7 +33,10 @@ impl Mirror {
     }
 
     pub(super) fn start(routes: &str, flags: &[&str]) -> Self {
-        let dir = tempfile::tempdir().unwrap();
+        Self::start_in(tempfile::tempdir().unwrap(), routes, flags)
+    }
+
+    pub(super) fn start_in(dir: TempDir, routes: &str, flags: &[&str]) -> Self {
         let file = dir.path().join("mirror.toml");
         std::fs::write(&file, routes).unwrap();
         let own = ["--config", file.to_str().unwrap(), "--io", "standard", "--workers", "2"];
@@ -65,10 +69,13 @@ impl Mirror {
         self.request("GET", target, fields)
     }
 
+    /// Returns once the node is idle too, or waits for a reply that the test holds.
     pub(super) fn request(&self, method: &str, target: &str, fields: &[&str]) -> Answer {
         let answer =
             Incoming::open(self.node.data, method, target, fields).and_then(Incoming::whole);
-        answer.unwrap_or_else(|error| panic!("{method} {target} {fields:?}: {error}"))
+        let answer = answer.unwrap_or_else(|error| panic!("{method} {target} {fields:?}: {error}"));
+        wait_until("the node is idle", || Hold::is_any_reached() || self.is_idle());
+        answer
     }
 
     /// The body of a response with 200.
@@ -99,7 +106,11 @@ impl Mirror {
 
     /// Waits for what the node does behind its answers. A later request could join that, and get an answer from before a change.
     pub(super) fn wait_until_idle(&self) {
-        wait_until("the node is idle", || self.node.stats()["routes"]["background_tasks"] == 0);
+        wait_until("the node is idle", || self.is_idle());
+    }
+
+    fn is_idle(&self) -> bool {
+        self.node.stats()["routes"]["background_tasks"] == 0
     }
 
     /// The descriptions of all stored objects.
