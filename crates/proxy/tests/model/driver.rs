@@ -339,8 +339,8 @@ impl Driver {
             if since.elapsed() > PATIENCE {
                 self.recorder.history.lock().stuck = Some(what);
             }
-            // Pause: the threads of the cache need the processor, and do not say when they are idle.
-            std::thread::sleep(Duration::from_micros(20));
+            // The threads of the cache may need this processor.
+            std::thread::yield_now();
             idle += 1;
             // A held response must not time out because the cache is slow.
             let is_released = *self.origin.gate.borrow();

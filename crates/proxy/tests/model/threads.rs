@@ -2,7 +2,7 @@
 use std::fs::{self, File};
 use std::io::Read as _;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use parking_lot::Mutex;
 use straightway_testing::PATIENCE;
@@ -23,8 +23,7 @@ pub(crate) fn wait_for_rest() -> bool {
         has_waited = true;
         while is_busy(&busy) {
             assert!(began.elapsed() < PATIENCE, "a thread does not come to rest");
-            // Pause: the other thread needs the processor.
-            std::thread::sleep(Duration::from_micros(200));
+            std::thread::yield_now();
         }
     }
     has_waited
