@@ -87,11 +87,15 @@ impl RawDiskCache {
         self.engine().reads.open_expired(key, true).await
     }
 
-    /// As [`Self::open_expired`], but nothing of the body is read yet. For objects that are pinned long before their turn, which then
-    /// begins with [`Object::verify`].
+    /// As [`Self::open_expired`], for one of several objects that have `whole_len` bytes together and are opened long before they are
+    /// read. That length decides whether it is verified now. Otherwise its turn should begin with [`Object::verify_ahead`].
     #[doc(hidden)]
-    pub async fn open_unverified(&self, key: &str) -> Result<Option<Object>, CacheError> {
-        self.engine().reads.open_unverified(key).await
+    pub async fn open_slice(
+        &self,
+        key: &str,
+        whole_len: u64,
+    ) -> Result<Option<Object>, CacheError> {
+        self.engine().reads.open_slice(key, whole_len).await
     }
 
     /// As [`Self::open_expired`]. Unless `is_use`, it counts neither as a lookup nor as a use.

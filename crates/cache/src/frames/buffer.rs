@@ -2,7 +2,7 @@
 use bytes::Bytes;
 use straightway_buffer::{AppendBuffer, BufferError, PooledBuffer};
 
-use super::{FRAME_WINDOW, Frames, Origin, WindowKey};
+use super::{FRAME_WINDOW, Frames, WindowKey, WindowSource};
 use crate::format::units::{CHUNK_BYTES, LONG_BUFFER_BYTES};
 use crate::sys::arena::{FRAME_BYTES, FrameBytes, FrameSpace};
 
@@ -80,7 +80,9 @@ impl Frames {
     pub(crate) fn buffer(&self, at: u64, left: Option<u64>) -> Option<BodyBuffer> {
         // A body of unknown length is mostly short, until it has filled a window.
         let is_long = at > 0 || left.is_some_and(|left| left >= CHUNK_BYTES as u64);
-        if !is_long || !at.is_multiple_of(FRAME_WINDOW) || left == Some(0) || !self.may_lend() {
+        // Less than readers may hold, so that slow uploads and origins leave them some.
+        let has_room = || self.lent() < self.limit() / 8 * 3;
+        if !is_long || !at.is_multiple_of(FRAME_WINDOW) || left == Some(0) || !has_room() {
             return None;
         }
         let left = left.and_then(|left| usize::try_from(left).ok());
@@ -116,7 +118,7 @@ impl WindowKeeper {
         if let Some(window) = &self.window
             && (is_last || window.len().is_multiple_of(LONG_BUFFER_BYTES))
         {
-            frames.keep(key, window.clone(), Origin::Memory);
+            frames.keep(key, window.clone(), WindowSource::Writer);
         }
     }
 }

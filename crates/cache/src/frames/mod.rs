@@ -1,8 +1,8 @@
 //! Frames: memory of the cache's own for long bodies, which so pass by the page cache.
 //!
 //! A body in parts is kept in *windows* of 2 MiB. A whole window fills a frame, and the short last ones of several bodies share one.
-//! A window is received into its frame or read into it with `O_DIRECT`, and is verified there. The system can neither drop nor change
-//! it, so user code may read it, and a socket gets it by reference.
+//! A window is received into its frame or read into it with `O_DIRECT`, and is verified there. The system does not drop it like a page of
+//! a file, so user code may read it, and a socket gets it by reference.
 //!
 //! ```text
 //! buffer   the memory into which a body is received, and what stays of it
@@ -17,7 +17,6 @@ mod table;
 mod uses;
 
 use std::collections::HashMap;
-use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -26,8 +25,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 use self::table::FrameTable;
-pub(crate) use self::table::{Origin, WindowKey};
-pub(crate) use self::uses::ReaderId;
+pub(crate) use self::table::{WindowKey, WindowSource};
 use crate::stats::Counter;
 use crate::sys::arena::{Arena, FRAME_BYTES, Frame, FrameBytes, FrameSpace};
 
@@ -86,7 +84,7 @@ impl Frames {
         }
     }
 
-    /// Sets the memory that frames may take, and gives the rest back to the system, except what readers hold. May block.
+    /// Sets the memory that frames may take, and gives the rest back to the system, except what readers hold: a later call gives that back. May block.
     pub(crate) fn set_limit(&self, bytes: u64) {
         let wanted = frames_in(bytes);
         let arena = if wanted > 0 { self.reserve(wanted) } else { self.arena() };
@@ -161,7 +159,8 @@ impl Frames {
     /// The number of windows to read ahead of a reader: fewer for many readers, so that none is evicted before its turn.
     pub(crate) fn windows_ahead(&self) -> u64 {
         let readers = self.arena().map_or(0, |arena| arena.lent()).max(1);
-        (table::probation_frames(self.frame_limit()) / readers / 2).min(MOST_AHEAD) as u64
+        (table::probation_frames(self.frame_limit()) / readers / 2)
+            .clamp(usize::from(self.may_lend()), MOST_AHEAD) as u64
     }
 
     /// Memory for a window of `len` bytes. `None`: no frame can be had.
@@ -194,13 +193,8 @@ impl Frames {
     }
 
     /// Keeps verified bytes with which a window begins.
-    pub(crate) fn keep(&self, key: WindowKey, bytes: FrameBytes, origin: Origin) {
-        self.table.write().insert(key, bytes, origin, self.frame_limit());
-    }
-
-    /// Whether the first `len` bytes of a window are in memory.
-    pub(crate) fn has(&self, key: WindowKey, len: usize) -> bool {
-        self.table.read().peek(key).is_some_and(|bytes| bytes.len() >= len)
+    pub(crate) fn keep(&self, key: WindowKey, bytes: FrameBytes, source: WindowSource) {
+        self.table.write().insert(key, bytes, source, self.frame_limit());
     }
 
     /// The bytes of a window that are in memory. Counts no use.
@@ -208,22 +202,11 @@ impl Frames {
         self.table.read().peek(key).cloned()
     }
 
-    /// A range of a window, if it is in memory, and whether it was read from the disk for this reader. Counts a use.
-    pub(crate) fn find(
-        &self,
-        key: WindowKey,
-        range: Range<usize>,
-        reader: ReaderId,
-    ) -> Option<(FrameBytes, Origin)> {
-        self.table.read().find(key, range, reader)
-    }
-
-    /// Counts bytes that a reader has got.
-    pub(crate) fn count(&self, bytes: usize, origin: Origin) {
-        match origin {
-            Origin::Memory => self.bytes_from_memory.add(bytes as u64),
-            Origin::Disk => self.bytes_from_disk.add(bytes as u64),
-        }
+    /// Counts bytes of a window that a reader has got.
+    pub(crate) fn note_read(&self, key: WindowKey, bytes: usize) {
+        let from_disk = self.table.read().note_read(key, bytes);
+        self.bytes_from_disk.add(from_disk as u64);
+        self.bytes_from_memory.add((bytes - from_disk) as u64);
     }
 
     /// Frees the windows of a removed body that has at most `len` bytes.

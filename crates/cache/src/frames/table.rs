@@ -4,21 +4,18 @@
 //! that, it takes the place of a *protected* frame only if its bytes were read more often. So a scan displaces no hot frame, and of a
 //! loop over more bytes than fit, a part stays.
 use std::collections::{BTreeMap, HashMap};
-use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
-use super::uses::{ReaderId, UseCount, UseHistory};
+use super::uses::{ONE_READ, UseCount, UseHistory};
 use crate::sys::arena::{FRAME_BYTES, Frame, FrameBytes, FrameSpace};
 
 /// Frames in which short windows find room. With more of them, less of each is left over.
 const SHARED_FRAMES: usize = 16;
 /// Protected frames of which the least used one is compared with a frame on probation.
 const SAMPLES: usize = 4;
-/// The worth of a frame whose bytes were read once.
-const READ_ONCE: u64 = FRAME_BYTES as u64;
-/// The first reader of a window that was never on the disk only.
-const WRITER: u64 = u64::MAX;
+/// The worth of a frame whose bytes were read once, with a margin for rounding.
+const READ_ONCE: u64 = FRAME_BYTES as u64 * ONE_READ as u64 / 4 * 5;
 
 /// A window of a body. The number of a body stays the same when its parts are moved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -27,10 +24,10 @@ pub(crate) struct WindowKey {
     pub(crate) number: u64,
 }
 
-/// Where bytes came from.
+/// Where the bytes of a window came from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Origin {
-    Memory,
+pub(crate) enum WindowSource {
+    Writer,
     Disk,
 }
 
@@ -38,9 +35,8 @@ pub(crate) enum Origin {
 struct Window {
     bytes: FrameBytes,
     uses: UseCount,
-    /// 0: none yet.
-    first_reader: AtomicU64,
-    last_reader: AtomicU64,
+    /// Bytes that were read from the disk, less those that readers have taken since.
+    unread: AtomicUsize,
 }
 
 /// A frame that has windows, or room for them.
@@ -51,6 +47,8 @@ struct Resident {
     queue: Queue,
     /// Its key in that queue.
     turn: u64,
+    /// The number of frames that were admitted before it.
+    number: usize,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -67,6 +65,7 @@ pub(super) struct FrameTable {
     /// Oldest first.
     queues: [BTreeMap<u64, usize>; 2],
     next_turn: u64,
+    admitted: usize,
     shared: Vec<Arc<Frame>>,
     history: UseHistory,
 }
@@ -88,26 +87,25 @@ impl FrameTable {
         self.windows.get(&key).map(|window| &window.bytes)
     }
 
-    /// As [`Frames::find`](super::Frames::find).
-    pub(super) fn find(
-        &self,
-        key: WindowKey,
-        range: Range<usize>,
-        reader: ReaderId,
-    ) -> Option<(FrameBytes, Origin)> {
-        let (window, reader) = (self.windows.get(&key)?, reader.get());
-        let bytes = window.bytes.slice(range)?;
-        let first = window.first_reader.load(Ordering::Relaxed);
-        if first == 0 {
-            window.first_reader.store(reader, Ordering::Relaxed);
-        }
-        if first != reader && window.last_reader.swap(reader, Ordering::Relaxed) != reader {
-            self.history.add(&window.uses);
-        }
-        Some((bytes, if first == 0 || first == reader { Origin::Disk } else { Origin::Memory }))
+    /// Counts a read of some bytes of a window. Returns how many of them count as read from the disk.
+    pub(super) fn note_read(&self, key: WindowKey, bytes: usize) -> usize {
+        let Some(window) = self.windows.get(&key) else { return bytes };
+        self.history.add(&window.uses, bytes, window.bytes.len());
+        let take = |unread: usize| (unread > 0).then(|| unread.saturating_sub(bytes));
+        window
+            .unread
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, take)
+            .unwrap_or(0)
+            .min(bytes)
     }
 
-    pub(super) fn insert(&mut self, key: WindowKey, bytes: FrameBytes, from: Origin, limit: usize) {
+    pub(super) fn insert(
+        &mut self,
+        key: WindowKey,
+        bytes: FrameBytes,
+        source: WindowSource,
+        limit: usize,
+    ) {
         if let Some(window) = self.windows.get_mut(&key)
             && Arc::ptr_eq(window.bytes.frame(), bytes.frame())
         {
@@ -117,9 +115,8 @@ impl FrameTable {
         }
         self.remove(key);
         self.admit(bytes.frame(), limit).windows.push(key);
-        let first_reader = AtomicU64::new(if from == Origin::Disk { 0 } else { WRITER });
-        let (uses, last_reader) = (self.history.recall(key.mixed()), AtomicU64::new(0));
-        self.windows.insert(key, Window { bytes, uses, first_reader, last_reader });
+        let unread = AtomicUsize::new(if source == WindowSource::Disk { bytes.len() } else { 0 });
+        self.windows.insert(key, Window { bytes, uses: self.history.recall(key.mixed()), unread });
         self.history.fit(self.frames.len(), self.windows.len());
     }
 
@@ -152,8 +149,12 @@ impl FrameTable {
 
     /// Evicts one frame, where `limit` may stay. `false`: all are lent.
     pub(super) fn evict(&mut self, limit: usize) -> bool {
-        let is_due = self.len(Queue::Probation) >= probation_frames(limit);
-        let candidate = self.oldest(Queue::Probation);
+        let (candidate, probation) = (self.oldest(Queue::Probation), probation_frames(limit));
+        // If most frames on probation are lent, the others may not have met their first reader yet.
+        let age = candidate
+            .and_then(|index| self.frames.get(&index))
+            .map(|own| self.admitted - own.number);
+        let is_due = self.len(Queue::Protected) <= limit - probation && age > Some(probation / 4);
         let victim = match (candidate, self.least_used()) {
             (Some(candidate), Some((protected, worth))) if is_due => {
                 // Among frames that were read once, the newer one stays.
@@ -183,9 +184,10 @@ impl FrameTable {
         }
         self.frames.entry(frame.index()).or_insert_with(|| {
             let (queue, turn) = (Queue::Probation, self.next_turn);
-            self.next_turn += 1;
+            let number = self.admitted;
+            (self.next_turn, self.admitted) = (turn + 1, number + 1);
             self.queues[queue as usize].insert(turn, frame.index());
-            Resident { frame: frame.clone(), windows: Vec::new(), queue, turn }
+            Resident { frame: frame.clone(), windows: Vec::new(), queue, turn, number }
         })
     }
 
@@ -229,7 +231,7 @@ impl FrameTable {
         least
     }
 
-    /// The bytes of a frame that were read lately.
+    /// The bytes of a frame that were read lately, times [`ONE_READ`].
     fn worth(&self, index: usize) -> u64 {
         let keys = self.frames.get(&index).into_iter().flat_map(|resident| &resident.windows);
         let windows = keys.filter_map(|key| self.windows.get(key));
@@ -256,30 +258,28 @@ mod tests {
 
     const LIMIT: u64 = 32;
 
-    /// Frames, and the number of their last reader.
-    struct Trial(Frames, u64);
+    struct Trial(Frames);
 
     impl Trial {
         fn new() -> Self {
             let frames = Frames::new(LIMIT * FRAME_WINDOW);
             frames.set_limit(LIMIT * FRAME_WINDOW);
-            Self(frames, 0)
+            Self(frames)
         }
 
-        /// Reads each window of a body in two steps, and counts those that were in memory. No page is touched.
-        fn read(&mut self, body: u64, windows: u64) -> u64 {
-            self.1 += 1;
-            let (frames, reader) = (&self.0, ReaderId::new(self.1).expect("not zero"));
+        /// Reads each window of a body in eight ranges, and counts those that were in memory. No page is touched.
+        fn read(&self, body: u64, windows: u64) -> u64 {
+            let (frames, body) = (&self.0, body.wrapping_mul(0xd6e8_feb8_6659_fd93));
             let is_hit = |number: &u64| {
-                let key =
-                    WindowKey { body: body.wrapping_mul(0xd6e8_feb8_6659_fd93), number: *number };
-                if !frames.has(key, FRAME_BYTES) {
+                let key = WindowKey { body, number: *number };
+                let is_hit = frames.peek(key).is_some();
+                if !is_hit {
                     let mut space = frames.space(FRAME_BYTES).expect("a frame");
                     space.advance(FRAME_BYTES);
-                    frames.keep(key, space.filled(), Origin::Disk);
+                    frames.keep(key, space.filled(), WindowSource::Disk);
                 }
-                frames.find(key, 0..1, reader);
-                frames.find(key, 1..2, reader).expect("kept").1 == Origin::Memory
+                (0..8).for_each(|_| frames.note_read(key, FRAME_BYTES / 8));
+                is_hit
             };
             let hits = (0..windows).filter(is_hit).count() as u64;
             assert!(frames.resident() <= frames.limit());
@@ -289,15 +289,16 @@ mod tests {
 
     #[test]
     fn a_scan_of_any_length_displaces_no_hot_frame() {
-        let mut trial = Trial::new();
+        let trial = Trial::new();
         assert_eq!([trial.read(1, 20), trial.read(1, 20)], [0, 20]);
+        let _being_filled = [(); 3].map(|()| trial.0.space(FRAME_BYTES));
         trial.read(2, 100 * LIMIT);
         assert_eq!(trial.read(1, 20), 20);
     }
 
     #[test]
     fn among_bodies_that_were_read_once_the_newest_stay() {
-        let mut trial = Trial::new();
+        let trial = Trial::new();
         trial.read(1, 3 * LIMIT);
         trial.read(2, LIMIT - 1);
         assert_eq!(trial.read(2, LIMIT - 1), LIMIT - 1);
@@ -305,14 +306,14 @@ mod tests {
 
     #[test]
     fn a_part_of_a_loop_stays() {
-        let mut trial = Trial::new();
+        let trial = Trial::new();
         let hits: u64 = (0..10).map(|_| trial.read(1, 2 * LIMIT)).skip(5).sum();
         assert!(hits >= 5 * LIMIT / 2, "{hits}");
     }
 
     #[test]
     fn a_body_that_is_hot_now_displaces_one_that_was() {
-        let mut trial = Trial::new();
+        let trial = Trial::new();
         (0..100).for_each(|_| _ = trial.read(1, 24));
         let rounds = (0..100).take_while(|_| trial.read(2, 24) < 24).count();
         assert!(rounds < 60, "{rounds}");
@@ -320,13 +321,13 @@ mod tests {
 
     #[test]
     fn short_windows_fill_their_frames_and_go_with_their_bodies() {
-        let Trial(frames, _) = Trial::new();
+        let Trial(frames) = Trial::new();
         let lens = (1..).map(|body| (body, 65_536 + body * 611_953 % (FRAME_WINDOW - 65_536)));
         let mut bytes = 0;
         for (body, len) in lens.take(50) {
             let mut space = frames.space(len.try_into().expect("short")).expect("room");
             space.advance(FRAME_BYTES);
-            frames.keep(WindowKey { body, number: 0 }, space.filled(), Origin::Memory);
+            frames.keep(WindowKey { body, number: 0 }, space.filled(), WindowSource::Writer);
             bytes += len;
         }
         assert!(bytes > frames.resident() / 5 * 4, "{bytes} of {}", frames.resident());

@@ -1,15 +1,13 @@
-//! How often windows were read. The counts outlive an eviction, and halve as other windows are read again.
-use std::num::NonZeroU64;
+//! How often the bytes of windows were read. The counts outlive an eviction, and halve as other windows are read again.
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
-/// Tells readers apart, so that one who takes a window in several steps counts once.
-pub(crate) type ReaderId = NonZeroU64;
-
+/// The count for one read of all bytes of a window. Parts of it count by their share, so a scan in short ranges is one read too.
+pub(super) const ONE_READ: u32 = 256;
 /// The highest count. It bounds the time for which a window that was once hot stays.
-const MOST_USES: u32 = 15;
-const COUNT_BITS: u32 = MOST_USES.count_ones();
-/// The counts halve after this many repeated uses for each window that is remembered.
-const USES_BEFORE_HALVING: u64 = 2;
+const MOST: u32 = 16 * ONE_READ - 1;
+const COUNT_BITS: u32 = MOST.count_ones();
+/// The counts halve after this many repeated reads for each window that is remembered.
+const READS_BEFORE_HALVING: u64 = 2;
 /// Evicted windows that are remembered for each frame.
 const GHOSTS_PER_FRAME: usize = 16;
 
@@ -21,7 +19,7 @@ pub(super) struct UseCount(AtomicU32);
 #[derive(Debug, Default)]
 pub(super) struct UseHistory {
     halvings: AtomicU32,
-    /// Uses since the last halving. A first use is none of them, so a scan ages nothing.
+    /// The counts since the last halving. A first read is none of them, so a scan ages nothing.
     repeats: AtomicU64,
     /// By the hash of a window: its upper half, and the count. A newer window takes the place of an older one.
     ghosts: Vec<(u32, u32)>,
@@ -32,16 +30,19 @@ pub(super) struct UseHistory {
 impl UseHistory {
     pub(super) fn count(&self, uses: &UseCount) -> u32 {
         let (stored, now) = (uses.0.load(Ordering::Relaxed), self.halvings.load(Ordering::Relaxed));
-        let age = (now << COUNT_BITS).wrapping_sub(stored & !MOST_USES) >> COUNT_BITS;
-        (stored & MOST_USES).checked_shr(age).unwrap_or(0)
+        let age = (now << COUNT_BITS).wrapping_sub(stored & !MOST) >> COUNT_BITS;
+        (stored & MOST).checked_shr(age).unwrap_or(0)
     }
 
-    /// Counts a use. Of two at the same time, one may be lost.
-    pub(super) fn add(&self, uses: &UseCount) {
+    /// Counts a read of `bytes` of a window that has `len`. Of two at the same time, one may be lost.
+    pub(super) fn add(&self, uses: &UseCount, bytes: usize, len: usize) {
+        let share = (bytes * ONE_READ as usize).div_ceil(len.max(1));
+        let share = u32::try_from(share).unwrap_or(ONE_READ);
         let (before, now) = (self.count(uses), self.halvings.load(Ordering::Relaxed));
-        uses.0.store(now << COUNT_BITS | (before + 1).min(MOST_USES), Ordering::Relaxed);
-        let period = USES_BEFORE_HALVING * (self.ghosts.len() + self.windows) as u64;
-        if before > 0 && self.repeats.fetch_add(1, Ordering::Relaxed) >= period {
+        uses.0.store(now << COUNT_BITS | (before + share).min(MOST), Ordering::Relaxed);
+        let remembered = (self.ghosts.len() + self.windows) as u64;
+        let period = READS_BEFORE_HALVING * remembered * u64::from(ONE_READ);
+        if before >= ONE_READ && self.repeats.fetch_add(share.into(), Ordering::Relaxed) >= period {
             self.repeats.store(0, Ordering::Relaxed);
             self.halvings.store(now.wrapping_add(1), Ordering::Relaxed);
         }

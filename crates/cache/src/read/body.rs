@@ -157,10 +157,18 @@ impl Object {
         }
     }
 
+    /// Verifies the body as opening the object does, if it is [short enough](crate::CacheBuilder::verify_ahead).
+    ///
+    /// # Errors
+    /// As for [`Self::prepare`].
+    #[doc(hidden)]
+    pub async fn verify_ahead(&self) -> Result<(), CacheError> {
+        if self.len() <= self.reads().verify_ahead { self.verify().await } else { Ok(()) }
+    }
+
     /// Verifies the windows that were not verified since the cache was opened. Returns at once the second time, even if
     /// the system has dropped the pages. Senders check [`Self::is_in_memory`].
-    #[doc(hidden)]
-    pub async fn verify(&self) -> Result<(), CacheError> {
+    pub(crate) async fn verify(&self) -> Result<(), CacheError> {
         match self.divided() {
             Some(divided) if self.is_framed() => self.verify_framed(divided).await,
             Some(divided) => self.verify_parts(divided).await,
@@ -202,6 +210,10 @@ impl Object {
 
     /// Starts to read a range that will be needed soon, and returns at once.
     pub fn prefetch(&self, range: Range<u64>) {
+        if let Some(divided) = self.framed() {
+            self.read_windows_ahead(divided, &range, range.start);
+            return;
+        }
         if self.check(&range).is_err() || self.is_ready(range.clone()) {
             return;
         }

@@ -157,13 +157,18 @@ impl ReadSide {
         if is_use { self.serve(found).await } else { Ok(found) }
     }
 
-    /// As [`Self::open_expired`] for a use, but the reader has to [verify](Object::verify) the object.
-    pub(crate) async fn open_unverified(
+    /// As [`RawDiskCache::open_slice`](crate::RawDiskCache::open_slice).
+    pub(crate) async fn open_slice(
         self: &Arc<Self>,
         key: &str,
+        whole_len: u64,
     ) -> Result<Option<Object>, CacheError> {
         let found = self.find(key, true).await?;
-        Ok(self.count_lookup(found))
+        if whole_len <= self.verify_ahead {
+            self.serve(found).await
+        } else {
+            Ok(self.count_lookup(found))
+        }
     }
 
     fn count_lookup(&self, found: Option<Object>) -> Option<Object> {

@@ -16,7 +16,7 @@ use crate::read::side::ReadSide;
 use crate::read::window::index;
 use crate::state::progress::{Progress, Written};
 
-/// A large body that is still being written. Readers get the bytes that are on the device, whether the object is ever
+/// A large body that is still being written. Readers get the bytes that are on the device or in a frame, whether the object is ever
 /// stored or not.
 ///
 /// Bytes appear in steps of about 1 MiB. A body below 64 KiB is stored in one piece and is not shown here: reading it ends with
@@ -103,6 +103,7 @@ impl Following {
         let start = index(at % FRAME_WINDOW);
         let bytes = window.slice(start..window.len().min(start.saturating_add(most)));
         let bytes = bytes.filter(|bytes| bytes.len() > 0)?;
+        frames.bytes_from_memory.add(bytes.len() as u64);
         frames.lend(&bytes).or_else(|| {
             let mut copy = vec![0; bytes.len()];
             copy_counted(&mut copy, bytes.as_ref(), Reason::SmallRead);

@@ -10,7 +10,7 @@ use super::window::index;
 use crate::error::CacheError;
 use crate::format::part::Divided;
 use crate::format::units::CHUNK_BYTES;
-use crate::frames::{FRAME_WINDOW, Frames, LoadTicket, Origin, ReaderId, WindowKey};
+use crate::frames::{FRAME_WINDOW, Frames, LoadTicket, WindowKey, WindowSource};
 use crate::sys::arena::FrameBytes;
 use crate::zero_copy::ReadPath;
 
@@ -28,10 +28,10 @@ impl BodyWindow {
         index(self.range.end - self.range.start)
     }
 
-    /// Where the first bytes of a range of the body lie in the window.
-    fn part_of(&self, range: &Range<u64>) -> Range<usize> {
+    /// Of the window's bytes, those with which a range of the body begins.
+    fn part_of(&self, bytes: &FrameBytes, range: &Range<u64>) -> Option<FrameBytes> {
         let end = range.end.min(self.range.end);
-        index(range.start - self.range.start)..index(end - self.range.start)
+        bytes.slice(index(range.start - self.range.start)..index(end - self.range.start))
     }
 }
 
@@ -47,8 +47,7 @@ impl Object {
     pub fn next_bytes_now(&self, range: &Range<u64>) -> Option<Bytes> {
         self.check(range).ok().filter(|()| !range.is_empty())?;
         let window = self.window(self.framed()?, range.start);
-        let (bytes, origin) = self.frames().find(window.key, window.part_of(range), self.id())?;
-        self.frames().lend(&bytes).inspect(|bytes| self.frames().count(bytes.len(), origin))
+        self.lend_frame(&window, &window.part_of(&self.frames().peek(window.key)?, range)?)
     }
 
     /// The first bytes of a range, verified. They lie in a frame, which user code may read and which pins no space on the disk. Where
@@ -59,15 +58,22 @@ impl Object {
     #[doc(hidden)]
     pub async fn next_bytes(&self, range: Range<u64>) -> Result<Bytes, CacheError> {
         self.check(&range)?;
-        if let Some(divided) = self.framed().filter(|_| !range.is_empty())
-            && let Some((bytes, origin)) = self.in_frame(divided, &range).await?
-            && let Some(bytes) = self.frames().lend(&bytes)
-        {
-            self.frames().count(bytes.len(), origin);
+        let short =
+            range.start..range.end.min((range.start + 1).next_multiple_of(CHUNK_BYTES as u64));
+        let Some(divided) = self.framed().filter(|_| !range.is_empty()) else {
+            return self.read(short, Reason::SmallRead).await;
+        };
+        let window = self.window(divided, range.start);
+        let Some(bytes) = self.in_frame(&window, &range).await? else {
+            return self.read_parts(divided, short, Reason::SmallRead).await;
+        };
+        if let Some(bytes) = self.lend_frame(&window, &bytes) {
             return Ok(bytes);
         }
-        let end = range.end.min((range.start + 1).next_multiple_of(CHUNK_BYTES as u64));
-        self.read(range.start..end, Reason::SmallRead).await
+        let mut copy = self.buffer_for(&short)?;
+        self.frames()
+            .note_read(window.key, copy_counted(&mut copy, bytes.as_ref(), Reason::SmallRead));
+        Ok(self.hand_out(copy))
     }
 
     /// How the body is divided, if it is read through frames.
@@ -85,13 +91,13 @@ impl Object {
         self.check(&range)?;
         let (mut copy, mut at) = (None, range.start);
         while at < range.end {
-            let Some((bytes, origin)) = self.in_frame(divided, &(at..range.end)).await? else {
+            let window = self.window(divided, at);
+            let Some(bytes) = self.in_frame(&window, &(at..range.end)).await? else {
                 return self.read_parts(divided, range, reason).await;
             };
-            self.frames().count(bytes.len(), origin);
             if reason == Reason::Encrypt
                 && bytes.len() as u64 == range.end - range.start
-                && let Some(bytes) = self.frames().lend(&bytes)
+                && let Some(bytes) = self.lend_frame(&window, &bytes)
             {
                 self.reads().zero_copy.record(ReadPath::Mapped, bytes.len() as u64);
                 return Ok(bytes);
@@ -100,6 +106,7 @@ impl Object {
                 Some(copy) => copy,
                 none => none.insert(self.buffer_for(&range)?),
             };
+            self.frames().note_read(window.key, bytes.len());
             at += copy_counted(&mut copy[index(at - range.start)..], bytes.as_ref(), reason) as u64;
         }
         Ok(copy.map_or_else(Bytes::new, |copy| self.hand_out(copy)))
@@ -117,7 +124,7 @@ impl Object {
         while at < rest.end.min(self.len()).min(ahead) {
             let window = self.window(divided, at);
             at = window.range.end;
-            if !self.has(&window)
+            if self.whole(&window).is_none()
                 && let Ok(ticket) = self.frames().begin_load(window.key)
             {
                 let object = self.clone();
@@ -136,7 +143,7 @@ impl Object {
         }
         for at in whole.clone().step_by(index(FRAME_WINDOW)) {
             let window = self.window(divided, at);
-            if self.has(&window) {
+            if self.whole(&window).is_some() {
                 continue;
             }
             let rest = window.range.end..whole.end;
@@ -150,21 +157,23 @@ impl Object {
         Ok(())
     }
 
-    /// The first bytes of a range that is not empty. `None`: no frame can be had.
+    fn lend_frame(&self, window: &BodyWindow, bytes: &FrameBytes) -> Option<Bytes> {
+        self.frames().lend(bytes).inspect(|bytes| self.frames().note_read(window.key, bytes.len()))
+    }
+
+    /// The first bytes of a range that begins in a window. `None`: they have to be read through the page cache.
     async fn in_frame(
         &self,
-        divided: Divided,
+        window: &BodyWindow,
         range: &Range<u64>,
-    ) -> Result<Option<(FrameBytes, Origin)>, CacheError> {
-        let window = self.window(divided, range.start);
-        let (key, wanted) = (window.key, window.part_of(range));
-        if let Some(found) = self.frames().find(key, wanted.clone(), self.id()) {
-            return Ok(Some(found));
-        }
-        let Some(whole) = Box::pin(self.load(window)).await? else { return Ok(None) };
-        // It may be evicted already.
-        let unlisted = whole.slice(wanted.clone()).map(|bytes| (bytes, Origin::Disk));
-        Ok(self.frames().find(key, wanted, self.id()).or(unlisted))
+    ) -> Result<Option<FrameBytes>, CacheError> {
+        let whole = match self.whole(window) {
+            // A reader that cannot hold its frame might have the window read again for each short copy.
+            None if range.start > window.range.start && !self.frames().may_lend() => None,
+            None => Box::pin(self.load(window.clone())).await?,
+            whole => whole,
+        };
+        Ok(whole.and_then(|whole| window.part_of(&whole, range)))
     }
 
     /// Reads a window, or waits for the read that is under way.
@@ -195,7 +204,7 @@ impl Object {
         let Some(mut space) = self.frames().space(window.len()) else { return Ok(None) };
         self.read_window(window.divided, &window.range, space.unfilled())?;
         space.advance(window.len());
-        self.frames().keep(window.key, space.filled(), Origin::Disk);
+        self.frames().keep(window.key, space.filled(), WindowSource::Disk);
         Ok(Some(space.filled()))
     }
 
@@ -206,20 +215,12 @@ impl Object {
         BodyWindow { divided, key: WindowKey { body: divided.body, number }, range }
     }
 
-    fn has(&self, window: &BodyWindow) -> bool {
-        self.frames().has(window.key, window.len())
-    }
-
+    /// The bytes of a window, if all of them are in memory.
     fn whole(&self, window: &BodyWindow) -> Option<FrameBytes> {
         self.frames().peek(window.key)?.slice(0..window.len())
     }
 
     fn frames(&self) -> &Frames {
         &self.reads().disk.frames
-    }
-
-    /// The time at which the object was opened, which two readers hardly share.
-    fn id(&self) -> ReaderId {
-        ReaderId::MIN.saturating_add(self.reads().up_ns(self.0.since))
     }
 }

@@ -72,11 +72,6 @@ impl ReadSide {
         self.pressure.is_on(|| self.up_ms(Instant::now()))
     }
 
-    /// As [`Self::up_ms`], in nanoseconds.
-    pub(crate) fn up_ns(&self, then: Instant) -> u64 {
-        u64::try_from(then.saturating_duration_since(self.opened).as_nanos()).unwrap_or(u64::MAX)
-    }
-
     /// Milliseconds from the opening of the cache to `then`.
     pub(crate) fn up_ms(&self, then: Instant) -> u64 {
         u64::try_from(then.saturating_duration_since(self.opened).as_millis()).unwrap_or(u64::MAX)

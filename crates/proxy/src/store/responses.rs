@@ -276,13 +276,13 @@ impl ResponseStore {
     /// As [`Self::open_slice`], long before the slice is read. Its turn begins with [`Self::is_sound`].
     pub(crate) async fn pin_slice(&self, body: &SlicedBody, index: u64) -> Option<Object> {
         let (key, bytes) = (body.key(index), body.bytes(index));
-        let object = self.cache.open_unverified(&key).await.ok()??;
+        let object = self.cache.open_slice(&key, body.len).await.ok()??;
         (object.len() == bytes.end - bytes.start).then_some(object)
     }
 
-    /// Verifies a pinned slice, as opening it would have.
+    /// Verifies a pinned slice, unless its body is short enough to have been verified whole.
     pub(crate) async fn is_sound(&self, slice: &Object) -> bool {
-        let verified = self.cache.watch.limit(DISK_TIMEOUT, || slice.verify()).await;
+        let verified = self.cache.watch.limit(DISK_TIMEOUT, || slice.verify_ahead()).await;
         // The reader of a stalled disk knows best what to do.
         matches!(verified, Ok(()) | Err(CacheError::Stalled))
     }

@@ -35,8 +35,12 @@ impl TimedCache {
         self.watch.limit(DISK_TIMEOUT, || self.cache.find_expired(key, self.counts))
     }
 
-    pub(super) async fn open_unverified(&self, key: &str) -> Result<Option<Object>, CacheError> {
-        self.watch.limit(DISK_TIMEOUT, || self.cache.open_unverified(key)).await
+    pub(super) async fn open_slice(
+        &self,
+        key: &str,
+        whole_len: u64,
+    ) -> Result<Option<Object>, CacheError> {
+        self.watch.limit(DISK_TIMEOUT, || self.cache.open_slice(key, whole_len)).await
     }
 
     pub(super) async fn writer(

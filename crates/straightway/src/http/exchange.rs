@@ -333,6 +333,13 @@ impl Exchange {
         }
     }
 
+    /// Notes bytes of a body that was expected in frames. Where they are a copy, the cache counts them and the rest itself.
+    pub(crate) fn note_framed(&self, bytes: &[u8]) {
+        if !self.node.storage.is_in_frame(bytes) {
+            self.way.store(ReadPath::Pread as u8 + 1, Ordering::Relaxed);
+        }
+    }
+
     /// How the current body is sent.
     pub(crate) fn way(&self) -> Option<ReadPath> {
         match self.way.load(Ordering::Relaxed) {

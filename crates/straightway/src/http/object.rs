@@ -242,7 +242,12 @@ pub(super) async fn single(
         exchange.note_cold();
     }
     Ok(match first {
-        Some(whole) if is_whole => Body::Once(whole),
+        Some(whole) if is_whole => {
+            if matches!(form, BodyForm::Framed) {
+                exchange.note_framed(&whole);
+            }
+            Body::Once(whole)
+        }
         first => {
             let body = ObjectBody::single(exchange.clone(), object.clone(), form, range);
             Body::Object(Box::new(body.starting_with(first)))

@@ -169,6 +169,9 @@ impl ObjectBody {
                 return Poll::Ready(Some(Err(BodyError::Cache(error))));
             }
         };
+        if matches!(self.form, BodyForm::Framed) {
+            self.exchange.note_framed(&bytes);
+        }
         self.span.start += bytes.len() as u64;
         self.remaining -= bytes.len() as u64;
         self.look_ahead();

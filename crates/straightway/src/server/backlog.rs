@@ -13,8 +13,8 @@ use straightway_cache::CacheError;
 
 use crate::http::exchange::Exchange;
 
-/// No more is taken once the copies have this many bytes. hyper's queue holds less than 1.6 MiB.
-const MAX_BYTES: usize = 2 << 20;
+/// No more is taken once the copies have this many bytes. hyper's queue holds less than 2.5 MiB.
+const MAX_BYTES: usize = 3 << 20;
 
 type Copying = Pin<Box<dyn Future<Output = Result<Bytes, CacheError>> + Send>>;
 

@@ -288,8 +288,11 @@ impl DeliveryReader {
                 let way =
                     BodyWay::of(object, &self.fallback.request, self.progress.checksum.is_some());
                 let ready = way.now(object, &wanted);
-                let window_end = ready.as_ref().map(|bytes| wanted.start + bytes.len() as u64);
-                let rest = window_end.unwrap_or(wanted.start)..wanted.end;
+                let end = match &ready {
+                    Some(bytes) => wanted.start + bytes.len() as u64,
+                    None => object.window_at(wanted.start).end,
+                };
+                let rest = end.min(wanted.end)..wanted.end;
                 let before = self.read_ahead;
                 self.read_ahead = object.read_ahead(&rest, before, ready.is_none());
                 if before < object.len()
