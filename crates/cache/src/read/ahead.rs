@@ -8,7 +8,7 @@ use super::object::Object;
 use crate::error::CacheError;
 use crate::state::description::WINDOW_BYTES;
 
-/// Windows in a run. While memory is short it has one, because the system may drop pages again before their turn.
+/// Windows in a run.
 const RUN_WINDOWS: u64 = 4;
 
 impl Object {
@@ -22,7 +22,7 @@ impl Object {
         if let Some(divided) = self.framed() {
             return self.read_windows_ahead(divided, rest, until);
         }
-        let end = rest.end.min(self.len()).min(rest.start + self.run_windows() * WINDOW_BYTES);
+        let end = rest.end.min(self.len()).min(rest.start + RUN_WINDOWS * WINDOW_BYTES);
         while until < end {
             let run = self.first_run(&(until..rest.end));
             until = run.end;
@@ -59,20 +59,14 @@ impl Object {
     }
 
     fn first_run(&self, range: &Range<u64>) -> Range<u64> {
-        let end = (0..self.run_windows()).fold(range.start, |at, _| self.window_at(at).end);
+        let end = (0..RUN_WINDOWS).fold(range.start, |at, _| self.window_at(at).end);
         range.start..end.min(range.end)
-    }
-
-    fn run_windows(&self) -> u64 {
-        if self.is_memory_short() { 1 } else { RUN_WINDOWS }
     }
 }
 
 #[cfg(test)]
 #[cfg(not(any(miri, loom)))]
 mod tests {
-    use std::time::Instant;
-
     use straightway_testing::wait_until;
 
     use crate::RawDiskCache;
@@ -93,8 +87,5 @@ mod tests {
         wait_until("the runs are verified", || object.is_verified(0..until));
         assert!(!object.is_verified(until..until + 1));
         assert_eq!(cache.zero_copy_stats().await.cold_reads, until / window);
-
-        cache.engine().reads.pressure.note_dropped(cache.engine().reads.up_ms(Instant::now()));
-        assert!(object.read_ahead(&(until..len), until, true) <= until + (2 << 20));
     }
 }

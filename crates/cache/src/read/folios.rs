@@ -1,7 +1,8 @@
 //! Decides when bodies are read into large folios of the page cache, and not into pages of 4 KiB.
 //!
 //! The system reads, maps, checks and sends a folio of 2 MiB at little more than the cost of one page. But it also keeps and drops it
-//! as a whole. So small pages remain for scattered small objects, for space that is still being written, and while memory is short.
+//! as a whole, and a socket
+//! that holds one page of it pins all. So small pages remain for scattered small objects, for space that is still being written, and while memory is short.
 use std::sync::atomic::Ordering;
 
 use super::side::ReadSide;
