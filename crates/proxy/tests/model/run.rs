@@ -182,7 +182,9 @@ impl Bench {
             match disk {
                 Disk::Full => self.pins = pin_all(&cache).await,
                 Disk::Failing => cache.close().await.expect("a closed cache"),
-                Disk::Roomy | Disk::Small(_) => {}
+                // Too few frames for all readers, so that bodies take each way.
+                Disk::Roomy | Disk::Small(1) => cache.set_memory(16 << 20),
+                Disk::Small(_) => {}
             }
             cache
         };

@@ -13,6 +13,7 @@ mod disk;
 mod disks;
 mod failures;
 mod fills;
+mod frames;
 mod herd;
 mod hits;
 mod http10;

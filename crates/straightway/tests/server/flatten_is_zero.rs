@@ -30,7 +30,17 @@ async fn fetch_everything(node: &TestNode) {
 
 #[tokio::test]
 async fn no_byte_of_a_mapped_body_is_copied_by_the_node() {
+    no_byte_is_copied(TestNode::start().await).await;
+}
+
+#[tokio::test]
+async fn no_byte_of_a_body_in_frames_is_copied_by_the_node() {
     let node = TestNode::start().await;
+    node.node().state().cache().set_memory(64 << 20);
+    no_byte_is_copied(node).await;
+}
+
+async fn no_byte_is_copied(node: TestNode) {
     for size in SIZES {
         node.put(&size.to_string(), &pattern(size as u64, size)).await;
     }

@@ -55,6 +55,18 @@ async fn whole(response: Response<Incoming>) -> Bytes {
 }
 
 #[tokio::test]
+async fn a_body_in_frames_needs_no_copy_of_its_own() {
+    let node = TestNode::start().await;
+    let (cache, body) = (node.node().state().cache(), pattern(1, (3 << 20) + 5));
+    cache.set_memory(16 << 20);
+    cache.store("k", body.clone().into()).await.unwrap();
+    let response = send(&mut connect(&node).await, Method::GET, "/k", &[], Vec::new()).await;
+    assert!(whole(response).await == body);
+    assert_eq!(cache.zero_copy_stats_now().bytes_copied, 0);
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn answers_are_those_of_http1() {
     let node = TestNode::start().await;
     let mut sender = connect(&node).await;

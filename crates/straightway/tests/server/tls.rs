@@ -56,6 +56,18 @@ async fn connect_after(
 }
 
 #[tokio::test]
+async fn a_body_in_frames_is_encrypted_without_a_copy() {
+    let node = TestNode::start_with(|settings| settings.tls = Some(paths())).await;
+    let (cache, body) = (node.node().state().cache(), pattern(1, (3 << 20) + 5));
+    cache.set_memory(16 << 20);
+    cache.store("k", body.clone().into()).await.unwrap();
+    assert!(connect(&node).await.get("k", "").await.body == body);
+    let paths = cache.zero_copy_stats_now();
+    assert_eq!((paths.bytes_copied, paths.bytes_served), (0, body.len() as u64));
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn a_renewed_certificate_is_for_new_connections() {
     let dir = tempfile::tempdir().unwrap();
     let own = TlsPaths { cert: dir.path().join("cert.pem"), key: dir.path().join("key.pem") };
