@@ -127,7 +127,8 @@ impl Ask<'_> {
         let mut followed = followed.map_err(Unread::Error)?;
         if let Some(other) = self.second_try(followed.response.status(), destination, &mut sent)
             && let Ok(second) = Box::pin(self.send(&call, &other, &method, &sent)).await
-            && StatusClass::of(second.response.status()) == StatusClass::Found
+            && (StatusClass::of(second.response.status()) == StatusClass::Found
+                || fields::is_outage(followed.response.status()))
         {
             followed = second;
         }

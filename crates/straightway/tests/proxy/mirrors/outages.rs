@@ -28,6 +28,10 @@ fn a_failure_on_a_condition_is_no_outage() {
         assert_eq!(mirror.text(&service.index(), &[]), list);
         mirror.wait_for_keys("", 1);
     }
+    service
+        .origin
+        .decides(index, |asked| Reply::status(asked.field("if-none-match").map_or(401, |_| 500)));
+    assert_eq!(mirror.get(&service.index(), &[]).status, 401);
 }
 
 #[test]
