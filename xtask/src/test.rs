@@ -325,10 +325,14 @@ fn tests(tally: &mut Tally, slow: bool) {
 }
 
 fn tests_and_builds(tally: &mut Tally, slow: bool) {
+    // The disk would otherwise write the programs during the first tests, and their nodes would pass it by. The step reports errors.
+    if build_tests() {
+        drop(Command::new("sync").status());
+    }
     let (host, loom) = (host(), [LOOM, &["--no-run"]].concat());
     let fuzzers = ["build", "--manifest-path", "fuzz/Cargo.toml", "--target", &host];
     ahead::beside(&[(&fuzzers, FUZZ_ENVIRONMENT), (&loom, LOOM_ENVIRONMENT)], || {
-        tests(tally, slow)
+        tests(tally, slow);
     });
 }
 
