@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::clock::{Clock, SystemClock};
 use crate::io::IoMode;
+use crate::memory::system::usable_memory;
 use crate::observe::{NoObserver, Observer};
 use crate::zero_copy::ZeroCopyConfig;
 
@@ -38,29 +39,13 @@ pub(crate) const DEFAULT_SIZE: u64 = 1 << 30;
 
 /// Memory that the index of a file of `size` bytes may take where no limit is given.
 pub(crate) fn default_index_memory(size: u64) -> u64 {
-    index_memory_for(size, system_memory())
+    index_memory_for(size, usable_memory())
 }
 
 /// Enough for a file that is full of objects of 80 KB, which take two entries each. A small machine with a large disk
 /// should evict objects rather than run out of memory.
 fn index_memory_for(size: u64, system_memory: Option<u64>) -> u64 {
     (size / 2048).min(system_memory.unwrap_or(u64::MAX) / 4).max(LEAST_INDEX_MEMORY)
-}
-
-/// Bytes of memory of the machine, or the lowest limit of this process's control groups. `None`: the system does not say.
-pub(crate) fn system_memory() -> Option<u64> {
-    let field = |file: &str, name: &str| {
-        let text = std::fs::read_to_string(file).ok()?;
-        text.lines().find_map(|line| Some(line.strip_prefix(name)?.trim().to_owned()))
-    };
-    let total = field("/proc/meminfo", "MemTotal:")
-        .and_then(|kib| kib.strip_suffix(" kB")?.parse::<u64>().ok()?.checked_mul(1024));
-    let group = field("/proc/self/cgroup", "0::/").unwrap_or_default();
-    let limits = Path::new(&group).ancestors().filter_map(|group| {
-        let file = Path::new("/sys/fs/cgroup").join(group).join("memory.max");
-        std::fs::read_to_string(file).ok()?.trim().parse().ok()
-    });
-    limits.chain(total).min()
 }
 
 impl CacheBuilder {
@@ -212,6 +197,5 @@ mod tests {
         assert!(entries > size / 100_000 * 2, "{entries}");
         assert_eq!(index_memory_for(size, Some(2 << 30)), 512 << 20);
         assert_eq!(index_memory_for(size, Some(128 << 20)), 64 << 20);
-        assert_eq!(system_memory().is_some(), cfg!(target_os = "linux"));
     }
 }

@@ -33,6 +33,7 @@ mod info;
 mod io;
 mod keys;
 mod list;
+mod memory;
 mod meta;
 mod observe;
 mod open;

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use straightway_buffer::{BufferPool, LargeBufferPool, PoolConfig};
 
 use crate::check::presence::Place;
-use crate::config::{CacheBuilder, DEFAULT_SIZE, system_memory};
+use crate::config::{CacheBuilder, DEFAULT_SIZE};
 use crate::device::file::{self, Access};
 use crate::device::{CacheFile, Device};
 use crate::durable::checkpoint;
@@ -26,6 +26,7 @@ use crate::io::probe::{Hazard, rewrite_hazard};
 use crate::io::standard::StandardEngine;
 use crate::io::{IoEngine, IoMode};
 use crate::keys::KeyIndex;
+use crate::memory::system::usable_memory;
 
 use crate::durable::DurableState;
 use crate::read::ReadSide;
@@ -485,7 +486,7 @@ fn assemble(
         long_buffers: BufferPool::in_huge_pages("long", LONG_BUFFER_BYTES, KEPT_LONG_BUFFERS)?,
         spare_buffers: BufferPool::new(spare_buffers())?,
         // Twice the file, because short bodies leave parts of frames empty.
-        frames: Frames::new(system_memory().unwrap_or(u64::MAX).min(2 * layout.size)),
+        frames: Frames::new(usable_memory().unwrap_or(u64::MAX).min(2 * layout.size)),
         path: builder.path,
         layout,
         align: layout.align(),

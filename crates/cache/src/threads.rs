@@ -44,6 +44,8 @@ struct Running {
     collector: JoinHandle<()>,
     keys: JoinHandle<()>,
     missing_keys: JoinHandle<()>,
+    /// `None`: frames were never on.
+    memory: Option<JoinHandle<()>>,
 }
 
 impl Threads {
@@ -70,6 +72,7 @@ impl Threads {
                 keys: spawn("sw-keys", &engine.listing, names::run)?,
                 missing_keys: spawn("sw-keys-missing", &engine.listing, names::collect)?,
                 collector: spawn("sw-parts", &engine.eviction, orphans::run)?,
+                memory: None,
             })
         };
         match start() {
@@ -82,13 +85,25 @@ impl Threads {
         }
     }
 
+    /// Starts the thread that keeps the frames within their budget, unless it runs.
+    pub(crate) fn watch_memory(&self, engine: &Engine) -> io::Result<()> {
+        if let Some(Running { memory: memory @ None, .. }) = &mut *self.running.lock() {
+            *memory = Some(spawn("sw-memory", &engine.disk, |disk| {
+                while disk.frames.budget.wait(disk.frames.follow_budget()) {}
+            })?);
+        }
+        Ok(())
+    }
+
     /// Stops the threads that produce changes first, then the committer, and writes a last checkpoint.
     pub(crate) fn stop(&self, engine: &Engine) -> Result<(), CacheError> {
         let Some(running) = self.running.lock().take() else { return Ok(()) };
         engine.writes.packer.stop();
         self.scrub.stop();
+        engine.disk.frames.budget.stop();
         engine.catalog.rules.stop();
         engine.catalog.orphans.stop();
+        running.memory.into_iter().for_each(join);
         join(running.packer);
         // Stopped before the reclaimer, because writing the remaining keys needs space.
         engine.durable.keys.stop();

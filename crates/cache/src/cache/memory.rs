@@ -1,12 +1,17 @@
 //! The memory that a cache takes for long bodies.
 use crate::cache::RawDiskCache;
 use crate::frames::buffer::BodyBuffer;
+use crate::memory::default_setting;
+use crate::memory::system::usable_memory;
+use crate::sys::residency::memory_bytes;
 
 /// The memory for long bodies, in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MemoryStats {
-    /// What frames may take now.
+    /// The value of [`RawDiskCache::set_memory`].
+    pub setting: u64,
+    /// The part of it that frames may take now; less while the system is short of memory.
     pub limit: u64,
     /// What they take.
     pub resident: u64,
@@ -22,15 +27,34 @@ impl RawDiskCache {
     /// Lets the cache keep bodies of 64 KiB or more in up to `bytes` of memory of its own, in frames of 2 MiB. They are then read
     /// past the page cache, and stay in memory when they are stored. The default is 0, which leaves all reads to the page cache.
     ///
+    /// Frames are taken as needed. They leave an eighth of the memory of the machine and of each cgroup available, from 64 MiB to
+    /// 4 GiB, and a thread gives them back when other processes need the memory.
+    ///
     /// A lower limit gives memory back at once, except frames that readers hold. The call may block for that.
-    pub fn set_memory(&self, bytes: u64) {
-        self.engine().disk.frames.set_limit(bytes);
+    pub fn set_memory(&self, mut bytes: u64) {
+        if bytes > 0
+            && let Err(error) = self.0.threads.watch_memory(self.engine())
+        {
+            tracing::warn!(%error, "no thread can watch the memory; long bodies pass the page cache");
+            bytes = 0;
+        }
+        let frames = &self.engine().disk.frames;
+        frames.budget.set(bytes);
+        frames.follow_budget();
+    }
+
+    /// A value for [`Self::set_memory`] that suits a server: the cache's size, up to half of the memory of the machine or of the
+    /// process's cgroups. It is 0 for a cache of up to 1 GiB, and for one without direct I/O.
+    pub fn suggested_memory(&self) -> u64 {
+        let usable = usable_memory().unwrap_or_else(|| memory_bytes() as u64);
+        default_setting(self.engine().disk.layout.size, self.info().direct, usable)
     }
 
     /// The state of the memory that [`Self::set_memory`] allows.
     pub fn memory_stats(&self) -> MemoryStats {
         let frames = &self.engine().disk.frames;
         MemoryStats {
+            setting: frames.budget.setting(),
             limit: frames.limit(),
             resident: frames.resident(),
             lent: frames.lent(),

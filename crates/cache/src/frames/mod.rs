@@ -19,6 +19,7 @@ mod uses;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
@@ -26,6 +27,7 @@ use tokio::sync::watch;
 
 use self::table::FrameTable;
 pub(crate) use self::table::{WindowKey, WindowSource};
+use crate::memory::budget::MemoryBudget;
 use crate::stats::Counter;
 use crate::sys::arena::{Arena, FRAME_BYTES, Frame, FrameBytes, FrameSpace};
 
@@ -45,6 +47,10 @@ pub(crate) struct Frames {
     most_bytes: u64,
     /// In frames.
     limit: AtomicUsize,
+    /// Decides the limit, and is asked before frames take more memory.
+    pub(crate) budget: MemoryBudget,
+    /// Locked from a decision of the budget until it is the limit, so that an older one cannot follow a newer one.
+    following: Mutex<()>,
     /// Whether the test of `send.rs` has passed.
     can_splice: AtomicBool,
     table: RwLock<FrameTable>,
@@ -76,12 +82,22 @@ impl Frames {
             arena: OnceLock::new(),
             most_bytes,
             limit: AtomicUsize::new(0),
+            budget: MemoryBudget::default(),
+            following: Mutex::new(()),
             can_splice: AtomicBool::new(false),
             table: RwLock::default(),
             loads: Arc::default(),
             bytes_from_memory: Counter::default(),
             bytes_from_disk: Counter::default(),
         }
+    }
+
+    /// Sets the limit that the budget allows now. Returns the time until that is due again; `None`: until a frame is asked for.
+    pub(crate) fn follow_budget(&self) -> Option<Duration> {
+        let _following = self.following.lock();
+        let allowance = self.budget.review(|| self.resident());
+        self.set_limit(allowance.limit);
+        allowance.pause
     }
 
     /// Sets the memory that frames may take, and gives the rest back to the system, except what readers hold: a later call gives that back. May block.
@@ -181,7 +197,7 @@ impl Frames {
     fn new_frame(&self) -> Option<Arc<Frame>> {
         let arena = self.arena()?;
         for _ in 0..EVICTIONS {
-            let limit = self.frame_limit();
+            let limit = self.limit_to_take(arena);
             if let Some(frame) = arena.take(limit) {
                 return Some(frame);
             }
@@ -190,6 +206,17 @@ impl Frames {
             }
         }
         None
+    }
+
+    /// The limit for the next frame. It is lower if that frame would take more memory, and the budget refuses it.
+    fn limit_to_take(&self, arena: &Arena) -> usize {
+        let (limit, resident) = (self.frame_limit(), arena.resident());
+        let grows = resident < limit && arena.in_use() >= resident;
+        if grows && !self.budget.may_grow(bytes_in(resident), FRAME_WINDOW) {
+            resident
+        } else {
+            limit
+        }
     }
 
     /// Keeps verified bytes with which a window begins.

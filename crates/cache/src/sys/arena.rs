@@ -20,7 +20,7 @@ pub(crate) const FRAME_BYTES: usize = 2 << 20;
 /// Spaces begin at multiples of this, as direct I/O requires.
 const ALIGN: usize = 4096;
 
-/// The addresses of all frames. Memory is only taken from the system when a frame is written.
+/// The addresses of all frames. Memory is only taken from the system when a frame is taken.
 ///
 /// Invariant: the index of a slot belongs to at most one [`Frame`], or is in one list of `free`.
 #[derive(Debug)]
@@ -129,12 +129,17 @@ impl Arena {
         if free.in_use >= limit {
             return None;
         }
+        let is_new = free.with_pages.is_empty();
         let index = free.with_pages.pop().or_else(|| free.without_pages.pop())?;
         free.in_use += 1;
         drop(free);
         // Not earlier, because the system then mostly gives the same page back, which a virtual machine need not ask its host for.
-        if self.slots[index].is_spliced.load(Ordering::Relaxed) && !self.release(index) {
+        let is_spliced = self.slots[index].is_spliced.load(Ordering::Relaxed);
+        if is_spliced && !self.release(index) {
             return None;
+        }
+        if is_new || is_spliced {
+            self.populate(index);
         }
         let (cut, loans) = Default::default();
         let frame = Arc::new(Frame { arena: self.clone(), index, cut, loans });
@@ -169,6 +174,16 @@ impl Arena {
         }
         self.slots[index].is_spliced.store(false, Ordering::Relaxed);
         released.is_ok()
+    }
+
+    /// Gives a slot that the caller has taken its pages. Otherwise the system would show the memory of a frame that waits for its first
+    /// byte as available.
+    fn populate(&self, index: usize) {
+        let start = self.offset_of(index);
+        for page in (start..start + FRAME_BYTES).step_by(ALIGN) {
+            // SAFETY: the byte lies in the writable mapping. The slot has no frame, so nothing refers to it.
+            unsafe { self.map.as_mut_ptr().add(page).write_volatile(0) };
+        }
     }
 
     fn offset_of(&self, index: usize) -> usize {

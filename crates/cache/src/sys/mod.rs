@@ -1,5 +1,6 @@
 //! All unsafe code of the crate: the mapping, and the system calls and instructions that no safe crate wraps.
 pub(crate) mod arena;
+pub(crate) mod ballast;
 #[cfg(target_arch = "x86_64")]
 pub(crate) mod crc;
 #[cfg(target_os = "linux")]

@@ -1,0 +1,89 @@
+//! The decisions about the memory of frames, without I/O.
+use std::time::Duration;
+
+use super::system::MemoryRoom;
+
+/// A cache of up to this size has no frames by default, so that a node without settings stays small.
+const SMALL_CACHE_BYTES: u64 = 1 << 30;
+/// How fast another process is assumed to take memory: 4 GiB/s.
+const GROWTH_BYTES_PER_MS: u64 = 4 << 20;
+const SHORTEST_PAUSE: Duration = Duration::from_millis(10);
+pub(super) const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const LEAST_HEADROOM_BYTES: u64 = 64 << 20;
+/// Lasts for the longest pause. More would only deny frames to a large and busy machine.
+const MOST_HEADROOM_BYTES: u64 = 4 << 30;
+
+/// The memory for the frames of a file of `size` bytes where none is given. `usable`: the memory that the process may use.
+pub(crate) fn default_setting(size: u64, is_direct: bool, usable: u64) -> u64 {
+    if is_direct && size > SMALL_CACHE_BYTES { size.min(usable / 2) } else { 0 }
+}
+
+/// The most bytes that frames may take, so that each room keeps its headroom. They take `resident` bytes now.
+pub(super) fn ceiling(resident: u64, rooms: &[MemoryRoom]) -> u64 {
+    let of = |room| resident.saturating_add(available(room)).saturating_sub(headroom(room));
+    rooms.iter().map(of).min().unwrap_or(u64::MAX)
+}
+
+/// The time until the next reading: before a growing process can have taken half of a headroom.
+pub(super) fn pause(rooms: &[MemoryRoom]) -> Duration {
+    let spare = rooms.iter().map(|room| available(room).saturating_sub(headroom(room) / 2)).min();
+    let pause = Duration::from_millis(spare.unwrap_or(u64::MAX) / GROWTH_BYTES_PER_MS);
+    pause.clamp(SHORTEST_PAUSE, LONGEST_PAUSE)
+}
+
+fn available(room: &MemoryRoom) -> u64 {
+    room.available.min(room.limit)
+}
+
+fn headroom(room: &MemoryRoom) -> u64 {
+    (room.limit / 8).clamp(LEAST_HEADROOM_BYTES, MOST_HEADROOM_BYTES)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    #[test]
+    fn a_large_cache_gets_its_size_up_to_half_of_the_memory() {
+        for (size, is_direct, usable, expected) in [
+            (1024, true, 16_384, 0),
+            (1025, true, 16_384, 1025),
+            (100_000, true, 16_384, 8192),
+            (8192, true, 1024, 512),
+            (8192, false, 16_384, 0),
+        ] {
+            assert_eq!(
+                default_setting(size * MIB, is_direct, usable * MIB),
+                expected * MIB,
+                "{size}"
+            );
+        }
+    }
+
+    #[test]
+    fn frames_leave_a_headroom_and_short_memory_is_read_more_often() {
+        // Limit and available memory of each room, the frames, their ceiling (all in MiB), and the pause in ms.
+        for (rooms, resident, most, pause_ms) in [
+            (&[(16_384, 15_000)][..], 0, 12_952, 1000),
+            (&[(16_384, 2048)], 5000, 5000, 256),
+            (&[(16_384, 1000)], 5000, 3952, 10),
+            (&[(1_000_000, 50_000)], 0, 45_904, 1000),
+            (&[(16_384, 15_000), (1024, 1000)], 0, 872, 234),
+            (&[(16_384, 15_000), (1024, 128)], 872, 872, 16),
+            (&[(16_384, 2000), (1024, 500)], 300, 252, 109),
+            (&[(256, 100)], 100, 136, 17),
+            (&[(256, 10)], 20, 0, 10),
+        ] {
+            let room = |&(limit, free): &(u64, u64)| MemoryRoom {
+                limit: limit * MIB,
+                available: free * MIB,
+            };
+            let rooms: Vec<_> = rooms.iter().map(room).collect();
+            let decided = (ceiling(resident * MIB, &rooms) / MIB, pause(&rooms).as_millis());
+            assert_eq!(decided, (most, pause_ms), "{rooms:?}");
+        }
+        assert_eq!((ceiling(0, &[]), pause(&[])), (u64::MAX, LONGEST_PAUSE));
+    }
+}

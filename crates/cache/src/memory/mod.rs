@@ -1,0 +1,7 @@
+//! How much memory the process may use, and how much of it the frames get.
+pub(crate) mod budget;
+mod decide;
+mod hidden;
+pub(crate) mod system;
+
+pub(crate) use decide::default_setting;

@@ -1,0 +1,168 @@
+//! [`SystemMemory`]: what `/proc` and the cgroups of version 1 and 2 say about the memory of this process.
+#[cfg(test)]
+mod tests;
+
+use std::fs::read_to_string;
+use std::path::{Path, PathBuf};
+
+/// The memory of the machine or of a cgroup with a limit, in bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct MemoryRoom {
+    pub(super) limit: u64,
+    /// The part that is free, or that the kernel can take from the page cache.
+    pub(super) available: u64,
+}
+
+/// The memory at one moment.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct MemoryReading {
+    /// Empty where the system does not say.
+    pub(super) rooms: Vec<MemoryRoom>,
+    /// Whether the process is in a cgroup whose files it cannot see.
+    pub(super) is_hidden: bool,
+}
+
+/// Where the figures are read. Limits and the process's group may change, so each reading looks them up again.
+#[derive(Debug)]
+pub(super) struct SystemMemory {
+    proc: PathBuf,
+    mounts: Vec<Mount>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Version {
+    One,
+    Two,
+}
+
+/// A mounted hierarchy that may have the memory controller.
+#[derive(Debug)]
+struct Mount {
+    version: Version,
+    /// The group that `folder` shows. In a container, it is often the container's own.
+    group: PathBuf,
+    folder: PathBuf,
+}
+
+/// The memory of the machine or the lowest limit of this process's cgroups, in bytes. `None`: the system does not say.
+pub(crate) fn usable_memory() -> Option<u64> {
+    SystemMemory::new().read().rooms.iter().map(|room| room.limit).min()
+}
+
+impl SystemMemory {
+    pub(super) fn new() -> Self {
+        Self::below(Path::new("/"))
+    }
+
+    /// The system whose files lie below `root`.
+    pub(super) fn below(root: &Path) -> Self {
+        let proc = root.join("proc");
+        let mounts = text(&proc, "self/mountinfo");
+        Self { mounts: mounts.lines().filter_map(|line| Mount::parse(root, line)).collect(), proc }
+    }
+
+    pub(super) fn read(&self) -> MemoryReading {
+        let machine = machine(&text(&self.proc, "meminfo"));
+        let mut reading = MemoryReading { rooms: Vec::from_iter(machine), is_hidden: false };
+        let groups = text(&self.proc, "self/cgroup");
+        let Some((version, group)) = own_group(&groups) else { return reading };
+        let mut mounts = self.mounts.iter().filter(|mount| mount.version == version);
+        let Some((own, mount)) = mounts.find_map(|mount| Some((mount.folder_of(group)?, mount)))
+        else {
+            return MemoryReading { is_hidden: true, ..reading };
+        };
+        let total = machine.map_or(u64::MAX, |machine| machine.limit);
+        for folder in own.ancestors().take_while(|folder| folder.starts_with(&mount.folder)) {
+            let limit = version.limit(folder, folder == own).filter(|limit| *limit < total);
+            reading.rooms.extend(limit.map(|limit| version.room(folder, limit)));
+        }
+        reading
+    }
+}
+
+impl Mount {
+    /// Reads a line of `proc_pid_mountinfo(5)`.
+    fn parse(root: &Path, line: &str) -> Option<Self> {
+        let (place, kind) = line.split_once(" - ")?;
+        let mut kind = kind.split(' ');
+        let version = match (kind.next()?, kind.nth(1)?) {
+            ("cgroup2", _) => Version::Two,
+            ("cgroup", options) if names_memory(options) => Version::One,
+            _ => return None,
+        };
+        let mut paths = place.split(' ').skip(3).map(unescaped);
+        let (group, folder) = (paths.next()?.into(), paths.next()?);
+        Some(Self { version, group, folder: root.join(folder.trim_start_matches('/')) })
+    }
+
+    /// The folder of a group. `None`: it is outside of this mount, or another mount covers this one.
+    fn folder_of(&self, group: &Path) -> Option<PathBuf> {
+        let folder = self.folder.join(group.strip_prefix(&self.group).ok()?);
+        folder.join("cgroup.procs").exists().then_some(folder)
+    }
+}
+
+impl Version {
+    fn limit(self, folder: &Path, is_own: bool) -> Option<u64> {
+        let limits = match self {
+            // The second one includes the ancestors that a container does not show.
+            Self::One if is_own => [
+                number(folder, "memory.limit_in_bytes"),
+                field(&text(folder, "memory.stat"), "hierarchical_memory_limit"),
+            ],
+            Self::One => [number(folder, "memory.limit_in_bytes"), None],
+            Self::Two => [number(folder, "memory.max"), number(folder, "memory.high")],
+        };
+        limits.into_iter().flatten().min()
+    }
+
+    fn room(self, folder: &Path, limit: u64) -> MemoryRoom {
+        // Not `cache` or `file`, which include tmpfs and locked pages.
+        let (usage, of_files) = match self {
+            Self::One => ("memory.usage_in_bytes", ["total_inactive_file", "total_active_file"]),
+            Self::Two => ("memory.current", ["inactive_file", "active_file"]),
+        };
+        let stat = text(folder, "memory.stat");
+        let of_files = of_files.into_iter().filter_map(|name| field(&stat, name));
+        let used = of_files.fold(number(folder, usage).unwrap_or(0), u64::saturating_sub);
+        MemoryRoom { limit, available: limit.saturating_sub(used) }
+    }
+}
+
+fn machine(meminfo: &str) -> Option<MemoryRoom> {
+    let bytes = |name| field(meminfo, name)?.checked_mul(1024);
+    let limit = bytes("MemTotal:")?;
+    Some(MemoryRoom { limit, available: bytes("MemAvailable:").unwrap_or(limit) })
+}
+
+/// The group that accounts for the memory of the process. A controller that version 1 has is missing in version 2.
+fn own_group(groups: &str) -> Option<(Version, &Path)> {
+    let lines = || groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
+    let one = lines().find(|(controllers, _)| names_memory(controllers));
+    let two = || lines().find(|(controllers, _)| controllers.is_empty());
+    one.map(|(_, group)| (Version::One, Path::new(group)))
+        .or_else(|| two().map(|(_, group)| (Version::Two, Path::new(group))))
+}
+
+fn names_memory(list: &str) -> bool {
+    list.split(',').any(|name| name == "memory")
+}
+
+fn unescaped(path: &str) -> String {
+    path.replace("\\040", " ").replace("\\134", "\\")
+}
+
+/// The text of a file; empty if it cannot be read.
+fn text(folder: &Path, name: &str) -> String {
+    read_to_string(folder.join(name)).unwrap_or_default()
+}
+
+fn number(folder: &Path, name: &str) -> Option<u64> {
+    text(folder, name).trim().parse().ok()
+}
+
+/// The number behind a name at the start of a line.
+fn field(text: &str, name: &str) -> Option<u64> {
+    let rest = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))?;
+    rest.split_whitespace().next()?.parse().ok()
+}

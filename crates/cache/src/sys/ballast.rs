@@ -1,0 +1,67 @@
+//! [`Ballast`], memory that the kernel takes back before it kills a process (`MADV_FREE`).
+use std::io;
+
+use memmap2::{MmapOptions, MmapRaw};
+
+use super::residency::page_bytes;
+
+/// The size of a huge page.
+const PIECE_BYTES: usize = 2 << 20;
+
+/// Pages without contents. They are never read, and only raw pointers lead to them, so the kernel may drop them at any time.
+#[derive(Debug)]
+pub(crate) struct Ballast {
+    mapping: MmapRaw,
+    /// The offset of the first huge page in the mapping.
+    start: usize,
+    len: usize,
+    /// A byte for each page, for `mincore`.
+    states: Box<[u8]>,
+}
+
+impl Ballast {
+    /// Reserves addresses for at least `bytes`, and takes no memory yet.
+    pub(crate) fn new(bytes: usize) -> io::Result<Self> {
+        let len = bytes.next_multiple_of(PIECE_BYTES);
+        let mapping = MmapRaw::from(MmapOptions::new().len(len + PIECE_BYTES).map_anon()?);
+        // Small pages work too, but are slower.
+        #[cfg(target_os = "linux")]
+        let _refused = mapping.advise(memmap2::Advice::HugePage);
+        let start = mapping.as_ptr().addr().wrapping_neg() % PIECE_BYTES;
+        Ok(Self { mapping, start, len, states: vec![0; len / page_bytes()].into() })
+    }
+
+    /// Replaces all pages by new ones, which the kernel takes later than old pages of files. Where memory is short, each piece displaces
+    /// an earlier one.
+    pub(crate) fn renew(&mut self) -> io::Result<()> {
+        self.advise(0, self.len, libc::MADV_DONTNEED)?;
+        for piece in (0..self.len).step_by(PIECE_BYTES) {
+            for page in (piece..piece + PIECE_BYTES).step_by(page_bytes()) {
+                // SAFETY: `page` is below `len`, so the byte lies in the writable mapping, to which no reference exists.
+                unsafe { self.at(page).write_volatile(1) };
+            }
+            self.advise(piece, PIECE_BYTES, libc::MADV_FREE)?;
+        }
+        Ok(())
+    }
+
+    /// The bytes that the kernel has not taken back.
+    pub(crate) fn resident(&mut self) -> io::Result<usize> {
+        let (at, states) = (self.at(0).cast(), self.states.as_mut_ptr().cast());
+        // SAFETY: mincore(2): "addr" is a multiple of the page size, and "vec" holds a byte for each page of "length".
+        if unsafe { libc::mincore(at, self.len, states) } != 0 {
+            return Err(io::Error::last_os_error());
+        }
+        Ok(self.states.iter().map(|state| usize::from(state & 1)).sum::<usize>() * page_bytes())
+    }
+
+    fn advise(&self, offset: usize, len: usize, advice: libc::c_int) -> io::Result<()> {
+        // SAFETY: madvise(2): the range begins at a page and lies in the mapping. Its bytes may become zeros, but are never read.
+        let result = unsafe { libc::madvise(self.at(offset).cast(), len, advice) };
+        if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    }
+
+    fn at(&self, offset: usize) -> *mut u8 {
+        self.mapping.as_mut_ptr().wrapping_add(self.start + offset)
+    }
+}
