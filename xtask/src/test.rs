@@ -34,6 +34,7 @@ const MAY_SKIP: &[(&str, &str)] = &[
         "each compiler has its own; `cargo xtask ratchet --accept` writes it",
     ),
     ("SKIP ratchet system: ", "without them, the node takes other ways than those of the baseline"),
+    ("SKIP memory limit: ", "needs the rights to make a cgroup and a mount namespace"),
     ("SKIP soak memory limit: ", "needs the right to make a cgroup"),
     (
         "SKIP this system reads no whole folios",

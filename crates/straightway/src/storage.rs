@@ -7,9 +7,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use straightway_buffer::LargeBufferPool;
 use straightway_cache::{
-    CacheBuilder, CacheError, CacheInfo, CacheStats, DiskWatch, Expect, FileRange, Object,
-    ObjectIter, ObjectMeta, Observer, Presence, Purge, Purged, RawDiskCache, ReadPath, SegmentInfo,
-    Sending, StoreOptions, ZeroCopyManager, ZeroCopyStats,
+    CacheBuilder, CacheError, CacheInfo, CacheStats, DiskWatch, Expect, FileRange, MemoryStats,
+    Object, ObjectIter, ObjectMeta, Observer, Presence, Purge, Purged, RawDiskCache, ReadPath,
+    SegmentInfo, Sending, StoreOptions, ZeroCopyManager, ZeroCopyStats,
 };
 use straightway_proxy::{ResponseStore, TimedWriter};
 
@@ -82,6 +82,7 @@ impl Storage {
         let responses = responses.with_marker(marker).await;
         let responses = responses.with_soft_purges(files.data_dir.join(SOFT_PURGES)).await;
         let storage = Self { watch: disk.disk_watch(), disk, responses };
+        storage.set_memory(live.memory);
         storage.take_soft_purges().await;
         Ok(storage)
     }
@@ -123,6 +124,11 @@ impl Storage {
             self.responses.remove_marker().await;
         }
         Ok(())
+    }
+
+    /// Sets the memory for the bodies of large objects. `None`: the default.
+    pub(crate) fn set_memory(&self, bytes: Option<u64>) {
+        self.disk.set_memory(bytes.unwrap_or_else(|| self.disk.suggested_memory()));
     }
 
     /// The responses of origins.
@@ -306,6 +312,11 @@ impl Storage {
     /// Counters of the cache.
     pub(crate) fn stats(&self) -> CacheStats {
         self.disk.stats()
+    }
+
+    /// The state of the memory for the bodies of large objects.
+    pub(crate) fn memory_stats(&self) -> MemoryStats {
+        self.disk.memory_stats()
     }
 
     /// Counters of the zero-copy paths.

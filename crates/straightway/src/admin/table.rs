@@ -3,7 +3,7 @@
 //! `/metrics`, `/api/stats` and the table in the documentation are generated from it, so they always agree.
 use serde_json::{Map, Value, json};
 use straightway_buffer::{CopyStats, PoolStats};
-use straightway_cache::{CacheInfo, CacheStats, Presence, ZeroCopyStats};
+use straightway_cache::{CacheInfo, CacheStats, MemoryStats, Presence, ZeroCopyStats};
 use straightway_cluster::{Cluster, Metrics, PeerMetrics};
 use straightway_codec::optimizer::Plan;
 use straightway_codec::{SerializationOptimizer, TypeStats};
@@ -25,8 +25,8 @@ pub(super) mod health;
 pub(super) mod routes;
 mod stat;
 
-pub(super) use cache::evicted;
 pub use cache::{CACHE, CACHE_FILE, EVICTED, ZERO_COPY};
+pub(super) use cache::{MEMORY, evicted};
 use routes::Routed;
 pub use stat::{Kind, Stat};
 use stat::{counts, group, rows, rows_by};
@@ -195,6 +195,7 @@ pub const CLUSTER_REJECTED: &[Stat<u64>] = stats! {
 pub(crate) struct Snapshot {
     pub(crate) cache: CacheStats,
     pub(crate) cache_file: Presence,
+    pub(crate) memory: MemoryStats,
     pub(crate) zero_copy: ZeroCopyStats,
     pub(crate) pools: Vec<(String, PoolStats)>,
     pub(crate) copies: CopyStats,
@@ -217,6 +218,7 @@ impl Snapshot {
         let mut snapshot = Self {
             cache: node.storage.stats(),
             cache_file: node.cache_file(),
+            memory: node.storage.memory_stats(),
             zero_copy: node.storage.zero_copy_stats().await,
             pools: vec![
                 (pool.name().to_owned(), pool.stats()),
@@ -261,6 +263,7 @@ impl Snapshot {
         cache.extend(group(CACHE_FILE, &self.cache_file));
         cache.insert("evicted".into(), counts(&evicted(&self.cache)));
         document.insert("cache".into(), Value::Object(cache));
+        document.insert("memory".into(), Value::Object(group(MEMORY, &self.memory)));
         document.insert("zero_copy".into(), Value::Object(group(ZERO_COPY, &self.zero_copy)));
         document.insert("pools".into(), Value::Object(pools.collect()));
         document.insert("copies".into(), Value::Object(group(COPIES, &self.copies)));
@@ -326,6 +329,7 @@ pub fn markdown() -> String {
     rows(&mut out, "cache", "cache", CACHE);
     rows_by(&mut out, "cache", "cache", "REASON", EVICTED);
     rows(&mut out, "cache", "cache", CACHE_FILE);
+    rows(&mut out, "memory", "memory", MEMORY);
     rows(&mut out, "zero_copy", "zero_copy", ZERO_COPY);
     rows(&mut out, "pool", "pools.NAME", POOL);
     rows(&mut out, "copies", "copies", COPIES);

@@ -18,8 +18,8 @@ const GROUPS: &[(&str, &str)] = &[
     ),
     (
         "The cache",
-        "cache size max-object ttl index-memory keep-header format block-size io mmap-threshold sendfile adaptive verify-ahead \
-         scrub-rate",
+        "cache size max-object ttl memory index-memory keep-header format block-size io mmap-threshold sendfile adaptive \
+         verify-ahead scrub-rate",
     ),
     (
         "Access",

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
+use straightway_cache::MemoryStats;
 use tracing_subscriber::EnvFilter;
 
 use super::failure::Failure;
@@ -262,6 +263,7 @@ fn announce(
         human_bytes(cache.index_limit),
         cache.recovery_us as f64 / 1000.0,
     )?;
+    writeln!(out, "{}", memory_line(&ready.memory))?;
     let yes = |yes| if yes { "yes" } else { "no" };
     writeln!(
         out,
@@ -286,6 +288,18 @@ fn announce(
     }
     writeln!(out, "READY")?;
     out.flush()
+}
+
+fn memory_line(memory: &MemoryStats) -> String {
+    if memory.setting == 0 {
+        return "memory 0 for large objects, which pass through the page cache".to_owned();
+    }
+    let line = format!("memory up to {} for large objects", human_bytes(memory.setting));
+    // The limit is rounded down to whole frames.
+    if memory.setting.saturating_sub(memory.limit) < 2 << 20 {
+        return line;
+    }
+    format!("{line}, of which {} can be used now", human_bytes(memory.limit))
 }
 
 #[cfg(test)]

@@ -129,6 +129,13 @@ fn summary(all: &Value) -> Vec<String> {
     );
     let (hits, misses) = (number("/cache/hits"), number("/cache/misses"));
     part("lookups", format!("{hits} hits{}, {misses} misses", share(hits, hits + misses)));
+    if number("/memory/setting") > 0 {
+        let (hit, missed) = (number("/memory/hit_bytes"), number("/memory/miss_bytes"));
+        let [used, limit, served] =
+            [number("/memory/resident"), number("/memory/limit"), hit].map(human_bytes);
+        let share = share(hit, hit + missed);
+        part("memory", format!("{used} of {limit}, {served} served from it{share}"));
+    }
     let (open, requests) = (number("/http/connections_open"), number("/http/requests"));
     let (sent, received) =
         (human_bytes(number("/http/sent_bytes")), human_bytes(number("/http/received_bytes")));
@@ -250,6 +257,7 @@ mod tests {
             "requests": { "hit": 5, "miss": 0 },
             "origins": { "http://a\u{1b}": { "requests": 2, "errors": { "5xx": 1 }, "latency_p50_us": 1500 } },
         });
+        stats["memory"] = json!({ "setting": 1 << 30, "limit": 512 << 20, "resident": 256 << 20, "hit_bytes": 300 << 20, "miss_bytes": 100 << 20 });
         stats["cache"]["io_errors"] = 2.into();
         stats["routes"]["origins"]["http://b"] =
             json!({ "requests": 1, "latency_p50_us": 0, "failing": true });
@@ -267,6 +275,7 @@ mod tests {
             "http://a\\u{1b}: 2 requests, 1 errors, 1.5 ms",
             "another one leads",
             "2 I/O errors",
+            "memory    256 MiB of 512 MiB, 300 MiB served from it (75.0 %)",
         ] {
             assert!(text.contains(words), "{text}");
         }

@@ -90,6 +90,7 @@ pub(crate) struct Live {
     pub(crate) limits: Limits,
     pub(crate) certificate: Option<TlsPaths>,
     pub(crate) zero_copy: ZeroCopyConfig,
+    pub(crate) memory: Option<u64>,
     pub(crate) access_log: AccessLog,
 }
 
@@ -190,6 +191,7 @@ impl Settings {
             hosts,
             keep_headers,
             keep_size,
+            memory,
             index_memory,
             catalogue_memory,
             routes,
@@ -253,6 +255,7 @@ impl Settings {
                 },
                 certificate: tls,
                 zero_copy,
+                memory,
                 access_log,
             },
         }

@@ -137,7 +137,8 @@ impl Reloader {
             changed.into_iter().partition(|name| self.needs_restart(name, node, &checked));
         let Checked { live, text, renewed, tls } = checked;
         // No `..` here: a new live setting must not compile until it is applied. The certificate was read into `renewed`.
-        let Live { access, pages, routing, limits, certificate: _, zero_copy, access_log } = live;
+        let Live { access, pages, routing, limits, certificate: _, zero_copy, memory, access_log } =
+            live;
         let format = node.access.set_format(access_log);
         format.map_err(|error| ReloadError::Refused(error.into()))?;
 
@@ -153,6 +154,7 @@ impl Reloader {
         node.set_limits(limits);
         node.set_pages(pages);
         node.storage.zero_copy().set_config(zero_copy);
+        node.storage.set_memory(memory);
         for name in &applied {
             match text.get(name) {
                 Some(value) => drop(self.text.insert(name.clone(), value.clone())),

@@ -3,7 +3,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::thread::available_parallelism;
 
-use straightway_cache::{CacheInfo, Observer};
+use straightway_cache::{CacheInfo, MemoryStats, Observer};
 use straightway_cluster::Start;
 
 use super::checks::check_exposure;
@@ -45,6 +45,8 @@ pub struct Ready {
     pub workers: usize,
     /// Properties of the cache file and the system.
     pub cache: CacheInfo,
+    /// The memory for the bodies of large objects, at the start.
+    pub memory: MemoryStats,
     /// The cluster that it is a member of.
     pub cluster: Option<Membership>,
 }
@@ -164,6 +166,7 @@ impl Node {
             plain: plain_addresses,
             workers,
             cache: state.storage.info().clone(),
+            memory: state.storage.memory_stats(),
             cluster: membership,
         };
         let data = data.into_iter().map(|socket| Listener { socket, is_encrypted });

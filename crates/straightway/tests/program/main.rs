@@ -20,6 +20,7 @@ mod kill_nine;
 mod listeners;
 mod manual;
 mod many_files;
+mod memory;
 mod mirrors;
 #[path = "../../../packet/tests/netns/mod.rs"]
 mod netns;

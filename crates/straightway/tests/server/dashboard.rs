@@ -88,6 +88,7 @@ async fn use_the_internals(browser: &Browser, node: &TestNode) {
     browser.click("header a", "Internals").await;
     browser.is_at("#/internals").await;
     browser.wait("document.querySelectorAll('#pools tbody tr').length >= 2").await;
+    browser.see("#memory-used", "page cache").await;
     browser.see("#ways-legend", "sendfile").await;
     // The log also has the events from before it was shown.
     browser.see("#events .purged code", "gone/*").await;

@@ -1,4 +1,4 @@
-// How the node works inside: the regions of its file, the ways on which bytes leave, its pools and their settings.
+// How the node works inside: the regions of its file, its memory, the ways on which bytes leave, its pools and their settings.
 import { ask } from "./api.js";
 import { $, element, row, say, update } from "./dom.js";
 import { showEvents } from "./events.js";
@@ -28,6 +28,12 @@ function drawMap({ regions: all, region_size: size, segments }) {
   for (const { first, regions: many, kind, live_bytes: live } of segments) {
     paint(first, many, KINDS[kind], 0.25 + 0.75 * Math.min(1, live / (many * size)));
   }
+}
+
+function showMemory({ setting, limit, resident, hit_bytes: hit, miss_bytes: missed }) {
+  const lowered = bytes(limit) === bytes(setting) ? "" : ` (${bytes(setting)} are allowed)`;
+  say($("memory-used"), setting ? `${bytes(resident)} of ${bytes(limit)} in use${lowered}` : "None. They pass through the page cache.");
+  say($("memory-share"), hit + missed ? `${percent(100 * hit / (hit + missed))} of ${bytes(hit + missed)} came from memory, not from the disk` : "");
 }
 
 function showWays(sent) {
@@ -76,7 +82,8 @@ export const internals = {
     regions.stop();
     showEvents(false);
   },
-  onStats({ pools, zero_copy: sent }) {
+  onStats({ memory, pools, zero_copy: sent }) {
+    showMemory(memory);
     showWays(sent);
     const table = $("pools");
     update(table.tBodies[0], Object.entries(pools).map(([name, pool]) => row(table, [name, percent(100 * pool.hit_rate), bytes(pool.bytes_held)])));

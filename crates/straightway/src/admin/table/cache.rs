@@ -1,5 +1,5 @@
 //! Statistics of the cache and of the ways out of it.
-use straightway_cache::{CacheStats, Presence, ZeroCopyManager, ZeroCopyStats};
+use straightway_cache::{CacheStats, MemoryStats, Presence, ZeroCopyManager, ZeroCopyStats};
 
 use super::stat::{Kind, Stat};
 
@@ -39,6 +39,16 @@ pub(in crate::admin) fn evicted(cache: &CacheStats) -> [(&'static str, u64); 2] 
 /// Whether the cache file is still in place. These statistics also belong to the group `cache`.
 pub const CACHE_FILE: &[Stat<Presence>] = stats! {
     Gauge file_in_place "" "Whether the cache file is still at its path, with its full length; 0: it was deleted, replaced or truncated, and `/health/ready` says what to do." |found| u64::from(*found == Presence::InPlace);
+};
+
+/// Statistics of the memory for the bodies of large objects: group `memory`.
+pub(in crate::admin) const MEMORY: &[Stat<MemoryStats>] = stats! {
+    Gauge setting "bytes" "The most memory for the bodies of large objects: `--memory`, or its default." |s| s.setting;
+    Gauge limit "bytes" "The part of the setting that they may take now; less while the system is short of memory." |s| s.limit;
+    Gauge resident "bytes" "Memory that they take." |s| s.resident;
+    Gauge lent "bytes" "The part of that memory which readers and writers hold." |s| s.lent;
+    Counter hit_bytes "bytes" "Bytes of large objects that readers found in this memory." |s| s.bytes_from_memory;
+    Counter miss_bytes "bytes" "Bytes that were read from the disk into it for a reader." |s| s.bytes_from_disk;
 };
 
 /// Statistics of the ways out of the cache: group `zero_copy`.

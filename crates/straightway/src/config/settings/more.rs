@@ -26,6 +26,8 @@ pub struct MoreSettings {
     /// Whether an existing cache keeps its size: [`NodeSettings::size`](super::NodeSettings::size) is then that of a new
     /// one.
     pub keep_size: bool,
+    /// Most memory for the bodies of large objects, in bytes; `None`: the default, which follows the cache's size and the system's memory.
+    pub memory: Option<u64>,
     /// Most memory that the cache's index may take, in bytes; `None`: the default of the cache, which follows its size.
     pub index_memory: Option<u64>,
     /// Most memory that a cluster's catalogue may take, in bytes; `None`: the default, which follows the size of the cache.

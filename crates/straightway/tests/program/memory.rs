@@ -1,0 +1,207 @@
+//! `--memory`, and a node in a cgroup with a memory limit.
+use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use straightway_testing::{Node, Process, holds_within, random_bytes, wait_until};
+
+use crate::behind_routes::run;
+
+const MIB: u64 = 1 << 20;
+const LIMIT: u64 = 320 * MIB;
+const HEADROOM: u64 = 64 * MIB;
+const BODY_BYTES: usize = 16 << 20;
+
+/// Takes as many MiB as each line says, and answers when it has them.
+const NEIGHBOUR: &str = "
+import sys
+held = []
+for line in sys.stdin:
+    held.append(b'x' * (int(line) << 20))
+    print(flush=True)
+";
+
+/// A cgroup with [`LIMIT`]. Its processes must be dropped first.
+struct Group(PathBuf);
+
+impl Group {
+    fn new(name: &str) -> Option<Self> {
+        Self::make(name).inspect_err(|error| println!("SKIP memory limit: {error}")).ok()
+    }
+
+    fn make(name: &str) -> std::io::Result<Self> {
+        let groups = fs::read_to_string("/proc/self/cgroup")?;
+        let own = |mark| groups.lines().find_map(|line| Some(Path::new(line.split_once(mark)?.1)));
+        let root = Path::new("/sys/fs/cgroup");
+        // In version 2, a cgroup with processes cannot pass a controller on to children, so the new one is a sibling.
+        let above = own("0::/").and_then(Path::parent).unwrap_or(Path::new(""));
+        let (parent, limit) = match own(":memory:/") {
+            Some(own) => (root.join("memory").join(own), "memory.limit_in_bytes"),
+            None => (root.join(above), "memory.max"),
+        };
+        let group = Self(parent.join(format!("straightway-test-{}-{name}", std::process::id())));
+        fs::create_dir(&group.0)?;
+        group.set(limit, LIMIT)?;
+        // With swap, a full group would be slow and not lose a process.
+        drop(group.set("memory.swap.max", 0).or_else(|_| group.set("memory.swappiness", 0)));
+        Ok(group)
+    }
+
+    fn set(&self, name: &str, value: u64) -> std::io::Result<()> {
+        let mut file = fs::File::options().write(true).open(self.0.join(name))?;
+        file.write_all(value.to_string().as_bytes())
+    }
+
+    /// The bytes that the kernel cannot take from the processes.
+    fn anonymous(&self) -> u64 {
+        let stat = fs::read_to_string(self.0.join("memory.stat")).unwrap();
+        let mut fields = stat.lines().filter_map(|line| line.split_once(' '));
+        fields.find(|(name, _)| matches!(*name, "rss" | "anon")).unwrap().1.parse().unwrap()
+    }
+
+    /// A command that joins the group, and runs its arguments.
+    fn command(&self) -> Command {
+        let mut command = Command::new("sh");
+        command.args(["-c", r#"echo $$ > "$0/cgroup.procs" && exec "$@""#]).arg(&self.0);
+        command
+    }
+
+    /// Starts a node behind `wrapper`, with more memory than the group has. Its log is `log` in `folder`.
+    fn node(&self, folder: &Path, wrapper: &[&str]) -> Node {
+        let flags = ["--size", "512MiB", "--memory", "1GiB", "--workers", "2"];
+        let (serve, mut command) = (Node::command(&folder.join("cache"), &flags), self.command());
+        command.args(wrapper).arg(serve.get_program()).args(serve.get_args());
+        command.stderr(fs::File::create(folder.join("log")).unwrap());
+        Node::spawn(command).expect("the node starts")
+    }
+}
+
+impl Drop for Group {
+    fn drop(&mut self) {
+        holds_within(straightway_testing::EVENT_TIMEOUT, || {
+            !self.0.exists() || fs::remove_dir(&self.0).is_ok()
+        });
+    }
+}
+
+/// Objects that differ in each byte, and together leave less of [`LIMIT`] than the headroom.
+struct Objects(Vec<u8>);
+
+impl Objects {
+    const COUNT: usize = 18;
+
+    fn stored_in(node: &Node) -> Self {
+        let objects = Self(random_bytes(1, BODY_BYTES + Self::COUNT));
+        let mut client = node.client();
+        for number in 0..Self::COUNT {
+            assert_eq!(client.put(&format!("/{number}"), objects.body(number)).unwrap(), 201);
+        }
+        objects
+    }
+
+    fn body(&self, number: usize) -> &[u8] {
+        &self.0[number..][..BODY_BYTES]
+    }
+
+    fn download(&self, node: &Node, number: usize) {
+        let number = number % Self::COUNT;
+        let answer = node.client().get(&format!("/{number}")).unwrap();
+        assert!(answer.status == 200 && answer.body == self.body(number), "object {number}");
+    }
+
+    /// Downloads one after the other until the frames take `bytes`.
+    fn fill(&self, node: &Node, bytes: u64) {
+        let mut numbers = 0..;
+        wait_until("the frames grow", || {
+            self.download(node, numbers.next().unwrap());
+            memory(node, "resident") >= bytes
+        });
+    }
+}
+
+fn memory(node: &Node, name: &str) -> u64 {
+    node.stats()["memory"][name].as_u64().expect("a number")
+}
+
+/// Not in tmpfs, where the cache file would count as memory.
+fn folder_on_disk() -> tempfile::TempDir {
+    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap()
+}
+
+#[test]
+fn a_reload_changes_the_memory_and_a_small_cache_has_none_by_default() {
+    let folder = folder_on_disk();
+    let file = folder.path().join("node.toml");
+    fs::write(&file, "memory = \"16MiB\"").unwrap();
+    let flags = ["--size", "64MiB", "--config", file.to_str().unwrap()];
+    let node = Node::start(&folder.path().join("cache"), &flags);
+    let told = "memory up to 16.0 MiB for large objects";
+    assert!(node.lines.iter().any(|line| line.starts_with(told)), "{:?}", node.lines);
+    let body = random_bytes(1, 4 << 20);
+    assert_eq!(node.client().put("/a", &body).unwrap(), 201);
+
+    for (text, bytes) in [("", 0), ("memory = \"32MiB\"", 32 * MIB), ("memory = \"0\"", 0)] {
+        fs::write(&file, text).unwrap();
+        assert_eq!(run(&node, &["reload"]).stdout, b"changed: memory\n");
+        assert_eq!((memory(&node, "setting"), memory(&node, "limit")), (bytes, bytes));
+        assert!(node.client().get("/a").unwrap().body == body);
+        wait_until("frames follow the setting", || (memory(&node, "resident") > 0) == (bytes > 0));
+    }
+    assert!(memory(&node, "hit_bytes") + memory(&node, "miss_bytes") > 0);
+}
+
+#[test]
+fn frames_make_room_for_a_neighbour_and_grow_again_after_it() {
+    const STEP_MIB: u64 = 24;
+    let Some(group) = Group::new("neighbour") else { return };
+    let folder = folder_on_disk();
+    let node = group.node(folder.path(), &[]);
+    let objects = Objects::stored_in(&node);
+    objects.fill(&node, LIMIT / 2);
+
+    let mut command = group.command();
+    command.args(["python3", "-c", NEIGHBOUR]).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut neighbour = Process::spawn(&mut command).unwrap();
+    let mut answers = BufReader::new(neighbour.stdout.take().unwrap()).lines();
+    for step in 1..=7 {
+        writeln!(neighbour.stdin.as_mut().unwrap(), "{STEP_MIB}").unwrap();
+        answers.next().expect("the neighbour lives").unwrap();
+        // The node's other memory is not known here, so this is an upper bound. The group's own count is exact.
+        let left = LIMIT - HEADROOM - step * STEP_MIB * MIB;
+        wait_until("the frames shrink", || {
+            memory(&node, "resident") <= left && group.anonymous() <= LIMIT - HEADROOM
+        });
+        objects.download(&node, usize::try_from(step).unwrap());
+    }
+    drop(neighbour.stdin.take());
+    assert!(neighbour.wait().unwrap().success());
+    wait_until("the limit rises", || memory(&node, "limit") >= LIMIT / 2);
+    objects.fill(&node, LIMIT / 2);
+}
+
+#[test]
+fn a_hidden_limit_is_measured() {
+    let hide = r#"mount -t tmpfs none /sys/fs/cgroup && exec "$@""#;
+    let wrapper = ["unshare", "-m", "sh", "-c", hide, "-"];
+    let tried = Command::new(wrapper[0]).args(&wrapper[1..]).arg("true").output();
+    if !tried.is_ok_and(|output| output.status.success()) {
+        return println!("SKIP memory limit: unshare cannot make a mount namespace");
+    }
+    let Some(group) = Group::new("hidden") else { return };
+    let folder = folder_on_disk();
+    let node = group.node(folder.path(), &wrapper);
+    assert!(memory(&node, "limit") > LIMIT);
+
+    let objects = Objects::stored_in(&node);
+    let mut numbers = 0..;
+    wait_until("the limit is found", || {
+        objects.download(&node, numbers.next().unwrap());
+        memory(&node, "limit") <= LIMIT / 2 && memory(&node, "resident") <= LIMIT / 2
+    });
+    let limit = memory(&node, "limit");
+    assert!(limit >= 64 * MIB, "{limit}");
+    objects.fill(&node, limit);
+    let log = fs::read_to_string(folder.path().join("log")).unwrap();
+    assert_eq!(log.matches("its limit cannot be read").count(), 1, "{log}");
+}
