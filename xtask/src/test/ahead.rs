@@ -9,8 +9,8 @@ pub(super) fn beside(builds: &[Build<'_>], work: impl FnOnce()) {
     std::thread::scope(|scope| {
         scope.spawn(|| {
             for (args, environment) in builds {
-                let mut command = crate::build_command("nice");
-                command.args(["-n", "19", "cargo"]).args(*args);
+                let mut command = crate::build_command("chrt");
+                command.args(["--idle", "0", "cargo"]).args(*args);
                 command.envs(environment.iter().copied());
                 drop(command.stdout(Stdio::null()).stderr(Stdio::null()).status());
             }
