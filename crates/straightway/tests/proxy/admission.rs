@@ -12,7 +12,7 @@ const LARGE_BYTES: usize = 36 * MIB;
 
 /// A node with a cache of 64 MiB, and this many responses of 1 MiB that were asked for once.
 fn start(origin: &Origin, small: usize) -> Front {
-    let node = Front::start_in_memory(origin, 64 * MIB);
+    let node = Front::start_with(origin, |settings, _| settings.size = 64 * MIB as u64);
     let reply = Reply::ok(vec![7; MIB]).with(FRESH);
     origin.otherwise(move |_| reply.clone());
     for number in 0..small {

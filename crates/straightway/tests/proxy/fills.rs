@@ -5,7 +5,10 @@ use straightway_testing::wait_until;
 
 use crate::origins::{Asked, Front, Origin, Reply};
 use crate::ranges::{FRESH, File, MIB, SLICE, TAG};
-use crate::support::memory_folder;
+
+fn start(origin: &Origin, size: usize) -> Front {
+    Front::start_with(origin, |settings, _| settings.size = size as u64)
+}
 
 /// The offset at which a request's range begins.
 fn offset(asked: &Asked) -> Option<usize> {
@@ -15,7 +18,7 @@ fn offset(asked: &Asked) -> Option<usize> {
 #[test]
 fn ranges_are_asked_for_beside_a_slow_response_and_its_rest_is_repeated() {
     let origin = Origin::start();
-    let node = Front::start_in_memory(&origin, 256 * MIB);
+    let node = start(&origin, 256 * MIB);
     let file = File::new(1, 4 * SLICE, &[FRESH, TAG]);
     let (served, (stalled, _hold)) = (file.clone(), file.whole().held_at(MIB));
     origin
@@ -34,7 +37,7 @@ fn ranges_are_asked_for_beside_a_slow_response_and_its_rest_is_repeated() {
 #[test]
 fn the_first_response_completes_a_body_whose_ranges_are_refused_or_of_another_version() {
     let origin = Origin::start();
-    let node = Front::start_in_memory(&origin, 256 * MIB);
+    let node = start(&origin, 256 * MIB);
     let (file, newer) =
         (File::new(1, 3 * SLICE, &[FRESH, TAG]), File::new(2, 3 * SLICE, &[FRESH, "etag: \"2\""]));
     // The 429 comes last, because later fills of the route then keep to one request.
@@ -56,7 +59,7 @@ fn the_first_response_completes_a_body_whose_ranges_are_refused_or_of_another_ve
 #[test]
 fn a_body_above_a_quarter_of_the_cache_is_stored_listed_and_purged_as_one() {
     let origin = Origin::start();
-    let node = Front::start_in_memory(&origin, 128 * MIB);
+    let node = start(&origin, 128 * MIB);
     let file = File::new(1, 6 * SLICE, &[FRESH, TAG]);
     file.serve(&origin, "/a");
     // The fill goes on without its client.
@@ -73,7 +76,7 @@ fn a_body_above_a_quarter_of_the_cache_is_stored_listed_and_purged_as_one() {
 #[test]
 fn the_readers_of_a_body_above_the_cache_share_it_and_leave_nothing_behind() {
     let origin = Origin::start();
-    let node = Front::start_in_memory(&origin, 64 * MIB);
+    let node = start(&origin, 64 * MIB);
     let file = File::new(1, 9 * SLICE, &[FRESH, TAG]);
     let (served, (first, hold)) = (file.clone(), file.whole().held_at(1000));
     origin.decides("/a", move |asked| offset(asked).map_or(first.clone(), |_| served.reply(asked)));
@@ -94,7 +97,7 @@ fn the_readers_of_a_body_above_the_cache_share_it_and_leave_nothing_behind() {
 #[test]
 fn a_short_range_does_not_wait_for_its_slice() {
     let origin = Origin::start();
-    let node = Front::start_in_memory(&origin, 256 * MIB);
+    let node = start(&origin, 256 * MIB);
     let file = File::new(1, 2 * SLICE, &[FRESH, TAG]);
     let served = file.clone();
     let (slice, hold) = Reply::part(file.body.slice(..SLICE))
@@ -117,8 +120,8 @@ fn a_short_range_does_not_wait_for_its_slice() {
 #[test]
 fn a_signed_url_is_asked_for_once_and_renewed_once() {
     let origin = Origin::start();
-    let node = Front::start_in(memory_folder(), &origin, |settings, more| {
-        (settings.size, more.routes[0].follow_redirects) = (256 << 20, true);
+    let node = Front::start_with(&origin, |settings, route| {
+        (settings.size, route.follow_redirects) = (256 << 20, true);
     });
     let file = File::new(1, 6 * SLICE, &[FRESH, TAG]);
     let redirect = |to: &str| Reply::status(302).with(format!("location: {to}")).with(FRESH);
@@ -136,7 +139,7 @@ fn a_signed_url_is_asked_for_once_and_renewed_once() {
 #[test]
 fn a_url_that_may_expire_keeps_its_one_response() {
     let origin = Origin::start();
-    let node = Front::start_in_memory(&origin, 256 * MIB);
+    let node = start(&origin, 256 * MIB);
     let file = File::new(1, 3 * SLICE, &[FRESH, TAG]);
     file.serve(&origin, "/a?Expires=1&Signature=2");
     assert!(node.get("/a?Expires=1&Signature=2", &[]).body == file.body, "other bytes");
@@ -147,7 +150,7 @@ fn a_url_that_may_expire_keeps_its_one_response() {
 #[test]
 fn a_range_that_covers_a_body_without_a_safe_validator_never_joins_two_versions() {
     let origin = Origin::start();
-    let node = Front::start_in_memory(&origin, 256 * MIB);
+    let node = start(&origin, 256 * MIB);
     for (target, validator) in [("/none", "x-validator: none"), ("/weak", "etag: W/\"1\"")] {
         let old = File::new(1, MIB, &[FRESH, validator, "x-version: 1"]);
         let new = File::new(2, MIB, &[FRESH, validator, "x-version: 2"]);
@@ -163,7 +166,7 @@ fn a_range_that_covers_a_body_without_a_safe_validator_never_joins_two_versions(
 #[test]
 fn a_range_that_gets_no_response_is_asked_for_again() {
     let origin = Origin::start();
-    let node = Front::start_in_memory(&origin, 256 * MIB);
+    let node = start(&origin, 256 * MIB);
     let file = File::new(1, 3 * SLICE, &[FRESH, TAG]);
     let (served, (silent, _hold)) = (file.clone(), Reply::status(500).held());
     let silent = Mutex::new(Some(silent));
@@ -179,7 +182,7 @@ fn a_range_that_gets_no_response_is_asked_for_again() {
 #[test]
 fn the_old_version_serves_in_an_outage_until_the_new_one_is_complete() {
     let origin = Origin::start();
-    let node = Front::start_in_memory(&origin, 256 * MIB);
+    let node = start(&origin, 256 * MIB);
     let lifetime = "cache-control: max-age=0, stale-if-error=3600";
     let old = File::new(1, 3 * SLICE, &[lifetime, TAG]);
     let new = File::new(2, 3 * SLICE, &[lifetime, "etag: \"2\""]);

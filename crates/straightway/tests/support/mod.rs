@@ -38,18 +38,6 @@ pub fn settings(dir: &TempDir) -> NodeSettings {
     }
 }
 
-/// A folder in memory if there is room, for a test that counts requests while it stores many MiB. A node rightly passes by a disk that
-/// other tests keep busy for seconds, and asks again for a slice that such a disk holds up. It uses no `sendfile` there.
-pub fn memory_folder() -> TempDir {
-    #[cfg(target_os = "linux")]
-    if rustix::fs::statvfs("/dev/shm").is_ok_and(|space| space.f_bavail * space.f_frsize > 2 << 30)
-        && let Ok(folder) = tempfile::tempdir_in("/dev/shm")
-    {
-        return folder;
-    }
-    tempfile::tempdir().unwrap()
-}
-
 /// Addresses reserved for a test. While this exists, no other process gets their ports, even while the node is stopped.
 pub struct Addresses {
     _held: [HeldPort; 2],
@@ -80,13 +68,7 @@ impl TestNode {
     }
 
     pub async fn start_more(change: impl FnOnce(&mut NodeSettings, &mut MoreSettings)) -> Self {
-        Self::start_in(tempfile::tempdir().unwrap(), change).await
-    }
-
-    pub async fn start_in(
-        dir: TempDir,
-        change: impl FnOnce(&mut NodeSettings, &mut MoreSettings),
-    ) -> Self {
+        let dir = tempfile::tempdir().unwrap();
         let (mut settings, mut more) = (settings(&dir), MoreSettings::default());
         change(&mut settings, &mut more);
         let node = Node::start_with(settings, more).await.unwrap();

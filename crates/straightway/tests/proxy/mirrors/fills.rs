@@ -9,7 +9,6 @@ use super::node::Mirror;
 use crate::origins::kinds::sha256;
 use crate::origins::{Asked, Origin, Reply};
 use crate::process::Client;
-use crate::support::memory_folder;
 
 const SLICE: usize = 8 << 20;
 const BRANCH: &str = "/huggingface/org/demo/resolve/main/weights";
@@ -58,7 +57,7 @@ fn check_slice(mirror: &Mirror, file: &[u8], index: usize) {
 fn ranges_in_turn_share_a_signed_url_and_keep_their_commit() {
     let file = Bytes::from(random_bytes(1, 3 * SLICE));
     let (hub, has_moved) = hub(&file);
-    let mirror = Mirror::start_in(memory_folder(), &route(&hub), &["--size", "256MiB"]);
+    let mirror = Mirror::start(&route(&hub), &["--size", "256MiB"]);
     check_slice(&mirror, &file, 0);
     check_slice(&mirror, &file, 1);
     let is_for_signature =
@@ -88,8 +87,7 @@ fn a_purge_during_a_fill_costs_no_second_download() {
         (_, range) => part(range),
     });
     let route = route(&hub) + "max_object = '32MiB'\n";
-    let mirror =
-        Mirror::start_in(memory_folder(), &route, &["--size", "256MiB", "--max-object", "2MiB"]);
+    let mirror = Mirror::start(&route, &["--size", "256MiB", "--max-object", "2MiB"]);
     let mut whole = mirror.open(BRANCH, &[]);
     assert!(whole.next(1000) == file[..1000]);
     let other = mirror.open(BRANCH, &[&format!("range: {last_range}")]);

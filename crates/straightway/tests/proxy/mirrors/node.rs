@@ -33,10 +33,7 @@ impl Mirror {
     }
 
     pub(super) fn start(routes: &str, flags: &[&str]) -> Self {
-        Self::start_in(tempfile::tempdir().unwrap(), routes, flags)
-    }
-
-    pub(super) fn start_in(dir: TempDir, routes: &str, flags: &[&str]) -> Self {
+        let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("mirror.toml");
         std::fs::write(&file, routes).unwrap();
         let own = ["--config", file.to_str().unwrap(), "--io", "standard", "--workers", "2"];

@@ -8,10 +8,9 @@ use straightway::node::Node;
 use straightway_testing::EVENT_TIMEOUT;
 use straightway_testing::http::{Answer, Client, Incoming};
 use straightway_testing::origin::Origin;
-use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
-use crate::support::{TestNode, memory_folder};
+use crate::support::TestNode;
 
 /// A node with one route, to one origin.
 pub struct Front {
@@ -31,20 +30,7 @@ impl Front {
         Self::start_more(origin, |settings, more| change(settings, &mut more.routes[0]))
     }
 
-    /// With a cache of this many bytes in a [`memory_folder`].
-    pub fn start_in_memory(origin: &Origin, size: usize) -> Self {
-        Self::start_in(memory_folder(), origin, |settings, _| settings.size = size as u64)
-    }
-
     pub fn start_more(
-        origin: &Origin,
-        change: impl FnOnce(&mut NodeSettings, &mut MoreSettings),
-    ) -> Self {
-        Self::start_in(tempfile::tempdir().unwrap(), origin, change)
-    }
-
-    pub fn start_in(
-        dir: TempDir,
         origin: &Origin,
         change: impl FnOnce(&mut NodeSettings, &mut MoreSettings),
     ) -> Self {
@@ -53,7 +39,7 @@ impl Front {
             .enable_all()
             .build()
             .unwrap();
-        let node = runtime.block_on(TestNode::start_in(dir, |settings, more| {
+        let node = runtime.block_on(TestNode::start_more(|settings, more| {
             more.routes = vec![RouteSettings::new(vec![origin.as_setting()])];
             change(settings, more);
         }));
