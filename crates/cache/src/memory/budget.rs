@@ -25,8 +25,8 @@ struct State {
     setting: u64,
     /// The most bytes that the system has room for. `None`: not read yet.
     ceiling: Option<u64>,
-    is_hidden: bool,
-    hidden: HiddenLimit,
+    /// `None`: the limits can be read.
+    hidden: Option<HiddenLimit>,
     /// Whether the last reading found no frames, and none was asked for since. The ceiling is then not kept up to date.
     is_idle: bool,
     is_woken: bool,
@@ -62,17 +62,16 @@ impl MemoryBudget {
         // Frames that came or went during the reading may count as available, and must not count twice.
         let after = resident();
         let mut state = self.state.lock();
-        state.is_hidden = reading.is_hidden;
+        state.hidden = reading.is_hidden.then(|| state.hidden.take().unwrap_or_default());
         state.ceiling = Some(decide::ceiling(before.min(after), &reading.rooms));
         let limit = state.ceiling_at(after).min(state.setting);
         // Only the second idle reading rests, because a frame that was just allowed may not be resident yet.
         let was_idle = std::mem::replace(&mut state.is_idle, after == 0);
+        let retry = state.hidden.as_ref().and_then(HiddenLimit::pause);
         let pause = match after {
             0 if was_idle && limit >= state.setting.min(USEFUL_BYTES) => None,
             0 => Some(LONGEST_PAUSE),
-            _ => Some(
-                decide::pause(&reading.rooms).min(state.hidden.pause().unwrap_or(LONGEST_PAUSE)),
-            ),
+            _ => Some(decide::pause(&reading.rooms).min(retry.unwrap_or(LONGEST_PAUSE))),
         };
         FrameAllowance { limit, pause }
     }
@@ -121,7 +120,7 @@ impl MemoryBudget {
 
 impl State {
     fn ceiling_at(&mut self, resident: u64) -> u64 {
-        let measured = if self.is_hidden { self.hidden.ceiling(resident) } else { None };
+        let measured = self.hidden.as_mut().and_then(|hidden| hidden.ceiling(resident));
         measured.into_iter().chain(self.ceiling).min().unwrap_or(u64::MAX)
     }
 }
