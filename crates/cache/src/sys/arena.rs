@@ -182,7 +182,7 @@ impl Arena {
         let start = self.offset_of(index);
         for page in (start..start + FRAME_BYTES).step_by(ALIGN) {
             // SAFETY: the byte lies in the writable mapping. The slot has no frame, so nothing refers to it.
-            unsafe { self.map.as_mut_ptr().add(page).write_volatile(0) };
+            unsafe { self.map.as_mut_ptr().wrapping_add(page).write_volatile(0) };
         }
     }
 
