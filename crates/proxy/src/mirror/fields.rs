@@ -140,7 +140,7 @@ fn lifetime(
         // So that lost access ends.
         (200 | 206 | 304, _) if mirrored.is_personal() => policy.default_lifetime,
         // Likewise, because a signature expires. For a link of an index, the index is asked instead.
-        (200 | 206 | 304, Class::Immutable) if is_signed(&mirrored.located) && !is_linked => {
+        (200 | 206 | 304, _) if is_signed(&mirrored.located) && !is_linked => {
             policy.default_lifetime
         }
         (200 | 206 | 304, Class::Immutable) if may_be_page => policy.default_lifetime,

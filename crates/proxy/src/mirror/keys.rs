@@ -131,7 +131,7 @@ fn has_one_form(resource: &Resource) -> bool {
 }
 
 /// Keyed, so that a list of keys does not help to guess a password.
-fn hash(mirrors: &MirrorService, parts: &[&[u8]]) -> String {
+pub(super) fn hash(mirrors: &MirrorService, parts: &[&[u8]]) -> String {
     let mut hasher = Sha256::new_with_prefix(mirrors.cache.bodies.store.secret());
     for part in parts {
         hasher.update((part.len() as u64).to_le_bytes());

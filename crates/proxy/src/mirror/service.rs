@@ -30,6 +30,8 @@ impl MirrorService {
 
     /// The tasks that no client waits for, with those of the cache.
     pub(crate) fn background_tasks(&self) -> usize {
-        self.cache.bodies.background.running() + self.lessons.tasks.running()
+        // Twice, because a task of one kind may start one of the other kind and end between two readings.
+        let count = || self.cache.bodies.background.running() + self.lessons.tasks.running();
+        count().max(count())
     }
 }

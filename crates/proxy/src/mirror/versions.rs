@@ -5,7 +5,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use data_encoding::HEXLOWER;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, ETAG, LAST_MODIFIED};
@@ -238,11 +237,10 @@ impl MirrorService {
                 self.versions.links.insert(key, ());
             }
             self.versions.links.get(key)?;
-            // A link that is shown without a login proves nothing about one that is shown with it.
-            let (digits, has_login) =
-                (digest.as_deref().unwrap_or_default(), reader(client).1.is_some());
-            let named = format!("{} {digits} {has_login}", index.page.path);
-            Some(HEXLOWER.encode(&fingerprint(&named)))
+            // A link that one login is shown proves nothing about that of another, which the index may not even check.
+            let (digits, login) = (digest.as_deref().unwrap_or_default(), reader(client).1);
+            let login = login.map(HeaderValue::as_bytes).unwrap_or_default();
+            Some(keys::hash(self, &[index.page.path.as_bytes(), digits.as_bytes(), login]))
         });
         let is_judged =
             located.resource.digest.is_none() && (digest.is_some() || may_doubt(client, index));

@@ -236,7 +236,8 @@ impl<'a> Visit<'a> {
             let request = self.request_for_body(name, named.head.headers());
             if matches!(self.own.located.resource.form, Form::File)
                 && !self.mirrors.cache.bodies.store.may_hold(request.key())
-                && let Some(whole) = Box::pin(self.public_body(&request)).await
+                && let Some(whole) =
+                    Box::pin(self.public_body(&request, named.head.headers())).await
             {
                 return Ok(joined(named, whole));
             }

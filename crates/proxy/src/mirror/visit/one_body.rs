@@ -2,7 +2,7 @@
 //! client uses the body of the other kind, so that a public file is downloaded once.
 use std::sync::Arc;
 
-use http::header::ETAG;
+use http::header::{CONTENT_LENGTH, ETAG};
 use http::{HeaderMap, Method, Response, StatusCode};
 use straightway_mirrors::Digest;
 
@@ -10,14 +10,17 @@ use super::{Visit, opens};
 use crate::cache::response::ProxyResponse;
 use crate::mirror::reader::NodePath;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{BodyName, DIGEST, MirrorStep, Mirrored, parsed};
+use crate::request::mirrored::{BodyName, DIGEST, LENGTH, MirrorStep, Mirrored, parsed};
 use crate::route::Located;
 
 impl Visit<'_> {
     /// The name for everybody, if its body is here. Only the service's answer to a request without a login makes that name.
     pub(super) async fn public_name(&self) -> Option<ProxyResponse> {
         let stored = self.reader().stored(&self.node_path(), MirrorStep::Name).await?;
-        if !self.has_body(&stored.head).await || self.has_whole().await {
+        // A name that only answered a `HEAD` was not compared with the index.
+        let is_listed = self.own.located.listing.as_ref().is_some_and(|own| own.digest.is_some());
+        let lacks_digest = is_listed && !stored.head.headers().contains_key(DIGEST);
+        if lacks_digest || !self.has_body(&stored.head).await || self.has_whole().await {
             return None;
         }
         let name = Mirrored { step: MirrorStep::Name, ..self.own.clone() };
@@ -46,15 +49,27 @@ impl Visit<'_> {
         };
         let (reader, step) = (self.reader(), MirrorStep::Body(name));
         let request = reader.request(&self.node_path(), step, Method::HEAD, HeaderMap::new());
-        self.mirrors.cache.bodies.in_flight.arriving(request.key(), |_| true).is_some()
-            || reader.stored_for(request).await.is_some_and(|body| opens(named, &body.head))
+        let len = parsed::<u64>(named.headers(), &LENGTH);
+        if let Some(body) = self.mirrors.cache.bodies.in_flight.arriving(request.key(), |_| true) {
+            return may_be_equal(len, body.len);
+        }
+        let body = reader.stored_for(request).await;
+        body.is_some_and(|body| opens(named, &body.head) && may_be_equal(len, length(&body)))
     }
 
     /// The file that is stored for everybody, if it has the bytes that this request for a body asks for.
-    pub(super) async fn public_body(&self, request: &ProxyRequest) -> Option<ProxyResponse> {
+    pub(super) async fn public_body(
+        &self,
+        request: &ProxyRequest,
+        named: &HeaderMap,
+    ) -> Option<ProxyResponse> {
         let step = &request.mirrored.as_ref()?.step;
         let MirrorStep::Body(name) = step else { return None };
         let (everybody, path) = (self.reader().anonymous(), self.node_path());
+        let head = everybody.request(&path, MirrorStep::Whole, Method::HEAD, HeaderMap::new());
+        if !may_be_equal(parsed(named, &LENGTH), length(&everybody.stored_for(head).await?)) {
+            return None;
+        }
         let whole = self.for_client(everybody, &path, MirrorStep::Whole, self.selection(step));
         let whole = everybody.stored_for(whole).await?;
         let fields = whole.head.headers();
@@ -64,4 +79,14 @@ impl Visit<'_> {
         };
         (is_same && matches!(whole.head.status().as_u16(), 200 | 206 | 304)).then_some(whole)
     }
+}
+
+/// The length of the body that a `HEAD` has asked for.
+fn length(response: &ProxyResponse) -> Option<u64> {
+    parsed(response.head.headers(), &CONTENT_LENGTH)
+}
+
+/// Some services give one tag to all forms of a file, so lengths are compared too where both are known.
+fn may_be_equal(len: Option<u64>, other: Option<u64>) -> bool {
+    len.zip(other).is_none_or(|(len, other)| len == other)
 }

@@ -62,19 +62,24 @@ fn a_public_file_is_downloaded_once_for_clients_with_and_without_a_login() {
 
 #[test]
 fn a_file_that_differs_for_a_login_is_not_shared() {
+    is_not_shared("secret", |body| format!("etag: \"{body}\""));
+    is_not_shared("a longer secret", |_| "etag: \"1\"".to_owned());
+}
+
+fn is_not_shared(secret: &'static str, etag: fn(&str) -> String) {
     let site = Site::start();
-    site.origin.otherwise(|asked| {
-        let body = if asked.field("authorization").is_some() { "secret" } else { "public" };
-        Reply::ok(body).with(format!("etag: \"{body}\""))
+    site.origin.otherwise(move |asked| {
+        let body = if asked.field("authorization").is_some() { secret } else { "public" };
+        Reply::ok(body).with(etag(body))
     });
     let (mirror, ann) = (site.mirror("github", ALWAYS_ASKS), login(ANN));
     let [one, other] = ["a", "b"].map(|file| format!("/github/o/r/releases/download/1/{file}"));
-    assert_eq!(mirror.text(&one, &[&ann]), "secret");
+    assert_eq!(mirror.text(&one, &[&ann]), secret);
     mirror.wait_for_keys("/1/a#", 3);
     assert_eq!(mirror.text(&one, &[]), "public");
     assert_eq!(mirror.text(&other, &[]), "public");
     mirror.wait_for_keys("/1/b", 1);
-    assert_eq!(mirror.text(&other, &[&ann]), "secret");
+    assert_eq!(mirror.text(&other, &[&ann]), secret);
 }
 
 #[test]

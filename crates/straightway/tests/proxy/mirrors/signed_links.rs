@@ -38,10 +38,12 @@ fn a_link_opens_its_file_until_the_index_refuses_the_client() {
 }
 
 #[test]
-fn a_link_that_is_shown_without_a_login_does_not_open_the_file_of_a_login() {
+fn a_link_that_is_shown_to_others_does_not_open_the_file_of_a_login() {
     let (_index, bucket, mirror) = start("");
     expired_link(&mirror, &bucket, &[&login(ANN)]);
-    assert_eq!(mirror.get(&link_on(&mirror, PAGE, &[]), &[]).status, 403);
+    for fields in [&[][..], &["authorization: Bearer made-up"]] {
+        assert_eq!(mirror.get(&link_on(&mirror, PAGE, fields), fields).status, 403, "{fields:?}");
+    }
 }
 
 #[test]
