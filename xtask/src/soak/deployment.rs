@@ -47,12 +47,16 @@ impl Deployment {
                 ask().or_else(|_| ask())
             });
             let ticket = ticket.transpose()?;
-            let flags = match &ticket {
+            let mut flags = match &ticket {
                 Some(answer) => vec!["--join", answer["ticket"].as_str().unwrap_or_default()],
                 None if names.len() > 1 => vec!["--cluster"],
                 None => Vec::new(),
             };
             let limit_bytes = limit_bytes.filter(|_| names.last() == Some(name));
+            if names.last() != Some(name) {
+                // Few frames, so that they turn over. The node that may be short of memory goes through the page cache.
+                flags.push("--memory=24MiB");
+            }
             let node = Node::new(name, program, &flags, limit_bytes)?;
             node.write_settings(&deployment.settings(0))?;
             node.start()?;
