@@ -1,17 +1,19 @@
 //! `cargo xtask ratchet`: counts the instructions and system calls of several kinds of requests, and compares them with a baseline.
 //!
-//! The [node] runs under callgrind, with clocks that stand still, and gets the [requests] one at a time. Each is counted by itself, from
+//! Each [node] runs under callgrind, with clocks that stand still, and gets the [requests] one at a time. Each is counted by itself, from
 //! an idle node to an idle node. The typical counts of these samples are compared with the [baseline].
 mod baseline;
 mod node;
 mod requests;
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
+use std::{fs, io, thread};
 
 use baseline::{Baseline, Counts};
 use node::{Node, Sample};
-use requests::{CASES, Case, Clients};
+use requests::{Case, Clients, NODES};
+use straightway_testing::quiet_port;
 
 /// Requests before the first sample, which fill pools and tables.
 const WARM_UP: usize = 8;
@@ -57,16 +59,26 @@ fn judge(program: &Path, folder: &Path, accept: bool) -> io::Result<Outcome> {
         let path = path.display();
         return Ok(Outcome::Skipped(format!("SKIP ratchet baseline: there is no {path}")));
     }
-    let origin = requests::origin();
-    let mut node = Node::start(program, folder, origin.address)?;
-    if !node.has_usual_ways() {
-        let line = "SKIP ratchet system: needs Linux 6.7, and direct writes below target/";
-        return Ok(Outcome::Skipped(line.into()));
+    let mut ports = BTreeSet::new();
+    while ports.len() < NODES.len() {
+        ports.insert(quiet_port());
     }
-    let mut clients = Clients::connect(node.plain, node.tls)?;
+    // Side by side, because valgrind runs only one thread of a node at a time.
+    let counted: Vec<_> = thread::scope(|scope| {
+        let start = |(port, (flags, cases)): (u16, &'static (&[&str], &[Case]))| {
+            let folder = folder.join(port.to_string());
+            scope.spawn(move || measure_node(program, &folder, port, flags, cases))
+        };
+        let threads: Vec<_> = ports.into_iter().zip(NODES).map(start).collect();
+        threads.into_iter().map(thread::ScopedJoinHandle::join).collect()
+    });
     let mut measured = Baseline::default();
-    for case in CASES {
-        measured.insert(case.name.into(), measure(&mut node, &mut clients, case)?);
+    for counts in counted {
+        let Some(counts) = counts.map_err(|_| io::Error::other("a thread panicked"))?? else {
+            let line = "SKIP ratchet system: needs Linux 6.7, direct writes below target/, and memory for frames";
+            return Ok(Outcome::Skipped(line.into()));
+        };
+        measured.extend(counts);
     }
     if accept {
         baseline::write(&path, &measured)?;
@@ -81,6 +93,27 @@ fn judge(program: &Path, folder: &Path, accept: bool) -> io::Result<Outcome> {
         println!("to make these counts the baseline: cargo xtask ratchet --accept");
     }
     Ok(if verdict.worse.is_empty() { Outcome::Passed } else { Outcome::Failed })
+}
+
+/// The counts of the cases on a new node. `None`: it takes other ways than those of the baselines.
+fn measure_node(
+    program: &Path,
+    folder: &Path,
+    port: u16,
+    flags: &[&str],
+    cases: &[Case],
+) -> io::Result<Option<Baseline>> {
+    let origin = requests::origin();
+    let mut node = Node::start(program, folder, port, origin.address, flags)?;
+    if !node.has_usual_ways() {
+        return Ok(None);
+    }
+    let mut clients = Clients::connect(node.plain, node.tls)?;
+    let mut measured = Baseline::default();
+    for case in cases {
+        measured.insert(case.name.into(), measure(&mut node, &mut clients, case)?);
+    }
+    Ok(Some(measured))
 }
 
 /// The counts of a case, which it prints with the names of the system calls.

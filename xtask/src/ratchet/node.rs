@@ -9,12 +9,12 @@ use std::process::{Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use straightway_testing::quiet_port;
-
 /// Longest wait for the node, which is fifty times slower than usual.
 const PATIENCE: Duration = Duration::from_mins(2);
 /// The library that stops the node's clocks.
 const CLOCK: &str = "xtask/ratchet/clock.c";
+/// The part of that library that enlarges the node's socket buffers.
+const SOCKETS: &str = "xtask/ratchet/sockets.c";
 /// Longer than the waits that [`CLOCK`] lets time out, such as the one of a store for others that share its write.
 const SHORT_WAITS: Duration = Duration::from_millis(20);
 /// System calls that are not counted. How often threads wait for each other and wake each other depends on the scheduler.
@@ -42,7 +42,14 @@ pub(super) struct Node {
 
 impl Node {
     /// Starts a node in a new folder, with a route from `/origin/` to `origin` and a mirror of it, and waits until it is ready.
-    pub(super) fn start(program: &Path, folder: &Path, origin: SocketAddr) -> io::Result<Self> {
+    /// It listens on `port`, and for TLS on the next one.
+    pub(super) fn start(
+        program: &Path,
+        folder: &Path,
+        port: u16,
+        origin: SocketAddr,
+        flags: &[&str],
+    ) -> io::Result<Self> {
         fs::create_dir_all(folder)?;
         let folder = fs::canonicalize(folder)?;
         let route = format!("[[route]]\npath = \"/origin/\"\norigin = \"http://{origin}\"\n");
@@ -52,21 +59,20 @@ impl Node {
             fs::copy(Path::new("crates/straightway/tests/fixtures").join(name), folder.join(name))?;
         }
         let mut compile = Command::new("cc");
-        compile.args(["-Wall", "-Wextra", "-O2", "-shared", "-fPIC", CLOCK, "-ldl", "-o"]);
+        compile.args(["-Wall", "-Wextra", "-O2", "-shared", "-fPIC", CLOCK, SOCKETS, "-ldl", "-o"]);
         if !compile.arg(folder.join("clock.so")).status()?.success() {
-            return Err(io::Error::other(format!("{CLOCK} could not be compiled")));
+            return Err(io::Error::other(format!("{CLOCK} and {SOCKETS} could not be compiled")));
         }
         let log = File::create(folder.join("log"))?;
         File::create(folder.join("trace"))?;
         let trace = File::open(folder.join("trace"))?;
-        let port = quiet_port();
         let [plain, tls] = [port, port + 1].map(|port| (Ipv4Addr::LOCALHOST, port).into());
         let mut command = Command::new("valgrind");
         command.args(["--tool=callgrind", "--callgrind-out-file=counts", "--dump-line=no"]);
         command.args(["--trace-syscalls=yes", "--log-file=trace"]);
         command.arg(format!("--vgdb-prefix={}", folder.join("vgdb").display()));
         command.arg(fs::canonicalize(program)?);
-        command.args(["serve", "--size=64MiB", "--workers=1", "--node-name=node"]);
+        command.args(["serve", "--workers=1", "--node-name=node"]).args(flags);
         // valgrind does not follow io_uring, and the adaptive choices depend on measured times.
         command.args(["--io=standard", "--adaptive=no", "--feed-optimizer=off"]);
         command.args(["--tls-cert=tls-cert.pem", "--tls-key=tls-key.pem"]);
@@ -82,11 +88,14 @@ impl Node {
         Ok(Self { plain, tls, running, folder, trace, samples: 0 })
     }
 
-    /// Whether the node takes the ways that the baselines were counted with: `sendfile`, and `PAGEMAP_SCAN` of Linux 6.7.
+    /// Whether the node takes the ways that the baselines were counted with: `sendfile`, `vmsplice`, all its frames, and
+    /// `PAGEMAP_SCAN` of Linux 6.7.
     pub(super) fn has_usual_ways(&self) -> bool {
         let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
         let version = release.split(['.', '-']).map_while(|number| number.parse::<u32>().ok());
-        version.ge([6, 7]) && !self.log().contains("sendfile no")
+        let log = self.log();
+        let unusual = ["sendfile no", "vmsplice is not safe", "can be used now"];
+        version.ge([6, 7]) && !unusual.iter().any(|words| log.contains(words))
     }
 
     /// Waits for the end of all work that requests have caused, and returns the counts since the last call.

@@ -28,8 +28,12 @@ enum Kind {
     Put,
 }
 
-/// Each body fits into the buffer of a loopback socket, so the number of calls does not depend on the speed of its reader.
-pub(super) const CASES: &[Case] = &[
+/// The flags of each node, and its cases. The second one has so few frames that the warm-up fills them, and each miss reuses some.
+pub(super) const NODES: &[(&[&str], &[Case])] =
+    &[(&["--size=64MiB"], WITHOUT_FRAMES), (&["--size=256MiB", "--memory=32MiB"], WITH_FRAMES)];
+
+/// Each body fits into the buffers of the node's sockets, so the number of calls does not depend on the speed of its reader.
+const WITHOUT_FRAMES: &[Case] = &[
     Case { name: "hit of 1 KiB", kind: Kind::Hit, body_bytes: 1 << 10 },
     Case { name: "hit of 1 MiB", kind: Kind::Hit, body_bytes: 1 << 20 },
     // A body above 1 MiB never counts as hot, so each hit checks its pages.
@@ -39,6 +43,12 @@ pub(super) const CASES: &[Case] = &[
     Case { name: "PUT of 1 KiB", kind: Kind::Put, body_bytes: 1 << 10 },
     Case { name: "mirror's hit of 1 KiB", kind: Kind::MirrorHit, body_bytes: 1 << 10 },
     Case { name: "miss of 1 MiB", kind: Kind::Miss, body_bytes: 1 << 20 },
+];
+
+/// Each body fills two frames.
+const WITH_FRAMES: &[Case] = &[
+    Case { name: "hit of 4 MiB in frames", kind: Kind::Hit, body_bytes: 4 << 20 },
+    Case { name: "miss of 4 MiB in frames", kind: Kind::Miss, body_bytes: 4 << 20 },
 ];
 
 /// One plain connection, and one over TLS through `openssl s_client`.
