@@ -39,7 +39,7 @@ pub(crate) fn run(times: u32, one_in: u32, most_ms: u32, filter: &str) -> bool {
 }
 
 /// The environment variable that tells cargo how to start test binaries.
-pub(crate) fn runner() -> Option<String> {
+fn runner() -> Option<String> {
     let asked = Command::new("rustc").args(["--print", "host-tuple"]).output().ok()?;
     let host = String::from_utf8(asked.stdout).ok()?.trim().to_uppercase().replace(['-', '.'], "_");
     (!host.is_empty()).then(|| format!("CARGO_TARGET_{host}_RUNNER"))

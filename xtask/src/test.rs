@@ -309,25 +309,19 @@ fn install(tally: &mut Tally, step: &'static str, programs: &[(&str, &str, &str)
 /// features: not everything twice. The models are built for loom, in a step of their own.
 const WHICH: &[&str] = &["--workspace", "--all-features", "--exclude", "models"];
 
-/// Starts each test. A node's disk threads run at nice 19. Beside busy tests at nice 0 they would get a hundredth of a processor, and
-/// the node would pass by its cache as if the disk had stalled.
-const NICE: &str = "nice -n 14";
-
 fn tests(tally: &mut Tally, slow: bool) {
-    let runner = crate::stress::runner().filter(|name| std::env::var_os(name).is_none());
-    let mut environment = Vec::from_iter(runner.as_deref().map(|name| (name, NICE)));
-    environment.extend(slow.then_some(("STRAIGHTWAY_SLOW", "1")));
+    let environment: &[(&str, &str)] = if slow { &[("STRAIGHTWAY_SLOW", "1")] } else { &[] };
     let which = [WHICH, &["--no-fail-fast"]].concat();
     // Both runners are asked to show what passing tests print: the SKIP lines are among it.
     if answers("cargo-nextest", "--version").is_some() {
         let args = [&["nextest", "run"][..], &which, &["--success-output", "final"]].concat();
-        tally.tests("tests", &args, &environment);
+        tally.tests("tests", &args, environment);
     } else {
         // Some tests start examples. This runner does not build them, unlike the other one.
         tally.cargo("examples", &[&["build", "--examples"][..], WHICH].concat(), &[]);
         let targets = ["--lib", "--bins", "--tests", "--", "--show-output"];
         let args = [&["test"][..], &which, &targets].concat();
-        tally.tests("tests", &args, &environment);
+        tally.tests("tests", &args, environment);
     }
 }
 

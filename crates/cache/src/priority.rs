@@ -14,6 +14,11 @@ const LONGER: Duration = Duration::from_millis(1);
 #[cfg(target_os = "linux")]
 const _: () = assert!(LONGER.as_nanos() > SHORT.as_nanos());
 
+/// Nice levels by which disk threads yield. Beside a busy thread they keep a quarter of a processor. With much less, a node that is
+/// short of processor time would take its disk for stalled.
+#[cfg(target_os = "linux")]
+const NICER: i32 = 5;
+
 /// Asks the system to let the calling thread run soon after it wakes, and for a short time then. For threads that answer
 /// requests: those that read the disk for others wait until they are done.
 ///
@@ -40,7 +45,7 @@ pub fn run_in_long_slices() {
 /// that answers from memory would wait for.
 pub(crate) fn run_after_others() {
     #[cfg(target_os = "linux")]
-    if let Err(error) = crate::sys::schedule::set_share(LONGER, 19) {
+    if let Err(error) = crate::sys::schedule::set_share(LONGER, NICER) {
         tracing::debug!(%error, "the priority of a disk thread could not be lowered");
     }
 }
