@@ -40,6 +40,7 @@ const MAY_SKIP: &[(&str, &str)] = &[
         "SKIP this system reads no whole folios",
         "needs Linux 5.18, pages of 4 KiB and transparent huge pages",
     ),
+    ("SKIP this system does not send by vmsplice", "some sandboxes forbid the call"),
     ("SKIP the system counts no reads", "some systems do not tell what a thread read"),
     ("SKIP this processor has no VPCLMULQDQ", "the library computes all checksums there"),
     ("SKIP this system does not say which pages", "some systems do not tell it"),

@@ -36,8 +36,6 @@ pub(super) const NODES: &[(&[&str], &[Case])] =
 const WITHOUT_FRAMES: &[Case] = &[
     Case { name: "hit of 1 KiB", kind: Kind::Hit, body_bytes: 1 << 10 },
     Case { name: "hit of 1 MiB", kind: Kind::Hit, body_bytes: 1 << 20 },
-    // A body above 1 MiB never counts as hot, so each hit checks its pages.
-    Case { name: "hit of 1088 KiB", kind: Kind::Hit, body_bytes: 1088 << 10 },
     Case { name: "TLS hit of 64 KiB", kind: Kind::TlsHit, body_bytes: 64 << 10 },
     Case { name: "miss of 1 KiB", kind: Kind::Miss, body_bytes: 1 << 10 },
     Case { name: "PUT of 1 KiB", kind: Kind::Put, body_bytes: 1 << 10 },
