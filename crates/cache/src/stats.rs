@@ -47,17 +47,17 @@ pub struct CacheStats {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ZeroCopyStats {
-    /// Reads answered by a slice of the mapping.
+    /// Reads answered by a slice of the mapping or of a frame.
     pub mmap_reads: u64,
     /// Bytes of those reads.
     pub mmap_bytes: u64,
-    /// Transfers by `sendfile`.
+    /// Transfers by `sendfile`, or of frames by `vmsplice`.
     pub sendfile_transfers: u64,
     /// Bytes of those transfers.
     pub sendfile_bytes: u64,
     /// Reads that did not use the mapping because the object is below the threshold.
     pub mmap_skipped: u64,
-    /// Transfers by `writev` out of the mapping.
+    /// Transfers by `writev` out of the mapping or a frame.
     pub writev_transfers: u64,
     /// Bytes of those transfers.
     pub writev_bytes: u64,

@@ -43,8 +43,8 @@ use crate::http::exchange::{Exchange, Phase, Reading};
 /// The longest slice that is a head or a part's framing. A longer one outside the mapping, in a body that was handed over
 /// mapped, has been copied.
 const LONGEST_FRAMING_BYTES: usize = 16 * 1024;
-/// The longest slice of a body that is still arriving.
-const LONGEST_ARRIVING_BYTES: usize = 256 * 1024;
+/// A longer slice comes from the cache or from a fast origin, so the next one follows at once.
+const BULK_BYTES: usize = 256 * 1024;
 
 /// Where the long slices of a write lie.
 #[derive(Default)]
@@ -263,8 +263,7 @@ impl<T: Transport> Socket<T> {
                 bump(&counters.flattened_bytes, slice.len() as u64);
             }
             found.are_framed |= framed;
-            found.are_stored |=
-                mapped || framed && (is_uncopied || slice.len() > LONGEST_ARRIVING_BYTES);
+            found.are_stored |= mapped || framed && (is_uncopied || slice.len() > BULK_BYTES);
         }
         Ok(found)
     }

@@ -5,14 +5,13 @@ use straightway_testing::wait_until;
 use crate::delivery::damage;
 use crate::origins::{Front, Origin, is_hit};
 use crate::ranges::{FRESH, File, MIB, SLICE, TAG};
-use crate::support::memory_folder;
 
 fn cache(node: &Front) -> &RawDiskCache {
     node.node().state().cache()
 }
 
 fn start(origin: &Origin, memory: usize) -> Front {
-    let node = Front::start_in_memory(origin, 256 * MIB);
+    let node = Front::start_with(origin, |settings, _| settings.size = 256 << 20);
     cache(&node).set_memory(memory as u64);
     node
 }
@@ -69,7 +68,7 @@ fn clients_that_stall_get_their_bytes_after_all_frames_were_used_again() {
 fn slices_are_verified_at_their_turn_and_a_damaged_one_is_fetched_again_alone() {
     let file = File::new(1, 4 * SLICE, &[FRESH, TAG]);
     for memory in [0, 64 << 20] {
-        let (origin, dir) = (Origin::start(), memory_folder());
+        let (origin, dir) = (Origin::start(), tempfile::tempdir().unwrap());
         let path = dir.path().join("test.cache");
         let start = || {
             let node = Front::start_with(&origin, |settings, _| {

@@ -53,12 +53,12 @@ pub(in crate::admin) const MEMORY: &[Stat<MemoryStats>] = stats! {
 
 /// Statistics of the ways out of the cache: group `zero_copy`.
 pub const ZERO_COPY: &[Stat<ZeroCopyStats>] = stats! {
-    Counter mmap_reads "" "Reads answered by a slice of the mapping." |s| s.mmap_reads;
+    Counter mmap_reads "" "Reads answered by a slice of the mapping or of a frame." |s| s.mmap_reads;
     Counter mmap_bytes "bytes" "Bytes of those reads." |s| s.mmap_bytes;
-    Counter sendfile_transfers "" "Transfers by sendfile: responses, and calls that send a slice." |s| s.sendfile_transfers;
+    Counter sendfile_transfers "" "Transfers by sendfile, or of frames by vmsplice: responses, and calls that send a slice." |s| s.sendfile_transfers;
     Counter sendfile_bytes "bytes" "Bytes of those transfers." |s| s.sendfile_bytes;
     Counter mmap_skipped "" "Reads that did not use the mapping because the object is below the threshold." |s| s.mmap_skipped;
-    Counter writev_transfers "" "Transfers by writev out of the mapping." |s| s.writev_transfers;
+    Counter writev_transfers "" "Transfers by writev out of the mapping or a frame." |s| s.writev_transfers;
     Counter writev_bytes "bytes" "Bytes of those transfers." |s| s.writev_bytes;
     Counter pread_reads "" "Reads by pread into a pooled buffer." |s| s.pread_reads;
     Counter pread_bytes "bytes" "Bytes of those reads." |s| s.pread_bytes;
