@@ -6,14 +6,11 @@ use bytes::Bytes;
 use straightway_buffer::{Reason, copy_counted};
 
 use super::kept::KEPT_BODY_BYTES;
-use super::object::Object;
+use super::object::{HOT_READS, Object};
 use super::verify::Wait;
 use crate::error::CacheError;
 use crate::state::description::{Description, WINDOW_BYTES};
 use crate::zero_copy::ReadPath;
-
-/// An object is hot if it is read this often in one timer tick.
-const HOT_READS: u64 = 8;
 
 impl Object {
     /// Whether to read the body by [`Self::read`] and not by [`Self::slices`]. True for small objects while memory is

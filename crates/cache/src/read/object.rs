@@ -40,6 +40,9 @@ pub(super) struct Pinned {
 /// If stores find no space, pins that are older than this are revoked.
 pub(super) const OVERDUE: Duration = Duration::from_secs(10);
 
+/// An object is hot if it is read this often in one timer tick.
+pub(super) const HOT_READS: u64 = 8;
+
 impl Drop for Pinned {
     fn drop(&mut self) {
         self.reads.catalog.segments.unpin(self.leader);
