@@ -1,5 +1,4 @@
 //! `cargo xtask test`: runs all steps in order, times each of them, and ends with one line of totals.
-mod ahead;
 mod autobahn;
 mod output;
 mod package;
@@ -101,12 +100,7 @@ pub(crate) fn run(slow: bool, only: Option<&str>) -> bool {
         Some(only) => only == name,
         None => !matches!(name, "package" | "fuzz-node") && (slow || name != "clients"),
     };
-    let steps = STEPS.iter().copied().filter(|(name, _)| is_wanted(name));
-    let is_ahead = |name| name == "tests" && only.is_none();
-    run_steps(
-        steps.map(|step| if is_ahead(step.0) { (step.0, tests_and_builds as _) } else { step }),
-        slow,
-    )
+    run_steps(STEPS.iter().copied().filter(|(name, _)| is_wanted(name)), slow)
 }
 
 /// Runs what finds most faults soon after an edit; `true` when all went well.
@@ -311,6 +305,10 @@ fn install(tally: &mut Tally, step: &'static str, programs: &[(&str, &str, &str)
 const WHICH: &[&str] = &["--workspace", "--all-features", "--exclude", "models"];
 
 fn tests(tally: &mut Tally, slow: bool) {
+    // The disk would otherwise write the programs during the first tests, and their nodes would pass it by. The run reports errors.
+    if build_tests() {
+        drop(Command::new("sync").status());
+    }
     let environment: &[(&str, &str)] = if slow { &[("STRAIGHTWAY_SLOW", "1")] } else { &[] };
     let which = [WHICH, &["--no-fail-fast"]].concat();
     // Both runners are asked to show what passing tests print: the SKIP lines are among it.
@@ -324,18 +322,6 @@ fn tests(tally: &mut Tally, slow: bool) {
         let args = [&["test"][..], &which, &targets].concat();
         tally.tests("tests", &args, environment);
     }
-}
-
-fn tests_and_builds(tally: &mut Tally, slow: bool) {
-    // The disk would otherwise write the programs during the first tests, and their nodes would pass it by. The step reports errors.
-    if build_tests() {
-        drop(Command::new("sync").status());
-    }
-    let (host, loom) = (host(), [LOOM, &["--no-run"]].concat());
-    let fuzzers = ["build", "--manifest-path", "fuzz/Cargo.toml", "--target", &host];
-    ahead::beside(&[(&fuzzers, FUZZ_ENVIRONMENT), (&loom, LOOM_ENVIRONMENT)], || {
-        tests(tally, slow);
-    });
 }
 
 /// Builds the node and the examples as the step `tests` does, so that nothing is built twice.
