@@ -188,7 +188,7 @@ fn finish(request: Request, result: io::Result<()>) {
     drop(watched);
     match done {
         Finish::Write(done, keep) => {
-            drop(keep);
+            drop((keep, operation));
             drop(done.send(result));
         }
         Finish::Read(done) => {

@@ -71,6 +71,8 @@ impl Group {
     fn node(&self, folder: &Path, wrapper: &[&str]) -> Node {
         let flags = ["--size", "512MiB", "--memory", "1GiB", "--workers", "2"];
         let (serve, mut command) = (Node::command(&folder.join("cache"), &flags), self.command());
+        // Pages count for the group that reads them first, and the node locks those of its program.
+        fs::read(serve.get_program()).unwrap();
         command.args(wrapper).arg(serve.get_program()).args(serve.get_args());
         command.stderr(fs::File::create(folder.join("log")).unwrap());
         Node::spawn(command).expect("the node starts")
@@ -195,13 +197,20 @@ fn a_hidden_limit_is_measured() {
 
     let objects = Objects::stored_in(&node);
     let mut numbers = 0..;
+    let log = || fs::read_to_string(folder.path().join("log")).unwrap();
+    let verdicts = || log().matches("its limit cannot be read").count();
     wait_until("the limit is found", || {
         objects.download(&node, numbers.next().unwrap());
-        memory(&node, "limit") <= LIMIT / 2 && memory(&node, "resident") <= LIMIT / 2
+        verdicts() > 0
     });
-    let limit = memory(&node, "limit");
-    assert!(limit >= 64 * MIB, "{limit}");
+    // The limit is lower during a doubt too, so the one of the verdict is taken from the log.
+    let mib =
+        log().split_once("frames take at most ").unwrap().1.split_once(' ').unwrap().0.to_owned();
+    let limit = mib.parse::<u64>().unwrap() / 2 * 2 * MIB;
+    assert!((64 * MIB..=LIMIT / 2).contains(&limit), "{limit}");
+    wait_until("the frames shrink", || {
+        memory(&node, "limit") == limit && memory(&node, "resident") <= limit
+    });
     objects.fill(&node, limit);
-    let log = fs::read_to_string(folder.path().join("log")).unwrap();
-    assert_eq!(log.matches("its limit cannot be read").count(), 1, "{log}");
+    assert_eq!(verdicts(), 1, "{}", log());
 }
