@@ -10,6 +10,10 @@ use super::system::SystemMemory;
 
 /// Under a lower limit, frames may never be asked for, and so would not wake the thread that raises it.
 const USEFUL_BYTES: u64 = 64 << 20;
+/// The growth after which the memory is read again. The pause between readings allows only for that of other processes.
+const GROWTH_STEP_BYTES: u64 = 32 << 20;
+/// The pause after a reading has failed.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Shared by the frames, which ask before they grow, and the thread that sets their limit.
 #[derive(Debug, Default)]
@@ -46,7 +50,10 @@ impl MemoryBudget {
     /// Changes the most bytes that the user allows.
     pub(crate) fn set(&self, bytes: u64) {
         let mut state = self.state.lock();
-        state.setting = bytes;
+        if std::mem::replace(&mut state.setting, bytes) != bytes {
+            // So that an operator can have the limit measured again.
+            state.hidden = None;
+        }
         self.wake(&mut state);
     }
 
@@ -62,6 +69,13 @@ impl MemoryBudget {
         // Frames that came or went during the reading may count as available, and must not count twice.
         let after = resident();
         let mut state = self.state.lock();
+        let Ok(reading) = reading else {
+            // Without figures, frames must not grow.
+            let ceiling = state.ceiling.map_or(after, |last| last.min(after));
+            state.ceiling = Some(ceiling);
+            let limit = state.ceiling_at(after).min(state.setting);
+            return FrameAllowance { limit, pause: Some(RETRY_PAUSE) };
+        };
         state.hidden = reading.is_hidden.then(|| state.hidden.take().unwrap_or_default());
         state.ceiling = Some(decide::ceiling(before.min(after), &reading.rooms));
         let limit = state.ceiling_at(after).min(state.setting);
@@ -80,11 +94,13 @@ impl MemoryBudget {
     pub(crate) fn may_grow(&self, resident: u64, more: u64) -> bool {
         let mut state = self.state.lock();
         if std::mem::take(&mut state.is_idle) {
-            state.ceiling = Some(decide::ceiling(resident, &self.system().read().rooms));
+            let reading = self.system().read();
+            state.ceiling =
+                Some(reading.map_or(resident, |own| decide::ceiling(resident, &own.rooms)));
             self.wake(&mut state);
         }
         let fits = resident + more <= state.ceiling_at(resident);
-        if !fits {
+        if !fits || (resident + more).is_multiple_of(GROWTH_STEP_BYTES) {
             self.wake(&mut state);
         }
         fits

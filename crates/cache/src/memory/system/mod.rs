@@ -3,6 +3,7 @@
 mod tests;
 
 use std::fs::read_to_string;
+use std::io;
 use std::path::{Path, PathBuf};
 
 /// The memory of the machine or of a cgroup with a limit, in bytes.
@@ -46,7 +47,7 @@ struct Mount {
 
 /// The memory of the machine or the lowest limit of this process's cgroups, in bytes. `None`: the system does not say.
 pub(crate) fn usable_memory() -> Option<u64> {
-    SystemMemory::new().read().rooms.iter().map(|room| room.limit).min()
+    SystemMemory::new().read().ok()?.rooms.iter().map(|room| room.limit).min()
 }
 
 impl SystemMemory {
@@ -57,26 +58,27 @@ impl SystemMemory {
     /// The system whose files lie below `root`.
     pub(super) fn below(root: &Path) -> Self {
         let proc = root.join("proc");
-        let mounts = text(&proc, "self/mountinfo");
+        let mounts = text(&proc, "self/mountinfo").unwrap_or_default();
         Self { mounts: mounts.lines().filter_map(|line| Mount::parse(root, line)).collect(), proc }
     }
 
-    pub(super) fn read(&self) -> MemoryReading {
-        let machine = machine(&text(&self.proc, "meminfo"));
+    /// Fails if the process cannot open files just now.
+    pub(super) fn read(&self) -> io::Result<MemoryReading> {
+        let machine = machine(&text(&self.proc, "meminfo")?);
         let mut reading = MemoryReading { rooms: Vec::from_iter(machine), is_hidden: false };
-        let groups = text(&self.proc, "self/cgroup");
-        let Some((version, group)) = own_group(&groups) else { return reading };
+        let groups = text(&self.proc, "self/cgroup")?;
+        let Some((version, group)) = own_group(&groups) else { return Ok(reading) };
         let mut mounts = self.mounts.iter().filter(|mount| mount.version == version);
         let Some((own, mount)) = mounts.find_map(|mount| Some((mount.folder_of(group)?, mount)))
         else {
-            return MemoryReading { is_hidden: true, ..reading };
+            return Ok(MemoryReading { is_hidden: true, ..reading });
         };
         let total = machine.map_or(u64::MAX, |machine| machine.limit);
         for folder in own.ancestors().take_while(|folder| folder.starts_with(&mount.folder)) {
-            let limit = version.limit(folder, folder == own).filter(|limit| *limit < total);
-            reading.rooms.extend(limit.map(|limit| version.room(folder, limit)));
+            let limit = version.limit(folder, folder == own)?.filter(|limit| *limit < total);
+            reading.rooms.extend(limit.map(|limit| version.room(folder, limit)).transpose()?);
         }
-        reading
+        Ok(reading)
     }
 }
 
@@ -103,29 +105,29 @@ impl Mount {
 }
 
 impl Version {
-    fn limit(self, folder: &Path, is_own: bool) -> Option<u64> {
+    fn limit(self, folder: &Path, is_own: bool) -> io::Result<Option<u64>> {
         let limits = match self {
             // The second one includes the ancestors that a container does not show.
             Self::One if is_own => [
-                number(folder, "memory.limit_in_bytes"),
-                field(&text(folder, "memory.stat"), "hierarchical_memory_limit"),
+                number(folder, "memory.limit_in_bytes")?,
+                field(&text(folder, "memory.stat")?, "hierarchical_memory_limit"),
             ],
-            Self::One => [number(folder, "memory.limit_in_bytes"), None],
-            Self::Two => [number(folder, "memory.max"), number(folder, "memory.high")],
+            Self::One => [number(folder, "memory.limit_in_bytes")?, None],
+            Self::Two => [number(folder, "memory.max")?, number(folder, "memory.high")?],
         };
-        limits.into_iter().flatten().min()
+        Ok(limits.into_iter().flatten().min())
     }
 
-    fn room(self, folder: &Path, limit: u64) -> MemoryRoom {
+    fn room(self, folder: &Path, limit: u64) -> io::Result<MemoryRoom> {
         // Not `cache` or `file`, which include tmpfs and locked pages.
         let (usage, of_files) = match self {
             Self::One => ("memory.usage_in_bytes", ["total_inactive_file", "total_active_file"]),
             Self::Two => ("memory.current", ["inactive_file", "active_file"]),
         };
-        let stat = text(folder, "memory.stat");
+        let stat = text(folder, "memory.stat")?;
         let of_files = of_files.into_iter().filter_map(|name| field(&stat, name));
-        let used = of_files.fold(number(folder, usage).unwrap_or(0), u64::saturating_sub);
-        MemoryRoom { limit, available: limit.saturating_sub(used) }
+        let used = of_files.fold(number(folder, usage)?.unwrap_or(0), u64::saturating_sub);
+        Ok(MemoryRoom { limit, available: limit.saturating_sub(used) })
     }
 }
 
@@ -152,13 +154,16 @@ fn unescaped(path: &str) -> String {
     path.replace("\\040", " ").replace("\\134", "\\")
 }
 
-/// The text of a file; empty if it cannot be read.
-fn text(folder: &Path, name: &str) -> String {
-    read_to_string(folder.join(name)).unwrap_or_default()
+/// The text of a file; empty if the system does not have or show it. An error: the process lacks descriptors or memory for now.
+fn text(folder: &Path, name: &str) -> io::Result<String> {
+    read_to_string(folder.join(name)).or_else(|error| match error.raw_os_error() {
+        Some(libc::EMFILE | libc::ENFILE | libc::ENOMEM) => Err(error),
+        _ => Ok(String::new()),
+    })
 }
 
-fn number(folder: &Path, name: &str) -> Option<u64> {
-    text(folder, name).trim().parse().ok()
+fn number(folder: &Path, name: &str) -> io::Result<Option<u64>> {
+    Ok(text(folder, name)?.trim().parse().ok())
 }
 
 /// The number behind a name at the start of a line.
