@@ -154,12 +154,18 @@ fn threads_that_read_the_disk_let_network_threads_run_first() {
     let dir = scratch();
     let node = Node::start(&dir.path().join("nice.cache"), &["--size", "32MiB"]);
     let process = node.child.id();
-    let is_nice = |thread: &String| {
+    let nice_of = |thread: &str| {
         let stat = std::fs::read_to_string(format!("/proc/{process}/task/{thread}/stat"));
         let stat = stat.expect("a running thread");
         // The name stands in brackets, and the 17th field after it says how nice the thread is.
         let (start, fields) = stat.rsplit_once(") ").expect("a name");
-        !start.contains("(sw-io-") || fields.split(' ').nth(16) == Some("19")
+        let nice: i32 = fields.split(' ').nth(16).expect("a field").parse().expect("a number");
+        (start.contains("(sw-io-"), nice)
+    };
+    let expected = (nice_of(&process.to_string()).1 + 5).min(19);
+    let is_nice = |thread: &String| {
+        let (reads_disk, nice) = nice_of(thread);
+        !reads_disk || nice == expected
     };
     wait_until("the threads that read the disk are nice", || {
         answering_threads(process).iter().all(is_nice)
