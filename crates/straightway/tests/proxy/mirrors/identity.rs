@@ -94,7 +94,8 @@ fn links_that_are_signed_anew_share_a_file_that_no_other_link_opens() {
         links.push(link_on(&mirror, "/pypi/simple/a/", &[&login(user)]));
         assert_eq!(mirror.text(links.last().unwrap(), &[&login(user)]), "wheel");
     }
-    assert_eq!(bucket.origin.lines(), [format!("GET {WHEEL}?Signature=1")]);
+    // The storage has to honour a link of each login once.
+    assert_eq!(bucket.origin.lines(), [1, 3].map(|own| format!("GET {WHEEL}?Signature={own}")));
     bucket.origin.otherwise(|_| Reply::status(403));
     assert_eq!(mirror.text(&links[0], &[&login(ANN)]), "wheel");
     let (bare, _) = links[0].split_once('?').unwrap();
