@@ -6,7 +6,7 @@ use data_encoding::{BASE64, HEXLOWER, HEXLOWER_PERMISSIVE};
 use sha2::Digest as _;
 
 /// A hash function.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Algorithm {
     /// SHA-256.
     Sha256,
@@ -33,7 +33,7 @@ const ALGORITHMS: [(Algorithm, &str, usize); 6] = [
 ];
 
 /// A digest. Its text is `sha256:HEX`.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Digest {
     algorithm: Algorithm,
     bytes: Box<[u8]>,

@@ -20,6 +20,18 @@ pub(crate) fn in_api(path: &str) -> Option<(bool, Vec<&str>)> {
     Some((matches!(kind, "models/" | "datasets/"), rest[kind.len()..].split('/').collect()))
 }
 
+/// The kind of repository as it begins a name, the path from the repository's name on, and whether it is one of the API.
+pub(crate) fn below_kind(path: &str) -> Option<(&'static str, &str, bool)> {
+    let of_kind =
+        |path| KINDS.into_iter().find_map(|kind| Some((kind, str::strip_prefix(path, kind)?)));
+    let Some(rest) = path.strip_prefix("api/") else {
+        let (kind, rest) = of_kind(path).unwrap_or(("", path));
+        return Some((kind, rest, false));
+    };
+    let (kind, rest) = of_kind(rest).or_else(|| Some(("", rest.strip_prefix("models/")?)))?;
+    Some((kind, rest, true))
+}
+
 /// The revision in `[datasets/][OWNER/]NAME/resolve/REVISION/FILE`.
 pub(crate) fn revision_of_file(path: &str) -> Option<&str> {
     let repository = KINDS.iter().find_map(|kind| path.strip_prefix(kind));

@@ -17,20 +17,26 @@ mod hub;
 mod hub_path;
 mod lfs;
 mod lookup;
+mod manifest;
+mod name;
 mod preset;
 mod presets;
 mod resource;
+mod subject;
 mod ties;
 mod xet;
 
 pub use digest::{Algorithm, Digest, Hasher};
 pub use document::{DocumentError, DocumentFilter, LinkMap, Rewrite, Rewriter};
-pub use hub::{HubQuestion, HubRepository, HubRequest, ListError, ListSearch};
+pub use hub::{HubQuestion, HubRepository, HubRequest, ListError, ListSearch, ListedFile};
 pub use lfs::{GitPost, LFS_JSON, LfsBatch, LfsLinks, LfsObject};
 pub use lookup::{Entry, Lookup, Search};
+pub use manifest::{ImageManifest, ImagePart, ImagePlatform};
+pub use name::{ArtifactName, NameError};
 pub use preset::{About, Client, Origin, Place, Preset, Service};
 pub use presets::{PRESETS, named};
 pub use resource::{Class, Form, Resource};
+pub use subject::Subject;
 pub use ties::{IndexMember, NodeDuty, PathTies};
 pub use xet::{
     HIDE_XET, TermLayout, XET_CHUNK_BYTES, XET_FOLDER, XET_FROM, XetFile, XetRequest, XetRevision,

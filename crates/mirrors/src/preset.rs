@@ -7,6 +7,7 @@ use percent_encoding::percent_decode_str;
 use crate::digest::Digest;
 use crate::lookup::{Lookup, Search};
 use crate::resource::Resource;
+use crate::subject::Subject;
 use crate::ties::{IndexMember, PathTies};
 
 /// The facts about a preset.
@@ -129,6 +130,48 @@ pub trait Preset: fmt::Debug + Sync {
         None
     }
 
+    /// The model, image or package that a request is about, whether it is cached or passed on. `None`: it names none.
+    fn subject(&self, _place: &Place) -> Option<Subject> {
+        None
+    }
+
+    /// The repository and the version in what follows `KIND:` in a name.
+    fn split_name<'a>(&self, typed: &'a str) -> (&'a str, Option<&'a str>) {
+        // The name of a scope begins with the same sign.
+        let split = typed.rsplit_once('@').filter(|(repository, _)| !repository.is_empty());
+        split.map_or((typed, None), |(repository, version)| (repository, Some(version)))
+    }
+
+    /// The usual form of a repository's name. `None`: the service has no such names.
+    fn repository_named(&self, typed: &str) -> Option<String> {
+        typed.split('/').all(|word| !matches!(word, "" | "." | "..")).then(|| typed.to_owned())
+    }
+
+    /// The name by which users know a repository too, if it is shorter.
+    fn short_name<'a>(&self, _repository: &'a str) -> Option<&'a str> {
+        None
+    }
+
+    /// Whether a name may have this version.
+    fn is_version(&self, typed: &str) -> bool {
+        !typed.contains('=') && typed.split('/').all(|word| !matches!(word, "" | "." | ".."))
+    }
+
+    /// The version that clients get if they name none, if that is a branch or a tag.
+    fn default_version(&self) -> Option<&'static str> {
+        None
+    }
+
+    /// What stands before this version in a name.
+    fn version_mark(&self, _version: &str) -> char {
+        '@'
+    }
+
+    /// How names are written, for a message.
+    fn name_form(&self) -> String {
+        format!("{0}:NAME or {0}:NAME@VERSION", self.about().name)
+    }
+
     /// The origin's path that takes the place of the mirror's. It ends with a slash.
     fn base(&self, origin_path: &str) -> String {
         folder(origin_path)
@@ -187,6 +230,16 @@ pub trait Preset: fmt::Debug + Sync {
 
     /// Whether the service is a model hub, with lists of files, Xet and Git LFS.
     fn is_hub(&self) -> bool {
+        false
+    }
+
+    /// Whether its repositories share their large files, which the node stores as [blobs](crate::Form::Blob).
+    fn has_blobs(&self) -> bool {
+        self.about().has_large_files
+    }
+
+    /// Whether clients find the files of a package through a page whose [subject](Self::subject) is that package.
+    fn has_index_pages(&self) -> bool {
         false
     }
 

@@ -9,6 +9,7 @@ use serde_json::json;
 use thiserror::Error;
 
 use super::request::{ERROR_CODE, HubQuestion, HubRequest, NO_ENTRY};
+use crate::digest::{Algorithm, Digest};
 use crate::preset::decoded;
 
 const MAX_PAGES: usize = 100;
@@ -63,6 +64,36 @@ struct LargeFile {
     oid: String,
     size: u64,
     pointer_size: u64,
+}
+
+/// A file in the list of a commit.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ListedFile {
+    /// Its path in the repository.
+    pub path: String,
+    /// Its length in bytes.
+    pub len: u64,
+    /// `None`: the hub hides it, as it does in the public list of a gated model.
+    pub digest: Option<Digest>,
+}
+
+impl ListedFile {
+    /// The files on one page of a list.
+    ///
+    /// # Errors
+    /// The page is no array of entries.
+    pub fn all_in(page: &[u8]) -> Result<Vec<Self>, ListError> {
+        let entries: Vec<ListEntry> =
+            serde_json::from_slice(page).map_err(|_| ListError::Malformed)?;
+        let file = |entry: ListEntry| {
+            let digest = match &entry.lfs {
+                Some(large) => Digest::from_hex(Algorithm::Sha256, &large.oid),
+                None => Digest::from_hex(Algorithm::GitSha1, &entry.oid),
+            };
+            Self { path: entry.path, len: entry.size, digest }
+        };
+        Ok(entries.into_iter().filter(ListEntry::is_file).map(file).collect())
+    }
 }
 
 impl<'a> ListSearch<'a> {

@@ -2,5 +2,5 @@
 mod list;
 mod request;
 
-pub use list::{ListError, ListSearch};
+pub use list::{ListError, ListSearch, ListedFile};
 pub use request::{HubQuestion, HubRepository, HubRequest};

@@ -169,6 +169,15 @@ impl HubRepository {
         KINDS.into_iter().find(|own| *own == kind).map(|kind| Self { kind, name })
     }
 
+    /// Reads `[datasets/][OWNER/]NAME`.
+    pub fn named(name: &str) -> Self {
+        let mut others = KINDS[1..].iter();
+        let typed =
+            others.find_map(|kind| Some((*kind, name.strip_prefix(kind)?.strip_prefix('/')?)));
+        let (kind, name) = typed.unwrap_or((KINDS[0], name));
+        Self { kind, name: name.to_owned() }
+    }
+
     /// The beginning of the paths that describe it.
     pub fn api_path(&self) -> String {
         format!("api/{}/{}", self.kind, self.name)

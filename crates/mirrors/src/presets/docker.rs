@@ -12,6 +12,7 @@ use crate::preset::{
     About, Client, Origin, Place, Preset, Service, decoded, file_name, folder, header, host_in,
 };
 use crate::resource::{Class, Form, Resource};
+use crate::subject::Subject;
 
 const HUB: &str = "registry-1.docker.io";
 /// The names by which clients mean the default registry.
@@ -19,7 +20,7 @@ const DEFAULT_NAMES: [&str; 3] = ["docker.io", "index.docker.io", HUB];
 /// All types, whatever the client accepts: registries answer by this field without saying so in `Vary`.
 const MANIFESTS: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, \
      application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.docker.distribution.manifest.v2+json";
-const OLLAMA: &str = "registry.ollama.ai";
+pub(crate) const OLLAMA: &str = "registry.ollama.ai";
 const ANONYMOUS: &str = "anonymous";
 
 #[derive(Debug)]
@@ -113,6 +114,57 @@ impl Preset for Docker {
     fn repository<'a>(&self, path: &'a str) -> Option<&'a str> {
         let path = path.split('?').next()?;
         endpoint(path).map(|(name, ..)| &path[..=name.len()])
+    }
+
+    fn subject(&self, place: &Place) -> Option<Subject> {
+        let (name, action, reference) = endpoint(&place.path)?;
+        let subject = match &place.host {
+            Some(host) => Subject::of(format!("{host}/{name}")),
+            None => Subject::of(name),
+        };
+        Some(match action {
+            "manifests" => subject.at(decoded(reference)),
+            "blobs" => subject.with_file(decoded(reference)),
+            _ => subject,
+        })
+    }
+
+    fn split_name<'a>(&self, typed: &'a str) -> (&'a str, Option<&'a str>) {
+        // skopeo writes two slashes.
+        let typed = typed.strip_prefix("//").unwrap_or(typed);
+        let (named, digest) = typed.split_once('@').map_or((typed, None), |(a, b)| (a, Some(b)));
+        let tagged = named.rsplit_once(':').filter(|(_, tag)| !tag.contains('/'));
+        (tagged.map_or(named, |(name, _)| name), digest.or(tagged.map(|(_, tag)| tag)))
+    }
+
+    fn repository_named(&self, typed: &str) -> Option<String> {
+        let named = typed.split_once('/').and_then(|(host, path)| Some((host_in(host)?, path)));
+        let (host, path) = named.map_or((None, typed), |(host, path)| (Some(host), path));
+        let is_host = |host: &String| host.split(':').all(is_name_word);
+        let is_name = host.iter().all(is_host) && path.split('/').all(is_name_word);
+        let host = host.filter(|host| !DEFAULT_NAMES.contains(&&**host));
+        is_name.then(|| host.map_or_else(|| path.to_owned(), |host| format!("{host}/{path}")))
+    }
+
+    fn short_name<'a>(&self, repository: &'a str) -> Option<&'a str> {
+        repository.strip_prefix("library/").filter(|name| !name.contains('/'))
+    }
+
+    fn is_version(&self, typed: &str) -> bool {
+        is_name_word(typed) || digest_in(typed).is_some()
+    }
+
+    fn default_version(&self) -> Option<&'static str> {
+        Some("latest")
+    }
+
+    fn version_mark(&self, version: &str) -> char {
+        if version.contains(':') { '@' } else { ':' }
+    }
+
+    fn name_form(&self) -> String {
+        "docker:IMAGE, docker:IMAGE:TAG, docker:HOST/OWNER/IMAGE@sha256:HEX or ollama:MODEL:TAG"
+            .into()
     }
 
     fn promised_digest(&self, headers: &HeaderMap) -> Option<Digest> {
@@ -218,6 +270,12 @@ fn endpoint(path: &str) -> Option<(&str, &str, &str)> {
         _ => (action, reference) == ("tags", "list"),
     };
     (is_known && name.split('/').all(is_word)).then_some((name, action, reference))
+}
+
+/// Whether this may be a tag, or a part of the name of an image.
+fn is_name_word(text: &str) -> bool {
+    text.starts_with(|first: char| first.is_ascii_alphanumeric() || first == '_')
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
 }
 
 /// The last segment but one, or nothing.

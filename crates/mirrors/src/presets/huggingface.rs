@@ -3,10 +3,13 @@ use http::header::LOCATION;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 
 use crate::digest::{Algorithm, Digest};
-use crate::hub_path::{BOUND, COMMIT, bound, in_api, is_name, is_repository, revision_of_file};
+use crate::hub_path::{
+    BOUND, COMMIT, below_kind, bound, in_api, is_name, is_repository, revision_of_file,
+};
 use crate::lfs::LfsObject;
 use crate::preset::{About, Client, Origin, Place, Preset, Service, decoded, header, is_hex};
 use crate::resource::{Class, Form, Resource};
+use crate::subject::Subject;
 use crate::xet::{HIDE_XET, XET_FOLDER};
 
 /// Endpoints of a repository without an owner that do not describe its content. Their paths look like those of a repository with one.
@@ -84,6 +87,60 @@ impl Preset for HuggingFace {
             _ => false,
         };
         is_listing.then(|| Resource::index(Some(HIDE_XET)))
+    }
+
+    fn subject(&self, place: &Place) -> Option<Subject> {
+        let (kind, rest, is_api) = below_kind(&place.path)?;
+        let mut segments = rest.splitn(5, '/');
+        let [first, second, third, fourth] = [(); 4].map(|()| segments.next());
+        let first = first?;
+        // Only old models and datasets have no owner. What follows their name is an endpoint, which could also be a repository.
+        let has_owner = match (second.filter(|second| !second.is_empty()), third) {
+            _ if first.ends_with(".git") => false,
+            (None, _) => false,
+            (Some(_), _) if !matches!(kind, "" | "datasets/") => true,
+            (Some(second), third) if is_api => {
+                let is_own = matches!(second, "revision" | "tree" | "paths-info" | "refs");
+                !(is_own || is_endpoint(second))
+                    || third.is_some_and(|own| {
+                        matches!(own, "revision" | "tree" | "paths-info" | "refs")
+                    })
+            }
+            (Some(second), third) => second != "resolve" || third == Some("resolve"),
+        };
+        let end = first.len() + second.filter(|_| has_owner).map_or(0, |own| 1 + own.len());
+        let name = decoded(rest[..end].strip_suffix(".git").unwrap_or(&rest[..end]));
+        let mut repository = [kind, &name].concat();
+        repository.make_ascii_lowercase();
+        let subject = Some(repository).filter(|own| is_repository(own)).map(Subject::of)?;
+        let (action, revision) = if has_owner { (third, fourth) } else { (second, third) };
+        let (Some(action), Some(revision)) = (action, revision) else { return Some(subject) };
+        let file = rest.get(end + action.len() + revision.len() + "///".len()..);
+        Some(match (action, file) {
+            ("resolve", Some(file)) if !is_api => {
+                subject.at(decoded(revision)).with_file(decoded(file))
+            }
+            ("revision" | "tree" | "paths-info" | "commits", _) if is_api => {
+                subject.at(decoded(revision))
+            }
+            _ => subject,
+        })
+    }
+
+    fn split_name<'a>(&self, typed: &'a str) -> (&'a str, Option<&'a str>) {
+        typed.split_once('@').map_or((typed, None), |(name, revision)| (name, Some(revision)))
+    }
+
+    fn repository_named(&self, typed: &str) -> Option<String> {
+        is_repository(typed).then(|| typed.to_owned())
+    }
+
+    fn default_version(&self) -> Option<&'static str> {
+        Some("main")
+    }
+
+    fn name_form(&self) -> String {
+        "huggingface:ORG/MODEL or huggingface:datasets/ORG/NAME, with @REVISION if need be".into()
     }
 
     fn is_query(&self, path: &str) -> bool {

@@ -11,6 +11,7 @@ mod maven;
 mod npm;
 mod pypi;
 
+pub(crate) use self::docker::OLLAMA;
 use crate::preset::Preset;
 
 /// All presets, in the order in which messages list them.

@@ -6,6 +6,7 @@ use crate::document::Rewrite;
 use crate::lookup::{Entry, Lookup, Search, around, in_document};
 use crate::preset::{About, Origin, Place, Preset, decoded, file_name, is_hex};
 use crate::resource::Resource;
+use crate::subject::Subject;
 use crate::ties::PathTies;
 
 const DIST: &[u8] = b"\"dist\"";
@@ -56,6 +57,31 @@ impl Preset for Npm {
             && !path.starts_with(['_', '.'])
             && path.split('/').all(|segment| !matches!(segment, "" | "-"));
         is_document.then(|| document(if accept.contains(SHORT_TYPE) { SHORT } else { FULL }))
+    }
+
+    fn subject(&self, place: &Place) -> Option<Subject> {
+        let path = decoded(&place.path);
+        if let Some((name, version)) = tarball(&path) {
+            return Some(Subject::of(name).at(version).with_file(file_name(&path)));
+        }
+        if let Some(rest) = path.strip_prefix("download/").filter(|_| is_named_by_hash(&path)) {
+            let version = rest.rsplit('/').nth(1)?;
+            return Some(Subject::of(package_of(rest)).at(version).with_file(file_name(rest)));
+        }
+        let named = path.strip_prefix("-/package/").unwrap_or(&path);
+        let package = Some(package_of(named)).filter(|name| is_package(name))?;
+        let version = named[package.len()..].strip_prefix('/');
+        let is_version = |own: &&str| own.starts_with(|first: char| first.is_ascii_digit());
+        let version = version.filter(is_version).map(str::to_owned);
+        Some(Subject { version, ..Subject::of(package) })
+    }
+
+    fn repository_named(&self, typed: &str) -> Option<String> {
+        is_package(typed).then(|| typed.to_owned())
+    }
+
+    fn has_index_pages(&self) -> bool {
+        true
     }
 
     fn other_form(&self, form: &str) -> Option<&'static str> {
@@ -121,6 +147,17 @@ impl Preset for Npm {
 fn package_of(path: &str) -> &str {
     let mut slashes = path.match_indices('/');
     slashes.nth(usize::from(path.starts_with('@'))).map_or(path, |(end, _)| &path[..end])
+}
+
+/// Whether this is `NAME` or `@SCOPE/NAME`.
+fn is_package(name: &str) -> bool {
+    let is_word = |word: &str| !word.is_empty() && !word.contains(['/', '@']);
+    match name.strip_prefix('@') {
+        Some(scoped) => scoped.split_once('/').is_some_and(|(scope, name)| {
+            is_word(scope) && is_word(name) && !matches!(name, "." | "..")
+        }),
+        None => is_word(name) && name != "-" && !name.starts_with(['_', '.']),
+    }
 }
 
 /// Finds a version in the document of its package.

@@ -8,6 +8,7 @@ use crate::document::html::{Piece, Tags, attribute};
 use crate::lookup::{Entry, Lookup, Search};
 use crate::preset::{About, Origin, Place, Preset, decoded, file_name, folder, parent};
 use crate::resource::Resource;
+use crate::subject::Subject;
 use crate::ties::PathTies;
 
 const HTML: &str = "text/html";
@@ -79,6 +80,36 @@ impl Preset for PyPi {
             }
             _ => None,
         }
+    }
+
+    fn subject(&self, place: &Place) -> Option<Subject> {
+        let path = decoded(&place.path);
+        let name = file_name(&path);
+        if let Some((project, version)) = release(name.trim_end_matches(METADATA)) {
+            let file = (!name.ends_with(METADATA)).then(|| name.to_owned());
+            return Some(Subject { file, ..Subject::of(project).at(version) });
+        }
+        let project = |name| normal_name(name).map(Subject::of);
+        match path.split('/').collect::<Vec<_>>()[..] {
+            ["pypi", name, "json"] => project(name),
+            ["pypi", name, version, "json"] => Some(project(name)?.at(version)),
+            [.., "simple" | "+simple", ""] => None,
+            [.., "simple" | "+simple", name] | [.., name, ""] => project(name),
+            _ => None,
+        }
+    }
+
+    fn split_name<'a>(&self, typed: &'a str) -> (&'a str, Option<&'a str>) {
+        let split = typed.split_once("==").or_else(|| typed.split_once('@'));
+        split.map_or((typed, None), |(project, version)| (project, Some(version)))
+    }
+
+    fn repository_named(&self, typed: &str) -> Option<String> {
+        normal_name(typed)
+    }
+
+    fn has_index_pages(&self) -> bool {
+        true
     }
 
     fn other_form(&self, form: &str) -> Option<&'static str> {
@@ -177,6 +208,25 @@ fn projects(file: &str) -> Vec<String> {
         [dashes.rfind(is_before_digit), dashes.find(is_before_digit)]
     };
     ends.into_iter().filter_map(|end| normal_name(&file[..end?])).collect()
+}
+
+/// The normal name of the project of an archive, and its version.
+fn release(file: &str) -> Option<(String, &str)> {
+    let ending = ARCHIVES.into_iter().find(|end| file.ends_with(end))?;
+    let stem = &file[..file.len() - ending.len()];
+    let (project, version) = if matches!(ending, ".whl" | ".egg") {
+        let mut parts = stem.split('-');
+        (parts.next()?, parts.next()?)
+    } else {
+        let is_version = |at: &usize| stem[at + 1..].starts_with(|one: char| one.is_ascii_digit());
+        let dashes = || stem.match_indices('-').map(|(at, _)| at).filter(is_version);
+        // A dot tells the version from a name such as `a-2to3`, and from the number of a build.
+        let has_dot =
+            |at: &usize| stem[at + 1..].split('-').next().is_some_and(|own| own.contains('.'));
+        let at = dashes().find(has_dot).or_else(|| dashes().next_back())?;
+        (&stem[..at], &stem[at + 1..])
+    };
+    Some((normal_name(project)?, version))
 }
 
 fn normal_name(name: &str) -> Option<String> {

@@ -5,6 +5,7 @@ mod digests;
 mod filter;
 mod hubs;
 mod lists;
+mod names;
 mod registries;
 mod rewriter;
 mod table;

@@ -1,0 +1,135 @@
+//! [`ArtifactName`]: `KIND:NAME`, by which operators name models, images and packages.
+use std::fmt;
+use std::str::FromStr;
+
+use thiserror::Error;
+
+use crate::preset::Preset;
+use crate::presets::{OLLAMA, named};
+
+/// Longest name in bytes.
+const MAX_NAME_BYTES: usize = 1024;
+
+/// A model, an image or a package, with or without a version, or all of those whose names begin alike.
+///
+/// ```
+/// use straightway_mirrors::ArtifactName;
+///
+/// let name: ArtifactName = "pypi:Typing_Extensions==4.0".parse()?;
+/// assert_eq!(name.to_string(), "pypi:typing-extensions@4.0");
+/// assert!(ArtifactName::beginning("huggingface:ORG/")?.selects("org/model"));
+/// # Ok::<(), straightway_mirrors::NameError>(())
+/// ```
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ArtifactName {
+    /// The kind of mirror.
+    pub kind: &'static dyn Preset,
+    /// As [`Subject::repository`](crate::Subject::repository), but in the case in which it was typed if the service ignores case.
+    pub repository: String,
+    /// As [`Subject::version`](crate::Subject::version).
+    pub version: Option<String>,
+    /// Whether `repository` is only the beginning of names.
+    pub is_beginning: bool,
+}
+
+/// Why a text is no name.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub enum NameError {
+    /// It does not begin with a kind of mirror and a colon.
+    #[error(
+        "this is no name; write huggingface:ORG/MODEL, docker:IMAGE, pypi:PROJECT or npm:PACKAGE"
+    )]
+    NoKind,
+    /// What follows the colon does not fit the kind.
+    #[error("{typed:?} is no name; write {form}")]
+    Malformed {
+        /// The beginning of the text.
+        typed: String,
+        /// How such names are written.
+        form: String,
+    },
+}
+
+impl ArtifactName {
+    /// All artifacts of one kind.
+    pub fn all(kind: &'static dyn Preset) -> Self {
+        Self { kind, repository: String::new(), version: None, is_beginning: true }
+    }
+
+    /// Reads the beginning of names, which may be `KIND:` alone. With a version, the name before it must be whole.
+    ///
+    /// # Errors
+    /// The text has no kind, or its version or its characters do not fit the kind.
+    pub fn beginning(text: &str) -> Result<Self, NameError> {
+        let (kind, rest) = split(text).ok_or(NameError::NoKind)?;
+        let (repository, version) = kind.split_name(&rest);
+        if version.is_some() {
+            return text.parse();
+        }
+        // A letter completes a name that ends with a slash or a dash.
+        let completed = kind.repository_named(&format!("{repository}x"));
+        let completed = completed.as_deref().and_then(|name| name.strip_suffix('x'));
+        let repository = completed.unwrap_or(repository).to_owned();
+        let is_plain = repository.len() <= MAX_NAME_BYTES && !repository.contains(is_odd);
+        is_plain
+            .then(|| Self { repository, ..Self::all(kind) })
+            .ok_or_else(|| malformed(text, kind))
+    }
+
+    /// Whether it stands for this [`Subject::repository`](crate::Subject::repository).
+    pub fn selects(&self, repository: &str) -> bool {
+        let (own, is_short) = (self.repository.as_bytes(), self.is_beginning);
+        let fits = |name: &str| {
+            let name = name.as_bytes();
+            let name = if is_short { name.get(..own.len()).unwrap_or(name) } else { name };
+            if self.kind.ignores_case() { name.eq_ignore_ascii_case(own) } else { name == own }
+        };
+        fits(repository) || self.kind.short_name(repository).is_some_and(fits)
+    }
+}
+
+impl FromStr for ArtifactName {
+    type Err = NameError;
+
+    fn from_str(text: &str) -> Result<Self, NameError> {
+        let (kind, rest) = split(text).ok_or(NameError::NoKind)?;
+        let (repository, version) = kind.split_name(&rest);
+        let is_plain = rest.len() <= MAX_NAME_BYTES
+            && !rest.contains(is_odd)
+            && version.is_none_or(|version| kind.is_version(version));
+        let repository = kind.repository_named(repository).filter(|_| is_plain);
+        let repository = repository.ok_or_else(|| malformed(text, kind))?;
+        Ok(Self { kind, repository, version: version.map(str::to_owned), is_beginning: false })
+    }
+}
+
+impl fmt::Display for ArtifactName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.kind.about().name, self.repository)?;
+        let Some(version) = &self.version else { return Ok(()) };
+        write!(f, "{}{version}", self.kind.version_mark(version))
+    }
+}
+
+/// The kind, and what follows its colon.
+fn split(text: &str) -> Option<(&'static dyn Preset, String)> {
+    let (kind, rest) = text.split_once(':')?;
+    if !kind.eq_ignore_ascii_case("ollama") {
+        return Some((named(kind)?, rest.to_owned()));
+    }
+    // Ollama's models are images, and its names leave out the usual registry and owner.
+    let image = match rest.matches('/').count() {
+        0 if !rest.is_empty() => format!("{OLLAMA}/library/{rest}"),
+        0 | 1 => format!("{OLLAMA}/{rest}"),
+        _ => rest.to_owned(),
+    };
+    Some((named("docker")?, image))
+}
+
+fn is_odd(char: char) -> bool {
+    char.is_control() || char.is_whitespace() || "?#\\".contains(char)
+}
+
+fn malformed(text: &str, kind: &dyn Preset) -> NameError {
+    NameError::Malformed { typed: text.chars().take(200).collect(), form: kind.name_form() }
+}

@@ -1,0 +1,27 @@
+//! [`Subject`]: the model, image or package that a request is about.
+
+/// What a request is about, however it is spelled. Rules of access, counts of pulls and names in commands use only this.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Subject {
+    /// The model, image or package, as it follows `KIND:` in a name. It is decoded, and in lower case if the service ignores case.
+    pub repository: String,
+    /// A commit, a branch, a tag, the digest of a manifest, or the version of a package. It is decoded.
+    pub version: Option<String>,
+    /// The decoded path of a file in its repository, or the digest of a layer. `None` for a document that describes files.
+    pub file: Option<String>,
+}
+
+impl Subject {
+    /// A document about all versions of a repository.
+    pub(crate) fn of(repository: impl Into<String>) -> Self {
+        Self { repository: repository.into(), version: None, file: None }
+    }
+
+    pub(crate) fn at(self, version: impl Into<String>) -> Self {
+        Self { version: Some(version.into()), ..self }
+    }
+
+    pub(crate) fn with_file(self, file: impl Into<String>) -> Self {
+        Self { file: Some(file.into()), ..self }
+    }
+}
