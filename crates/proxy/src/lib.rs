@@ -35,6 +35,7 @@ pub use origin::peers::FROM_MEMBER;
 pub use proxy::Proxy;
 pub use reason::Reason;
 pub use reason::served::Served;
+pub use reason::too_large::size_to_hold;
 pub use redact::redacted;
 pub use request::{ClientInfo, ProxyRequest, WARMING};
 pub use route::{Route, RouteId, Routes, reading};

@@ -19,7 +19,7 @@ use crate::cache::hot::HotHit;
 use crate::cache::response::{ProxyResponse, StoredBody};
 use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
-use crate::explain::{RequestExplainer, RequestFinding};
+use crate::explain::{CheckReport, RequestExplainer, RequestFinding, check};
 use crate::mirror::lfs::{self, ReadOnlyClient};
 use crate::mirror::query::is_query;
 use crate::mirror::service::MirrorService;
@@ -156,6 +156,11 @@ impl Proxy {
     /// What this `GET` would get now.
     pub async fn explain(&self, request: &Arc<ProxyRequest>) -> RequestFinding {
         RequestExplainer::new(&self.mirrors).explain(request).await
+    }
+
+    /// Whether the whole response to this `GET` is stored durably. Waits for its store, and asks no origin.
+    pub async fn check(&self, request: &Arc<ProxyRequest>) -> CheckReport {
+        check::check(&self.mirrors, request).await
     }
 
     /// The header for a response to another member of the cluster. Must be called before the response is looked up.

@@ -29,6 +29,7 @@ pub mod state;
 mod storage;
 mod top;
 mod validators;
+mod warm;
 
 use straightway_proxy::{boxed, clock, media_type};
 

@@ -3,6 +3,7 @@ mod protocols;
 mod recent;
 pub(crate) mod reload;
 mod slots;
+pub(crate) mod warm_jobs;
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -67,6 +68,9 @@ pub struct NodeState {
     /// The result of the last check that the cache file is in place.
     cache_file: Mutex<Presence>,
     pub(crate) troubles: RecentTroubles,
+    pub(crate) warm_jobs: warm_jobs::WarmJobs,
+    /// The event loop of the first network thread, for the node's own requests. Its tasks end with that thread.
+    pub(crate) first_thread: OnceLock<tokio::runtime::Handle>,
     started: Instant,
     boundary: Boundary,
 }
@@ -114,6 +118,8 @@ impl NodeState {
             draining: AtomicBool::new(false),
             cache_file: Mutex::new(Presence::InPlace),
             troubles: RecentTroubles::default(),
+            warm_jobs: warm_jobs::WarmJobs::default(),
+            first_thread: OnceLock::new(),
             started: Instant::now(),
             boundary: Boundary::new(),
         };

@@ -5,6 +5,7 @@ mod measure;
 pub(crate) mod memory;
 mod renew;
 pub(crate) mod send;
+mod warmed;
 
 use std::io;
 use std::path::Path;

@@ -151,6 +151,8 @@ impl BodyWriter {
         };
         let key = request.key();
         match filled {
+            // Otherwise the later files of the same run would evict it, in a cache that is full of objects with hits.
+            Ok(()) if request.is_warming() => shared.favor(),
             Ok(()) => {}
             // The fetch has known that, and has named the reason.
             Err(Unfilled::Store(NotStored::TooLong)) if len.is_some() => {}

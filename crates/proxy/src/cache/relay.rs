@@ -29,7 +29,7 @@ impl HttpCache {
             .is_some_and(|members| members.has_other_owner(request.placement()))
             && request.method == Method::GET
             && !is_multipart
-            && !self.heat.note_request(request.key(), range.is_none())
+            && (request.is_warming() || !self.heat.note_request(request.key(), range.is_none()))
     }
 
     /// Answers from the owner. `None`: there is no other owner, or it has failed. `purges`: as they were before the lookup.

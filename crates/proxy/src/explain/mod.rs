@@ -1,5 +1,6 @@
 //! What a `GET` would get now, and why. The lookup and its decision are those of a real request, but no origin is asked and nothing is
 //! counted or changed.
+pub(crate) mod check;
 mod finding;
 mod owner;
 mod stored;
@@ -11,6 +12,7 @@ use http::{HeaderMap, StatusCode};
 use straightway_caching::structured::members;
 use straightway_caching::{Answer, Failure, Forward};
 
+pub use self::check::{CHECK, CacheRoom, CheckReport, CheckedResponse};
 pub use self::finding::{OwnerFacts, RequestFinding, SliceCount, StoredFacts};
 pub use self::owner::QUESTION;
 use crate::body::service::BodyService;
@@ -57,9 +59,9 @@ impl<'a> RequestExplainer<'a> {
         else {
             return own;
         };
-        let told = match own.stored {
+        let told: Option<RequestFinding> = match own.stored {
             Some(_) => None,
-            None => owner::ask(&self.bodies.origins, members, request).await,
+            None => owner::ask(&self.bodies.origins, members, request, owner::EXPLAIN).await,
         };
         let owner = Some(OwnerFacts { name, has_answered: told.is_some() });
         match told {

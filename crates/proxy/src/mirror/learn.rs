@@ -76,8 +76,19 @@ impl MirrorService {
         let request =
             reader(self, request, mirrored).request(&path, step, Method::GET, HeaderMap::new());
         let (mirrors, mirrored, fields) = (self.clone(), mirrored.clone(), fields.clone());
+        let awaited =
+            request.is_warming().then(|| self.lessons.announce(&mirrored.located.target.key));
         let lesson = Lesson { mirrors, preset, request, mirrored, hub, status, fields };
-        self.lessons.tasks.spawn(lesson.run());
+        self.lessons.tasks.spawn(async move {
+            lesson.run().await;
+            drop(awaited);
+        });
+    }
+
+    /// Whether the node is still storing what `warm` has taught it about the URL of a step.
+    pub(crate) fn is_learning_for_warm(&self, request: &ProxyRequest) -> bool {
+        let url = request.mirrored.as_ref().map(|own| &own.located.target.key);
+        url.is_some_and(|url| self.lessons.is_announced(url))
     }
 }
 

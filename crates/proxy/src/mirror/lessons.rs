@@ -1,6 +1,6 @@
 //! [`Lessons`]: the state of the requests that a mirror makes to learn about a repository.
 use std::hash::Hash;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -24,12 +24,15 @@ pub(super) struct Lessons {
     pub(super) fetches: Semaphore,
     pub(super) searches: Semaphore,
     attempts: Mutex<BoundedTable<Attempt, MAX_RESULTS>>,
+    /// The URLs of the tasks that `warm` has caused. Each task owns its entry.
+    awaited: Mutex<Vec<Weak<str>>>,
 }
 
 impl Default for Lessons {
     fn default() -> Self {
         let [fetches, searches] = [MAX_LISTS; 2].map(Semaphore::new);
-        Self { tasks: BackgroundTasks::default(), fetches, searches, attempts: Mutex::default() }
+        let (attempts, awaited) = Default::default();
+        Self { tasks: BackgroundTasks::default(), fetches, searches, attempts, awaited }
     }
 }
 
@@ -52,6 +55,18 @@ impl Lessons {
             })
         };
         current.get_or_init(|| attempt).await.0
+    }
+
+    /// Has the checks of a URL wait until the result is dropped.
+    pub(super) fn announce(&self, url: &str) -> Arc<str> {
+        let (url, mut awaited) = (Arc::from(url), self.awaited.lock());
+        awaited.retain(|own| own.strong_count() > 0);
+        awaited.push(Arc::downgrade(&url));
+        url
+    }
+
+    pub(super) fn is_announced(&self, url: &str) -> bool {
+        self.awaited.lock().iter().filter_map(Weak::upgrade).any(|own| *own == *url)
     }
 
     /// Notes a failure, which holds for this time.

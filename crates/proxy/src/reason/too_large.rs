@@ -7,6 +7,11 @@ use parking_lot::Mutex;
 /// Most responses that the log names.
 const MAX_WARNINGS: usize = 1024;
 
+/// The `--size` of a cache for this many bytes, as it is typed. Twice as many leave room for other objects.
+pub fn size_to_hold(bytes: u64) -> String {
+    format!("{}GiB", bytes.saturating_mul(2).div_ceil(1 << 30))
+}
+
 /// The responses that the log has named, by a hash of their keys.
 #[derive(Debug, Default)]
 pub(crate) struct TooLarge {
@@ -22,11 +27,11 @@ impl TooLarge {
             drop(named);
             tracing::warn!(
                 url,
-                "a file of {} MiB or more is delivered but not stored, because the cache takes objects of up to {} MiB; --size {}GiB would hold it, unless --max-object is set",
+                "a file of {} MiB or more is delivered but not stored, because the cache takes objects of up to {} MiB; --size {} would hold it, unless --max-object is set",
                 len.div_ceil(1 << 20),
                 limit >> 20,
-                // Twice the length leaves room for other objects. A body of unknown length may take only a quarter.
-                len.saturating_mul(if limit > capacity / 2 { 2 } else { 4 }).div_ceil(1 << 30),
+                // A body of unknown length may take only a quarter.
+                size_to_hold(len.saturating_mul(if limit > capacity / 2 { 1 } else { 2 })),
             );
         }
     }

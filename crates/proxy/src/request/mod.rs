@@ -201,7 +201,8 @@ impl ProxyRequest {
         }
     }
 
-    fn derived(&self, method: Method, headers: HeaderMap) -> Self {
+    /// The same request with another method and other fields.
+    pub(crate) fn derived(&self, method: Method, headers: HeaderMap) -> Self {
         Self {
             route: self.route.clone(),
             target: self.target.clone(),

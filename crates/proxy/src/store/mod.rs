@@ -14,3 +14,4 @@ pub(crate) mod tags;
 mod tests;
 pub(crate) mod timed;
 pub(crate) mod variants;
+mod warmed;

@@ -48,6 +48,8 @@ pub struct ResponseStore {
     pub(crate) soft_purges: Arc<SoftPurges>,
     oversized: Arc<OversizeWarnings>,
     pub(super) refusal_times: Arc<RefusalTimes>,
+    /// When the last successful flush began. Locked during a flush, so that the requests which wait meanwhile share the next one.
+    pub(super) last_flush: Arc<Mutex<Option<Instant>>>,
     max_object: u64,
     /// Whether `max_object` is the cache's default, and no setting.
     has_default_limit: bool,
@@ -67,6 +69,7 @@ impl ResponseStore {
             soft_purges,
             oversized,
             refusal_times: Arc::default(),
+            last_flush: Arc::default(),
             max_object,
             has_default_limit: false,
             list_locks,

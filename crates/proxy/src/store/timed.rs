@@ -122,6 +122,19 @@ impl TimedCache {
         self.cache.may_hold(key)
     }
 
+    pub(super) async fn contains_expired(&self, key: &str) -> Result<bool, CacheError> {
+        self.watch.limit(DISK_TIMEOUT, || self.cache.contains_expired(key)).await
+    }
+
+    pub(super) fn favor(&self, key: &str) {
+        self.cache.favor(key);
+    }
+
+    /// The caller limits the wait, because a slow flush is no sign of a stalled disk.
+    pub(super) async fn flush(&self) -> Result<(), CacheError> {
+        self.cache.flush().await
+    }
+
     pub(super) fn secret(&self) -> [u8; 16] {
         self.cache.secret()
     }

@@ -19,7 +19,7 @@ use super::{
     cache_watch, cluster, dashboard, events, metrics, objects, origin, purge, regions, resolve,
     settings,
 };
-use super::{ticker, top};
+use super::{ticker, top, warm};
 use crate::clock::now_ms;
 use crate::http::date;
 use crate::http::problem::Problem;
@@ -43,6 +43,7 @@ straightway admin listener
 /api/objects          stored objects as JSON: ?prefix=, ?limit=, ?cursor=
 /api/du               what takes the space, by route and next path segment: ?prefix=, ?host=, ?limit=
 /api/purge            POST a JSON object with key, prefix, tag or all: true; soft: true only marks responses stale
+/api/warm             POST a JSON object with names: the node fetches these models, images and packages; GET lists the jobs
 /api/resolve          the keys behind routes for a path or URL: ?key= or ?prefix=, and ?host=
 /api/explain          why a request would be a hit or not, and the setting that would change it: ?url=, ?header=, ?host=
 /events               the live feed: WebSocket (straightway.v1.json, straightway.v1.rkyv) or server-sent events
@@ -82,6 +83,7 @@ async fn route(
         "/api/du" => Err(Problem::method("GET, HEAD")),
         "/api/purge" if request.method() == Method::POST => purge::answer(node, request).await,
         "/api/purge" => Err(Problem::method("POST")),
+        "/api/warm" => warm::answer(node, request).await,
         path if path.starts_with("/api/cluster") => cluster::answer(node, request).await,
         "/api/config" if request.method() == Method::PATCH => settings::change(node, request).await,
         "/api/config" if request.method() == Method::POST => settings::reload(node, request).await,

@@ -25,6 +25,7 @@ mod starting;
 pub mod table;
 mod ticker;
 mod top;
+mod warm;
 
 use std::convert::Infallible;
 use std::sync::Arc;

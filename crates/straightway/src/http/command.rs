@@ -15,7 +15,7 @@ use super::authorize::{authorize, authorize_purge};
 use super::body::Body;
 use super::exchange::Exchange;
 use super::problem::Problem;
-use super::{admission, delete, proxied, purge};
+use super::{admission, delete, proxied, purge, warming};
 use crate::auth::Act;
 use crate::objects::names::is_url;
 use crate::state::NodeState;
@@ -59,6 +59,9 @@ pub(super) async fn answer(
             ));
         }
         Method::OPTIONS => {
+            if let Some(response) = warming::answer(exchange, origins, parts).await? {
+                return Ok(Some(response));
+            }
             let is_routed = matches!(proxied::route(exchange.node(), origins, parts), Ok(Some(_)));
             return Ok(Some(known(if is_routed { TO_ORIGIN } else { TO_CACHE })));
         }

@@ -35,13 +35,14 @@ mod presence;
 pub mod problem;
 mod protocol_rules;
 mod protocols;
-mod proxied;
+pub(crate) mod proxied;
 pub(crate) mod purge;
 mod put;
 pub(crate) mod request_body;
 pub(crate) mod route;
 mod text;
 pub(crate) mod tunnel;
+pub(crate) mod warming;
 
 pub use straightway_caching::range;
 

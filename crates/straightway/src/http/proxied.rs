@@ -22,6 +22,7 @@ use super::request_body::RequestBody;
 use super::{purge, tunnel};
 use crate::auth::Act;
 use crate::state::NodeState;
+pub(crate) use reply::problem;
 use reply::respond;
 pub(super) use request::{host_of, request, route};
 use straightway_proxy::{Proxy, ProxyRequest, ReadOnlyClient, Route};

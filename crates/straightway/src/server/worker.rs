@@ -53,6 +53,7 @@ impl Worker {
             .on_thread_start(straightway_cache::run_in_long_slices)
             .enable_all()
             .build()?;
+        node.first_thread.get_or_init(|| runtime.handle().clone());
         let (queue, incoming) = mpsc::channel(QUEUED_CONNECTIONS);
         let (finished, done) = oneshot::channel();
         // Starts at 1: 0 means "never" where times are kept.

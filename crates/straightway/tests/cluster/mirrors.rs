@@ -86,3 +86,24 @@ fn after_an_upload_each_member_has_the_new_page_and_the_file_that_it_names() {
         }
     }
 }
+
+#[test]
+fn warm_checks_each_file_on_the_member_that_has_it() {
+    let services = [Kind::HuggingFace, Kind::Docker, Kind::PyPi]
+        .map(|kind| Service::start(kind, &pattern(1, 64 << 10)));
+    let nodes = start(&services);
+    let paths = services.each_ref().map(|service| service.path(0));
+    let is_stored = |at: usize, path: &str| {
+        let fields = [("straightway-command", "check")];
+        let answer = nodes.client(at).request("OPTIONS", path, &fields, None).unwrap();
+        let report: serde_json::Value = serde_json::from_slice(&answer.body).unwrap();
+        assert_eq!(report["members"], 3);
+        !report["stored"].is_null()
+    };
+    assert!(!(0..3).any(|at| is_stored(at, &paths[0])) && services[0].origin.lines().is_empty());
+    let ran = nodes.cli(0, &["warm", &paths[0], &paths[1], &paths[2]]);
+    assert!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stderr));
+    nodes.wait_for("all members find all files", |_| {
+        (0..3).all(|at| paths.iter().all(|path| is_stored(at, path)))
+    });
+}

@@ -43,5 +43,6 @@ mod traffic;
 mod under_stress;
 mod upgrade;
 mod warm;
+mod warm_results;
 mod watching;
 mod watching_requests;

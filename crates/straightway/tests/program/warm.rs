@@ -96,7 +96,9 @@ fn a_warmed_repository_is_there_offline_by_commit_and_by_branch() {
     assert!(refused.summary(1)["failed"] == 1 && refused.stderr.contains("HF_TOKEN"));
     let both = json!({ "files": 2, "bytes": WEIGHTS.len() + 2 });
     let token = [("HF_TOKEN", "hf_me\n")];
-    assert_eq!(warm(&setup, &args, &token, b"").summary(0)["fetched"], both);
+    let first = warm(&setup, &args, &token, b"");
+    assert_eq!(first.summary(0)["fetched"], both);
+    assert!(first.stderr.contains("is stored for this HF_TOKEN alone"), "{}", first.stderr);
     setup.reload(&format!("offline = true\n{route}"));
     let asked = hub.lines();
     let again = warm(&setup, &args, &token, b"").summary(0);
@@ -238,17 +240,10 @@ fn a_list_is_warmed_to_its_end_in_any_encoding() {
     for words in ["/gone: 404", "follow_redirects", "/secret was delivered but not stored"] {
         assert!(first.stderr.contains(words), "{}", first.stderr);
     }
-    // The store may end after the transfer.
-    straightway_testing::wait_until("all files to be there", || {
-        let said = warm(&setup, &["--file", "-"], &[], list.as_bytes()).stdout;
-        said.starts_with("0 files")
-            && said.contains("fetched, 3 files")
-            && said.ends_with(
-                "not stored, 2 failed
-",
-            )
-    });
-    assert_eq!(origin.asked("/a").len(), 1);
+    let again = warm(&setup, &["--file", "-"], &[], list.as_bytes()).stdout;
+    let counts = "0 files (0 B) fetched, 3 files (12 B) already there, 1 file (2 B) not stored";
+    assert_eq!(again, format!("{counts}, 2 failed\n"));
+    assert_eq!(origin.count(|asked| asked.method == "GET" && asked.target == "/a"), 1);
     let elsewhere = warm(&setup, &["/d", &format!("{}/file", other.url())], &[], b"");
     assert!(elsewhere.code == Some(2) && elsewhere.stderr.contains("is not at the node"));
     assert!(other.lines().is_empty() && origin.asked("/d").is_empty());

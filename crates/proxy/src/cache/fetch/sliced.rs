@@ -91,6 +91,9 @@ impl OriginFetch {
         };
         self.replace_stale(&body.head_key).await;
         let (request, fields) = (&self.request, response.head.headers.clone());
+        if request.is_warming() {
+            cache.bodies.store.favor(&body.head_key);
+        }
         let part = response.extent().0;
         let status = match part {
             Some(_) => self.status(response.head.status).status(response.head.status),

@@ -85,6 +85,11 @@ impl SharedBody {
         self.is_refused.load(Ordering::Acquire)
     }
 
+    /// Has eviction take other objects first, once it is stored.
+    pub(crate) fn favor(&self) {
+        self.store.favor(&self.own_key);
+    }
+
     pub(crate) fn is_outdated(&self) -> bool {
         self.mark.is_purged()
     }

@@ -5,7 +5,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::HeaderValue;
 
-use super::target::read_text;
+use super::list::read_text;
 use crate::config::options::ConfigError;
 use crate::config::units::clean;
 

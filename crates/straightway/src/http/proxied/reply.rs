@@ -96,6 +96,11 @@ fn failed(exchange: &Exchange, request: &ProxyRequest, error: &ProxyError) -> Pr
     exchange.served(request.route().id(), Served::Failed, Some(error.reason()));
     count_url(exchange, request, Served::Failed, Some(0));
     tracing::debug!(%error, "a request behind a route failed");
+    problem(error)
+}
+
+/// The answer for a request that has failed.
+pub(crate) fn problem(error: &ProxyError) -> Problem {
     let status = match error {
         ProxyError::Origin(origin) => match **origin {
             OriginError::TimedOut | OriginError::Offline => StatusCode::GATEWAY_TIMEOUT,

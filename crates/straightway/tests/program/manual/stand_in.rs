@@ -1,4 +1,4 @@
-//! One server in place of all that the examples name: a model hub, a container registry, and files at all other paths.
+//! One server in place of all that the examples name: a model hub, a container registry, indexes of packages, and files at all other paths.
 use bytes::Bytes;
 use serde_json::{Value, json};
 
@@ -29,6 +29,13 @@ fn reply(target: &str) -> Reply {
         json(json!([{ "type": "file", "path": "config.json", "size": SMALL.len() }]))
     } else if target.starts_with("/api/") {
         json(json!({ "sha": COMMIT }))
+    } else if target == "/simple/demo/" {
+        Reply::ok("<a href=\"/files/demo-1.0.tar.gz\">").with("content-type: text/html")
+    } else if target == "/demo" {
+        let version = json!({ "dist": { "tarball": "/demo/-/demo-1.0.0.tgz" } });
+        json(json!({ "dist-tags": { "latest": "1.0.0" }, "versions": { "1.0.0": version } }))
+    } else if target == "/demo/1.0.0" {
+        Reply::status(404)
     } else if target.ends_with(".safetensors") {
         let weights = Bytes::from(vec![7; MODEL_BYTES]);
         let tag = format!("x-linked-etag: \"{}\"", sha256(&weights));

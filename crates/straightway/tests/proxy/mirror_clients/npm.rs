@@ -48,6 +48,7 @@ fn npm_installs_from_verdaccio() {
         return;
     }
     start(&Site::new()).serves(NPM);
+    start(&Site::new()).serves_after_warm("npm:@acme/demo", NPM);
 }
 
 #[test]

@@ -1,5 +1,5 @@
 //! pip and uv, with pypiserver and devpi.
-use super::site::Site;
+use super::site::{Mirror, Site};
 use crate::clients::are_there;
 
 const WHEEL: &str = r#"
@@ -48,10 +48,14 @@ fn with_pypiserver(program: &str, client: &str) {
     if !are_there(&[program, "python3", "pypi-server"]) {
         return;
     }
-    let site = Site::new();
+    start_pypiserver(&Site::new()).serves(client);
+    start_pypiserver(&Site::new()).serves_after_warm("pypi:demo", client);
+}
+
+fn start_pypiserver(site: &Site) -> Mirror<'_> {
     let server = site.real_server(PYPISERVER);
     site.fill(&server, WHEEL);
-    site.mirror("pypi", "/simple/", vec![server]).serves(client);
+    site.mirror("pypi", "/simple/", vec![server])
 }
 
 fn with_devpi(program: &str, client: &str) {

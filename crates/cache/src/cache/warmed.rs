@@ -1,0 +1,27 @@
+//! What a program needs for objects that it stores ahead of their readers.
+use crate::cache::RawDiskCache;
+use crate::error::CacheError;
+
+/// The most marks of use that an entry of the index can have.
+const ALL_MARKS: u64 = 3;
+
+impl RawDiskCache {
+    /// Gives the object of a key all marks of use, so that eviction takes other objects first. Never waits for the disk.
+    #[doc(hidden)]
+    pub fn favor(&self, key: &str) {
+        let catalog = &self.engine().catalog;
+        let hash = catalog.hash(key);
+        if let Some(location) = catalog.index.find(hash) {
+            catalog.index.set_marks(hash, location, ALL_MARKS);
+        }
+    }
+
+    /// Flushes the device, so that the objects which lookups find now also survive a power failure.
+    #[doc(hidden)]
+    pub async fn flush(&self) -> Result<(), CacheError> {
+        let disk = &self.engine().disk;
+        let own = disk.clone();
+        let flushed = disk.blocking.run(move || own.flush()).await.ok_or(CacheError::Closed)?;
+        flushed.map(drop).map_err(|source| disk.io_error("flushing", source))
+    }
+}

@@ -1,0 +1,72 @@
+//! [`ProjectFile`]: the files on the page of a Python project, in HTML (PEP 503) or JSON (PEP 691).
+use serde_json::Value;
+
+use crate::document::elements::JsonElements;
+use crate::document::html::{Piece, Tags, attribute};
+use crate::preset::{decoded, file_name};
+
+/// One link of such a page.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ProjectFile {
+    /// The decoded name of the file.
+    pub name: String,
+    /// The link, as the page has it.
+    pub link: String,
+    /// The length in bytes, which only JSON states.
+    pub len: Option<u64>,
+    /// Whether installers take it only if its version is named (PEP 592).
+    pub is_yanked: bool,
+    /// Whether installers read `LINK.metadata` first (PEP 658).
+    pub has_metadata: bool,
+}
+
+impl ProjectFile {
+    /// The files on a page.
+    ///
+    /// ```
+    /// use straightway_mirrors::ProjectFile;
+    ///
+    /// let [file] = &ProjectFile::all_in(b"<a href='a-1%2B2.zip#md5=0' data-yanked>")[..] else { panic!() };
+    /// assert!(file.name == "a-1+2.zip" && file.is_yanked && !file.has_metadata);
+    /// ```
+    pub fn all_in(page: &[u8]) -> Vec<Self> {
+        let mut files = Vec::new();
+        if page.trim_ascii_start().starts_with(b"{") {
+            JsonElements::default().push(page, |element| files.extend(Self::in_element(element)));
+        } else {
+            Tags::default().push(page, |piece| {
+                if let Piece::Tag(tag) = piece {
+                    files.extend(Self::in_tag(tag));
+                }
+            });
+        }
+        files
+    }
+
+    fn at(link: &str) -> Self {
+        let name = decoded(file_name(link.split(['?', '#']).next().unwrap_or_default()));
+        Self { name: name.to_string(), link: link.to_owned(), ..Self::default() }
+    }
+
+    fn in_element(element: &[u8]) -> Option<Self> {
+        let file: Value = serde_json::from_slice(element).ok()?;
+        let has = |name| !matches!(file[name], Value::Null | Value::Bool(false));
+        Some(Self {
+            len: file["size"].as_u64(),
+            is_yanked: has("yanked"),
+            has_metadata: has("core-metadata") || has("dist-info-metadata"),
+            ..Self::at(file["url"].as_str()?)
+        })
+    }
+
+    fn in_tag(tag: &[u8]) -> Option<Self> {
+        let has = |name| attribute(tag, name).is_some_and(|value| value != "false");
+        // This attribute needs no value.
+        let mut words = tag.split(|byte| byte.is_ascii_whitespace() || b"=>".contains(byte));
+        Some(Self {
+            is_yanked: words.any(|word| word.eq_ignore_ascii_case(b"data-yanked")),
+            has_metadata: has("data-core-metadata") || has("data-dist-info-metadata"),
+            ..Self::at(&attribute(tag, "href")?)
+        })
+    }
+}

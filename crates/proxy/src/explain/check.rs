@@ -1,0 +1,199 @@
+//! Checks for `warm` that the node could answer a `GET` without its origin, also after a crash.
+//!
+//! The check is a visit whose steps only ask the cache. It waits for the stores under way, looks for every slice and flushes the disk,
+//! but reads and sends no byte of a file. What it finds is favored, so that it outlasts the rest of the warming.
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use http::header::{CACHE_CONTROL, CONTENT_LENGTH, ETAG};
+use http::{Extensions, HeaderMap, HeaderValue, Method, StatusCode};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use straightway_mirrors::Form;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::owner;
+use crate::cache::response::ProxyResponse;
+use crate::error::ProxyError;
+use crate::mirror::service::MirrorService;
+use crate::mirror::steps::{DryRun, StepSource};
+use crate::request::ProxyRequest;
+use crate::request::mirrored::{MirrorStep, parsed};
+use crate::shared::sharing::CachedResponse;
+
+/// The value of the field of [`QUESTION`](super::QUESTION) with which an `OPTIONS` asks for a [`CheckReport`].
+pub const CHECK: &str = "check";
+/// How long one check waits for stores under way.
+const STORE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long it may take in all. The commands give a node a minute.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(45);
+const RETRY: Duration = Duration::from_millis(5);
+const ANY_STORED: HeaderValue = HeaderValue::from_static("only-if-cached, max-stale");
+
+/// What the node has for a `GET`, and how much it could store.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CheckReport {
+    /// `None`: the response is missing, incomplete, or not known to be on the medium.
+    pub stored: Option<CheckedResponse>,
+    /// Whether a keep covers it, also if it is missing.
+    pub is_kept: bool,
+    /// The length of the largest body that the route stores.
+    pub max_object: u64,
+    /// The caches that were asked.
+    pub caches: Vec<CacheRoom>,
+    /// The number of caches in the cluster. 0: the node is alone.
+    pub members: u64,
+}
+
+/// A response that is stored with all its bytes.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CheckedResponse {
+    /// The length of its body, if it is stated.
+    pub len: Option<u64>,
+    /// Its `ETag`.
+    pub etag: Option<String>,
+}
+
+/// The space of one cache.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CacheRoom {
+    /// The name of the member. `None`: it is the node that answers.
+    pub member: Option<String>,
+    /// The most bytes that files can take together.
+    pub bytes: u64,
+    /// Those of them that are kept.
+    pub kept_bytes: u64,
+}
+
+struct StoredVisit {
+    mirrors: Arc<MirrorService>,
+    stores_end: Instant,
+    /// The caches of the other members that were asked.
+    others: Mutex<Vec<CacheRoom>>,
+}
+
+pub(crate) async fn check(
+    mirrors: &Arc<MirrorService>,
+    request: &Arc<ProxyRequest>,
+) -> CheckReport {
+    let (bodies, began) = (&mirrors.cache.bodies, Instant::now());
+    let (stores_end, others) = (began + STORE_TIMEOUT, Mutex::default());
+    let visit = Arc::new(StoredVisit { mirrors: mirrors.clone(), stores_end, others });
+    let checking = async {
+        let found = match request.preset() {
+            Some(preset) => {
+                let answer = mirrors.get(request, preset, StepSource::DryRun(visit.clone())).await;
+                let head = answer.ok()?.head;
+                (head.status() == StatusCode::OK).then(|| CheckedResponse::of(head.headers()))?
+            }
+            None => visit.find(request).await?,
+        };
+        bodies.store.flush().await.then_some(found)
+    };
+    let stored = timeout_at(began + CHECK_TIMEOUT, checking).await.ok().flatten();
+    let mut caches = std::mem::take(&mut *visit.others.lock());
+    caches.push(CacheRoom { member: None, bytes: bodies.store.largest_possible(), kept_bytes: 0 });
+    CheckReport {
+        stored,
+        is_kept: false,
+        max_object: bodies.max_object(request, Some(0)),
+        caches,
+        members: 0,
+    }
+}
+
+impl CheckedResponse {
+    fn of(fields: &HeaderMap) -> Self {
+        Self { len: parsed(fields, &CONTENT_LENGTH), etag: parsed(fields, &ETAG) }
+    }
+}
+
+impl StoredVisit {
+    /// The whole response to one request of the cache. The owner is asked first, because the copy of another member may be older.
+    async fn find(&self, request: &ProxyRequest) -> Option<CheckedResponse> {
+        if !request.route.settings.cache {
+            return None;
+        }
+        match self.find_at_owner(request).await {
+            None => self.find_here(request).await,
+            found => found,
+        }
+    }
+
+    async fn find_at_owner(&self, request: &ProxyRequest) -> Option<CheckedResponse> {
+        let origins = &self.mirrors.cache.bodies.origins;
+        let members = origins.members_for(request)?;
+        let member = Some(members.owner_name(request.placement())?);
+        let told = owner::ask(origins, members, request, (CHECK, CHECK_TIMEOUT)).await?;
+        // A member of an earlier version cannot tell, and its own `Cache-Status` has to do.
+        let Some(CheckReport { stored, caches, .. }) = told else {
+            return Some(CheckedResponse::default());
+        };
+        let own = caches.into_iter().find(|cache| cache.member.is_none());
+        self.others.lock().extend(own.map(|own| CacheRoom { member, ..own }));
+        stored
+    }
+
+    async fn find_here(&self, request: &ProxyRequest) -> Option<CheckedResponse> {
+        let (cache, bodies) = (&self.mirrors.cache, &self.mirrors.cache.bodies);
+        let store = bodies.store.uncounted();
+        loop {
+            // Read before the lookup, because a store that ends in between would be in neither place.
+            let mut is_under_way = bodies.in_flight.contains(request.key());
+            let is_late = Instant::now() >= self.stores_end;
+            if self.mirrors.is_learning_for_warm(request) && !is_late {
+                sleep(RETRY).await;
+                continue;
+            }
+            let found = cache.look_up_in(&store, request, true).await.response;
+            if let Some(entry) = found.as_ref().and_then(CachedResponse::entry) {
+                if let Some(slices) = entry.slices {
+                    is_under_way |= bodies.fills.find(slices.number).await.is_some();
+                }
+                if store.favor_whole(entry).await {
+                    // It may hold the list of variants.
+                    store.favor(request.key());
+                    let etag = parsed(entry.head.headers(), &ETAG);
+                    return Some(CheckedResponse { len: Some(entry.len()), etag });
+                }
+            }
+            if !is_under_way || is_late {
+                return None;
+            }
+            drop(found);
+            store.hurry();
+            sleep(RETRY).await;
+        }
+    }
+}
+
+impl DryRun for StoredVisit {
+    fn get<'a>(
+        &'a self,
+        request: &'a ProxyRequest,
+    ) -> BoxFuture<'a, Result<ProxyResponse, ProxyError>> {
+        Box::pin(async move {
+            self.find(request).await.ok_or(ProxyError::NotStored)?;
+            // The visit may have to read a list to answer.
+            let is_read = request.mirrored.as_ref().is_some_and(|own| {
+                matches!(own.step, MirrorStep::Name)
+                    || matches!(own.located.resource.form, Form::Document(_))
+            });
+            let mut fields = request.headers.clone();
+            if !request.directives().only_if_cached {
+                fields.insert(CACHE_CONTROL, ANY_STORED);
+            }
+            let method = if is_read { request.method.clone() } else { Method::HEAD };
+            let step = Arc::new(request.derived(method, fields));
+            self.mirrors.cache.get(&step, Extensions::new).await
+        })
+    }
+
+    fn pass(&self, _request: &ProxyRequest) -> Result<ProxyResponse, ProxyError> {
+        Err(ProxyError::NotStored)
+    }
+}

@@ -1,0 +1,43 @@
+//! What `warm` needs of the store: whether all of a body is there, that it stays for a while, and that it is on the medium.
+use std::time::Instant;
+
+use super::responses::ResponseStore;
+use super::stored_response::StoredResponse;
+
+impl ResponseStore {
+    /// Has eviction take other objects before the one with this key.
+    pub(crate) fn favor(&self, key: &str) {
+        self.cache.favor(key);
+    }
+
+    /// Favors a response and the slices that it has. Returns whether it has all of them. Reads no byte of the body.
+    pub(crate) async fn favor_whole(&self, entry: &StoredResponse) -> bool {
+        self.favor(&entry.object.meta().key);
+        let Some(body) = entry.sliced() else { return true };
+        // An origin may state any length.
+        if body.len > self.capacity() {
+            return false;
+        }
+        let mut is_whole = true;
+        for key in (0..body.count()).map(|index| body.key(index)) {
+            self.favor(&key);
+            is_whole = is_whole && self.cache.contains_expired(&key).await.unwrap_or(false);
+        }
+        is_whole
+    }
+
+    /// Returns whether the responses that are stored now are on the medium.
+    pub(crate) async fn flush(&self) -> bool {
+        let asked = Instant::now();
+        let mut last = self.last_flush.lock().await;
+        if last.is_none_or(|began| began <= asked) {
+            let began = Instant::now();
+            if let Err(error) = self.cache.flush().await {
+                tracing::warn!(%error, "warmed files may not survive a power failure; check the disk");
+                return false;
+            }
+            *last = Some(began);
+        }
+        true
+    }
+}

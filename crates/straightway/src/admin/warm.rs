@@ -1,0 +1,138 @@
+//! `/api/warm`: `POST` has the node warm names by itself, and `GET` lists these jobs.
+use std::error::Error;
+use std::sync::Arc;
+
+use http::header::{AUTHORIZATION, HOST};
+use http::uri::Authority;
+use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
+use hyper::body::Incoming;
+use parking_lot::Mutex;
+use serde::Deserialize;
+
+use super::messages::{Answer, json, read_json};
+use super::query::bad;
+use crate::auth::Act;
+use crate::config::settings::HostPattern;
+use crate::config::units::clean;
+use crate::http::authorize::authorize;
+use crate::http::problem::Problem;
+use crate::http::warming::mirror_path;
+use crate::state::NodeState;
+use crate::state::warm_jobs::{JobState, WarmJob};
+use crate::warm::{InProcess, WarmError, WarmObserver, WarmOptions, WarmTarget, Warming};
+
+/// Files that one job fetches at a time.
+const FILES_AT_A_TIME: usize = 4;
+/// Failures are added to the error of a job until it has this length.
+const MAX_ERROR_BYTES: usize = 4096;
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct WarmRequest {
+    names: Vec<String>,
+    /// The host by which clients reach the node.
+    host: Option<String>,
+}
+
+pub(super) async fn answer(
+    node: &Arc<NodeState>,
+    request: Request<Incoming>,
+) -> Result<Response<Answer>, Problem> {
+    match *request.method() {
+        Method::GET | Method::HEAD => json(&serde_json::json!({ "jobs": node.warm_jobs.list() })),
+        Method::POST => start(node, request).await,
+        _ => Err(Problem::method("GET, HEAD, POST")),
+    }
+}
+
+async fn start(
+    node: &Arc<NodeState>,
+    request: Request<Incoming>,
+) -> Result<Response<Answer>, Problem> {
+    authorize(node, request.headers(), Act::Purge)?;
+    let token = request.headers().get(AUTHORIZATION).filter(|_| node.tokens.guard_reads()).cloned();
+    let usual = usual_host(node, request.headers());
+    let WarmRequest { names, host } = read_json(request).await?;
+    if host.as_ref().is_some_and(|host| host.contains('@') || host.parse::<Authority>().is_err()) {
+        return Err(bad("host is no host; give a name, and a port if needed"));
+    }
+    let is_given = host.is_some();
+    let mut own = InProcess { node: node.clone(), host: host.unwrap_or(usual), token };
+    let targets = names.iter().map(|name| WarmTarget::read(clean(name), &own));
+    let targets = targets.collect::<Result<Vec<_>, _>>().map_err(bad)?;
+    let first = targets.first().ok_or_else(|| bad("give at least one name"))?;
+    if let Some(host) = host_of_mirror(node, &own.host, first).filter(|_| !is_given) {
+        own.host = host;
+    }
+    let thread = node.first_thread.get().filter(|_| !node.is_draining());
+    let thread = thread.ok_or_else(|| Problem::busy("the node is stopping"))?;
+    let job = node.warm_jobs.add(targets.iter().map(ToString::to_string).collect());
+    let job = job.ok_or_else(|| Problem::busy("too many jobs are running; wait until one ends"))?;
+    let mut response = json(&*job.lock())?;
+    *response.status_mut() = StatusCode::ACCEPTED;
+    thread.spawn(run(own, targets, job));
+    Ok(response)
+}
+
+async fn run(own: InProcess, targets: Vec<WarmTarget>, job: Arc<Mutex<WarmJob>>) {
+    let _turn = own.node.warm_jobs.turns.acquire().await;
+    let options = WarmOptions { jobs: FILES_AT_A_TIME, ..WarmOptions::default() };
+    let mut warming = Warming::new(&own, targets, &options, &*job);
+    let result = match warming.prepare().await {
+        Ok(()) => warming.fetch().await,
+        failed => failed,
+    };
+    if let Err(error) = result {
+        warming.fail_all(&error);
+    }
+    let (summary, mut job) = (warming.summary(), job.lock());
+    tracing::info!(job = job.id, names = ?job.names, error = job.error, "warm: {summary}");
+    job.state = if summary.is_success() { JobState::Done } else { JobState::Failed };
+    job.bytes = job.bytes.or(Some(job.done_bytes));
+}
+
+/// The data listener, under the name by which the request has reached the admin listener.
+fn usual_host(node: &NodeState, headers: &HeaderMap) -> String {
+    let data = node.url.parse::<Uri>().ok().and_then(|url| url.authority().cloned());
+    let admin = headers.get(HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
+    let Some(data) = data else { return String::new() };
+    let host = admin.as_ref().map_or(data.host(), Authority::host);
+    data.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"))
+}
+
+/// The `host` of the mirror for a target, with the port of `usual`, if no such mirror takes the requests for `usual`.
+fn host_of_mirror(node: &NodeState, usual: &str, target: &WarmTarget) -> Option<String> {
+    let (proxy, kind) = (node.proxied()?, target.name()?.kind);
+    let (routes, port) = (proxy.routes.load(), usual.rsplit(':').next()?);
+    let named = routes.iter().filter_map(|route| match &route.settings.host {
+        Some(HostPattern::Exact(host)) => Some(format!("{host}:{port}")),
+        _ => None,
+    });
+    let mut hosts = [usual.to_owned()].into_iter().chain(named);
+    hosts.find(|host| mirror_path(proxy, host, kind).is_some())
+}
+
+impl WarmObserver for Mutex<WarmJob> {
+    fn begin(&self, _files: usize, bytes: Option<u64>) {
+        let mut job = self.lock();
+        job.bytes = bytes.map(|bytes| bytes.saturating_add(job.done_bytes));
+    }
+
+    fn advance(&self, bytes: u64) {
+        self.lock().done_bytes += bytes;
+    }
+
+    fn fail(&self, error: &WarmError) {
+        let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
+        let mut job = self.lock();
+        job.error = Some(match job.error.take() {
+            Some(earlier) if earlier.len() >= MAX_ERROR_BYTES => earlier,
+            Some(earlier) => format!("{earlier}\n{error}{cause}"),
+            None => format!("{error}{cause}"),
+        });
+    }
+
+    fn warn(&self, text: &str) {
+        tracing::warn!("{text}");
+    }
+}

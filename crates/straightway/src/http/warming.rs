@@ -1,0 +1,87 @@
+//! The questions that `warm` asks with `OPTIONS`: where a mirror is, and whether a response is stored.
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http::header::CACHE_CONTROL;
+use http::request::Parts;
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
+use straightway_mirrors::{Preset, named};
+use straightway_proxy::explain::{CHECK, QUESTION};
+use straightway_proxy::{Proxy, ProxyRequest, Route};
+
+use super::authorize::authorize;
+use super::body::Body;
+use super::exchange::Exchange;
+use super::problem::Problem;
+use super::{admission, proxied};
+use crate::auth::Act;
+use crate::state::NodeState;
+
+/// How the question for the path of a mirror begins. The kind follows.
+pub(crate) const WHERE_IS: &str = "mirror=";
+/// The field of its answer.
+pub(crate) const MIRROR_PATH: &str = "straightway-mirror";
+
+/// Answers the `OPTIONS` of a command. `None`: it has none of these questions, or the node has nothing to say.
+pub(super) async fn answer(
+    exchange: &Exchange,
+    proxy: &Arc<Proxy>,
+    parts: &Parts,
+) -> Result<Option<Response<Body>>, Problem> {
+    let node = exchange.node();
+    if let Some(kind) = kind_asked_for(&parts.headers) {
+        let path = mirror_path(proxy, proxied::host_of(&parts.uri, &parts.headers), kind);
+        if let Some(path) = path.as_ref().filter(|_| node.tokens.guard_reads()) {
+            authorize(node, &parts.headers, Act::Read(path))?;
+        }
+        return Ok(Some(with_path(path).map(|()| Body::Empty)));
+    }
+    if parts.headers.get(QUESTION.0).is_none_or(|question| question != CHECK) {
+        return Ok(None);
+    }
+    let Some(route) = proxied::route(node, proxy, parts)? else { return Ok(None) };
+    admission::identify_member(exchange, parts);
+    let mut get = parts.clone();
+    get.method = Method::GET;
+    get.headers.remove(QUESTION.0);
+    let report = check(node, proxy, &proxied::request(exchange, route, get)).await;
+    let mut response = Response::new(Body::from(report));
+    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    Ok(Some(response))
+}
+
+/// The [`CheckReport`](straightway_proxy::explain::CheckReport) for a `GET`, as JSON.
+pub(crate) async fn check(node: &NodeState, proxy: &Proxy, request: &Arc<ProxyRequest>) -> Bytes {
+    let mut report = Box::pin(proxy.check(request)).await;
+    report.members = node.cluster().map_or(0, |own| own.catalogue().members().len() as u64);
+    serde_json::to_vec(&report).unwrap_or_default().into()
+}
+
+/// The kind of mirror whose path a request asks for.
+pub(crate) fn kind_asked_for(headers: &HeaderMap) -> Option<&'static dyn Preset> {
+    named(headers.get(QUESTION.0)?.to_str().ok()?.strip_prefix(WHERE_IS)?)
+}
+
+/// The path of the mirror of a kind that requests for `host` can reach. The one at the usual path goes before the first one.
+pub(crate) fn mirror_path(proxy: &Proxy, host: &str, kind: &dyn Preset) -> Option<String> {
+    let (routes, about) = (proxy.routes.load(), kind.about());
+    let is_of_kind = |route: &Arc<Route>| {
+        route.settings.mirror.as_ref().is_some_and(|own| own.preset.about().name == about.name)
+    };
+    let paths = routes.iter().filter(|route| is_of_kind(route)).map(|route| &*route.settings.path);
+    let leads_there = |path: &&str| {
+        let chosen = routes.choose(host, path).ok().flatten();
+        chosen.is_some_and(|route| is_of_kind(route) && route.settings.path == *path)
+    };
+    [about.path].into_iter().chain(paths).find(leads_there).map(str::to_owned)
+}
+
+/// The answer to the question for the path of a mirror.
+pub(crate) fn with_path(path: Option<String>) -> Response<()> {
+    let mut response = Response::new(());
+    *response.status_mut() = StatusCode::NO_CONTENT;
+    if let Some(Ok(path)) = path.map(HeaderValue::try_from) {
+        response.headers_mut().insert(MIRROR_PATH, path);
+    }
+    response
+}

@@ -1,0 +1,91 @@
+//! [`WarmJobs`]: the warmings that the node runs by itself, and those that have ended lately.
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use serde::Serialize;
+use tokio::sync::Semaphore;
+
+/// Jobs that fetch at a time. More would evict each other's files sooner than they would end sooner.
+const MAX_FETCHING: usize = 2;
+/// Jobs that have not ended, with those that wait for their turn.
+const MAX_RUNNING: usize = 16;
+/// Jobs that are remembered.
+const MAX_JOBS: usize = 64;
+
+/// One job, as `/api/warm` shows it.
+#[derive(Debug, Clone, Serialize)]
+pub(crate) struct WarmJob {
+    pub(crate) id: u64,
+    pub(crate) names: Vec<String>,
+    pub(crate) state: JobState,
+    /// `None`: not all lengths are known yet.
+    pub(crate) bytes: Option<u64>,
+    pub(crate) done_bytes: u64,
+    /// One line for each name that has failed.
+    pub(crate) error: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum JobState {
+    Running,
+    Done,
+    Failed,
+}
+
+/// The jobs of one node.
+#[derive(Debug)]
+pub(crate) struct WarmJobs {
+    /// The newest one first.
+    all: Mutex<VecDeque<Arc<Mutex<WarmJob>>>>,
+    /// A job holds a permit while it fetches.
+    pub(crate) turns: Semaphore,
+}
+
+impl Default for WarmJobs {
+    fn default() -> Self {
+        Self { all: Mutex::default(), turns: Semaphore::new(MAX_FETCHING) }
+    }
+}
+
+impl WarmJobs {
+    /// Adds a running job, in place of the oldest ended one if need be. `None`: too many are running.
+    pub(crate) fn add(&self, names: Vec<String>) -> Option<Arc<Mutex<WarmJob>>> {
+        let mut all = self.all.lock();
+        let is_running = |job: &Arc<Mutex<WarmJob>>| job.lock().state == JobState::Running;
+        if all.iter().filter(|job| is_running(job)).count() >= MAX_RUNNING {
+            return None;
+        }
+        let (id, state) = (all.front().map_or(1, |job| job.lock().id + 1), JobState::Running);
+        if all.len() >= MAX_JOBS {
+            let oldest = all.iter().rposition(|job| !is_running(job))?;
+            all.remove(oldest);
+        }
+        let job = WarmJob { id, names, state, bytes: None, done_bytes: 0, error: None };
+        all.push_front(Arc::new(Mutex::new(job)));
+        all.front().cloned()
+    }
+
+    /// The newest one first.
+    pub(crate) fn list(&self) -> Vec<WarmJob> {
+        self.all.lock().iter().map(|job| job.lock().clone()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn running_jobs_are_limited_and_outlast_the_history() {
+        let jobs = WarmJobs::default();
+        jobs.add(Vec::new());
+        for _ in 0..2 * MAX_JOBS {
+            jobs.add(Vec::new()).expect("room").lock().state = JobState::Done;
+        }
+        assert_eq!(std::iter::from_fn(|| jobs.add(Vec::new())).count(), MAX_RUNNING - 1);
+        let listed = jobs.list();
+        assert_eq!((listed.len(), listed[MAX_JOBS - 1].id), (MAX_JOBS, 1));
+    }
+}

@@ -1,0 +1,97 @@
+//! The requests with which docker, containerd and skopeo pull an image.
+//!
+//! The mirror takes a login without the exchange for a token, and asks for all types of manifests whatever the client accepts.
+use std::collections::HashSet;
+
+use data_encoding::HEXLOWER;
+use sha2::{Digest as _, Sha256};
+use straightway_mirrors::{ArtifactName, ImageManifest};
+
+use super::error::WarmError;
+use super::listing::{Document, Lister, Wanted};
+use super::platform::{Platform, choose};
+use super::requests::text;
+
+/// Most manifests of one image.
+const MAX_MANIFESTS: usize = 1024;
+
+/// Lists the blobs of an image for the chosen platforms. Returns the digest of its first manifest, and changes `name` to the one that
+/// the registry knows.
+pub(super) async fn list(
+    lister: &mut Lister<'_>,
+    name: &mut ArtifactName,
+) -> Result<String, WarmError> {
+    let reference = name.version.clone().unwrap_or_else(|| "latest".into());
+    let first = first_manifest(lister, name, &reference).await?;
+    let (repository, options) = (format!("{}{}", lister.mirror, name.repository), lister.options);
+    let own = [Platform::of_this_machine()];
+    let platforms = if options.platforms.is_empty() { &own } else { &options.platforms[..] };
+    let stated = text(&first.headers, "docker-content-digest");
+    let named = Some(&*reference).filter(|own| is_digest(own)).or(stated);
+    let version = named.map_or_else(|| sha256(&first.bytes), str::to_owned);
+    // Clients ask for the manifest of a tag again by its digest. Ollama does not, and its registry names none and knows only tags.
+    let mut by_tag = named.is_none().then_some(first);
+    let at = |action: &str, digest: &str| {
+        let path = format!("{repository}/{action}/{digest}");
+        let refused = || WarmError::unusable(&repository, "has a manifest with a faulty digest");
+        is_digest(digest).then_some(path).ok_or_else(refused)
+    };
+    let (mut pending, mut seen) = (vec![version.clone()], HashSet::new());
+    while let Some(digest) = pending.pop() {
+        let path = at("manifests", &digest)?;
+        if !seen.insert(digest) {
+            continue;
+        }
+        if seen.len() + pending.len() > MAX_MANIFESTS {
+            let why = format!("has more than {MAX_MANIFESTS} manifests; name a --platform");
+            return Err(WarmError::unusable(&repository, why));
+        }
+        let manifest: ImageManifest =
+            match (lister.document(lister.get(path.clone())).await, by_tag.take()) {
+                (Err(_), Some(document)) => document.json()?,
+                (by_digest, _) => by_digest?.json()?,
+            };
+        if !manifest.is_known() {
+            return Err(WarmError::unusable(&path, "is no manifest of OCI or of schema 2"));
+        }
+        if let Some(listed) = &manifest.manifests {
+            let chosen = choose(listed, platforms);
+            pending.extend(chosen.map_err(|why| WarmError::unusable(&path, why))?);
+        }
+        for blob in manifest.blobs() {
+            let file = Wanted::file(lister.get(at("blobs", &blob.digest)?), blob.size);
+            let digest = Some(blob.digest.clone()).filter(|own| own.starts_with("sha256:"));
+            lister.wanted.push(Wanted { digest, ..file });
+        }
+    }
+    Ok(version)
+}
+
+/// The manifest that a tag or a digest names.
+async fn first_manifest(
+    lister: &mut Lister<'_>,
+    name: &mut ArtifactName,
+    reference: &str,
+) -> Result<Document, WarmError> {
+    let mirror = lister.mirror;
+    let path = |repository: &str| format!("{mirror}{repository}/manifests/{reference}");
+    match lister.document(lister.get(path(&name.repository))).await {
+        // The node adds `library/` only for Docker Hub itself, but docker also for a copy of it.
+        Err(error) if error.is_absent() && !name.repository.contains('/') => {
+            name.repository.insert_str(0, "library/");
+            lister.document(lister.get(path(&name.repository))).await.map_err(|_| error)
+        }
+        found => found,
+    }
+}
+
+fn sha256(bytes: &[u8]) -> String {
+    format!("sha256:{}", HEXLOWER.encode(&Sha256::digest(bytes)))
+}
+
+fn is_digest(text: &str) -> bool {
+    text.split_once(':').is_some_and(|(algorithm, digits)| {
+        matches!((algorithm, digits.len()), ("sha256", 64) | ("sha512", 128))
+            && digits.bytes().all(|byte| byte.is_ascii_hexdigit())
+    })
+}

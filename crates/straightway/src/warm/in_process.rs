@@ -1,0 +1,102 @@
+//! [`InProcess`]: the transport by which a node warms itself.
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::{StreamExt as _, stream};
+use http::header::HOST;
+use http::{Extensions, HeaderMap, HeaderValue, Method, Response, StatusCode, Uri};
+use straightway_proxy::{ClientInfo, ProxyRequest, ProxyResponse};
+
+use super::error::{WarmError, shown};
+use super::transport::{NodeReply, Transport};
+use crate::http::command::COMMAND;
+use crate::http::problem::Problem;
+use crate::http::{proxied, warming};
+use crate::state::NodeState;
+
+/// Hands requests to the node's proxy. They skip the check of private paths, so the caller must have the right to read them all.
+///
+/// It must be used on the first network thread, because the connections to origins live on the thread that opened them.
+pub(crate) struct InProcess {
+    pub(crate) node: Arc<NodeState>,
+    /// The host by which clients reach the node, with its port.
+    pub(crate) host: String,
+    /// A token of the node, which the other members of a cluster want for private paths.
+    pub(crate) token: Option<HeaderValue>,
+}
+
+impl InProcess {
+    async fn answer(
+        &self,
+        method: Method,
+        path: &str,
+        mut headers: HeaderMap,
+    ) -> Result<NodeReply, Problem> {
+        let faulty = |what| Problem::new(StatusCode::BAD_REQUEST, format!("the {what} is faulty"));
+        let no_route = || Problem::new(StatusCode::NOT_FOUND, "no route takes this path");
+        let proxy = self.node.proxied().ok_or_else(no_route)?;
+        if let Some(kind) = warming::kind_asked_for(&headers) {
+            let path = warming::mirror_path(proxy, &self.host, kind);
+            return Ok(warming::with_path(path).map(|()| stream::empty().boxed()));
+        }
+        let uri: Uri = path.parse().map_err(|_| faulty("path"))?;
+        let route = proxy.routes.load().choose(&self.host, uri.path()).ok().flatten().cloned();
+        let route =
+            route.filter(|route| !route.settings.origins.is_empty()).ok_or_else(no_route)?;
+        headers.insert(HOST, self.host.parse().map_err(|_| faulty("host"))?);
+        let is_check = headers.remove(COMMAND).is_some();
+        let method = if is_check { Method::GET } else { method };
+        let is_https = self.node.url.starts_with("https:");
+        let client = ClientInfo { is_https, token: self.token.clone(), ..ClientInfo::default() };
+        let request = Arc::new(ProxyRequest::new(route, &self.host, method, uri, headers, client));
+        if is_check {
+            return Ok(Response::new(warming::check(&self.node, proxy, &request).await).map(once));
+        }
+        let response = proxy.get(&request, Extensions::new).await;
+        let ProxyResponse { head, body, .. } =
+            response.map_err(|error| proxied::problem(&error))?;
+        let (node, path) = (self.node.clone(), shown(path));
+        let chunks = stream::iter(body.into_delivery()).flatten().then(move |chunk| {
+            let broken = |error| WarmError::Broken { path: path.clone(), source: Box::new(error) };
+            let chunk =
+                if node.is_draining() { Err(WarmError::Stopped) } else { chunk.map_err(broken) };
+            async move {
+                // A stored body is always ready, and must not hold up the thread's clients.
+                tokio::task::yield_now().await;
+                chunk
+            }
+        });
+        Ok(head.map(|()| chunks.boxed()))
+    }
+}
+
+impl Transport for InProcess {
+    fn send<'a>(
+        &'a self,
+        method: Method,
+        path: &'a str,
+        headers: HeaderMap,
+    ) -> BoxFuture<'a, Result<NodeReply, WarmError>> {
+        Box::pin(async move {
+            if self.node.is_draining() {
+                return Err(WarmError::Stopped);
+            }
+            let answer = self.answer(method, path, headers).await;
+            Ok(answer.unwrap_or_else(|problem| problem.into_response().map(once)))
+        })
+    }
+
+    fn url_of(&self, path: &str) -> Option<Uri> {
+        format!("{}://{}{path}", self.node.url.split(':').next()?, self.host).parse().ok()
+    }
+
+    fn path_of(&self, url: &Uri) -> Option<String> {
+        let is_at_node = url.authority()?.as_str().eq_ignore_ascii_case(&self.host);
+        url.path_and_query().filter(|_| is_at_node).map(ToString::to_string)
+    }
+}
+
+fn once(bytes: Bytes) -> stream::BoxStream<'static, Result<Bytes, WarmError>> {
+    stream::iter([Ok(bytes)]).boxed()
+}

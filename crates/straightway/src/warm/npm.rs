@@ -1,0 +1,54 @@
+//! The requests with which npm installs one version of a package.
+use std::collections::HashMap;
+
+use serde::Deserialize;
+use straightway_mirrors::ArtifactName;
+
+use super::error::WarmError;
+use super::listing::{Lister, Wanted};
+use super::requests::ClientRequest;
+use super::target::encoded;
+
+/// The short form of the document. Offline, the mirror also gives it to clients that ask for the full one.
+const ACCEPT: &str = "application/vnd.npm.install-v1+json; q=1.0, application/json; q=0.8, */*";
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Package {
+    #[serde(rename = "dist-tags")]
+    tags: HashMap<String, String>,
+    versions: HashMap<String, Version>,
+}
+
+#[derive(Deserialize)]
+struct Version {
+    dist: Option<Dist>,
+}
+
+#[derive(Deserialize)]
+struct Dist {
+    tarball: Option<String>,
+}
+
+/// Lists the tarball of a version, or of a tag such as `latest`. Returns the version.
+pub(super) async fn list(
+    lister: &mut Lister<'_>,
+    name: &ArtifactName,
+) -> Result<String, WarmError> {
+    let path = format!("{}{}", lister.mirror, encoded(&name.repository).replace('/', "%2f"));
+    let document =
+        lister.document(ClientRequest { accept: Some(ACCEPT), ..lister.get(path) }).await?;
+    let Package { tags, versions } = document.json()?;
+    let typed = name.version.as_deref().unwrap_or("latest");
+    let version = tags.get(typed).map_or(typed, String::as_str);
+    let link = versions.get(version).and_then(|own| own.dist.as_ref()?.tarball.as_ref());
+    let link = link.ok_or_else(|| {
+        let offer =
+            tags.get("latest").map(|latest| format!(", such as {latest}")).unwrap_or_default();
+        let why = format!("is not in the registry; name a tag or an exact version{offer}");
+        WarmError::unusable(&name.to_string(), why)
+    })?;
+    let tarball = Wanted::file(lister.get(lister.linked(&document, link)?), None);
+    lister.wanted.push(tarball);
+    Ok(version.to_owned())
+}

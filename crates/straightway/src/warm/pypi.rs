@@ -1,0 +1,102 @@
+//! The requests with which pip and uv install one release of a project.
+use pep440_rs::Version;
+use straightway_mirrors::{ArtifactName, Place, ProjectFile};
+
+use super::error::WarmError;
+use super::listing::{Lister, Wanted};
+use super::requests::ClientRequest;
+
+/// As pip and uv ask. The mirror stores one page for all clients that accept JSON.
+const ACCEPT: &str = "application/vnd.pypi.simple.v1+json, text/html; q=0.01";
+
+/// A file with its version, as its name spells that.
+struct ReleaseFile {
+    version: String,
+    /// `None`: the version is not one of PEP 440.
+    rank: Option<Version>,
+    file: ProjectFile,
+}
+
+/// Lists the selected files of a release, with their metadata. Returns its version.
+pub(super) async fn list(
+    lister: &mut Lister<'_>,
+    name: &ArtifactName,
+) -> Result<String, WarmError> {
+    let request = lister.get(format!("{}simple/{}/", lister.mirror, name.repository));
+    let page = lister.document(ClientRequest { accept: Some(ACCEPT), ..request }).await?;
+    let files = ProjectFile::all_in(&page.bytes).into_iter().filter_map(|file| {
+        let place = Place { host: None, path: file.name.clone(), query: None };
+        let version = name.kind.subject(&place)?.version?;
+        Some(ReleaseFile { rank: version.parse().ok(), version, file })
+    });
+    let shown = name.to_string();
+    let (version, files) = release(files.collect(), name.version.as_deref())
+        .map_err(|why| WarmError::unusable(&shown, why))?;
+    for file in lister.options.selection.choose(&shown, files, |file| &file.name)? {
+        let path = lister.linked(&page, &file.link)?;
+        if file.has_metadata {
+            let (bare, query) = path.split_at(path.find('?').unwrap_or(path.len()));
+            let metadata = Wanted::file(lister.get(format!("{bare}.metadata{query}")), Some(0));
+            lister.wanted.push(Wanted { is_file: false, ..metadata });
+        }
+        let archive = Wanted::file(lister.get(path), file.len);
+        lister.wanted.push(archive);
+    }
+    Ok(version)
+}
+
+/// The version and the files of the release that pip would choose: the named one, or else the newest that is not yanked. A
+/// pre-release counts only if there is no other one.
+fn release(
+    mut files: Vec<ReleaseFile>,
+    named: Option<&str>,
+) -> Result<(String, Vec<ProjectFile>), String> {
+    let is_of = |own: &ReleaseFile, version: &str, rank: &Option<Version>| {
+        own.version == version || rank.is_some() && own.rank == *rank
+    };
+    let offered = files.iter().filter(|own| !own.file.is_yanked);
+    let newest =
+        offered.max_by_key(|own| (own.rank.as_ref().map(|own| !own.any_prerelease()), &own.rank));
+    let newest = newest.map(|own| own.version.clone());
+    let wanted = named.or(newest.as_deref()).ok_or("has no release that is not yanked")?;
+    let rank = wanted.parse().ok();
+    files.retain(|own| is_of(own, wanted, &rank));
+    if files.iter().any(|own| !own.file.is_yanked) {
+        files.retain(|own| !own.file.is_yanked);
+    }
+    let version = files.first().map(|own| own.version.clone()).ok_or_else(|| {
+        let offer = newest.as_ref().map(|newest| format!("; the newest one is {newest}"));
+        format!("is no release in the index{}", offer.unwrap_or_default())
+    })?;
+    Ok((version, files.into_iter().map(|own| own.file).collect()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A `!` marks a yanked file.
+    fn chosen(versions: &str, named: Option<&str>) -> Option<(String, usize)> {
+        let files = versions.split(' ').map(|text| {
+            let version = text.trim_end_matches('!').to_owned();
+            let file = ProjectFile { is_yanked: version != text, ..ProjectFile::default() };
+            ReleaseFile { rank: version.parse().ok(), version, file }
+        });
+        release(files.collect(), named).ok().map(|(version, files)| (version, files.len()))
+    }
+
+    #[test]
+    fn the_release_is_the_one_that_pip_would_choose() {
+        for (versions, named, expected) in [
+            ("1.10 1.10.0 1.10! 1.9 2.0rc1 3.0! odd", None, Some(("1.10", 2))),
+            ("1.0a1 1.0b1 1.0.dev1", None, Some(("1.0b1", 1))),
+            ("1.0 2.0! 2.0!", Some("2"), Some(("2.0", 2))),
+            ("1.0 odd", Some("odd"), Some(("odd", 1))),
+            ("1.0", Some("1.1"), None),
+            ("1.0!", None, None),
+        ] {
+            let expected = expected.map(|(version, files)| (version.to_owned(), files));
+            assert_eq!(chosen(versions, named), expected, "{versions}");
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! [`WarmTarget`]: one thing that is to be warmed.
+use std::fmt;
+
+use http::Uri;
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use straightway_mirrors::{ArtifactName, NameError};
+
+use super::error::shown;
+use super::transport::Transport;
+
+/// Characters that no request target may hold. `%` stays, because a typed URL is encoded already.
+const NOT_IN_URLS: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'`');
+
+/// One argument of `warm`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum WarmTarget {
+    /// A path with its query.
+    Path(String),
+    Model(ArtifactName),
+    Image(ArtifactName),
+    PyPi(ArtifactName),
+    Npm(ArtifactName),
+}
+
+impl WarmTarget {
+    /// Reads a path, a URL at the node, or a name. No message repeats a password or a query.
+    pub(crate) fn read(text: &str, node: &dyn Transport) -> Result<Self, String> {
+        let scheme = text.split_once(':').unwrap_or_default().0.to_ascii_lowercase();
+        if text.starts_with('/') {
+            return Ok(Self::Path(encoded(text)));
+        } else if matches!(&*scheme, "http" | "https") {
+            return at_node(text, node).map(Self::Path);
+        }
+        match text.parse::<ArtifactName>().map(|name| (name.kind.about().name, name)) {
+            Ok(("huggingface", name)) => Ok(Self::Model(name)),
+            Ok(("docker", name)) => Ok(Self::Image(name)),
+            Ok(("pypi", name)) => Ok(Self::PyPi(name)),
+            Ok(("npm", name)) => Ok(Self::Npm(name)),
+            Err(error) if error != NameError::NoKind => Err(error.to_string()),
+            _ => Err(format!(
+                "{:?} cannot be warmed; write /PATH, a URL at the node, huggingface:ORG/MODEL, docker:IMAGE, ollama:MODEL, pypi:PROJECT or npm:PACKAGE",
+                shown(text.rsplit('@').next().filter(|_| text.contains("://")).unwrap_or(text)),
+            )),
+        }
+    }
+
+    pub(crate) fn name(&self) -> Option<&ArtifactName> {
+        match self {
+            Self::Path(_) => None,
+            Self::Model(name) | Self::Image(name) | Self::PyPi(name) | Self::Npm(name) => {
+                Some(name)
+            }
+        }
+    }
+}
+
+impl fmt::Display for WarmTarget {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Path(path) => f.write_str(&shown(path)),
+            Self::Model(name) | Self::Image(name) | Self::PyPi(name) | Self::Npm(name) => {
+                name.fmt(f)
+            }
+        }
+    }
+}
+
+/// A typed path or URL as a request may hold it.
+pub(crate) fn encoded(text: &str) -> String {
+    utf8_percent_encode(text.split('#').next().unwrap_or_default(), NOT_IN_URLS).to_string()
+}
+
+/// The path of a URL at the node.
+fn at_node(text: &str, node: &dyn Transport) -> Result<String, String> {
+    let url: Uri = encoded(text).parse().map_err(|error| format!("a URL is faulty: {error}"))?;
+    if url.authority().is_some_and(|authority| authority.as_str().contains('@')) {
+        return Err("a URL holds a user name or password; leave it out".into());
+    }
+    node.path_of(&url).ok_or_else(|| {
+        format!(
+            "{} is not at the node, and warm asks no other server; write the path under which the node serves it, or name the node with --url",
+            shown(text),
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::Client;
+
+    fn target(text: &str) -> Result<WarmTarget, String> {
+        WarmTarget::read(text, &Client::new("node:80", None, None).expect("a client"))
+    }
+
+    #[test]
+    fn only_the_node_is_asked() {
+        for (text, path) in [
+            ("/a b/ö%20?x=1#part", "/a%20b/%C3%B6%20?x=1"),
+            ("HTTP://Node/a:b?x", "/a:b?x"),
+            ("http://node:80?x", "/?x"),
+        ] {
+            assert_eq!(target(text), Ok(WarmTarget::Path(path.to_owned())));
+        }
+        for text in [
+            "http://other/a?s3cret",
+            "http://node:81/a",
+            "https://node/a",
+            "http://me:s3cret@node/a",
+            "ftp://me:s3cret@node/a",
+            "maven:a",
+            "a/b",
+            "",
+        ] {
+            assert!(!target(text).expect_err(text).contains("s3cret"), "{text}");
+        }
+    }
+}
