@@ -16,6 +16,7 @@ use crate::read::ReadSide;
 use crate::state::catalog::Catalog;
 use crate::state::disk::Disk;
 use crate::write::WriteSide;
+use crate::write::keeps::KeepRecords;
 
 /// The parts of an open cache.
 #[derive(Debug)]
@@ -29,10 +30,11 @@ pub(crate) struct Engine {
     pub(crate) listing: Arc<Listing>,
     pub(crate) eviction: Arc<Eviction>,
     pub(crate) purging: Arc<Purging>,
+    pub(crate) keep_records: Arc<tokio::sync::Mutex<KeepRecords>>,
 }
 
 impl Engine {
-    /// Makes the parts that need nothing but these two.
+    /// Makes the parts that need nothing but these two, and reads the keeps. Blocks.
     pub(crate) fn new(writes: WriteSide, durable: DurableState) -> Self {
         let (writes, durable) = (Arc::new(writes), Arc::new(durable));
         let WriteSide { disk, catalog, reads, committer, .. } = &*writes;
@@ -60,6 +62,7 @@ impl Engine {
             catalog: catalog.clone(),
             committer: committer.clone(),
             reads: reads.clone(),
+            keep_records: Arc::new(KeepRecords::load(&writes).into()),
             writes,
             durable,
             listing,

@@ -166,6 +166,30 @@ pub enum CacheError {
         /// Purges that may be in force at a time.
         limit: usize,
     },
+    /// The keeps would take more than three quarters of the cache. Nothing has changed.
+    #[doc(hidden)]
+    #[error(
+        "the keeps would take {needed} bytes, and this cache can keep {allowed}; release one, or raise --size to {size}"
+    )]
+    KeepTooLarge {
+        /// Bytes of all keeps with the new one.
+        needed: u64,
+        /// The limit.
+        allowed: u64,
+        /// The size to which the file would have to grow.
+        size: u64,
+    },
+    /// The keeps would exceed a limit other than that on their bytes. Nothing has changed.
+    #[doc(hidden)]
+    #[error("this would take {needed} {what}, and the limit for keeps is {allowed}; keep less")]
+    KeepOverLimit {
+        /// The things that are counted, such as "entries of the index".
+        what: &'static str,
+        /// Their number with the new keep.
+        needed: u64,
+        /// The limit.
+        allowed: u64,
+    },
     /// The disk has not finished a read or a write in time.
     #[error(
         "the disk does not answer; a change may still take effect once it does, so repeat the request then"

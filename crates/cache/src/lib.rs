@@ -69,6 +69,8 @@ pub use device::watch::{DiskWait, DiskWatch};
 pub use error::CacheError;
 pub use evict::policy;
 #[doc(hidden)]
+pub use format::keep::{Keep, KeepStem};
+#[doc(hidden)]
 pub use frames::buffer::BodyBuffer;
 pub use info::{CacheInfo, SegmentInfo, SegmentKind};
 pub use io::IoMode;
@@ -81,6 +83,8 @@ pub use purge::Purged;
 pub use read::follow::{Following, PinnedParts};
 pub use read::{Known, Object, Slices};
 pub use scope::Purge;
+#[doc(hidden)]
+pub use state::keeps::KeepSummary;
 pub use stats::{CacheStats, ZeroCopyStats};
 pub use write::object::{Expect, ObjectWriter, StoreOptions, Stored};
 pub use zero_copy::{FileRange, ReadPath, ZeroCopyConfig, ZeroCopyManager};

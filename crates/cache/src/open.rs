@@ -39,12 +39,13 @@ use crate::state::description::Descriptions;
 use crate::state::disk::{Disk, KEPT_LONG_BUFFERS};
 use crate::state::dropped::Dropped;
 use crate::state::ghosts::Ghosts;
+use crate::state::keeps::Keeps;
 use crate::state::orphans::Orphans;
 use crate::state::rules::Rules;
 use crate::stats::Counters;
 use crate::table;
-use crate::write::WriteSide;
 use crate::write::budget::Budget;
+use crate::write::{WriteSide, keeps};
 
 use crate::threads::Queues;
 use crate::write::queue::PackQueue;
@@ -182,7 +183,9 @@ fn restore(
     buffers: &LargeBufferPool,
     formatted: bool,
 ) -> Result<Recovered, CacheError> {
-    let mut recovered = recover(device, &superblock.layout, superblock.epoch, builder.index_memory)
+    let Superblock { layout, secret, epoch, .. } = *superblock;
+    let has_keeps = |index: &_| !keeps::used_slots(index, &layout, &secret).is_empty();
+    let mut recovered = recover(device, &layout, epoch, builder.index_memory, has_keeps)
         .map_err(failed(builder, "recovering the index"))?;
     for what in recovered.damage.iter().filter(|_| !formatted) {
         tracing::warn!(path = %builder.path.display(), what, "damaged metadata");
@@ -509,6 +512,7 @@ fn assemble(
         claims: Claims::new(orphans.clone()),
         orphans,
         ghosts: Ghosts::new(layout.capacity(), max_entries),
+        keeps: Keeps::new(layout, max_entries),
         clock: builder.clock,
         observer: builder.observer,
         counters,
@@ -526,6 +530,7 @@ fn assemble(
         committer: committer.clone(),
         packer,
         budget: Budget::new(&layout),
+        kept_budget: Budget::with_capacity(catalog.keeps.limits.bytes / 3 * 4),
         parts_placed: 0.into(),
         ttl: builder.ttl,
         max_object: builder.max_object.unwrap_or(layout.size / 4).min(largest_possible),

@@ -6,12 +6,14 @@ use crate::list::measure::measure;
 
 impl RawDiskCache {
     /// The live bytes of the segments that were hit in this last time. Hot objects keep their neighbours, because eviction frees
-    /// whole segments. Looks at all segments.
+    /// whole segments. Segments of kept objects are left out, because they count in [`Self::kept_bytes`]. Looks at all segments.
     #[doc(hidden)]
     pub fn bytes_hit_within(&self, time: Duration) -> u64 {
         let segments = &self.engine().catalog.segments;
+        let has_keeps = self.kept_bytes() > 0;
         let (was_hit, space) = (segments.last_hits.within(time), segments.space.lock());
-        space.map.segments().filter(|it| was_hit(it.first)).map(|it| it.live_bytes).sum()
+        let ordinary = space.map.segments().filter(|it| !(has_keeps && it.kind.is_kept()));
+        ordinary.filter(|it| was_hit(it.first)).map(|it| it.live_bytes).sum()
     }
 
     /// Visits each object whose key begins with one of `prefixes`, of which none may begin with another. `visit` gets the key, the

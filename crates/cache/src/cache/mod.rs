@@ -1,5 +1,6 @@
 //! [`RawDiskCache`], the handle of an open cache.
 mod compat;
+mod keep;
 mod listed;
 mod measure;
 pub(crate) mod memory;
@@ -504,8 +505,8 @@ impl RawDiskCache {
             kind: match segment.kind {
                 Kind::SmallProbation => SegmentKind::SmallNew,
                 Kind::LargeProbation => SegmentKind::LargeNew,
-                Kind::SmallMain => SegmentKind::SmallKept,
-                Kind::LargeMain => SegmentKind::LargeKept,
+                Kind::SmallMain | Kind::SmallKept => SegmentKind::SmallKept,
+                Kind::LargeMain | Kind::LargeKept => SegmentKind::LargeKept,
             },
             live_bytes: segment.live_bytes,
             open: segment.open,

@@ -98,8 +98,9 @@ pub fn fsck(
     let (superblock, metadata_damage) = superblock(&file, path)?;
     // Twice the memory that the entries need, so that none is left out.
     let index_memory = superblock.layout.max_entries().saturating_mul(32);
-    let recovered = recover(&file, &superblock.layout, superblock.epoch, Some(index_memory))
-        .map_err(failed("reading the index"))?;
+    let recovered =
+        recover(&file, &superblock.layout, superblock.epoch, Some(index_memory), |_| false)
+            .map_err(failed("reading the index"))?;
     let Recovered { index, map, purges, damage, .. } = recovered;
     let mut check = Check {
         file: &file,

@@ -7,6 +7,7 @@ use crate::error::CacheError;
 use crate::format::location::Location;
 use crate::format::rule::Rule;
 use crate::meta::Version;
+use crate::state::catalog::Catalog;
 use crate::state::claim::{Claim, NewPart};
 use crate::state::description::Description;
 use crate::state::rules::{Tally, Upload};
@@ -72,6 +73,11 @@ pub(crate) enum Change {
 }
 
 impl Change {
+    /// A change without an effect that is flushed, together with all before it. No object has the key that it removes.
+    pub(crate) fn flush(catalog: &Catalog) -> Self {
+        Self::Remove { hash: catalog.hash("\0flush"), current: Current::Any, why: Why::Overdue }
+    }
+
     pub(super) fn outcome(&self, applied: bool, previous: Option<Location>) -> Committed {
         let version = match self {
             Self::Insert { description, .. } if applied => Some(description.version),

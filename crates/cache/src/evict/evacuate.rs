@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::durable::change::Change;
 use crate::evict::Eviction;
 use crate::evict::owners::{Extent, owner_hash};
+use crate::evict::turn::Turn;
 use crate::format::extent;
 use crate::format::location::{Location, Role};
 use crate::format::units::{BLOCK, BLOCK_BYTES, UNIT_BYTES};
@@ -38,22 +39,27 @@ impl<'a> Evacuation<'a> {
         Ok(Self { eviction, pack: Pack::new(&eviction.disk)? })
     }
 
-    /// Copies extents to a segment of the same kind if this is a `compaction`, and otherwise to main. The copies get
-    /// the marks of use that `extents` have. Extents that do not fit stay.
-    pub(crate) fn run(&mut self, segment: &Segment, extents: &[Extent], compaction: bool) {
+    /// Makes the copies of a turn. Kept objects go to segments of their own. Others go to a segment of the same kind if this is a
+    /// compaction, and otherwise to main. Extents that do not fit stay.
+    pub(super) fn run(&mut self, turn: &Turn<'_>) {
+        let (disk, segment, compaction) = (&self.eviction.disk, &turn.segment, turn.is_compaction);
+        let failed_flushes = (!turn.kept.is_empty()).then(|| *disk.failed_flushes.lock());
         // Small objects share blocks, and only one thread may write these. The packer writes those of new objects, so
         // the copies go to another kind.
-        let same = compaction && !segment.kind.is_small();
+        let same = compaction && !segment.kind.is_small() && !segment.kind.is_kept();
         let kind = if same { segment.kind } else { segment.kind.promoted() };
         let mut copied = Vec::new();
-        for (hash, location) in extents {
+        for (hash, location) in &turn.copies {
+            let kind = if turn.kept.contains(hash) { kind.kept() } else { kind };
             match self.copy(segment, kind, (*hash, *location), compaction) {
                 Ok(one) => copied.extend(one),
                 Err(error) => tracing::debug!(%error, "an object was not copied forward"),
             }
         }
-        if let Err(error) = self.pack.flush(&*self.eviction.disk.device) {
-            return tracing::warn!(%error, "live objects could not be copied forward; they are evicted");
+        // A power failure could otherwise keep the move of a kept object, and lose its copy.
+        let flush = |()| failed_flushes.map_or(Ok(()), |failed| disk.flush_since(failed));
+        if let Err(error) = self.pack.flush(&*disk.device).and_then(flush) {
+            return tracing::warn!(%error, "live objects could not be copied forward; those that are not kept are evicted");
         }
         let moves = copied.into_iter().map(|Copied { hash, from, to, held, object }| {
             (object, (Change::Move { hash, from, to, units: to.size_units() }, Some(held)))

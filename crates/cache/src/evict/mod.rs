@@ -1,6 +1,8 @@
 //! Makes space: evicts objects, copies those that stay, and removes parts without an object.
 mod allowance;
 mod evacuate;
+mod headers;
+mod kept;
 mod order;
 pub(crate) mod orphans;
 mod owners;

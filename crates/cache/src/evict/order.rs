@@ -7,6 +7,8 @@ pub(super) struct Standing {
     /// Smaller is older.
     pub(super) age: u64,
     pub(super) is_main: bool,
+    /// Whether it is full of kept objects. It is in no queue then.
+    pub(super) is_set_aside: bool,
     pub(super) bytes: u64,
     pub(super) live_bytes: u64,
     /// Bytes that copying its live objects should win back.
@@ -49,6 +51,8 @@ pub(super) struct Order {
 
 /// A segment is sparse from this gain on, in thousandths. Each byte gained then costs at most three that are copied.
 const SPARSE_PERMILLE: u64 = 250;
+/// The same for a segment that is set aside. Its dead space would otherwise stay for good.
+const SPARSE_KEPT_PERMILLE: u64 = 125;
 /// Limit on the sparse segments that a choice passes over because their objects have no room.
 const SPARSE_TRIED: usize = 64;
 
@@ -56,18 +60,22 @@ impl Order {
     /// Enters, changes or removes a segment.
     pub(super) fn set(&mut self, leader: u32, standing: Option<Standing>) {
         if let Some(old) = self.standings.remove(&leader) {
-            self.queues[usize::from(old.is_main)].remove(&(old.age, leader));
-            self.queue_bytes[usize::from(old.is_main)] -= old.bytes;
+            if self.queues[usize::from(old.is_main)].remove(&(old.age, leader)) {
+                self.queue_bytes[usize::from(old.is_main)] -= old.bytes;
+            }
             self.dead.remove(&leader);
             self.sparse.remove(&(old.gain_permille(), leader));
         }
         let Some(new) = standing else { return };
         self.standings.insert(leader, new);
-        self.queues[usize::from(new.is_main)].insert((new.age, leader));
-        self.queue_bytes[usize::from(new.is_main)] += new.bytes;
+        if !new.is_set_aside {
+            self.queues[usize::from(new.is_main)].insert((new.age, leader));
+            self.queue_bytes[usize::from(new.is_main)] += new.bytes;
+        }
+        let sparse_from = if new.is_set_aside { SPARSE_KEPT_PERMILLE } else { SPARSE_PERMILLE };
         if new.live_bytes == 0 {
             self.dead.insert(leader);
-        } else if new.gain_permille() >= SPARSE_PERMILLE {
+        } else if new.gain_permille() >= sparse_from {
             self.sparse.insert((new.gain_permille(), leader));
         }
     }
@@ -108,7 +116,14 @@ mod tests {
     const WISH: Wish = Wish { at_most: 2, room: 100, probation_percent: 10 };
 
     fn standing(age: u32, is_main: bool, live_bytes: u64) -> Standing {
-        Standing { age: age.into(), is_main, bytes: 100, live_bytes, gain_bytes: 100 - live_bytes }
+        Standing {
+            age: age.into(),
+            is_main,
+            is_set_aside: false,
+            bytes: 100,
+            live_bytes,
+            gain_bytes: 100 - live_bytes,
+        }
     }
 
     /// Full segments, of which the `main` oldest ones are in main.

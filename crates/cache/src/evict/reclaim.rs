@@ -4,7 +4,7 @@
 //! ([`crate::evict::turn`]) are copied to another segment and moved in the index ([`crate::evict::evacuate`]). The freeing
 //! is journaled and flushed, because a crash could otherwise bring back an evicted object after a newer version of it
 //! was stored. The segment becomes free when its last pin is released. A segment with mostly used objects is not
-//! copied, but joins main.
+//! copied, but joins main. One with mostly kept objects is set aside ([`crate::evict::kept`]).
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -37,6 +37,11 @@ const MOST_AT_ONCE: u32 = 8;
 /// Segments that may be spared in a row. The next one is evicted, so that a writer never waits for a round through a
 /// large cache.
 const MOST_SPARED: u32 = 256;
+/// Segments that are set aside in a row before the other queue goes first. Their headers are read, and after a large keep a queue may
+/// begin with thousands of them.
+const MOST_SET_ASIDE: u32 = 8;
+/// Segments that are checked for kept objects before their turn, each time that space is made.
+const CHECKED_AT_ONCE: u32 = 4;
 /// While the segments of main are spared, it may grow until probation has this percentage of the used space.
 const LEAST_PROBATION_PERCENT: u64 = 5;
 
@@ -117,6 +122,7 @@ impl<'a> Reclaimer<'a> {
     /// Frees segments ahead of need, and while the index is too full.
     fn fill_up(&mut self) {
         let target = low_water(self.eviction.disk.layout.regions);
+        let entries = self.eviction.catalog.index.len();
         for _ in 0..target {
             let missing = target.saturating_sub(self.free_or_emptied());
             let crowded = self.eviction.catalog.index_is_crowded();
@@ -132,8 +138,10 @@ impl<'a> Reclaimer<'a> {
                 return;
             }
         }
-        // Serve waiting writers before freeing the rest.
-        self.eviction.catalog.segments.demand.go_on_if(self.eviction.catalog.index_is_crowded());
+        // Serve waiting writers before freeing the rest. Kept objects may crowd the index for good.
+        let catalog = &self.eviction.catalog;
+        let may_gain = catalog.index.len() < entries || catalog.keep_table().is_none();
+        catalog.segments.demand.go_on_if(catalog.index_is_crowded() && may_gain);
     }
 
     fn free_or_emptied(&self) -> u32 {
@@ -156,6 +164,9 @@ impl<'a> Reclaimer<'a> {
     fn free_some(&mut self, count: u32) -> bool {
         self.eviction.unpin_unfinished(false);
         let catalog = &self.eviction.catalog;
+        let _evicting = catalog.keeps.evicting.lock();
+        self.survey.kept.follow_keeps();
+        self.check_maybe_kept();
         // Copying objects frees no entry of the index.
         let crowded = catalog.index_is_crowded();
         let free = u64::from(catalog.segments.space.lock().map.free_regions());
@@ -164,13 +175,17 @@ impl<'a> Reclaimer<'a> {
             room: if crowded { 0 } else { free * catalog.layout.region_size },
             probation_percent: catalog.ghosts.probation_percent(),
         };
-        let (mut spared, mut failures) = (0, 0);
+        let (mut spared, mut set_aside, mut failures) = (0, 0, 0);
         while failures < MAX_FAILURES {
             let turns = match self.survey.choose(wish) {
                 None => return false,
                 Some(Choice::Dead(leaders)) => self.evict(&leaders),
                 Some(Choice::Sparse(leader)) => {
-                    Turn::begin(self.eviction, leader).map(Turn::compact).into_iter().collect()
+                    let mut turn = Turn::begin(self.eviction, leader);
+                    if let Some(turn) = &mut turn {
+                        self.survey.kept.judge(turn);
+                    }
+                    turn.map(Turn::compact).into_iter().collect()
                 }
                 Some(Choice::Oldest(leader)) => {
                     let mut turn = Turn::begin(self.eviction, leader).map(Turn::gather_marks);
@@ -181,11 +196,27 @@ impl<'a> Reclaimer<'a> {
                             wish.probation_percent = LEAST_PROBATION_PERCENT;
                         }
                         turn.spare();
-                        self.keep(&turn.segment);
+                        self.leave(&turn.segment);
                         spared += 1;
                         continue;
                     }
-                    turn.map(|turn| turn.select(&mut self.allowance)).into_iter().collect()
+                    let Some(turn) = turn else {
+                        failures += 1;
+                        continue;
+                    };
+                    let other_queue_first = if turn.segment.kind.is_main() { 0 } else { 100 };
+                    let Some(turn) = self.set_aside_or_select(turn, crowded) else {
+                        set_aside += 1;
+                        if set_aside == MOST_SET_ASIDE {
+                            wish.probation_percent = other_queue_first;
+                        }
+                        continue;
+                    };
+                    // Takes effect only if the kept objects find no room.
+                    if !turn.kept.is_empty() {
+                        wish.probation_percent = other_queue_first;
+                    }
+                    vec![turn]
                 }
             };
             if self.empty(turns, crowded) {
@@ -198,8 +229,28 @@ impl<'a> Reclaimer<'a> {
         false
     }
 
+    /// Sets some segments of kept objects aside before their turn. They would otherwise count as main, and stay there after a release.
+    fn check_maybe_kept(&mut self) {
+        for _ in 0..CHECKED_AT_ONCE {
+            let Some(leader) = self.survey.next_maybe_kept() else { return };
+            // An unfinished body pins parts that the index does not have yet.
+            let is_pinned = self.eviction.catalog.segments.pins.is_pinned(leader);
+            let Some(mut turn) = Turn::begin(self.eviction, leader) else { continue };
+            let kept = &mut self.survey.kept;
+            let content = kept.judge(&mut turn);
+            if kept.is_nearly_all(&turn.segment, &content) {
+                kept.set_aside(leader, content);
+            } else if !is_pinned {
+                kept.demote(leader);
+            }
+            self.leave(&turn.segment);
+        }
+    }
+
     /// Empties the run of adjacent regions whose loss costs least.
     fn free_run(&mut self, regions: u32) -> bool {
+        let _evicting = self.eviction.catalog.keeps.evicting.lock();
+        self.survey.kept.follow_keeps();
         let leaders = self.survey.choose_run(regions);
         let turns = self.evict(&leaders);
         self.empty(turns, false)
@@ -207,8 +258,21 @@ impl<'a> Reclaimer<'a> {
 
     /// Begins to evict segments that cannot be spared.
     fn evict(&mut self, leaders: &[u32]) -> Vec<Turn<'a>> {
-        let turns = leaders.iter().filter_map(|leader| Turn::begin(self.eviction, *leader));
-        turns.map(|turn| turn.gather_marks().select(&mut self.allowance)).collect()
+        let eviction = self.eviction;
+        let turns = leaders.iter().filter_map(|leader| Turn::begin(eviction, *leader));
+        turns.filter_map(|turn| self.set_aside_or_select(turn.gather_marks(), false)).collect()
+    }
+
+    /// Chooses the objects to copy. `None`: the segment stays, because of its kept objects. `for_index`: the index is full.
+    fn set_aside_or_select(&mut self, mut turn: Turn<'a>, for_index: bool) -> Option<Turn<'a>> {
+        let kept = &mut self.survey.kept;
+        let content = kept.judge(&mut turn);
+        if kept.is_nearly_all(&turn.segment, &content) || for_index && turn.is_all_kept() {
+            kept.set_aside(turn.segment.first, content);
+            self.leave(&turn.segment);
+            return None;
+        }
+        Some(turn.select(&mut self.allowance))
     }
 
     /// Copies the objects worth keeping out of draining segments, evicts the others, and frees the segments with one
@@ -242,7 +306,7 @@ impl<'a> Reclaimer<'a> {
                 tracing::error!(
                     "the freeing of a segment could not be journaled; its space is not reused yet"
                 );
-                self.keep(&turn.segment);
+                self.leave(&turn.segment);
                 continue;
             }
             for (hash, location) in turn.extents {
@@ -260,19 +324,25 @@ impl<'a> Reclaimer<'a> {
     /// Copies the chosen objects out of a segment. `false`: the segment has to stay.
     fn evacuate(&mut self, turn: &Turn<'_>) -> bool {
         let segments = &self.eviction.catalog.segments;
-        segments.pins.drain(turn.segment.first);
-        segments.space.lock().map.copy_live(turn.is_compaction);
-        self.evacuation.run(&turn.segment, &turn.copies, turn.is_compaction);
-        segments.space.lock().map.copy_live(false);
-        let is_stuck = turn.is_stuck();
+        // Copies that take the last free regions and do not empty the segment would leave no room for those of any other.
+        let free = u64::from(segments.space.lock().map.free_regions().max(1));
+        let has_room = turn.kept_bytes <= free * self.eviction.disk.layout.region_size;
+        if has_room {
+            segments.pins.drain(turn.segment.first);
+            segments.space.lock().map.copy_live(turn.is_compaction);
+            self.evacuation.run(turn);
+            segments.space.lock().map.copy_live(false);
+        }
+        let is_stuck = !has_room || turn.is_stuck();
         if is_stuck {
-            self.keep(&turn.segment);
+            self.leave(&turn.segment);
             self.survey.note_stuck(turn.segment.first);
         }
         !is_stuck
     }
 
-    fn keep(&self, segment: &Segment) {
+    /// Ends the turn of a segment that stays.
+    fn leave(&self, segment: &Segment) {
         let mut space = self.eviction.catalog.segments.space.lock();
         if let Some(segment) = space.map.segment_mut(segment.first) {
             (segment.draining, segment.freeing) = (false, false);

@@ -1,19 +1,23 @@
 //! The reclaimer's view of the segments. It follows the changes of the map, and keeps the [`Order`] up to date.
 use std::collections::{BTreeSet, HashMap};
 
+use crate::evict::kept::KeptSegments;
 use crate::evict::order::{Choice, Order, Standing, Wish};
 use crate::evict::owners::Extent;
 use crate::evict::policy::{self, SegmentView};
 use crate::format::units::UNIT_BYTES;
-use crate::segment::space::{Segment, SpaceMap};
+use crate::segment::space::{Kind, Segment, SpaceMap};
 use crate::state::catalog::Catalog;
 
 /// Chooses the segments to free.
 pub(super) struct Survey<'a> {
     catalog: &'a Catalog,
     order: Order,
+    pub(super) kept: KeptSegments<'a>,
     /// Segments that were open at the last look. They enter the order once they are closed.
     open: BTreeSet<u32>,
+    /// Segments that may be full of kept objects, and are not set aside.
+    maybe_kept: BTreeSet<u32>,
     /// By leader.
     histories: HashMap<u32, History>,
 }
@@ -32,7 +36,21 @@ struct History {
 
 impl<'a> Survey<'a> {
     pub(super) fn new(catalog: &'a Catalog) -> Self {
-        Self { catalog, order: Order::default(), open: BTreeSet::new(), histories: HashMap::new() }
+        let kept = KeptSegments::new(catalog);
+        let mut maybe_kept = BTreeSet::new();
+        if catalog.keep_table().is_some() {
+            // The file does not say which segments of main were set aside.
+            let map = &catalog.segments.space.lock().map;
+            let main = map.segments().filter(|it| it.kind == Kind::LargeMain);
+            maybe_kept.extend(main.map(|it| it.first));
+        }
+        let (order, open, histories) = Default::default();
+        Self { catalog, order, kept, open, maybe_kept, histories }
+    }
+
+    /// A segment that should be checked for kept objects before its turn.
+    pub(super) fn next_maybe_kept(&mut self) -> Option<u32> {
+        self.maybe_kept.pop_first()
     }
 
     /// The next step. If there is none, open segments without a writer are closed and it chooses again.
@@ -47,25 +65,27 @@ impl<'a> Survey<'a> {
     /// with regions of at most 1 MiB have extents that need a run.
     pub(super) fn choose_run(&mut self, regions: u32) -> Vec<u32> {
         let catalog = self.catalog;
-        let pick = || {
+        let pick = |kept: &KeptSegments<'_>| {
             let map = &catalog.segments.space.lock().map;
+            let is_full = |gain: u64| gain < catalog.layout.region_size / 2;
             let view = |segment: &Segment| SegmentView {
                 first_region: segment.first,
                 regions: segment.regions,
                 age: segment.age,
                 main: segment.kind.is_main(),
                 live_bytes: segment.live_bytes,
-                pinned: catalog.segments.pins.is_pinned(segment.first),
+                pinned: catalog.segments.pins.is_pinned(segment.first)
+                    || kept.gain(segment).is_some_and(is_full) && segment.live_bytes > 0,
                 open: segment.open,
                 draining: segment.draining,
             };
             let views: Vec<SegmentView> = map.segments().map(view).collect();
             policy::pick_run(&views, catalog.layout.regions, regions).map(|run| map.leaders_in(run))
         };
-        let picked = pick().or_else(|| {
+        let picked = pick(&self.kept).or_else(|| {
             self.catch_up();
             self.close_idle();
-            pick()
+            pick(&self.kept)
         });
         picked.unwrap_or_default()
     }
@@ -124,6 +144,9 @@ impl<'a> Survey<'a> {
                 self.open.insert(leader);
             }
             let closed = segment.filter(|segment| !segment.open);
+            if closed.is_some_and(|it| it.kind.is_kept() && self.kept.gain(it).is_none()) {
+                self.maybe_kept.insert(leader);
+            }
             self.order.set(leader, closed.map(|segment| self.standing(map, segment)));
         }
     }
@@ -137,9 +160,11 @@ impl<'a> Survey<'a> {
         let unused = (map.region_offset(segment.first) + bytes).saturating_sub(segment.cursor);
         let no_gain =
             live_bytes + unused.min(region_bytes / 2) + history.map_or(0, |it| it.evicted_bytes);
-        let gain_bytes = if is_stuck { 0 } else { bytes.saturating_sub(no_gain) };
+        let kept_gain = self.kept.gain(segment);
+        let gain_bytes =
+            if is_stuck { 0 } else { kept_gain.unwrap_or(bytes.saturating_sub(no_gain)) };
         let (age, is_main) = (segment.age, segment.kind.is_main());
-        Standing { age, is_main, bytes, live_bytes, gain_bytes }
+        Standing { age, is_main, is_set_aside: kept_gain.is_some(), bytes, live_bytes, gain_bytes }
     }
 
     fn history(&mut self, segment: &Segment) -> &mut History {

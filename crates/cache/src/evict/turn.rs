@@ -1,13 +1,16 @@
 //! The turn of a chosen segment: whether it is spared, and otherwise which of its objects are copied.
 use std::cmp::Reverse;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use crate::evict::Eviction;
 use crate::evict::allowance::Allowance;
+use crate::evict::headers::HeaderReader;
 use crate::evict::owners::{Extent, Loser, Owner};
 use crate::format::location::{Location, Role};
 use crate::format::units::UNIT_BYTES;
 use crate::segment::space::Segment;
+use crate::state::description::Description;
+use crate::state::keeps::Footprint;
 
 /// A segment is spared if this percentage of it is used.
 const SPARE_PERCENT: u64 = 50;
@@ -22,6 +25,10 @@ pub(super) struct Turn<'a> {
     pub(super) extents: Vec<Extent>,
     /// Those that must be copied before the segment is freed.
     required: Vec<Extent>,
+    /// The hashes of those that go to segments of kept objects.
+    pub(super) kept: HashSet<u64>,
+    /// Their bytes.
+    pub(super) kept_bytes: u64,
     /// Those to copy, with the marks of use that the copies get.
     pub(super) copies: Vec<Extent>,
     /// Whether all are copied, to win back the dead space between them.
@@ -68,6 +75,8 @@ impl<'a> Turn<'a> {
             segment,
             extents,
             required,
+            kept: HashSet::new(),
+            kept_bytes: 0,
             copies,
             is_compaction: false,
             owners,
@@ -75,10 +84,43 @@ impl<'a> Turn<'a> {
         })
     }
 
+    /// Asks of each object, with the room that it takes here, whether it `is_kept`. Those that are must be copied, like the cache's own
+    /// data, among which are the records of keeps.
+    pub(super) fn protect(&mut self, mut is_kept: impl FnMut(&Description, Footprint) -> bool) {
+        self.find_owners(|_| true);
+        let align =
+            if self.segment.kind.is_small() { UNIT_BYTES } else { self.eviction.disk.align };
+        let footprint = |extents: &[Extent]| Footprint {
+            bytes: extents.iter().map(|one| bytes_of([one]).next_multiple_of(align)).sum(),
+            entries: extents.len() as u64,
+        };
+        let mut headers = HeaderReader::new(self.eviction, &self.segment);
+        let whole = self.extents.iter().filter(|extent| match extent.1.role() {
+            Role::Internal => true,
+            Role::Part => false,
+            Role::Object | Role::Divided => {
+                headers.describe(extent.1).is_some_and(|it| is_kept(&it, footprint(&[**extent])))
+            }
+        });
+        let mut kept: Vec<Extent> = whole.copied().collect();
+        let owners = self.owners.values().filter(|it| is_kept(&it.record, footprint(&it.parts)));
+        kept.extend(owners.flat_map(|owner| &owner.parts));
+        self.kept = kept.iter().map(|(hash, _)| *hash).collect();
+        self.required.extend(kept.iter().filter(|(_, at)| at.role() != Role::Internal));
+        self.kept_bytes = footprint(&kept).bytes;
+    }
+
+    /// Whether the segment has kept objects and no others.
+    pub(super) fn is_all_kept(&self) -> bool {
+        !self.kept.is_empty() && self.kept.len() == self.extents.len()
+    }
+
     /// Has all live objects copied as they are.
-    pub(super) fn compact(self) -> Self {
-        let (required, copies) = (self.extents.clone(), self.extents.clone());
-        Self { required, copies, is_compaction: true, ..self }
+    pub(super) fn compact(mut self) -> Self {
+        let copies = self.extents.clone();
+        self.required.clone_from(&copies);
+        self.is_compaction = true;
+        self.with_copies(copies)
     }
 
     /// Gives the parts without marks of use those of their objects.
@@ -97,9 +139,9 @@ impl<'a> Turn<'a> {
 
     /// Whether so much of the segment would be copied that it had better stay.
     pub(super) fn is_mostly_used(&self) -> bool {
-        let is_kept = |(_, at): &&Extent| at.freq() > 0 || at.role() == Role::Divided;
-        let required = self.required.iter().filter(|extent| !is_kept(extent));
-        bytes_of(self.extents.iter().filter(is_kept).chain(required)) >= self.copy_limit()
+        let is_used = |(_, at): &&Extent| at.freq() > 0 || at.role() == Role::Divided;
+        let required = self.required.iter().filter(|extent| !is_used(extent));
+        bytes_of(self.extents.iter().filter(is_used).chain(required)) >= self.copy_limit()
     }
 
     /// Makes the segment the youngest of main. Each object pays one mark of use.
@@ -109,7 +151,7 @@ impl<'a> Turn<'a> {
             catalog.index.cool(*hash, *at);
         }
         let map = &mut catalog.segments.space.lock().map;
-        if let Some(segment) = map.segment_mut(self.segment.first) {
+        if let Some(segment) = map.segment_mut(self.segment.first).filter(|it| !it.kind.is_kept()) {
             segment.kind = segment.kind.promoted();
         }
         map.renew(self.segment.first);
@@ -125,6 +167,7 @@ impl<'a> Turn<'a> {
         let whole = whole.map(|one| Candidate::new(one, bytes_of(one)));
         let divided = self.owners.values().map(|it| Candidate::new(&it.parts, it.record.meta.len));
         let mut candidates: Vec<Candidate<'_>> = whole.chain(divided).collect();
+        candidates.retain(|it| !it.extents.iter().any(|(hash, _)| self.kept.contains(hash)));
         candidates.sort_by_key(|it| (Reverse(it.uses), it.bytes));
         // A record has a few bytes, and its parts decide whether the object stays.
         let records = self.extents.iter().filter(|(_, at)| at.role() == Role::Divided);
@@ -137,7 +180,13 @@ impl<'a> Turn<'a> {
                 copies.extend(extents.iter().map(paid));
             }
         }
-        copies.sort_unstable_by_key(|(_, at)| at.unit());
+        self.with_copies(copies)
+    }
+
+    /// Kept objects come first, so that the others do not take their room.
+    fn with_copies(self, mut copies: Vec<Extent>) -> Self {
+        copies.sort_unstable_by_key(|(hash, at)| (!self.kept.contains(hash), at.unit()));
+        copies.dedup_by_key(|(hash, _)| *hash);
         Self { copies, ..self }
     }
 

@@ -50,7 +50,8 @@ impl Eviction {
         }
         let layout = &self.disk.layout;
         let written: u64 = pinned.values().map(|(bytes, _)| bytes).sum();
-        let allowed = if is_pressed { 0 } else { layout.capacity().saturating_sub(written) / 8 };
+        let left = layout.capacity().saturating_sub(written.max(self.catalog.kept_bytes()));
+        let allowed = if is_pressed { 0 } else { left / 8 };
         let space = self.catalog.segments.space.lock();
         let sparse = pinned.into_iter().filter_map(|(leader, (bytes, is_busy))| {
             let segment = space.map.segment(leader)?;

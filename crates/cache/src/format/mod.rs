@@ -5,6 +5,7 @@ pub(crate) mod checkpoint;
 pub(crate) mod extent;
 pub(crate) mod hash;
 pub(crate) mod journal;
+pub(crate) mod keep;
 pub(crate) mod layout;
 pub(crate) mod location;
 pub(crate) mod part;

@@ -79,11 +79,25 @@ impl Object {
     /// Whether a store needs the space and this pin is overdue, or the object is damaged. End the response then: the
     /// answer stays `true`.
     pub fn is_revoked(&self) -> bool {
-        if self.0.reads.catalog.segments.demand.is_pressed() && self.0.since.elapsed() > OVERDUE {
+        if self.0.reads.catalog.segments.demand.is_pressed()
+            && self.0.since.elapsed() > OVERDUE
+            && !self.lies_among_kept()
+        {
             // Stays so, because the reader may need a while to get to this object.
             self.0.revoked.store(true, Ordering::Relaxed);
         }
         self.0.revoked.load(Ordering::Relaxed)
+    }
+
+    /// Whether the body is kept and pins only segments of kept objects, so that a store gains nothing from its release.
+    fn lies_among_kept(&self) -> bool {
+        let catalog = &self.0.reads.catalog;
+        let hold = self.hold().filter(|_| catalog.kept_until(&self.meta().key).is_some());
+        hold.is_some_and(|hold| {
+            let map = &catalog.segments.space.lock().map;
+            let is_kept = |leader| map.segment(leader).is_some_and(|it| it.kind.is_kept());
+            hold.places.segments.iter().all(|(leader, _)| is_kept(*leader))
+        })
     }
 
     /// Drops the object from the cache: it cannot be served whole any more.

@@ -25,15 +25,23 @@ pub(crate) enum Kind {
     SmallMain,
     /// Large objects that were used and copied forward.
     LargeMain,
+    /// Small objects that keeps cover. On disk, such a segment is one of main.
+    SmallKept,
+    /// Large objects that keeps cover.
+    LargeKept,
 }
 
+/// The number of kinds.
+const KINDS: usize = 6;
+
 impl Kind {
+    /// The kinds on disk.
     pub(crate) const ALL: [Self; 4] =
         [Self::SmallProbation, Self::LargeProbation, Self::SmallMain, Self::LargeMain];
 
     /// The kind as a byte on disk.
     pub(crate) fn code(self) -> u8 {
-        self as u8
+        (if self.is_kept() { self.promoted() } else { self }) as u8
     }
 
     /// The kind behind a byte from the disk.
@@ -42,19 +50,25 @@ impl Kind {
     }
 
     pub(crate) fn is_small(self) -> bool {
-        matches!(self, Self::SmallProbation | Self::SmallMain)
+        matches!(self, Self::SmallProbation | Self::SmallMain | Self::SmallKept)
     }
 
     pub(crate) fn is_main(self) -> bool {
-        matches!(self, Self::SmallMain | Self::LargeMain)
+        !matches!(self, Self::SmallProbation | Self::LargeProbation)
+    }
+
+    pub(crate) fn is_kept(self) -> bool {
+        matches!(self, Self::SmallKept | Self::LargeKept)
+    }
+
+    /// The kind of segment to which kept objects are copied.
+    pub(crate) fn kept(self) -> Self {
+        if self.is_small() { Self::SmallKept } else { Self::LargeKept }
     }
 
     /// The kind of segment to which used objects are copied when their segment is reclaimed.
     pub(crate) fn promoted(self) -> Self {
-        match self {
-            Self::SmallProbation | Self::SmallMain => Self::SmallMain,
-            Self::LargeProbation | Self::LargeMain => Self::LargeMain,
-        }
+        if self.is_small() { Self::SmallMain } else { Self::LargeMain }
     }
 }
 
@@ -111,7 +125,7 @@ pub(crate) struct SpaceMap {
     pub(crate) contents: Contents,
     /// The sum over all segments.
     live_bytes: u64,
-    open: [Option<u32>; 4],
+    open: [Option<u32>; KINDS],
     /// The open segment of each lane, by the number of its body.
     lanes: BTreeMap<u64, u32>,
     /// Open segments whose lanes have ended.
@@ -137,7 +151,7 @@ impl SpaceMap {
             segments: BTreeMap::new(),
             contents: Contents::default(),
             live_bytes: 0,
-            open: [None; 4],
+            open: [None; KINDS],
             lanes: BTreeMap::new(),
             ended_lanes: Vec::new(),
             next_seq: 1,
@@ -344,8 +358,8 @@ impl SpaceMap {
 
     /// After a restart, continues the youngest open segment of each kind at the next block, and closes the others.
     pub(crate) fn resume(&mut self, block: u64) {
-        self.open = [None; 4];
-        let mut youngest: [Option<(u64, u32)>; 4] = [None; 4];
+        self.open = [None; KINDS];
+        let mut youngest: [Option<(u64, u32)>; KINDS] = [None; KINDS];
         for segment in self.segments.values_mut() {
             segment.cursor = segment.cursor.next_multiple_of(block);
             let slot = &mut youngest[segment.kind as usize];

@@ -15,6 +15,7 @@ use crate::state::claim::Claims;
 use crate::state::description::{Description, Descriptions};
 use crate::state::dropped::Dropped;
 use crate::state::ghosts::Ghosts;
+use crate::state::keeps::{KeepTable, Keeps};
 use crate::state::orphans::{Orphan, Orphans};
 use crate::state::rules::Rules;
 use crate::stats::Counters;
@@ -35,6 +36,7 @@ pub(crate) struct Catalog {
     pub(crate) orphans: Arc<Orphans>,
     pub(crate) claims: Arc<Claims>,
     pub(crate) ghosts: Ghosts,
+    pub(crate) keeps: Keeps,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) observer: Arc<dyn Observer>,
     pub(crate) counters: Arc<Counters>,
@@ -60,6 +62,21 @@ impl Catalog {
     /// Whether an extent may be moved, but not evicted: the cache's own data, or a part of an unfinished body.
     pub(crate) fn must_stay(&self, hash: u64, location: Location) -> bool {
         location.role() == Role::Internal || location.role() == Role::Part && self.claims.has(hash)
+    }
+
+    /// The keeps that have not ended. `None`: there are none.
+    pub(crate) fn keep_table(&self) -> Option<Arc<KeepTable>> {
+        self.keeps.current(|| self.clock.now_ms())
+    }
+
+    /// The latest end of the keeps that cover a key.
+    pub(crate) fn kept_until(&self, key: &str) -> Option<u64> {
+        Some(self.keep_table()?.cover(&self.secret, key)?.until_ms)
+    }
+
+    /// The space that keeps claim, and that eviction therefore cannot give to other objects.
+    pub(crate) fn kept_bytes(&self) -> u64 {
+        self.keep_table().map_or(0, |table| table.claimed.bytes)
     }
 
     /// Whether a key has an object, or an upload that may give it one.

@@ -5,6 +5,7 @@ pub(crate) mod description;
 pub(crate) mod disk;
 pub(crate) mod dropped;
 pub(crate) mod ghosts;
+pub(crate) mod keeps;
 pub(crate) mod orphans;
 pub(crate) mod overdue;
 pub(crate) mod places;

@@ -13,6 +13,8 @@ mod disk;
 mod faults;
 mod found;
 mod idle;
+mod keeps;
+mod kept_objects;
 mod medium;
 mod model;
 mod reads;

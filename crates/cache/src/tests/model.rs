@@ -1,10 +1,11 @@
-//! [`Model`], the versions that each key may have. A miss is always allowed.
+//! [`Model`], the versions that each key may have. A miss is allowed, unless a keep guards the key.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
 use bytes::Bytes;
 use straightway_testing::random_bytes;
 
+use super::keeps::KeepModel;
 use crate::Purge;
 
 /// The longest body.
@@ -50,6 +51,7 @@ impl Version {
 pub(super) struct Model {
     versions: Vec<Version>,
     allowed: BTreeMap<String, BTreeSet<usize>>,
+    pub(super) keeps: KeepModel,
 }
 
 impl Model {
@@ -69,6 +71,7 @@ impl Model {
 
     /// Notes that an upload is about to be finished.
     pub(super) fn offer(&mut self, version: &Version) {
+        self.keeps.unguard(|key| key == version.key);
         if !self.versions[version.id].is_purged {
             self.allowed.entry(version.key.clone()).or_default().insert(version.id);
         }
@@ -90,6 +93,7 @@ impl Model {
     pub(super) fn purging(&mut self, purge: &Purge) {
         for version in self.versions.iter_mut().filter(|version| version.is_covered_by(purge)) {
             version.may_be_purged = true;
+            self.keeps.unguard(|key| key == version.key);
         }
     }
 

@@ -5,10 +5,11 @@ use std::time::Instant;
 use straightway_testing::{PATIENCE, Random, wait_until};
 
 use super::disk::Effect;
+use super::keeps::NAMES;
 use super::medium::{Crash, below};
 use super::world::World;
 use super::writes::FOLDERS;
-use crate::Purge;
+use crate::{Purge, RawDiskCache};
 
 /// Steps in a run.
 const STEPS: usize = 200;
@@ -37,6 +38,7 @@ struct Trouble {
     /// The copy of the metadata in which bits flip.
     flipped_side: Option<usize>,
     shrinks_index: bool,
+    keeps: bool,
 }
 
 impl Trouble {
@@ -54,6 +56,7 @@ impl Trouble {
             flips_data: random.one_in(2),
             flipped_side: random.one_in(3).then(|| below(random, 2)),
             shrinks_index: random.one_in(4),
+            keeps: !random.one_in(4),
         }
     }
 }
@@ -122,6 +125,7 @@ fn step(world: &mut World, trouble: &Trouble, random: &mut Random) {
             trouble.flipped_side.into_iter().for_each(|side| world.flip_metadata(side, random));
         }
         84..92 => world.read(key, random),
+        92..96 if trouble.keeps => world.change_keep(random, cut),
         _ => drop(world.read_whole(key)),
     }
     if let Some(crash) = crash {
@@ -144,6 +148,7 @@ fn restart(world: &mut World, trouble: &Trouble, random: &mut Random) {
         }
         world.crash(random.one_of(trouble.crashes), below(random, 9));
     }
+    world.check_keeps();
     if random.one_in(2) {
         world.list(random);
     }
@@ -184,14 +189,21 @@ fn recovers(world: &mut World, random: &mut Random) {
     (world.uploads, world.followers, world.readers) = Default::default();
     world.list(random);
     readable(world);
+    world.check_keeps();
     world.stride = u64::MAX;
     let info = world.cache().info().clone();
     let fitting = info.capacity / LEN as u64;
     // The larger disks take too long to fill in every run.
     if fitting < 100 || random.one_in(4) {
         let deadline = Instant::now() + PATIENCE;
-        // Hot objects would keep their space. The first flush after a failed one may still be refused.
-        while world.drive(world.cache().purge(Purge::All)).is_err() {
+        // Hot and kept objects would keep their space. The first flush after a failed one may still be refused.
+        let empty = async |cache: &RawDiskCache| {
+            for name in NAMES {
+                cache.release(name).await?;
+            }
+            cache.purge(Purge::All).await
+        };
+        while world.drive(empty(world.cache())).is_err() {
             assert!(Instant::now() < deadline, "purges fail although the faults have ended");
         }
         let keys: Vec<String> = (0..fitting).map(|number| format!("new/{number}")).collect();

@@ -106,6 +106,11 @@ impl World {
         self.cache.as_ref().expect("a running cache")
     }
 
+    /// Whether nothing has happened that may lose a keep or a kept object.
+    pub(super) fn is_sound(&self) -> bool {
+        !self.is_damaged && self.disk.errors() == 0
+    }
+
     pub(super) fn note(&mut self, what: String) {
         self.history.push(what);
     }
@@ -156,7 +161,7 @@ impl World {
         for crash in [Crash::Kill, Crash::Power] {
             let image = self.checked.image(crash, &mut self.losses);
             self.note(format!("    checking the disk as {crash:?} would leave it"));
-            crash::check(&image, &self.keys, &self.model, self.clock.now_ms());
+            crash::check(&image, &self.keys, &self.model, self.clock.now_ms(), self.is_sound());
             self.history.pop();
             self.crash_points += 1;
         }

@@ -23,7 +23,7 @@ pub(super) type Cut = Option<(Crash, usize)>;
 
 impl World {
     /// Gives the model the answer of an operation, unless a crash comes first.
-    fn answer<T: Debug>(
+    pub(super) fn answer<T: Debug>(
         &mut self,
         outcome: &Result<T, CacheError>,
         cut: Cut,
@@ -173,12 +173,14 @@ impl World {
         let Some((version, object)) = kept.or_else(|| self.look_up(key)) else { return };
         let ttl = any_ttl(random);
         self.note(format!("renew version {} of {}, ttl {ttl:?}", version.id, version.key));
+        self.model.keeps.unguard(|key| key == version.key && ttl.is_some());
         let outcome = self.drive(self.cache().renew(&object, version.attributes(9), ttl));
         self.answer(&outcome, cut, |_| {});
     }
 
     pub(super) fn remove(&mut self, key: &str, cut: Cut) {
         self.note(format!("remove {key}"));
+        self.model.keeps.unguard(|guarded| guarded == key);
         let outcome = self.drive(self.cache().remove(key));
         self.answer(&outcome, cut, |model| model.removed(key));
     }
@@ -186,6 +188,7 @@ impl World {
     /// A crash may undo this removal, unless the key was stored again.
     pub(super) fn discard(&mut self, key: &str, cut: Cut) {
         self.note(format!("discard {key}"));
+        self.model.keeps.unguard(|guarded| guarded == key);
         let outcome = self.drive(self.cache().discard(&[key.to_owned()]));
         self.answer(&outcome, cut, |_| {});
     }

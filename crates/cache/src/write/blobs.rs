@@ -5,6 +5,7 @@ use std::sync::Arc;
 use crate::durable::change::Change;
 use crate::format::crc32c;
 use crate::format::extent::{self, Annex, ExtentHeader};
+use crate::format::hash::hash_key;
 use crate::format::location::{Location, Role};
 use crate::format::units::{BLOCK, CHUNK_BYTES, UNIT_BYTES};
 use crate::meta::ObjectMeta;
@@ -16,6 +17,11 @@ use crate::write::side::WriteSide;
 /// The key of a blob. It begins with NUL, which no client's key does, and is shorter than the key of a part.
 fn key(number: u64) -> String {
     format!("\0{number:016x}")
+}
+
+/// The hash that leads to a blob.
+pub(crate) fn blob_hash(secret: &[u8; 16], number: u64) -> u64 {
+    hash_key(secret, &key(number))
 }
 
 impl WriteSide {

@@ -5,6 +5,8 @@
 //! speed until this body ends. So announced lengths refuse a surplus of similar bodies before these evict anything,
 //! but a few long bodies do not keep short ones out. A stalled body, and one of unknown length, count only with the
 //! bytes that they have written.
+//!
+//! Bodies under a keep have a budget of their own. For the others, the cache is smaller by the space that keeps claim.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -32,6 +34,8 @@ pub(crate) struct Budget {
 pub(crate) struct Share {
     budget: Arc<Budget>,
     number: u64,
+    /// Bytes that are not for the bodies of this budget.
+    kept: u64,
     body: Arc<Body>,
 }
 
@@ -50,32 +54,42 @@ impl Budget {
         Self::with_capacity(u64::from(regions) * part::bytes_in_region(layout.region_size))
     }
 
-    fn with_capacity(capacity: u64) -> Arc<Self> {
+    pub(crate) fn with_capacity(capacity: u64) -> Arc<Self> {
         Arc::new(Self { capacity, bodies: Mutex::default() })
     }
 
-    /// Whether a body of `len` bytes could begin now.
-    pub(crate) fn has_room(&self, len: u64, now_ms: u64) -> bool {
+    /// Whether a body of `len` bytes could begin now, if `kept` bytes of the capacity are taken.
+    pub(crate) fn has_room(&self, len: u64, now_ms: u64, kept: u64) -> bool {
         let bodies = self.bodies.lock();
-        self.fits(len, bodies.values().map(|body| body.expected(len, now_ms)), 0)
+        self.fits(len, bodies.values().map(|body| body.expected(len, now_ms)), false, kept)
     }
 
     /// Adds a body that is about to write its first part.
-    pub(crate) fn enter(self: &Arc<Self>, announced: Option<u64>, now_ms: u64) -> Share {
+    pub(crate) fn enter(self: &Arc<Self>, announced: Option<u64>, now_ms: u64, kept: u64) -> Share {
         let announced = announced.unwrap_or(0);
         let body = Arc::new(Body { announced, active_ms: now_ms.into(), ..Body::default() });
         let mut bodies = self.bodies.lock();
         let number = bodies.last_key_value().map_or(0, |(last, _)| last + 1);
         bodies.insert(number, body.clone());
-        Share { budget: self.clone(), number, body }
+        Share { budget: self.clone(), number, kept, body }
     }
 
-    /// Whether bodies of these lengths fit into three quarters of the cache and `slack` bytes. The rest is for short
+    /// Whether bodies of these lengths fit into three quarters of the cache, or `with_slack` a sixteenth more. The rest is for short
     /// objects, and for dead space that is not worth reclaiming. A single body may be longer, and still leaves some room for others.
-    fn fits(&self, own: u64, others: impl Iterator<Item = u64>, slack: u64) -> bool {
+    fn fits(
+        &self,
+        own: u64,
+        others: impl Iterator<Item = u64>,
+        with_slack: bool,
+        kept: u64,
+    ) -> bool {
+        let capacity = self.capacity.saturating_sub(kept);
+        let slack = if with_slack { capacity / 16 } else { 0 };
         let (sum, longest) =
             others.fold((own, own), |(sum, longest), len| (sum + len, longest.max(len)));
-        sum <= (self.capacity / 4 * 3 + slack).max(longest + self.capacity / 32)
+        // Without keeps, the limit on an object holds for a single body.
+        (kept == 0 || own <= capacity)
+            && sum <= (capacity / 4 * 3 + slack).max(longest + capacity / 32)
     }
 }
 
@@ -95,8 +109,8 @@ impl Share {
         let earlier = earlier.map(|(_, body)| body.expected(len - written + bytes, now_ms));
         let others = bodies.iter().filter(|(number, _)| **number != self.number);
         // With slack, so that a later body gives up first, unless it has stalled.
-        let fits = budget.fits(len, earlier, 0)
-            && budget.fits(written, others.map(|(_, body)| body.written()), budget.capacity / 16);
+        let fits = budget.fits(len, earlier, false, self.kept)
+            && budget.fits(written, others.map(|(_, body)| body.written()), true, self.kept);
         if fits {
             self.body.written.store(written, Ordering::Relaxed);
         } else if let Some(body) = bodies.get_mut(&self.number) {
@@ -135,7 +149,7 @@ mod tests {
     /// Lets bodies of `len` bytes write in turn. Returns how many ended, and the bytes that the others wrote.
     fn race(bodies: usize, len: u64, announced: Option<u64>) -> (usize, u64) {
         let budget = Budget::with_capacity(1000);
-        let mut shares: Vec<Share> = (0..bodies).map(|_| budget.enter(announced, 0)).collect();
+        let mut shares: Vec<Share> = (0..bodies).map(|_| budget.enter(announced, 0, 0)).collect();
         let mut wasted = 0;
         for written in 0..len {
             let before = shares.len();
@@ -156,11 +170,11 @@ mod tests {
     #[test]
     fn long_bodies_leave_room_for_short_ones_and_stalled_ones_for_all() {
         let budget = Budget::with_capacity(1000);
-        let long = [(); 3].map(|()| budget.enter(Some(250), 0));
+        let long = [(); 3].map(|()| budget.enter(Some(250), 0, 0));
         assert!(long.iter().all(|share| share.grow(2, 0)));
-        assert!(budget.has_room(180, 0) && !budget.has_room(250, 0));
-        assert!(budget.has_room(700, STALLED_MS));
-        let late = budget.enter(Some(250), STALLED_MS);
+        assert!(budget.has_room(180, 0, 0) && !budget.has_room(250, 0, 0));
+        assert!(budget.has_room(700, STALLED_MS, 0));
+        let late = budget.enter(Some(250), STALLED_MS, 0);
         assert!(late.grow(1, STALLED_MS));
         for share in &long {
             share.note_active(STALLED_MS);
@@ -172,8 +186,8 @@ mod tests {
     #[test]
     fn the_bytes_of_later_bodies_count_too() {
         let budget = Budget::with_capacity(1000);
-        let early = budget.enter(Some(250), 0);
-        let late = [(); 3].map(|()| budget.enter(Some(250), STALLED_MS));
+        let early = budget.enter(Some(250), 0, 0);
+        let late = [(); 3].map(|()| budget.enter(Some(250), STALLED_MS, 0));
         assert!(late.iter().all(|share| share.grow(240, STALLED_MS)));
         assert!(early.grow(90, STALLED_MS) && !early.grow(10, STALLED_MS));
     }

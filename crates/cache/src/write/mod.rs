@@ -1,6 +1,7 @@
 //! Writing objects: small ones in shared blocks, large ones in parts, and the cache's own blobs.
-mod blobs;
+pub(crate) mod blobs;
 pub(crate) mod budget;
+pub(crate) mod keeps;
 pub(crate) mod object;
 pub(crate) mod pack;
 pub(crate) mod parts;

@@ -98,7 +98,7 @@ impl ObjectWriter {
         check_options(&options)?;
         if let Some(len) = announced {
             check_len(len, limit)?;
-            writes.check_budget(len)?;
+            writes.check_budget(len, writes.catalog.kept_until(key).is_some())?;
         }
         let hash = writes.catalog.hash(key);
         let upload = writes.catalog.rules.begin(hash);
@@ -341,7 +341,8 @@ impl ObjectWriter {
                     self.reporter.as_ref().map(|reporter| reporter.0.clone()).unwrap_or_default();
                 let generation = self.upload.generation;
                 let large = PartWriter::new(&self.writes, self.hash, generation, progress)?;
-                none.insert(Box::new(large.with_len(self.announced)))
+                let is_kept = self.writes.catalog.kept_until(&self.key).is_some();
+                none.insert(Box::new(large.with_len(self.announced).kept_if(is_kept)))
             }
         };
         large.put(chunk).await

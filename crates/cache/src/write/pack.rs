@@ -84,7 +84,9 @@ fn store_batch(writes: &Arc<WriteSide>, pack: &mut Pack, batch: Vec<Needle>) {
             writes.reserve_blocking(at_most, Kind::SmallProbation, len, UNIT_BYTES)
         };
         let Needle { content, current, upload, claim, reply, permit, .. } = needle;
-        let renews = content.renews;
+        let (catalog, renews) = (&writes.catalog, content.renews);
+        pack.replaces_kept |= catalog.kept_until(&content.meta.key).is_some()
+            && catalog.index.find(content.hash).is_some();
         match held.and_then(|held| Ok((place(writes, pack, *content, &held)?, held))) {
             Ok((description, held)) => {
                 let change = Change::Insert { description, current, upload, claim, renews };
@@ -98,7 +100,10 @@ fn store_batch(writes: &Arc<WriteSide>, pack: &mut Pack, batch: Vec<Needle>) {
 
 /// Writes the packed objects, and leaves them to the committer, which answers their callers while the next ones are written.
 fn settle(writes: &WriteSide, pack: &mut Pack, packed: Vec<Op>) {
-    match pack.flush(&*writes.disk.device) {
+    // A power failure could otherwise keep the record in the journal and lose the new extent, so that neither version is left.
+    let replaces_kept = std::mem::take(&mut pack.replaces_kept);
+    let flush = |()| if replaces_kept { writes.disk.flush().map(drop) } else { Ok(()) };
+    match pack.flush(&*writes.disk.device).and_then(flush) {
         Ok(()) => writes.committer.hand_in_all(packed),
         Err(error) => {
             for op in packed {
@@ -157,6 +162,8 @@ pub(crate) struct Pack {
     written: usize,
     /// Whether some bytes are not on the device yet.
     dirty: bool,
+    /// Whether one of the extents will replace a kept object.
+    replaces_kept: bool,
 }
 
 impl Pack {
@@ -167,6 +174,7 @@ impl Pack {
             len: 0,
             written: 0,
             dirty: false,
+            replaces_kept: false,
         })
     }
 

@@ -113,6 +113,14 @@ impl PartWriter {
         Self { announced, ..self }
     }
 
+    /// Has the body written among kept objects, so that it need not be copied there later.
+    pub(crate) fn kept_if(mut self, is_kept: bool) -> Self {
+        if is_kept {
+            self.common.kind = Kind::LargeKept;
+        }
+        self
+    }
+
     /// Adds a whole chunk, which must be aligned for the device. Waits while the previous part is still being written.
     pub(crate) async fn put(&mut self, chunk: Bytes) -> Result<(), CacheError> {
         if let Some(share) = &self.share {
@@ -141,7 +149,10 @@ impl PartWriter {
     fn admit_part(&mut self) -> Result<(), CacheError> {
         let (writes, divided) = (&self.writes, self.common.divided);
         let (bytes, now_ms) = (u64::from(divided.part_bytes), writes.catalog.clock.now_ms());
-        let share = self.share.get_or_insert_with(|| writes.budget.enter(self.announced, now_ms));
+        let share = self.share.get_or_insert_with(|| {
+            let (budget, kept) = writes.budget_for(self.common.kind.is_kept());
+            budget.enter(self.announced, now_ms, kept)
+        });
         let len = self.announced.unwrap_or((self.parts + 1) * bytes);
         if !share.grow(bytes, now_ms) {
             return Err(writes.no_space(len));

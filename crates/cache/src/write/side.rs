@@ -25,6 +25,8 @@ pub(crate) struct WriteSide {
     pub(crate) committer: Arc<Committer>,
     pub(crate) packer: PackQueue,
     pub(crate) budget: Arc<Budget>,
+    /// For bodies that keeps cover.
+    pub(crate) kept_budget: Arc<Budget>,
     /// Counts the parts of all bodies, so that a body notices others between its own.
     pub(crate) parts_placed: AtomicU64,
     /// The lifetime of objects without one of their own; zero: no limit.
@@ -81,12 +83,18 @@ impl WriteSide {
     }
 
     /// Refuses a body of several parts at once if unfinished bodies leave no room for it.
-    pub(super) fn check_budget(&self, len: u64) -> Result<(), CacheError> {
+    pub(super) fn check_budget(&self, len: u64, is_kept: bool) -> Result<(), CacheError> {
         let divided = Divided { body: 0, part_bytes: part::bytes(self.disk.layout.region_size) };
-        if divided.parts(len) == 1 || self.budget.has_room(len, self.catalog.clock.now_ms()) {
+        let (budget, kept) = self.budget_for(is_kept);
+        if divided.parts(len) == 1 || budget.has_room(len, self.catalog.clock.now_ms(), kept) {
             return Ok(());
         }
         Err(self.no_space(len))
+    }
+
+    /// The budget for a body, and the bytes of it that keeps have taken.
+    pub(super) fn budget_for(&self, is_kept: bool) -> (&Arc<Budget>, u64) {
+        if is_kept { (&self.kept_budget, 0) } else { (&self.budget, self.catalog.kept_bytes()) }
     }
 
     pub(super) fn no_space(&self, len: u64) -> CacheError {

@@ -2,7 +2,7 @@
 //!
 //! Eviction protects hot objects from a scan, because each scanned object makes room for the next one. A body that takes most of the
 //! cache needs all its space at once. So it is admitted only if it fits into the free space, or leaves ample room for the objects
-//! that were hit lately.
+//! that were hit lately. The space that keeps claim does not count as part of the cache here, and a kept body has its space already.
 use std::time::{Duration, Instant};
 
 use crate::request::ProxyRequest;
@@ -19,7 +19,8 @@ const JOINABLE_PART: u64 = 64;
 impl ResponseStore {
     /// Whether a body of `len` bytes needs [`Self::admits`]. A limit that the operator has set holds without conditions.
     pub(crate) fn needs_admission(&self, request: &ProxyRequest, len: u64) -> bool {
-        len > self.max_object().max(self.capacity() / 4)
+        let Some(kept) = self.cache.kept_beside(request.key()) else { return false };
+        len > self.max_object().max(self.capacity() / 4).saturating_sub(kept / 4)
             && self.has_default_limit()
             && request.route.settings.max_object.is_none()
             && !request.is_warming()
@@ -37,7 +38,12 @@ impl ResponseStore {
         let lately = refusals[0].map_or(LATELY, |at| at.elapsed().min(LATELY));
         // The reader has just opened the body's own slices.
         let hot = self.cache.bytes_hit_within(lately).saturating_sub(stored);
-        if stored + len + HEADROOM * hot <= self.capacity() {
+        // The reclaimer needs as much room beside the keeps as in an empty cache.
+        let room = match self.cache.kept_beside(request.key()) {
+            None | Some(0) => self.capacity(),
+            Some(kept) => self.largest_possible().saturating_sub(kept),
+        };
+        if stored + len + HEADROOM * hot <= room {
             return true;
         }
         // One download may be thousands of ranges.

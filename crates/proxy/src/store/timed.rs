@@ -163,6 +163,11 @@ impl TimedCache {
         self.cache.bytes_hit_within(time)
     }
 
+    /// The space that keeps claim. `None`: one of them covers this key.
+    pub(super) fn kept_beside(&self, key: &str) -> Option<u64> {
+        self.cache.kept_until(key).is_none().then(|| self.cache.kept_bytes())
+    }
+
     pub(super) fn largest_possible(&self) -> u64 {
         self.cache.largest_possible()
     }

@@ -17,7 +17,7 @@ use crate::format::rule::Rule;
 use crate::format::units::{BLOCK_BYTES, UNIT_BYTES};
 use crate::segment::space::{Kind, Segment, SpaceMap};
 use crate::state::orphans::Search;
-use crate::table::Table;
+use crate::table::{self, Table};
 
 /// The result of recovery.
 #[derive(Debug)]
@@ -58,12 +58,14 @@ const MAX_NUMBER: u64 = 1 << 62;
 const ROOMY_ENTRY_BYTES: u64 = 30;
 
 /// Reads the checkpoint and the journal into an index of at most `index_memory` bytes, or as many as it needs if
-/// `None`. If they do not suffice, the oldest objects are dropped.
+/// `None`. If they do not suffice, the oldest objects are dropped. If the index `has_keeps`, it stays as large as it is instead,
+/// because only the reclaimer can tell which objects are kept.
 pub(crate) fn recover(
     device: &dyn Device,
     layout: &Layout,
     epoch: u64,
     index_memory: Option<u64>,
+    has_keeps: impl Fn(&Table) -> bool,
 ) -> io::Result<Recovered> {
     let mut damage = Vec::new();
     let mut heads = Vec::new();
@@ -92,7 +94,9 @@ pub(crate) fn recover(
                 journal.number = heads[0].0.number;
                 journal.gap |= heads.len() < 2 || head.number != journal.number;
                 if !journal.lost {
-                    return Ok(settle(state, index_memory, journal, head, damage));
+                    let fits = state.index.len() <= table::entries_in(index_memory) / 16 * 15;
+                    let shrinks = index_memory < enough && (fits || !has_keeps(&state.index));
+                    return Ok(settle(state, (index_memory, shrinks), journal, head, damage));
                 }
             }
             Err(what) => damage.push(format!("checkpoint {}: {what}", head.number)),
@@ -432,7 +436,7 @@ impl State<'_> {
 /// Drops entries that point into freed segments, and counts the live bytes of every segment.
 fn settle(
     state: State<'_>,
-    index_memory: u64,
+    (index_memory, shrinks): (u64, bool),
     mut journal: Resume,
     head: &Head,
     damage: Vec<String>,
@@ -440,7 +444,7 @@ fn settle(
     let State { mut index, mut map, purges, .. } = state;
     let was_closed = journal.head == journal.newest && !head.searching;
     let found = index.len();
-    if index_memory < enough_for(head.entries) {
+    if shrinks {
         index = shrink::shrink(&index, &mut map, index_memory);
     }
     let some_dropped = index.len() < found;

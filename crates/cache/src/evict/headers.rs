@@ -1,0 +1,50 @@
+//! Reads the descriptions of a segment's objects. Small objects share reads, because a segment may have 100,000 of them.
+use std::sync::Arc;
+
+use crate::evict::Eviction;
+use crate::format::location::Location;
+use crate::format::units::{BLOCK_BYTES, UNIT_BYTES};
+use crate::meta::Version;
+use crate::segment::space::Segment;
+use crate::state::description::Description;
+
+/// Bytes of small objects that are read at once.
+const WINDOW_BYTES: u64 = 256 * 1024;
+
+/// Reads headers of a draining segment, in the order of the file.
+pub(super) struct HeaderReader<'a> {
+    eviction: &'a Eviction,
+    segment: &'a Segment,
+    window: Vec<u8>,
+    /// The bytes of the file whose headers the window should have.
+    covered: std::ops::Range<u64>,
+}
+
+impl<'a> HeaderReader<'a> {
+    pub(super) fn new(eviction: &'a Eviction, segment: &'a Segment) -> Self {
+        Self { eviction, segment, window: Vec::new(), covered: 0..0 }
+    }
+
+    /// `None`: the header is damaged.
+    pub(super) fn describe(&mut self, at: Location) -> Option<Arc<Description>> {
+        let version = Version { unit: at.unit(), seq: self.segment.seq };
+        let known = self.eviction.catalog.descriptions.find(version);
+        known
+            .or_else(|| self.parse_in_window(version))
+            .or_else(|| self.eviction.reads.load_blocking(version).ok())
+    }
+
+    fn parse_in_window(&mut self, version: Version) -> Option<Arc<Description>> {
+        let offset = self.segment.kind.is_small().then_some(version.unit * UNIT_BYTES)?;
+        if !self.covered.contains(&offset) {
+            self.covered = offset..offset + WINDOW_BYTES;
+            let len = self.segment.cursor.saturating_sub(offset).min(WINDOW_BYTES + BLOCK_BYTES);
+            self.window.resize(usize::try_from(len).ok()?, 0);
+            if self.eviction.disk.device.read_at(&mut self.window, offset).is_err() {
+                self.window.clear();
+            }
+        }
+        let header = self.window.get(usize::try_from(offset - self.covered.start).ok()?..)?;
+        self.eviction.reads.parse_header(header, version)
+    }
+}

@@ -1,0 +1,182 @@
+//! Finds the objects of a segment that keeps cover, and remembers the segments that are full of them.
+//!
+//! The index has only hashes, so a turn reads the keys from the headers. A segment that is nearly all kept is then *set aside*: it has no
+//! turn, and costs no read, until one of its stems is released or removals have made it sparse.
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use crate::evict::turn::Turn;
+use crate::format::part::{self, Divided};
+use crate::format::units::{CHUNK_BYTES, large_extent_len};
+use crate::segment::space::{Kind, Segment};
+use crate::state::catalog::Catalog;
+use crate::state::description::Description;
+use crate::state::keeps::{Footprint, KeepTable};
+
+/// A segment is set aside if copying its kept objects would win back at most this part of it.
+const SET_ASIDE_PART: u64 = 16;
+
+/// The segments that are set aside.
+pub(super) struct KeptSegments<'a> {
+    catalog: &'a Catalog,
+    /// The keeps at the last look.
+    table: Option<Arc<KeepTable>>,
+    by_leader: HashMap<u32, KeptContent>,
+    /// The [weight](Self::weight) of each stem's objects in these segments.
+    weights: HashMap<u64, u64>,
+    /// The sum of the weights beyond what was declared.
+    excess: u64,
+}
+
+/// The kept objects of one segment.
+#[derive(Debug, Default)]
+pub(super) struct KeptContent {
+    /// Each stem with its weight.
+    stems: Vec<(u64, u64)>,
+    bytes: u64,
+    /// The live bytes of the whole segment at its turn.
+    live_bytes: u64,
+}
+
+impl<'a> KeptSegments<'a> {
+    pub(super) fn new(catalog: &'a Catalog) -> Self {
+        let (by_leader, weights) = Default::default();
+        Self { catalog, table: None, by_leader, weights, excess: 0 }
+    }
+
+    /// Looks at the keeps, and gives those segments a turn again whose objects may have lost theirs.
+    pub(super) fn follow_keeps(&mut self) {
+        let table = self.catalog.keep_table();
+        if table.as_ref().map(Arc::as_ptr) == self.table.as_ref().map(Arc::as_ptr) {
+            return;
+        }
+        self.table = table;
+        self.excess = self.weights.iter().map(|(stem, it)| self.excess_of(*stem, *it)).sum();
+        let is_overrun = self.excess > self.tolerated_excess();
+        let is_doubtful = |content: &KeptContent| {
+            let Some(table) = &self.table else { return true };
+            content.stems.iter().any(|(stem, _)| {
+                table.declared(*stem).is_none()
+                    || is_overrun && self.excess_of(*stem, self.weight_of(*stem)) > 0
+            })
+        };
+        let doubtful = self.by_leader.iter().filter(|(_, content)| is_doubtful(content));
+        for leader in doubtful.map(|(leader, _)| *leader).collect::<Vec<u32>>() {
+            self.forget(leader);
+        }
+    }
+
+    /// Protects the kept objects of a turn.
+    ///
+    /// Stems may cover more than was declared, as far as the limit on keeps has room. Beyond that, further objects under such stems are
+    /// ordinary ones, because they could otherwise fill the cache for good.
+    pub(super) fn judge(&mut self, turn: &mut Turn<'_>) -> KeptContent {
+        self.forget(turn.segment.first);
+        let (catalog, Some(table)) = (self.catalog, &self.table) else {
+            return KeptContent::default();
+        };
+        let (now_ms, tolerated) = (catalog.clock.now_ms(), self.tolerated_excess());
+        let (mut stems, mut excess) = (HashMap::new(), self.excess);
+        turn.protect(|object: &Description, footprint| {
+            let is_over = object.meta.is_expired(now_ms) && !object.annex.outlives;
+            let cover = table.cover(&catalog.secret, &object.meta.key);
+            let Some(cover) = cover.filter(|_| !is_over && !catalog.rules.is_purged(object)) else {
+                return false;
+            };
+            let (stem, weight) = (cover.stem, self.weight(footprint));
+            let before = self.weight_of(stem) + stems.get(&stem).unwrap_or(&0);
+            let more = self.excess_of(stem, before + weight) - self.excess_of(stem, before);
+            // Only one object has the stem itself as its key, and the others are of little use without it.
+            let is_head = stem == object.hash && footprint.bytes < CHUNK_BYTES as u64;
+            let is_kept = more == 0 || excess + more <= tolerated || is_head;
+            if is_kept {
+                excess += more;
+                *stems.entry(stem).or_default() += weight;
+            }
+            is_kept
+        });
+        let (bytes, live_bytes) = (turn.kept_bytes, turn.segment.live_bytes);
+        KeptContent { stems: stems.into_iter().collect(), bytes, live_bytes }
+    }
+
+    /// Whether so much of a segment is kept that it should stay.
+    pub(super) fn is_nearly_all(&self, segment: &Segment, content: &KeptContent) -> bool {
+        let bytes = u64::from(segment.regions) * self.catalog.layout.region_size;
+        content.bytes > 0 && self.gain_beside(segment, content.bytes) <= bytes / SET_ASIDE_PART
+    }
+
+    pub(super) fn set_aside(&mut self, leader: u32, content: KeptContent) {
+        for &(stem, weight) in &content.stems {
+            self.set_weight(stem, self.weight_of(stem) + weight);
+        }
+        self.by_leader.insert(leader, content);
+        let map = &mut self.catalog.segments.space.lock().map;
+        if let Some(segment) = map.segment_mut(leader) {
+            segment.kind = segment.kind.kept();
+        }
+        map.contents.note_changed(leader);
+    }
+
+    /// Puts a segment of kept objects on probation, because they were released or have too many others between them.
+    pub(super) fn demote(&self, leader: u32) {
+        let map = &mut self.catalog.segments.space.lock().map;
+        if let Some(segment) = map.segment_mut(leader).filter(|it| it.kind.is_kept()) {
+            segment.kind =
+                if segment.kind.is_small() { Kind::SmallProbation } else { Kind::LargeProbation };
+            map.contents.note_changed(leader);
+        }
+    }
+
+    /// The bytes that copying a segment's kept objects would win back. `None`: it is not set aside.
+    pub(super) fn gain(&self, segment: &Segment) -> Option<u64> {
+        let content = self.by_leader.get(&segment.first)?;
+        let removed = content.live_bytes.saturating_sub(segment.live_bytes);
+        Some(self.gain_beside(segment, content.bytes.saturating_sub(removed)))
+    }
+
+    fn gain_beside(&self, segment: &Segment, kept_bytes: u64) -> u64 {
+        let layout = &self.catalog.layout;
+        let bytes = u64::from(segment.regions) * layout.region_size;
+        let end = layout.data_offset + u64::from(segment.first) * layout.region_size + bytes;
+        // The copies would leave such a gap at the end of their segment too.
+        let part = Divided { body: 0, part_bytes: part::bytes(layout.region_size) }.last_bytes();
+        let gap = end.saturating_sub(segment.cursor).min(large_extent_len(part));
+        bytes.saturating_sub(kept_bytes + gap)
+    }
+
+    fn forget(&mut self, leader: u32) {
+        let Some(content) = self.by_leader.remove(&leader) else { return };
+        for (stem, weight) in content.stems {
+            self.set_weight(stem, self.weight_of(stem).saturating_sub(weight));
+        }
+        self.catalog.segments.space.lock().map.contents.note_changed(leader);
+    }
+
+    /// One measure for both limits: the bytes, or as large a share of their limit as the entries take of theirs.
+    fn weight(&self, footprint: Footprint) -> u64 {
+        let limits = &self.catalog.keeps.limits;
+        footprint.bytes.max(footprint.entries.saturating_mul(limits.bytes / limits.entries.max(1)))
+    }
+
+    fn weight_of(&self, stem: u64) -> u64 {
+        self.weights.get(&stem).copied().unwrap_or(0)
+    }
+
+    fn set_weight(&mut self, stem: u64, weight: u64) {
+        let before = self.weights.remove(&stem).unwrap_or(0);
+        self.weights.extend((weight > 0).then_some((stem, weight)));
+        self.excess = self.excess - self.excess_of(stem, before) + self.excess_of(stem, weight);
+    }
+
+    /// How far a weight is beyond a quarter more than the stem's declared bytes, and a few small objects.
+    fn excess_of(&self, stem: u64, weight: u64) -> u64 {
+        let declared = self.table.as_ref().and_then(|table| table.declared(stem));
+        let expected = |len| self.weight(self.catalog.keeps.limits.footprint(len));
+        weight.saturating_sub(expected(declared.unwrap_or(0)) / 4 * 5 + 4 * expected(0))
+    }
+
+    fn tolerated_excess(&self) -> u64 {
+        let claimed = self.table.as_ref().map_or(0, |table| self.weight(table.claimed));
+        (self.catalog.keeps.limits.bytes / 16 * 17).saturating_sub(claimed)
+    }
+}

@@ -1,0 +1,196 @@
+//! Keeps on a real file: what stays, what that costs, and the limits.
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use straightway_testing::PATIENCE;
+
+use crate::device::file::Access;
+use crate::device::{CacheFile, Device};
+use crate::open::open_on;
+use crate::{CacheBuilder, CacheError, Keep, KeepStem, ManualClock, Purge, RawDiskCache};
+
+const MIB: u64 = 1 << 20;
+
+/// A file that counts its written bytes. Its flushes do nothing, because no power fails here.
+struct Counting(CacheFile, Arc<AtomicU64>);
+
+impl Device for Counting {
+    fn len(&self) -> u64 {
+        self.0.len()
+    }
+
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.0.read_at(buffer, offset)
+    }
+
+    fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<()> {
+        self.1.fetch_add(buffer.len() as u64, Ordering::Relaxed);
+        self.0.write_at(buffer, offset)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+struct Fixture {
+    cache: RawDiskCache,
+    builder: CacheBuilder,
+    clock: Arc<ManualClock>,
+    written: Arc<AtomicU64>,
+    stored: AtomicU64,
+    _dir: tempfile::TempDir,
+}
+
+impl Fixture {
+    async fn new(size: u64) -> Self {
+        let (dir, clock) =
+            (tempfile::tempdir().expect("a folder"), Arc::new(ManualClock::new(1000)));
+        let builder = RawDiskCache::builder(dir.path().join("cache")).size(size);
+        let builder = builder.clock(clock.clone()).pin_wait(PATIENCE);
+        builder.clone().open().await.expect("formatted").close().await.expect("closed");
+        let written = Arc::default();
+        let cache = Self::open(&builder, &written);
+        Self { cache, builder, clock, written, stored: 0.into(), _dir: dir }
+    }
+
+    fn open(builder: &CacheBuilder, written: &Arc<AtomicU64>) -> RawDiskCache {
+        let file = CacheFile::open_existing(&builder.path, Access { portable: true });
+        let device = Arc::new(Counting(file.expect("a file"), written.clone()));
+        open_on(builder.clone(), device).and_then(RawDiskCache::start).expect("opens")
+    }
+
+    /// Closes the cache, and opens it with the settings of now. The simulator has the crashes.
+    async fn restart(mut self) -> Self {
+        self.cache.close().await.expect("closed");
+        drop(self.cache);
+        self.cache = Self::open(&self.builder, &self.written);
+        self
+    }
+
+    async fn store(&self, key: &str, len: u64) {
+        let body = vec![7; usize::try_from(len).expect("small")];
+        self.cache.store(key, body.into()).await.expect("stored");
+    }
+
+    /// Stores new objects that no keep covers. Returns the bytes that were written to the file for each hundred of theirs.
+    async fn traffic(&self, count: u64, len: u64) -> u64 {
+        let before = self.written.load(Ordering::Relaxed);
+        for _ in 0..count {
+            self.store(&format!("other/{}", self.stored.fetch_add(1, Ordering::Relaxed)), len)
+                .await;
+        }
+        (self.written.load(Ordering::Relaxed) - before) * 100 / (count * len)
+    }
+
+    async fn found(&self, start: &str, numbers: Range<u64>) -> u64 {
+        let mut found = 0;
+        for number in numbers {
+            found +=
+                u64::from(self.cache.contains(&format!("{start}{number}")).await.expect("read"));
+        }
+        found
+    }
+}
+
+fn keep(name: &str, stem: &str, bytes: u64) -> Keep {
+    let stems = vec![KeepStem { stem: stem.to_owned(), bytes }];
+    Keep { name: name.to_owned(), until_ms: Keep::FOREVER, stems, note: "note".into() }
+}
+
+#[tokio::test]
+async fn mixed_objects_are_copied_once_and_stay_until_their_keep_ends() {
+    let it = Fixture::new(32 * MIB).await;
+    for number in 0..40 {
+        it.store(&format!("a#b#large{number}"), 350_000).await;
+        it.store(&format!("a#b#small{number}"), 20_000).await;
+        it.store(&format!("a#bc{number}"), 150_000).await;
+    }
+    let made = Keep { until_ms: 2000, ..keep("model", "a#b", 40 * 370_000) };
+    it.cache.keep(made.clone()).await.expect("kept");
+    it.traffic(32, MIB).await;
+    let it = it.restart().await;
+    let written = it.traffic(48, MIB).await;
+    assert!(written < 125, "headers of parts take an eighth here, and copies nothing: {written}");
+    assert_eq!(it.cache.read_keep("model").await.expect("read"), Some(made));
+    assert_eq!((it.found("a#b#large", 0..40).await, it.found("a#b#small", 0..40).await), (40, 40));
+    assert!(it.found("a#bc", 0..40).await < 5);
+    assert_eq!(
+        ["a#b", "a#b#", "a#bc", "a"].map(|key| it.cache.kept_until(key).is_some()),
+        [true, true, false, false]
+    );
+    it.clock.advance(1000);
+    assert_eq!((it.cache.keeps(), it.cache.kept_bytes()), (Vec::new(), 0));
+    it.traffic(48, MIB).await;
+    assert!(it.found("a#b#large", 0..40).await < 20);
+}
+
+#[tokio::test]
+async fn a_cache_that_keeps_all_it_can_goes_on_storing_and_purging() {
+    let it = Fixture::new(128 * MIB).await;
+    it.traffic(30, 4 * MIB).await;
+    it.cache.keep(keep("all", "kept", 80 * MIB)).await.expect("five eighths of the file");
+    it.cache.keep(keep("again", "kept", 80 * MIB)).await.expect("a stem counts once");
+    let refused = it.cache.keep(keep("more", "more", 8 * MIB)).await;
+    let Err(CacheError::KeepTooLarge { size, .. }) = refused else { panic!("{refused:?}") };
+    for number in 0..20 {
+        it.store(&format!("kept#{number}"), 4 * MIB).await;
+        it.traffic(1, 500_000).await;
+    }
+    it.traffic(10, 10_000).await;
+    let written = it.traffic(40, MIB).await;
+    assert!(written < 115, "{written}");
+    assert_eq!((it.found("kept#", 0..20).await, it.found("other/", 97..100).await), (20, 3));
+    let too_long = it.cache.writer("long", Some(30 * MIB), crate::StoreOptions::default()).await;
+    assert!(matches!(too_long, Err(CacheError::NoSpace { .. })), "{too_long:?}");
+    drop(too_long);
+
+    it.cache.purge(Purge::All).await.expect("purged");
+    assert_eq!(it.found("kept#", 0..20).await, 0);
+    assert!(it.cache.release("again").await.expect("released"));
+    assert!(!it.cache.release("again").await.expect("released"));
+    let Fixture { cache, builder, .. } = it;
+    cache.close().await.expect("closed");
+    drop(cache);
+    let grown = builder.size(size).open().await.expect("opens");
+    grown.keep(keep("more", "more", 8 * MIB)).await.expect("the size in the error suffices");
+    assert_eq!(grown.keeps().iter().map(|it| &it.name[..]).collect::<Vec<_>>(), ["all", "more"]);
+}
+
+#[tokio::test]
+async fn kept_objects_outlast_a_full_index_and_a_start_with_a_smaller_one() {
+    let mut it = Fixture::new(8 * MIB).await;
+    let stems = (0..100).map(|n| KeepStem { stem: format!("kept{n}"), bytes: 100 }).collect();
+    let many = Keep { stems, note: vec![1; 200_000].into(), ..keep("many", "", 0) };
+    it.cache.keep(many.clone()).await.expect("kept");
+    for number in 0..100 {
+        it.store(&format!("kept{number}"), 100).await;
+        it.traffic(4, 3000).await;
+    }
+    it.builder.index_memory = Some(300 * 18);
+    let it = it.restart().await;
+    it.traffic(500, 3000).await;
+    assert!(it.cache.stats().index_evictions > 500);
+    assert_eq!(it.found("kept", 0..100).await, 100);
+    assert!(it.cache.read_keep("many").await.expect("read") == Some(many));
+    let stems = (0..200).map(|n| KeepStem { stem: format!("more{n}"), bytes: 1 }).collect();
+    let refused = it.cache.keep(Keep { stems, ..keep("more", "", 0) }).await;
+    assert!(matches!(refused, Err(CacheError::KeepOverLimit { .. })), "{refused:?}");
+}
+
+#[tokio::test]
+async fn a_stem_that_covers_far_more_than_was_declared_does_not_take_the_cache() {
+    let it = Fixture::new(16 * MIB).await;
+    it.cache.keep(keep("honest", "honest", 4 * MIB)).await.expect("kept");
+    it.cache.keep(keep("growing", "growing", 1000)).await.expect("kept");
+    for number in 0..600 {
+        it.store(&format!("growing#{number}"), 50_000).await;
+        if number >= 584 {
+            it.store(&format!("honest#{}", number - 584), MIB / 4).await;
+        }
+    }
+    it.traffic(64, MIB / 4).await;
+    assert_eq!(it.found("honest#", 0..16).await, 16);
+}
