@@ -329,6 +329,17 @@ fn grow(
     builder: &CacheBuilder,
     buffers: &LargeBufferPool,
 ) -> Result<(), CacheError> {
+    let limit = superblock.layout.max_size();
+    if size > limit {
+        let limit = match limit >> 30 {
+            0 => format!("{}MiB", limit >> 20),
+            _ => format!("{}GiB", limit >> 30),
+        };
+        let reason = format!(
+            "this file can grow to at most {limit}; give that size, or delete the file to begin with an empty cache of any size"
+        );
+        return Err(CacheError::Geometry { what: "cache size", value: size, reason });
+    }
     let layout = superblock.layout.grown(size).map_err(|error| geometry(&error))?;
     file.grow(&builder.path, size)?;
     let from = superblock.layout.size;

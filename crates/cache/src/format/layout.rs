@@ -167,14 +167,20 @@ impl Layout {
         }
         let regions = size.saturating_sub(self.data_offset) / self.region_size;
         let grown = Self { size, regions: narrow(regions), ..*self };
-        if regions.div_ceil(SEGMENTS_PER_PAGE) > u64::from(self.checkpoint_blocks) / 4
-            || grown.max_entries() == 0
-        {
+        if size > self.max_size() {
             return refuse(
                 "is too far above the size that the file was made with: make a new one of that size",
             );
         }
         Ok(grown)
+    }
+
+    /// The largest size to which the file can grow. Segments may take a quarter of a checkpoint, and must leave a page for entries.
+    pub(crate) fn max_size(&self) -> u64 {
+        let blocks = u64::from(self.checkpoint_blocks);
+        let pages = (blocks / 4).min(blocks.saturating_sub(u64::from(self.rule_blocks) + 2));
+        let data = (pages * SEGMENTS_PER_PAGE + 1).saturating_mul(self.region_size);
+        self.data_offset.saturating_add(data).saturating_sub(1).min(MAX_FILE_BYTES)
     }
 
     /// Whether a layout from disk is valid: all areas are in order and inside the file, and none overlap.

@@ -19,6 +19,9 @@ fn a_cache_keeps_its_size_grows_with_its_objects_and_never_shrinks() {
         assert_eq!(node.client().get("/a").expect("an answer").body, b"first");
     }
     assert!(Node::try_start(&cache, &["--size", "64MiB"]).is_err(), "a smaller size is refused");
+    let mut too_large = Node::command(&cache, &["--size", "15TiB"]);
+    let said = too_large.stderr(std::process::Stdio::piped()).output().expect("it ends").stderr;
+    assert!(String::from_utf8_lossy(&said).contains("can grow to at most 10GiB"), "{said:?}");
     let node = Node::start(&cache, &[]);
     assert_eq!(node.client().get("/a").expect("an answer").body, b"first");
 }

@@ -27,7 +27,7 @@ options! {
         /// Cache file or block device [default: ./straightway.cache]
         #[arg(env = "STRAIGHTWAY_CACHE", value_name = "FILE")]
         cache: Option<String>, Restart => node.cache = path(text),
-        /// Size of the cache file; a larger size keeps the objects of an existing cache [default: that of the file, 1GiB for a new one]
+        /// Size of the cache file; a larger size keeps the objects of an existing cache, up to a limit (about 640GiB for a file of 1GiB) [default: that of the file, 1GiB for a new one]
         #[arg(env = "STRAIGHTWAY_SIZE", value_name = "SIZE")]
         size: Option<String>, Restart => node.size = size(text)?,
         /// Alignment of large objects, a power of two from 512 to 1MiB [default: 4KiB]
