@@ -1,4 +1,4 @@
-//! Untrusted text, such as a key, in a form that is safe to show.
+//! Text for people: counts, and untrusted text, such as a key, in a form that is safe to show.
 use std::fmt::Write as _;
 
 use straightway_proxy::redacted;
@@ -7,6 +7,17 @@ use straightway_proxy::redacted;
 fn is_control(char: char) -> bool {
     char.is_control()
         || matches!(char, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// A number with its noun, such as `1 miss` or `2 misses`.
+pub(crate) fn counted(count: impl std::fmt::Display, noun: &str) -> String {
+    let count = count.to_string();
+    let ending = match noun {
+        _ if count == "1" => "",
+        _ if noun.ends_with('s') => "es",
+        _ => "s",
+    };
+    format!("{count} {noun}{ending}")
 }
 
 /// Escapes control and direction characters.

@@ -205,9 +205,9 @@ fn as_json(options: &Options, outcome: &Outcome) -> serde_json::Value {
 
 fn tell(options: &Options, outcome: &Outcome) -> io::Result<()> {
     print_line(&format!(
-        "{} connections, {} objects of {}, {:.1} s\n",
-        options.connections,
-        options.keys,
+        "{}, {} of {}, {:.1} s\n",
+        crate::shown::counted(options.connections, "connection"),
+        crate::shown::counted(options.keys, "object"),
         human_bytes(options.size as u64),
         outcome.elapsed.as_secs_f64()
     ))?;

@@ -1,4 +1,5 @@
 //! `explain`: why a URL is or is not a hit, and the setting that would change it.
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
@@ -10,6 +11,7 @@ use straightway_proxy::explain::StoredFacts;
 use super::failure::Failure;
 use super::global::Global;
 use super::output::{harmless, print_json, print_line};
+use super::typed_path::typed_path;
 use super::{listeners, names};
 use crate::admin::explain::question::field;
 use crate::client::{ClientError, authority_of};
@@ -27,6 +29,9 @@ pub(super) struct Explain {
     /// A header of the request, as "Name: value"; repeatable
     #[arg(long = "header", short = 'H', value_name = "FIELD", value_parser = header)]
     headers: Vec<String>,
+    /// File with the node's bearer token, if the node requires one for reading
+    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
+    token_file: Option<PathBuf>,
 }
 
 /// The answer of the node, as far as it is printed.
@@ -46,7 +51,7 @@ struct Explanation {
 impl Explain {
     pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
         names::refuse_redacted(&self.name)?;
-        let client = listeners::admin_to_read(global, None).await?;
+        let client = listeners::admin_to_read(global, self.token_file.as_ref()).await?;
         let path = format!("{ENDPOINT}?{}", self.query(&global.url));
         let sent = client.expect_success(Method::GET, ENDPOINT, &path, HeaderMap::new(), None);
         let reply = match sent.await {

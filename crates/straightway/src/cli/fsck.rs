@@ -49,9 +49,9 @@ impl Fsck {
             "DAMAGED: the listed objects are served as misses"
         };
         print_line(&format!(
-            "{}: {verdict}; {} objects of {}, {} of {} regions in use",
+            "{}: {verdict}; {} of {}, {} of {} regions in use",
             self.file.display(),
-            report.objects,
+            crate::shown::counted(report.objects, "object"),
             human_bytes(report.bytes),
             report.regions_used,
             report.regions,

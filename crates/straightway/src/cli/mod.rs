@@ -32,6 +32,7 @@ mod stat;
 mod sync;
 mod top;
 mod typed_path;
+mod variables;
 mod warm;
 mod watch;
 mod watch_requests;
@@ -102,13 +103,37 @@ enum Command {
     Man(manual::Man),
 }
 
+impl Command {
+    /// Whether its standard output has only a report, without errors or data. The other commands handle `--quiet` themselves.
+    fn only_reports(&self) -> bool {
+        matches!(
+            self,
+            Self::Ls(_)
+                | Self::Du(_)
+                | Self::Stat(_)
+                | Self::Watch(_)
+                | Self::Top(_)
+                | Self::Probe(_)
+        )
+    }
+}
+
 /// Parses the arguments of this process and runs its command. Exit code 0: done; 1: failed; 2: wrong usage.
 pub fn main() -> ExitCode {
     let matches = command().get_matches();
     let Cli { global, command } = Cli::from_arg_matches(&matches)
         .unwrap_or_else(|error| error.format(&mut self::command()).exit());
+    let warnings = variables::warnings(&self::command());
+    if !global.quiet && !global.json && !matches!(command, Command::Serve(_)) {
+        for warning in &warnings {
+            eprintln!("warning: {}", output::harmless(warning));
+        }
+    }
+    if global.quiet && !global.json && command.only_reports() {
+        output::mute();
+    }
     let outcome = match command {
-        Command::Serve(serve) => serve.run(&global, &matches),
+        Command::Serve(serve) => serve.run(&global, &matches, &warnings),
         Command::Check(check) => check.run(&global),
         Command::Put(put) => talk(put.run(&global)),
         Command::Sync(sync) => talk(sync.run(&global)),

@@ -107,7 +107,7 @@ impl Ls {
             print_table(&["KEY", "SIZE", "TYPE", "AGE", "EXPIRES"], &rows)?;
         } else {
             use std::io::Write;
-            let mut out = std::io::stdout().lock();
+            let mut out = super::output::stdout();
             for object in &objects {
                 writeln!(out, "{}", harmless(&shown_key(object)))?;
             }

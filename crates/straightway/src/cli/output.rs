@@ -1,6 +1,7 @@
 //! Output for people and programs: tables, JSON, progress, errors.
 use std::error::Error;
 use std::io::{self, IsTerminal, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
@@ -8,7 +9,23 @@ use serde::Serialize;
 
 use crate::client::Progress;
 pub(super) use crate::shown::harmless;
-use crate::shown::harmless_json;
+use crate::shown::{counted, harmless_json};
+
+static IS_MUTED: AtomicBool = AtomicBool::new(false);
+
+/// Discards all that is printed to [`stdout`] from now on.
+pub(super) fn mute() {
+    IS_MUTED.store(true, Ordering::Relaxed);
+}
+
+/// Standard output, unless it is muted.
+pub(super) fn stdout() -> Box<dyn Write> {
+    if IS_MUTED.load(Ordering::Relaxed) {
+        Box::new(io::sink())
+    } else {
+        Box::new(io::stdout().lock())
+    }
+}
 
 /// Prints an error and its causes: one a line for people, a list for programs.
 pub(super) fn print_error(error: &(dyn Error + 'static), json: bool) {
@@ -35,7 +52,7 @@ pub(super) fn print_json(value: &impl Serialize) -> io::Result<()> {
 
 /// Prints a line; unlike `println!`, a closed pipe is an error and not a panic.
 pub(super) fn print_line(line: &str) -> io::Result<()> {
-    writeln!(io::stdout().lock(), "{line}")
+    writeln!(stdout(), "{line}")
 }
 
 /// Prints rows under headings, in columns as wide as they need to be.
@@ -47,7 +64,7 @@ pub(super) fn print_table(headings: &[&str], rows: &[Vec<String>]) -> io::Result
         cells.chain([headings[column].len()]).max().unwrap_or(0)
     };
     let widths: Vec<usize> = (0..headings.len()).map(width).collect();
-    let mut out = io::stdout().lock();
+    let mut out = stdout();
     let mut line = |cells: &[String]| {
         let padded = cells.iter().zip(&widths).map(|(cell, width)| format!("{cell:width$}"));
         writeln!(out, "{}", padded.collect::<Vec<_>>().join("  ").trim_end())
@@ -73,7 +90,7 @@ impl Bar {
 
     /// A bar for several files with this many bytes in total.
     pub(super) fn of_many(files: usize, bytes: u64, quiet: bool) -> Self {
-        let bar = Self::new(&format!("{files} files"), quiet);
+        let bar = Self::new(&counted(files, "file"), quiet);
         bar.total(bytes);
         bar
     }

@@ -64,12 +64,14 @@ impl Purge {
             _ => vec![json!({ "all": true })],
         };
         let (mut purged, mut is_complete, mut missing) = (0_u64, true, Missing::default());
+        let mut has_own_objects = true;
         for mut one in wanted {
             // Older nodes refuse this field, whatever its value.
             if self.soft {
                 one["soft"] = true.into();
             }
             let mut answer = send(&client, &one).await?;
+            has_own_objects &= answer["has_own_objects"] != false;
             purged += answer["purged"].as_u64().unwrap_or(0);
             is_complete &= answer["complete"].as_bool().unwrap_or(true);
             missing.add(answer.get_mut("missing_members").map(Value::take).unwrap_or_default());
@@ -91,11 +93,12 @@ impl Purge {
             missing.warn("counted, although the purge holds there too");
             let more = if is_complete { "" } else { " or more" };
             let plural = if purged == 1 && is_complete { "" } else { "s" };
-            print_line(&if self.soft {
+            print_line(&if self.soft && has_own_objects {
                 format!("{purged}{more} response{plural} marked stale; {OWN_OBJECTS_STAY}")
+            } else if self.soft {
+                format!("{purged}{more} response{plural} marked stale")
             } else {
-                // Also "1 objects", because scripts parse this line.
-                format!("{purged}{more} objects purged")
+                format!("{purged}{more} object{plural} purged")
             })?;
         }
         Ok(())

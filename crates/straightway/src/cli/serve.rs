@@ -25,6 +25,7 @@ use crate::config::sources::Sources;
 use crate::config::units::human_bytes;
 use crate::node::{self, Ready};
 use crate::server::inherited::Inherited;
+use crate::shown::counted;
 
 /// Flags of client commands, which `serve` accepts too, and what may be meant by them.
 const OF_CLIENTS: [(&str, &str); 4] = [
@@ -50,7 +51,13 @@ pub(super) struct Serve {
 }
 
 impl Serve {
-    pub(super) fn run(mut self, global: &Global, matches: &ArgMatches) -> Result<(), Failure> {
+    /// `warnings` are logged at the start.
+    pub(super) fn run(
+        mut self,
+        global: &Global,
+        matches: &ArgMatches,
+        warnings: &[String],
+    ) -> Result<(), Failure> {
         // First, while there is only one thread.
         let inherited = Inherited::take()?;
         let is_typed = |id: &str| matches.value_source(id) == Some(ValueSource::CommandLine);
@@ -68,6 +75,9 @@ impl Serve {
             return Ok(());
         }
         let tracing = log_to_stderr(loaded.settings.events.json_log);
+        for warning in warnings {
+            tracing::warn!("{warning}");
+        }
         for doubt in &loaded.findings {
             tracing::warn!("{}:{doubt}", loaded.path.display());
         }
@@ -257,8 +267,8 @@ fn announce(
     )?;
     writeln!(
         out,
-        "index {} objects, {} of at most {}, recovered in {:.1} ms",
-        cache.recovered_objects,
+        "index {}, {} of at most {}, recovered in {:.1} ms",
+        counted(cache.recovered_objects, "object"),
         human_bytes(cache.index_bytes),
         human_bytes(cache.index_limit),
         cache.recovery_us as f64 / 1000.0,
@@ -267,12 +277,12 @@ fn announce(
     let yes = |yes| if yes { "yes" } else { "no" };
     writeln!(
         out,
-        "io {}, direct writes {}, mapping {}, sendfile {}, {} network threads",
+        "io {}, direct writes {}, mapping {}, sendfile {}, {}",
         cache.engine,
         yes(cache.direct),
         yes(cache.mapped),
         yes(cache.sendfile),
-        ready.workers,
+        counted(ready.workers, "network thread"),
     )?;
     for line in super::routes::lines(routes) {
         writeln!(out, "{}", harmless(&straightway_proxy::redacted(&line)))?;

@@ -16,6 +16,7 @@ use super::typed_path::typed_path;
 use super::{listeners, names};
 use crate::client::{Client, ClientError};
 use crate::config::units::{human_bytes, human_duration};
+use crate::shown::counted;
 
 /// Arguments of `stat`.
 #[derive(Debug, Args)]
@@ -36,6 +37,9 @@ impl Stat {
         let Some(key) = self.key else {
             let client = listeners::admin_to_read(global, token_file).await?;
             let statistics: Value = fetch_json(&client, "/api/stats").await?;
+            if global.quiet && !global.json {
+                return check_health(&statistics);
+            }
             if global.json || self.all || !std::io::stdout().is_terminal() {
                 return print_fields(&statistics, global.json);
             }
@@ -65,6 +69,17 @@ impl Stat {
         });
         print_fields(&described, global.json)
     }
+}
+
+/// Fails with the reasons of a node that is failing. A degraded one serves its clients, so a restart would not help.
+fn check_health(statistics: &Value) -> Result<(), Failure> {
+    let reasons = statistics["health"]["reasons"].as_array().into_iter().flatten();
+    let failing = reasons.filter(|reason| reason["status"] == "failing");
+    let texts: Vec<_> = failing.filter_map(|reason| reason["text"].as_str()).collect();
+    if texts.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::Error(format!("the node is failing: {}", texts.join(". ")).into()))
 }
 
 fn print_fields(value: &Value, json: bool) -> Result<(), Failure> {
@@ -116,7 +131,10 @@ fn summary(all: &Value) -> Vec<String> {
     let (used, capacity) = (human_bytes(used), human_bytes(capacity));
     part(
         "cache",
-        format!("{} objects, {used} of {capacity}{share_used}", number("/cache/objects")),
+        format!(
+            "{}, {used} of {capacity}{share_used}",
+            counted(number("/cache/objects"), "object")
+        ),
     );
     let changes = ["stores", "evictions", "expired", "purged", "removes"]
         .map(|name| number(&format!("/cache/{name}")));
@@ -128,7 +146,15 @@ fn summary(all: &Value) -> Vec<String> {
         ),
     );
     let (hits, misses) = (number("/cache/hits"), number("/cache/misses"));
-    part("lookups", format!("{hits} hits{}, {misses} misses", share(hits, hits + misses)));
+    part(
+        "lookups",
+        format!(
+            "{}{}, {}",
+            counted(hits, "hit"),
+            share(hits, hits + misses),
+            counted(misses, "miss")
+        ),
+    );
     if number("/memory/setting") > 0 {
         let (hit, missed) = (number("/memory/hit_bytes"), number("/memory/miss_bytes"));
         let [used, limit, served] =
@@ -136,16 +162,19 @@ fn summary(all: &Value) -> Vec<String> {
         let share = share(hit, hit + missed);
         part("memory", format!("{used} of {limit}, {served} served from it{share}"));
     }
-    let (open, requests) = (number("/http/connections_open"), number("/http/requests"));
+    let (open, requests) = (
+        counted(number("/http/connections_open"), "connection"),
+        counted(number("/http/requests"), "request"),
+    );
     let (sent, received) =
         (human_bytes(number("/http/sent_bytes")), human_bytes(number("/http/received_bytes")));
-    part(
-        "clients",
-        format!("{open} connections, {requests} requests, {sent} sent, {received} received"),
-    );
+    part("clients", format!("{open}, {requests}, {sent} sent, {received} received"));
     parts.extend(routes(all));
     let (subscribers, events) = (number("/feed/subscribers"), number("/feed/events"));
-    parts.push(("feed", format!("{subscribers} subscribers, {events} events")));
+    parts.push((
+        "feed",
+        format!("{}, {}", counted(subscribers, "subscriber"), counted(events, "event")),
+    ));
     parts.extend(cluster(all));
     parts.extend(faults(all).map(|faults| ("faults", faults)));
     let lines = parts.iter().map(|(name, text)| format!("{name:9} {}", harmless(text)));
@@ -188,8 +217,8 @@ fn routes(all: &Value) -> Vec<(&'static str, String)> {
             0 => "no answer".to_owned(),
             us => format!("{:.1} ms", us as f64 / 1000.0),
         };
-        let requests = &stats["requests"];
-        parts.push(("", format!("{origin}: {requests} requests, {errors} errors, {latency}")));
+        let (requests, errors) = (counted(&stats["requests"], "request"), counted(errors, "error"));
+        parts.push(("", format!("{origin}: {requests}, {errors}, {latency}")));
     }
     parts
 }
@@ -203,24 +232,34 @@ fn cluster(all: &Value) -> Option<(&'static str, String)> {
     };
     let lease = if number(cluster, "/lease_held") == 1 { "lease held" } else { "no lease" };
     let (members, short) = (number(cluster, "/members"), number(cluster, "/objects_short"));
-    Some(("cluster", format!("{members} members, {leader}, {lease}, {short} objects lack copies")))
+    let lack = if short == 1 { "lacks" } else { "lack" };
+    Some((
+        "cluster",
+        format!(
+            "{}, {leader}, {lease}, {} {lack} copies",
+            counted(members, "member"),
+            counted(short, "object")
+        ),
+    ))
 }
 
 /// What has gone wrong since the start.
 fn faults(all: &Value) -> Option<String> {
     let counts = [
-        ("/cache/checksum_failures", "damaged objects"),
-        ("/cache/io_errors", "I/O errors"),
-        ("/cache/no_space", "stores without space"),
-        ("/http/aborted_responses", "responses cut off"),
-        ("/http/tls_failures", "failed TLS handshakes"),
+        ("/cache/checksum_failures", "damaged object", ""),
+        ("/cache/io_errors", "I/O error", ""),
+        ("/cache/no_space", "store", " without space"),
+        ("/http/aborted_responses", "response", " cut off"),
+        ("/http/tls_failures", "failed TLS handshake", ""),
     ];
-    let counts = counts.map(|(path, what)| (number(all, path), what));
-    let counts = counts.iter().filter(|(count, _)| *count > 0);
+    let counts = counts.map(|(path, noun, rest)| (number(all, path), noun, rest));
+    let counts = counts.iter().filter(|(count, ..)| *count > 0);
     let gone = (number(all, "/cache/file_in_place") == 0)
         .then(|| "the cache file is gone or cut (see /health/ready)".to_owned());
-    let faults: Vec<String> =
-        gone.into_iter().chain(counts.map(|(count, what)| format!("{count} {what}"))).collect();
+    let faults: Vec<String> = gone
+        .into_iter()
+        .chain(counts.map(|(count, noun, rest)| counted(count, noun) + rest))
+        .collect();
     (!faults.is_empty()).then(|| faults.join(", "))
 }
 
@@ -244,7 +283,7 @@ mod tests {
         for expected in [
             "node      http://127.0.0.1:8080, up for 2 h",
             "cache     3 objects, 512 MiB of 1.00 GiB (50.0 %)",
-            "lookups   3 hits (75.0 %), 1 misses",
+            "lookups   3 hits (75.0 %), 1 miss",
         ] {
             assert!(lines.iter().any(|line| line == expected), "{expected}: {lines:#?}");
         }
@@ -271,8 +310,8 @@ mod tests {
         assert!(lines.len() < 24 && lines.iter().all(|line| line.len() <= 80), "{lines:#?}");
         let text = lines.join("\n");
         for words in [
-            "1: 5 hit\n          http://b: 1 requests, 0 errors, no answer\n",
-            "http://a\\u{1b}: 2 requests, 1 errors, 1.5 ms",
+            "1: 5 hit\n          http://b: 1 request, 0 errors, no answer\n",
+            "http://a\\u{1b}: 2 requests, 1 error, 1.5 ms",
             "another one leads",
             "2 I/O errors",
             "memory    256 MiB of 512 MiB, 300 MiB served from it (75.0 %)",

@@ -57,7 +57,7 @@ impl Top {
             return Ok(print_json(&ranking)?);
         }
         let is_dumb = std::env::var_os("TERM").is_some_and(|name| name == "dumb");
-        if self.once || is_dumb || !io::stdout().is_terminal() {
+        if self.once || global.quiet || is_dumb || !io::stdout().is_terminal() {
             return Ok(table(&ranking.urls).iter().try_for_each(|line| print_line(line))?);
         }
         loop {

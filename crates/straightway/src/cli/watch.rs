@@ -107,7 +107,7 @@ impl Watch {
             } else {
                 line(&event, color)
             };
-            let mut out = std::io::stdout().lock();
+            let mut out = super::output::stdout();
             writeln!(out, "{line}")?;
             out.flush()?;
             left -= 1;
@@ -163,11 +163,11 @@ fn line(event: &Value, color: bool) -> String {
             let ratio =
                 if looked_up > 0 { 100.0 * number("hits") as f64 / looked_up as f64 } else { 0.0 };
             format!(
-                "{} requests, {ratio:.1} % hits, {} served, {} copied, {} objects",
-                number("requests"),
+                "{}, {ratio:.1} % hits, {} served, {} copied, {}",
+                crate::shown::counted(number("requests"), "request"),
                 human_bytes(number("bytes_served")),
                 human_bytes(number("bytes_copied")),
-                number("objects"),
+                crate::shown::counted(number("objects"), "object"),
             )
         }
         _ => text("key"),

@@ -113,6 +113,7 @@ pub(crate) async fn purge_softly(
     };
     let mut document = document(&count);
     document["soft"] = true.into();
+    document["has_own_objects"] = node.objects.may_have_own().await.into();
     document["note"] = OWN_OBJECTS_STAY.into();
     Ok(document)
 }

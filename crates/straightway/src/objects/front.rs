@@ -171,6 +171,20 @@ impl Objects {
         }
     }
 
+    /// Whether there may be objects besides the responses of origins.
+    pub(crate) async fn may_have_own(&self) -> bool {
+        let mut after = None;
+        // Each turn skips the keys of one scheme.
+        loop {
+            let Ok(keys) = self.sorted_keys("", after.as_deref(), 1).await else { return true };
+            let Some(key) = keys.first() else { return false };
+            match key.split_once("://").filter(|_| super::names::is_url(key)) {
+                Some((scheme, _)) => after = Some(format!("{scheme}:/0")),
+                None => return true,
+            }
+        }
+    }
+
     /// At most `at_most` keys that begin with `prefix` and come after `after`, in order. Some may have no object any more.
     pub(super) async fn sorted_keys(
         &self,

@@ -76,7 +76,7 @@ fn each_response_is_listed_and_counted_once_and_a_silent_member_is_named() {
     assert_eq!(said(&["ls", "/r/small"]).1.lines().count(), 3);
     assert_eq!(said(&["rm", "/r/never"]).0, Some(1));
     assert_eq!(said(&["rm", "/r/small1"]).1, "/r/small1: removed\n");
-    assert_eq!(said(&["purge", "--key", "/r/small2"]).1, "1 objects purged\n");
+    assert_eq!(said(&["purge", "--key", "/r/small2"]).1, "1 object purged\n");
     assert_eq!(said(&["purge", "--prefix", "/r/large"]).1, "60 objects purged\n");
     assert_eq!(nodes.purge(1, r#"{"tag": "t"}"#).unwrap(), (200, json!({ "purged": 3 })));
 

@@ -55,7 +55,7 @@ fn a_url_needs_no_scheme_and_leads_to_the_admin_listener() {
         let put = run(&["put", "a.txt"]);
         assert!(put.status.success(), "{}", text(&put));
         assert_eq!(run(&["ls"]).stdout, b"a.txt\n", "{url:?}");
-        assert_eq!(text(&run(&["purge", "--all"])), "1 objects purged\n");
+        assert_eq!(text(&run(&["purge", "--all"])), "1 object purged\n");
     }
 }
 

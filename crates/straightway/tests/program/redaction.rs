@@ -21,7 +21,7 @@ fn a_signature_is_only_in_the_list_for_programs() {
     let refused = run(&node, &["purge", "--key", printed(&["ls"]).trim()]);
     assert_eq!(refused.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&refused.stderr).contains("take the key from ls --json"));
-    assert_eq!(printed(&["purge", "--key", target]), "1 objects purged\n");
+    assert_eq!(printed(&["purge", "--key", target]), "1 object purged\n");
     let logged = || std::fs::read_to_string(&log).unwrap();
     wait_until("the line of the request", || logged().contains(&format!("GET {shown} ")));
     assert!(!logged().contains("s3cret"), "{}", logged());
@@ -37,7 +37,7 @@ fn the_listed_key_of_a_client_host_purges_its_response() {
     assert_eq!(node.client().get("/page").unwrap().status, 200);
     let printed = |words: &[&str]| String::from_utf8(run(&node, words).stdout).unwrap();
     wait_until("a stored response", || printed(&["ls"]).contains("/page"));
-    assert_eq!(printed(&["purge", "--key", printed(&["ls"]).trim()]), "1 objects purged\n");
+    assert_eq!(printed(&["purge", "--key", printed(&["ls"]).trim()]), "1 object purged\n");
 }
 
 #[test]

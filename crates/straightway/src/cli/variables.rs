@@ -1,0 +1,51 @@
+//! Finds environment variables that look like ours and are not.
+use clap::Command;
+
+const PREFIX: &str = "STRAIGHTWAY_";
+/// Variables that belong to no flag.
+const WITHOUT_FLAG: [&str; 2] = ["STRAIGHTWAY_LOG", "STRAIGHTWAY_LOGIN"];
+
+/// A warning for each such variable of this process.
+pub(super) fn warnings(command: &Command) -> Vec<String> {
+    let mut known = WITHOUT_FLAG.to_vec();
+    collect(command, &mut known);
+    let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+    names.filter_map(|name| warning(&name, &known)).collect()
+}
+
+fn collect<'a>(command: &'a Command, known: &mut Vec<&'a str>) {
+    known.extend(command.get_arguments().filter_map(|flag| flag.get_env()?.to_str()));
+    command.get_subcommands().for_each(|inner| collect(inner, known));
+}
+
+/// Names that resemble none of ours may be another program's: Kubernetes sets `STRAIGHTWAY_PORT` for a service of that name.
+fn warning(name: &str, known: &[&str]) -> Option<String> {
+    let typed = name.to_ascii_uppercase();
+    let is_ours = strsim::osa_distance(typed.get(..PREFIX.len())?, PREFIX) <= 3;
+    if !is_ours || known.contains(&name) || typed == "STRAIGHTWAY_PORT" {
+        return None;
+    }
+    let distances = known.iter().map(|own| (strsim::osa_distance(&typed, own), own));
+    let (distance, meant) = distances.min()?;
+    let is_slip = distance <= meant.len().saturating_sub(PREFIX.len()).div_ceil(4);
+    is_slip.then(|| {
+        format!("the variable {name} is not known and has no effect; {meant} may be meant")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_slips_are_named() {
+        let known = ["STRAIGHTWAY_MIRROR", "STRAIGHTWAY_HOST"];
+        for name in ["STRAIGHTWAY_MIRRORS", "straightway_mirror", "STRAIGHWAY_MIRROR"] {
+            let warning = warning(name, &known).expect(name);
+            assert!(warning.ends_with("STRAIGHTWAY_MIRROR may be meant"), "{warning}");
+        }
+        for name in ["STRAIGHTWAY_HOST", "STRAIGHTWAY_PORT", "STRAIGHTWAY_SERVICE_HOST", "HOST"] {
+            assert_eq!(warning(name, &known), None);
+        }
+    }
+}
