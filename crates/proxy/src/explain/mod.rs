@@ -19,6 +19,7 @@ use crate::body::service::BodyService;
 use crate::cache::get::LookupDecision;
 use crate::cache::lookup::LookupCandidate;
 use crate::mirror::service::MirrorService;
+use crate::origin::outages::are_all_failing;
 use crate::reason::Reason;
 pub use crate::reason::refusals::Refusal;
 use crate::reason::served::Served;
@@ -95,6 +96,9 @@ impl<'a> RequestExplainer<'a> {
                     None => self.failing(request, &OriginError::Offline),
                 }
             }
+            LookupDecision::Fetch(Some(stale), _) if self.stands_in(request, &stale) => {
+                self.finding(request, Served::Stale, Some(Reason::OriginError))
+            }
             LookupDecision::Fetch(stale, why) => {
                 let (served, reason) = foresee(request, stale.as_ref(), why, last.as_ref());
                 self.finding(request, served, Some(reason))
@@ -111,6 +115,15 @@ impl<'a> RequestExplainer<'a> {
             finding.max_object = of_unknown_len;
         }
         RequestFinding { last, ..finding }
+    }
+
+    /// Whether a mirror would serve this response, because the last requests to its service have failed.
+    fn stands_in(&self, request: &ProxyRequest, stale: &CachedResponse) -> bool {
+        let mut servers = Vec::new();
+        self.bodies.origins.add_counts_to(&mut servers);
+        request.is_step()
+            && are_all_failing(&request.route.settings, &servers)
+            && Grant::on_error(stale, request, Failure::Unreachable).is_some()
     }
 
     /// What keeps a usable response from answering the request's conditions and ranges.

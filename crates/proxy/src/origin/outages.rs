@@ -1,7 +1,7 @@
 //! Which failing servers matter to the present routes.
 use std::time::Duration;
 
-use crate::route::{OriginAddress, Routes};
+use crate::route::{OriginAddress, RouteSettings, Routes};
 use crate::upstream::counters::OriginStats;
 
 /// How long the failure of a server counts that may never be asked again: the target of a link or a redirect, or a backup behind an
@@ -16,15 +16,16 @@ pub(crate) fn judge(routes: &Routes, servers: &mut [OriginStats]) {
         return;
     }
     let online = routes.iter().map(|route| &route.settings).filter(|route| !route.offline);
-    let origins: Vec<Vec<String>> = online
-        .map(|route| route.origins.iter().map(OriginAddress::name_in_statistics).collect())
-        .collect();
+    let origins: Vec<(Vec<String>, bool)> =
+        online.map(|route| (names(route).collect(), route.mirror.is_some())).collect();
     for server in servers {
         let Some(outage) = &mut server.outage else { continue };
-        let asking = || origins.iter().filter(|of_route| of_route.contains(&server.origin));
-        outage.stops_route =
-            asking().any(|of_route| of_route.iter().all(|origin| failing.contains(origin)));
-        let is_next = asking().any(|of_route| {
+        let asking = || origins.iter().filter(|(of_route, _)| of_route.contains(&server.origin));
+        outage.is_mirrored = asking().any(|(_, is_mirror)| *is_mirror);
+        outage.stops_route = asking().any(|(of_route, is_mirror)| {
+            !is_mirror && of_route.iter().all(|origin| failing.contains(origin))
+        });
+        let is_next = asking().any(|(of_route, _)| {
             let mut earlier = of_route.iter().take_while(|origin| **origin != server.origin);
             earlier.all(|origin| failing.contains(origin))
         });
@@ -35,10 +36,18 @@ pub(crate) fn judge(routes: &Routes, servers: &mut [OriginStats]) {
     }
 }
 
+/// Whether all origins of a route are failing.
+pub(crate) fn are_all_failing(route: &RouteSettings, servers: &[OriginStats]) -> bool {
+    names(route).all(|name| servers.iter().any(|own| own.origin == name && own.outage.is_some()))
+}
+
+fn names(route: &RouteSettings) -> impl Iterator<Item = String> {
+    route.origins.iter().map(OriginAddress::name_in_statistics)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::route::RouteSettings;
     use crate::upstream::fault::{OriginFault, Outage};
 
     #[test]
@@ -62,7 +71,8 @@ mod tests {
             ("https://files:443", true, 9999, None),
         ] {
             let (fault, age) = (OriginFault::Unreachable, Duration::from_secs(age_s));
-            let outage = Some(Outage { fault, requests: 1, age, stops_route: false });
+            let outage =
+                Some(Outage { fault, requests: 1, age, stops_route: false, is_mirrored: false });
             let origin = origin.to_owned();
             let mut servers = [OriginStats { origin, outage, is_linked, ..OriginStats::default() }];
             judge(&routes, &mut servers);

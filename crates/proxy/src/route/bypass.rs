@@ -20,7 +20,7 @@ impl Route {
             if named.len() < MAX_WARNINGS && !named.contains(&server) {
                 tracing::warn!(
                     route = &**self.name(),
-                    "the origin sends clients past the node to {server}; add it to allow_hosts if the node should serve its files"
+                    "the origin sends clients past the node to {server}; add it to allow_hosts in the mirror's [[route]] if the node should serve its files"
                 );
                 named.push(server);
             }

@@ -27,6 +27,8 @@ pub struct OriginCounters {
     known: Mutex<Vec<Arc<OriginCounter>>>,
     /// Those of all threads' origins.
     streaks: Arc<Mutex<HashMap<String, Arc<FailureStreak>>>>,
+    /// Whether the servers are members of the cluster, whose errors are often answers.
+    is_of_members: bool,
 }
 
 /// One network thread's counters for one origin. Only that thread writes them.
@@ -46,7 +48,15 @@ pub struct OriginCounter {
 impl OriginCounters {
     /// Counters for another thread of the same node.
     pub(super) fn another(&self) -> Self {
-        Self { known: Mutex::default(), streaks: self.streaks.clone() }
+        Self {
+            known: Mutex::default(),
+            streaks: self.streaks.clone(),
+            is_of_members: self.is_of_members,
+        }
+    }
+
+    pub(super) fn of_members() -> Self {
+        Self { is_of_members: true, ..Self::default() }
     }
 
     /// The counter of an origin, which is known by its scheme, host and port. Callers should keep it for many requests.
@@ -72,8 +82,9 @@ impl OriginCounters {
             return counter;
         }
         let origin = if is_full { OTHERS } else { origin };
-        let streak =
-            (!is_full).then(|| self.streaks.lock().entry(origin.to_owned()).or_default().clone());
+        let new = || Arc::new(FailureStreak::new((!self.is_of_members).then(|| origin.to_owned())));
+        let streak = (!is_full)
+            .then(|| self.streaks.lock().entry(origin.to_owned()).or_insert_with(new).clone());
         let counter =
             OriginCounter { origin: origin.to_owned(), streak, ..OriginCounter::default() };
         let counter = Arc::new(counter);
@@ -127,6 +138,12 @@ impl OriginCounter {
         if let Some(streak) = &self.streak {
             streak.failed(fault, stage);
         }
+    }
+
+    /// Logs why no connection could be made, as the start of an outage. `false`: outages of this server are not logged.
+    pub(super) fn announce_unreachable(&self, error: &(dyn std::error::Error + 'static)) -> bool {
+        let streak = self.streak.as_ref().filter(|streak| streak.is_logged());
+        streak.inspect(|streak| streak.announce("cannot be reached", Some(error))).is_some()
     }
 
     /// Counts a request that got no response.

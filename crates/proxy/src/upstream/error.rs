@@ -33,7 +33,9 @@ pub enum OriginError {
     #[error("the origin sends requests back to this node; check the addresses of the routes")]
     Loop,
     /// The node runs with `--offline`.
-    #[error("nothing usable is stored, and the node is offline; start it without --offline")]
+    #[error(
+        "nothing usable is stored, and the node is offline; import it, or start the node without the setting offline"
+    )]
     Offline,
     /// The origin names this server, which the route may not ask.
     #[error(

@@ -6,6 +6,9 @@ use parking_lot::Mutex;
 
 /// After this many bad responses in a row, an origin is failing. One request without any response is enough too.
 const BAD_RESPONSES: u64 = 3;
+/// Most outages of one origin that are logged in [`LOG_PERIOD`]. One that fails every other request would flood the log.
+const MAX_LOGGED: u32 = 5;
+const LOG_PERIOD: Duration = Duration::from_mins(1);
 
 /// The kind of an error of an origin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,8 +48,10 @@ pub struct Outage {
     pub requests: u64,
     /// The time since the last one.
     pub age: Duration,
-    /// Whether a route has no origin left that is not failing.
+    /// Whether a route has no origin left that is not failing. Mirrors do not count, because they go on with what they have stored.
     pub stops_route: bool,
+    /// Whether it is an origin of a mirror.
+    pub is_mirrored: bool,
 }
 
 /// The failures of an origin since its last good response. All network threads share it.
@@ -55,6 +60,8 @@ pub(super) struct FailureStreak {
     /// Whether there are failures. A good response after another one only reads this.
     has_failures: AtomicBool,
     failures: Mutex<Failures>,
+    /// What the log calls the origin. `None`: its outages are not logged.
+    name: Option<String>,
 }
 
 #[derive(Debug, Default)]
@@ -62,6 +69,23 @@ struct Failures {
     count: u64,
     /// `None`: a good response has begun since.
     last: Option<(OriginFault, FailureStage, Instant)>,
+    /// When the log has said that this outage began.
+    logged: Option<Instant>,
+    /// The start of a period, and the outages that were logged in it.
+    period: Option<(Instant, u32)>,
+}
+
+impl Failures {
+    /// Whether the log has to say now that an outage has begun.
+    fn is_news(&mut self, now: Instant) -> bool {
+        let period = self.period.filter(|(start, _)| now.duration_since(*start) < LOG_PERIOD);
+        let (start, count) = period.unwrap_or((now, 0));
+        let is_news = self.logged.is_none() && count < MAX_LOGGED;
+        if is_news {
+            (self.logged, self.period) = (Some(now), Some((start, count + 1)));
+        }
+        is_news
+    }
 }
 
 /// How far a failed request came.
@@ -74,6 +98,27 @@ pub(super) enum FailureStage {
 }
 
 impl FailureStreak {
+    pub(super) fn new(name: Option<String>) -> Self {
+        Self { name, ..Self::default() }
+    }
+
+    pub(super) fn is_logged(&self) -> bool {
+        self.name.is_some()
+    }
+
+    /// Logs the start of an outage, unless that is done.
+    pub(super) fn announce(&self, what: &str, error: Option<&(dyn std::error::Error + 'static)>) {
+        let Some(origin) = self.name.as_deref() else { return };
+        if self.failures.lock().is_news(Instant::now()) {
+            self.has_failures.store(true, Ordering::Relaxed);
+            tracing::warn!(
+                origin,
+                error,
+                "an outage begins: the origin {what}; stored responses are served as far as their routes allow"
+            );
+        }
+    }
+
     /// Notes the head of a good response.
     #[inline]
     pub(super) fn answered(&self) {
@@ -89,6 +134,12 @@ impl FailureStreak {
         if !matches!(failures.last.take(), Some((_, FailureStage::Body, _))) {
             failures.count = 0;
             self.has_failures.store(false, Ordering::Relaxed);
+            let logged = failures.logged.take();
+            drop(failures);
+            if let Some(seconds) = logged.map(|start| start.elapsed().as_secs()) {
+                let origin = self.name.as_deref();
+                tracing::info!(origin, seconds, "an outage ends: the origin answers again");
+            }
         }
     }
 
@@ -97,6 +148,16 @@ impl FailureStreak {
         failures.count += 1;
         failures.last = Some((fault, stage, Instant::now()));
         self.has_failures.store(true, Ordering::Relaxed);
+        drop(failures);
+        if self.outage().is_some() {
+            let what = match fault {
+                OriginFault::Unreachable => "cannot be reached",
+                OriginFault::TimedOut => "does not answer in time",
+                OriginFault::Broken => "sends broken responses",
+                OriginFault::Status => "answers with 5xx",
+            };
+            self.announce(what, None);
+        }
     }
 
     /// `None`: the origin is not failing.
@@ -104,7 +165,7 @@ impl FailureStreak {
         let failures = self.failures.lock();
         let (fault, stage, at) = failures.last?;
         let (requests, age) = (failures.count, at.elapsed());
-        let outage = Outage { fault, requests, age, stops_route: false };
+        let outage = Outage { fault, requests, age, stops_route: false, is_mirrored: false };
         (stage == FailureStage::Silent || requests >= BAD_RESPONSES).then_some(outage)
     }
 }
@@ -112,6 +173,18 @@ impl FailureStreak {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_origin_that_comes_and_goes_is_logged_a_few_times_in_each_period() {
+        let (mut failures, start) = (Failures::default(), Instant::now());
+        for now in [start, start + LOG_PERIOD] {
+            for outage in 0..2 * MAX_LOGGED {
+                assert_eq!(failures.is_news(now), outage < MAX_LOGGED);
+                assert!(!failures.is_news(now));
+                failures.logged = None;
+            }
+        }
+    }
 
     #[test]
     fn an_origin_fails_without_a_response_or_after_three_bad_ones() {

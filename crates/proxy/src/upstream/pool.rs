@@ -152,7 +152,8 @@ impl ServerPool {
 
     /// As [`Self::another`], for servers whose failures are not those of origins.
     pub(super) fn for_members(&self) -> Self {
-        Self::with(self.tls.lock().clone(), self.via.clone())
+        let pool = Self::with(self.tls.lock().clone(), self.via.clone());
+        Self { counters: OriginCounters::of_members(), ..pool }
     }
 
     fn with(tls: Arc<ClientConfig>, via: HeaderValue) -> Self {
@@ -373,7 +374,7 @@ impl Slot {
             Ok(Err(error)) => error,
             Err(_) => OriginError::TimedOut,
         };
-        if skipped_until.is_none() {
+        if skipped_until.is_none() && !self.server.counter.announce_unreachable(&error) {
             let error: &dyn std::error::Error = &error;
             tracing::warn!(origin = %self.server.address, error, "an origin cannot be reached");
         }

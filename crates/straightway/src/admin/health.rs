@@ -8,6 +8,7 @@ use straightway_proxy::{OriginFault, OriginStats, Outage};
 
 use super::cache_watch::{STALLED, loss};
 use crate::config::units::human_duration;
+use crate::shown::counted;
 use crate::state::Troubles;
 
 /// How well a node is. The numbers are those of the metric.
@@ -150,12 +151,16 @@ impl Health {
         let Troubles { io_errors, damaged, index_evictions } = signs.troubles;
         let check = "check the device and the kernel's log";
         if io_errors > 0 {
-            let failed = counted(io_errors, "read or write", "reads or writes");
+            let failed = if io_errors == 1 {
+                "1 read or write".to_owned()
+            } else {
+                format!("{io_errors} reads or writes")
+            };
             let text = format!("{failed} of the cache file failed recently; {check}");
             self.add(Status::Degraded, Kind::Disk, path, &text);
         }
         if damaged > 0 {
-            let objects = counted(damaged, "damaged object", "damaged objects");
+            let objects = counted(damaged, "damaged object");
             let text = format!("the node recently dropped {objects} from the cache file; {check}");
             self.add(Status::Degraded, Kind::Disk, path, &text);
         }
@@ -163,7 +168,7 @@ impl Health {
             let text = format!(
                 "the index is full, so the node recently evicted {} regardless of free space; raise --index-memory, or make a \
                  new, larger cache file",
-                counted(index_evictions, "object", "objects")
+                counted(index_evictions, "object")
             );
             self.add(Status::Degraded, Kind::Index, path, &text);
         }
@@ -189,7 +194,7 @@ impl Health {
     }
 }
 
-fn of_outage(origin: &str, Outage { fault, requests, age, .. }: Outage) -> String {
+fn of_outage(origin: &str, Outage { fault, requests, age, is_mirrored, .. }: Outage) -> String {
     let is_folder = origin.starts_with('/');
     let (what, advice) = match fault {
         _ if is_folder => ("cannot be read", "check that the folder is mounted and readable"),
@@ -202,13 +207,14 @@ fn of_outage(origin: &str, Outage { fault, requests, age, .. }: Outage) -> Strin
         OriginFault::Broken => ("sends broken responses", "check its log, and the network to it"),
         OriginFault::Status => ("answers with 5xx", "check its log"),
     };
+    let advice = if is_mirrored {
+        format!("its mirror serves what is stored, so if the service is yours, {advice}")
+    } else {
+        advice.to_owned()
+    };
     let failed = if requests == 1 { "request".to_owned() } else { format!("{requests} requests") };
     let age = human_duration(Duration::from_secs(age.as_secs().max(1)));
     format!("the origin {origin} {what} (the last {failed} failed, {age} ago); {advice}")
-}
-
-fn counted(count: u64, one: &str, several: &str) -> String {
-    format!("{count} {}", if count == 1 { one } else { several })
 }
 
 #[cfg(test)]
@@ -217,7 +223,7 @@ mod tests {
 
     fn origin(stops_route: bool) -> [OriginStats; 2] {
         let (fault, age) = (OriginFault::Status, Duration::from_secs(9));
-        let outage = Some(Outage { fault, requests: 3, age, stops_route });
+        let outage = Some(Outage { fault, requests: 3, age, stops_route, is_mirrored: false });
         let failing =
             OriginStats { origin: "http://a:80".into(), outage, ..OriginStats::default() };
         [OriginStats::default(), failing]

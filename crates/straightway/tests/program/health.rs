@@ -56,6 +56,33 @@ fn an_origin_is_failing_until_it_answers_again_or_is_no_longer_asked() {
 }
 
 #[test]
+fn the_outage_of_a_service_is_a_warning_and_is_logged_at_its_start_and_its_end() {
+    let mut origin = Origin::start();
+    let answer = |_: &_| Reply::ok("v1.0.0").with("etag: \"1\"");
+    origin.otherwise(answer);
+    let (url, path) = (origin.url(), "/go/a/@v/list");
+    let route = format!("[[route]]\nmirror = 'go'\norigin = '{url}'\nttl = '0s'");
+    let setup = Setup::start(&route, &["--workers", "2"]);
+    let said = |words: &[&str]| String::from_utf8(run(&setup.node, words).stdout).unwrap();
+    let ask = || (0..4).for_each(|_| assert_eq!(setup.get(path).1, "v1.0.0"));
+    let logged = || ["outage begins", "outage ends"].map(|text| setup.log().matches(text).count());
+    ask();
+    wait_until("it is stored", || !said(&["ls"]).is_empty());
+    origin.otherwise(|_| Reply::status(503));
+    ask();
+    assert_eq!((verdict(&setup), logged()), (json!(["degraded", ["origin", url]]), [1, 0]));
+    assert!(said(&["explain", path]).contains("stale (origin-error)"));
+    assert!(run(&setup.node, &["stat", "--quiet"]).status.success());
+    origin.otherwise(answer);
+    ask();
+    assert_eq!((verdict(&setup), logged()), (json!(["ok"]), [1, 1]));
+    origin.stop();
+    ask();
+    assert_eq!(logged(), [2, 1]);
+    assert_eq!(setup.log().matches("cannot be reached").count(), 1);
+}
+
+#[test]
 fn a_missing_folder_with_a_spare_origin_is_degraded_and_has_no_latency() {
     let (dir, spare) = (tempfile::tempdir().unwrap(), Origin::start());
     spare.otherwise(|_| Reply::ok("spare"));
@@ -85,4 +112,9 @@ fn an_offline_mirror_is_well_and_a_deleted_cache_file_is_not() {
     std::fs::remove_file(&file).unwrap();
     wait_until("a verdict", || setup.node.stats()["health"]["status"] != "ok");
     assert_eq!(verdict(&setup), json!(["failing", ["disk", file]]));
+    let quiet = run(&setup.node, &["stat", "--quiet"]);
+    assert_eq!((quiet.status.code(), quiet.stdout.len()), (Some(1), 0));
+    assert!(String::from_utf8(quiet.stderr).unwrap().contains("the cache file was deleted"));
+    let told = String::from_utf8(run(&setup.node, &["explain", "/go/a/@v/list"]).stdout).unwrap();
+    assert!(told.matches("is offline").count() == 1 && told.contains("Warm it"), "{told}");
 }

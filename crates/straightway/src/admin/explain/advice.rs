@@ -83,7 +83,10 @@ impl Advisor<'_> {
                 }
             }
             Reason::OriginError if self.route.settings.offline => {
-                self.say("Start the node without --offline.");
+                if self.route.settings.mirror.is_some() {
+                    self.say("Warm it on a node that has a network, and bring it here with straightway export and import.");
+                }
+                self.say("To let the node ask its origins, remove --offline, STRAIGHTWAY_OFFLINE, or offline in straightway.toml.");
             }
             Reason::OriginError if self.finding.error.is_some() => {}
             Reason::Expired if self.finding.follows_soft_purge() => {

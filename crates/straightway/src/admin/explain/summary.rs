@@ -2,14 +2,21 @@
 use std::time::Duration;
 
 use straightway_proxy::explain::{Refusal, RequestFinding};
-use straightway_proxy::{Reason, Served};
+use straightway_proxy::{OriginError, Reason, Served};
 
 use crate::config::units::{human_bytes, human_duration};
 
 pub(super) fn of(finding: &RequestFinding) -> String {
     let mut sentences = Vec::new();
-    let last = finding.last.as_ref().filter(|_| finding.reason.is_some());
+    let is_repeated =
+        |last: &Refusal| finding.error.is_some() && last.reason == Reason::OriginError;
+    let last = finding.last.as_ref().filter(|last| finding.reason.is_some() && !is_repeated(last));
     match (&finding.error, finding.reason) {
+        (Some(error), _) if *error == OriginError::Offline.to_string() => {
+            sentences.push(
+                "The request fails: nothing usable is stored, and the node is offline.".to_owned(),
+            );
+        }
         (Some(error), _) => sentences.push(format!("The request fails: {error}.")),
         (None, None) => sentences.push("The response comes from the cache.".to_owned()),
         (None, Some(reason))
