@@ -41,6 +41,8 @@ pub(crate) struct AccessLogger {
 #[derive(Debug)]
 pub(crate) struct Record {
     pub(crate) peer: Option<SocketAddr>,
+    /// The name of the node's token that the client has shown.
+    pub(crate) token: Option<Arc<str>>,
     pub(crate) method: Method,
     /// The host that the client named, with its port.
     pub(crate) host: Option<String>,
@@ -68,6 +70,7 @@ pub(crate) struct Record {
 struct Line<'a> {
     time: String,
     peer: Option<String>,
+    token: Option<&'a str>,
     method: &'a str,
     host: Option<&'a str>,
     target: &'a str,
@@ -97,6 +100,7 @@ impl Record {
         }
         Self {
             peer: None,
+            token: None,
             method: method.clone(),
             host: named.map(str::as_bytes).or_else(|| field(HOST)).map(short_text),
             target,
@@ -183,6 +187,7 @@ fn write_line(out: &mut impl Write, record: &Record, format: AccessLog) -> io::R
         let line = Line {
             time,
             peer: peer.map(|peer| peer.ip().to_string()),
+            token: record.token.as_deref(),
             method: method.as_str(),
             host: record.host.as_deref(),
             target: &target,
@@ -200,7 +205,8 @@ fn write_line(out: &mut impl Write, record: &Record, format: AccessLog) -> io::R
         return out.write_all(b"\n");
     }
     let peer = peer.map_or_else(|| "-".to_owned(), |peer| peer.ip().to_string());
-    write!(out, "{peer} - - [{}] \"{method} ", common_time(now_ms))?;
+    let token = record.token.as_deref().unwrap_or("-");
+    write!(out, "{peer} - {token} [{}] \"{method} ", common_time(now_ms))?;
     write_escaped(out, &target)?;
     let version = if record.is_http2 { "2.0" } else { "1.1" };
     write!(out, " HTTP/{version}\" {} {bytes} {seconds:.6}", status.as_u16())?;
@@ -242,6 +248,7 @@ mod tests {
     fn record() -> Record {
         Record {
             peer: Some(SocketAddr::from(([10, 0, 0, 1], 5))),
+            token: None,
             method: Method::GET,
             target: "/a/b?c".to_owned(),
             is_http2: false,

@@ -5,6 +5,7 @@
 mod credentials;
 mod paths;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use http::HeaderMap;
@@ -13,7 +14,8 @@ use sha2::{Digest, Sha256};
 
 use self::paths::Paths;
 use crate::config::groups::Access;
-use crate::config::settings::TokenAccess;
+use crate::config::secret_text::node_token;
+use crate::config::settings::{TokenAccess, TokenSettings};
 
 /// The tokens of a node.
 #[derive(Debug)]
@@ -33,6 +35,7 @@ struct Rules {
 #[derive(Debug)]
 struct Token {
     digest: [u8; 32],
+    name: Arc<str>,
     access: TokenAccess,
     /// `None`: the token is valid for all paths.
     paths: Option<Paths>,
@@ -119,6 +122,12 @@ impl Tokens {
         acts.map(|act| rules.judge(&secret, act)).reduce(Result::or).unwrap_or(Ok(()))
     }
 
+    /// The name of the token that a request shows.
+    pub(crate) fn name_in(&self, headers: &HeaderMap) -> Option<Arc<str>> {
+        let digest = digest(&credentials::secret(headers)?);
+        self.rules.read().matching(&digest).next().map(|token| token.name.clone())
+    }
+
     /// Whether this secret allows this.
     pub(crate) fn allow(&self, secret: &[u8], act: Act<'_>) -> bool {
         self.rules.read().judge(secret, act).is_ok()
@@ -135,10 +144,11 @@ impl Rules {
     fn new(settings: &Access) -> Self {
         // `insecure` only decides whether settings are accepted.
         let Access { tokens, private, insecure: _ } = settings;
-        let tokens = tokens.iter().map(|token| Token {
-            digest: digest(token.secret.expose().as_bytes()),
-            access: token.access,
-            paths: (!token.paths.is_empty()).then(|| Paths::new(&token.paths)),
+        // Of `TOKEN=abc`, commands send `abc`, and a script that copies the file into a header sends all.
+        let tokens = tokens.iter().flat_map(|token| {
+            let (whole, meant) = (token.secret.expose(), node_token(token.secret.expose()));
+            let secrets = std::iter::once(whole).chain((meant != whole).then_some(meant));
+            secrets.map(move |secret| Token::new(secret, token))
         });
         Self { tokens: tokens.collect(), private: Paths::new(private) }
     }
@@ -179,6 +189,15 @@ impl Rules {
 }
 
 impl Token {
+    fn new(secret: &str, settings: &TokenSettings) -> Self {
+        Self {
+            digest: digest(secret.as_bytes()),
+            name: settings.shown_name().into(),
+            access: settings.access,
+            paths: (!settings.paths.is_empty()).then(|| Paths::new(&settings.paths)),
+        }
+    }
+
     /// Compares the digests in constant time.
     fn is(&self, shown: &[u8; 32]) -> bool {
         let differing = shown
@@ -213,7 +232,7 @@ mod tests {
     use http::header::AUTHORIZATION;
 
     use super::*;
-    use crate::config::settings::{Secret, TokenSettings};
+    use crate::config::settings::Secret;
 
     /// A token for everything, and three with limits.
     fn tokens() -> Tokens {

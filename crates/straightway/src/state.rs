@@ -1,4 +1,5 @@
 //! The shared state of a running node: the cache, the limits, the counters.
+mod client_lists;
 mod protocols;
 mod recent;
 pub(crate) mod reload;
@@ -24,6 +25,7 @@ use crate::feed::Feed;
 use crate::objects::Objects;
 use crate::rates::Rates;
 use crate::storage::{Disk, Storage};
+use client_lists::ClientLists;
 pub(crate) use protocols::{Manner, Protocols};
 use recent::RecentTroubles;
 pub(crate) use recent::Troubles;
@@ -40,6 +42,7 @@ pub struct NodeState {
     pub(crate) url: String,
     cluster: Option<Cluster>,
     pub(crate) tokens: Tokens,
+    pub(crate) client_lists: ClientLists,
     pub(crate) feed: Feed,
     pub(crate) access: AccessLogger,
     /// Origins of the web pages that may use the data and admin listeners, besides the node's own pages.
@@ -100,6 +103,7 @@ impl NodeState {
             url,
             cluster,
             tokens: Tokens::new(&live.access),
+            client_lists: ClientLists::default(),
             feed,
             access,
             has_pages: AtomicBool::new(!live.pages.is_empty()),
@@ -124,6 +128,7 @@ impl NodeState {
             boundary: Boundary::new(),
         };
         node.set_protocols(&live.routing);
+        node.client_lists.replace(&live.routing);
         node.set_routes(live.routing.routes, &tls);
         node
     }

@@ -1,10 +1,12 @@
 //! Routes: which requests go to which origins, and how long the responses are used.
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use http::uri::{Authority, Scheme};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use ipnet::IpNet;
 use straightway_caching::Policy;
 use straightway_mirrors::Preset;
 
@@ -91,6 +93,9 @@ pub struct RouteSettings {
     /// Most requests at a time for the slices of one body. `None`: as the node's settings say.
     #[doc(hidden)]
     pub fill_connections: Option<usize>,
+    /// The clients that need no token of the node, while all others need one. `None`: as the node's settings say.
+    #[doc(hidden)]
+    pub allow_clients: Option<Vec<IpNet>>,
 }
 
 /// The answers after which the next origin of a route is asked.
@@ -221,6 +226,13 @@ impl RouteSettings {
     /// Most requests at a time for the slices of one body.
     pub(crate) fn fill_connections(&self) -> usize {
         self.fill_connections.unwrap_or(16)
+    }
+
+    /// Whether `allow_clients` has this client. `None`: the route has no such list.
+    #[doc(hidden)]
+    pub fn lists_client(&self, client: Option<IpAddr>) -> Option<bool> {
+        let networks = self.allow_clients.as_ref()?;
+        Some(client.is_some_and(|own| networks.iter().any(|one| one.contains(&own.to_canonical()))))
     }
 
     /// Whether the route is for requests to this host, written as for [`HostPattern::fits`].
@@ -365,6 +377,7 @@ impl RouteSettings {
             proxy: None,
             no_proxy: None,
             fill_connections: None,
+            allow_clients: None,
             next_origin: NextOrigin { after_failure: true, after_not_found: false },
         }
     }

@@ -42,6 +42,7 @@ straightway admin listener
 /api/regions          what the cache's regions hold
 /api/objects          stored objects as JSON: ?prefix=, ?limit=, ?cursor=
 /api/du               what takes the space, by route and next path segment: ?prefix=, ?host=, ?limit=
+/api/mirrors          the mirrors, with the setting that a client needs: ?host=
 /api/purge            POST a JSON object with key, prefix, tag or all: true; soft: true only marks responses stale
 /api/warm             POST a JSON object with names: the node fetches these models, images and packages; GET lists the jobs
 /api/resolve          the keys behind routes for a path or URL: ?key= or ?prefix=, and ?host=
@@ -81,6 +82,10 @@ async fn route(
             json(&du::answer(node, request.uri().query().unwrap_or_default()).await?)
         }
         "/api/du" => Err(Problem::method("GET, HEAD")),
+        "/api/mirrors" if reads => {
+            json(&super::mirrors::answer(node, request.uri().query().unwrap_or_default())?)
+        }
+        "/api/mirrors" => Err(Problem::method("GET, HEAD")),
         "/api/purge" if request.method() == Method::POST => purge::answer(node, request).await,
         "/api/purge" => Err(Problem::method("POST")),
         "/api/warm" => warm::answer(node, request).await,

@@ -55,9 +55,14 @@ pub(super) fn answer(
     }
     let headers = request.headers();
     origin::check(node, headers, peer)?;
-    authorize(node, headers)?;
-    let (wanted, requests) =
+    if !is_allowed(node, headers, Act::List("/")) {
+        return Err(Problem::unauthorized());
+    }
+    let (wanted, mut requests) =
         from_query(request.uri().query().unwrap_or_default()).map_err(|e| bad(e.to_string()))?;
+    if let Some(filter) = &mut requests {
+        filter.is_admin = is_allowed(node, headers, Act::Manage);
+    }
     let upgrades = list(headers, &UPGRADE).any(|token| token.eq_ignore_ascii_case("websocket"));
     if upgrades {
         return upgrade(Source::new(node, requests)?, request, wanted, peer);
@@ -134,13 +139,12 @@ fn list<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = &
 
 /// Checks the token, which may also be among the subprotocols. The feed needs one if the node has tokens, because events contain
 /// keys.
-fn authorize(node: &NodeState, headers: &HeaderMap) -> Result<(), Problem> {
+fn is_allowed(node: &NodeState, headers: &HeaderMap, act: Act<'_>) -> bool {
     let hidden = list(headers, &SEC_WEBSOCKET_PROTOCOL)
         .filter_map(|offer| offer.strip_prefix(BEARER_SUBPROTOCOL))
         .filter_map(|encoded| URL_SAFE_NO_PAD.decode(encoded).ok())
-        .any(|shown| node.tokens.allow(&shown, Act::List("/")));
-    let is_shown = || node.tokens.judge(headers, Act::List("/")).is_ok();
-    if hidden || is_shown() { Ok(()) } else { Err(Problem::unauthorized()) }
+        .any(|shown| node.tokens.allow(&shown, act));
+    hidden || node.tokens.judge(headers, act).is_ok()
 }
 
 fn upgrade(

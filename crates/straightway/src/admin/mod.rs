@@ -13,6 +13,7 @@ mod history;
 mod limits;
 mod messages;
 mod metrics;
+mod mirrors;
 mod objects;
 mod origin;
 mod pulse;

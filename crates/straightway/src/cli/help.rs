@@ -23,7 +23,7 @@ const GROUPS: &[(&str, &str)] = &[
     ),
     (
         "Access",
-        "token-file private read-token-file insecure allow-origin origins proxy-protocol trust-proxy limit-requests limit-burst \
+        "token-file private allow-clients read-token-file insecure allow-origin origins proxy-protocol trust-proxy limit-requests limit-burst \
          limit-bandwidth",
     ),
     (

@@ -3,9 +3,9 @@ use std::net::SocketAddr;
 
 use straightway_mirrors::Preset;
 
-use super::routes;
-use crate::config::settings::{HostPattern, RouteSettings};
+use crate::config::settings::RouteSettings;
 use crate::config::units::human_bytes;
+use crate::mirror_list::{self, ListedMirror};
 use crate::node::host_name;
 
 /// A mirror of models or images should store files of this size.
@@ -15,20 +15,17 @@ const LARGE_CACHE: &str = "12GiB";
 
 /// The mirrors that requests can reach.
 fn reachable(routes: &[RouteSettings]) -> impl Iterator<Item = (&RouteSettings, &dyn Preset)> {
-    routes::reachable(routes).filter_map(|route| Some((route, route.mirror.as_ref()?.preset)))
+    mirror_list::reachable(routes)
+        .into_iter()
+        .filter_map(|route| Some((route, route.mirror.as_ref()?.preset)))
 }
 
 /// Two lines for each mirror: its origins, and the setting of a client that reaches the node at `listener`.
 pub(super) fn lines(routes: &[RouteSettings], scheme: &str, listener: SocketAddr) -> Vec<String> {
-    let lines = reachable(routes).flat_map(|(route, preset)| {
-        let path = route.path.trim_end_matches('/');
-        let url = format!("{scheme}://{}{path}", authority(route, listener));
-        [
-            format!("mirror {} of {}", preset.about().name, routes::origins(route)),
-            format!("  {}", preset.client_setting(&url)),
-        ]
-    });
-    lines.collect()
+    let authority = authority(listener);
+    let listed =
+        reachable(routes).filter_map(|(route, _)| ListedMirror::of(route, scheme, &authority));
+    listed.flat_map(|mirror| mirror.lines()).collect()
 }
 
 /// Warns of mirrors whose usual files are larger than `max_object`. `is_set`: a setting gives that limit, and not the cache's size.
@@ -55,14 +52,12 @@ pub(super) fn warn_of_small_cache(routes: &[RouteSettings], max_object: u64, is_
 }
 
 /// The host and port that a client has to name.
-fn authority(route: &RouteSettings, listener: SocketAddr) -> String {
-    let host = match &route.host {
-        Some(HostPattern::Exact(host)) => host.clone(),
-        Some(HostPattern::Below(end)) => format!("mirror{end}"),
-        None if listener.ip().is_unspecified() => host_name(),
-        None => return listener.to_string(),
-    };
-    format!("{host}:{}", listener.port())
+fn authority(listener: SocketAddr) -> String {
+    if listener.ip().is_unspecified() {
+        format!("{}:{}", host_name(), listener.port())
+    } else {
+        listener.to_string()
+    }
 }
 
 #[cfg(test)]
@@ -71,14 +66,10 @@ mod tests {
 
     #[test]
     fn clients_are_given_a_host_that_they_can_use() {
-        let mut route = RouteSettings::new(Vec::new());
-        let named =
-            |route: &RouteSettings, address: &str| authority(route, address.parse().expect("good"));
-        assert_eq!(named(&route, "[::1]:80"), "[::1]:80");
+        let named = |address: &str| authority(address.parse().expect("good"));
+        assert_eq!(named("[::1]:80"), "[::1]:80");
         for all in ["0.0.0.0:80", "[::]:80"] {
-            assert_eq!(named(&route, all), format!("{}:80", host_name()));
+            assert_eq!(named(all), format!("{}:80", host_name()));
         }
-        route.host = "*.cache.example".parse().ok();
-        assert_eq!(named(&route, "0.0.0.0:80"), "mirror.cache.example:80");
     }
 }

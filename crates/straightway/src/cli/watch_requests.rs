@@ -3,19 +3,20 @@ use serde_json::Value;
 
 use super::output::harmless;
 use crate::config::units::human_bytes;
+use crate::shown::counted;
 
 /// The length of the longest reason.
 const REASON_WIDTH: usize = 16;
 
-/// A request or a gap, without its time: status, result, reason, size, duration, method and target.
+/// A request or a gap, without its time: status, result, reason, size, duration, method, target and client.
 pub(super) fn describe(event: &Value, color: bool) -> String {
     let number = |name: &str| event[name].as_u64().unwrap_or(0);
     if event["kind"] == "gap" {
         return if event["reason"] == "restarted" {
             "the node was restarted; requests since the last one may be missing".to_owned()
         } else {
-            let missed = number("to").saturating_sub(number("from"));
-            format!("missed up to {missed} requests; read faster or use a narrower filter")
+            let missed = counted(number("to").saturating_sub(number("from")), "request");
+            format!("missed up to {missed}; read faster or use a narrower filter")
         };
     }
     let text = |name: &str| harmless(event[name].as_str().unwrap_or("-"));
@@ -25,8 +26,12 @@ pub(super) fn describe(event: &Value, color: bool) -> String {
         400.. if color => ("\x1b[33m", "\x1b[0m"),
         _ => ("", ""),
     };
+    let named =
+        |word, name: &str| event[name].as_str().map(|own| format!(" {word} {}", harmless(own)));
+    let client: String =
+        [named("from", "client"), named("as", "token")].into_iter().flatten().collect();
     format!(
-        "{paint}{status}{plain} {:11} {:REASON_WIDTH$} {:>8} {:>8} {:6} {}{}",
+        "{paint}{status}{plain} {:11} {:REASON_WIDTH$} {:>8} {:>8} {:6} {}{client}{}",
         text("result"),
         text("reason"),
         human_bytes(number("bytes")),

@@ -198,7 +198,7 @@ impl ConfigFile {
                 found.belong(at, "private");
             }
         }
-        for (at, route) in &routes {
+        for (at, route) in routes.iter().filter(|_| more.allow_clients.is_empty()) {
             note_open_credentials(route.settings(), &more.private, at, found);
         }
         let last = more.routes;
@@ -331,7 +331,10 @@ fn note_open_credentials(
 ) {
     let path = if route.path.is_empty() { "/" } else { &route.path };
     let decoded = percent_decode_str(path).decode_utf8_lossy();
-    if route.credentials.is_some() && !private.iter().any(|one| decoded.starts_with(one.as_str())) {
+    if route.credentials.is_some()
+        && route.allow_clients.is_none()
+        && !private.iter().any(|one| decoded.starts_with(one.as_str()))
+    {
         found.doubtful(at, format!("every client can read what credentials_file gives access to; to require a token, write private = {path:?} above the first [[route]]"));
         found.belong(at, "private");
     }

@@ -109,6 +109,7 @@ pub(crate) struct Routing {
     pub(crate) routes: Vec<RouteSettings>,
     pub(crate) web: bool,
     pub(crate) protocol: Option<Protocol>,
+    pub(crate) allow_clients: Vec<Network>,
 }
 
 /// How long each state of a connection may last, and how many connections there may be.
@@ -144,6 +145,14 @@ fn trusting(mut routes: Vec<RouteSettings>, default: Option<&Arc<RouteTls>>) -> 
             Some(own) => own.trusting(default).map_or(own, Arc::new),
             None => Arc::clone(default),
         });
+    }
+    routes
+}
+
+/// Gives the node's `allow_clients` to the routes that have none of their own.
+fn admitting(mut routes: Vec<RouteSettings>, clients: &[Network]) -> Vec<RouteSettings> {
+    for route in routes.iter_mut().filter(|_| !clients.is_empty()) {
+        route.allow_clients.get_or_insert_with(|| clients.iter().map(Network::addresses).collect());
     }
     routes
 }
@@ -202,6 +211,7 @@ impl Settings {
             json_log,
             tokens,
             private,
+            allow_clients,
             proxy_protocol,
             trust_proxy,
             client_limits,
@@ -212,6 +222,7 @@ impl Settings {
         } = more;
         let routes = with_defaults(routes, proxy.as_ref(), &no_proxy, fill_connections);
         let routes = taken_offline(trusting(routes, origin_tls.as_ref()), offline);
+        let routes = admitting(routes, &allow_clients);
         let own_token = token.map(|secret| TokenSettings::new(secret, TokenAccess::Admin));
         let tokens = own_token.into_iter().chain(tokens).collect();
         // Only `--allow-origin` takes `*` for all pages.
@@ -245,7 +256,7 @@ impl Settings {
             live: Live {
                 access: Access { tokens, private, insecure },
                 pages,
-                routing: Routing { routes, web, protocol },
+                routing: Routing { routes, web, protocol, allow_clients },
                 limits: Limits {
                     header_timeout,
                     idle_timeout,

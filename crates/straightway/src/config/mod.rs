@@ -19,6 +19,7 @@ pub(crate) mod idle;
 pub(crate) mod listing;
 pub mod options;
 pub(crate) mod pem;
+pub(crate) mod secret_text;
 pub mod settings;
 pub(crate) mod sources;
 pub mod units;

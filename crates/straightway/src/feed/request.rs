@@ -1,4 +1,5 @@
 //! The event for a finished request, and the filter for such events.
+use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
 use percent_encoding::{CONTROLS, percent_decode_str, utf8_percent_encode};
@@ -14,7 +15,7 @@ const MAX_NAME_BYTES: usize = 256;
 const MAX_STATUSES: usize = 32;
 
 /// A finished request to a data listener.
-#[derive(Debug, Default, serde::Serialize)]
+#[derive(Debug, Clone, Default, serde::Serialize)]
 pub(crate) struct RequestEvent {
     pub(crate) method: String,
     pub(crate) host: Option<String>,
@@ -30,6 +31,13 @@ pub(crate) struct RequestEvent {
     pub(crate) took_us: u64,
     /// Whether the response was sent completely.
     pub(crate) complete: bool,
+    /// The client's address.
+    pub(crate) client: Option<IpAddr>,
+    /// The name of the node's token that it has shown.
+    pub(crate) token: Option<String>,
+    /// Whether this is the form with those two. Each watcher gets one of the forms.
+    #[serde(skip)]
+    pub(crate) is_for_admins: bool,
 }
 
 impl RequestEvent {
@@ -47,10 +55,20 @@ impl RequestEvent {
         self
     }
 
+    /// The form for watchers that may not know who asks.
+    pub(super) fn without_client(self) -> Self {
+        Self { client: None, token: None, is_for_admins: false, ..self }
+    }
+
     /// The memory that it takes.
     pub(super) fn weight(&self) -> usize {
-        let texts =
-            [Some(&self.method), self.host.as_ref(), Some(&self.target), self.route.as_ref()];
+        let texts = [
+            Some(&self.method),
+            self.host.as_ref(),
+            Some(&self.target),
+            self.route.as_ref(),
+            self.token.as_ref(),
+        ];
         size_of::<Self>() + texts.into_iter().flatten().map(String::capacity).sum::<usize>()
     }
 }
@@ -62,6 +80,8 @@ pub(crate) struct RequestFilter {
     prefix: Vec<u8>,
     statuses: Vec<RangeInclusive<u16>>,
     results: Vec<&'static str>,
+    /// Whether the watcher may know who asks.
+    pub(crate) is_admin: bool,
 }
 
 impl RequestFilter {
@@ -90,12 +110,14 @@ impl RequestFilter {
             prefix: start.into_iter().chain(percent_decode_str(path)).collect(),
             statuses: statuses.iter().map(|text| statuses_of(text)).collect::<Result<_, _>>()?,
             results,
+            is_admin: false,
         })
     }
 
     pub(super) fn accepts(&self, request: &RequestEvent) -> bool {
-        let Self { prefix, statuses, results } = self;
-        (statuses.is_empty() || statuses.iter().any(|range| range.contains(&request.status)))
+        let Self { prefix, statuses, results, is_admin } = self;
+        *is_admin == request.is_for_admins
+            && (statuses.is_empty() || statuses.iter().any(|range| range.contains(&request.status)))
             && (results.is_empty() || request.result.is_some_and(|name| results.contains(&name)))
             && percent_decode_str(&request.target).take(prefix.len()).eq(prefix.iter().copied())
     }

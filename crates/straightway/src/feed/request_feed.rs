@@ -53,6 +53,10 @@ impl Feed {
         let Some(feed) = self.requests.get() else { return };
         let request = request.fit_to_show();
         if self.watchers.want(&request) {
+            feed.shared.publish_request(request.clone());
+        }
+        let request = request.without_client();
+        if self.watchers.want(&request) {
             feed.shared.publish_request(request);
         }
     }

@@ -1,13 +1,13 @@
-//! Whether a request is answered at all: limits for each client, and private paths.
+//! Whether a request is answered at all: limits for each client, lists of clients, and private paths.
 use std::sync::Arc;
 
 use http::header::{HOST, RETRY_AFTER};
 use http::request::Parts;
-use http::{HeaderMap, Request, StatusCode};
+use http::{HeaderMap, HeaderName, Method, Request, StatusCode};
 use straightway_cluster::Cluster;
 use straightway_mirrors::XET_FOLDER;
 
-use super::authorize::{authorize, authorize_aliases};
+use super::authorize::{authorize, authorize_aliases, is_listed};
 use super::client::Forwarded;
 use super::exchange::Exchange;
 use super::problem::Problem;
@@ -21,14 +21,15 @@ use straightway_proxy::FROM_MEMBER;
 /// This is the first step for every request. Rights to change objects are checked by the handlers of the methods.
 pub(super) fn examine(exchange: &Arc<Exchange>, parts: &Parts) -> Option<Problem> {
     let node = exchange.node();
-    let has_proxies = !node.requests.trust_proxy.is_empty();
-    if !has_proxies && node.rates.is_none() && !node.tokens.guard_reads() {
+    let needs_client = !node.requests.trust_proxy.is_empty()
+        || node.rates.is_some()
+        || node.client_lists.are_used();
+    if needs_client {
+        identify(exchange, parts);
+    } else if !node.tokens.guard_reads() {
         return None;
     }
-    if has_proxies || node.rates.is_some() {
-        identify(exchange, parts);
-    }
-    too_many(exchange).or_else(|| private(node, parts))
+    too_many(exchange).or_else(|| check_reader(exchange, parts))
 }
 
 /// Identifies another member and its client, if [`examine`] had no reason to. Only requests behind a route need this, and it is a
@@ -69,27 +70,65 @@ fn too_many(exchange: &Exchange) -> Option<Problem> {
 
 /// 401 or 403 for a path that the request may not read. The path of the health check is left to `get`, because load balancers
 /// have no token.
-fn private(node: &NodeState, parts: &Parts) -> Option<Problem> {
-    if !node.tokens.guard_reads() {
+pub(super) fn check_reader(exchange: &Exchange, parts: &Parts) -> Option<Problem> {
+    let node = exchange.node();
+    let is_listed = node.client_lists.are_used().then(|| listing(exchange, parts)).flatten();
+    if is_listed == Some(true) {
         return None;
     }
-    let redeemed = redeemed(node, parts);
-    let parts = redeemed.as_deref().unwrap_or(parts);
-    let path = parts.uri.path();
-    let Err(problem) = authorize(node, &parts.headers, Act::Read(path)) else {
-        let routes = node.proxied()?.routes.load();
-        let route = routes.choose(proxied::host_of(&parts.uri, &parts.headers), path).ok()??;
-        let mut aliases = route.aliases(&parts.uri);
-        if route.ignores_case() {
-            aliases.extend(node.tokens.private_in_other_case(&aliases));
-        }
-        return authorize_aliases(node, &parts.headers, &aliases, Act::Read).err();
+    let problem = match private(node, parts) {
+        Ok(has_token) if has_token || is_listed.is_none() => return None,
+        Ok(_) => not_listed(exchange),
+        Err(problem) => problem,
     };
-    let is_health = path == health::PATH
+    let is_health = parts.uri.path() == health::PATH
+        && matches!(parts.method, Method::GET | Method::HEAD | Method::OPTIONS)
         && node.proxied().is_none_or(|origins| {
             proxied::route(node, origins, parts).is_ok_and(|route| route.is_none())
         });
     (!is_health).then_some(problem)
+}
+
+/// As [`is_listed`], for any request. The node's list opens none of its own private objects, so it only refuses.
+fn listing(exchange: &Exchange, parts: &Parts) -> Option<bool> {
+    let (node, host) = (exchange.node(), proxied::host_of(&parts.uri, &parts.headers));
+    let routes = node.proxied().map(|origins| origins.routes.load());
+    let route = routes.as_ref().and_then(|routes| routes.choose(host, parts.uri.path()).ok()?);
+    match route.filter(|route| !route.settings.origins.is_empty()) {
+        Some(route) => is_listed(exchange, route),
+        None => (!node.client_lists.admit(exchange.peer())).then_some(false),
+    }
+}
+
+fn not_listed(exchange: &Exchange) -> Problem {
+    let client = exchange.peer().map_or_else(|| "this client".to_owned(), |own| own.to_string());
+    let detail =
+        format!("{client} is not in allow_clients of this node; ask its operator to add it");
+    let problem = Problem::new(StatusCode::FORBIDDEN, &detail);
+    // The clients of a model hub show this field, also after a `HEAD`.
+    match detail.try_into() {
+        Ok(value) => problem.with(HeaderName::from_static("x-error-message"), value),
+        Err(_) => problem,
+    }
+}
+
+/// Whether the request is for a private path, and has a token for it. The error is for such a path without one.
+fn private(node: &NodeState, parts: &Parts) -> Result<bool, Problem> {
+    if !node.tokens.guard_reads() {
+        return Ok(false);
+    }
+    let redeemed = redeemed(node, parts);
+    let parts = redeemed.as_deref().unwrap_or(parts);
+    let (host, path) = (proxied::host_of(&parts.uri, &parts.headers), parts.uri.path());
+    authorize(node, &parts.headers, Act::Read(path))?;
+    let routes = node.proxied().map(|origins| origins.routes.load());
+    let route = routes.as_ref().and_then(|routes| routes.choose(host, path).ok()?);
+    let mut aliases = route.map(|route| route.aliases(&parts.uri)).unwrap_or_default();
+    if route.is_some_and(|route| route.ignores_case()) {
+        aliases.extend(node.tokens.private_in_other_case(&aliases));
+    }
+    authorize_aliases(node, &parts.headers, &aliases, Act::Read)?;
+    Ok(node.tokens.make_private(path) || aliases.iter().any(|own| node.tokens.make_private(own)))
 }
 
 /// The request for the file that a token of Xet stands for, with the token of the node that it was granted to.

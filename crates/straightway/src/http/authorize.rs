@@ -3,6 +3,7 @@ use http::header::{HOST, ORIGIN};
 use http::{HeaderMap, StatusCode, Uri};
 use straightway_proxy::Route;
 
+use super::exchange::Exchange;
 use super::problem::Problem;
 use super::{host, key};
 use crate::auth::{Act, Refused};
@@ -34,6 +35,12 @@ pub(super) fn authorize_aliases<'a>(
     };
     let judged = node.tokens.judge_any(headers, paths.iter().map(|path| act(path)));
     judged.map_err(|refused| refusal(node, refused, act(private)))
+}
+
+/// Whether `allow_clients` of a route has the client. `None`: there is no such list. Another member has checked its client itself.
+pub(super) fn is_listed(exchange: &Exchange, route: &Route) -> Option<bool> {
+    let is_listed = route.settings.lists_client(exchange.peer())?;
+    Some(is_listed || exchange.client.is_member())
 }
 
 /// Refuses to purge what a route has stored for a target. The query may choose another host, so its path alone does not decide.

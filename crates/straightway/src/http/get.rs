@@ -22,7 +22,8 @@ pub(crate) async fn answer(
     let Parts { method, uri, headers, .. } = parts;
     // All other private paths are refused by now.
     if uri.path() == health::PATH
-        && authorize(exchange.node(), headers, Act::Read(health::PATH)).is_err()
+        && (authorize(exchange.node(), headers, Act::Read(health::PATH)).is_err()
+            || !exchange.node().client_lists.admit(exchange.peer()))
     {
         return health::answer(exchange.node());
     }

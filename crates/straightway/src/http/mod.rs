@@ -43,6 +43,7 @@ pub(crate) mod route;
 mod text;
 pub(crate) mod tunnel;
 pub(crate) mod warming;
+mod welcome;
 
 pub use straightway_caching::range;
 

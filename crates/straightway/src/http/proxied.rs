@@ -14,7 +14,7 @@ use http_body_util::BodyExt as _;
 use straightway_caching::Forward;
 use tokio::sync::oneshot;
 
-use super::authorize::{authorize, authorize_aliases, authorize_purge};
+use super::authorize::{authorize, authorize_aliases, authorize_purge, is_listed};
 use super::body::Body;
 use super::exchange::Exchange;
 use super::problem::Problem;
@@ -50,6 +50,7 @@ pub(super) async fn answer(
     let mut may_write = true;
     if is_forwarded
         && exchange.node().tokens.guard_reads()
+        && is_listed(exchange, &route) != Some(true)
         && let Err(problem) = may_forward(exchange.node(), &route, &parts)
     {
         if !route.may_only_read(&parts.method, parts.uri.path()) {

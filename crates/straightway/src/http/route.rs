@@ -16,7 +16,7 @@ use super::cors::Page;
 use super::exchange::{Exchange, Phase};
 use super::problem::Problem;
 use super::request_body::RequestBody;
-use super::{admission, command, date, delete, get, host, protocols, proxied, purge, put};
+use super::{admission, command, date, delete, get, host, protocols, proxied, purge, put, welcome};
 use crate::access_log::Record;
 use crate::boxed;
 
@@ -111,6 +111,11 @@ async fn respond(
     if (parts.method != Method::PUT || refused.is_some()) && !body.is_end_stream() {
         // No handler reads the body. If it is long, the connection ends after the answer.
         exchange.linger();
+    }
+    if parts.uri.path() == "/"
+        && let Some(page) = welcome::answer(exchange, parts, refused.as_ref())
+    {
+        return Ok(page);
     }
     match (refused, &parts.method) {
         (Some(problem), _) => protocols::refusal(exchange.node(), parts, problem),

@@ -144,6 +144,7 @@ impl Reloader {
 
         // Nothing fails from here on.
         node.set_protocols(&routing);
+        node.client_lists.replace(&routing);
         node.tokens.replace(&access);
         if let (Some(held), Some(renewed)) = (&self.reader.certificate, renewed) {
             held.replace(renewed);

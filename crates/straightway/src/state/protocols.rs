@@ -22,7 +22,7 @@ pub(crate) struct Manner {
 impl Protocols {
     /// `None`: nothing is switched on.
     pub(crate) fn new(settings: &Routing) -> Option<Self> {
-        let Routing { routes, web, protocol } = settings;
+        let Routing { routes, web, protocol, allow_clients: _ } = settings;
         let all = Manner { web: *web, protocol: *protocol };
         let own = routes.iter().filter(|route| route.origins.is_empty()).map(|route| {
             let path = route.path.strip_prefix('/').unwrap_or(&route.path);

@@ -16,6 +16,7 @@ mod linearize;
 mod lists;
 mod load;
 mod members;
+mod mirror_clients;
 mod mirror_refusals;
 mod mirror_xet;
 mod mirrors;

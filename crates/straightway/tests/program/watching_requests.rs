@@ -39,7 +39,7 @@ fn requests_behind_a_route_are_shown_as_lines_and_as_json() {
     });
     let words: Vec<_> = line.split_whitespace().collect();
     assert_eq!(words[1..3], ["200", "miss"], "{line}");
-    assert_eq!(words[8..], ["GET", "/d/a?sig=REDACTED"], "{line}");
+    assert_eq!(words[8..], ["GET", "/d/a?sig=REDACTED", "from", "127.0.0.1"], "{line}");
     let hit: Value = serde_json::from_str(&json).unwrap();
     assert_eq!([&hit["route"], &hit["result"], &hit["target"]], ["/", "hit", "/d/a?sig=REDACTED"]);
     assert!(hit["reason"].is_null(), "{hit}");

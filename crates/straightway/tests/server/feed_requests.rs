@@ -32,7 +32,7 @@ async fn each_watcher_gets_the_requests_that_its_filter_selects() {
     }
     let expected = json!({
         "offset": 1, "kind": "request", "key": "", "node": "here", "method": "PUT", "host": "t", "target": "/a/1",
-        "route": null, "status": 201, "result": null, "reason": null, "complete": true,
+        "route": null, "status": 201, "result": null, "reason": null, "complete": true, "client": "127.0.0.1", "token": null,
         "timestamp": null, "bytes": null, "took_us": null,
     });
     assert_eq!(put, expected);

@@ -29,6 +29,7 @@ const OTHER_NAMES: &[(&str, &[&str])] = &[
     ("response_headers", &["add_header", "proxy_hide_header", "header_down"]),
     ("file", &["secret", "token", "password", "value", "token_file"]),
     ("access", &["role", "scope", "rights", "permissions"]),
+    ("allow_clients", &["allow_from", "allow_ips", "allowed_ips", "remote_ip"]),
     ("limit_requests", &["limit_req", "rate_limit"]),
     ("limit_bandwidth", &["limit_rate", "bandwidth"]),
     ("trust_proxy", &["set_real_ip_from", "trusted_proxies"]),

@@ -15,7 +15,7 @@ use toml::de::{DeTable, DeValue};
 
 use super::findings::Findings;
 use super::{keys, kind, note_missing, text, yes_or_no};
-use crate::config::settings::{FieldChanges, QueryRule, RouteSettings};
+use crate::config::settings::{FieldChanges, Network, QueryRule, RouteSettings};
 use crate::config::units::{duration, size};
 use crate::config::values::{host_header, mirror_route};
 
@@ -49,6 +49,7 @@ const KEYS: &[(&str, Reader)] = &[
             }
         }
     }),
+    ("allow_clients", allow_clients),
     ("web", |route, value, found| {
         assign(&mut route.web, value, found, |text| yes_or_no(text).map(Some));
     }),
@@ -335,6 +336,24 @@ fn next_origin(route: &mut RouteSettings, value: &Value<'_>, found: &mut Finding
             "5xx" => route.next_origin.after_failure = true,
             "404" => route.next_origin.after_not_found = true,
             _ => found.wrong(&at, "write \"5xx\" (which includes 429), \"404\" (which includes 410), a list of both, or []"),
+        }
+    }
+}
+
+fn allow_clients(route: &mut RouteSettings, value: &Value<'_>, found: &mut Findings<'_>) {
+    let (networks, texts) = (route.allow_clients.insert(Vec::new()), texts(value, found));
+    if texts.is_empty() && value.get_ref().is_array() {
+        found.doubtful(
+            &value.span(),
+            "an empty list admits no client; leave the key out to admit all",
+        );
+    }
+    for (text, at) in texts {
+        for entry in text.split(',') {
+            match entry.trim().parse::<Network>() {
+                Ok(network) => networks.push(network.addresses()),
+                Err(message) => found.wrong(&at, message),
+            }
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::config::settings::{Secret, TokenAccess, TokenSettings};
 use crate::config::values;
 
 /// All keys of a token, in the order in which messages list them.
-const KEYS: &[&str] = &["file", "path", "access"];
+const KEYS: &[&str] = &["file", "path", "access", "name"];
 
 /// Reads one token and notes its faults. Without faults, the result is usable.
 pub(super) fn read(
@@ -26,6 +26,8 @@ pub(super) fn read(
         match name {
             "file" => {
                 assign(&mut token.secret, value, found, |text| values::token(Path::new(text)));
+                token =
+                    token.of_file(Path::new(value.get_ref().as_str().unwrap_or_default().trim()));
             }
             "path" => {
                 for (path, at) in texts(value, found) {
@@ -41,6 +43,10 @@ pub(super) fn read(
                     );
                 }
             }
+            "name" => assign(&mut token.name, value, found, |text| match text {
+                "" => Err("the name is empty; write one, or leave the key out".to_owned()),
+                _ => Ok(Some(text.to_owned())),
+            }),
             "access" => assign(&mut token.access, value, found, access),
             _ if node_keys.contains(&name) => found.wrong(
                 &key.span(),

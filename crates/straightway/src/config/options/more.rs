@@ -79,9 +79,12 @@ options! {
         /// Require a token to read paths that begin with this, such as / or /builds/; repeatable
         #[arg(env = "STRAIGHTWAY_PRIVATE", value_name = "PATH", value_delimiter = ',')]
         private: Vec<String>, Live => more.private.push(clean(text).parse()?),
+        /// Answer only clients from these networks, such as 10.0.0.0/8, and others with a token for a private path; routes may name their own; repeatable
+        #[arg(env = "STRAIGHTWAY_ALLOW_CLIENTS", value_name = "NETWORKS", value_delimiter = ',')]
+        allow_clients: Vec<String>, Live => more.allow_clients.push(clean(text).parse()?),
         /// File with a token that only allows reading private paths
         #[arg(env = "STRAIGHTWAY_READ_TOKEN_FILE", value_name = "FILE")]
-        read_token_file: Option<String>, Live => more.tokens.push(TokenSettings::new(token(&path(text))?, TokenAccess::Read)),
+        read_token_file: Option<String>, Live => more.tokens.push(TokenSettings::new(token(&path(text))?, TokenAccess::Read).of_file(&path(text))),
         /// Peers that begin each connection with a PROXY header, such as 10.0.0.0/8; with @PORT, on that listener only; repeatable
         #[arg(env = "STRAIGHTWAY_PROXY_PROTOCOL", value_name = "PEERS", value_delimiter = ',')]
         proxy_protocol: Vec<String>, Restart => more.proxy_protocol.push(clean(text).parse()?),

@@ -4,12 +4,14 @@ use std::path::Path;
 use serde::{Serialize, Serializer};
 
 use super::ConfigError;
+use crate::config::secret_text::node_token;
 use crate::config::settings::{Secret, TokenSettings};
 use crate::config::values::token;
 
-/// Reads a token: the file's text without the white space around it.
+/// Reads a token: the file's text without the white space, quotes, `NAME=` or `Bearer` around it.
 pub fn read_token(path: &Path) -> Result<Secret, ConfigError> {
-    token(path).map_err(|message| ConfigError::Value { key: "token_file", message })
+    let text = token(path).map_err(|message| ConfigError::Value { key: "token_file", message })?;
+    Ok(Secret::new(node_token(text.expose())))
 }
 
 /// One `[[token]]` of `straightway.toml`. Only [`MoreOptions::from_file`](super::MoreOptions::from_file) makes it.

@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 use std::str::FromStr;
 use std::time::Duration;
 
-use ipnet::IpNet;
+use ipnet::{IpNet, Ipv4Net};
 
 use crate::config::units::{clean, size};
 
@@ -47,6 +47,10 @@ impl Network {
     pub fn contains(&self, address: IpAddr) -> bool {
         self.0.contains(&address.to_canonical())
     }
+
+    pub(crate) fn addresses(&self) -> IpNet {
+        self.0
+    }
 }
 
 impl FromStr for Network {
@@ -54,9 +58,19 @@ impl FromStr for Network {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let address = || text.parse::<IpAddr>().map(|address| address.to_canonical().into());
-        text.parse::<IpNet>().or_else(|_| address()).map(Self).map_err(|_| {
+        text.parse::<IpNet>().map(canonical).or_else(|_| address()).map(Self).map_err(|_| {
             format!("{text:?} is neither an address nor a network; write one such as 10.0.0.1, 10.0.0.0/8 or fd00::/8")
         })
+    }
+}
+
+/// A network of IPv4 addresses in their own form, in which they are compared.
+fn canonical(network: IpNet) -> IpNet {
+    match (network, network.addr().to_canonical(), network.prefix_len().checked_sub(96)) {
+        (IpNet::V6(_), IpAddr::V4(address), Some(len)) => {
+            Ipv4Net::new(address, len).map_or(network, IpNet::V4)
+        }
+        _ => network,
     }
 }
 
@@ -125,6 +139,8 @@ mod tests {
             ("10.0.0.1", "10.0.0.1", true),
             ("10.0.0.1", "10.0.0.2", false),
             ("::ffff:10.0.0.1", "10.0.0.1", true),
+            ("::ffff:10.0.0.0/104", "10.1.2.3", true),
+            ("::ffff:10.0.0.0/104", "11.1.2.3", false),
             ("fd00::/8", "fd12::1", true),
             ("::/0", "10.0.0.1", false),
         ] {

@@ -50,6 +50,8 @@ pub struct MoreSettings {
     pub tokens: Vec<TokenSettings>,
     /// Prefixes of the paths that need a token for reading.
     pub private: Vec<PathPrefix>,
+    /// The clients that the data listeners answer. Behind routes, they need no token for private paths. Empty: no such list.
+    pub allow_clients: Vec<Network>,
     /// Peers whose connections begin with a header of the PROXY protocol.
     pub proxy_protocol: Vec<ProxyPeers>,
     /// Proxies whose `X-Forwarded-For` or `Forwarded` header names the client.

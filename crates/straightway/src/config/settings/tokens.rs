@@ -1,4 +1,5 @@
 //! Tokens with limited rights, and paths that cannot be read without a token.
+use std::path::Path;
 use std::str::FromStr;
 
 use percent_encoding::percent_decode_str;
@@ -15,6 +16,8 @@ pub struct TokenSettings {
     pub paths: Vec<PathPrefix>,
     /// The requests that it allows there.
     pub access: TokenAccess,
+    /// What logs call it. `None`: its access.
+    pub(crate) name: Option<String>,
 }
 
 /// The access level of a token. Each level includes those before it.
@@ -36,7 +39,23 @@ pub struct PathPrefix(String);
 impl TokenSettings {
     /// A token for all paths.
     pub fn new(secret: Secret, access: TokenAccess) -> Self {
-        Self { secret, paths: Vec::new(), access }
+        Self { secret, paths: Vec::new(), access, name: None }
+    }
+
+    /// Names it after its file, unless it has a name.
+    pub(crate) fn of_file(mut self, file: &Path) -> Self {
+        self.name = self.name.or_else(|| Some(file.file_stem()?.to_string_lossy().into_owned()));
+        self
+    }
+
+    /// Its name as one word, which cannot end a field of a log.
+    pub(crate) fn shown_name(&self) -> String {
+        let name = self.name.as_deref().unwrap_or(match self.access {
+            TokenAccess::Read => "read",
+            TokenAccess::Write => "write",
+            TokenAccess::Admin => "admin",
+        });
+        name.replace(|char: char| !char.is_alphanumeric() && !".-_@".contains(char), "_")
     }
 
     /// Whether the token only allows what needs no token.

@@ -18,6 +18,9 @@ pub(super) fn event_of(record: &Record) -> RequestEvent {
         bytes: record.bytes,
         took_us: u64::try_from(record.took.as_micros()).unwrap_or(u64::MAX),
         complete: record.complete,
+        client: record.peer.map(|peer| peer.ip().to_canonical()),
+        token: record.token.as_deref().map(str::to_owned),
+        is_for_admins: true,
     }
 }
 

@@ -25,7 +25,8 @@ impl Exchange {
         if !self.node.access.is_on() && !self.node.feed.has_watchers() {
             return None;
         }
-        Some(Box::new(Record::new(request, self.is_stream)))
+        let token = self.node.tokens.name_in(&request.headers);
+        Some(Box::new(Record { token, ..Record::new(request, self.is_stream) }))
     }
 
     /// Keeps the record of a request until its answer was sent.

@@ -1,8 +1,6 @@
 //! Reads the keys of a route that say how it connects and logs in.
 use std::sync::Arc;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use http::HeaderValue;
 use http::uri::Scheme;
 use rustls_pki_types::ServerName;
@@ -11,6 +9,7 @@ use toml::de::DeTable;
 
 use crate::config::file::findings::Findings;
 use crate::config::pem;
+use crate::config::secret_text::Credentials;
 use crate::config::settings::{OriginAddress, RouteSettings};
 use crate::config::values::{path, token};
 
@@ -19,19 +18,11 @@ const TLS_KEYS: [&str; 4] = ["ca_file", "client_cert", "client_key", "tls_name"]
 /// Reads the file of `credentials_file` into the value of `Authorization`.
 pub(super) fn credentials(file: &str) -> Result<Option<HeaderValue>, String> {
     let secret = token(&path(file))?;
-    let mut value = HeaderValue::try_from(authorization(secret.expose()))
+    let read = Credentials::read(secret.expose()).map_err(|why| format!("{file} {why}"))?;
+    let mut value = HeaderValue::try_from(read.to_header())
         .map_err(|_| format!("{file} holds characters that no header has; put a token in it"))?;
     value.set_sensitive(true);
     Ok(Some(value))
-}
-
-fn authorization(secret: &str) -> String {
-    let scheme = secret.split_once(' ').map(|(scheme, _)| scheme.to_ascii_lowercase());
-    match scheme.as_deref() {
-        Some("bearer" | "basic") => secret.to_owned(),
-        _ if secret.contains(':') => format!("Basic {}", STANDARD.encode(secret)),
-        _ => format!("Bearer {secret}"),
-    }
 }
 
 /// Reads the keys of TLS, which only make sense together.
@@ -80,21 +71,4 @@ fn read<T>(
     let value = table.get(key)?;
     let text = value.get_ref().as_str().ok_or_else(|| "this takes text in quotes".to_owned());
     text.and_then(|text| read(text.trim())).map_err(|why| found.wrong(&value.span(), why)).ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn credentials_are_a_token_a_password_or_a_whole_value() {
-        for (secret, expected) in [
-            ("t0ken", "Bearer t0ken"),
-            ("me:a b", "Basic bWU6YSBi"),
-            ("bearer a:b", "bearer a:b"),
-            ("Basic bWU6YSBi", "Basic bWU6YSBi"),
-        ] {
-            assert_eq!(authorization(secret), expected);
-        }
-    }
 }

@@ -1,0 +1,189 @@
+//! Tokens and logins as people put them into files and variables. No message repeats the text, because it is a secret.
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+
+/// Words that tell the name of a variable from the beginning of a token with an equals sign.
+const VARIABLE_WORDS: [&str; 5] = ["TOKEN", "KEY", "SECRET", "LOGIN", "CREDENTIALS"];
+/// Some tokens end with `=CHECKSUM`, after far more characters than this.
+const MAX_VARIABLE_BYTES: usize = 32;
+
+/// What a text holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Credentials<'a> {
+    Token(&'a str),
+    /// `USER:PASSWORD`.
+    Login(&'a str),
+    /// The same in Base64.
+    Basic(&'a str),
+}
+
+impl<'a> Credentials<'a> {
+    /// Reads a token, `USER:PASSWORD`, `Bearer …` or `Basic …`, also in quotes, as a header, or as the value of a variable.
+    ///
+    /// # Errors
+    /// The rest of a sentence that begins with the name of the file or variable.
+    pub(crate) fn read(text: &'a str) -> Result<Self, &'static str> {
+        let text = unwrapped(text);
+        let text = behind(text, "authorization:").map_or(text, unwrapped);
+        if text.contains(char::is_control) {
+            return Err("holds more than one line; put one token or login in it");
+        }
+        if let Some(encoded) = behind(text, "basic ").map(unquoted) {
+            return if encoded.contains(':') {
+                login(encoded)
+            } else {
+                token(encoded).map(Self::Basic)
+            };
+        }
+        if let Some(rest) = behind(text, "bearer ") {
+            return token(unwrapped(rest)).map(Self::Token);
+        }
+        if assignment(text).is_some_and(|(_, value)| !is_padding(value)) {
+            return Err(
+                "holds NAME=VALUE; put only the value in it, or write Bearer before a token of this form",
+            );
+        }
+        if text.contains(':') { login(text) } else { token(text).map(Self::Token) }
+    }
+
+    /// The value of `Authorization`.
+    pub(crate) fn to_header(self) -> String {
+        match self {
+            Self::Token(token) => format!("Bearer {token}"),
+            Self::Login(login) => format!("Basic {}", STANDARD.encode(login)),
+            Self::Basic(encoded) => format!("Basic {encoded}"),
+        }
+    }
+}
+
+/// The token of a node in a text. Operators choose these tokens freely, so a text of no known form is the token itself.
+pub(crate) fn node_token(text: &str) -> &str {
+    match Credentials::read(text) {
+        Ok(Credentials::Token(token)) => token,
+        _ => text,
+    }
+}
+
+fn token(text: &str) -> Result<&str, &'static str> {
+    let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"\"'`".contains(&byte);
+    if text.is_empty() || text.eq_ignore_ascii_case("bearer") || text.eq_ignore_ascii_case("basic")
+    {
+        Err("holds no token; put one in it")
+    } else if text.starts_with(['$', '<', '{', '#']) {
+        Err("holds a placeholder or a comment; put only the token in it")
+    } else if !text.bytes().all(is_plain) || text.ends_with([',', ';']) {
+        Err("holds spaces, quotes or other characters that no token has; put only the token in it")
+    } else {
+        Ok(text)
+    }
+}
+
+fn login(text: &str) -> Result<Credentials<'_>, &'static str> {
+    let (user, password) = text.split_once(':').unwrap_or_default();
+    if password.starts_with("//") || user.starts_with("//") {
+        Err("holds a URL; put only USER:PASSWORD or the token in it")
+    } else if user.trim() != user || password.trim() != password {
+        Err("has a space beside its colon; write USER:PASSWORD without one, or only the token")
+    } else if user.contains(['"', '\'', '#', '{']) || unquoted(password) != password {
+        Err(
+            "has quotes or other text around a part of the login; write only USER:PASSWORD, or Basic and its Base64 form",
+        )
+    } else {
+        Ok(Credentials::Login(text))
+    }
+}
+
+/// The text without quotes, and without the name of a variable that it is assigned to.
+fn unwrapped(text: &str) -> &str {
+    let text = unquoted(text);
+    let command = ["export ", "set ", "$env:"].into_iter().find_map(|start| behind(text, start));
+    let line = command.unwrap_or(text);
+    // The form of `.npmrc`.
+    if let Some((_, value)) = line.split_once(":_authToken=") {
+        return unquoted(value);
+    }
+    let Some((name, value)) = assignment(line) else { return text };
+    let name = name.to_ascii_uppercase();
+    let is_variable = if is_padding(value) {
+        // Base64 ends like this too, and may have such a word anywhere by chance.
+        value.is_empty() && name.rsplit('_').next().is_some_and(|end| VARIABLE_WORDS.contains(&end))
+    } else {
+        VARIABLE_WORDS.iter().any(|word| name.contains(word))
+    };
+    if is_variable || command.is_some() { unquoted(value) } else { text }
+}
+
+/// The two sides of `NAME=VALUE`.
+fn assignment(text: &str) -> Option<(&str, &str)> {
+    let (name, value) = text.split_once('=')?;
+    let name = name.trim_end();
+    let is_name = (1..=MAX_VARIABLE_BYTES).contains(&name.len())
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+    is_name.then_some((name, value))
+}
+
+fn is_padding(value: &str) -> bool {
+    value.bytes().all(|byte| byte == b'=')
+}
+
+fn unquoted(text: &str) -> &str {
+    let text = text.trim();
+    let pairs = [('"', '"'), ('\'', '\''), ('`', '`'), ('“', '”'), ('‘', '’')];
+    let mut inner = pairs.into_iter().filter_map(|(open, close)| {
+        text.strip_prefix(open)?.strip_suffix(close).filter(|inner| !inner.contains(close))
+    });
+    inner.next().map_or(text, str::trim)
+}
+
+/// What follows a beginning in any case.
+fn behind<'a>(text: &'a str, start: &str) -> Option<&'a str> {
+    let (own, rest) = text.split_at_checked(start.len())?;
+    own.eq_ignore_ascii_case(start).then(|| rest.trim_start())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn header(text: &str) -> Result<String, &'static str> {
+        Credentials::read(text).map(Credentials::to_header)
+    }
+
+    #[test]
+    fn the_usual_forms_are_understood() {
+        let tokens = "hf_x|\"hf_x\"|'hf_x'|“hf_x”|HF_TOKEN=hf_x|export HF_TOKEN='hf_x'|hf_token = \"hf_x\"|$env:HF_TOKEN=\"hf_x\"|\
+                      export T=hf_x|\"HF_TOKEN=hf_x\"|Bearer hf_x|bearer  \"hf_x\"|Authorization: Bearer hf_x|Bearer HF_TOKEN=hf_x|\
+                      TOKEN=\"Bearer hf_x\"|//registry.example/:_authToken=hf_x";
+        for text in tokens.split('|') {
+            assert_eq!(header(text).as_deref(), Ok("Bearer hf_x"), "{text}");
+            assert_eq!(node_token(text), "hf_x");
+        }
+        for text in ["me:a b", "\"me:a b\"", "LOGIN='me:a b'", "Basic bWU6YSBi", "Basic me:a b"] {
+            assert_eq!(header(text).as_deref(), Ok("Basic bWU6YSBi"), "{text}");
+        }
+        let long = format!("{}=12AB", "a".repeat(40));
+        for text in ["YWI=", "YQ==", "aKEYbcd=", "a_TOKEN==", "a+b/c.d~e-f=", &long] {
+            assert_eq!(header(text), Ok(format!("Bearer {text}")));
+            assert_eq!(header(&format!("HF_TOKEN={text}")), header(text));
+        }
+        for text in ["Bearer a:b", "Bearer a=b"] {
+            assert_eq!(header(text).as_deref(), Ok(text));
+        }
+        assert_eq!(Credentials::read("me:a=b"), Ok(Credentials::Login("me:a=b")));
+    }
+
+    #[test]
+    fn all_others_are_refused_except_as_tokens_of_the_node() {
+        let texts = "alice: s3cret|alice :s3cret|token: s3cret|alice:\"s3cret\"|\"alice\":\"s3cret\"|{\"token\":\"s3cret\"}|HF_TOKEN=|\
+                     HF_TOKEN=\"\"|\"s3cret|s3cret # mine|HF_TOKEN=s3cret # mine|HF_TOKEN=s3cret;|password=s3cret|$HF_TOKEN|<token>|Bearer|\
+                     token s3cret|machine a login b password s3cret|https://me:s3cret@a.example|s3cret\u{200b}|a\ns3cret";
+        for text in texts.split('|') {
+            assert!(
+                header(text).is_err_and(|why| why.contains("; ")),
+                "{text}: {:?}",
+                header(text)
+            );
+            assert_eq!(node_token(text), text);
+        }
+    }
+}

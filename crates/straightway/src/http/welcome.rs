@@ -1,0 +1,65 @@
+//! `GET /` on a node that has only mirrors: the settings that its clients need.
+use bytes::Bytes;
+use http::header::{CACHE_CONTROL, CONTENT_TYPE, HOST, X_CONTENT_TYPE_OPTIONS};
+use http::request::Parts;
+use http::{HeaderValue, Method, Response, StatusCode, Uri};
+
+use super::body::Body;
+use super::exchange::Exchange;
+use super::problem::Problem;
+use super::{admission, proxied};
+use crate::config::settings::has_host_characters;
+use crate::mirror_list::{ListedMirror, origins, reachable};
+
+/// The page, with the mirrors that this client may read. `refused` is the answer that the path would get by itself. `None`: the
+/// request is for something else, or there is no such mirror.
+#[cold]
+pub(super) fn answer(
+    exchange: &Exchange,
+    parts: &Parts,
+    refused: Option<&Problem>,
+) -> Option<Response<Body>> {
+    let (node, host) = (exchange.node(), proxied::host_of(&parts.uri, &parts.headers));
+    let routes = node.proxied()?.routes.load();
+    let is_about_rights = |problem: &Problem| {
+        matches!(problem.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
+    };
+    let is_wanted = matches!(parts.method, Method::GET | Method::HEAD)
+        && parts.uri.query().is_none()
+        && refused.is_none_or(is_about_rights)
+        && !host.is_empty()
+        && has_host_characters(host)
+        && !node.manner("").web
+        && routes.iter().all(|route| route.settings.mirror.is_some());
+    if !is_wanted {
+        return None;
+    }
+    let scheme = if exchange.is_https() { "https" } else { "http" };
+    let mut text = String::new();
+    for route in reachable(routes.iter().map(|route| &route.settings)) {
+        let mut mirror = ListedMirror::of(route, scheme, host)?;
+        if may_read(exchange, parts, &mirror) == Some(true) {
+            mirror.origin = origins(route, !node.tokens.exist());
+            text.extend(mirror.lines().map(|line| line + "\n"));
+        }
+    }
+    let is_empty = text.is_empty();
+    let mut response = Response::new(Body::from(Bytes::from(text)));
+    let fields = [
+        (CONTENT_TYPE, "text/plain; charset=utf-8"),
+        (CACHE_CONTROL, "no-store"),
+        (X_CONTENT_TYPE_OPTIONS, "nosniff"),
+    ];
+    response
+        .headers_mut()
+        .extend(fields.map(|(name, text)| (name, HeaderValue::from_static(text))));
+    (!is_empty).then_some(response)
+}
+
+/// Whether the client would be admitted to the path of a mirror.
+fn may_read(exchange: &Exchange, parts: &Parts, mirror: &ListedMirror) -> Option<bool> {
+    let (url, mut request) = (mirror.url.parse::<Uri>().ok()?, parts.clone());
+    request.uri = mirror.path.parse().ok()?;
+    request.headers.insert(HOST, url.authority()?.as_str().parse().ok()?);
+    Some(admission::check_reader(exchange, &request).is_none())
+}

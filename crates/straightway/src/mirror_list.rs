@@ -1,0 +1,98 @@
+//! The mirrors of a node with the setting that a client needs, for the start, `GET /` and `/api/mirrors`.
+use serde::Serialize;
+use straightway_proxy::redacted;
+
+use crate::config::settings::{HostPattern, OriginAddress, RouteSettings};
+
+/// One mirror, as a client reaches it.
+#[derive(Debug, Serialize)]
+pub(crate) struct ListedMirror {
+    pub(crate) kind: &'static str,
+    pub(crate) path: String,
+    /// Its origins, with commas between them.
+    pub(crate) origin: String,
+    /// Without a slash at its end.
+    pub(crate) url: String,
+    /// The line that makes a client use it.
+    pub(crate) setting: String,
+}
+
+impl ListedMirror {
+    /// `authority` is the host and port by which the client reaches the node. `None`: the route is no mirror.
+    pub(crate) fn of(route: &RouteSettings, scheme: &str, authority: &str) -> Option<Self> {
+        let preset = route.mirror.as_ref()?.preset;
+        let (host, port) = split_port(authority);
+        let host = match &route.host {
+            Some(own) if own.fits(host) => host.to_owned(),
+            Some(HostPattern::Exact(own)) => own.clone(),
+            Some(HostPattern::Below(end)) => format!("mirror{end}"),
+            None => host.to_owned(),
+        };
+        let url = format!("{scheme}://{host}{port}{}", route.path.trim_end_matches('/'));
+        Some(Self {
+            kind: preset.about().name,
+            path: route.path.clone(),
+            origin: origins(route, true),
+            setting: preset.client_setting(&url),
+            url,
+        })
+    }
+
+    /// A line with its origins, and one with the setting.
+    pub(crate) fn lines(&self) -> [String; 2] {
+        [format!("mirror {} of {}", self.kind, self.origin), format!("  {}", self.setting)]
+    }
+}
+
+/// The routes that requests can reach.
+pub(crate) fn reachable<'a>(
+    routes: impl IntoIterator<Item = &'a RouteSettings>,
+) -> Vec<&'a RouteSettings> {
+    let mut found: Vec<&RouteSettings> = Vec::new();
+    for route in routes {
+        if !found.iter().any(|earlier| earlier.takes_all_of(route)) {
+            found.push(route);
+        }
+    }
+    found
+}
+
+/// The origins of a route. Their addresses never hold credentials, but some services have a secret in the path.
+pub(crate) fn origins(route: &RouteSettings, with_paths: bool) -> String {
+    let shown = |origin: &OriginAddress| match origin {
+        OriginAddress::Server { scheme, authority, path } => {
+            let path = path.as_deref().filter(|_| with_paths).unwrap_or_default();
+            redacted(&format!("{scheme}://{authority}{path}")).into_owned()
+        }
+        OriginAddress::Folder(folder) => folder.display().to_string(),
+    };
+    route.origins.iter().map(shown).collect::<Vec<_>>().join(", ")
+}
+
+/// A host, and its port with the colon or nothing.
+pub(crate) fn split_port(authority: &str) -> (&str, &str) {
+    let colon = authority.rfind(':').filter(|_| !authority.ends_with(']'));
+    authority.split_at(colon.unwrap_or(authority.len()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_are_given_a_host_that_the_route_takes() {
+        let preset = straightway_mirrors::named("github").expect("a preset");
+        let mut route = RouteSettings::for_mirror(preset, Vec::new()).expect("a route");
+        for (host, authority, expected) in [
+            ("", "[::1]:80", "[::1]:80"),
+            ("", "[::1]", "[::1]"),
+            ("hub.example", "[::1]:80", "hub.example:80"),
+            ("*.cache.example", "node", "mirror.cache.example"),
+            ("*.cache.example", "a.cache.example:80", "a.cache.example:80"),
+        ] {
+            route.host = host.parse().ok();
+            let listed = ListedMirror::of(&route, "http", authority).expect("a mirror");
+            assert_eq!(listed.url, format!("http://{expected}/github"));
+        }
+    }
+}
