@@ -1,7 +1,7 @@
 //! [`Preset`]: all that the node knows about one kind of service.
 use std::fmt;
 
-use http::{HeaderMap, HeaderValue, Method, Response};
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use percent_encoding::percent_decode_str;
 
 use crate::digest::Digest;
@@ -132,6 +132,26 @@ pub trait Preset: fmt::Debug + Sync {
 
     /// The model, image or package that a request is about, whether it is cached or passed on. `None`: it names none.
     fn subject(&self, _place: &Place) -> Option<Subject> {
+        None
+    }
+
+    /// Further repositories that the service may take a request to be about. A rule that denies one of them refuses it.
+    fn other_repositories(&self, _place: &Place) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Whether a path without a [subject](Self::subject) is known to lead to no file of a repository, as logins, searches and indexes are.
+    fn is_of_service(&self, _path: &str) -> bool {
+        false
+    }
+
+    /// The 403 for a path, in the form that the service's clients show to their users.
+    fn refusal(&self, _path: &str, why: &str) -> Response<String> {
+        forbidden("text/plain; charset=utf-8", format!("{why}\n"))
+    }
+
+    /// The rest of a name that begins with a host which stands for the origin.
+    fn name_at_origin<'a>(&self, _typed: &'a str, _origin: Origin<'_>) -> Option<&'a str> {
         None
     }
 
@@ -336,6 +356,16 @@ impl Place {
         let (host, path) = named.map_or((None, path), |(host, path)| (Some(host), path));
         Self { host, path: path.to_owned(), query: query.map(str::to_owned) }
     }
+}
+
+/// A 403 that no cache keeps.
+pub(crate) fn forbidden(content_type: &'static str, body: String) -> Response<String> {
+    let mut response = Response::new(body);
+    *response.status_mut() = StatusCode::FORBIDDEN;
+    for (name, value) in [("content-type", content_type), ("cache-control", "no-store")] {
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
+    response
 }
 
 /// The host that a segment of a path names. A dot or a port tells it from a folder, such as npm's `/-/npm/`.

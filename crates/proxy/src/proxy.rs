@@ -135,6 +135,9 @@ impl Proxy {
         mut body: RequestBody,
         extensions: Extensions,
     ) -> Result<ProxyResponse, ProxyError> {
+        if let Some(response) = answer_without_origin(request, true) {
+            return Ok(response);
+        }
         let path = request.original.path_and_query.path();
         if let Some(GitPost::Batch(repository)) = request.route.git_post(&request.method, path) {
             let may_write = extensions.get::<ReadOnlyClient>().is_none();
@@ -146,11 +149,10 @@ impl Proxy {
                 Err(upload) => body = upload,
             }
         }
-        match answer_without_origin(request) {
-            Some(response) => Ok(response),
-            None if is_query(request) => self.mirrors.query_or_known(request, body).await,
-            None => self.cache.forward(self.routes.load_full(), request, body, extensions).await,
+        if is_query(request) {
+            return self.mirrors.query_or_known(request, body).await;
         }
+        self.cache.forward(self.routes.load_full(), request, body, extensions).await
     }
 
     /// What this `GET` would get now.

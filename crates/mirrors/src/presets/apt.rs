@@ -1,8 +1,9 @@
 //! Repositories of Debian packages. apt checks them against the signed index itself.
 use crate::digest::{Algorithm, Digest};
 use crate::lookup::{Entry, Search, in_beginning, in_lines};
-use crate::preset::{About, Preset, decoded, file_name, is_hex, parent};
+use crate::preset::{About, Place, Preset, decoded, file_name, is_hex, parent};
 use crate::resource::{Class, Resource};
+use crate::subject::Subject;
 use crate::ties::{IndexMember, NodeDuty, PathTies};
 
 /// Endings of binary and source packages.
@@ -24,6 +25,25 @@ impl Preset for Apt {
 
     fn client_setting(&self, url: &str) -> String {
         format!("in apt's sources: URIs: {url}")
+    }
+
+    fn subject(&self, place: &Place) -> Option<Subject> {
+        let path = decoded(&place.path);
+        let file = Some(file_name(&path)).filter(|file| is_package_file(file))?;
+        let (package, rest) = file.split_once('_')?;
+        let marks = ["_", ".orig", ".debian.", ".tar.", ".diff."].into_iter().chain(PACKAGES);
+        let end = marks.filter_map(|mark| rest.find(mark)).min()?;
+        Some(Subject::of(package).at(&rest[..end]).with_file(file))
+    }
+
+    fn is_of_service(&self, path: &str) -> bool {
+        let name = file_name(path);
+        let is_list = ["InRelease", "Release", "Packages", "Sources", "Contents", "Translation"]
+            .iter()
+            .any(|start| name.starts_with(start));
+        let is_key = matches!(name.rsplit('.').next(), Some("gpg" | "asc" | "key" | "pub"));
+        let is_index = path.split('/').any(|folder| matches!(folder, "dists" | "by-hash"));
+        (is_list || is_key || is_index) && !PACKAGES.iter().any(|end| name.ends_with(end))
     }
 
     fn classify(&self, path: &str, _accept: &str) -> Option<Resource> {
@@ -142,4 +162,11 @@ fn in_packages(index: &str, path: &str) -> Box<dyn Search> {
         }
         (is_named && digest.is_some()).then(|| Entry::new(None, digest.take()))
     })
+}
+
+/// Whether a file is a binary package, or a part of a source package.
+fn is_package_file(name: &str) -> bool {
+    PACKAGES.iter().any(|end| name.ends_with(end))
+        || name.contains(".tar.")
+        || name.contains(".diff.")
 }

@@ -1,6 +1,7 @@
 //! conda channels. No digest is checked, because the index that has them is too large to search for each package.
-use crate::preset::{About, Preset, file_name, is_hex, parent};
+use crate::preset::{About, Place, Preset, decoded, file_name, is_hex, parent};
 use crate::resource::Resource;
+use crate::subject::Subject;
 use crate::ties::PathTies;
 
 #[derive(Debug)]
@@ -21,6 +22,35 @@ impl Preset for Conda {
             return Some(PathTies::file(parent(path)));
         }
         name.contains("repodata").then(|| PathTies::index(parent(path)))
+    }
+
+    fn subject(&self, place: &Place) -> Option<Subject> {
+        let path = decoded(&place.path);
+        let mut segments: Vec<_> = path.split('/').filter(|own| !own.is_empty()).collect();
+        let (file, platform) = (segments.pop()?, segments.pop().unwrap_or_default());
+        let stem = file.strip_suffix(".conda").or_else(|| file.strip_suffix(".tar.bz2"))?;
+        let mut parts = stem.rsplitn(3, '-').skip(1);
+        let (version, package) = (parts.next()?, parts.next()?);
+        let channel = match &segments[..] {
+            ["t", _, channel @ ..] | channel => channel,
+        };
+        let channel = channel.split(|own| *own == "label").next()?;
+        let subject = Subject::of([channel, &[package]].concat().join("/").to_ascii_lowercase());
+        Some(subject.at(version).with_file(format!("{platform}/{file}")))
+    }
+
+    fn short_name<'a>(&self, repository: &'a str) -> Option<&'a str> {
+        repository.rsplit_once('/').map(|(_, package)| package)
+    }
+
+    fn name_form(&self) -> String {
+        "conda:PACKAGE or conda:CHANNEL/PACKAGE, with @VERSION if need be".into()
+    }
+
+    fn is_of_service(&self, path: &str) -> bool {
+        [".json", ".json.zst", ".json.bz2", ".jlap", ".msgpack.zst"]
+            .iter()
+            .any(|end| path.ends_with(end))
     }
 
     fn classify(&self, path: &str, _accept: &str) -> Option<Resource> {

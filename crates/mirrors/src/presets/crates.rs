@@ -6,8 +6,9 @@ use serde::Deserialize;
 use crate::digest::{Algorithm, Digest};
 use crate::document::Rewrite;
 use crate::lookup::{Entry, Lookup, Search, in_document, in_lines};
-use crate::preset::{About, Preset, decoded};
+use crate::preset::{About, Place, Preset, decoded};
 use crate::resource::Resource;
+use crate::subject::Subject;
 use crate::ties::{NodeDuty, PathTies};
 
 const CONFIG: &str = "config.json";
@@ -49,6 +50,34 @@ impl Preset for Crates {
         format!(
             "at the top of .cargo/config.toml: source = {{ crates-io.replace-with = \"straightway\", straightway.registry = \"sparse+{url}/\" }}"
         )
+    }
+
+    fn subject(&self, place: &Place) -> Option<Subject> {
+        let named = |name| self.repository_named(name).map(Subject::of);
+        if let Some((name, version)) = download(&place.path) {
+            let subject = Subject::of(self.repository_named(&name)?);
+            return Some(subject.with_file(format!("{name}-{version}.crate")).at(version));
+        }
+        match place.path.split('/').collect::<Vec<_>>()[..] {
+            ["api", "v1", "crates", "new"] => None,
+            ["api", "v1", "crates", name, ..] => named(name),
+            [.., name] => named(name).filter(|_| place.path == index_path(name)),
+            [] => None,
+        }
+    }
+
+    fn repository_named(&self, typed: &str) -> Option<String> {
+        is_name(typed).then(|| typed.to_ascii_lowercase())
+    }
+
+    fn other_repositories(&self, place: &Place) -> Vec<String> {
+        // Registries take a dash for an underscore.
+        let name = self.subject(place).map(|subject| subject.repository);
+        name.into_iter().flat_map(|name| [name.replace('_', "-"), name.replace('-', "_")]).collect()
+    }
+
+    fn is_of_service(&self, path: &str) -> bool {
+        matches!(path, CONFIG | "api/v1/crates" | "api/v1/crates/new" | "me")
     }
 
     fn classify(&self, path: &str, _accept: &str) -> Option<Resource> {

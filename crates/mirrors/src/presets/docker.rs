@@ -93,6 +93,25 @@ impl Preset for Docker {
         format!("{host}/{path}")
     }
 
+    fn other_repositories(&self, place: &Place) -> Vec<String> {
+        // The origin may be a mirror of Docker Hub.
+        let name = endpoint(&place.path).map(|(name, ..)| name).filter(|name| !name.contains('/'));
+        name.filter(|_| place.host.is_none())
+            .map(|name| format!("library/{name}"))
+            .into_iter()
+            .collect()
+    }
+
+    fn refusal(&self, _path: &str, why: &str) -> Response<String> {
+        error(StatusCode::FORBIDDEN, "", why)
+    }
+
+    fn name_at_origin<'a>(&self, typed: &'a str, origin: Origin<'_>) -> Option<&'a str> {
+        let (host, name) = typed.split_once('/')?;
+        let mut known = DEFAULT_NAMES.into_iter().chain([origin.host]);
+        known.any(|known| known.eq_ignore_ascii_case(host)).then_some(name)
+    }
+
     fn classify(&self, path: &str, _accept: &str) -> Option<Resource> {
         let (name, action, reference) = endpoint(path)?;
         let digest = digest_in(&decoded(reference));

@@ -1,6 +1,12 @@
 //! Release assets and source archives of GitHub. An asset can be replaced, so none is immutable.
-use crate::preset::{About, Preset, Service};
+use crate::hub_path::is_name;
+use crate::preset::{About, Place, Preset, Service, decoded};
 use crate::resource::Resource;
+use crate::subject::Subject;
+
+/// The folders in which GitHub's own servers have the files of all repositories.
+const NO_OWNERS: [&str; 7] =
+    ["_codeload", "api", "codeload", "media", "raw", "repos", "repositories"];
 
 #[derive(Debug)]
 pub(super) struct GitHub;
@@ -28,6 +34,43 @@ impl Preset for GitHub {
     fn changed_by(&self, path: &str) -> Vec<String> {
         let pushed = path.strip_suffix("/git-receive-pack");
         pushed.map(|name| format!("{}/", name.trim_end_matches(".git"))).into_iter().collect()
+    }
+
+    fn subject(&self, place: &Place) -> Option<Subject> {
+        let path = decoded(&place.path);
+        let [owner, name, ref rest @ ..] = path.split('/').collect::<Vec<_>>()[..] else {
+            return None;
+        };
+        let name = format!("{owner}/{}", name.strip_suffix(".git").unwrap_or(name));
+        let subject = Subject::of(self.repository_named(&name)?.to_ascii_lowercase());
+        Some(match rest {
+            ["releases", "download", tag @ .., file] if !tag.is_empty() => {
+                subject.at(tag.join("/")).with_file(*file)
+            }
+            ["releases", "latest", "download", file] => subject.at("latest").with_file(*file),
+            ["archive", reference @ .., file] => {
+                let stem = file.trim_end_matches(".zip").trim_end_matches(".tar.gz");
+                let folders = reference
+                    .strip_prefix(&["refs", "tags"])
+                    .or(reference.strip_prefix(&["refs", "heads"]));
+                subject
+                    .at([folders.unwrap_or(reference), &[stem]].concat().join("/"))
+                    .with_file(rest.join("/"))
+            }
+            _ => subject,
+        })
+    }
+
+    fn repository_named(&self, typed: &str) -> Option<String> {
+        let words: Vec<_> = typed.split('/').collect();
+        let is_name = words.len() <= 2
+            && words.iter().all(|word| is_name(word) && !matches!(*word, "." | ".."))
+            && !NO_OWNERS.iter().any(|own| words[0].eq_ignore_ascii_case(own));
+        is_name.then(|| typed.to_owned())
+    }
+
+    fn name_form(&self) -> String {
+        "github:OWNER/REPOSITORY or github:OWNER/REPOSITORY@TAG".into()
     }
 
     fn classify(&self, path: &str, _accept: &str) -> Option<Resource> {

@@ -1,6 +1,7 @@
 //! Go module proxies, with the checksum database that they pass on. go checks the unpacked files itself.
-use crate::preset::{About, Preset, decoded};
+use crate::preset::{About, Place, Preset, decoded};
 use crate::resource::Resource;
+use crate::subject::Subject;
 
 #[derive(Debug)]
 pub(super) struct Go;
@@ -21,6 +22,26 @@ impl Preset for Go {
     fn is_unambiguous(&self, _typed: &str) -> bool {
         // go always sends the plus sign of `+incompatible`, and needs these 404s offline.
         true
+    }
+
+    fn subject(&self, place: &Place) -> Option<Subject> {
+        let path = with_capitals(&decoded(&place.path));
+        let latest = || Some((path.strip_suffix("/@latest")?, ""));
+        let (module, name) = path.split_once("/@v/").or_else(latest)?;
+        let subject = Subject::of(self.repository_named(module)?);
+        Some(match name.rsplit_once('.') {
+            Some((version, "zip")) => subject.at(version).with_file(name),
+            Some((version, _)) => subject.at(version),
+            None => subject,
+        })
+    }
+
+    fn is_of_service(&self, path: &str) -> bool {
+        path.starts_with("sumdb/")
+    }
+
+    fn name_form(&self) -> String {
+        "go:MODULE or go:MODULE@VERSION".into()
     }
 
     fn classify(&self, path: &str, _accept: &str) -> Option<Resource> {
@@ -57,4 +78,15 @@ fn is_canonical(version: &str) -> bool {
             && text.bytes().all(|byte| byte.is_ascii_digit())
     };
     core.is_some_and(|core| core.split('.').count() == 3 && core.split('.').all(is_number))
+}
+
+/// A path with capitals for the letters that follow an exclamation mark.
+fn with_capitals(path: &str) -> String {
+    let mut parts = path.split('!');
+    let mut plain = parts.next().unwrap_or_default().to_owned();
+    for mut chars in parts.map(str::chars) {
+        plain.extend(chars.next().map(|first| first.to_ascii_uppercase()));
+        plain.push_str(chars.as_str());
+    }
+    plain
 }

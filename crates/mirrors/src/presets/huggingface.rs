@@ -60,6 +60,18 @@ impl Preset for HuggingFace {
         revision_of_file(path).and(path.find("/resolve/")).map(|end| &path[..=end])
     }
 
+    fn other_repositories(&self, place: &Place) -> Vec<String> {
+        super::hub_access::other_repositories(&place.path)
+    }
+
+    fn is_of_service(&self, path: &str) -> bool {
+        super::hub_access::is_of_service(path)
+    }
+
+    fn refusal(&self, path: &str, why: &str) -> Response<String> {
+        super::hub_access::refusal(path, why)
+    }
+
     fn classify(&self, path: &str, _accept: &str) -> Option<Resource> {
         if let Some(revision) = revision_of_file(path) {
             let class = if is_hex(revision, 40) { Class::Immutable } else { Class::Revalidate };

@@ -5,8 +5,9 @@ use sha2::Digest as _;
 
 use crate::digest::{Algorithm, Digest};
 use crate::lookup::{Entry, Lookup, in_document};
-use crate::preset::{About, Preset, decoded, file_name, header, parent};
+use crate::preset::{About, Place, Preset, decoded, file_name, header, parent};
 use crate::resource::Resource;
+use crate::subject::Subject;
 use crate::ties::{NodeDuty, PathTies};
 
 /// Extensions of the files that accompany an artifact, and have no checksum of their own.
@@ -34,6 +35,43 @@ impl Preset for Maven {
         format!(
             "in the <mirrors> of settings.xml: <mirror><id>straightway</id><mirrorOf>central</mirrorOf><url>{url}/</url></mirror>"
         )
+    }
+
+    fn subject(&self, place: &Place) -> Option<Subject> {
+        let path = decoded(&place.path);
+        let (folder, name) = path.rsplit_once('/').filter(|_| !self.is_of_service(&path))?;
+        let (folder, version) = folder.rsplit_once('/').filter(|(_, own)| !own.is_empty())?;
+        let subject = Subject::of(coordinates(folder)?).at(version);
+        let (_, end) = name.rsplit_once('.')?;
+        Some(if CHECKS.contains(&end) { subject } else { subject.with_file(name) })
+    }
+
+    fn split_name<'a>(&self, typed: &'a str) -> (&'a str, Option<&'a str>) {
+        let mark = typed.find('@').or_else(|| typed.match_indices(':').nth(1).map(|(at, _)| at));
+        mark.map_or((typed, None), |at| (&typed[..at], Some(&typed[at + 1..])))
+    }
+
+    fn repository_named(&self, typed: &str) -> Option<String> {
+        let is_word = |word: &str| !word.is_empty() && !word.contains('/');
+        typed.split(':').all(is_word).then(|| typed.to_owned())
+    }
+
+    fn name_form(&self) -> String {
+        "maven:GROUP:ARTIFACT or maven:GROUP:ARTIFACT:VERSION".into()
+    }
+
+    fn other_repositories(&self, place: &Place) -> Vec<String> {
+        // A path does not tell the metadata of an artifact from that of a group.
+        let path = decoded(&place.path);
+        let folder = path.rsplit_once('/').filter(|(_, name)| name.starts_with(METADATA));
+        folder.and_then(|(folder, _)| coordinates(folder)).into_iter().collect()
+    }
+
+    fn is_of_service(&self, path: &str) -> bool {
+        file_name(path).starts_with(METADATA)
+            || ["archetype-catalog.xml", ".index/", ".meta/"]
+                .iter()
+                .any(|own| path.starts_with(own))
     }
 
     fn classify(&self, path: &str, _accept: &str) -> Option<Resource> {
@@ -114,4 +152,11 @@ fn is_released(path: &str) -> bool {
         && !version.contains('[')
         && !name.starts_with("maven-metadata")
         && name.contains(&format!("-{version}"))
+}
+
+/// `GROUP:ARTIFACT` for the folder of an artifact.
+fn coordinates(folder: &str) -> Option<String> {
+    let (group, artifact) =
+        folder.rsplit_once('/').filter(|_| !folder.split('/').any(str::is_empty))?;
+    Some(format!("{}:{artifact}", group.replace('/', ".")))
 }

@@ -5,6 +5,7 @@ mod crates;
 mod docker;
 mod github;
 mod go;
+mod hub_access;
 mod hub_writes;
 mod huggingface;
 mod maven;

@@ -1,10 +1,11 @@
 //! npm registries.
+use http::Response;
 use serde::Deserialize;
 
 use crate::digest::{Algorithm, Digest};
 use crate::document::Rewrite;
 use crate::lookup::{Entry, Lookup, Search, around, in_document};
-use crate::preset::{About, Origin, Place, Preset, decoded, file_name, is_hex};
+use crate::preset::{About, Origin, Place, Preset, decoded, file_name, forbidden, is_hex};
 use crate::resource::Resource;
 use crate::subject::Subject;
 use crate::ties::PathTies;
@@ -44,6 +45,26 @@ impl Preset for Npm {
         let is_for_change =
             query.is_some_and(|query| query.split('&').any(|one| one == "write=true"));
         Place::of(if is_for_change { "" } else { path }, query)
+    }
+
+    fn other_repositories(&self, place: &Place) -> Vec<String> {
+        // A registry finds the package at the beginning of the path, and the subject of a tarball is at its end.
+        let path = decoded(&place.path);
+        let first = Some(package_of(&path)).filter(|name| place.host.is_none() && is_package(name));
+        first.map(str::to_owned).into_iter().collect()
+    }
+
+    fn is_of_service(&self, path: &str) -> bool {
+        let endpoint = path.strip_prefix("-/").and_then(|rest| rest.split('/').next());
+        matches!(path, "" | "_session")
+            || matches!(
+                endpoint,
+                Some("all" | "npm" | "org" | "ping" | "team" | "user" | "v1" | "whoami")
+            )
+    }
+
+    fn refusal(&self, _path: &str, why: &str) -> Response<String> {
+        forbidden(FULL, serde_json::json!({ "error": why }).to_string())
     }
 
     fn classify(&self, path: &str, accept: &str) -> Option<Resource> {

@@ -58,6 +58,20 @@ impl Preset for PyPi {
         }
     }
 
+    fn other_repositories(&self, place: &Place) -> Vec<String> {
+        let path = decoded(&place.path);
+        let mut names = projects(file_name(&path));
+        if let [.., "simple" | "+simple", folder, _] = path.split('/').collect::<Vec<_>>()[..] {
+            names.extend(normal_name(folder));
+        }
+        names
+    }
+
+    fn is_of_service(&self, path: &str) -> bool {
+        let name = file_name(path.trim_end_matches('/'));
+        matches!(name, "" | "simple" | "+simple") || path == "pypi" || is_link_page(name)
+    }
+
     fn classify(&self, path: &str, accept: &str) -> Option<Resource> {
         match path.split('/').collect::<Vec<_>>()[..] {
             [.., "packages", first, second, rest, name] if is_archive(name) => {

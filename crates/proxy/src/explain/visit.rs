@@ -39,7 +39,14 @@ pub(super) async fn explain(
             let CacheResult { served, reason, .. } = response.result;
             match response.head.extensions_mut().remove::<RequestFinding>() {
                 Some(last) => RequestFinding { served, reason, ..last },
-                None => explainer.finding(request, served, reason),
+                None => {
+                    let is_denied = reason == Some(Reason::Denied);
+                    let error = request
+                        .route
+                        .refusal(&request.original.path_and_query, false)
+                        .filter(|_| is_denied);
+                    RequestFinding { error, ..explainer.finding(request, served, reason) }
+                }
             }
         }
         Err(error) => run.failure.lock().take().unwrap_or(explainer.failing(request, &error)),

@@ -61,7 +61,7 @@ impl MirrorService {
         source: StepSource,
     ) -> BoxFuture<'a, Answer> {
         Box::pin(async move {
-            if let Some(response) = answer_without_origin(request) {
+            if let Some(response) = answer_without_origin(request, false) {
                 return Ok(response);
             }
             let mut located = match locate(request) {
@@ -72,7 +72,7 @@ impl MirrorService {
                 }
                 Routed::Refused(host) => {
                     let answer = preset.unknown_host(&host).ok_or(OriginError::NotLinked(host))?;
-                    return Ok(own_answer(request, preset, answer));
+                    return Ok(own_answer(request, preset, answer, Reason::OwnAnswer));
                 }
             };
             if !request.client.is_member
@@ -103,13 +103,19 @@ impl MirrorService {
     }
 }
 
-/// The response to a request that a mirror answers without its origin.
-pub(crate) fn answer_without_origin(request: &ProxyRequest) -> Option<ProxyResponse> {
+/// The response to a request that a mirror answers without its origin, such as one that its rules refuse. Every request passes here.
+pub(crate) fn answer_without_origin(
+    request: &ProxyRequest,
+    is_forwarded: bool,
+) -> Option<ProxyResponse> {
     let preset = request.preset()?;
     let node = request.node_url();
     let client = as_client(request, &node);
-    let answer = preset.answer(&Client { path: &spelling::path(client.path), ..client })?;
-    Some(own_answer(request, preset, answer))
+    if let Some(answer) = preset.answer(&Client { path: &spelling::path(client.path), ..client }) {
+        return Some(own_answer(request, preset, answer, Reason::OwnAnswer));
+    }
+    let why = request.route.refusal(&request.original.path_and_query, is_forwarded)?;
+    Some(own_answer(request, preset, preset.refusal(client.path, &why), Reason::Denied))
 }
 
 impl<'a> Visit<'a> {
@@ -490,10 +496,11 @@ fn own_answer(
     request: &ProxyRequest,
     preset: &dyn Preset,
     answer: Response<String>,
+    reason: Reason,
 ) -> ProxyResponse {
     let (head, text) = answer.into_parts();
     let head = Response::from_parts(head, ());
-    let result = CacheResult::bypass(Forward::Bypass, Reason::OwnAnswer);
+    let result = CacheResult::bypass(Forward::Bypass, reason);
     let mut response = ProxyResponse::new(request, head, ProxyBody::Empty, result);
     set_body(request, &mut response, text);
     finish(request, preset, response)

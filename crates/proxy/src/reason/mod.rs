@@ -90,6 +90,8 @@ reasons! {
     Unusable = "unusable",
     /// The origin has failed.
     OriginError = "origin-error",
+    /// The rules `allow` and `deny` of a mirror refuse the request.
+    Denied = "denied",
 }
 
 impl Reason {

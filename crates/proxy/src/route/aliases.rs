@@ -73,7 +73,7 @@ impl Route {
 }
 
 /// The host of a URL without a final dot, a default port, or zeros before its port.
-fn plain_host(url: &Uri) -> String {
+pub(super) fn plain_host(url: &Uri) -> String {
     let name = url.host().unwrap_or_default().trim_end_matches('.');
     let host = url.port_u16().map_or_else(|| name.to_owned(), |port| format!("{name}:{port}"));
     without_default_port(&host, url.scheme_str().unwrap_or_default()).to_owned()

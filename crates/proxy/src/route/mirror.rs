@@ -107,7 +107,8 @@ impl RouteSettings {
         let origin_path = typed_paths.into_iter().next().unwrap_or_default();
         let mut route = Self::new(origins);
         about.path.clone_into(&mut route.path);
-        route.mirror = Some(MirrorSettings { preset, origin_path, is_public, xet_from: None });
+        route.mirror =
+            Some(MirrorSettings { preset, origin_path, is_public, xet_from: None, rules: None });
         route.policy.default_lifetime = Some(DEFAULT_TTL);
         route.policy.not_found_lifetime = Some(DEFAULT_TTL);
         route.policy.stale_if_error = Duration::MAX;
@@ -218,7 +219,7 @@ impl Route {
     }
 
     /// Drops a host that only stands for an origin.
-    fn move_to_origin(&self, preset: &dyn Preset, place: &mut Place) {
+    pub(super) fn move_to_origin(&self, preset: &dyn Preset, place: &mut Place) {
         let below = place.host.as_ref().filter(|host| has_host_characters(host)).and_then(|host| {
             let scheme = self.scheme_of(&host.parse().ok()?);
             let url = format!("{scheme}://{host}{}{}", preset.base_of_others(), place.path);

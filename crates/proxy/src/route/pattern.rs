@@ -53,6 +53,15 @@ impl PathPattern {
         Ok((prefix.to_owned(), pattern))
     }
 
+    /// The pattern for names that have these parts, with any text between them.
+    pub(super) fn of_name(parts: &[&str]) -> Result<Self, String> {
+        let mut text = format!("/{}", parts.join("**"));
+        while text.contains("***") || text.contains("/**/**/") {
+            text = text.replace("***", "**").replace("/**/**/", "/**/");
+        }
+        Self::new(text)
+    }
+
     /// The pattern, from the slash that ends the literal folders.
     pub(super) fn as_str(&self) -> &str {
         &self.text

@@ -11,6 +11,7 @@ use straightway_caching::Policy;
 use straightway_mirrors::Preset;
 
 use super::hosts::{AllowedHost, HostPattern};
+use super::name_rules::NameRules;
 use super::pattern::PathPattern;
 use super::protocol::Protocol;
 use super::transport::{NoProxy, OutgoingProxy, RouteTls};
@@ -129,6 +130,8 @@ pub struct MirrorSettings {
     pub(super) is_public: bool,
     /// Longer files of a model hub are offered by Xet. `None`: those that need it.
     pub xet_from: Option<u64>,
+    /// `None`: it serves all repositories and passes on all other paths.
+    pub rules: Option<NameRules>,
 }
 
 /// The address of an origin.

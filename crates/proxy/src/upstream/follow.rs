@@ -241,6 +241,10 @@ impl OriginClient {
                 let followed = target.followed(response);
                 return Ok(Followed { target: has_body.then(|| Arc::new(target)), ..followed });
             };
+            if let Some(refusal) = route.refusal_of_redirect(&next) {
+                response = refusal.map(|()| OriginBody::empty());
+                continue;
+            }
             if followed == MAX_REDIRECTS {
                 break;
             }

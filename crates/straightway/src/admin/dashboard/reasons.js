@@ -29,6 +29,7 @@ const MEANINGS = {
   "cache-off": "the route has cache = false",
   "passed-on": "the mirror does not cache this path",
   "own-answer": "the mirror answers this path itself",
+  "denied": "allow or deny of the mirror refuses it",
   "unverified": "the index with the file's digest could not be read",
   "other-member": "relayed from another member of the cluster",
   "superseded": "a purge or another request came in between",

@@ -240,6 +240,9 @@ fn remark(reason: Reason) -> &'static str {
         Reason::NoRoom => {
             "It is stored once those are idle. straightway warm stores it in their place, and a larger --size holds both."
         }
+        Reason::Denied => {
+            "Change allow or deny in the mirror's [[route]] in straightway.toml, and run straightway reload."
+        }
         Reason::Superseded => "The next response can be stored.",
         Reason::CannotStore => {
             "See straightway stat and the log for a full cache, a failing disk, or a response with too many headers or tags."

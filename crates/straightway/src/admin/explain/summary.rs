@@ -104,5 +104,6 @@ fn cause(reason: Reason) -> &'static str {
         Reason::CannotStore => "the cache could not take it",
         Reason::Unusable => "only the origin can judge the request's conditions",
         Reason::OriginError => "the origin is not available",
+        Reason::Denied => "the rules of the mirror refuse it",
     }
 }

@@ -1,12 +1,11 @@
 //! The credentials for a hub and a registry. They have the form that the real clients send, because stored names depend on it.
 use std::path::Path;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use http::HeaderValue;
 
 use super::list::read_text;
 use crate::config::options::ConfigError;
+use crate::config::secret_text::Credentials;
 use crate::config::units::clean;
 
 const HUB_VARIABLE: &str = "HF_TOKEN";
@@ -14,8 +13,8 @@ const REGISTRY_VARIABLE: &str = "STRAIGHTWAY_LOGIN";
 
 /// The `Authorization` for models.
 pub(super) fn for_hub() -> Result<Option<HeaderValue>, ConfigError> {
-    let token = variable(HUB_VARIABLE);
-    token.map(|token| header(HUB_VARIABLE, &format!("Bearer {token}"))).transpose()
+    let Some(text) = variable(HUB_VARIABLE) else { return Ok(None) };
+    header(HUB_VARIABLE, &read(HUB_VARIABLE, &text)?.to_header()).map(Some)
 }
 
 /// The `Authorization` for images.
@@ -25,11 +24,15 @@ pub(super) fn for_registry(file: Option<&Path>) -> Result<Option<HeaderValue>, C
         (None, Some(text)) => (REGISTRY_VARIABLE, text),
         (None, None) => return Ok(None),
     };
-    let login = text.trim();
-    if !login.contains(':') || login.contains(['\r', '\n']) {
+    let login = read(key, &text)?;
+    if let Credentials::Token(_) = login {
         return Err(ConfigError::Value { key, message: "write USER:PASSWORD on one line".into() });
     }
-    header(key, &format!("Basic {}", STANDARD.encode(login))).map(Some)
+    header(key, &login.to_header()).map(Some)
+}
+
+fn read<'a>(key: &'static str, text: &'a str) -> Result<Credentials<'a>, ConfigError> {
+    Credentials::read(text).map_err(|why| ConfigError::Value { key, message: format!("it {why}") })
 }
 
 fn variable(name: &str) -> Option<String> {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use http::uri::PathAndQuery;
 use http::{HeaderName, HeaderValue};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
-use straightway_proxy::route::{NextOrigin, PathPattern};
+use straightway_proxy::route::{NamePattern, NextOrigin, PathPattern};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -47,6 +47,24 @@ const KEYS: &[(&str, Reader)] = &[
                 Ok(host) => route.allow_hosts.push(host),
                 Err(message) => found.wrong(&at, message),
             }
+        }
+    }),
+    ("allow", |route, value, found| {
+        let patterns = name_patterns(route, "allow", value, found);
+        if value.get_ref().as_array().is_some_and(|list| list.is_empty()) {
+            found.doubtful(
+                &value.span(),
+                "an empty list allows nothing; leave the key out to allow all",
+            );
+        }
+        if let Some(mirror) = &mut route.mirror {
+            mirror.rules.get_or_insert_default().allow = Some(patterns);
+        }
+    }),
+    ("deny", |route, value, found| {
+        let patterns = name_patterns(route, "deny", value, found);
+        if let Some(mirror) = route.mirror.as_mut().filter(|_| !patterns.is_empty()) {
+            mirror.rules.get_or_insert_default().deny = patterns;
         }
     }),
     ("allow_clients", allow_clients),
@@ -338,6 +356,29 @@ fn next_origin(route: &mut RouteSettings, value: &Value<'_>, found: &mut Finding
             _ => found.wrong(&at, "write \"5xx\" (which includes 429), \"404\" (which includes 410), a list of both, or []"),
         }
     }
+}
+
+fn name_patterns(
+    route: &RouteSettings,
+    key: &str,
+    value: &Value<'_>,
+    found: &mut Findings<'_>,
+) -> Vec<NamePattern> {
+    if route.mirror.is_none() {
+        let why = format!(
+            "{key} lists models, images or packages, and needs mirror; for addresses, write allow_clients"
+        );
+        found.wrong(&value.span(), why);
+        return Vec::new();
+    }
+    let read = |text: &str| match text.parse::<Network>() {
+        Ok(_) => Err(format!(
+            "{key} lists models, images or packages; for addresses, write allow_clients"
+        )),
+        Err(_) => route.name_pattern(text),
+    };
+    let texts = texts(value, found).into_iter();
+    texts.filter_map(|(text, at)| read(&text).map_err(|why| found.wrong(&at, why)).ok()).collect()
 }
 
 fn allow_clients(route: &mut RouteSettings, value: &Value<'_>, found: &mut Findings<'_>) {

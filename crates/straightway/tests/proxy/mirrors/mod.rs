@@ -12,6 +12,7 @@ mod indexes;
 mod known;
 mod last_good;
 mod lfs;
+mod name_rules;
 mod names;
 mod node;
 mod outages;

@@ -52,6 +52,12 @@ impl Mirror {
         self.node = spawn(&self.dir, &self.flags);
     }
 
+    pub(super) fn reload(&self, routes: &str) {
+        std::fs::write(self.dir.path().join("mirror.toml"), routes).unwrap();
+        let mut admin = Client::connect(self.node.admin).unwrap();
+        assert_eq!(admin.request("POST", "/api/config", &[], None).unwrap().status, 200);
+    }
+
     /// Returns when the head of the response is here.
     pub(super) fn open(&self, target: &str, fields: &[&str]) -> Incoming {
         Incoming::open(self.node.data, "GET", target, fields).unwrap()

@@ -1,0 +1,47 @@
+//! What the rules `allow` and `deny` have to know about the paths of the Hugging Face hub.
+use http::Response;
+use serde_json::json;
+
+use crate::hub_path::below_kind;
+use crate::preset::forbidden;
+
+/// What may follow the name of a repository without an owner. With that name, it looks like `OWNER/NAME`.
+const ACTIONS: &str = "archive blame blob commit commits compare croissant git-receive-pack git-upload-pack head info media objects \
+                       parquet paths-info raw refs resolve revision tree treesize viewer";
+/// The parts of the API that have accounts, searches and lists, and no files.
+const OF_SERVICE: &str = "agent-harnesses collections daily_papers datasets-tags-by-type models-tags-by-type organizations papers \
+                          quicksearch repos telemetry trending users validate-yaml whoami whoami-v2";
+
+/// See [`Preset::other_repositories`](crate::Preset::other_repositories).
+pub(super) fn other_repositories(path: &str) -> Vec<String> {
+    let Some((kind, rest, _)) = below_kind(path.strip_prefix("models/").unwrap_or(path)) else {
+        return Vec::new();
+    };
+    let mut segments = rest.split('/').map(|segment| segment.trim_end_matches(".git"));
+    let (Some(first), Some(second)) = (segments.next(), segments.next()) else { return Vec::new() };
+    let is_action = ACTIONS.split(' ').any(|action| action == second);
+    let alone = is_action.then(|| format!("{kind}{first}"));
+    alone.into_iter().chain([format!("{kind}{first}/{second}")]).collect()
+}
+
+/// See [`Preset::is_of_service`](crate::Preset::is_of_service).
+pub(super) fn is_of_service(path: &str) -> bool {
+    let Some(rest) = path.strip_prefix("api/") else { return path.is_empty() };
+    let first = rest.split('/').next().unwrap_or_default();
+    matches!(rest.trim_end_matches('/'), "models" | "datasets" | "spaces" | "kernels")
+        || OF_SERVICE.split(' ').any(|known| known == first)
+}
+
+/// See [`Preset::refusal`](crate::Preset::refusal).
+pub(super) fn refusal(path: &str, why: &str) -> Response<String> {
+    // git shows only plain text, and Git LFS the member `message`.
+    let mut response = if path.ends_with("/info/refs") {
+        forbidden("text/plain; charset=utf-8", format!("{why}\n"))
+    } else {
+        forbidden("application/json", json!({ "error": why, "message": why }).to_string())
+    };
+    if let Ok(value) = why.try_into() {
+        response.headers_mut().insert("x-error-message", value);
+    }
+    response
+}

@@ -1,0 +1,115 @@
+//! `allow` and `deny`: the one place that says which repositories a mirror serves.
+use straightway_mirrors::{ArtifactName, Origin, Place, Preset};
+
+use super::pattern::PathPattern;
+
+/// Takes the place of a star while the preset reads a pattern as a name.
+const STAR: &str = "zq0star0qz";
+/// Most characters of a name that a refusal repeats.
+const MAX_SHOWN_CHARS: usize = 200;
+
+/// The keys `allow` and `deny` of a mirror.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct NameRules {
+    /// `None`: all that is not denied.
+    pub allow: Option<Vec<NamePattern>>,
+    /// It goes before `allow`.
+    pub deny: Vec<NamePattern>,
+}
+
+/// Names of repositories, in any case. A star stands for any text.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NamePattern {
+    typed: String,
+    /// In the service's usual form, and in lower case.
+    name: String,
+    /// Set if the name has a star.
+    wildcards: Option<PathPattern>,
+    /// Whether it was written with the origin's host, and so fits nothing on other hosts.
+    is_at_origin: bool,
+}
+
+impl NamePattern {
+    /// Reads a pattern for a mirror, with or without its `KIND:`.
+    ///
+    /// # Errors
+    /// A message for the operator. A pattern that could never fit is refused, because its `deny` would silently deny nothing.
+    pub(super) fn new(
+        preset: &dyn Preset,
+        origin: Origin<'_>,
+        typed: &str,
+    ) -> Result<Self, String> {
+        let (kind, typed) = (preset.about().name, typed.trim());
+        let refused = || {
+            format!(
+                "{typed:?} is no name of a {kind} mirror; write one without a version, with * for any text, or a list of such names"
+            )
+        };
+        let text = typed.replace('*', STAR);
+        let text = text.strip_prefix(&format!("{kind}:")).unwrap_or(&text);
+        let at_origin = preset.name_at_origin(text, origin);
+        let whole = match at_origin.unwrap_or(text) {
+            model if kind == "docker" && model.starts_with("ollama:") => model.to_owned(),
+            name => format!("{kind}:{name}"),
+        };
+        let name = whole.parse::<ArtifactName>().ok().filter(|name| {
+            name.version.is_none() && !name.repository.contains(|own| "[]{}^$|,;%<>".contains(own))
+        });
+        let name = name.ok_or_else(refused)?.repository.to_lowercase();
+        let parts: Vec<_> = name.split(STAR).collect();
+        let wildcards = (parts.len() > 1).then(|| PathPattern::of_name(&parts)).transpose()?;
+        Ok(Self { typed: typed.to_owned(), name, wildcards, is_at_origin: at_origin.is_some() })
+    }
+
+    fn fits(&self, preset: &dyn Preset, place: &Place, repository: &str) -> bool {
+        let fits = |name: &str| match &self.wildcards {
+            Some(pattern) => pattern.fits(name.as_bytes()),
+            None => self.name == name,
+        };
+        let name = repository.to_lowercase();
+        (!self.is_at_origin || place.host.is_none())
+            && (fits(&name) || preset.short_name(&name).is_some_and(fits))
+    }
+}
+
+impl NameRules {
+    /// Why `deny` refuses a place.
+    pub(super) fn denial(&self, preset: &dyn Preset, place: &Place) -> Option<String> {
+        // Some servers ignore a slash behind the name of a file.
+        let bare = place.path.strip_suffix('/').map(|path| path.trim_end_matches('/').to_owned());
+        let bare = bare.map(|path| Place { path, ..place.clone() });
+        let subjects = std::iter::once(place).chain(&bare).filter_map(|own| preset.subject(own));
+        let mut names = subjects.map(|own| own.repository).chain(preset.other_repositories(place));
+        names.find_map(|name| {
+            let rule = self.deny.iter().find(|rule| rule.fits(preset, place, &name))?;
+            let (name, rule) = (shown(&name), shown(&rule.typed));
+            Some(format!("this mirror does not serve {name}, because its rule deny has {rule}"))
+        })
+    }
+
+    /// Why a place is refused.
+    pub(super) fn refusal(&self, preset: &dyn Preset, place: &Place) -> Option<String> {
+        if let Some(why) = self.denial(preset, place) {
+            return Some(why);
+        }
+        // A server may drop these characters, or all from them on.
+        let is_odd = |own: char| own.is_control() || own.is_whitespace() || "?#%".contains(own);
+        let name = preset.subject(place).map(|own| own.repository);
+        match (name.filter(|name| !name.contains(is_odd)), &self.allow) {
+            (None, _) if preset.is_of_service(&place.path) => None,
+            (None, _) => Some(
+                "this mirror has rules allow or deny, and cannot tell which model, image or package this path belongs to".to_owned(),
+            ),
+            (Some(name), Some(allow)) if !allow.iter().any(|rule| rule.fits(preset, place, &name)) => {
+                Some(format!("this mirror does not serve {}, because it is not in its rule allow", shown(&name)))
+            }
+            (Some(_), _) => None,
+        }
+    }
+}
+
+/// A name in a form that a header can hold.
+fn shown(name: &str) -> String {
+    let chars = name.chars().take(MAX_SHOWN_CHARS);
+    chars.map(|char| if char.is_ascii_graphic() { char } else { '?' }).collect()
+}

@@ -1,0 +1,88 @@
+//! Applies a mirror's [`NameRules`](super::NameRules) to all that a request may stand for.
+use http::uri::PathAndQuery;
+use http::{Response, Uri};
+use straightway_mirrors::{Origin, Place, Preset};
+
+use super::aliases::plain_host;
+use super::name_rules::NamePattern;
+use super::settings::{MirrorSettings, OriginAddress, RouteSettings};
+use super::{Route, reading, spelling};
+
+impl RouteSettings {
+    /// Reads an entry of `allow` or `deny`.
+    ///
+    /// # Errors
+    /// A message for the operator.
+    #[doc(hidden)]
+    pub fn name_pattern(&self, typed: &str) -> Result<NamePattern, String> {
+        let of_mirror =
+            self.mirror.as_ref().and_then(|own| Some((own.preset, origin_of(self, own)?)));
+        let (preset, origin) = of_mirror.ok_or("the route is no mirror; leave this out")?;
+        NamePattern::new(preset, origin, typed)
+    }
+}
+
+impl Route {
+    /// Why the rules refuse a client's target. `is_forwarded`: the origin would get its path as it stands, whichever host it names.
+    pub(crate) fn refusal(&self, target: &PathAndQuery, is_forwarded: bool) -> Option<String> {
+        let mirror = self.settings.mirror.as_ref()?;
+        let rules = mirror.rules.as_ref()?;
+        let origin = origin_of(&self.settings, mirror)?;
+        // Only this parameter chooses a repository.
+        let query = target.query().and_then(spelling::query);
+        let query =
+            query.as_deref().and_then(|all| all.split('&').find(|one| one.starts_with("ns=")));
+        let below = target.path().strip_prefix(&self.settings.path).unwrap_or(target.path());
+        readings(mirror.preset, below).into_iter().find_map(|path| {
+            let mut place = if is_forwarded {
+                Place { host: None, path, query: None }
+            } else {
+                mirror.preset.locate(&path, query, origin)
+            };
+            if let Some(host) = &mut place.host {
+                if let Ok(url) = format!("https://{host}/").parse() {
+                    *host = plain_host(&url);
+                }
+                self.move_to_origin(mirror.preset, &mut place);
+            }
+            if let Some(host) = &mut place.host {
+                host.truncate(host.strip_suffix(":80").unwrap_or(host).len());
+            }
+            rules.refusal(mirror.preset, &place)
+        })
+    }
+
+    /// The answer in place of a redirect to a denied repository. `allow` does not apply, because it may list the former name.
+    pub(crate) fn refusal_of_redirect(&self, url: &Uri) -> Option<Response<()>> {
+        let mirror = self.settings.mirror.as_ref()?;
+        let rules = mirror.rules.as_ref()?;
+        let below = self.below_origin(url)?.split('?').next()?;
+        let why = readings(mirror.preset, below).into_iter().find_map(|path| {
+            rules.denial(mirror.preset, &Place { host: None, path, query: None })
+        })?;
+        Some(mirror.preset.refusal(below, &why).map(drop))
+    }
+}
+
+fn origin_of<'a>(route: &'a RouteSettings, mirror: &'a MirrorSettings) -> Option<Origin<'a>> {
+    let OriginAddress::Server { authority, .. } = route.origins.first()? else { return None };
+    Some(Origin { host: authority.as_str(), path: &mirror.origin_path })
+}
+
+/// All that a server may take a path below the mirror's for.
+fn readings(preset: &dyn Preset, below: &str) -> Vec<String> {
+    let mut paths =
+        if spelling::is_simple(below) && !below.contains("//") && !below.starts_with('/') {
+            vec![below.to_owned()]
+        } else {
+            let whole = format!("/{below}");
+            let read = reading::all(&whole).map(|read| read.path);
+            read.map(|path| spelling::path(&String::from_utf8_lossy(&path[1..])).into_owned())
+                .collect()
+        };
+    if preset.ignores_case() {
+        paths.iter_mut().for_each(|path| path.make_ascii_lowercase());
+    }
+    paths.dedup();
+    paths
+}
