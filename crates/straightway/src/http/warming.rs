@@ -9,7 +9,7 @@ use straightway_mirrors::{Preset, named};
 use straightway_proxy::explain::{CHECK, QUESTION};
 use straightway_proxy::{Proxy, ProxyRequest, Route};
 
-use super::authorize::authorize;
+use super::authorize::{authorize, is_listed};
 use super::body::Body;
 use super::exchange::Exchange;
 use super::problem::Problem;
@@ -30,8 +30,12 @@ pub(super) async fn answer(
 ) -> Result<Option<Response<Body>>, Problem> {
     let node = exchange.node();
     if let Some(kind) = kind_asked_for(&parts.headers) {
-        let path = mirror_path(proxy, proxied::host_of(&parts.uri, &parts.headers), kind);
-        if let Some(path) = path.as_ref().filter(|_| node.tokens.guard_reads()) {
+        let (routes, host) = (proxy.routes.load(), proxied::host_of(&parts.uri, &parts.headers));
+        let path = mirror_path(proxy, host, kind);
+        if let Some(path) = path.as_ref().filter(|_| node.tokens.guard_reads())
+            && let Ok(Some(route)) = routes.choose(host, path)
+            && is_listed(exchange, route) != Some(true)
+        {
             authorize(node, &parts.headers, Act::Read(path))?;
         }
         return Ok(Some(with_path(path).map(|()| Body::Empty)));
