@@ -59,10 +59,9 @@ impl Preset for Crates {
             return Some(subject.with_file(format!("{name}-{version}.crate")).at(version));
         }
         match place.path.split('/').collect::<Vec<_>>()[..] {
-            ["api", "v1", "crates", "new"] => None,
+            ["api", "v1", "crates", "new"] | [] => None,
             ["api", "v1", "crates", name, ..] => named(name),
             [.., name] => named(name).filter(|_| place.path == index_path(name)),
-            [] => None,
         }
     }
 

@@ -37,17 +37,12 @@ pub(super) async fn explain(
     match mirrors.get(request, preset, StepSource::DryRun(run.clone())).await {
         Ok(mut response) => {
             let CacheResult { served, reason, .. } = response.result;
-            match response.head.extensions_mut().remove::<RequestFinding>() {
-                Some(last) => RequestFinding { served, reason, ..last },
-                None => {
-                    let is_denied = reason == Some(Reason::Denied);
-                    let error = request
-                        .route
-                        .refusal(&request.original.path_and_query, false)
-                        .filter(|_| is_denied);
-                    RequestFinding { error, ..explainer.finding(request, served, reason) }
-                }
+            if let Some(last) = response.head.extensions_mut().remove::<RequestFinding>() {
+                return RequestFinding { served, reason, ..last };
             }
+            let refusal = request.route.refusal(&request.original.path_and_query, false);
+            let error = refusal.filter(|_| reason == Some(Reason::Denied));
+            RequestFinding { error, ..explainer.finding(request, served, reason) }
         }
         Err(error) => run.failure.lock().take().unwrap_or(explainer.failing(request, &error)),
     }

@@ -81,7 +81,9 @@ fn readings(preset: &dyn Preset, below: &str) -> Vec<String> {
                 .collect()
         };
     if preset.ignores_case() {
-        paths.iter_mut().for_each(|path| path.make_ascii_lowercase());
+        for path in &mut paths {
+            path.make_ascii_lowercase();
+        }
     }
     paths.dedup();
     paths

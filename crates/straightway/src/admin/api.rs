@@ -81,11 +81,10 @@ async fn route(
         "/api/du" if reads => {
             json(&du::answer(node, request.uri().query().unwrap_or_default()).await?)
         }
-        "/api/du" => Err(Problem::method("GET, HEAD")),
         "/api/mirrors" if reads => {
             json(&super::mirrors::answer(node, request.uri().query().unwrap_or_default())?)
         }
-        "/api/mirrors" => Err(Problem::method("GET, HEAD")),
+        "/api/du" | "/api/mirrors" => Err(Problem::method("GET, HEAD")),
         "/api/purge" if request.method() == Method::POST => purge::answer(node, request).await,
         "/api/purge" => Err(Problem::method("POST")),
         "/api/warm" => warm::answer(node, request).await,
