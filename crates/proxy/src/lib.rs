@@ -37,7 +37,7 @@ pub use reason::Reason;
 pub use reason::served::Served;
 pub use reason::too_large::size_to_hold;
 pub use redact::redacted;
-pub use request::{ClientInfo, ProxyRequest, WARMING};
+pub use request::{ClientInfo, FOR_ANY_HOST, ProxyRequest, WARMING};
 pub use route::{Route, RouteId, Routes, reading};
 pub use store::attributes::is_response;
 pub use store::purge::may_cover_responses;

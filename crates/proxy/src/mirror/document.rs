@@ -64,7 +64,7 @@ pub(super) fn receive(
     Ok(Response::from_parts(head, body.filtered(DocumentFilter::new(is_gzip, rewriter))))
 }
 
-fn link_map(request: &ProxyRequest, rewrite: Rewrite, url: Uri) -> LinkMap {
+pub(super) fn link_map(request: &ProxyRequest, rewrite: Rewrite, url: Uri) -> LinkMap {
     let route: Arc<Route> = request.route.clone();
     let node = if rewrite.names_node() { request.node_url() } else { String::new() };
     if let Rewrite::Fixed(_, path) = rewrite {

@@ -1,4 +1,5 @@
 //! A client's request to a mirror: finds the name and the body, and makes the client's response from both.
+mod any_host;
 pub(super) mod fallback;
 pub(super) mod forms;
 pub(super) mod known;
@@ -98,6 +99,9 @@ impl MirrorService {
         let (visit, of_member) = Visit::new(self, request, preset, located, source);
         match of_member {
             Some(step) => visit.for_member(step).await,
+            None if visit.warms_for_any_host() => {
+                Ok(finish(request, preset, Box::pin(visit.fetch_for_any_host()).await?))
+            }
             None => Ok(finish(request, preset, visit.answer().await?)),
         }
     }

@@ -34,6 +34,8 @@ pub(crate) static CONDITIONS: [HeaderName; 4] =
 const HARMLESS: [&str; 5] = ["accept", "accept-encoding", "accept-language", "user-agent", "via"];
 /// The field by which `warm` has a large body stored even in place of hot responses.
 pub const WARMING: &str = "straightway-warm";
+/// The value of that field by which a document of npm is stored for clients that name the node by any host.
+pub const FOR_ANY_HOST: &str = "any-host";
 /// Longest host with its port (RFC 1035 §2.3.4). Each link of a rewritten document repeats it.
 const MAX_HOST_BYTES: usize = 260;
 

@@ -36,8 +36,8 @@ pub(super) async fn list(
     name: &ArtifactName,
 ) -> Result<String, WarmError> {
     let path = format!("{}{}", lister.mirror, encoded(&name.repository).replace('/', "%2f"));
-    let document =
-        lister.document(ClientRequest { accept: Some(ACCEPT), ..lister.get(path) }).await?;
+    let request = ClientRequest { accept: Some(ACCEPT), ..lister.get(path) };
+    let document = lister.document(request.clone()).await?;
     let Package { tags, versions } = document.json()?;
     let typed = name.version.as_deref().unwrap_or("latest");
     let version = tags.get(typed).map_or(typed, String::as_str);
@@ -50,5 +50,6 @@ pub(super) async fn list(
     })?;
     let tarball = Wanted::file(lister.get(lister.linked(&document, link)?), None);
     lister.wanted.push(tarball);
+    lister.document(ClientRequest { is_for_any_host: true, ..request }).await?;
     Ok(version.to_owned())
 }

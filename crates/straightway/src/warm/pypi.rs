@@ -23,7 +23,7 @@ pub(super) async fn list(
     name: &ArtifactName,
 ) -> Result<String, WarmError> {
     let request = lister.get(format!("{}simple/{}/", lister.mirror, name.repository));
-    let page = lister.document(ClientRequest { accept: Some(ACCEPT), ..request }).await?;
+    let page = lister.document(ClientRequest { accept: Some(ACCEPT), ..request.clone() }).await?;
     let files = ProjectFile::all_in(&page.bytes).into_iter().filter_map(|file| {
         let place = Place { host: None, path: file.name.clone(), query: None };
         let version = name.kind.subject(&place)?.version?;
@@ -32,7 +32,17 @@ pub(super) async fn list(
     let shown = name.to_string();
     let (version, files) = release(files.collect(), name.version.as_deref())
         .map_err(|why| WarmError::unusable(&shown, why))?;
-    for file in lister.options.selection.choose(&shown, files, |file| &file.name)? {
+    let files = lister.options.selection.choose(&shown, files, |file| &file.name)?;
+    // pip before 22.2 reads only HTML, which some indexes lack. Another page would have other signatures in its links.
+    if page.bytes.trim_ascii_start().starts_with(b"{")
+        && !files.iter().any(|own| own.link.contains('?'))
+    {
+        match lister.document(request).await {
+            Err(error) if !error.is_refusal() => return Err(error),
+            _ => {}
+        }
+    }
+    for file in files {
         let path = lister.linked(&page, &file.link)?;
         if file.has_metadata {
             let (bare, query) = path.split_at(path.find('?').unwrap_or(path.len()));

@@ -9,7 +9,7 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use straightway_caching::{CACHE_STATUS, resolve_reference};
 use straightway_mirrors::Preset;
 use straightway_proxy::explain::{CHECK, CheckReport, CheckedResponse};
-use straightway_proxy::{Reason, WARMING};
+use straightway_proxy::{FOR_ANY_HOST, Reason, WARMING};
 
 use super::error::{WarmError, shown};
 use super::transport::{NodeReply, Transport};
@@ -33,6 +33,8 @@ pub(super) struct ClientRequest {
     pub(super) path: String,
     pub(super) accept: Option<&'static str>,
     pub(super) login: Option<HeaderValue>,
+    /// Whether a document that names the node is to be stored in a form for all its names.
+    pub(super) is_for_any_host: bool,
 }
 
 /// What a request has done to the cache, by its `Cache-Status`.
@@ -66,12 +68,19 @@ pub(super) struct Requests<'a>(pub(super) &'a dyn Transport);
 
 impl ClientRequest {
     pub(super) fn get(path: String, login: Option<&HeaderValue>) -> Self {
-        Self { method: Method::GET, path, accept: None, login: login.cloned() }
+        Self {
+            method: Method::GET,
+            path,
+            accept: None,
+            login: login.cloned(),
+            is_for_any_host: false,
+        }
     }
 
     fn headers(&self) -> HeaderMap {
         let mut headers = HeaderMap::from_iter([(USER_AGENT, HeaderValue::from_static(AGENT))]);
-        headers.insert(WARMING, HeaderValue::from_static("?1"));
+        let warming = if self.is_for_any_host { FOR_ANY_HOST } else { "?1" };
+        headers.insert(WARMING, HeaderValue::from_static(warming));
         headers.extend(self.accept.map(|accept| (ACCEPT, HeaderValue::from_static(accept))));
         headers.extend(self.login.clone().map(|login| (AUTHORIZATION, login)));
         headers
@@ -223,6 +232,7 @@ async fn refusal(path: &str, reply: NodeReply) -> WarmError {
             "check the name, and the login: HF_TOKEN for a model, --login-file for an image, --token-file for a private path of the node"
         }
         StatusCode::NOT_FOUND => "check the name, and that the node has a mirror or a route for it",
+        StatusCode::METHOD_NOT_ALLOWED => "a proxy in front of the node must pass on OPTIONS",
         _ => "the node's log may say more",
     };
     let detail = match of_hub.unwrap_or(of_body).trim() {

@@ -261,10 +261,12 @@ fn packages_are_there_offline_with_their_documents() {
     assert_ran(site.warm(&names), 0, "3 files (12 B) fetched");
     assert_ran(site.warm(&["pypi:my-demo@3"]), 1, "the newest one is 1.10");
     assert_ran(site.warm(&["npm:@s/p@^1"]), 1, "an exact version");
-    // The links in a document of npm name the node, whose port a restart would change.
-    index.otherwise(|_| Reply::status(503));
-    assert_ran(site.warm(&["npm:@s/p@1.0.0"]), 0, "1 file (4 B) already there");
     let site = site.crash();
+    // This client names the node by another host than `warm` did.
+    let document = site.node.client().get("/npm/@s%2fp").unwrap();
+    let document: Value = serde_json::from_slice(&document.body).unwrap();
+    let link = document["versions"]["1.0.0"]["dist"]["tarball"].as_str().unwrap();
+    assert!(link.starts_with("http://") && link.ends_with("/npm/@s/p/-/p-1.0.0.tgz"), "{link}");
     for (path, expected) in [
         ("/wheels/simple/my-demo/", 200),
         ("/wheels/f/my_demo-1.9-py3-none-any.whl", 200),

@@ -6,6 +6,7 @@ use http::{HeaderMap, HeaderName};
 use straightway_mirrors::Resource;
 
 use super::Visit;
+use super::any_host::unchanged;
 use super::fallback::is_for_everybody;
 use crate::cache::response::ProxyResponse;
 use crate::mirror::keys;
@@ -62,9 +63,10 @@ impl Visit<'_> {
 }
 
 impl MirrorService {
-    /// Removes the other form of a refused step, which would restore the access in the next outage.
+    /// Removes the other forms of a refused step, which would restore the access in the next outage.
     pub(in crate::mirror) async fn forget_other_form(&self, request: &ProxyRequest) {
-        if let Some(other) = request.mirrored.as_ref().and_then(|own| in_other_form(request, own)) {
+        let Some(own) = request.mirrored.as_deref() else { return };
+        for other in [in_other_form(request, own), unchanged(request, own)].into_iter().flatten() {
             self.cache.bodies.store.remove(&keys::key(self, request, &other)).await;
         }
     }

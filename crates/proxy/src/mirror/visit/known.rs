@@ -28,7 +28,10 @@ impl Visit<'_> {
         let response = match self.own.located.resource.form {
             Form::Document(_) => match hub {
                 Some(hub) => from_list(self.client, self.reader().answer_from_list(&hub).await?),
-                None => Box::pin(self.stored_in_other_form()).await?,
+                None => match Box::pin(self.stored_in_other_form()).await {
+                    None => Box::pin(self.stored_for_any_host()).await?,
+                    Some(stored) => stored,
+                },
             },
             Form::File | Form::Blob => Box::pin(self.known_file(hub)).await?,
         };

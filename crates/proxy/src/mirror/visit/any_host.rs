@@ -1,0 +1,86 @@
+//! A document whose links name the node is stored once for each host. `warm` cannot know the hosts that clients will use, so it also has
+//! the service's own text stored. In an outage, that is rewritten for each client.
+use std::sync::Arc;
+
+use futures_util::{StreamExt as _, stream};
+use http::header::{CONTENT_LENGTH, ETAG, LAST_MODIFIED};
+use http::{HeaderMap, Method, StatusCode};
+use straightway_mirrors::{Form, Resource, Rewriter};
+
+use super::{Answer, Visit};
+use crate::body::delivery::stream::Delivery;
+use crate::cache::response::{ProxyBody, ProxyResponse};
+use crate::mirror::document::link_map;
+use crate::mirror::reader::NodePath;
+use crate::request::mirrored::{MirrorStep, Mirrored};
+use crate::request::{FOR_ANY_HOST, ProxyRequest, WARMING};
+use crate::route::Located;
+
+impl Visit<'_> {
+    /// Whether `warm` asks for the unchanged text.
+    pub(super) fn warms_for_any_host(&self) -> bool {
+        matches!(self.own.located.resource.form, Form::Document(Some(_)))
+            && self.client.headers.get(WARMING).is_some_and(|own| own == FOR_ANY_HOST)
+    }
+
+    /// Answers such a request.
+    pub(super) async fn fetch_for_any_host(&self) -> Answer {
+        let Some(path) = self.unchanged_path() else { return self.answer().await };
+        let request =
+            self.reader().request(&path, MirrorStep::Whole, Method::GET, HeaderMap::new());
+        Ok(self.rewritten(self.get(&Arc::new(request)).await?))
+    }
+
+    /// The stored text with the links for this client.
+    pub(super) async fn stored_for_any_host(&self) -> Option<ProxyResponse> {
+        let stored = self.reader().known(&self.unchanged_path()?, MirrorStep::Whole).await?;
+        Some(self.rewritten(stored))
+    }
+
+    fn unchanged_path(&self) -> Option<NodePath> {
+        Some(NodePath { located: unchanged(self.client, &self.own)?.located, ..self.node_path() })
+    }
+
+    fn rewritten(&self, mut response: ProxyResponse) -> ProxyResponse {
+        let (located, is_found) = (&self.own.located, response.head.status() == StatusCode::OK);
+        let body = std::mem::replace(&mut response.body, ProxyBody::Empty).into_delivery();
+        for name in [CONTENT_LENGTH, ETAG, LAST_MODIFIED] {
+            response.head.headers_mut().remove(name);
+        }
+        let is_wanted = is_found && self.client.method == Method::GET;
+        let Some((body, rewrite)) = body.zip(located.resource.rewrite()).filter(|_| is_wanted)
+        else {
+            return response;
+        };
+        let links = link_map(self.client, rewrite, located.target.key.parse().unwrap_or_default());
+        let state = Some((body, Rewriter::new(rewrite, "application/json", links)));
+        let chunks = stream::try_unfold(state, |state| async move {
+            let Some((mut body, mut rewriter)) = state else { return Ok(None) };
+            let mut out = Vec::new();
+            while let Some(bytes) = body.next().await {
+                rewriter.push(&bytes?, &mut out);
+                // A long document must not hold up the thread's other clients.
+                tokio::task::coop::consume_budget().await;
+                if !out.is_empty() {
+                    return Ok(Some((out.into(), Some((body, rewriter)))));
+                }
+            }
+            rewriter.finish(&mut out);
+            Ok((!out.is_empty()).then(|| (out.into(), None)))
+        });
+        response.body = ProxyBody::Stream(Delivery::of_stream(chunks, None));
+        response
+    }
+}
+
+/// The step for the unchanged text of a document, in the short form that serves every installation. `None`: it has no such form.
+pub(super) fn unchanged(request: &ProxyRequest, mirrored: &Mirrored) -> Option<Mirrored> {
+    let (preset, located) = (request.preset()?, &*mirrored.located);
+    located.resource.rewrite().filter(|rewrite| rewrite.names_node())?;
+    let accept = preset.other_form(preset.classify(&located.place.path, "")?.accept)?;
+    let resource = Resource { accept, form: Form::Document(None), ..located.resource.clone() };
+    Some(Mirrored {
+        located: Arc::new(Located { resource, ..located.clone() }),
+        ..mirrored.clone()
+    })
+}
