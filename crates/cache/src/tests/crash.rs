@@ -30,7 +30,7 @@ pub(super) fn check(image: &Image, keys: &[String], model: &Model, now_ms: u64, 
             .iter()
             .filter(|(keep, _)| keep.name == name)
             .max_by_key(|(_, sequence)| sequence);
-        model.keeps.judge(name, newest.map(|(keep, _)| keep.clone()), now_ms, is_sound);
+        model.keeps.judge(name, newest.map(|(keep, _)| keep), now_ms, is_sound);
     }
     for key in model.keeps.guarded().filter(|_| is_sound) {
         let header = whole_header(image, &mut recovered, hash_key(&secret, key));

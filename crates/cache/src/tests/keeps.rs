@@ -28,9 +28,9 @@ impl KeepModel {
     }
 
     /// Panics if a name must not have this keep. A disk that is not sound may lose a keep, but may bring none back.
-    pub(super) fn judge(&self, name: &str, found: Option<Keep>, now_ms: u64, is_sound: bool) {
+    pub(super) fn judge(&self, name: &str, found: Option<&Keep>, now_ms: u64, is_sound: bool) {
         let is_live = |keep: &&Keep| now_ms < keep.until_ms;
-        let found = found.as_ref().filter(is_live);
+        let found = found.filter(is_live);
         let allowed = self.allowed.get(name).map_or(&[None][..], Vec::as_slice);
         assert!(
             allowed.iter().any(|it| it.as_ref().filter(is_live) == found)
@@ -94,7 +94,12 @@ impl World {
         for name in NAMES {
             match self.drive(self.cache().read_keep(name)) {
                 Ok(found) => {
-                    self.model.keeps.judge(name, found, self.clock.now_ms(), self.is_sound())
+                    self.model.keeps.judge(
+                        name,
+                        found.as_ref(),
+                        self.clock.now_ms(),
+                        self.is_sound(),
+                    );
                 }
                 Err(error) => self.refused(&error),
             }

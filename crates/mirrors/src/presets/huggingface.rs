@@ -108,7 +108,7 @@ impl Preset for HuggingFace {
         let first = first?;
         // Only old models and datasets have no owner. What follows their name is an endpoint, which could also be a repository.
         let has_owner = match (second.filter(|second| !second.is_empty()), third) {
-            _ if first.ends_with(".git") => false,
+            _ if first.strip_suffix(".git").is_some() => false,
             (None, _) => false,
             (Some(_), _) if !matches!(kind, "" | "datasets/") => true,
             (Some(second), third) if is_api => {

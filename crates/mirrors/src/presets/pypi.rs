@@ -105,10 +105,11 @@ impl Preset for PyPi {
         }
         let project = |name| normal_name(name).map(Subject::of);
         match path.split('/').collect::<Vec<_>>()[..] {
-            ["pypi", name, "json"] => project(name),
             ["pypi", name, version, "json"] => Some(project(name)?.at(version)),
             [.., "simple" | "+simple", ""] => None,
-            [.., "simple" | "+simple", name] | [.., name, ""] => project(name),
+            ["pypi", name, "json"] | [.., "simple" | "+simple", name] | [.., name, ""] => {
+                project(name)
+            }
             _ => None,
         }
     }
