@@ -9,6 +9,7 @@ mod cache;
 pub mod clock;
 mod error;
 pub mod explain;
+pub mod keep;
 pub mod media_type;
 mod mirror;
 mod origin;

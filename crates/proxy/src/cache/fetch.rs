@@ -130,6 +130,11 @@ impl OriginFetch {
             let answer = self.cache.bodies.origins.send(&self.request, outgoing, via).await;
             let head = answer.as_ref().map(|own| (own.head.status, &own.head.extensions));
             self.verdict = AnswerVerdict::of(&self.request, head);
+            if let (Ok(OriginResponse { head, .. }), Some(stale)) = (&answer, &self.stale)
+                && self.cache.withdraws_kept(&self.request, stale, (head.status, &head.headers))
+            {
+                self.verdict = AnswerVerdict::Outage(Failure::Unreachable);
+            }
             if self.verdict == AnswerVerdict::Refusal && self.ends_access() {
                 self.cache.invalidate_stale(&self.request).await;
             }
@@ -508,7 +513,9 @@ impl OriginFetch {
     /// Lets the stale response stand in for an origin that has failed, if that is allowed.
     fn serve_stale(&self, error: Option<&Arc<OriginError>>) -> Option<FetchStep> {
         let AnswerVerdict::Outage(how) = self.verdict else { return None };
-        let grant = Grant::on_error(self.stale.as_ref()?, &self.request, how)?;
+        let (stale, request) = (self.stale.as_ref()?, &self.request);
+        let grant = Grant::on_error(stale, request, how)
+            .or_else(|| self.cache.grant_kept(request, stale))?;
         self.note_outage(how, error.map(Arc::as_ref));
         self.publish(FetchState::Failed(how, error.cloned()));
         let result = CacheResult::origin_error(grant.head(), now());

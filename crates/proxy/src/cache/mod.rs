@@ -4,6 +4,7 @@ mod forward;
 pub(crate) mod get;
 mod heat;
 pub(crate) mod hot;
+mod kept;
 pub(crate) mod lookup;
 mod pass;
 mod plan;

@@ -1,10 +1,12 @@
 //! [`HttpCache`]: the layer that decides which response answers a request, and what a response does to the stored ones.
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use straightway_cache::Purge;
 use straightway_cluster::catalogue::Scope;
 
 use crate::body::service::BodyService;
+use crate::bounded_table::BoundedTable;
 use crate::cache::heat::RelayHeat;
 use crate::request::ProxyRequest;
 use crate::store::soft_purges::pointer_rule;
@@ -14,11 +16,14 @@ use crate::store::soft_purges::pointer_rule;
 pub(crate) struct HttpCache {
     pub(crate) bodies: Arc<BodyService>,
     pub(super) heat: RelayHeat,
+    /// The last 1,024 kept models, images and URLs whose withdrawal is in the log.
+    pub(super) withdrawn: Mutex<BoundedTable<(), 1024>>,
 }
 
 impl HttpCache {
     pub(crate) fn new(bodies: BodyService) -> Self {
-        Self { heat: RelayHeat::new(bodies.store.capacity()), bodies: Arc::new(bodies) }
+        let heat = RelayHeat::new(bodies.store.capacity());
+        Self { heat, bodies: Arc::new(bodies), withdrawn: Mutex::default() }
     }
 
     /// Removes the stored responses with a key, and keeps those in flight from being stored. Returns as how many purges that

@@ -15,7 +15,7 @@ use super::index::{self, Unread};
 use super::send::{Destination, ServiceCall};
 use super::{document, fields, former, keys};
 use crate::mirror::service::MirrorService;
-use crate::origin::verdict::AnswerVerdict;
+use crate::origin::verdict::{AnswerVerdict, is_withdrawal};
 use crate::request::mirrored::{
     BodyName, DIGEST, LENGTH, MirrorStep, Mirrored, WITNESS, parsed, set,
 };
@@ -56,7 +56,14 @@ impl Origin for MirrorService {
             };
             let head = answer.as_ref().map(|own| (own.status(), own.extensions()));
             if AnswerVerdict::of(request, head) == AnswerVerdict::Refusal {
-                Box::pin(self.forget_other_form(request)).await;
+                let is_kept = self.cache.bodies.store.is_kept(request.key());
+                let is_withdrawn = head.is_ok_and(|(status, _)| is_withdrawal(request, status));
+                if !(is_kept && is_withdrawn) {
+                    Box::pin(self.forget_other_form(request)).await;
+                }
+                if is_kept && mirrored.is_personal() {
+                    Box::pin(self.forget_kept_names(request, mirrored)).await;
+                }
             }
             let mut response = answer?;
             // The rules of caching serve a stale response only for some errors, and a mirror for all.

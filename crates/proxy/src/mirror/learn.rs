@@ -20,6 +20,7 @@ use super::lists::MissingPages;
 use super::reader::{NodePath, OwnReader, ReadFailure, read_body};
 use super::service::MirrorService;
 use super::steps::StepSource;
+use crate::origin::verdict::is_withdrawal;
 use crate::request::mirrored::{DIGEST, FORMER, MirrorStep, Mirrored, WITNESS, parsed, set};
 use crate::request::{Origin, ProxyRequest};
 use crate::upstream::{FOREVER, OriginBody, OriginError};
@@ -64,7 +65,9 @@ impl MirrorService {
         if let Some(hub) =
             hub.as_ref().filter(|_| HubRequest::is_withdrawn(status, fields, has_login))
         {
-            return Box::pin(reader(self, request, mirrored).forget(&hub.repository)).await;
+            let (reader, spares_kept) =
+                (reader(self, request, mirrored), is_withdrawal(request, status));
+            return Box::pin(reader.forget(&hub.repository, spares_kept)).await;
         }
         let is_name = matches!(mirrored.step, MirrorStep::Name) && status == StatusCode::OK;
         let may_teach = has_login && matches!(status.as_u16(), 200 | 304 | 404 | 410)
@@ -89,6 +92,28 @@ impl MirrorService {
     pub(crate) fn is_learning_for_warm(&self, request: &ProxyRequest) -> bool {
         let url = request.mirrored.as_ref().map(|own| &own.located.target.key);
         url.is_some_and(|url| self.lessons.is_announced(url))
+    }
+
+    /// Removes the kept names that a refused login has in the repository. They would restore its access for good once the service
+    /// withdraws the repository.
+    pub(super) async fn forget_kept_names(
+        self: &Arc<Self>,
+        request: &ProxyRequest,
+        mirrored: &Mirrored,
+    ) {
+        let (reader, located) = (reader(self, request, mirrored), &mirrored.located);
+        let repository = request.preset().and_then(|preset| {
+            let hub = HubRequest::of(preset, &located.place).map(|hub| hub.repository.files_path());
+            hub.or_else(|| preset.repository(&located.place.path).map(str::to_owned))
+        });
+        let end = reader.key_end(&path_of(request, mirrored), MirrorStep::Name);
+        let Some((repository, end)) = repository.zip(end) else { return };
+        let store = &self.cache.bodies.store;
+        for key in reader.keys(&format!("{}{repository}", located.root)).await {
+            if key.ends_with(&end) && store.is_kept(&key) {
+                store.remove(&key).await;
+            }
+        }
     }
 }
 

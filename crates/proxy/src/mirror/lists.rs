@@ -113,15 +113,25 @@ impl OwnReader<'_> {
         }
     }
 
+    /// Whether the request is about a commit whose list is kept.
+    pub(super) async fn is_kept_commit(self, request: &HubRequest) -> bool {
+        let commit = self.commit_of(request).await;
+        let list = commit.and_then(|commit| self.locate(&request.repository.list_path(&commit)));
+        list.is_some_and(|list| self.mirrors.cache.bodies.store.is_kept(&list.located.target.key))
+    }
+
     /// Removes this reader's descriptions and lists of a repository from this node, so that none answers in place of a refused one.
-    pub(super) async fn forget(self, repository: &HubRepository) {
+    pub(super) async fn forget(self, repository: &HubRepository, spares_kept: bool) {
         let Some(path) = self.locate(&repository.api_path()) else { return };
         let Some(end) = self.key_end(&path, MirrorStep::Whole) else { return };
-        let prefix = &path.located.target.key;
+        let (prefix, store) = (&path.located.target.key, &self.mirrors.cache.bodies.store);
         for key in self.keys(prefix).await {
             let rest = key.strip_prefix(prefix).unwrap_or_default();
-            if rest.starts_with(['/', '?', '#']) && rest.ends_with(&end) {
-                self.mirrors.cache.bodies.store.remove(&key).await;
+            if rest.starts_with(['/', '?', '#'])
+                && rest.ends_with(&end)
+                && !(spares_kept && store.is_kept(&key))
+            {
+                store.remove(&key).await;
             }
         }
     }

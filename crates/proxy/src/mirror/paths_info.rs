@@ -16,6 +16,7 @@ use super::visit::fallback::KNOWN_AFTER;
 use super::visit::known::from_list;
 use crate::cache::response::ProxyResponse;
 use crate::error::ProxyError;
+use crate::origin::verdict::is_withdrawal;
 use crate::request::ProxyRequest;
 use crate::upstream::{OriginError, RequestBody, StatusClass};
 
@@ -59,23 +60,28 @@ impl MirrorService {
         let sent = Full::new(body.clone()).map_err(|never| match never {}).boxed_unsync();
         let late = async {
             tokio::time::sleep(KNOWN_AFTER).await;
-            self.known_paths(request, body).await
+            self.known_paths(request, body, false).await
         };
         let answer = tokio::select! {
             biased;
             answer = self.query(request, sent) => answer,
             Some(known) = late => return Ok(known),
         };
-        if answer.as_ref().is_ok_and(|response| !is_outage(response.head.status())) {
-            return answer;
-        }
-        self.known_paths(request, body).await.map_or(answer, Ok)
+        let only_kept = match answer.as_ref().map(|response| response.head.status()) {
+            Ok(status) if is_withdrawal(request, status) && self.cache.bodies.store.has_keeps() => {
+                true
+            }
+            Ok(status) if !is_outage(status) => return answer,
+            _ => false,
+        };
+        self.known_paths(request, body, only_kept).await.map_or(answer, Ok)
     }
 
     async fn known_paths(
         self: &Arc<Self>,
         client: &ProxyRequest,
         body: &[u8],
+        only_kept: bool,
     ) -> Option<ProxyResponse> {
         let path =
             client.original.path_and_query.path().strip_prefix(&client.route.settings.path)?;
@@ -89,6 +95,9 @@ impl MirrorService {
             credentials,
             source: &StepSource::Cache,
         };
+        if only_kept && !reader.is_kept_commit(&asked).await {
+            return None;
+        }
         Some(from_list(client, reader.answer_from_list(&asked).await?))
     }
 }

@@ -16,6 +16,10 @@ pub trait Membership: std::fmt::Debug + Send + Sync {
     fn ready(&self, timeout: Duration) -> BoxFuture<'_, bool>;
     /// See [`Cluster::keeper`].
     fn keeper(&self, key: &str) -> Option<Arc<Member>>;
+    /// The other members that answer.
+    fn others(&self) -> Vec<Arc<Member>> {
+        Vec::new()
+    }
     /// The text by which another member recognises this one. `None`: they are not connected.
     fn proof_for(&self, member: u64) -> Option<String>;
     /// See [`Cluster::others_may_keep`].
@@ -43,6 +47,12 @@ impl Membership for Cluster {
 
     fn keeper(&self, key: &str) -> Option<Arc<Member>> {
         Self::keeper(self, key)
+    }
+
+    fn others(&self) -> Vec<Arc<Member>> {
+        let members = self.status().members.into_iter();
+        let others = members.filter(|member| member.healthy && member.id != self.id());
+        others.filter_map(|member| self.catalogue().member(member.id)).collect()
     }
 
     fn proof_for(&self, member: u64) -> Option<String> {

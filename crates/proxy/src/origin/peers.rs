@@ -66,13 +66,12 @@ impl Peers {
 
     /// The member that owns the responses with this key, and the way to it; `None`: this one does.
     pub(crate) fn owner(&self, key: &str, route: &RouteSettings) -> Option<(u64, Route)> {
-        let owner = self.cluster.keeper(key)?;
-        let origin = address_of(&owner)?;
-        let mut settings = RouteSettings::new(vec![origin]);
-        // It waits for the origin itself.
-        settings.response_timeout = route.response_timeout + route.connect_timeout + MARGIN;
-        settings.stall_timeout = route.stall_timeout + MARGIN;
-        Some((owner.id, Route::new(settings)))
+        way_to(&*self.cluster.keeper(key)?, route)
+    }
+
+    /// The other members that answer, and the ways to them.
+    pub(crate) fn others(&self, route: &RouteSettings) -> Vec<(u64, Route)> {
+        self.cluster.others().iter().filter_map(|member| way_to(member, route)).collect()
     }
 
     /// The name of the member that owns the responses with this key; `None`: this one does.
@@ -166,6 +165,14 @@ async fn remove(cluster: &dyn Membership, scope: Scope, key: &str) {
         }
         sleep(REMOVAL_PAUSE).await;
     }
+}
+
+fn way_to(member: &Member, route: &RouteSettings) -> Option<(u64, Route)> {
+    let mut settings = RouteSettings::new(vec![address_of(member)?]);
+    // It waits for the origin itself.
+    settings.response_timeout = route.response_timeout + route.connect_timeout + MARGIN;
+    settings.stall_timeout = route.stall_timeout + MARGIN;
+    Some((member.id, Route::new(settings)))
 }
 
 /// Where a member serves. If it listens on all its addresses, or behind a proxy on its own machine, that of its cluster listener is

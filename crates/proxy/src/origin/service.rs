@@ -1,8 +1,11 @@
 //! [`OriginService`]: the one way by which a request reaches an origin, or the member that owns its response.
 use std::sync::Arc;
+use std::time::Duration;
 
-use http::Request;
+use http::header::CACHE_CONTROL;
+use http::{HeaderValue, Request};
 use http_body::Body as _;
+use tokio::time::timeout;
 
 use super::membership::Membership;
 use super::peers::Peers;
@@ -15,6 +18,11 @@ use crate::upstream::{
     OriginBody, OriginClient, OriginError, RequestBody, fields, keep_refusal_private,
     make_immutable,
 };
+
+/// Asks another member for a stored response of any age.
+const ANY_STORED: HeaderValue = HeaderValue::from_static("only-if-cached, max-stale=2147483647");
+/// How long it may take to answer that.
+const STORED_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The lowest layer of the proxy. It knows no cache.
 #[derive(Debug)]
@@ -62,6 +70,11 @@ impl OriginService {
         if via == Via::Owner
             && self.members.is_some()
             && let Some(response) = Box::pin(self.send_to_owner(request, &outgoing)).await
+        {
+            return Ok(response);
+        }
+        if request.client.is_repair
+            && let Some(response) = Box::pin(self.take_over(request, &outgoing)).await
         {
             return Ok(response);
         }
@@ -119,6 +132,35 @@ impl OriginService {
             let (response, owner) =
                 ask_owner(members, self.client_for(request), request, outgoing).await?;
             Some(OriginResponse::new(request, response, requested, Some(owner)))
+        }
+    }
+
+    /// The stored response of a member that has owned it before. The origin may no longer have it.
+    fn take_over<'a>(
+        &'a self,
+        request: &'a ProxyRequest,
+        outgoing: &Request<RequestBody>,
+    ) -> impl Future<Output = Option<OriginResponse>> + use<'a> {
+        let members = self.members_for(request);
+        let others = members.into_iter().flat_map(|own| own.others(&request.route.settings));
+        let asked: Vec<_> = others.map(|other| (other, request.to_member(outgoing))).collect();
+        async move {
+            let (members, client) = (members?, self.client_for(request).to_members());
+            for ((member, way), mut outgoing) in asked {
+                members.mark(member, outgoing.headers_mut());
+                outgoing.headers_mut().insert(CACHE_CONTROL, ANY_STORED);
+                let requested = now();
+                if let Ok(Ok(mut response)) =
+                    timeout(STORED_TIMEOUT, client.send(&way, outgoing)).await
+                    && response.status().as_u16() < 400
+                    && !members.may_be_purged(response.headers_mut())
+                {
+                    let response = OriginResponse::new(request, response, requested, Some(member));
+                    // The transfer must not end because that member is not the owner.
+                    return Some(OriginResponse { owner: None, ..response });
+                }
+            }
+            None
         }
     }
 

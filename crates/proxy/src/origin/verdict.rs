@@ -2,7 +2,7 @@
 use http::{Extensions, Method, StatusCode};
 use straightway_caching::Failure;
 
-use crate::request::ProxyRequest;
+use crate::request::{ProxyRequest, looks_signed};
 use crate::upstream::{FromBackup, OriginError, StatusClass};
 
 /// What an answer that does not confirm the stored response means for it. It is the same for a client, a revalidation in the background
@@ -61,6 +61,21 @@ impl AnswerVerdict {
             _ if !(is_head && status.is_success()) && has_login() => Self::Unrelated,
             _ => Self::Successor,
         }
+    }
+}
+
+/// Whether a status says that the origin has removed or closed the content itself. For a kept response, that counts as an outage. The
+/// refusal of a client's own login or signature is about that client, and still ends its access.
+pub(crate) fn is_withdrawal(request: &ProxyRequest, status: StatusCode) -> bool {
+    match StatusClass::of(status) {
+        StatusClass::Missing => true,
+        StatusClass::Denied => {
+            !request.is_personal()
+                && !request.may_expire()
+                && !request.target.path_and_query.query().is_some_and(looks_signed)
+                && !may_be_about_signature(request, status)
+        }
+        _ => false,
     }
 }
 

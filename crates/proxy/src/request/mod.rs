@@ -100,6 +100,8 @@ pub struct ClientInfo {
     pub worker: usize,
     /// Whether the client's socket can send slices of the cache's mapping.
     pub takes_mapped: bool,
+    /// Whether the node itself fetches a kept response that it has lost. Another member may still have it.
+    pub is_repair: bool,
 }
 
 #[derive(Debug)]

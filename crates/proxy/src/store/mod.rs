@@ -3,6 +3,7 @@ mod admission;
 pub(crate) mod attributes;
 pub(crate) mod find;
 pub(crate) mod in_cache;
+pub(crate) mod kept;
 mod marker;
 pub(crate) mod purge;
 pub(crate) mod responses;

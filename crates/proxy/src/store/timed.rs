@@ -106,8 +106,17 @@ impl TimedCache {
 
     /// Has none if the disk fails, or while the keys are being collected after a crash.
     pub(super) async fn sorted_keys(&self, prefix: &str, at_most: usize) -> Vec<String> {
+        self.try_sorted_keys(prefix, at_most).await.unwrap_or_default()
+    }
+
+    /// As [`Self::sorted_keys`], with `None` in those cases.
+    pub(super) async fn try_sorted_keys(
+        &self,
+        prefix: &str,
+        at_most: usize,
+    ) -> Option<Vec<String>> {
         let list = || async { Ok(self.cache.sorted_keys(prefix, None, at_most).await) };
-        self.watch.limit(DISK_TIMEOUT, list).await.ok().flatten().unwrap_or_default()
+        self.watch.limit(DISK_TIMEOUT, list).await.ok().flatten()
     }
 
     pub(super) fn open_known(&self, known: &Known) -> Option<Object> {
@@ -133,6 +142,14 @@ impl TimedCache {
     /// The caller limits the wait, because a slow flush is no sign of a stalled disk.
     pub(super) async fn flush(&self) -> Result<(), CacheError> {
         self.cache.flush().await
+    }
+
+    pub(super) fn is_kept(&self, key: &str) -> bool {
+        self.cache.kept_until(key).is_some()
+    }
+
+    pub(super) fn kept_bytes(&self) -> u64 {
+        self.cache.kept_bytes()
     }
 
     pub(super) fn secret(&self) -> [u8; 16] {

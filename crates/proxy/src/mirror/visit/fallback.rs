@@ -8,6 +8,7 @@ use http::StatusCode;
 use straightway_caching::ResponseDirectives;
 use straightway_mirrors::{Form, HubRequest};
 
+use super::kept::possible_withdrawal;
 use super::{Answer, SILENT_ORIGIN_TIMEOUT, Visit, has_failed};
 use crate::cache::response::ProxyResponse;
 use crate::error::ProxyError;
@@ -75,6 +76,13 @@ impl Visit<'_> {
         if answer.as_ref().is_ok_and(|own| own.head.status() == StatusCode::NOT_ACCEPTABLE) {
             return Box::pin(self.run_in_other_form()).await.map_or(answer, Ok);
         }
+        let withdrawal = answer.as_ref().ok().and_then(possible_withdrawal);
+        if let Some(status) = withdrawal
+            && self.mirrors.cache.bodies.store.has_keeps()
+            && let Some(kept) = Box::pin(self.kept_in_place_of(status)).await
+        {
+            return Ok(kept);
+        }
         let is_backup = self.own.credentials.is_none() && answer.as_ref().is_ok_and(has_failed);
         if is_refusal(&answer) && !is_backup {
             self.forget_name().await;
@@ -100,7 +108,10 @@ impl Visit<'_> {
             self.own.located.resource.form == Form::File && self.own.credentials.is_none();
         if is_beside && !matches!(self.source, StepSource::DryRun(_)) {
             let name = self.request(MirrorStep::Name, None);
-            self.mirrors.cache.bodies.store.remove(name.key()).await;
+            let store = &self.mirrors.cache.bodies.store;
+            if !store.is_kept(name.key()) {
+                store.remove(name.key()).await;
+            }
         }
     }
 

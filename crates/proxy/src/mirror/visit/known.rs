@@ -21,6 +21,10 @@ use crate::request::mirrored::{BodyName, MirrorStep, parsed};
 /// Most revisions in which a file is looked for, and most names that are tried as a proof of access.
 const MAX_TRIES: usize = 32;
 
+/// The extension of a response that is made from a list.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct FromList;
+
 impl Visit<'_> {
     /// `None`: the node does not know the answer.
     pub(super) async fn known(&self) -> Option<ProxyResponse> {
@@ -95,7 +99,7 @@ impl Visit<'_> {
     }
 
     /// With the commit that a `HEAD` has bound the download to.
-    fn hub_request(&self) -> Option<HubRequest> {
+    pub(super) fn hub_request(&self) -> Option<HubRequest> {
         let (preset, place) = (self.client.preset()?, &self.own.located.place);
         let bound = preset.bound_path(&as_client(self.client, ""));
         let bound = bound.map(|path| Place { path, ..place.clone() });
@@ -255,6 +259,7 @@ pub(in crate::mirror) fn from_list(
     let result = CacheResult::new(CacheStatus::hit(0), Served::Stale, Reason::OriginError);
     let mut response =
         ProxyResponse::new(request, Response::from_parts(head, ()), ProxyBody::Empty, result);
+    response.head.extensions_mut().insert(FromList);
     if !text.is_empty() {
         set_body(request, &mut response, text);
     }

@@ -72,6 +72,7 @@ pub(in crate::http) fn request(
         token: token.filter(|_| is_for_members),
         worker: exchange.worker(),
         takes_mapped: !exchange.copies(),
+        is_repair: false,
     };
 
     Arc::new(ProxyRequest::new(route, &host, method, uri, headers, client))

@@ -1,0 +1,74 @@
+//! A kept response stands in for an origin that has withdrawn it or fails, however stale it is.
+use http::StatusCode;
+use http::header::HeaderMap;
+use straightway_caching::{Occasion, Stored};
+use straightway_mirrors::HubRequest;
+
+use crate::cache::service::HttpCache;
+use crate::origin::verdict::is_withdrawal;
+use crate::request::ProxyRequest;
+use crate::shared::sharing::{CachedResponse, Grant};
+use crate::store::responses::now;
+
+impl HttpCache {
+    /// Whether an answer with this head withdraws a stale response that is kept, so that it counts as an outage.
+    pub(super) fn withdraws_kept(
+        &self,
+        request: &ProxyRequest,
+        stale: &CachedResponse,
+        (status, fields): (StatusCode, &HeaderMap),
+    ) -> bool {
+        let is_withdrawn = is_withdrawal(request, status)
+            && self.is_kept(request, stale)
+            && !(HubRequest::is_absent(status, fields)
+                && self.is_kept_by_commit(request, &stale.head));
+        if is_withdrawn {
+            self.note_withdrawn(request, status);
+        }
+        is_withdrawn
+    }
+
+    /// The stale response for an outage, if it is kept. The rules of sharing hold, and the limits on its age do not.
+    pub(super) fn grant_kept(
+        &self,
+        request: &ProxyRequest,
+        stale: &CachedResponse,
+    ) -> Option<Grant> {
+        self.is_kept(request, stale)
+            .then(|| Grant::shared(stale, request, Occasion::Later, now()))?
+    }
+
+    /// Logs a withdrawal once for each model or image, and else once for each URL.
+    pub(crate) fn note_withdrawn(&self, request: &ProxyRequest, status: StatusCode) {
+        let url = request.logged_url();
+        let subject = request.preset().zip(request.mirrored.as_ref()).and_then(|(preset, own)| {
+            Some((&request.route.settings.path, preset.subject(&own.located.place)?.repository))
+        });
+        let key = subject.ok_or(&url);
+        let table = self.withdrawn.lock();
+        if table.get(&key).is_none() {
+            table.insert(&key, ());
+            drop(table);
+            tracing::warn!(
+                %url,
+                status = status.as_u16(),
+                "the origin has withdrawn kept content; the node serves it until its keep ends"
+            );
+        }
+    }
+
+    fn is_kept(&self, request: &ProxyRequest, stale: &CachedResponse) -> bool {
+        stale.head.status().as_u16() < 400 && self.bodies.store.is_kept(request.key())
+    }
+
+    /// Whether the file of a branch is also kept under its commit. If the branch has moved to a commit without it, its clients must learn
+    /// that, or they would mix the files of two commits.
+    fn is_kept_by_commit(&self, request: &ProxyRequest, head: &Stored) -> bool {
+        let by_commit = || {
+            let located = &request.mirrored.as_ref()?.located;
+            let path = request.preset()?.versioned_path(&located.place.path, head.headers())?;
+            request.route.moved(located, path)
+        };
+        by_commit().is_some_and(|located| self.bodies.store.is_kept(&located.target.key))
+    }
+}

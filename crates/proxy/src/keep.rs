@@ -1,0 +1,144 @@
+//! What the program needs of the proxy to keep a path: the keys that it stands for, and a request that fetches it again.
+use std::sync::Arc;
+
+use futures_util::StreamExt as _;
+use http::header::{IF_MATCH, LINK};
+use http::{Extensions, HeaderMap, HeaderValue, Method, StatusCode, Uri};
+use straightway_mirrors::{Algorithm, Class, Digest, Form, HubRepository, HubRequest};
+use thiserror::Error;
+
+use crate::error::ProxyError;
+use crate::proxy::Proxy;
+use crate::request::{ClientInfo, ProxyRequest, WARMING, looks_signed};
+use crate::route::{Located, Route, Routed, Routes, spelling};
+pub use crate::store::kept::{StemContent, StoredPart};
+
+/// A path at the node whose responses are stored.
+#[derive(Debug, Clone)]
+pub struct KeepablePath {
+    route: Arc<Route>,
+    host: String,
+    uri: Uri,
+    /// Set behind a mirror.
+    located: Option<Box<Located>>,
+}
+
+/// Why a path was not fetched.
+#[derive(Debug, Error)]
+pub enum RefetchError {
+    /// The response is an error.
+    #[error("the origin answers {0}")]
+    Status(StatusCode),
+    /// No response came, or it broke off.
+    #[error(transparent)]
+    Failed(#[from] ProxyError),
+}
+
+impl KeepablePath {
+    /// `None`: no route stores the responses for it.
+    pub fn new(routes: &Routes, host: &str, path: &str) -> Option<Self> {
+        let uri: Uri = path.parse().ok().filter(|_| path.starts_with('/'))?;
+        let route = routes.choose(host, uri.path()).ok()??.clone();
+        let located = match route.locate(&uri, "") {
+            _ if route.settings.origins.is_empty() || !route.settings.cache => return None,
+            Routed::Cached(located) => Some(located),
+            _ if route.settings.mirror.is_some() => return None,
+            _ => None,
+        };
+        Some(Self { route, host: host.to_owned(), uri, located })
+    }
+
+    /// The key of its response, and the beginning of those of its names, forms and slices.
+    pub fn stem(&self) -> String {
+        let Some(located) = &self.located else { return self.route.key(&self.host, &self.uri) };
+        match located.target.key.split_once('?') {
+            // The file of a signed link is stored without the signature.
+            Some((url, query)) if located.resource.form == Form::File && looks_signed(query) => {
+                url.to_owned()
+            }
+            _ => located.target.key.clone(),
+        }
+    }
+
+    /// The key of its body, if that lies under its digest. `digest` is needed unless the path has it.
+    pub fn blob(&self, digest: Option<&str>) -> Option<String> {
+        let located = self.located.as_ref().filter(|own| own.resource.form == Form::Blob)?;
+        let digest = located.resource.digest.clone().or_else(|| digest?.parse().ok())?;
+        (digest.algorithm() == Algorithm::Sha256).then(|| format!("{}#{digest}", located.root))
+    }
+
+    /// Whether it describes files, as an index or a list does.
+    pub fn is_document(&self) -> bool {
+        self.located.as_ref().is_some_and(|own| matches!(own.resource.form, Form::Document(_)))
+    }
+
+    /// Whether it names a file by a branch or a tag.
+    pub fn is_pointer(&self) -> bool {
+        let resource = self.located.as_ref().map(|own| &own.resource);
+        resource.is_some_and(|own| own.form == Form::Blob && own.class == Class::Revalidate)
+    }
+
+    /// The paths that the node stores by itself beside this one, and that clients need once the service is gone.
+    pub fn companions(&self, content: &StemContent) -> Vec<String> {
+        let (Some(located), Some(mirror)) = (&self.located, &self.route.settings.mirror) else {
+            return Vec::new();
+        };
+        let (preset, place) = (mirror.preset, &located.place);
+        let lookups = preset.lookups(&place.path, &spelling::path(self.uri.path()));
+        let indexes = lookups.into_iter().map(|lookup| lookup.path);
+        let digest = content.digest.as_ref().and_then(|digest| digest.parse::<Digest>().ok());
+        let mut paths =
+            Vec::from_iter(digest.and_then(|own| preset.lasting_path(&place.path, &own)));
+        if let Some(hub) = HubRequest::of(preset, place) {
+            paths.extend(hub.repository.pointer_paths(&hub.revision));
+            let commit = hub.commit().or(content.commit.as_deref());
+            paths.extend(commit.map(|commit| hub.repository.list_path(commit)));
+        }
+        paths.extend(next_page(located, content));
+        let on_host = |path: String| match &place.host {
+            Some(host) => preset.path_on(host, &path),
+            None => path,
+        };
+        let all = indexes.chain(paths.into_iter().map(on_host));
+        all.map(|path| format!("{}{path}", self.route.settings.path)).collect()
+    }
+
+    /// Has the path stored again, without a client and without a login. Other members are asked before the origin. With `blob`, only
+    /// the body with that key is fetched.
+    ///
+    /// # Errors
+    /// No member has it, and the origin fails or refuses.
+    pub async fn refetch(
+        self,
+        proxy: &Proxy,
+        part: StoredPart,
+        blob: Option<&str>,
+    ) -> Result<(), RefetchError> {
+        let mut fields = HeaderMap::new();
+        fields.insert(WARMING, HeaderValue::from_static("1"));
+        let digits = blob.and_then(|key| key.rsplit(':').next());
+        let tag = digits.and_then(|digits| format!("\"{digits}\"").try_into().ok());
+        fields.extend(tag.map(|tag| (IF_MATCH, tag)));
+        let method = if part == StoredPart::Name { Method::HEAD } else { Method::GET };
+        let client = ClientInfo { is_repair: true, ..ClientInfo::default() };
+        let request = ProxyRequest::new(self.route, &self.host, method, self.uri, fields, client);
+        let response = proxy.get(&Arc::new(request), Extensions::new).await?;
+        if response.head.status().as_u16() >= 400 {
+            return Err(RefetchError::Status(response.head.status()));
+        }
+        let Some(mut body) = response.body.into_delivery() else { return Ok(()) };
+        while let Some(bytes) = body.next().await {
+            bytes?;
+            tokio::task::coop::consume_budget().await;
+        }
+        Ok(())
+    }
+}
+
+/// The next page of a hub's list. Only the first one reads as a request about its repository.
+fn next_page(located: &Located, content: &StemContent) -> Option<String> {
+    let (api, commit) = located.place.path.strip_prefix("api/")?.rsplit_once("/tree/")?;
+    let repository = HubRepository::named(api.strip_prefix("models/").unwrap_or(api));
+    let fields = HeaderMap::from_iter([(LINK, content.link.as_ref()?.try_into().ok()?)]);
+    repository.next_page(commit, &fields)
+}

@@ -1,0 +1,98 @@
+//! What the cache has under the stem of a keep.
+use http::header::LINK;
+use serde::{Deserialize, Serialize};
+use straightway_mirrors::HubRequest;
+
+use super::responses::ResponseStore;
+use super::stored_response::StoredResponse;
+use crate::request::mirrored::{DIGEST, LENGTH, parsed};
+
+/// Most forms, variants and names of one URL that are looked at.
+const MAX_FORMS: usize = 256;
+/// Longest `Link` that is reported. Many findings share one answer to a member.
+const MAX_LINK_BYTES: usize = 2048;
+
+/// How much of a response is stored.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum StoredPart {
+    /// No successful response, or one that lacks slices.
+    #[default]
+    Nothing,
+    /// A mirror's name, whose body lies under another key.
+    Name,
+    /// A whole body.
+    Body,
+}
+
+/// The successful responses under one stem, for any login.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct StemContent {
+    /// The most that one of them has.
+    pub part: StoredPart,
+    /// The length of the longest body, which need not be stored.
+    pub bytes: u64,
+    /// When the origin was asked for the newest one. The other fields are of that response.
+    pub requested_ms: u64,
+    /// The digest that it promises.
+    pub digest: Option<String>,
+    /// The commit of a hub that it belongs to.
+    pub commit: Option<String>,
+    /// Its `Link`, which leads to the next page of a list.
+    pub link: Option<String>,
+}
+
+impl StemContent {
+    /// Both together.
+    #[must_use]
+    pub fn merged(self, other: Self) -> Self {
+        let (part, bytes) = (self.part.max(other.part), self.bytes.max(other.bytes));
+        let newest = if other.requested_ms > self.requested_ms { other } else { self };
+        Self { part, bytes, ..newest }
+    }
+}
+
+impl ResponseStore {
+    /// Whether a keep covers the key. Does not wait for the disk.
+    pub fn is_kept(&self, key: &str) -> bool {
+        self.cache.is_kept(key)
+    }
+
+    pub(crate) fn has_keeps(&self) -> bool {
+        self.cache.kept_bytes() > 0
+    }
+
+    /// `None`: the disk does not answer, or the keys are being collected after a crash.
+    pub async fn content_of(&self, stem: &str) -> Option<StemContent> {
+        let store = self.uncounted();
+        let forms = store.cache.try_sorted_keys(&format!("{stem}#"), MAX_FORMS).await?;
+        let mut content = StemContent::default();
+        for key in [stem].into_iter().chain(forms.iter().map(String::as_str)) {
+            let entry = store.reopen(key).await.ok()?;
+            if let Some(entry) = entry.filter(|entry| entry.head.status().as_u16() < 400) {
+                content = content.merged(self.content_in(&entry));
+            }
+        }
+        Some(content)
+    }
+
+    fn content_in(&self, entry: &StoredResponse) -> StemContent {
+        let (key, fields) = (&entry.object.meta().key, entry.head.headers());
+        let is_name = key.rsplit_once('#').is_some_and(|(_, form)| form.starts_with("name"));
+        let part = match entry.sliced() {
+            _ if is_name => StoredPart::Name,
+            Some(body) if !(0..body.count()).all(|index| self.may_hold(&body.key(index))) => {
+                StoredPart::Nothing
+            }
+            _ => StoredPart::Body,
+        };
+        StemContent {
+            part,
+            bytes: parsed(fields, &LENGTH).filter(|_| is_name).unwrap_or(entry.len()),
+            requested_ms: entry.head.times().requested.unix_ms(),
+            digest: parsed(fields, &DIGEST),
+            commit: HubRequest::commit_of(fields).map(str::to_owned),
+            link: parsed(fields, &LINK).filter(|link: &String| link.len() <= MAX_LINK_BYTES),
+        }
+    }
+}
