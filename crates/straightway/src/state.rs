@@ -22,6 +22,7 @@ use crate::config::groups::{Limits, Listeners, Requests, Routing, Settings};
 use crate::config::settings::{MoreSettings, NodeSettings, RouteSettings};
 use crate::counters::{HttpStats, ServedStats, Shard};
 use crate::feed::Feed;
+use crate::keep::Keeps;
 use crate::objects::Objects;
 use crate::rates::Rates;
 use crate::storage::{Disk, Storage};
@@ -56,6 +57,8 @@ pub struct NodeState {
     pub(crate) requests: Requests,
     /// Handles requests for objects.
     pub(crate) objects: Objects,
+    /// What is not evicted.
+    pub(crate) keeps: Arc<Keeps>,
     /// How requests for some objects are answered, where that was switched on.
     protocols: ArcSwapOption<Protocols>,
     /// Whether there are such objects.
@@ -88,12 +91,13 @@ pub(crate) struct Parts {
     /// Which certificates of origins are trusted.
     pub(crate) tls: Arc<rustls::ClientConfig>,
     pub(crate) reloads: Reloads,
+    pub(crate) keeps: Arc<Keeps>,
 }
 
 impl NodeState {
     /// State for a node of `workers` network threads.
     pub(crate) fn new(parts: Parts, settings: Settings, workers: usize) -> Self {
-        let Parts { storage, url, cluster, feed, access, tls, reloads } = parts;
+        let Parts { storage, url, cluster, feed, access, tls, reloads, keeps } = parts;
         let Settings { listeners, requests, storage: files, live, .. } = settings;
         let default_ttl = (!files.ttl.is_zero()).then_some(files.ttl);
         let objects = Objects::new(&storage, cluster.as_ref(), default_ttl);
@@ -114,6 +118,7 @@ impl NodeState {
             listeners,
             requests,
             objects,
+            keeps,
             protocols: ArcSwapOption::empty(),
             has_protocols: AtomicBool::new(false),
             proxied: OnceLock::new(),
@@ -148,6 +153,7 @@ impl NodeState {
             Arc::new(Proxy::new(Routes::default(), store, clients, cluster))
         });
         origins.set_routes(routes, tls);
+        self.keeps.use_proxy(origins);
     }
 
     /// Answers requests for the node's own objects as these settings say.

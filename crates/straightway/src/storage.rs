@@ -7,9 +7,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use straightway_buffer::LargeBufferPool;
 use straightway_cache::{
-    CacheBuilder, CacheError, CacheInfo, CacheStats, DiskWatch, Expect, FileRange, MemoryStats,
-    Object, ObjectIter, ObjectMeta, Observer, Presence, Purge, Purged, RawDiskCache, ReadPath,
-    SegmentInfo, Sending, StoreOptions, ZeroCopyManager, ZeroCopyStats,
+    CacheBuilder, CacheError, CacheInfo, CacheStats, DiskWatch, Expect, FileRange, Keep,
+    MemoryStats, Object, ObjectIter, ObjectMeta, Observer, Presence, Purge, Purged, RawDiskCache,
+    ReadPath, SegmentInfo, Sending, StoreOptions, ZeroCopyManager, ZeroCopyStats,
 };
 use straightway_proxy::{ResponseStore, TimedWriter};
 
@@ -42,6 +42,14 @@ pub(crate) struct Storage {
     disk: Disk,
     watch: DiskWatch,
     responses: ResponseStore,
+}
+
+/// The space for keeps.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct KeepRoom {
+    /// The bytes that they claim.
+    pub(crate) bytes: u64,
+    pub(crate) limit: u64,
 }
 
 /// Opening and closing.
@@ -255,6 +263,29 @@ impl Storage {
         at_most: usize,
     ) -> Option<Vec<String>> {
         self.disk.sorted_keys(prefix, after, at_most).await
+    }
+}
+
+/// Keeps, as in [`RawDiskCache::keep`].
+impl Storage {
+    pub(crate) async fn keep(&self, keep: Keep) -> Result<(), CacheError> {
+        self.watch.limit(STALL_TIMEOUT, || self.disk.keep(keep)).await
+    }
+
+    pub(crate) async fn release(&self, name: &str) -> Result<bool, CacheError> {
+        self.watch.limit(STALL_TIMEOUT, || self.disk.release(name)).await
+    }
+
+    pub(crate) async fn read_keep(&self, name: &str) -> Result<Option<Keep>, CacheError> {
+        self.disk.read_keep(name).await
+    }
+
+    pub(crate) fn keep_names(&self) -> Vec<String> {
+        self.disk.keeps().into_iter().map(|keep| keep.name).collect()
+    }
+
+    pub(crate) fn keep_room(&self) -> KeepRoom {
+        KeepRoom { bytes: self.disk.kept_bytes(), limit: self.disk.keep_limit() }
     }
 }
 

@@ -70,9 +70,11 @@ impl Index {
         self.memory
     }
 
-    /// The entries that were put first, until they take `memory` bytes.
+    /// The entries that were put first, until they take `memory` bytes. The program's own records, whose keys begin with the byte 1, are
+    /// left out.
     pub(super) fn oldest(&self, mut memory: u64) -> impl Iterator<Item = &Arc<ObjectEntry>> {
-        self.by_age.values().filter_map(|object| self.by_object(*object)).take_while(move |entry| {
+        let entries = self.by_age.values().filter_map(|object| self.by_object(*object));
+        entries.filter(|entry| !entry.key.starts_with('\u{1}')).take_while(move |entry| {
             let is_needed = memory > 0;
             memory = memory.saturating_sub(memory_of(entry));
             is_needed

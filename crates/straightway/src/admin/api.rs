@@ -45,6 +45,7 @@ straightway admin listener
 /api/mirrors          the mirrors, with the setting that a client needs: ?host=
 /api/purge            POST a JSON object with key, prefix, tag or all: true; soft: true only marks responses stale
 /api/warm             POST a JSON object with names: the node fetches these models, images and packages; GET lists the jobs
+/api/keeps            what is kept: GET; POST keeps paths; DELETE with ?name= releases
 /api/resolve          the keys behind routes for a path or URL: ?key= or ?prefix=, and ?host=
 /api/explain          why a request would be a hit or not, and the setting that would change it: ?url=, ?header=, ?host=
 /events               the live feed: WebSocket (straightway.v1.json, straightway.v1.rkyv) or server-sent events
@@ -85,6 +86,7 @@ async fn route(
             json(&super::mirrors::answer(node, request.uri().query().unwrap_or_default())?)
         }
         "/api/du" | "/api/mirrors" => Err(Problem::method("GET, HEAD")),
+        "/api/keeps" => super::keeps::answer(node, request).await,
         "/api/purge" if request.method() == Method::POST => purge::answer(node, request).await,
         "/api/purge" => Err(Problem::method("POST")),
         "/api/warm" => warm::answer(node, request).await,

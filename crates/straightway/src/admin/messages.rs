@@ -53,14 +53,26 @@ pub(super) fn text(
 pub(super) async fn read_json<T: DeserializeOwned>(
     request: Request<Incoming>,
 ) -> Result<T, Problem> {
-    let body = Limited::new(request.into_body(), MAX_BODY_BYTES).collect().await;
+    read_json_up_to(request, MAX_BODY_BYTES).await
+}
+
+/// As [`read_json`], with another limit in bytes.
+pub(super) async fn read_json_up_to<T: DeserializeOwned>(
+    request: Request<Incoming>,
+    limit: usize,
+) -> Result<T, Problem> {
+    let body = Limited::new(request.into_body(), limit).collect().await;
     let body = body.map_err(|error| {
         let status = if error.is::<http_body_util::LengthLimitError>() {
             StatusCode::PAYLOAD_TOO_LARGE
         } else {
             StatusCode::BAD_REQUEST
         };
-        Problem::new(status, "the body could not be read; send a small JSON object")
+        let most = limit >> 10;
+        Problem::new(
+            status,
+            format!("the body could not be read; send a JSON object of at most {most} KiB"),
+        )
     })?;
     serde_json::from_slice(&body.to_bytes()).map_err(|error| {
         let detail = format!("the body is not a JSON object with the expected fields: {error}");

@@ -23,7 +23,7 @@ use super::table::health::{HEALTH, REASONS, reasons};
 use super::table::routes::{BY_REASON, ORIGIN, ORIGIN_ERRORS, RESULT, ROUTES, Routed, errors};
 use super::table::{
     CACHE, CACHE_FILE, CLUSTER, CLUSTER_PEER, CLUSTER_REFUSED, CLUSTER_REJECTED, COPIES, ENCODING,
-    EVICTED, FEED, HTTP, Kind, MEMORY, POOL, Snapshot, Stat, ZERO_COPY, evicted,
+    EVICTED, FEED, HTTP, KEEPS, Kind, MEMORY, POOL, Snapshot, Stat, ZERO_COPY, evicted,
 };
 use crate::counters::{
     HttpStats, LATENCY_BOUNDS, METHODS, ORIGIN_BOUNDS_US, ORIGIN_STATUSES, STATUSES, ServedStats,
@@ -118,6 +118,7 @@ impl Collector for Once {
             labelled(&mut encoder, ("cache", "reason"), stat, &named(&evicted(&snapshot.cache)))?;
         }
         group(&mut encoder, "cache", CACHE_FILE, &snapshot.cache_file)?;
+        group(&mut encoder, "cache", KEEPS, &snapshot.keeps)?;
         group(&mut encoder, "memory", MEMORY, &snapshot.memory)?;
         group(&mut encoder, "zero_copy", ZERO_COPY, &snapshot.zero_copy)?;
         for stat in POOL {

@@ -10,6 +10,7 @@ mod events;
 pub(crate) mod explain;
 mod health;
 mod history;
+mod keeps;
 mod limits;
 mod messages;
 mod metrics;

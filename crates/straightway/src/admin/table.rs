@@ -12,6 +12,7 @@ use super::health::{ClusterSigns, Health, Signs};
 use crate::counters::HttpStats;
 use crate::feed::FeedStats;
 use crate::state::NodeState;
+use crate::storage::KeepRoom;
 
 macro_rules! stats {
     ($($kind:ident $name:ident $unit:literal $help:literal $read:expr;)*) => {
@@ -26,7 +27,7 @@ pub(super) mod routes;
 mod stat;
 
 pub use cache::{CACHE, CACHE_FILE, EVICTED, ZERO_COPY};
-pub(super) use cache::{MEMORY, evicted};
+pub(super) use cache::{KEEPS, MEMORY, evicted};
 use routes::Routed;
 pub use stat::{Kind, Stat};
 use stat::{counts, group, rows, rows_by};
@@ -195,6 +196,7 @@ pub const CLUSTER_REJECTED: &[Stat<u64>] = stats! {
 pub(crate) struct Snapshot {
     pub(crate) cache: CacheStats,
     pub(crate) cache_file: Presence,
+    pub(crate) keeps: KeepRoom,
     pub(crate) memory: MemoryStats,
     pub(crate) zero_copy: ZeroCopyStats,
     pub(crate) pools: Vec<(String, PoolStats)>,
@@ -218,6 +220,7 @@ impl Snapshot {
         let mut snapshot = Self {
             cache: node.storage.stats(),
             cache_file: node.cache_file(),
+            keeps: node.storage.keep_room(),
             memory: node.storage.memory_stats(),
             zero_copy: node.storage.zero_copy_stats().await,
             pools: vec![
@@ -261,6 +264,7 @@ impl Snapshot {
         let mut document = Map::new();
         let mut cache = group(CACHE, &self.cache);
         cache.extend(group(CACHE_FILE, &self.cache_file));
+        cache.extend(group(KEEPS, &self.keeps));
         cache.insert("evicted".into(), counts(&evicted(&self.cache)));
         document.insert("cache".into(), Value::Object(cache));
         document.insert("memory".into(), Value::Object(group(MEMORY, &self.memory)));
@@ -329,6 +333,7 @@ pub fn markdown() -> String {
     rows(&mut out, "cache", "cache", CACHE);
     rows_by(&mut out, "cache", "cache", "REASON", EVICTED);
     rows(&mut out, "cache", "cache", CACHE_FILE);
+    rows(&mut out, "cache", "cache", KEEPS);
     rows(&mut out, "memory", "memory", MEMORY);
     rows(&mut out, "zero_copy", "zero_copy", ZERO_COPY);
     rows(&mut out, "pool", "pools.NAME", POOL);

@@ -145,6 +145,11 @@ fn summary(all: &Value) -> Vec<String> {
             "{stored} stored, {evicted} evicted, {expired} expired, {purged} purged, {removed} removed"
         ),
     );
+    if number("/cache/kept_bytes") > 0 {
+        let [kept, limit] =
+            ["/cache/kept_bytes", "/cache/keep_limit_bytes"].map(number).map(human_bytes);
+        part("", format!("{kept} kept, of at most {limit}"));
+    }
     let (hits, misses) = (number("/cache/hits"), number("/cache/misses"));
     part(
         "lookups",

@@ -8,6 +8,7 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use serde_json::json;
 use straightway_cache::{MAX_KEY_BYTES, Purge, Purged};
+use straightway_proxy::may_cover_responses;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
@@ -80,12 +81,20 @@ pub(crate) async fn purge(
 }
 
 async fn purge_with_forms(node: &NodeState, what: Purge) -> Result<Count, Problem> {
-    let mut count = Count::default();
-    for what in with_forms(node, what) {
-        let purged = purge_exactly(node, what).await?;
+    let (mut count, purges) = (Count::default(), with_forms(node, what));
+    let may_be_kept = purges.iter().any(may_cover_responses);
+    // First, because after a crash in between the node would fetch the purged files again. An error does not keep them from being hidden.
+    let mut dropped = if may_be_kept { node.keeps.drop_purged(&purges).await } else { Ok(()) };
+    for what in &purges {
+        let purged = purge_exactly(node, what.clone()).await?;
         count.found += purged.objects;
         count.is_partial |= !purged.complete;
     }
+    // Only now has a member applied every keep that was made before the purge.
+    if may_be_kept && node.cluster().is_some() {
+        dropped = node.keeps.drop_purged(&purges).await;
+    }
+    dropped?;
     Ok(count)
 }
 

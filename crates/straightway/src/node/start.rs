@@ -5,6 +5,7 @@ use std::thread::available_parallelism;
 
 use straightway_cache::{CacheInfo, MemoryStats, Observer};
 use straightway_cluster::Start;
+use tokio::task::JoinHandle;
 
 use super::checks::check_exposure;
 use super::error::NodeError;
@@ -18,6 +19,7 @@ use crate::config::groups::{Listeners, Settings};
 use crate::config::settings::{MoreSettings, NodeSettings};
 use crate::config::sources::Sources;
 use crate::feed::{Feed, FeedError};
+use crate::keep::{self, Keeps};
 use crate::objects::CacheEvents;
 use crate::objects::cluster::{ClusterObserver, check_new, warn_of_member};
 use crate::server::DataServer;
@@ -58,6 +60,8 @@ pub struct Node {
     ready: Ready,
     pub(super) data: DataServer,
     admin: AdminServer,
+    /// Fetches lost files of keeps again.
+    keeping: JoinHandle<()>,
     /// The runtime of the cluster's connections.
     runtime: Option<ClusterRuntime>,
 }
@@ -150,7 +154,9 @@ impl Node {
         let bound = Listeners { data: data_now, plain: plain_now, ..listeners.clone() };
         let reloader = Reloader::new(sources, certificate, bound);
         let url = url(&data_addresses, is_encrypted);
-        let parts = Parts { storage, url, cluster, feed, access, tls, reloads };
+        let keeps = Keeps::open(&storage, cluster.as_ref()).await;
+        observer.answers_keeps(Arc::<Keeps>::downgrade(&keeps));
+        let parts = Parts { storage, url, cluster, feed, access, tls, reloads, keeps };
         let admin_listener = starting
             .end()
             .await
@@ -176,7 +182,8 @@ impl Node {
             .map_err(|source| NodeError::System { what: "a network thread", source })?;
         let admin = AdminServer::start(&state, admin_listener);
         tokio::spawn(reloader.run(Arc::downgrade(&state), requests));
-        Ok(Self { state, ready, data, admin, runtime })
+        let keeping = tokio::spawn(keep::maintain(state.keeps.clone()));
+        Ok(Self { state, ready, data, admin, keeping, runtime })
     }
 
     /// The node's addresses and the other information about its start.
@@ -191,6 +198,7 @@ impl Node {
 
     /// Stops accepting, finishes running requests within the drain limit, and closes the cache.
     pub async fn stop(self) -> Result<(), NodeError> {
+        self.keeping.abort();
         self.data.stop().await;
         if let Some(cluster) = self.state.cluster() {
             cluster.stop().await;

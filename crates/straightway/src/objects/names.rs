@@ -10,6 +10,9 @@ pub(crate) const MARK: &str = "\u{1}";
 /// Comes after the names of all objects of the cluster, and before the keys of clients.
 pub(crate) const AFTER_OBJECTS: &str = "\u{1}\u{10ffff}";
 
+/// How the keys of the cluster's objects begin that are the records of keeps.
+pub(crate) const KEEP_PREFIX: &str = "\u{1}keep:";
+
 /// Under which name the cache keeps an object of the cluster.
 pub(crate) fn object_key(object: ObjectId) -> String {
     format!("{MARK}{:016x}{:016x}", object.node, object.serial)

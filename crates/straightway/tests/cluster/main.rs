@@ -12,6 +12,7 @@ mod headers;
 mod health;
 mod history;
 mod import;
+mod keeps;
 mod linearize;
 mod lists;
 mod load;

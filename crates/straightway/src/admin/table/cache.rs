@@ -2,6 +2,7 @@
 use straightway_cache::{CacheStats, MemoryStats, Presence, ZeroCopyManager, ZeroCopyStats};
 
 use super::stat::{Kind, Stat};
+use crate::storage::KeepRoom;
 
 /// Statistics of the cache: group `cache`.
 pub const CACHE: &[Stat<CacheStats>] = stats! {
@@ -39,6 +40,12 @@ pub(in crate::admin) fn evicted(cache: &CacheStats) -> [(&'static str, u64); 2] 
 /// Whether the cache file is still in place. These statistics also belong to the group `cache`.
 pub const CACHE_FILE: &[Stat<Presence>] = stats! {
     Gauge file_in_place "" "Whether the cache file is still at its path, with its full length; 0: it was deleted, replaced or truncated, and `/health/ready` says what to do." |found| u64::from(*found == Presence::InPlace);
+};
+
+/// The space for keeps. These statistics also belong to the group `cache`.
+pub(in crate::admin) const KEEPS: &[Stat<KeepRoom>] = stats! {
+    Gauge kept_bytes "bytes" "Space that is set aside for kept files, whether they are stored yet or not." |room| room.bytes;
+    Gauge keep_limit_bytes "bytes" "The most that may be kept: about three quarters of the capacity." |room| room.limit;
 };
 
 /// Statistics of the memory for the bodies of large objects: group `memory`.

@@ -7,6 +7,7 @@ use super::member::Member;
 use super::questions::{Question, ask_all};
 use super::store::meta_of;
 use crate::clock::now_ms;
+use crate::objects::names::AFTER_OBJECTS;
 use crate::objects::page::{Cursor, Page};
 
 /// How long a page waits for the members.
@@ -16,7 +17,7 @@ impl Member {
     /// Reads a page of at most `limit` objects, from the one after the key `after` on.
     pub(in crate::objects) fn list(&self, prefix: &str, limit: usize, after: Option<&str>) -> Page {
         let now = now_ms();
-        let page = self.cluster.catalogue().list(prefix, after, limit);
+        let page = self.cluster.catalogue().list(prefix, of_clients(after), limit);
         let full = page.last().filter(|_| page.len() == limit);
         let cursor = full.map(|last| Cursor::Key(last.key.to_string()));
         let live = page.iter().filter(|entry| entry.live(now));
@@ -59,7 +60,12 @@ impl Member {
         after: Option<&str>,
         at_most: usize,
     ) -> Vec<String> {
-        let page = self.cluster.catalogue().list(prefix, after, at_most);
+        let page = self.cluster.catalogue().list(prefix, of_clients(after), at_most);
         page.iter().map(|entry| entry.key.to_string()).collect()
     }
+}
+
+/// Where a page of the catalogue begins, so that it leaves out the records of keeps.
+pub(super) fn of_clients(after: Option<&str>) -> Option<&str> {
+    after.max(Some(AFTER_OBJECTS))
 }

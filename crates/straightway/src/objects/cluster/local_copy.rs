@@ -6,7 +6,7 @@ use crate::objects::names::object_key;
 use crate::storage::Storage;
 
 /// Opens this node's copy of a catalogue entry.
-pub(super) async fn open(storage: &Storage, entry: &Entry) -> Result<Option<Object>, CacheError> {
+pub(crate) async fn open(storage: &Storage, entry: &Entry) -> Result<Option<Object>, CacheError> {
     let name = object_key(entry.object);
     match storage.open(&name).await? {
         // Numbers of objects begin anew with a cluster, and the cache may be older than that.

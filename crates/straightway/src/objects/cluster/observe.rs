@@ -1,6 +1,6 @@
 //! Publishes committed changes of the cluster in this node's feed, in commit order. Reports objects that left this node's cache
 //! to the cluster.
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
 use straightway_cache::{ObjectMeta, Observer as CacheObserver, Purge, Removal};
@@ -15,13 +15,22 @@ use super::answers::answer;
 use super::store::{CacheStore, meta_of};
 use crate::feed::FeedObserver;
 use crate::objects::CacheEvents;
-use crate::objects::names::object_of_key;
+use crate::objects::names::{KEEP_PREFIX, object_of_key};
 use crate::storage::Storage;
 use crate::validators::etag;
 use straightway_proxy::{Proxy, ResponseStore};
 
 /// Most batches of removed objects in the queue.
 const FORGET_QUEUE: usize = 1024;
+
+/// How a member's question about keeps begins. Earlier versions refuse it, because it is no JSON.
+pub(crate) const KEEP_QUESTION: &[u8] = b"keep ";
+
+/// Answers those questions.
+pub(crate) trait KeepAnswers: Send + Sync {
+    /// `question` is what follows [`KEEP_QUESTION`].
+    fn answer(self: Arc<Self>, question: Vec<u8>) -> BoxFuture<'static, Result<Bytes, String>>;
+}
 
 /// Observes both the cluster and the cache.
 #[derive(Debug)]
@@ -35,6 +44,7 @@ pub(crate) struct ClusterObserver {
     origins: OnceLock<Arc<Proxy>>,
     /// The cache, and the runtime that answers questions about it. That of the cluster must stay free for its connections.
     answering: OnceLock<(Storage, Handle)>,
+    keeps: OnceLock<Weak<dyn KeepAnswers>>,
     emptied: Notify,
 }
 
@@ -48,6 +58,7 @@ impl ClusterObserver {
             responses: OnceLock::new(),
             origins: OnceLock::new(),
             answering: OnceLock::new(),
+            keeps: OnceLock::new(),
             emptied: Notify::new(),
         })
     }
@@ -77,6 +88,11 @@ impl ClusterObserver {
     /// Called if the node has origins.
     pub(crate) fn asks_origins(&self, origins: &Arc<Proxy>) {
         let _ = self.origins.set(origins.clone());
+    }
+
+    /// Called once the keeps are read.
+    pub(crate) fn answers_keeps(&self, keeps: Weak<dyn KeepAnswers>) {
+        let _ = self.keeps.set(keeps);
     }
 
     fn purge_responses(&self, index: u64, what: &Purge) {
@@ -135,6 +151,11 @@ impl ClusterObserver {
 impl Observer for ClusterObserver {
     fn event(&self, _index: u64, event: &Event) {
         match event {
+            Event::Stored(entry)
+            | Event::Removed(entry)
+            | Event::Expired(entry)
+            | Event::Evicted(entry)
+                if entry.key.starts_with(KEEP_PREFIX) => {}
             Event::Stored(entry) => self.stored_entry(entry),
             Event::Removed(entry) => self.about(Kind::Removed, entry),
             Event::Expired(entry) => self.about(Kind::Expired, entry),
@@ -188,6 +209,13 @@ impl Observer for ClusterObserver {
 
     fn answer<'a>(&'a self, question: &'a [u8]) -> BoxFuture<'a, Result<Bytes, String>> {
         Box::pin(async move {
+            if let Some(question) = question.strip_prefix(KEEP_QUESTION) {
+                let keeps = self.keeps.get().and_then(Weak::upgrade);
+                let (keeps, (_, runtime)) =
+                    keeps.zip(self.answering.get()).ok_or("it is starting")?;
+                let answer = runtime.spawn(keeps.answer(question.to_vec())).await;
+                return answer.map_err(|_| "it is being stopped")?;
+            }
             let question = serde_json::from_slice(question)
                 .map_err(|_| "it does not know the question; upgrade it")?;
             let (storage, runtime) = self.answering.get().ok_or("it is starting")?;

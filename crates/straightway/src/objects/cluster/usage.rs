@@ -5,6 +5,7 @@ use straightway_cluster::Cluster;
 use straightway_proxy::Routes;
 use straightway_proxy::usage::{UsageCounter, UsageSurvey};
 
+use super::list::of_clients;
 use super::questions::{MissingMember, Question, ask_all};
 use crate::objects::usage::in_turn;
 
@@ -33,7 +34,7 @@ fn of_catalogue(cluster: &Cluster, prefix: &str) -> UsageSurvey {
     let routes = Routes::default();
     let mut counting = UsageCounter::new(&routes, prefix, "");
     for range in counting.ranges() {
-        let mut page = cluster.catalogue().list(&range, None, PAGE);
+        let mut page = cluster.catalogue().list(&range, of_clients(None), PAGE);
         while let Some(last) = page.last() {
             for entry in &page {
                 counting.add(&entry.key, entry.len, &[]);

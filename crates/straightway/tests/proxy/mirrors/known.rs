@@ -7,20 +7,20 @@ use crate::origins::kinds::{Item, Kind, sha256};
 use crate::origins::service::{ANN, BOB, EVE, Service};
 use crate::origins::{Reply, is_hit};
 
-const COMMIT: &str = "0000000000000000000000000000000000000000";
-const API: &str = "/api/models/org/demo";
+pub(super) const COMMIT: &str = "0000000000000000000000000000000000000000";
+pub(super) const API: &str = "/api/models/org/demo";
 const KINDS: [Kind; 2] = [Kind::HuggingFace, Kind::HuggingFaceGit];
 
-fn list_path() -> String {
+pub(super) fn list_path() -> String {
     format!("{API}/tree/{COMMIT}?recursive=true&expand=false")
 }
 
-fn file(revision: &str, name: &str) -> String {
+pub(super) fn file(revision: &str, name: &str) -> String {
     format!("/huggingface/org/demo/resolve/{revision}/{name}")
 }
 
 /// A hub whose list has two pages, and the file `docs/unused` besides the weights.
-fn hub(kind: Kind) -> Service {
+pub(super) fn hub(kind: Kind) -> Service {
     let service = Service::start(kind, b"file");
     let git_hash = "1a010b1c0f081b2e8901d55307a15c29ff30af0e";
     let mut weights = json!({ "type": "file", "oid": git_hash, "size": 4, "path": "weights" });

@@ -9,6 +9,7 @@ mod hub;
 mod hub_queries;
 mod identity;
 mod indexes;
+mod keeps;
 mod known;
 mod last_good;
 mod lfs;

@@ -58,6 +58,12 @@ impl Mirror {
         assert_eq!(admin.request("POST", "/api/config", &[], None).unwrap().status, 200);
     }
 
+    pub(super) fn kill_and_start(&mut self) {
+        self.node.child.signal("KILL").unwrap();
+        wait_until("the process has ended", || self.node.child.exit().is_some());
+        self.node = spawn(&self.dir, &self.flags);
+    }
+
     /// Returns when the head of the response is here.
     pub(super) fn open(&self, target: &str, fields: &[&str]) -> Incoming {
         Incoming::open(self.node.data, "GET", target, fields).unwrap()

@@ -1,0 +1,22 @@
+//! Keeps: models, images and paths that are not evicted, and that outlive their removal at the service.
+//!
+//! | file | job |
+//! |---|---|
+//! | `service.rs` | [`Keeps`]: makes, releases and lists them, and drops what a purge covers |
+//! | `resolve.rs` | turns the paths of a request into a record |
+//! | `record.rs` | what one keep is, without I/O |
+//! | `table.rs` | the records of this node, and their stems in its cache |
+//! | `agreed.rs` | in a cluster, each record is an object of the catalogue, and each member's table follows that |
+//! | `members.rs` | what a request asks of each member's cache |
+//! | `repair.rs` | the task that follows the cluster and fetches lost files again |
+mod agreed;
+mod members;
+pub(crate) mod messages;
+mod record;
+mod repair;
+mod resolve;
+mod service;
+mod table;
+
+pub(crate) use repair::run as maintain;
+pub(crate) use service::Keeps;

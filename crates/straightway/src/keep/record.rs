@@ -1,0 +1,202 @@
+//! [`KeepRecord`]: one keep, as it is stored and as the members of a cluster share it.
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+
+use serde::{Deserialize, Serialize};
+use straightway_cache::{Keep, Purge};
+use straightway_mirrors::ArtifactName;
+use straightway_proxy::keep::StoredPart;
+
+use super::messages::KeepSummary;
+
+/// The paths of one version, or one path.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct KeepRecord {
+    pub(super) name: String,
+    pub(super) typed_names: BTreeSet<String>,
+    /// As in [`Keep::until_ms`].
+    pub(super) until_ms: u64,
+    /// The `Host` of the requests for its paths.
+    pub(super) host: String,
+    /// By their stems.
+    pub(super) paths: BTreeMap<String, KeptPath>,
+}
+
+/// A path at the node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct KeptPath {
+    pub(super) path: String,
+    /// The key of its body, if that lies under its digest.
+    pub(super) blob: Option<String>,
+    /// 0 if that is not known.
+    pub(super) bytes: u64,
+    pub(super) is_document: bool,
+    /// What was seen under its stem. The node fetches only that again, so it never races with `warm`.
+    pub(super) stored: StoredPart,
+    /// The same for the blob.
+    pub(super) has_blob: bool,
+}
+
+/// The stems that some purges cover, wholly or in part.
+#[derive(Debug, Default)]
+pub(super) struct PurgedStems {
+    prefixes: Vec<String>,
+    stems: HashSet<String>,
+    /// Those whose files behind signed links are covered.
+    linked: HashSet<String>,
+}
+
+impl KeepRecord {
+    /// Each stem with the bytes that lie under it, and whether it is that of a document. Paths may share a blob.
+    pub(super) fn stems(&self) -> impl Iterator<Item = (&str, u64, bool)> {
+        self.paths.iter().flat_map(|(stem, own)| {
+            let bytes = if own.blob.is_some() { 0 } else { own.bytes };
+            let blob = own.blob.as_deref().map(|blob| (blob, own.bytes, false));
+            [(stem.as_str(), bytes, own.is_document)].into_iter().chain(blob)
+        })
+    }
+
+    /// This record, with the paths and names that an earlier one of its name has besides.
+    pub(super) fn added_to(mut self, earlier: Option<&Self>) -> Self {
+        let Some(earlier) = earlier else { return self };
+        self.typed_names.extend(earlier.typed_names.iter().cloned());
+        for (stem, old) in &earlier.paths {
+            let new = self.paths.entry(stem.clone()).or_insert_with(|| old.clone());
+            if new.blob.is_none() || new.blob == old.blob {
+                new.blob.clone_from(&old.blob);
+                new.bytes = if new.bytes == 0 { old.bytes } else { new.bytes };
+                new.stored = new.stored.max(old.stored);
+                new.has_blob |= old.has_blob;
+            }
+        }
+        self
+    }
+
+    pub(super) fn is_touched_by(&self, purged: &PurgedStems) -> bool {
+        self.paths.iter().any(|(stem, own)| purged.covers_path(stem, own))
+    }
+
+    /// What a purge leaves of it. `None`: no file of its own, but at most documents and files that other versions have too.
+    pub(super) fn without(&self, purged: &PurgedStems) -> Option<Self> {
+        let version = self.name.rsplit(['@', ':']).next().filter(|_| !self.name.starts_with('/'));
+        let rank = |(stem, own): (&String, &KeptPath)| {
+            let has_version = version.is_some_and(|version| stem.contains(version));
+            (own.path == self.name, !own.is_document, has_version)
+        };
+        let mut rest = self.clone();
+        rest.paths.retain(|stem, own| !purged.covers_path(stem, own));
+        (rest.paths.iter().map(rank).max() == self.paths.iter().map(rank).max()).then_some(rest)
+    }
+
+    /// Whether a name is that of its version, or one by which it was kept.
+    pub(super) fn is_named(&self, name: &str) -> bool {
+        [&self.name].into_iter().chain(&self.typed_names).any(|own| is_same_name(own, name))
+    }
+
+    pub(super) fn summary(&self) -> KeepSummary {
+        let mut stems = BTreeMap::new();
+        stems.extend(self.stems().map(|(stem, bytes, _)| (stem, bytes)));
+        KeepSummary {
+            name: self.name.clone(),
+            typed_names: self.typed_names.iter().cloned().collect(),
+            kept_until_ms: (self.until_ms != Keep::FOREVER).then_some(self.until_ms),
+            paths: self.paths.len(),
+            bytes: stems.into_values().fold(0, u64::saturating_add),
+        }
+    }
+}
+
+impl PurgedStems {
+    /// A tag covers no stem by itself. Add the keys that have it.
+    pub(super) fn add(&mut self, what: &Purge) {
+        let key = match what {
+            Purge::Key(key) => key,
+            Purge::Prefix(prefix) => {
+                self.prefixes.push(prefix.clone());
+                prefix
+            }
+            Purge::All => return self.prefixes.push(String::new()),
+            _ => return,
+        };
+        if let Some(url) = key.strip_suffix("#link-") {
+            self.linked.insert(url.to_owned());
+            return;
+        }
+        let stems = key.match_indices('#').map(|(at, _)| &key[..at]).chain([key.as_str()]);
+        self.stems.extend(stems.map(str::to_owned));
+    }
+
+    fn covers_path(&self, stem: &str, own: &KeptPath) -> bool {
+        self.covers(stem)
+            || own.blob.as_ref().is_some_and(|blob| self.covers(blob))
+            || own.path.contains('?') && self.linked.contains(stem)
+    }
+
+    fn covers(&self, stem: &str) -> bool {
+        self.stems.contains(stem) || self.prefixes.iter().any(|prefix| stem.starts_with(prefix))
+    }
+}
+
+/// A name without a version stands for the default branch or tag, as it does for `warm`.
+fn is_same_name(one: &str, other: &str) -> bool {
+    let (Ok(one), Ok(other)) = (one.parse::<ArtifactName>(), other.parse::<ArtifactName>()) else {
+        return one == other;
+    };
+    let default = if one.kind.is_hub() { "main" } else { "latest" };
+    one.kind == other.kind
+        && (one.selects(&other.repository) || other.selects(&one.repository))
+        && one.version.as_deref().unwrap_or(default) == other.version.as_deref().unwrap_or(default)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn image() -> KeepRecord {
+        let path = |stem: &str, blob: Option<&str>| {
+            let (is_document, blob) = (blob.is_none(), blob.map(|blob| format!("o/#{blob}")));
+            (
+                format!("o/app/{stem}"),
+                KeptPath { blob, is_document, bytes: 1, ..KeptPath::default() },
+            )
+        };
+        KeepRecord {
+            name: "docker:team/app@sha256:11".to_owned(),
+            typed_names: ["docker:team/app".to_owned()].into(),
+            until_ms: 1,
+            host: String::new(),
+            paths: BTreeMap::from([
+                path("manifests/latest", Some("sha256:11")),
+                path("manifests/sha256:11", Some("sha256:11")),
+                path("blobs/sha256:22", Some("sha256:22")),
+                path("tags/list", None),
+            ]),
+        }
+    }
+
+    #[test]
+    fn a_purge_drops_paths_and_ends_a_keep_without_a_file_of_its_own() {
+        let (key, prefix) = (|it: &str| Purge::Key(it.into()), |it: &str| Purge::Prefix(it.into()));
+        for (what, left) in [
+            (key("o/app/manifests/late"), Some(4)),
+            (prefix("o/app/tags/list#link-"), Some(4)),
+            (key("o/app/manifests/latest#name"), Some(3)),
+            (prefix("o/app/tags/list#"), Some(3)),
+            (key("o/#sha256:22"), Some(3)),
+            (key("o/#sha256:11"), None),
+            (prefix("o/app/manifests/sha"), None),
+            (Purge::All, None),
+        ] {
+            let mut purged = PurgedStems::default();
+            purged.add(&what);
+            assert_eq!(image().without(&purged).map(|rest| rest.paths.len()), left, "{what:?}");
+        }
+    }
+
+    #[test]
+    fn a_keep_has_the_names_by_which_it_was_made() {
+        assert!(image().is_named("docker:team/app:latest"));
+        assert!(!image().is_named("docker:team/app:3") && !image().is_named("docker:team/ap"));
+        assert_eq!(image().summary().bytes, 3);
+    }
+}

@@ -1,0 +1,249 @@
+//! [`Keeps`]: makes, releases and lists keeps, on one node or in its whole cluster.
+use std::collections::HashMap;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use straightway_cache::{CacheError, Purge};
+use straightway_cluster::Cluster;
+use straightway_proxy::Proxy;
+use tokio::sync::Mutex;
+use tokio::time::timeout;
+
+use super::agreed::AgreedKeeps;
+use super::members::KeepMembers;
+use super::messages::{KeepError, KeepList, KeepRequest, KeepSummary};
+use super::record::{KeepRecord, PurgedStems};
+use super::resolve;
+use super::table::KeepTable;
+use crate::objects::ObjectError;
+use crate::objects::cluster::KeepAnswers;
+use crate::storage::Storage;
+
+/// Most paths of all keeps. Each takes about half a KiB of memory on every member.
+const MAX_PATHS: usize = 250_000;
+/// Longest `Host` (RFC 1035 §2.3.4), with its port.
+const MAX_HOST_BYTES: usize = 260;
+/// What the cache adds to the bytes of each stem, for its header and its part of the record.
+const STEM_BYTES: u64 = 1536;
+/// Records that one purge changes at a time.
+const CHANGES_AT_ONCE: usize = 8;
+
+/// How long a purge waits for records that this member has yet to read.
+const FOLLOW_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The keeps of a node. Changes go on if their caller leaves.
+#[derive(Debug)]
+pub(crate) struct Keeps {
+    pub(super) members: KeepMembers,
+    /// Held by a request from its check of the room until its keeps are made.
+    making: Mutex<()>,
+}
+
+impl Keeps {
+    /// The keeps in the cache.
+    pub(crate) async fn open(storage: &Storage, cluster: Option<&Cluster>) -> Arc<Self> {
+        let agreed = AgreedKeeps::new(KeepTable::load(storage.clone(), cluster.cloned()).await);
+        let members = KeepMembers { agreed, proxy: OnceLock::new() };
+        Arc::new(Self { members, making: Mutex::default() })
+    }
+
+    /// Called once the node has routes.
+    pub(crate) fn use_proxy(&self, proxy: &Arc<Proxy>) {
+        self.members.proxy.get_or_init(|| proxy.clone());
+    }
+
+    /// Makes all keeps of a request, or none. When this returns, they outlast a crash, and hold on all members that answer.
+    pub(crate) async fn keep(
+        self: &Arc<Self>,
+        request: KeepRequest,
+    ) -> Result<KeepList, KeepError> {
+        let keeps = self.clone();
+        detached(async move { keeps.make(request).await }).await
+    }
+
+    /// Ends the keeps of a version, of a name as it was typed, or of a path, and returns them.
+    pub(crate) async fn release(self: &Arc<Self>, name: &str) -> Result<KeepList, KeepError> {
+        let (keeps, name) = (self.clone(), name.to_owned());
+        detached(async move {
+            keeps.members.settle(&[]).await;
+            let named: Vec<_> = keeps.records().filter(|record| record.is_named(&name)).collect();
+            keeps.change_all(&named, |_| None).await?;
+            Ok(KeepList { keeps: named.iter().map(|record| record.summary()).collect() })
+        })
+        .await
+    }
+
+    /// All keeps, by name.
+    pub(crate) fn list(&self) -> KeepList {
+        KeepList { keeps: self.records().map(|record| record.summary()).collect() }
+    }
+
+    /// The keep with exactly this name.
+    pub(crate) fn find(&self, name: &str) -> Option<KeepSummary> {
+        self.table().get(name).map(|held| held.record.summary())
+    }
+
+    /// Drops the paths that these purges cover from their keeps, so that their space counts no more and the node does not fetch them again.
+    pub(crate) async fn drop_purged(self: &Arc<Self>, purges: &[Purge]) -> Result<(), ObjectError> {
+        if self.table().cluster.as_ref().is_some_and(Cluster::may_serve) {
+            let keeps = self.clone();
+            // A record that cannot be read now must not keep a purge from removing responses.
+            let following = detached(async move { keeps.members.agreed.follow().await });
+            drop(timeout(FOLLOW_TIMEOUT, following).await);
+        }
+        let records: Vec<_> = self.records().collect();
+        if records.is_empty() {
+            return Ok(());
+        }
+        let mut purged = PurgedStems::default();
+        for what in purges {
+            purged.add(what);
+            if let Purge::Tag(tag) = what {
+                for key in self.members.tagged(tag).await {
+                    purged.add(&Purge::Key(key));
+                }
+            }
+        }
+        let touched: Vec<_> =
+            records.into_iter().filter(|own| own.is_touched_by(&purged)).collect();
+        let keeps = self.clone();
+        detached(async move { keeps.change_all(&touched, |record| record.without(&purged)).await })
+            .await
+    }
+
+    pub(super) fn table(&self) -> &KeepTable {
+        &self.members.agreed.table
+    }
+
+    fn records(&self) -> impl Iterator<Item = Arc<KeepRecord>> {
+        self.table().all().into_iter().map(|held| held.record)
+    }
+
+    async fn make(&self, request: KeepRequest) -> Result<KeepList, KeepError> {
+        let KeepRequest { host, keeps } = request;
+        if host.len() > MAX_HOST_BYTES {
+            return Err(KeepError::Invalid("host is no host; give a name and a port".to_owned()));
+        }
+        let routes =
+            self.members.proxy.get().map(|proxy| proxy.routes.load_full()).unwrap_or_default();
+        let _turn = self.making.lock().await;
+        let mut records = Vec::new();
+        for wanted in keeps {
+            records.push(resolve::record(&self.members, &routes, &host, wanted).await?);
+        }
+        self.check_room(&records).await?;
+        let mut earlier = Vec::new();
+        let made = self.put_all(&records, &mut earlier).await;
+        if made.is_err() {
+            for (name, record) in earlier.into_iter().rev() {
+                let restored = self.members.agreed.change(&name, |_| record.as_deref().cloned());
+                if let Err(error) = restored.await {
+                    tracing::warn!(name, %error, "a keep of a refused request stays; release it");
+                }
+            }
+            self.members.settle(&[]).await;
+        }
+        made?;
+        Ok(KeepList {
+            keeps: records.iter().filter_map(|record| self.find(&record.name)).collect(),
+        })
+    }
+
+    /// Notes the records that it replaces in `earlier`.
+    async fn put_all(
+        &self,
+        records: &[KeepRecord],
+        earlier: &mut Vec<(String, Option<Arc<KeepRecord>>)>,
+    ) -> Result<(), KeepError> {
+        for record in records {
+            let changed =
+                self.members.agreed.change(&record.name, |old| Some(record.clone().added_to(old)));
+            let replaced = changed.await.map_err(|error| match &error {
+                ObjectError::Cache(own) => {
+                    self.members.refusal(own).map_or(error.into(), KeepError::NoRoom)
+                }
+                _ => error.into(),
+            })?;
+            earlier.push((record.name.clone(), replaced));
+        }
+        let names: Vec<_> = records.iter().map(|record| record.name.clone()).collect();
+        self.members.settle(&names).await.map_or(Ok(()), |refusal| Err(KeepError::NoRoom(refusal)))
+    }
+
+    /// Refuses records that do not fit together, so that the refusal names a size for all of them.
+    async fn check_room(&self, records: &[KeepRecord]) -> Result<(), KeepError> {
+        let before: Vec<_> = self.records().collect();
+        let mut after: HashMap<_, _> = before.iter().map(|old| (&old.name, old.clone())).collect();
+        for new in records {
+            let merged = new.clone().added_to(after.get(&new.name).map(|old| &**old));
+            after.insert(&new.name, Arc::new(merged));
+        }
+        if after.values().map(|record| record.paths.len()).sum::<usize>() > MAX_PATHS {
+            return Err(KeepError::NoRoom(format!(
+                "all keeps together may have {MAX_PATHS} paths; release other keeps, or keep fewer files"
+            )));
+        }
+        let (before, after) = (self.claims(before.iter()), self.claims(after.values()));
+        let further = after.into_iter().map(|(owner, bytes)| {
+            (owner, bytes.saturating_sub(before.get(&owner).copied().unwrap_or_default()))
+        });
+        let further: Vec<_> = further.collect();
+        self.members.refusal_of(further).await.map_or(Ok(()), |why| Err(KeepError::NoRoom(why)))
+    }
+
+    /// The bytes that records claim of each owner. A stem that several have counts once.
+    fn claims<'a>(
+        &self,
+        records: impl Iterator<Item = &'a Arc<KeepRecord>>,
+    ) -> HashMap<Option<u64>, u64> {
+        let (mut stems, mut claims) = (HashMap::<_, u64>::new(), HashMap::<_, u64>::new());
+        for (stem, bytes, _) in records.flat_map(|record| record.stems()) {
+            let known = stems.entry(stem).or_default();
+            *known = bytes.max(*known);
+        }
+        for (stem, bytes) in stems {
+            let sum = claims.entry(self.table().owner(stem)).or_default();
+            *sum = sum.saturating_add(bytes).saturating_add(STEM_BYTES);
+        }
+        claims
+    }
+
+    /// Returns once all members that answer have the changes.
+    async fn change_all(
+        &self,
+        records: &[Arc<KeepRecord>],
+        edit: impl Fn(&KeepRecord) -> Option<KeepRecord> + Sync,
+    ) -> Result<(), ObjectError> {
+        if records.is_empty() {
+            return Ok(());
+        }
+        let changes: Vec<_> = (records.iter())
+            .map(|record| self.members.agreed.change(&record.name, |now| now.and_then(&edit)))
+            .collect();
+        stream::iter(changes).buffer_unordered(CHANGES_AT_ONCE).try_collect::<Vec<_>>().await?;
+        self.members.settle(&[]).await;
+        Ok(())
+    }
+}
+
+impl KeepAnswers for Keeps {
+    fn answer(self: Arc<Self>, question: Vec<u8>) -> BoxFuture<'static, Result<Bytes, String>> {
+        Box::pin(async move {
+            let question = serde_json::from_slice(&question)
+                .map_err(|_| "it does not know the question; upgrade it")?;
+            let answer = detached(async move { self.members.answer(question).await }).await;
+            let answer = serde_json::to_vec(&answer.map_err(|error| error.to_string())?);
+            answer.map(Bytes::from).map_err(|error| error.to_string())
+        })
+    }
+}
+
+/// The cache goes on with a change whose future is dropped, so the table must too.
+async fn detached<T: Send + 'static, E: From<ObjectError> + Send + 'static>(
+    change: impl Future<Output = Result<T, E>> + Send + 'static,
+) -> Result<T, E> {
+    tokio::spawn(change).await.map_err(|_| ObjectError::Cache(CacheError::Closed))?
+}

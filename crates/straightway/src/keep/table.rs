@@ -1,0 +1,177 @@
+//! [`KeepTable`]: the keeps of this node. Each is a keep of the cache, whose note is its record.
+use std::collections::{BTreeMap, HashSet};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::sync::Arc;
+
+use parking_lot::RwLock;
+use serde::{Deserialize, Serialize};
+use straightway_cache::{CacheError, Keep, KeepStem};
+use straightway_cluster::Cluster;
+use tokio::sync::watch;
+
+use super::record::KeepRecord;
+use crate::clock::now_ms;
+use crate::storage::Storage;
+
+/// Members keep their copies of responses up to this length, which they may make of every response. Only owners keep longer ones.
+const COPIED_BYTES: u64 = 16 << 10;
+
+/// The records by their names.
+#[derive(Debug)]
+pub(super) struct KeepTable {
+    pub(super) storage: Storage,
+    pub(super) cluster: Option<Cluster>,
+    held: RwLock<BTreeMap<String, HeldKeep>>,
+    /// The stems that this member has owned, and whose responses their present owners have by now. It keeps the others meanwhile.
+    pub(super) handed_over: RwLock<HashSet<String>>,
+    /// Notified after each change.
+    pub(super) changed: watch::Sender<()>,
+}
+
+/// A record on this node.
+#[derive(Debug, Clone)]
+pub(super) struct HeldKeep {
+    pub(super) record: Arc<KeepRecord>,
+    /// `None`: it was made outside a cluster.
+    pub(super) source: Option<RecordSource>,
+    /// A hash of its stems in the cache. `None`: the cache has refused some.
+    stems: Option<u64>,
+}
+
+/// The note of a keep in the cache, in JSON.
+#[derive(Serialize, Deserialize)]
+struct KeepNote<R> {
+    record: R,
+    source: Option<RecordSource>,
+}
+
+/// The object of the cluster that a record was read from.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct RecordSource {
+    /// The key of this member's copy, which is kept too.
+    pub(super) key: String,
+    pub(super) bytes: u64,
+    pub(super) digest: [u8; 32],
+}
+
+impl KeepTable {
+    /// Reads the records in the cache.
+    pub(super) async fn load(storage: Storage, cluster: Option<Cluster>) -> Self {
+        let mut held = BTreeMap::new();
+        for name in storage.keep_names() {
+            let Ok(Some(keep)) = storage.read_keep(&name).await else { continue };
+            if let Ok(KeepNote { record, source }) = serde_json::from_slice(&keep.note) {
+                let (record, stems) = (Arc::new(record), Some(hash(&keep.stems)));
+                held.insert(name, HeldKeep { record, source, stems });
+            }
+        }
+        let (handed_over, changed) = Default::default();
+        Self { storage, cluster, held: RwLock::new(held), handed_over, changed }
+    }
+
+    /// The keeps that have not ended, by name.
+    pub(super) fn all(&self) -> Vec<HeldKeep> {
+        let (now_ms, mut held) = (now_ms(), self.held.write());
+        held.retain(|_, own| own.record.until_ms > now_ms);
+        held.values().cloned().collect()
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<HeldKeep> {
+        self.held.read().get(name).filter(|own| own.record.until_ms > now_ms()).cloned()
+    }
+
+    /// The member that fetches and keeps the responses under a stem. `None`: this node.
+    pub(super) fn owner(&self, stem: &str) -> Option<u64> {
+        Some(self.cluster.as_ref()?.keeper(stem)?.id)
+    }
+
+    /// Puts a record in force, in place of the one of its name. A member holds it even if its cache refuses, and then protects the
+    /// stems that it has protected before.
+    pub(super) async fn put(
+        &self,
+        record: Arc<KeepRecord>,
+        source: Option<RecordSource>,
+    ) -> Result<(), CacheError> {
+        let mut held = HeldKeep { record, source, stems: None };
+        let (name, until_ms) = (held.record.name.clone(), held.record.until_ms);
+        let note = KeepNote { record: &*held.record, source: held.source.clone() };
+        let (note, stems) = (serde_json::to_vec(&note).unwrap_or_default(), self.stems_of(&held));
+        let mut keep = Keep { name: name.clone(), until_ms, stems, note: note.into() };
+        let result = self.storage.keep(keep.clone()).await;
+        match &result {
+            Ok(()) => held.stems = Some(hash(&keep.stems)),
+            Err(_) if self.cluster.is_none() => return result,
+            Err(_) => {
+                let responses = self.storage.responses();
+                keep.stems.retain(|own| own.bytes <= COPIED_BYTES || responses.is_kept(&own.stem));
+                if let Err(error) = self.storage.keep(keep).await {
+                    tracing::debug!(name, %error, "the record of a keep is only in memory");
+                }
+            }
+        }
+        self.held.write().insert(name, held);
+        self.changed.send_replace(());
+        result
+    }
+
+    pub(super) async fn remove(&self, name: &str) -> Result<(), CacheError> {
+        self.storage.release(name).await?;
+        self.held.write().remove(name);
+        self.changed.send_replace(());
+        Ok(())
+    }
+
+    /// Whether the cache has exactly the stems of a keep that this node owns now.
+    pub(super) fn is_placed(&self, held: &HeldKeep) -> bool {
+        held.stems == Some(hash(&self.stems_of(held)))
+    }
+
+    /// The stems that this member still keeps for other owners, by owner.
+    pub(super) fn kept_for_others(&self) -> BTreeMap<u64, Vec<String>> {
+        let mut all = BTreeMap::<_, Vec<_>>::new();
+        for held in self.all() {
+            for (stem, bytes, is_document) in held.record.stems() {
+                if let Some(owner) = self.owner(stem)
+                    && !is_kept_everywhere(bytes, is_document)
+                    && self.storage.responses().is_kept(stem)
+                {
+                    all.entry(owner).or_default().push(stem.to_owned());
+                }
+            }
+        }
+        all
+    }
+
+    fn stems_of(&self, held: &HeldKeep) -> Vec<KeepStem> {
+        let (responses, handed_over) = (self.storage.responses(), self.handed_over.read());
+        let of_paths = held.record.stems().filter_map(|(stem, bytes, is_document)| {
+            let bytes = match self.owner(stem) {
+                None => bytes,
+                Some(_) if is_kept_everywhere(bytes, is_document) => 0,
+                Some(_) if responses.is_kept(stem) && !handed_over.contains(stem) => bytes,
+                Some(_) => return None,
+            };
+            Some(KeepStem { stem: stem.to_owned(), bytes })
+        });
+        let source =
+            held.source.iter().map(|own| KeepStem { stem: own.key.clone(), bytes: own.bytes });
+        of_paths.chain(source).collect()
+    }
+}
+
+impl HeldKeep {
+    /// Whether the cache has refused some of its stems.
+    pub(super) fn is_refused(&self) -> bool {
+        self.stems.is_none()
+    }
+}
+
+/// The member that a client asks judges a withdrawal by the stems of documents and names, whichever member owns them.
+fn is_kept_everywhere(bytes: u64, is_document: bool) -> bool {
+    is_document || bytes <= COPIED_BYTES
+}
+
+fn hash(stems: &[KeepStem]) -> u64 {
+    let stems: Vec<_> = stems.iter().map(|own| (&own.stem, own.bytes)).collect();
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(stems)
+}

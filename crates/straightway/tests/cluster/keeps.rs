@@ -1,0 +1,80 @@
+//! Every member holds every keep, and kept files follow their owners.
+use serde_json::{Value, json};
+
+use crate::nodes::{Nodes, insist};
+use crate::process::Client;
+use crate::scripted::{Origin, Reply};
+
+/// So many that each member owns some.
+const FILES: usize = 24;
+const LEN: usize = 40_000;
+
+fn api(nodes: &Nodes, at: usize, method: &str, target: &str, body: &Value) -> Value {
+    let mut answer = Value::Null;
+    insist(target, || {
+        let mut client = Client::connect(nodes.node(at).admin)?;
+        let got = client.request(method, target, &[], Some(body.to_string().as_bytes()))?;
+        answer = got.json();
+        Ok(got.status)
+    });
+    answer
+}
+
+fn names(nodes: &Nodes, at: usize) -> Vec<String> {
+    let list = api(nodes, at, "GET", "/api/keeps", &Value::Null);
+    let keeps = list["keeps"].as_array().unwrap().iter();
+    keeps.map(|keep| keep["name"].as_str().unwrap().to_owned()).collect()
+}
+
+fn warm(nodes: &Nodes, at: usize, name: &str, count: usize) {
+    let paths: Vec<_> = (0..count).map(|number| format!("/{name}/{number}")).collect();
+    let files: Vec<_> = paths.iter().map(|path| json!({ "path": path, "bytes": LEN })).collect();
+    let request = json!({ "keeps": [{ "name": name, "forever": true, "files": files }] });
+    api(nodes, at, "POST", "/api/keeps", &request);
+    for path in &paths {
+        assert_eq!(nodes.get(at, path, &[]).body.len(), LEN);
+    }
+    api(nodes, at, "POST", "/api/keeps", &request);
+}
+
+/// Asks with `HEAD`, so that no member makes a copy.
+fn has_all(nodes: &Nodes, at: usize) -> bool {
+    (0..FILES).all(|number| {
+        let (path, stored) = (format!("/model/{number}"), [("cache-control", "only-if-cached")]);
+        nodes.client(at).request("HEAD", &path, &stored, None).is_ok_and(|head| head.status == 200)
+    })
+}
+
+#[test]
+fn keeps_outlast_the_loss_of_members_and_a_member_that_returns_undoes_nothing() {
+    let origin = Origin::start();
+    origin.otherwise(|_| Reply::ok(vec![7; LEN]).with("cache-control: max-age=3600"));
+    let mut nodes = Nodes::start_with(3, &["--origin", &origin.url()]);
+    for (name, count) in [("model", FILES), ("purged", 2), ("released", 1)] {
+        warm(&nodes, 0, name, count);
+    }
+    nodes.wait_for("all hold all", |nodes| (0..3).all(|at| names(nodes, at).len() == 3));
+    let listed = api(&nodes, 1, "GET", "/api/objects", &Value::Null).to_string();
+    assert!(!listed.contains("keep:"), "{listed}");
+
+    nodes.kill(2);
+    api(&nodes, 1, "POST", "/api/purge", &json!({ "prefix": origin.url() + "/purged/" }));
+    api(&nodes, 0, "DELETE", "/api/keeps?name=released", &Value::Null);
+    let asked_for_purged = origin.asked("/purged/0").len() + origin.asked("/purged/1").len();
+    nodes.wait_for("the lost files are fetched again", |nodes| has_all(nodes, 0));
+    warm(&nodes, 1, "later", 1);
+
+    // The member returns with an empty cache, and only the others still have its files.
+    origin.otherwise(|_| Reply::status(404));
+    std::fs::remove_file(nodes.cache(2)).unwrap();
+    nodes.restart(2);
+    nodes.wait_until_all_hear_each_other();
+    nodes.wait_for("all agree", |nodes| (0..3).all(|at| names(nodes, at) == ["later", "model"]));
+    nodes.wait_for("it has taken its files over", |nodes| has_all(nodes, 2));
+    assert_eq!(origin.asked("/purged/0").len() + origin.asked("/purged/1").len(), asked_for_purged);
+
+    nodes.kill(1);
+    api(&nodes, 2, "DELETE", "/api/keeps?name=later", &Value::Null);
+    nodes.restart(1);
+    nodes.wait_for("the release holds", |nodes| (0..3).all(|at| names(nodes, at) == ["model"]));
+}

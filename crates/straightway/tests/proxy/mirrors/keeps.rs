@@ -1,0 +1,218 @@
+//! Kept content is not evicted, outlives its removal at the service, and ends with a purge.
+use serde_json::{Value, json};
+use straightway_testing::wait_until;
+
+use super::known::{API, COMMIT, file, hub, list_path};
+use super::node::{ALWAYS_ASKS, Mirror, login};
+use crate::origins::kinds::{Item, Kind};
+use crate::origins::service::{ANN, BOB, EVE, Service};
+use crate::origins::{Origin, Reply};
+use crate::process::{Answer, Client};
+
+const MIB: usize = 1 << 20;
+
+fn api(mirror: &Mirror, method: &str, target: &str, body: &Value) -> Answer {
+    let body = body.to_string();
+    let mut client = Client::connect(mirror.node.admin).unwrap();
+    client.request(method, target, &[], Some(body.as_bytes())).unwrap()
+}
+
+fn wanted(name: &str, paths: &[String]) -> Value {
+    let files: Vec<_> = paths.iter().map(|path| json!({ "path": path })).collect();
+    json!({ "name": name, "forever": true, "files": files })
+}
+
+/// Keeps and fetches some paths, as `warm` does.
+#[track_caller]
+fn warm(mirror: &Mirror, keep: &Value, fields: &[&str]) {
+    let request = json!({ "host": "node.example", "keeps": [keep] });
+    assert_eq!(api(mirror, "POST", "/api/keeps", &request).status, 200);
+    for file in keep["files"].as_array().unwrap() {
+        mirror.text(file["path"].as_str().unwrap(), fields);
+    }
+    assert_eq!(api(mirror, "POST", "/api/keeps", &request).status, 200);
+}
+
+fn keeps(mirror: &Mirror) -> Vec<Value> {
+    api(mirror, "GET", "/api/keeps", &Value::Null).json()["keeps"].as_array().unwrap().clone()
+}
+
+fn purge(mirror: &Mirror, what: &Value) {
+    assert_eq!(api(mirror, "POST", "/api/purge", what).status, 200);
+}
+
+fn model() -> Value {
+    let mut keep = wanted(
+        &format!("huggingface:org/demo@{COMMIT}"),
+        &[file(COMMIT, "weights"), file("main", "weights")],
+    );
+    keep["typed_name"] = "huggingface:org/demo".into();
+    keep
+}
+
+#[test]
+fn a_withdrawn_model_serves_every_client_until_it_is_released() {
+    for (kind, status, code) in
+        [(Kind::HuggingFace, 401, "RepoNotFound"), (Kind::HuggingFaceGit, 404, "RepoNotFound")]
+    {
+        let service = hub(kind);
+        let mut mirror = Mirror::with(&service, ALWAYS_ASKS);
+        warm(&mirror, &model(), &[]);
+        service.origin.otherwise(move |asked| {
+            let status = if asked.field("authorization").is_some() { 404 } else { status };
+            Reply::status(status).with(format!("x-error-code: {code}"))
+        });
+        mirror.kill_and_start();
+
+        let ann = login(ANN);
+        for fields in [&[][..], &[ann.as_str()], &[]] {
+            for revision in ["main", COMMIT] {
+                mirror.check(&file(revision, "weights"), fields, b"file");
+                assert_eq!(mirror.request("HEAD", &file(revision, "weights"), fields).status, 200);
+                let absent = mirror.request("HEAD", &file(revision, "none"), fields);
+                assert_eq!(absent.header("x-error-code"), Some("EntryNotFound"), "{fields:?}");
+                assert!(
+                    mirror
+                        .text(&format!("/huggingface{API}/tree/{revision}"), fields)
+                        .contains("weights")
+                );
+                assert!(
+                    mirror
+                        .text(&format!("/huggingface{API}/revision/{revision}"), fields)
+                        .contains(COMMIT)
+                );
+            }
+            mirror.text(&format!("/huggingface{}", list_path()), fields);
+            for unknown in [file("main", "docs/unused"), file("other", "weights")] {
+                assert_eq!(
+                    mirror.request("HEAD", &unknown, fields).header("x-error-code"),
+                    Some(code)
+                );
+            }
+        }
+        let target = format!("/huggingface{API}/paths-info/main");
+        let info = mirror.node.client().request("POST", &target, &[], Some(b"paths=weights"));
+        assert_eq!(info.unwrap().json()[0]["path"], "weights");
+        assert_eq!(mirror.log().matches("has withdrawn kept content").count(), 1);
+
+        let released =
+            api(&mirror, "DELETE", "/api/keeps?name=huggingface:ORG/demo@main", &Value::Null);
+        assert_eq!(released.json()["keeps"][0]["name"], model()["name"]);
+        assert_eq!(mirror.get(&file("main", "weights"), &[]).status, status);
+    }
+}
+
+#[test]
+fn a_branch_that_has_moved_on_without_a_file_says_so_and_the_commit_stays() {
+    let service = hub(Kind::HuggingFace);
+    let mirror = Mirror::with(&service, ALWAYS_ASKS);
+    warm(&mirror, &model(), &[]);
+    service.origin.otherwise(|_| Reply::status(404).with("x-error-code: EntryNotFound"));
+    assert_eq!(mirror.get(&file("main", "weights"), &[]).status, 404);
+    mirror.check(&file(COMMIT, "weights"), &[], b"file");
+}
+
+#[test]
+fn withdrawn_images_and_packages_serve_exactly_those_who_could_read_them() {
+    let kinds = [Kind::Docker, Kind::PyPiOneHost, Kind::Npm, Kind::Maven];
+    let services = kinds.map(|kind| Service::private(kind, b"file"));
+    let routes: String = services.iter().map(|service| service.route() + ALWAYS_ASKS).collect();
+    let mirror = Mirror::start(&routes, &["--size", "64MiB"]);
+    for service in &services {
+        let (kind, paths) = (service.kind, [service.index(), service.path(0)]);
+        let statuses = |user: &str| {
+            let login = login(user);
+            let fields = Vec::from_iter((!user.is_empty()).then_some(login.as_str()));
+            paths.each_ref().map(|path| mirror.get(path, &fields).status)
+        };
+        warm(&mirror, &wanted(&paths[1], &paths), &[&login(ANN)]);
+        assert_eq!(statuses(BOB), [200; 2], "{kind:?}");
+        service.state().readers = Some(vec![ANN]);
+        assert_eq!(statuses(BOB), [401; 2], "{kind:?}");
+
+        service.state().outage = Some(404);
+        assert_eq!(statuses(ANN), [200; 2], "{kind:?}");
+        for user in [BOB, EVE, ""] {
+            assert!(!statuses(user).contains(&200), "{kind:?} {user}");
+        }
+        assert_eq!(service.downloads(), ["whole"], "{kind:?}");
+    }
+}
+
+#[test]
+fn a_purge_drops_its_paths_and_a_soft_one_does_not() {
+    let service = hub(Kind::HuggingFace);
+    let tagged = Item::Document("{}".into(), vec!["cache-tag: red".to_owned()]);
+    service.state().items.insert(API.to_owned(), tagged);
+    let mut mirror = Mirror::of(&service);
+    warm(&mirror, &model(), &[]);
+    warm(&mirror, &wanted(model()["name"].as_str().unwrap(), &[format!("/huggingface{API}")]), &[]);
+    let paths = |mirror: &Mirror| keeps(mirror)[0]["paths"].as_u64().unwrap();
+    let (all, origin) = (paths(&mirror), service.origin.url());
+
+    purge(&mirror, &json!({ "all": true, "soft": true }));
+    assert_eq!(paths(&mirror), all);
+    purge(&mirror, &json!({ "tag": "red" }));
+    assert_eq!(mirror.request("PURGE", &file("main", "weights"), &[]).status, 200);
+    mirror.kill_and_start();
+    assert_eq!(paths(&mirror), all - 2);
+    purge(&mirror, &json!({ "prefix": format!("{origin}/org/demo/") }));
+    assert!(keeps(&mirror).is_empty());
+    assert_eq!(mirror.node.stats()["cache"]["kept_bytes"], 0);
+}
+
+#[test]
+fn a_path_outlasts_traffic_and_a_410_and_is_fetched_again_if_it_is_lost() {
+    let origin = Origin::start();
+    origin.otherwise(|_| Reply::ok(vec![b'a'; MIB]).with("cache-control: max-age=600"));
+    origin.answers("/kept", [Reply::ok("kept").with("cache-control: max-age=600")]);
+    let route = format!("[[route]]\norigin = {:?}\n", origin.url());
+    let mut mirror = Mirror::start(&route, &["--size", "32MiB"]);
+    let paths = ["/kept".to_owned(), "/large".to_owned()];
+    warm(&mirror, &wanted("both", &paths), &[]);
+    for number in 0..48 {
+        mirror.get(&format!("/{number}"), &[]);
+    }
+    assert_eq!(mirror.text("/large", &[]).len(), MIB);
+    assert_eq!(origin.asked("/large").len(), 1);
+
+    // A write removes the stored response, and leaves its keep.
+    mirror.request("POST", "/large", &[]);
+    mirror.restart();
+    wait_until("it is fetched again", || mirror.keys().iter().any(|key| key.ends_with("/large")));
+
+    purge(&mirror, &json!({ "all": true, "soft": true }));
+    for status in [410, 403, 500] {
+        origin.answers("/kept", [Reply::status(status)]);
+        mirror.check("/kept", &[], b"kept");
+    }
+    origin.answers("/kept", [Reply::status(403)]);
+    assert_eq!(mirror.get("/kept", &[&login(EVE)]).status, 403);
+}
+
+#[test]
+fn keeps_are_all_refused_with_a_size_that_holds_them() {
+    let origin = Origin::start();
+    let route = format!("[[route]]\npath = '/site/'\norigin = {:?}\n", origin.url());
+    let keep = |name: &str, mib: usize| json!({ "name": name, "keep_ms": 600_000, "files": [{ "path": name, "bytes": mib * MIB }] });
+    let request =
+        json!({ "keeps": [keep("/site/a", 10), keep("/site/b", 30), keep("/site/c", 30)] });
+    let mirror = Mirror::start(&route, &["--size", "32MiB"]);
+    let refused = api(&mirror, "POST", "/api/keeps", &request);
+    refused.assert_problem(507);
+    assert!(keeps(&mirror).is_empty());
+    for invalid in
+        [keep("/own", 1), keep("site/a", 1), keep("", 1), json!({ "name": "a", "files": [] })]
+    {
+        api(&mirror, "POST", "/api/keeps", &json!({ "keeps": [invalid] })).assert_problem(400);
+    }
+
+    let size =
+        refused.json()["detail"].as_str().unwrap().rsplit("--size ").next().unwrap().to_owned();
+    let larger = Mirror::start(&route, &["--size", &size]);
+    assert_eq!(api(&larger, "POST", "/api/keeps", &request).status, 200, "{size}");
+    let mut short = keep("/site/a", 10);
+    short["keep_ms"] = 1.into();
+    api(&larger, "POST", "/api/keeps", &json!({ "keeps": [short] }));
+    wait_until("the keep has ended", || keeps(&larger).len() == 2);
+}
