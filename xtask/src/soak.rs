@@ -1,12 +1,13 @@
 //! `cargo xtask soak`: one node and a cluster of three, as real processes under load and trouble, with every response checked.
 //!
-//! Each of the two [deployments](deployment) has its own [origin], [hub], [readers], [purges], [uploads] and [trouble]. [`usage`] samples the
+//! Each of the two [deployments](deployment) has its own [origin], [hub], [readers], [purges], [keeps], [uploads] and [trouble]. [`usage`] samples the
 //! processes meanwhile, and [`aftermath`] checks them at rest.
 mod aftermath;
 mod cgroup;
 mod deployment;
 mod excuses;
 mod hub;
+mod keeps;
 mod node;
 mod origin;
 mod purges;
@@ -117,7 +118,7 @@ fn build() -> io::Result<PathBuf> {
 /// Runs load and trouble until the time is over, then checks the nodes at rest.
 fn exercise(deployment: &Deployment, clients: u32, report: &Report, mut random: Random) {
     type Job = fn(&Deployment, &Report, Random);
-    let others: [Job; 3] = [purges::run, uploads::run, trouble::run];
+    let others: [Job; 4] = [purges::run, keeps::run, uploads::run, trouble::run];
     thread::scope(|scope| {
         for job in (0..clients).map(|_| readers::run as Job).chain(others) {
             let random = Random::new(random.next_u64());

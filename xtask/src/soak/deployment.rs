@@ -12,6 +12,7 @@ use straightway_testing::origin::Origin;
 
 use super::excuses::{CONTROL_REQUESTS, Excuse, REQUESTS};
 use super::hub::Hub;
+use super::keeps::KeptOrigin;
 use super::node::{Node, holds_in_time};
 use super::origin;
 use super::report::Report;
@@ -26,6 +27,7 @@ pub(super) struct Deployment {
     pub(super) site: Arc<Site>,
     pub(super) origin: Origin,
     pub(super) hub: Hub,
+    pub(super) kept: KeptOrigin,
 }
 
 impl Deployment {
@@ -39,7 +41,8 @@ impl Deployment {
         let site = Arc::new(Site::new(random));
         let origin = origin::start(site.clone(), random);
         let hub = Hub::start(&site, random);
-        let mut deployment = Self { nodes: Vec::new(), site, origin, hub };
+        let mut deployment =
+            Self { nodes: Vec::new(), site, origin, hub, kept: KeptOrigin::start() };
         for name in names {
             let ticket = deployment.nodes.first().map(|first| {
                 let ask = || first.api("POST", "/api/cluster/ticket", Some(&serde_json::json!({})));
@@ -78,9 +81,9 @@ impl Deployment {
             (0..edition % 5).map(|n| route(&format!("/unused-{edition}-{n}/"))).collect();
         let (idle, ttl, stall) =
             (120 + edition % 7, 1 + edition % 9, origin::STALL_TIMEOUT.as_secs());
-        let (site, mirror) = (route("/site/"), self.hub.route());
+        let (site, mirror, kept) = (route("/site/"), self.hub.route(), self.kept.route());
         let times = format!("stall_timeout = \"{stall}s\"\nttl = \"{ttl}m\"\n");
-        format!("idle_timeout = \"{idle}s\"\n{unused}{site}{times}{mirror}{times}")
+        format!("idle_timeout = \"{idle}s\"\n{unused}{site}{times}{mirror}{times}{kept}")
     }
 
     pub(super) fn is_cluster(&self) -> bool {

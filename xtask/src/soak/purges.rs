@@ -43,6 +43,7 @@ pub(super) fn run(deployment: &Deployment, report: &Report, mut random: Random) 
 
         let (to, method, path, body) = request;
         let began = Instant::now();
+        let _ends_keeps = body.contains("\"all\"").then(|| deployment.kept.during_purge_of_all());
         let result = Client::connect(to)
             .and_then(|mut client| client.request(method, path, &[], Some(body.as_bytes())));
         let what = format!("{method} {path} {body} to {}", node.name);
