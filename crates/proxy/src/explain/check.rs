@@ -3,6 +3,7 @@
 //! The check is a visit whose steps only ask the cache. It waits for the stores under way, looks for every slice and flushes the disk,
 //! but reads and sends no byte of a file. What it finds is favored, so that it outlasts the rest of the warming.
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -37,7 +38,7 @@ const ANY_STORED: HeaderValue = HeaderValue::from_static("only-if-cached, max-st
 pub struct CheckReport {
     /// `None`: the response is missing, incomplete, or not known to be on the medium.
     pub stored: Option<CheckedResponse>,
-    /// Whether a keep covers it, also if it is missing.
+    /// Whether a keep covers its file, also if it is missing.
     pub is_kept: bool,
     /// The length of the largest body that the route stores.
     pub max_object: u64,
@@ -74,6 +75,7 @@ struct StoredVisit {
     stores_end: Instant,
     /// The caches of the other members that were asked.
     others: Mutex<Vec<CacheRoom>>,
+    is_kept: AtomicBool,
 }
 
 pub(crate) async fn check(
@@ -81,8 +83,8 @@ pub(crate) async fn check(
     request: &Arc<ProxyRequest>,
 ) -> CheckReport {
     let (bodies, began) = (&mirrors.cache.bodies, Instant::now());
-    let (stores_end, others) = (began + STORE_TIMEOUT, Mutex::default());
-    let visit = Arc::new(StoredVisit { mirrors: mirrors.clone(), stores_end, others });
+    let (stores_end, (others, is_kept)) = (began + STORE_TIMEOUT, Default::default());
+    let visit = Arc::new(StoredVisit { mirrors: mirrors.clone(), stores_end, others, is_kept });
     let checking = async {
         let found = match request.preset() {
             Some(preset) => {
@@ -96,10 +98,11 @@ pub(crate) async fn check(
     };
     let stored = timeout_at(began + CHECK_TIMEOUT, checking).await.ok().flatten();
     let mut caches = std::mem::take(&mut *visit.others.lock());
-    caches.push(CacheRoom { member: None, bytes: bodies.store.largest_possible(), kept_bytes: 0 });
+    let (bytes, kept_bytes) = (bodies.store.largest_possible(), bodies.store.kept_bytes());
+    caches.push(CacheRoom { member: None, bytes, kept_bytes });
     CheckReport {
         stored,
-        is_kept: false,
+        is_kept: visit.is_kept.load(Relaxed),
         max_object: bodies.max_object(request, Some(0)),
         caches,
         members: 0,
@@ -118,6 +121,11 @@ impl StoredVisit {
         if !request.route.settings.cache {
             return None;
         }
+        // The list of a model may be kept without this file.
+        let form = request.mirrored.as_ref().map(|own| own.located.resource.form);
+        let is_file = !matches!(form, Some(Form::Document(_)));
+        let is_kept = is_file && self.mirrors.cache.bodies.store.is_kept(request.key());
+        self.is_kept.fetch_or(is_kept, Relaxed);
         match self.find_at_owner(request).await {
             None => self.find_here(request).await,
             found => found,
@@ -130,9 +138,10 @@ impl StoredVisit {
         let member = Some(members.owner_name(request.placement())?);
         let told = owner::ask(origins, members, request, (CHECK, CHECK_TIMEOUT)).await?;
         // A member of an earlier version cannot tell, and its own `Cache-Status` has to do.
-        let Some(CheckReport { stored, caches, .. }) = told else {
+        let Some(CheckReport { stored, caches, is_kept, .. }) = told else {
             return Some(CheckedResponse::default());
         };
+        self.is_kept.fetch_or(is_kept, Relaxed);
         let own = caches.into_iter().find(|cache| cache.member.is_none());
         self.others.lock().extend(own.map(|own| CacheRoom { member, ..own }));
         stored

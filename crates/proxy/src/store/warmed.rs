@@ -10,6 +10,11 @@ impl ResponseStore {
         self.cache.favor(key);
     }
 
+    /// The bytes that the keeps claim.
+    pub(crate) fn kept_bytes(&self) -> u64 {
+        self.cache.kept_bytes()
+    }
+
     /// Favors a response and the slices that it has. Returns whether it has all of them. Reads no byte of the body.
     pub(crate) async fn favor_whole(&self, entry: &StoredResponse) -> bool {
         self.favor(&entry.object.meta().key);

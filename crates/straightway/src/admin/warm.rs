@@ -19,7 +19,7 @@ use crate::http::problem::Problem;
 use crate::http::warming::mirror_path;
 use crate::state::NodeState;
 use crate::state::warm_jobs::{JobState, WarmJob};
-use crate::warm::{InProcess, WarmError, WarmObserver, WarmOptions, WarmTarget, Warming};
+use crate::warm::{InProcess, KeepTime, WarmError, WarmObserver, WarmOptions, WarmTarget, Warming};
 
 /// Files that one job fetches at a time.
 const FILES_AT_A_TIME: usize = 4;
@@ -32,6 +32,8 @@ struct WarmRequest {
     names: Vec<String>,
     /// The host by which clients reach the node.
     host: Option<String>,
+    /// As the value of `--keep`.
+    keep: Option<String>,
 }
 
 pub(super) async fn answer(
@@ -52,7 +54,9 @@ async fn start(
     authorize(node, request.headers(), Act::Purge)?;
     let token = request.headers().get(AUTHORIZATION).filter(|_| node.tokens.guard_reads()).cloned();
     let usual = usual_host(node, request.headers());
-    let WarmRequest { names, host } = read_json(request).await?;
+    let WarmRequest { names, host, keep } = read_json(request).await?;
+    let keep = keep.as_deref().map(str::parse::<KeepTime>).transpose();
+    let keep = keep.map_err(|why| bad(format!("keep is faulty; {why}")))?;
     if host.as_ref().is_some_and(|host| host.contains('@') || host.parse::<Authority>().is_err()) {
         return Err(bad("host is no host; give a name, and a port if needed"));
     }
@@ -70,17 +74,23 @@ async fn start(
     let job = job.ok_or_else(|| Problem::busy("too many jobs are running; wait until one ends"))?;
     let mut response = json(&*job.lock())?;
     *response.status_mut() = StatusCode::ACCEPTED;
-    thread.spawn(run(own, targets, job));
+    thread.spawn(run(own, targets, keep, job));
     Ok(response)
 }
 
-async fn run(own: InProcess, targets: Vec<WarmTarget>, job: Arc<Mutex<WarmJob>>) {
+async fn run(
+    own: InProcess,
+    targets: Vec<WarmTarget>,
+    keep: Option<KeepTime>,
+    job: Arc<Mutex<WarmJob>>,
+) {
     let _turn = own.node.warm_jobs.turns.acquire().await;
     let options = WarmOptions { jobs: FILES_AT_A_TIME, ..WarmOptions::default() };
     let mut warming = Warming::new(&own, targets, &options, &*job);
-    let result = match warming.prepare().await {
-        Ok(()) => warming.fetch().await,
-        failed => failed,
+    let result = match keep {
+        // The transport notices a stop of the node.
+        Some(time) => warming.run_keeping(&own.node.keeps, time, std::future::pending()).await,
+        None => warming.run().await,
     };
     if let Err(error) = result {
         warming.fail_all(&error);

@@ -26,6 +26,12 @@ pub(crate) enum WarmError {
     /// The files of all targets together are too large.
     #[error("{0}")]
     NoRoom(String),
+    #[error("{0}")]
+    NotKeepable(String),
+    #[error("--keep needs the node's admin listener; name it with --admin-url")]
+    NoAdmin(#[source] Box<dyn Error + Send + Sync>),
+    #[error("the node has not confirmed the change of its keeps")]
+    Keeps(#[source] Box<dyn Error + Send + Sync>),
 }
 
 impl WarmError {

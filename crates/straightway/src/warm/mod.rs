@@ -6,6 +6,7 @@ mod docker;
 mod error;
 mod huggingface;
 mod in_process;
+mod keeper;
 mod listing;
 mod npm;
 mod platform;
@@ -20,6 +21,7 @@ mod warming;
 
 pub(crate) use self::error::WarmError;
 pub(crate) use self::in_process::InProcess;
+pub(crate) use self::keeper::KeepTime;
 pub(crate) use self::listing::WarmOptions;
 pub(crate) use self::platform::Platform;
 pub(crate) use self::selection::{FilePattern, FileSelection};

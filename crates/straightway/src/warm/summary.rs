@@ -1,9 +1,16 @@
 //! [`WarmSummary`]: the result of a warming.
 use std::fmt;
+use std::time::{Duration, UNIX_EPOCH};
 
+use httpdate::fmt_http_date;
 use serde::Serialize;
 
+use super::error::shown;
 use crate::config::units::human_bytes;
+use crate::keep::messages::KeepSummary;
+
+/// The end of the year 9999, after which no date can be printed.
+const MAX_DATE_MS: u64 = 253_402_300_799_000;
 
 /// The result, in the form of `--json`. Lists and manifests are not counted as files.
 #[derive(Debug, Default, Serialize)]
@@ -14,6 +21,10 @@ pub(crate) struct WarmSummary {
     pub(super) not_stored: FileCount,
     /// The targets that have failed for another reason.
     pub(super) failed: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) kept: Option<Vec<KeepSummary>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) released: Option<Vec<KeepSummary>>,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -27,6 +38,17 @@ impl WarmSummary {
     pub(crate) fn is_success(&self) -> bool {
         self.failed == 0 && self.not_stored.files == 0
     }
+
+    /// A line for each keep that was made or released.
+    pub(crate) fn keep_lines(&self) -> impl Iterator<Item = String> {
+        let kept = self.kept.iter().flatten().map(|keep| {
+            let end = |ms| UNIX_EPOCH + Duration::from_millis(MAX_DATE_MS.min(ms));
+            let time = keep.kept_until_ms.map(|ms| format!("until {}", fmt_http_date(end(ms))));
+            format!("{} is kept {}", shown(&keep.name), time.as_deref().unwrap_or("forever"))
+        });
+        let released = self.released.iter().flatten();
+        kept.chain(released.map(|keep| format!("{} is released", shown(&keep.name))))
+    }
 }
 
 impl FileCount {
@@ -38,7 +60,11 @@ impl FileCount {
 
 impl fmt::Display for WarmSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} fetched, {} already there", self.fetched, self.present)?;
+        match self.released.as_deref() {
+            Some([_]) => f.write_str("1 keep released")?,
+            Some(keeps) => write!(f, "{} keeps released", keeps.len())?,
+            None => write!(f, "{} fetched, {} already there", self.fetched, self.present)?,
+        }
         if self.not_stored.files > 0 {
             write!(f, ", {} not stored", self.not_stored)?;
         }

@@ -1,4 +1,6 @@
 //! [`Warming`]: lists the files of all targets, sees that they fit, fetches them, and checks that they are still there.
+mod keeping;
+
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -10,6 +12,7 @@ use straightway_mirrors::ArtifactName;
 use straightway_proxy::Reason;
 use straightway_proxy::explain::CheckReport;
 
+use self::keeping::KeepLease;
 use super::error::{WarmError, shown};
 use super::listing::{Lister, Wanted, WarmOptions};
 use super::requests::{ClientRequest, Outcome, Receipt, Requests};
@@ -18,6 +21,7 @@ use super::summary::WarmSummary;
 use super::target::WarmTarget;
 use super::transport::Transport;
 use super::{docker, huggingface, npm, pypi};
+use crate::keep::messages::KeepSummary;
 
 /// Most times that a file is fetched. One that a full cache has evicted returns as a proven one, and is then harder to evict.
 const MAX_ROUNDS: usize = 4;
@@ -43,6 +47,8 @@ pub(crate) struct Warming<'a> {
     targets: Vec<TargetState>,
     items: Vec<Item>,
     rooms: CacheRooms,
+    kept: Option<Vec<KeepSummary>>,
+    released: Option<Vec<KeepSummary>>,
 }
 
 struct TargetState {
@@ -84,17 +90,29 @@ impl<'a> Warming<'a> {
             TargetState { target, version: None, has_failed, is_given_up }
         };
         let (targets, rooms) = (targets.map(state).collect(), CacheRooms::default());
-        Self { requests: Requests(node), options, observer, targets, items: Vec::new(), rooms }
+        let (requests, items) = (Requests(node), Vec::new());
+        Self { requests, options, observer, targets, items, rooms, kept: None, released: None }
     }
 
-    /// Finds the files and their sizes, and fails if they cannot fit. It stores only documents.
-    pub(crate) async fn prepare(&mut self) -> Result<(), WarmError> {
+    /// Warms all targets, and keeps none.
+    pub(crate) async fn run(&mut self) -> Result<(), WarmError> {
+        self.prepare(false).await?;
+        self.fetch(None).await
+    }
+
+    /// Finds the files and their sizes. It stores only documents.
+    async fn prepare(&mut self, is_for_keep: bool) -> Result<(), WarmError> {
         self.list().await?;
         self.survey().await?;
-        // The response for a single file states its length in time.
-        if self.items.iter().filter(|item| item.wanted.is_file).count() > 1 {
+        // The response for a single file states its length in time, but a keep must be judged before.
+        if is_for_keep || self.items.iter().filter(|item| item.wanted.is_file).count() > 1 {
             self.measure(|item| item.wanted.len.is_none()).await?;
         }
+        Ok(())
+    }
+
+    /// Fails if the files cannot fit.
+    async fn judge_sizes(&mut self) -> Result<(), WarmError> {
         for item in &self.items {
             let (path, len) = (&item.wanted.request.path, item.wanted.len.unwrap_or_default());
             if let Err(error) = self.rooms.hold_file(path, len, item.max_object) {
@@ -110,11 +128,15 @@ impl<'a> Warming<'a> {
     }
 
     /// Fetches all files, and again those that are gone afterwards, as long as they become fewer.
-    pub(crate) async fn fetch(&mut self) -> Result<(), WarmError> {
+    async fn fetch(&mut self, lease: Option<&KeepLease<'_>>) -> Result<(), WarmError> {
+        self.judge_sizes().await?;
         let mut pending = self.chosen(|item| item.wanted.receipts.is_empty());
         let mut before = (u64::MAX, usize::MAX);
         for round in 0..MAX_ROUNDS {
             self.receive(pending, round == 0).await?;
+            if let Some(lease) = lease {
+                self.renew(lease).await?;
+            }
             self.confirm().await?;
             pending = self.chosen(|item| item.is_missing() && item.may_be_stored());
             let left = (self.bytes_of(&pending), pending.len());
@@ -144,7 +166,7 @@ impl<'a> Warming<'a> {
         let has_failed = |at: &usize| self.targets[*at].has_failed.load(Relaxed);
         let failed = (0..self.targets.len()).filter(|at| has_failed(at) && !counted.contains(at));
         summary.failed = failed.count() as u64;
-        summary
+        WarmSummary { kept: self.kept.clone(), released: self.released.clone(), ..summary }
     }
 
     /// Fails all targets that have not failed yet, with one message.

@@ -44,6 +44,7 @@ mod traffic;
 mod under_stress;
 mod upgrade;
 mod warm;
+mod warm_keeps;
 mod warm_results;
 mod watching;
 mod watching_requests;

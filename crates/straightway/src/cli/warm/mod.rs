@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use parking_lot::Mutex;
+use tokio::signal::unix::{SignalKind, signal};
 
 use super::failure::Failure;
 use super::global::Global;
@@ -15,8 +16,8 @@ use super::typed_path::typed_path;
 use crate::config::options::ConfigError;
 use crate::shown::harmless_json;
 use crate::warm::{
-    FilePattern, FileSelection, Platform, WarmError, WarmObserver, WarmOptions, WarmTarget,
-    Warming, encoded,
+    FilePattern, FileSelection, KeepTime, Platform, WarmError, WarmObserver, WarmOptions,
+    WarmTarget, Warming, encoded,
 };
 
 /// Arguments of `warm`.
@@ -31,6 +32,9 @@ pub(super) struct Warm {
     /// File with one of those on each line; - for standard input
     #[arg(long, short, value_name = "FILE", value_parser = typed_path())]
     file: Option<PathBuf>,
+    /// Also protect it from eviction, for a time such as 30d or forever; 0 releases it. Needs the admin listener
+    #[arg(long, value_name = "TIME|forever|0")]
+    keep: Option<KeepTime>,
     /// Only the files of models and Python releases that match this pattern, such as '*.safetensors'; repeatable
     #[arg(long, value_name = "GLOB")]
     include: Vec<FilePattern>,
@@ -54,7 +58,7 @@ pub(super) struct Warm {
     /// Files fetched at a time
     #[arg(long, short, default_value = "4", value_name = "N", value_parser = clap::value_parser!(u8).range(1..=64))]
     jobs: u8,
-    /// File with the node's bearer token, if the node requires one for reading
+    /// File with the node's bearer token, for --keep, or if the node requires one for reading
     #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
     token_file: Option<PathBuf>,
 }
@@ -70,11 +74,15 @@ impl Warm {
         let client = listeners::data_to_read(global, self.token_file.as_ref())?;
         let targets = list::targets(&self.targets, self.file.as_deref(), &client)?;
         let options = self.options(&targets)?;
+        let keeping = match self.keep {
+            Some(time) => Some((listeners::admin(global, self.token_file.as_ref()).await?, time)),
+            None => None,
+        };
         let terminal = Terminal { global, bar: Bar::new("listing", global.quiet).into() };
         let mut warming = Warming::new(&client, targets, &options, &terminal);
-        let result = match warming.prepare().await {
-            Ok(()) => warming.fetch().await,
-            failed => failed,
+        let result = match &keeping {
+            Some((admin, time)) => warming.run_keeping(admin, *time, stop_signal()).await,
+            None => warming.run().await,
         };
         terminal.bar.lock().finish();
         match result {
@@ -85,6 +93,7 @@ impl Warm {
         if global.json {
             print_json(&summary)?;
         } else if !global.quiet {
+            summary.keep_lines().try_for_each(|line| print_line(&harmless(&line)))?;
             print_line(&summary.to_string())?;
         }
         if summary.is_success() { Ok(()) } else { Err(Failure::Printed) }
@@ -96,8 +105,12 @@ impl Warm {
         let has_release = targets.iter().any(|target| matches!(target, WarmTarget::PyPi(_)));
         let selection =
             FileSelection { include: self.include.clone(), exclude: self.exclude.clone() };
+        let key = if self.include.is_empty() { "--exclude" } else { "--include" };
+        if !selection.is_everything() && self.keep == Some(KeepTime::Release) {
+            let message = "--keep 0 releases a version with all its files; leave the patterns out";
+            return Err(ConfigError::Value { key, message: message.into() });
+        }
         if !selection.is_everything() && !has_model && !has_release {
-            let key = if self.include.is_empty() { "--exclude" } else { "--include" };
             let message = "it chooses among the files of huggingface: and pypi: names, and there is none; quote a pattern, so that the shell leaves it alone";
             return Err(ConfigError::Value { key, message: message.into() });
         }
@@ -111,6 +124,19 @@ impl Warm {
             registry_login: if has_image { login::for_registry(login_file)? } else { None },
             jobs: self.jobs.into(),
         })
+    }
+}
+
+/// Returns at SIGINT or SIGTERM. They end the process as usual until this is polled.
+async fn stop_signal() {
+    let (Ok(mut interrupt), Ok(mut terminate)) =
+        (signal(SignalKind::interrupt()), signal(SignalKind::terminate()))
+    else {
+        return std::future::pending().await;
+    };
+    tokio::select! {
+        _ = interrupt.recv() => {}
+        _ = terminate.recv() => {}
     }
 }
 
