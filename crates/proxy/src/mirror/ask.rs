@@ -128,7 +128,8 @@ impl Ask<'_> {
             return Ok(response);
         }
         self.prepare(&mut sent);
-        let call = ServiceCall::new(self.mirrors, self.request, self.mirrored);
+        let mut call = ServiceCall::new(self.mirrors, self.request, self.mirrored);
+        call.has_name = matches!(step, MirrorStep::Name) && asked_tag.is_some();
         let destination = self.destination().await?;
         let followed = self.send(&call, &destination, &method, &sent).await;
         let mut followed = followed.map_err(Unread::Error)?;

@@ -16,7 +16,7 @@ use crate::route::{Located, Route};
 use crate::upstream::{FOREVER, Followed, StatusClass, advice_in};
 
 /// The fields that are kept of the last response. All others describe a server or a session.
-const OF_CONTENT: [&str; 8] = [
+pub(super) const OF_CONTENT: [&str; 8] = [
     "accept-ranges",
     "content-disposition",
     "content-encoding",

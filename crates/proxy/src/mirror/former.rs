@@ -1,14 +1,16 @@
 //! The last name of a file whose body is stored. A probe brings no body, so the name that it makes carries the former one for an outage.
 use std::sync::Arc;
 
-use http::header::{AGE, CACHE_CONTROL, DATE, ETAG};
+use http::header::{AGE, CACHE_CONTROL, CONTENT_LENGTH, DATE, ETAG};
 use http::{Extensions, HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use straightway_caching::CACHE_STATUS;
+use straightway_mirrors::Digest;
 
+use super::fields::OF_CONTENT;
 use super::keys::{self, only};
 use super::service::MirrorService;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{BodyName, FORMER, MirrorStep, Mirrored};
+use crate::request::mirrored::{BodyName, DIGEST, FORMER, LENGTH, MirrorStep, Mirrored, parsed};
 
 /// The fields that describe a response, and not the version that it names.
 const OF_RESPONSE: [HeaderName; 5] = [AGE, CACHE_CONTROL, CACHE_STATUS, DATE, FORMER];
@@ -48,6 +50,28 @@ pub(super) async fn carry(
             new.append(FORMER, line);
         }
     }
+}
+
+/// The fields at the end of a hub's redirect to its storage, if that states the digest and length of the stored name. The storage could only repeat
+/// what the name says of the file, so it need not be asked.
+pub(super) async fn confirmed(
+    mirrors: &MirrorService,
+    request: &ProxyRequest,
+    redirect: &HeaderMap,
+) -> Option<HeaderMap> {
+    let stated = request.preset().filter(|own| own.is_hub())?.promised_digest(redirect)?;
+    let store = mirrors.cache.bodies.store.uncounted();
+    let stored = mirrors.cache.look_up_in(&store, request, false).await.response?;
+    let old = stored.head.headers();
+    parsed::<Digest>(old, &DIGEST).filter(|named| *named == stated)?;
+    let len = old.get(LENGTH).filter(|len| redirect.get("x-linked-size") == Some(len))?;
+    let mut fields = redirect.clone();
+    for name in OF_CONTENT.into_iter().chain(["location"]) {
+        fields.remove(name);
+    }
+    fields.extend(only(old, &OF_CONTENT));
+    fields.insert(CONTENT_LENGTH, len.clone());
+    Some(fields)
 }
 
 /// The fields of a name's response, with the former name in its place.

@@ -2,8 +2,8 @@
 use http::header::HOST;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 
-use super::lfs;
 use super::service::MirrorService;
+use super::{former, lfs};
 use crate::request::ProxyRequest;
 use crate::request::mirrored::Mirrored;
 use crate::route::{Located, Target};
@@ -33,6 +33,8 @@ pub(super) struct ServiceCall<'a> {
     request: &'a ProxyRequest,
     mirrored: &'a Mirrored,
     login: TokenLogin<'a>,
+    /// Whether the step revalidates a stored name.
+    pub(super) has_name: bool,
 }
 
 impl<'a> ServiceCall<'a> {
@@ -46,7 +48,7 @@ impl<'a> ServiceCall<'a> {
         let credentials = mirrored.credentials.as_ref().or(route.settings.credentials.as_ref());
         let scope = located.resource.scope.as_deref();
         let login = TokenLogin::new(&mirrors.tokens, &located.root, scope, credentials);
-        Self { mirrors, client, request, mirrored, login }
+        Self { mirrors, client, request, mirrored, login, has_name: false }
     }
 
     /// Asks for the body. A range goes straight to the end of the last redirects.
@@ -122,8 +124,16 @@ impl<'a> ServiceCall<'a> {
             _ => None,
         };
         let send = |fields| self.send_once(destination, method, fields);
-        let response =
+        let mut response =
             self.client.send_with_login(route, (&self.login, elsewhere), &mut sent, send).await?;
+        if self.has_name
+            && response.status() == StatusCode::FOUND
+            && method == Method::HEAD
+            && let Some(fields) =
+                Box::pin(former::confirmed(self.mirrors, self.request, response.headers())).await
+        {
+            (*response.status_mut(), *response.headers_mut()) = (StatusCode::OK, fields);
+        }
         self.client.follow(route, method, sent, response, RedirectRights::Login(&self.login)).await
     }
 

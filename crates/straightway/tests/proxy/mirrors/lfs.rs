@@ -27,6 +27,19 @@ fn link(mirror: &Mirror, login: &str) -> (String, String) {
 }
 
 #[test]
+fn a_stored_file_is_revalidated_without_its_storage() {
+    let hub = Hub::start();
+    let mirror = Mirror::start(&format!("{}ttl = '0s'", hub.route()), &SIZE);
+    mirror.check(FILE, &[READER], &BODY);
+    mirror.wait_until_idle();
+    let asked = || [&hub.origin, &hub.storage].map(|own| own.count(|_| true));
+    let before = asked();
+    mirror.check(FILE, &[READER], &BODY);
+    mirror.wait_until_idle();
+    assert!(asked()[0] > before[0] && asked()[1] == before[1], "{:?}", hub.storage.lines());
+}
+
+#[test]
 fn an_object_is_the_stored_body_of_its_file_for_those_who_may_read_it() {
     let mut hub = Hub::start();
     let mirror = Mirror::start(&hub.route(), &SIZE);
