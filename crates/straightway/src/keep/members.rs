@@ -49,6 +49,8 @@ pub(super) enum KeepQuestion {
     Follow {
         names: Vec<String>,
     },
+    /// Has it wait for the responses that are being stored.
+    Stores,
     Content {
         stems: Vec<String>,
     },
@@ -89,6 +91,12 @@ impl KeepMembers {
             }
         }
         None
+    }
+
+    /// Returns once the responses that clients have received are stored. One slow download makes this take [`SETTLE_TIMEOUT`], so a
+    /// request does it only once.
+    pub(super) async fn wait_for_stores(&self) {
+        self.ask_all(KeepQuestion::Stores).await;
     }
 
     /// What any member has under each stem.
@@ -144,10 +152,12 @@ impl KeepMembers {
         match question {
             KeepQuestion::Room { bytes } => answer.refusal = self.lack_of_room(bytes).await,
             KeepQuestion::Follow { names } => answer.refusal = self.follow(&names).await,
-            KeepQuestion::Content { stems } => {
+            KeepQuestion::Stores => {
                 if let Some(proxy) = self.proxy.get() {
                     drop(timeout(SETTLE_TIMEOUT, proxy.stores_finished()).await);
                 }
+            }
+            KeepQuestion::Content { stems } => {
                 for stem in stems {
                     let content = table.storage.responses().content_of(&stem).await;
                     answer.contents.push(content.unwrap_or_default());

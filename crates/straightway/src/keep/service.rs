@@ -129,6 +129,7 @@ impl Keeps {
         }
         let routes =
             self.members.proxy.get().map(|proxy| proxy.routes.load_full()).unwrap_or_default();
+        self.members.wait_for_stores().await;
         let _turn = self.making.lock().await;
         let mut records = Vec::new();
         for wanted in keeps {
