@@ -106,4 +106,8 @@ fn warm_checks_each_file_on_the_member_that_has_it() {
     nodes.wait_for("all members find all files", |_| {
         (0..3).all(|at| paths.iter().all(|path| is_stored(at, path)))
     });
+    for (at, time, words) in [(1, "forever", "is kept forever"), (2, "0", "3 keeps released")] {
+        let ran = nodes.cli(at, &["warm", "--keep", time, &paths[0], &paths[1], &paths[2]]);
+        assert!(String::from_utf8_lossy(&ran.stdout).contains(words), "{ran:?}");
+    }
 }
