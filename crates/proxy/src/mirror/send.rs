@@ -126,15 +126,21 @@ impl<'a> ServiceCall<'a> {
         let send = |fields| self.send_once(destination, method, fields);
         let mut response =
             self.client.send_with_login(route, (&self.login, elsewhere), &mut sent, send).await?;
-        if self.has_name
-            && response.status() == StatusCode::FOUND
-            && method == Method::HEAD
+        if self.has_name && method == Method::HEAD {
+            response = Box::pin(self.confirm(response)).await;
+        }
+        self.client.follow(route, method, sent, response, RedirectRights::Login(&self.login)).await
+    }
+
+    /// Turns a redirect that confirms the stored name into the answer that it would lead to.
+    async fn confirm(&self, mut response: Response<OriginBody>) -> Response<OriginBody> {
+        if response.status() == StatusCode::FOUND
             && let Some(fields) =
-                Box::pin(former::confirmed(self.mirrors, self.request, response.headers())).await
+                former::confirmed(self.mirrors, self.request, response.headers()).await
         {
             (*response.status_mut(), *response.headers_mut()) = (StatusCode::OK, fields);
         }
-        self.client.follow(route, method, sent, response, RedirectRights::Login(&self.login)).await
+        response
     }
 
     async fn send_once(
