@@ -37,7 +37,7 @@ straightway admin listener
 /health/ready         200 while the node takes requests; 503 while it starts or drains, has lost its cache file, or has no
                       serve lease in its cluster
 /api/stats            statistics as JSON, or some of them in rkyv (Accept: application/rkyv)
-/api/history          the figures of the last two hours as JSON: ?range_s=
+/api/history          the figures of the last day as JSON: ?range_s=
 /api/top              the URLs with the most traffic in the last minute: ?by=requests, bytes or misses, ?limit=
 /api/regions          what the cache's regions hold
 /api/objects          stored objects as JSON: ?prefix=, ?limit=, ?cursor=

@@ -1,4 +1,4 @@
-//! `/api/history?range_s=`: the node's figures of the last two hours, so that the dashboard can show its charts at once.
+//! `/api/history?range_s=`: the node's figures of the last day, so that the dashboard can show its charts at once.
 //!
 //! A sample holds the growth of the counters in a few seconds. An answer combines neighbouring samples into about 120 steps,
 //! whatever the range.
@@ -27,10 +27,20 @@ use crate::state::NodeState;
 const PERIOD: Duration = Duration::from_secs(5);
 /// Samples that are kept: two hours, in less than 600 KiB.
 const SAMPLES: usize = 1440;
+/// Older samples are combined into periods of this length.
+const LONG_PERIOD: Duration = Duration::from_mins(5);
+/// Those that are kept: the rest of a day, in 110 KiB.
+const LONG_SAMPLES: usize = 265;
+/// The longest range of an answer.
+const MAX_RANGE_S: u64 = 86_400;
 /// Time between two records of origins and routes.
 const RECORD_EVERY_MS: u64 = 300_000;
-/// Records that are kept: two hours and one.
+/// Records that are kept at that distance: two hours and one.
 const RECORDS: usize = 25;
+/// Of older records, one is kept for each such time.
+const OLD_RECORD_EVERY_MS: u64 = 3_600_000;
+/// Those that are kept: the rest of a day.
+const OLD_RECORDS: usize = 24;
 /// Steps of an answer, at most.
 const POINTS: u64 = 120;
 /// The range of an answer when the request names none.
@@ -38,17 +48,20 @@ const DEFAULT_RANGE_S: u64 = 3600;
 /// The shortest period that `now` in an answer covers.
 const NOW: Duration = Duration::from_secs(5);
 
-/// The node's figures over the last two hours.
+/// The node's figures over the last day.
 #[derive(Debug, Default)]
 pub(super) struct History(Mutex<Kept>);
 
 #[derive(Debug)]
 struct Kept {
     samples: VecDeque<Sample>,
+    /// The time before those.
+    long_samples: VecDeque<Sample>,
     /// The counters when the newest sample was taken.
     last: Option<(Instant, Figures)>,
     /// With their times in milliseconds since 1970.
     records: VecDeque<(u64, Record)>,
+    old_records: VecDeque<(u64, Record)>,
 }
 
 /// The growth of the counters in one period.
@@ -115,7 +128,7 @@ impl History {
 }
 
 fn range_s(query: &str) -> Result<u64, Problem> {
-    let known = 60..=SAMPLES as u64 * PERIOD.as_secs();
+    let known = 60..=MAX_RANGE_S;
     match query.strip_prefix("range_s=").map(str::parse) {
         None if query.is_empty() => Ok(DEFAULT_RANGE_S),
         Some(Ok(range_s)) if known.contains(&range_s) => Ok(range_s),
@@ -142,16 +155,18 @@ impl Default for Kept {
     fn default() -> Self {
         // A deque that grows doubles its memory.
         let samples = VecDeque::with_capacity(SAMPLES);
-        Self { samples, last: None, records: VecDeque::with_capacity(RECORDS) }
+        let (records, (long_samples, old_records)) =
+            (VecDeque::with_capacity(RECORDS), Default::default());
+        Self { samples, long_samples, last: None, records, old_records }
     }
 }
 
 impl Kept {
     fn keep(&mut self, now: Moment) {
+        if self.samples.len() == SAMPLES {
+            self.combine_oldest_sample();
+        }
         if let Some((at, figures)) = &self.last {
-            if self.samples.len() == SAMPLES {
-                self.samples.pop_front();
-            }
             self.samples.push_back(Sample {
                 end_ms: now.unix_ms,
                 lasted: now.at.saturating_duration_since(*at),
@@ -162,20 +177,49 @@ impl Kept {
         let is_due = |(then_ms, _): &(u64, _)| now.unix_ms.abs_diff(*then_ms) >= RECORD_EVERY_MS;
         if self.records.back().is_none_or(is_due) {
             if self.records.len() == RECORDS {
-                self.records.pop_front();
+                self.thin_oldest_record();
             }
             self.records.push_back((now.unix_ms, now.record));
+        }
+    }
+
+    fn combine_oldest_sample(&mut self) {
+        let Some(oldest) = self.samples.pop_front() else { return };
+        let period = |sample: &Sample| sample.end_ms / 1000 / LONG_PERIOD.as_secs();
+        if let Some(long) = self.long_samples.back_mut().filter(|it| period(it) == period(&oldest))
+        {
+            (long.end_ms, long.lasted) = (oldest.end_ms, long.lasted + oldest.lasted);
+            return long.grown.add(&oldest.grown);
+        }
+        if self.long_samples.len() == LONG_SAMPLES {
+            self.long_samples.pop_front();
+        }
+        self.long_samples.reserve_exact(LONG_SAMPLES - self.long_samples.len());
+        self.long_samples.push_back(oldest);
+    }
+
+    fn thin_oldest_record(&mut self) {
+        let Some(oldest) = self.records.pop_front() else { return };
+        let is_due = |(then_ms, _): &(u64, _)| oldest.0.abs_diff(*then_ms) >= OLD_RECORD_EVERY_MS;
+        if self.old_records.back().is_none_or(is_due) {
+            if self.old_records.len() == OLD_RECORDS {
+                self.old_records.pop_front();
+            }
+            self.old_records.push_back(oldest);
         }
     }
 
     fn answer(&self, range_s: u64, now: &Moment) -> Answer {
         let since_ms = now.unix_ms.saturating_sub(range_s * 1000);
         // A node that has just started has few samples, and shows each.
-        let first_ms = self.samples.front().map_or(now.unix_ms, |sample| sample.end_ms);
+        let is_long = range_s > SAMPLES as u64 * PERIOD.as_secs() && !self.long_samples.is_empty();
+        let samples = self.long_samples.iter().filter(|_| is_long).chain(&self.samples);
+        let first_ms = samples.clone().next().map_or(now.unix_ms, |sample| sample.end_ms);
         let covered_s = (now.unix_ms.saturating_sub(first_ms) / 1000).clamp(1, range_s);
-        let step_s = covered_s.div_ceil(POINTS).next_multiple_of(PERIOD.as_secs());
+        let period = if is_long { LONG_PERIOD } else { PERIOD };
+        let step_s = covered_s.div_ceil(POINTS).next_multiple_of(period.as_secs());
         let mut steps: Vec<(u64, Duration, Figures)> = Vec::new();
-        for sample in self.samples.iter().filter(|sample| sample.end_ms > since_ms) {
+        for sample in samples.filter(|sample| sample.end_ms > since_ms) {
             let begins_s = sample.end_ms / 1000 / step_s * step_s;
             match steps.last_mut() {
                 Some((known, lasted, sum)) if *known == begins_s => {
@@ -198,7 +242,8 @@ impl Kept {
         let (lasted, sum) = self.latest(now);
         let now_is = named(lasted, &sum).collect();
         let at_start = Record::default();
-        let before = self.records.iter().rev().find(|(then_ms, _)| *then_ms <= since_ms);
+        let before =
+            self.old_records.iter().chain(&self.records).rfind(|(then_ms, _)| *then_ms <= since_ms);
         let before = before.map_or(&at_start, |(_, record)| record);
         Answer {
             now_ms: now.unix_ms,
@@ -289,6 +334,23 @@ mod tests {
     }
 
     #[test]
+    fn a_day_is_kept_in_longer_steps() {
+        let (started, mut kept) = (Instant::now(), Kept::default());
+        for second in (0..=30 * 3600).step_by(5) {
+            kept.keep(moment(started, second));
+        }
+        assert_eq!((kept.long_samples.len(), kept.old_records.len()), (LONG_SAMPLES, OLD_RECORDS));
+        let answer = kept.answer(MAX_RANGE_S, &moment(started, 30 * 3600));
+        assert_eq!((answer.step_s, &answer.steps["requests"][1]), (900, &9000.into()));
+        for (count, more_s) in
+            [(&answer.total["requests"], 300), (&answer.origins["o"]["requests"], 3600)]
+        {
+            let seconds = count.as_u64().expect("a count") / 10;
+            assert!((MAX_RANGE_S..=MAX_RANGE_S + more_s).contains(&seconds), "{seconds}");
+        }
+    }
+
+    #[test]
     fn there_is_an_answer_before_the_first_sample() {
         let (started, mut kept) = (Instant::now(), Kept::default());
         let answer = kept.answer(60, &moment(started, 1));
@@ -306,7 +368,7 @@ mod tests {
     fn only_a_range_can_be_asked_for() {
         assert_eq!(range_s("").ok(), Some(3600));
         assert_eq!(range_s("range_s=900").ok(), Some(900));
-        for wrong in ["range_s=", "range_s=59", "range_s=7201", "range_s=1&a", "range=900"] {
+        for wrong in ["range_s=", "range_s=59", "range_s=86401", "range_s=1&a", "range=900"] {
             assert!(range_s(wrong).is_err(), "{wrong}");
         }
     }

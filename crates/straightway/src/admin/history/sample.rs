@@ -9,13 +9,14 @@ use crate::served::Served;
 type Column = (&'static str, fn(&Snapshot) -> u64);
 
 /// The counters whose history is kept. Requests behind routes follow by result, under the names of [`Served`].
-const COLUMNS: [Column; 13] = [
+const COLUMNS: [Column; 14] = [
     ("requests", |now| now.http.requests_total()),
     ("server_errors", server_errors),
     ("sent_bytes", |now| now.http.sent_bytes),
     ("received_bytes", |now| now.http.received_bytes),
     ("hits", |now| now.cache.hits),
     ("misses", |now| now.cache.misses),
+    ("evictions", |now| now.cache.evictions),
     ("bytes_served", |now| now.zero_copy.bytes_served),
     ("bytes_copied", |now| now.zero_copy.bytes_copied),
     ("route_bytes", |now| now.routes.served.total.sent_bytes.iter().sum()),
