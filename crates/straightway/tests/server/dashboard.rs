@@ -62,7 +62,7 @@ async fn a_person_sees_what_happens_and_can_act() {
     browser.click("header a", "Objects").await;
     browser.submit(&[("purge-scope", "prefix"), ("purge-value", "gone/")]).await;
     browser.click("#confirm button", "Purge").await;
-    browser.wait("document.getElementById('purge-said').textContent === '1 purged'").await;
+    browser.wait("document.getElementById('notice').textContent === '1 purged'").await;
     assert_eq!(node.get("gone/1", "").await.status, 404);
 
     use_the_internals(&browser, &node).await;

@@ -1,10 +1,8 @@
 // One chart over time, drawn by uPlot: axes, a line for each series, and the values under the pointer.
 import { element } from "./dom.js";
+import { clock, minuteClock } from "./format.js";
 
-const HEIGHT = 168;
-const MINUTES = [1, 2, 5, 10, 15, 30, 60].map((minutes) => minutes * 60);
-const clock = new Intl.DateTimeFormat([], { hour: "numeric", minute: "2-digit" });
-const exact = new Intl.DateTimeFormat([], { hour: "numeric", minute: "2-digit", second: "2-digit" });
+const MINUTES = [1, 2, 5, 10, 15, 30, 60, 120, 180, 360, 720].map((minutes) => minutes * 60);
 
 export class Chart {
   // `series`: an object { label, color, fill } for each line; `color` names a variable of the style sheet. `format` writes a
@@ -31,7 +29,7 @@ export class Chart {
   fit() {
     const width = this.place.clientWidth;
     if (!width) return;
-    if (this.plot) this.plot.setSize({ width, height: HEIGHT });
+    if (this.plot) this.plot.setSize({ width, height: this.place.clientHeight });
     else this.draw();
   }
 
@@ -44,7 +42,7 @@ export class Chart {
     const axis = { stroke: color("--dim"), font: "11px system-ui, sans-serif", ticks: { show: false } };
     const options = {
       width,
-      height: HEIGHT,
+      height: this.place.clientHeight,
       padding: [8, 20, 0, 0],
       legend: { show: false },
       cursor: { y: false, drag: { x: false }, sync: { key: "time" }, points: { size: 6 } },
@@ -53,7 +51,7 @@ export class Chart {
         y: { range: (plot, low, high) => [0, Math.max(this.top, high ?? 0) * 1.05] },
       },
       axes: [
-        { ...axis, grid: { show: false }, size: 24, space: 64, incrs: MINUTES, values: (plot, times) => times.map((s) => clock.format(s * 1000)) },
+        { ...axis, grid: { show: false }, size: 24, space: 64, incrs: MINUTES, values: (plot, times) => times.map((s) => minuteClock.format(s * 1000)) },
         { ...axis, grid: { stroke: color("--line"), width: 1 }, size: 62, space: 36, incrs: this.steps, values: (plot, values) => values.map(this.format) },
       ],
       series: [{}, ...this.series.map(({ label, color: name, fill }) => ({
@@ -90,7 +88,7 @@ export class Chart {
       row.append(element("i", color.slice(2)), element("span", "", label), element("b", "", value === null ? "–" : this.format(value)));
       return row;
     });
-    this.tip.replaceChildren(element("time", "", exact.format(this.data[0][idx] * 1000)), ...rows);
+    this.tip.replaceChildren(element("time", "", clock.format(this.data[0][idx] * 1000)), ...rows);
     const room = plot.over.clientWidth - this.tip.offsetWidth;
     const beside = left + 12 > room ? left - 12 - this.tip.offsetWidth : left + 12;
     this.tip.style.transform = `translateX(${Math.max(0, Math.min(beside, room))}px)`;

@@ -21,6 +21,7 @@ const STORED = {
   "chart-hits": [PERCENT, ["of requests", "--a", (step) => share(step.hits, step.hits + step.misses)]],
   "chart-requests": [RATES, ["requests", "--a", seconds("requests")]],
   "chart-bytes": [BYTES, ["sent", "--a", seconds("sent_bytes")], ["stored", "--c", seconds("received_bytes")]],
+  "chart-evictions": [RATES, ["objects and slices", "--c", (step) => (step.seconds > 0 ? (60 * step.evictions) / step.seconds : null)]],
   "chart-latency": [TIMES, ["p99", "--b", (step) => step.latency_p99_us || null], ["p50", "--a", (step) => step.latency_p50_us || null]],
 };
 const ROUTED = {

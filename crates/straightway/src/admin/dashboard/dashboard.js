@@ -46,6 +46,7 @@ function show(place) {
 const watch = new Poll(PAUSE_MS, async (signal) => {
   stats = await ask("/api/stats", { signal });
   document.body.classList.toggle("routed", stats.routes.configured > 0);
+  document.body.classList.toggle("mirroring", Object.values(stats.routes.by_route).some(({ kind }) => kind === "mirror"));
   document.body.classList.toggle("clustered", Boolean(stats.cluster));
   $("tab-cluster").hidden = !stats.cluster;
   showVerdict(stats);

@@ -12,6 +12,9 @@ export function element(tag, className = "", ...children) {
   return made;
 }
 
+// The pieces of a URL or a name, so that a line breaks after a slash rather than inside a word.
+export const breakable = (text) => harmless(text).split(/(?<=[/?&=])(?!\/)/).flatMap((piece, at) => (at ? [element("wbr"), piece] : [piece]));
+
 // Gives an element the colour of a state: "ok", "degraded" or "failing".
 export function toned(state, made) {
   if (state) made.dataset.state = state;
@@ -37,6 +40,16 @@ export function say(place, text, state = undefined) {
   const shown = typeof text === "string" ? harmless(text) : text;
   if (place.textContent !== shown) place.textContent = shown;
   toned(state, place);
+}
+
+const NOTICE_MS = 6000;
+let notice = null;
+
+// Shows a short message over the page for a while.
+export function tell(text) {
+  say($("notice"), text);
+  clearTimeout(notice);
+  notice = setTimeout(() => say($("notice"), ""), NOTICE_MS);
 }
 
 // A row for a table. A cell is a string, a node, or a list of them. It takes the alignment of its column. Numbers also take the

@@ -1,6 +1,6 @@
 // The log of stored, evicted and purged objects.
 import { $, element } from "./dom.js";
-import { bytes, withoutValues } from "./format.js";
+import { bytes, clock, withoutValues } from "./format.js";
 
 const MOST_EVENTS = 200;
 // A busy node has thousands of events in a second, so they are drawn in batches.
@@ -33,6 +33,6 @@ function draw() {
 function line({ kind, key, scope, timestamp, len, from, to, reason }) {
   const scoped = { prefix: `${key}*`, tag: `#${key}`, all: "everything" }[scope];
   const what = kind === "gap" ? `${from} to ${to} are missing (${reason})` : withoutValues(scoped ?? key);
-  const time = element("span", "note", new Date(timestamp).toLocaleTimeString());
+  const time = element("span", "note", clock.format(timestamp));
   return element("li", kind, time, element("b", "", kind), element("code", "", what), element("span", "note", len === undefined ? "" : bytes(len)));
 }

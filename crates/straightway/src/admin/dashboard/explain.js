@@ -2,7 +2,7 @@
 import { go, here } from "./address.js";
 import { ask, withQuery } from "./api.js";
 import { $, element, say } from "./dom.js";
-import { bytes, duration, sentence, withoutValues } from "./format.js";
+import { NEVER_MS, bytes, duration, sentence, withoutValues } from "./format.js";
 import { confirmPurge } from "./purge.js";
 import { resultBadge } from "./results.js";
 
@@ -38,7 +38,7 @@ function facts({ route, key, stored, varies_by: variesBy }) {
     pairs.push(
       ["Stored", parts.filter(Boolean).join(", ")],
       ["Age", `${duration(age * 1000)}, ${isFresh ? "fresh" : "stale"}`],
-      ["Lifetime", lifetime === null ? "unlimited" : `${duration(lifetime * 1000)}${source === "none" ? "" : `, from ${source}`}`],
+      ["Lifetime", lifetime === null || lifetime * 1000 > NEVER_MS ? "unlimited" : `${duration(lifetime * 1000)}${source === "none" ? "" : `, from ${source}`}`],
       ["Cache-Control", code(stored.cache_control)],
       ["ETag", code(stored.etag)],
     );

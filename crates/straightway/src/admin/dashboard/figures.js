@@ -1,4 +1,4 @@
-// The tiles of the overview, and the first steps for an empty cache.
+// The tiles of the overview, the space of the cache, and the first steps for an empty cache.
 import { dataUrl } from "./api.js";
 import { $, say } from "./dom.js";
 import { bytes, count, micros, number, percent, rate } from "./format.js";
@@ -7,14 +7,15 @@ import { RESULTS, hitRatio, share, sum } from "./results.js";
 const show = (id, value, write) => say($(id), value === null ? "–" : write(value));
 
 // `now` covers the last seconds, `total` the chosen period, which is called `period`.
-export function showTiles({ now, total }, { cache }, routed, period) {
+export function showTiles({ now, total }, routed, period) {
   const perSecond = (name) => (now.seconds > 0 ? now[name] / now.seconds : 0);
   const ratio = routed ? hitRatio(total) : share(total.hits, total.hits + total.misses);
   const asked = routed ? sum(total, RESULTS) : total.hits + total.misses;
   show("hit_ratio", ratio, percent);
   say($("hit_ratio-more"), `${asked ? `of ${count(asked, routed ? "request" : "lookup")}` : "no requests"} in ${period}`);
   show("spared", Math.max(0, total.route_bytes - total.origin_bytes), bytes);
-  say($("spared-more"), `${count(Math.max(0, asked - total.origin_requests), "request")} in ${period}`);
+  const sparedRequests = asked - total.origin_requests;
+  say($("spared-more"), `${sparedRequests > 0 ? `${count(sparedRequests, "request")} ` : ""}in ${period}`);
   show("requests", perSecond("requests"), rate);
   const errors = share(now.server_errors, now.requests);
   say($("requests-more"), errors ? `${percent(errors)} errors` : "no errors", errors ? "failing" : undefined);
@@ -22,8 +23,24 @@ export function showTiles({ now, total }, { cache }, routed, period) {
   say($("served-more"), routed ? `${bytes(perSecond("origin_bytes"))} from origins` : `${bytes(perSecond("received_bytes"))} stored`);
   show("latency", now.latency_p50_us || null, micros);
   say($("latency-more"), now.latency_p99_us ? `p99 ${micros(now.latency_p99_us)}` : "no requests now");
-  show("objects", cache.objects, number);
-  say($("filled"), `${bytes(cache.bytes)} of ${bytes(cache.capacity)}`);
+}
+
+export function showSpace({ total }, { cache }, objects, period) {
+  // Keeps claim their space before their files arrive, and sizes are rounded up.
+  const used = Math.min(cache.bytes, cache.capacity);
+  const kept = Math.min(cache.kept_bytes, used);
+  say($("fullness"), `${Math.round(share(used, cache.capacity))} % full`);
+  // The cache holds some space free for new objects, so it evicts below 100 %.
+  $("evicting").hidden = !(total.evictions > 0);
+  say($("filled"), `${bytes(used)} of ${bytes(cache.capacity)}, with headers and padding`);
+  $("space-kept").style.width = `${share(kept, cache.capacity)}%`;
+  $("space-other").style.width = `${share(used - kept, cache.capacity)}%`;
+  show("kept", cache.kept_bytes, bytes);
+  say($("kept-more"), `of at most ${bytes(cache.keep_limit_bytes)}`);
+  show("evictable", used - kept, bytes);
+  show("objects", objects, number);
+  say($("evicted"), `${number(total.evictions)} in ${period}`);
+  say($("evicted-more"), `${number(cache.evictions)} since the start`);
 }
 
 export function showFirstSteps(stats, routed) {
@@ -34,7 +51,7 @@ export function showFirstSteps(stats, routed) {
     say($("first-why"), "The cache is empty, and the node has no routes. Store a file:");
     say($("first-how"), `curl -T notes.txt ${href}notes.txt`);
   } else if (routes.every(([, { kind }]) => kind === "mirror")) {
-    say($("first-why"), "The cache is empty. Give a client the setting that the node printed for its mirror at the start. The node is at:");
+    say($("first-why"), "The cache is empty. Give a client its line from “Connect a client” below. The node is at:");
     say($("first-how"), href);
   } else {
     const paths = routes.map(([name]) => name).filter((name) => /^\/[\w/.-]*$/.test(name));

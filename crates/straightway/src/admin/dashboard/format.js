@@ -40,6 +40,18 @@ export function duration(ms) {
   return `${Math.floor(s / 86_400)} d ${Math.floor((s % 86_400) / 3600)} h`;
 }
 
+// A mirror gives files that never change a lifetime of ten years.
+export const NEVER_MS = 5 * 365 * 86_400_000;
+
+export const ago = (ms) => `${duration(Math.max(0, Date.now() - ms))} ago`;
+
+// Cuts commits and digests to twelve digits. `mark` stands for the rest.
+export const shortened = (text, mark = "…") => text.replace(/(?<=^|[/@:])([0-9a-f]{12})[0-9a-f]{28,}(?=$|[/?#])/g, `$1${mark}`);
+
+// Times of day have 24 hours in every view.
+export const clock = new Intl.DateTimeFormat("en-GB", { timeStyle: "medium" });
+export const minuteClock = new Intl.DateTimeFormat("en-GB", { timeStyle: "short" });
+
 // As in the node's logs: after the word conda, or before one of conda's folders and files.
 const CONDA_TOKEN = /(?<=conda[^?]*)\/t\/[^/?]+|\/t\/[^/?]+(?=(\/[^?]*)?(\/(noarch|linux-64|linux-aarch64|osx-64|osx-arm64|win-64)\/|\/repodata|\/channeldata|\.conda))/;
 

@@ -2,12 +2,13 @@
 import { go, here } from "./address.js";
 import { ask } from "./api.js";
 import { showCharts } from "./charts.js";
+import { showMirrors } from "./connect.js";
 import { $, choose } from "./dom.js";
-import { showFirstSteps, showTiles } from "./figures.js";
+import { showFirstSteps, showSpace, showTiles } from "./figures.js";
 import { loadHottest, showHottestError } from "./hottest.js";
 import { Poll } from "./poll.js";
 import { showReasons } from "./reasons.js";
-import { showRoutes } from "./routes.js";
+import { countedObjects, showRoutes } from "./routes.js";
 
 const PAUSE_MS = 2000;
 
@@ -26,9 +27,11 @@ function draw() {
   if (!history || !stats) return;
   const routed = stats.routes.configured > 0;
   showFirstSteps(stats, routed);
-  showTiles(history, stats, routed, range.textContent);
+  showTiles(history, routed, range.textContent);
+  showSpace(history, stats, routed ? countedObjects() : stats.cache.objects, range.textContent);
   showCharts(history, routed);
   if (!routed) return;
+  showMirrors(stats);
   showRoutes(history, stats);
   showReasons(history.routes);
 }

@@ -1,13 +1,11 @@
 // Purges: the dialog that confirms one, and the form for a typed key, prefix or tag.
 import { ask, resolve } from "./api.js";
-import { $, element, say } from "./dom.js";
+import { $, element, say, tell } from "./dom.js";
 import { number, sentence, withoutValues } from "./format.js";
 
-const NOTICE_MS = 6000;
 const QUESTIONS = { key: "Purge this object", prefix: "Purge all objects that begin with this", tag: "Purge all objects with this tag", all: "Purge everything" };
 
 let listener = () => {};
-let notice = null;
 
 export function onPurged(callback) {
   listener = callback;
@@ -48,12 +46,6 @@ async function purge(wanted, soft) {
     else tell(sentence(error.message));
   }
   $("confirm-yes").disabled = false;
-}
-
-function tell(text) {
-  say($("purge-said"), text);
-  clearTimeout(notice);
-  notice = setTimeout(() => say($("purge-said"), ""), NOTICE_MS);
 }
 
 $("confirm-no").onclick = () => $("confirm").close();

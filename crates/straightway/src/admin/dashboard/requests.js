@@ -1,15 +1,14 @@
 // Requests as they end. The node records them only for subscribers, so the page subscribes only while they can be seen.
 import { go, link } from "./address.js";
 import { refusal, token, withQuery } from "./api.js";
-import { $, element, row, say, toned } from "./dom.js";
+import { $, breakable, element, row, say, toned } from "./dom.js";
 import { Feed } from "./feed.js";
-import { bytes, count, micros, sentence } from "./format.js";
+import { bytes, clock, count, micros, sentence } from "./format.js";
 import { RESULTS, resultBadge } from "./results.js";
 
 const MOST_ROWS = 200;
 // Thousands of requests may end in a second, so they are drawn in batches.
 const DRAW_MS = 200;
-const clock = new Intl.DateTimeFormat([], { timeStyle: "medium", hourCycle: "h23" });
 
 let path = null; // of the feed, with the filters
 let isOpen = false;
@@ -53,13 +52,14 @@ function draw() {
 
 function cells(event) {
   const time = element("span", "note", clock.format(event.timestamp));
-  if (event.kind === "gap") return [element("span", "note", `${count(event.to - event.from, "request")} left out`), time, "", "", "", "", ""];
-  const { method, host, target, status, result, reason, route, complete } = event;
+  if (event.kind === "gap") return [element("span", "note", `${count(event.to - event.from, "request")} left out`), time, "", "", "", "", "", ""];
+  const { method, host, target, status, result, reason, route, complete, client, token: tokenName } = event;
   const url = host && target.startsWith("/") ? `http://${host}${target}` : target;
   const why = [reason, complete ? null : "aborted"].filter(Boolean).join(", ");
   return [
-    [element("span", "note", `${method} `), link(target, "explain", { url })],
+    [element("span", "note", `${method} `), link(element("span", "", ...breakable(target)), "explain", { url })],
     time,
+    [client ?? "", ...(tokenName ? [element("span", "note", ` ${tokenName}`)] : [])],
     toned({ 4: "degraded", 5: "failing" }[Math.floor(status / 100)], element("span", "", String(status))),
     [result && resultBadge(result), why && element("span", "note", why)].filter(Boolean),
     route ?? "",

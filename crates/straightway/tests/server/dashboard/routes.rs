@@ -166,13 +166,13 @@ async fn purge(browser: &Browser, node: &TestNode, origin: &Origin) {
     browser.click("#list button[aria-label='Purge a']", "").await;
     browser.click("#confirm label", "Mark as stale").await;
     browser.click("#confirm button", "Purge").await;
-    browser.see("#purge-said", "1 marked as stale").await;
+    browser.see("#notice", "1 marked as stale").await;
     assert!(!is_hit("pool/a").await);
     assert_eq!(revalidations(), 1);
 
     browser.click("#list button[aria-label^='Purge b?']", "").await;
     browser.click("#confirm button", "Purge").await;
-    browser.see("#purge-said", "1 purged").await;
+    browser.see("#notice", "1 purged").await;
     assert!(is_hit("pool/deep/c").await);
 
     browser.click("#purge-prefix", "").await;

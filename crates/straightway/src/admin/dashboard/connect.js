@@ -1,0 +1,33 @@
+// The setting that makes a client use each mirror, as the node prints it at its start.
+import { ask, dataUrl, withQuery } from "./api.js";
+import { $, breakable, button, element, tell, update } from "./dom.js";
+
+let askedFor = null;
+
+// Asks again only if the node's address or its routes have changed.
+export async function showMirrors(stats) {
+  const { host } = dataUrl(stats);
+  const wanted = JSON.stringify([host, Object.entries(stats.routes.by_route).map(([name, { kind, origins }]) => [name, kind, origins])]);
+  if (wanted === askedFor) return;
+  askedFor = wanted;
+  const answer = await ask(withQuery("/api/mirrors", { host })).catch(() => null);
+  if (!answer) askedFor = null;
+  else update($("mirrors"), answer.mirrors.map(item));
+}
+
+function item({ kind, origin, setting }) {
+  // Words that say where a setting belongs are not copied with it.
+  const [, before = "", text, after = ""] = setting.match(/^((?:in|at) [^:]+: )?(.*?)( in place of .*)?$/s);
+  const copied = element("span", "", ...breakable(text));
+  const line = element("code", "command", element("span", "kind", before), copied, element("span", "kind", after));
+  const copier = button("Copy", "", () => copy(copied, text));
+  copier.setAttribute("aria-label", `Copy the setting for ${kind}`);
+  return element("li", "", element("p", "", element("b", "", kind), element("span", "note", ` mirror of ${origin}`)), line, copier);
+}
+
+// Pages that are served by plain HTTP from another machine have no `navigator.clipboard`.
+async function copy(line, text) {
+  getSelection().selectAllChildren(line);
+  const isCopied = await navigator.clipboard?.writeText(text).then(() => true, () => false) || document.execCommand("copy");
+  tell(isCopied ? "Copied." : "The line is selected. Copy it with the keyboard.");
+}
