@@ -1,4 +1,5 @@
 //! [`Keeps`]: makes, releases and lists keeps, on one node or in its whole cluster.
+use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -188,6 +189,9 @@ impl Keeps {
             )));
         }
         let (before, after) = (self.claims(before.iter()), self.claims(after.values()));
+        // The refusal of the fullest owner goes first, because the size that it names does for all.
+        let mut after: Vec<_> = after.into_iter().collect();
+        after.sort_by_key(|(_, bytes)| Reverse(*bytes));
         let further = after.into_iter().map(|(owner, bytes)| {
             (owner, bytes.saturating_sub(before.get(&owner).copied().unwrap_or_default()))
         });
