@@ -385,6 +385,7 @@ const FUZZ: &[&str] = &[
     "stored",
     "document",
     "presets",
+    "bundle",
 ];
 const FUZZ_SECONDS: u32 = 4;
 /// Most inputs for a target, so that a faster machine does not reach inputs that no earlier run has tried.

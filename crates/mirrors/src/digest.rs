@@ -45,6 +45,12 @@ impl Digest {
         Self::new(algorithm, HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).ok()?)
     }
 
+    /// A digest that no bytes have, for a [`Hasher`] whose result is not known beforehand.
+    pub fn zero(algorithm: Algorithm) -> Self {
+        let len = ALGORITHMS.iter().find(|(own, ..)| *own == algorithm).map_or(0, |(.., len)| *len);
+        Self { algorithm, bytes: vec![0; len].into() }
+    }
+
     pub(crate) fn from_base64(algorithm: Algorithm, text: &str) -> Option<Self> {
         Self::new(algorithm, BASE64.decode(text.as_bytes()).ok()?)
     }

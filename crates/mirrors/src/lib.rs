@@ -11,6 +11,7 @@
 //! [`Preset::classify`].
 #![forbid(unsafe_code)]
 
+pub mod bundle;
 mod digest;
 mod document;
 mod hub;

@@ -1,0 +1,218 @@
+//! The tar framing of a bundle.
+//!
+//! `tar::Archive` blocks on its input and reads a long name of any length into memory. So only its headers are used here.
+use std::fmt;
+
+use tar::{EntryType, Header, PaxExtensions};
+
+use super::error::BundleError;
+
+const BLOCK: usize = 512;
+/// The two empty blocks that end an archive.
+pub const END_OF_ARCHIVE: &[u8] = &[0; 2 * BLOCK];
+/// The content of `oci-layout`.
+pub(super) const MARKER: &[u8] = br#"{"imageLayoutVersion":"1.0.0"}"#;
+/// Most headers of an archive.
+const MAX_HEADERS: usize = 250_000;
+/// Longest pax header or long name.
+const MAX_EXTENSION_BYTES: usize = 16 * 1024;
+/// Longest entry. Sums of lengths cannot overflow below it.
+pub(super) const MAX_ENTRY_BYTES: u64 = 1 << 44;
+
+/// A file of an OCI image layout.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum EntryName {
+    /// `oci-layout`.
+    Marker,
+    /// `index.json`.
+    Index,
+    /// The blob with these digits of its SHA-256.
+    Blob(String),
+    /// A file that other tools add, such as `manifest.json`.
+    Other(String),
+}
+
+/// What follows the bytes that an [`EntryReader`] has been given.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum EntryStep {
+    /// More framing.
+    More,
+    /// A file of this length. The caller reads or skips its bytes itself.
+    File(EntryName, u64),
+    /// Nothing.
+    End,
+}
+
+/// Finds the files of a tar stream.
+#[derive(Debug, Default)]
+pub struct EntryReader {
+    expected: Expected,
+    /// The bytes that fill the block of the last entry.
+    padding: usize,
+    headers: usize,
+    /// What extensions have said about the next entry.
+    path: Option<Vec<u8>>,
+    len: Option<u64>,
+}
+
+#[derive(Debug, Default, Clone, Copy)]
+enum Expected {
+    #[default]
+    Header,
+    Extension(EntryType, usize),
+    LastBlock,
+}
+
+impl EntryReader {
+    /// The number of bytes that [`Self::feed`] takes next.
+    pub fn wanted(&self) -> usize {
+        match self.expected {
+            Expected::Extension(_, len) => len,
+            Expected::Header | Expected::LastBlock => self.padding + BLOCK,
+        }
+    }
+
+    /// Takes the next [`Self::wanted`] bytes. Fewer mean that the stream has ended.
+    pub fn feed(&mut self, bytes: &[u8]) -> Result<EntryStep, BundleError> {
+        if bytes.len() != self.wanted() {
+            let is_first = self.headers == 0 && matches!(self.expected, Expected::Header);
+            return Err(if is_first {
+                BundleError::Archive("it is too short")
+            } else {
+                BundleError::Cut
+            });
+        }
+        let block = &bytes[std::mem::take(&mut self.padding)..];
+        let is_empty = || block.iter().all(|byte| *byte == 0);
+        match std::mem::take(&mut self.expected) {
+            Expected::Extension(kind, len) => {
+                self.padding = padding(len as u64).len();
+                self.extend(kind, block).map(|()| EntryStep::More)
+            }
+            Expected::LastBlock if is_empty() => Ok(EntryStep::End),
+            Expected::LastBlock => Err(BundleError::Archive("a header is empty")),
+            Expected::Header if is_empty() => {
+                self.expected = Expected::LastBlock;
+                Ok(EntryStep::More)
+            }
+            Expected::Header => self.begin(Header::from_byte_slice(block)),
+        }
+    }
+
+    fn begin(&mut self, header: &Header) -> Result<EntryStep, BundleError> {
+        let mut summed = header.clone();
+        summed.set_cksum();
+        if header.cksum().ok() != summed.cksum().ok() {
+            let is_gzip = self.headers == 0 && header.as_bytes().starts_with(&[0x1f, 0x8b]);
+            let why = if is_gzip { "decompress it first" } else { "a header has a wrong checksum" };
+            return Err(BundleError::Archive(why));
+        }
+        self.headers += 1;
+        if self.headers > MAX_HEADERS {
+            return Err(BundleError::Limit("more than 250,000 entries"));
+        }
+        let stated =
+            header.entry_size().map_err(|_| BundleError::Archive("a size is no number"))?;
+        let kind = header.entry_type();
+        if matches!(kind, EntryType::XHeader | EntryType::XGlobalHeader | EntryType::GNULongName) {
+            let len = usize::try_from(stated).ok().filter(|len| *len <= MAX_EXTENSION_BYTES);
+            let len = len.ok_or(BundleError::Archive("an extended header is too long"))?;
+            self.expected = Expected::Extension(kind, len);
+            return Ok(EntryStep::More);
+        }
+        let path = self.path.take().unwrap_or_else(|| header.path_bytes().into_owned());
+        let (path, len) = (String::from_utf8_lossy(&path), self.len.take().unwrap_or(stated));
+        let name = EntryName::of(&path)?;
+        match kind {
+            EntryType::Directory if len == 0 => Ok(EntryStep::More),
+            EntryType::Regular if len <= MAX_ENTRY_BYTES => {
+                self.padding = padding(len).len();
+                Ok(EntryStep::File(name, len))
+            }
+            EntryType::Regular => Err(BundleError::entry(&path, "is too long")),
+            _ => Err(BundleError::entry(&path, "is a link or a special file")),
+        }
+    }
+
+    fn extend(&mut self, kind: EntryType, bytes: &[u8]) -> Result<(), BundleError> {
+        const MALFORMED: BundleError = BundleError::Archive("an extended header is malformed");
+        match kind {
+            EntryType::GNULongName => {
+                self.path = bytes.split(|byte| *byte == 0).next().map(Vec::from);
+            }
+            // Records that cannot be read hold binary attributes of the file, which do not matter.
+            EntryType::XHeader => {
+                for record in PaxExtensions::new(bytes).flatten() {
+                    match record.key_bytes() {
+                        b"path" => self.path = Some(record.value_bytes().into()),
+                        b"size" => {
+                            let len = record.value().ok().and_then(|text| text.parse().ok());
+                            self.len = Some(len.ok_or(MALFORMED)?);
+                        }
+                        _ => {}
+                    }
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+impl EntryName {
+    fn of(path: &str) -> Result<Self, BundleError> {
+        let segments: Vec<_> = path.split('/').filter(|one| !matches!(*one, "" | ".")).collect();
+        if path.starts_with('/') || path.split(['/', '\\']).any(|one| one == "..") {
+            return Err(BundleError::entry(path, "has a path that leaves the bundle"));
+        }
+        Ok(match segments[..] {
+            ["oci-layout"] => Self::Marker,
+            ["index.json"] => Self::Index,
+            ["blobs", "sha256", hex] if is_lower_hex(hex, 64) => Self::Blob(hex.to_owned()),
+            _ => Self::Other(super::error::shown(path)),
+        })
+    }
+
+    /// The header of this file. It has no time and no owner, so that the same content gives the same bytes.
+    pub fn header(&self, len: u64) -> [u8; BLOCK] {
+        let (mut header, path) = (Header::new_gnu(), self.to_string());
+        for (place, byte) in header.as_old_mut().name.iter_mut().zip(path.bytes()) {
+            *place = byte;
+        }
+        header.set_entry_type(EntryType::Regular);
+        header.set_mode(0o644);
+        header.set_uid(0);
+        header.set_gid(0);
+        header.set_mtime(0);
+        // From 8 GiB on, this is GNU's binary form.
+        header.set_size(len);
+        header.set_cksum();
+        *header.as_bytes()
+    }
+}
+
+impl fmt::Display for EntryName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Marker => f.write_str("oci-layout"),
+            Self::Index => f.write_str("index.json"),
+            Self::Blob(hex) => write!(f, "blobs/sha256/{hex}"),
+            Self::Other(path) => f.write_str(path),
+        }
+    }
+}
+
+/// The bytes behind a file of this length.
+pub fn padding(len: u64) -> &'static [u8] {
+    let rest = len.wrapping_neg() % BLOCK as u64;
+    &END_OF_ARCHIVE[..usize::try_from(rest).unwrap_or_default()]
+}
+
+/// How every exported bundle begins. One that another tool has packed begins otherwise, and may have any order.
+pub fn first_block() -> [u8; BLOCK] {
+    EntryName::Marker.header(MARKER.len() as u64)
+}
+
+pub(super) fn is_lower_hex(text: &str, digits: usize) -> bool {
+    text.len() == digits && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
+}

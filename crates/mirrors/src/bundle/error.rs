@@ -1,0 +1,64 @@
+//! [`BundleError`]: why a bundle is refused.
+use thiserror::Error;
+
+/// Longest text of a bundle that a message repeats, in characters.
+const MAX_SHOWN: usize = 200;
+
+/// Why a bundle is refused.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub enum BundleError {
+    /// A header of the archive is wrong.
+    #[error("the bundle is damaged or no tar archive: {0}")]
+    Archive(&'static str),
+    /// It ends too early.
+    #[error("the bundle is cut off; copy it again")]
+    Cut,
+    /// An entry is not allowed.
+    #[error("the entry {0:?} of the bundle {1}")]
+    Entry(String, &'static str),
+    /// It lacks an entry that it refers to.
+    #[error("the bundle lacks {0}; it is cut off or no OCI image layout")]
+    Missing(String),
+    /// An entry is not as long as its descriptor says.
+    #[error("the blob sha256:{0} does not have the size that the bundle states for it")]
+    WrongSize(String),
+    /// Bytes do not have their digest.
+    #[error("{0} does not have the digest that the bundle states for it; copy the bundle again")]
+    WrongDigest(String),
+    /// A document cannot be read.
+    #[error("{0} of the bundle is malformed: {1}")]
+    Malformed(String, String),
+    /// A name could lead to other content than it seems to.
+    #[error("the bundle has {1:?} as {0}, which is not valid")]
+    Name(&'static str, String),
+    /// An image has no name.
+    #[error(
+        "the image {0} has no full name in the bundle; write it with one, as in oci-archive:FILE:IMAGE:TAG"
+    )]
+    Unnamed(String),
+    /// A later version has written it.
+    #[error("the bundle has {0:?}, which this version does not know; upgrade the program")]
+    Unknown(String),
+    /// It is beyond a limit.
+    #[error("the bundle has {0}; export fewer artifacts at a time")]
+    Limit(&'static str),
+}
+
+impl BundleError {
+    pub(super) fn malformed(what: &str, why: impl std::fmt::Display) -> Self {
+        Self::Malformed(shown(what), shown(&why.to_string()))
+    }
+
+    pub(super) fn name(what: &'static str, text: &str) -> Self {
+        Self::Name(what, shown(text))
+    }
+
+    /// The refusal of the entry with this path.
+    pub fn entry(path: &str, why: &'static str) -> Self {
+        Self::Entry(shown(path), why)
+    }
+}
+
+pub(super) fn shown(text: &str) -> String {
+    text.chars().take(MAX_SHOWN).collect()
+}

@@ -1,0 +1,384 @@
+//! Follows `index.json` to the manifests and configurations of a bundle, and makes [`BundleContents`] of them.
+use std::collections::{BTreeMap, BTreeSet};
+
+use oci_spec::image::{
+    ANNOTATION_REF_NAME, ANNOTATION_TITLE, Descriptor, ImageIndex, ImageManifest,
+};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+use super::archive::{END_OF_ARCHIVE, EntryName, MARKER, MAX_ENTRY_BYTES, is_lower_hex, padding};
+use super::artifact::{BundleBlob, BundleKind, BundledArtifact, BundledFile};
+use super::error::{BundleError, shown};
+use crate::digest::{Algorithm, Digest};
+
+/// Longest index, manifest or configuration.
+pub const MAX_DOCUMENT_BYTES: u64 = 16 << 20;
+/// Of all of them together.
+const MAX_TOTAL_BYTES: u64 = 64 << 20;
+/// Most files of all artifacts. A manifest counts each time that it is referred to.
+const MAX_FILES: usize = 200_000;
+
+pub(super) const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
+pub(super) const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
+const DOCKER_LIST: &str = "application/vnd.docker.distribution.manifest.list.v2+json";
+const MANIFEST_TYPES: [&str; 4] =
+    [OCI_MANIFEST, OCI_INDEX, "application/vnd.docker.distribution.manifest.v2+json", DOCKER_LIST];
+/// How the media types of this program begin.
+const OWN_TYPES: &str = "application/vnd.straightway.";
+pub(super) const CONFIG_TYPE: &str = "application/vnd.straightway.config.v1+json";
+/// On an image in the index: the digests of the blobs that were left out, with commas between them.
+pub(super) const ABSENT: &str = "vnd.straightway.absent";
+/// Where `docker save` and containerd put the full name of an image.
+const FULL_NAME: &str = "io.containerd.image.name";
+
+/// What an import stores.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ImportMode {
+    /// Bodies, and the names that open them to all clients.
+    Artifacts,
+    /// Bodies alone, so images need no names.
+    Blobs,
+}
+
+/// All that a bundle says before its blobs.
+#[derive(Debug)]
+pub struct BundleContents {
+    /// Its artifacts, whose names have been checked.
+    pub artifacts: Vec<BundledArtifact>,
+    /// The blobs that follow the documents.
+    pub blobs: Vec<BundleBlob>,
+    /// The manifests and configurations with the digits of their digests, each after one that refers to it.
+    pub documents: Vec<(String, Vec<u8>)>,
+    index: Vec<u8>,
+}
+
+/// What a manifest or an index refers to.
+#[derive(Debug)]
+pub struct ImageParts {
+    /// The media type that it has or implies.
+    pub media_type: &'static str,
+    /// The manifests of an index.
+    pub manifests: Vec<BundleBlob>,
+    /// The configuration and the layers of a manifest, without those that lie on other servers.
+    pub blobs: Vec<BundleBlob>,
+    /// For a model or a package: the names of the layers.
+    titles: Option<Vec<String>>,
+}
+
+/// Collects the documents of a bundle.
+#[derive(Debug)]
+pub(super) struct LayoutReader {
+    index: Vec<u8>,
+    roots: Vec<Descriptor>,
+    /// The lengths of the documents that are yet to come, and whether each is a manifest.
+    wanted: BTreeMap<String, (u64, bool)>,
+    documents: Vec<(String, Vec<u8>)>,
+    /// The place of each document, and what it refers to if it is a manifest.
+    known: BTreeMap<String, (usize, Option<ImageParts>)>,
+    total_bytes: u64,
+}
+
+/// Refuses the content of `oci-layout` unless it names the version that is known.
+pub fn check_marker(bytes: &[u8]) -> Result<(), BundleError> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Marker {
+        image_layout_version: String,
+    }
+    let Marker { image_layout_version: version } = parse("oci-layout", bytes)?;
+    if version.starts_with("1.") { Ok(()) } else { Err(BundleError::Unknown(shown(&version))) }
+}
+
+impl BundleContents {
+    /// Reads a layout whose files can be read in any order. `load` returns the bytes of a document, or `None` if it is not there.
+    pub fn read<E: From<BundleError>>(
+        index: Vec<u8>,
+        mode: ImportMode,
+        mut load: impl FnMut(&BundleBlob) -> Result<Option<Vec<u8>>, E>,
+    ) -> Result<Self, E> {
+        let mut layout = LayoutReader::new(index)?;
+        while let Some((hex, (len, _))) = layout.wanted.first_key_value() {
+            let blob = BundleBlob { hex: hex.clone(), len: *len };
+            match load(&blob)? {
+                Some(bytes) => layout.add(&blob.hex, bytes)?,
+                None => drop(layout.wanted.pop_first()),
+            }
+        }
+        Ok(layout.finish(mode)?)
+    }
+
+    /// The archive up to its first blob.
+    pub fn head(&self) -> Vec<u8> {
+        let mut head = Vec::new();
+        let first = [(EntryName::Marker, MARKER), (EntryName::Index, &self.index[..])];
+        let others =
+            self.documents.iter().map(|(hex, own)| (EntryName::Blob(hex.clone()), &own[..]));
+        for (name, bytes) in first.into_iter().chain(others) {
+            let len = bytes.len() as u64;
+            head.extend([&name.header(len)[..], bytes, padding(len)].concat());
+        }
+        head
+    }
+
+    /// The length of the whole archive.
+    pub fn archive_len(&self) -> u64 {
+        let documents =
+            [MARKER, &self.index].into_iter().chain(self.documents.iter().map(|own| &*own.1));
+        let lens =
+            documents.map(|own| own.len() as u64).chain(self.blobs.iter().map(|own| own.len));
+        lens.map(|len| 512 + len.next_multiple_of(512)).sum::<u64>() + END_OF_ARCHIVE.len() as u64
+    }
+}
+
+impl ImageParts {
+    /// Reads the manifest or index with these digits of its digest.
+    pub fn read(hex: &str, bytes: &[u8]) -> Result<Self, BundleError> {
+        #[derive(Deserialize)]
+        #[serde(rename_all = "camelCase")]
+        struct Shape {
+            media_type: Option<String>,
+            manifests: Option<serde::de::IgnoredAny>,
+        }
+        let what = format!("the manifest sha256:{hex}");
+        let shape: Shape = parse(&what, bytes)?;
+        let implied = if shape.manifests.is_some() { OCI_INDEX } else { OCI_MANIFEST };
+        let stated = shape.media_type.as_deref().unwrap_or(implied);
+        let media_type = MANIFEST_TYPES.into_iter().find(|own| *own == stated);
+        let media_type = media_type.ok_or_else(|| BundleError::Unknown(shown(stated)))?;
+        let mut parts = Self { media_type, manifests: Vec::new(), blobs: Vec::new(), titles: None };
+        if [OCI_INDEX, DOCKER_LIST].contains(&media_type) {
+            let index: ImageIndex = parse(&what, bytes)?;
+            parts.manifests = index.manifests().iter().map(blob_of).collect::<Result<_, _>>()?;
+            return Ok(parts);
+        }
+        let manifest: ImageManifest = parse(&what, bytes)?;
+        let is_here = |layer: &&Descriptor| layer.urls().as_ref().is_none_or(Vec::is_empty);
+        let layers = || manifest.layers().iter().filter(is_here);
+        let blobs = [manifest.config()].into_iter().chain(layers()).map(blob_of);
+        parts.blobs = blobs.collect::<Result<_, _>>()?;
+        let config_type = manifest.config().media_type().to_string();
+        if config_type == CONFIG_TYPE {
+            let title = |layer| annotation(layer, ANNOTATION_TITLE).unwrap_or_default().to_owned();
+            parts.titles = Some(layers().map(title).collect());
+        } else if config_type.starts_with(OWN_TYPES) {
+            return Err(BundleError::Unknown(shown(&config_type)));
+        }
+        Ok(parts)
+    }
+}
+
+impl LayoutReader {
+    pub(super) fn new(index: Vec<u8>) -> Result<Self, BundleError> {
+        let roots = parse::<ImageIndex>("index.json", &index)?.manifests().clone();
+        if roots.is_empty() {
+            return Err(BundleError::malformed("index.json", "it names nothing"));
+        }
+        let (wanted, known) = (BTreeMap::new(), BTreeMap::new());
+        let (total_bytes, documents) = (index.len() as u64, Vec::new());
+        let blobs: Vec<_> = roots.iter().map(blob_of).collect::<Result<_, _>>()?;
+        let mut layout = Self { index, roots, wanted, documents, known, total_bytes };
+        blobs.iter().try_for_each(|blob| layout.want(blob, true))?;
+        Ok(layout)
+    }
+
+    /// The length of the blob with these digits, if it is a document that is yet to come.
+    pub(super) fn wants(&self, hex: &str) -> Option<u64> {
+        self.wanted.get(hex).map(|(len, _)| *len)
+    }
+
+    fn want(&mut self, blob: &BundleBlob, is_manifest: bool) -> Result<(), BundleError> {
+        if blob.len > MAX_DOCUMENT_BYTES {
+            return Err(BundleError::Limit("a manifest or configuration of more than 16 MiB"));
+        }
+        if !self.known.contains_key(&blob.hex) {
+            self.wanted.entry(blob.hex.clone()).or_insert((blob.len, is_manifest));
+        }
+        Ok(())
+    }
+
+    /// Takes a document that it [wants](Self::wants).
+    pub(super) fn add(&mut self, hex: &str, bytes: Vec<u8>) -> Result<(), BundleError> {
+        let Some((len, is_manifest)) = self.wanted.remove(hex) else { return Ok(()) };
+        if bytes.len() as u64 != len {
+            return Err(BundleError::WrongSize(hex.to_owned()));
+        }
+        self.total_bytes += len;
+        if self.total_bytes > MAX_TOTAL_BYTES {
+            return Err(BundleError::Limit("more than 64 MiB of manifests and configurations"));
+        }
+        if BundleBlob::of(&bytes).hex != hex {
+            return Err(BundleError::WrongDigest(format!("the blob sha256:{hex}")));
+        }
+        let parts = is_manifest.then(|| ImageParts::read(hex, &bytes)).transpose()?;
+        if let Some(parts) = &parts {
+            parts.manifests.iter().try_for_each(|blob| self.want(blob, true))?;
+            if let Some(config) = parts.blobs.first().filter(|_| parts.titles.is_some()) {
+                self.want(config, false)?;
+            }
+        }
+        self.known.insert(hex.to_owned(), (self.documents.len(), parts));
+        self.documents.push((hex.to_owned(), bytes));
+        Ok(())
+    }
+
+    /// To be called when no further document will come.
+    pub(super) fn finish(self, mode: ImportMode) -> Result<BundleContents, BundleError> {
+        let (mut artifacts, mut budget) = (Vec::new(), MAX_FILES);
+        for root in &self.roots {
+            let blob = blob_of(root)?;
+            let parts = self.parts(&blob)?.ok_or_else(|| missing(&blob))?;
+            let artifact = match &parts.titles {
+                Some(titles) => self.described(parts, titles, &mut budget)?,
+                None => self.image(root, blob, mode, &mut budget)?,
+            };
+            artifact.check()?;
+            artifacts.push(artifact);
+        }
+        let (mut lens, mut blobs) = (BTreeMap::new(), Vec::new());
+        lens.extend(self.documents.iter().map(|(hex, bytes)| (hex, bytes.len() as u64)));
+        for file in artifacts.iter().flat_map(|artifact| &artifact.files) {
+            let Some(hex) = &file.blob else { continue };
+            match lens.insert(hex, file.size) {
+                None => blobs.push(BundleBlob { hex: hex.clone(), len: file.size }),
+                Some(len) if len != file.size => return Err(BundleError::WrongSize(hex.clone())),
+                Some(_) => {}
+            }
+        }
+        Ok(BundleContents { artifacts, blobs, documents: self.documents, index: self.index })
+    }
+
+    fn parts(&self, blob: &BundleBlob) -> Result<Option<&ImageParts>, BundleError> {
+        match self.known.get(&blob.hex) {
+            Some((at, _)) if self.documents[*at].1.len() as u64 != blob.len => {
+                Err(BundleError::WrongSize(blob.hex.clone()))
+            }
+            known => Ok(known.and_then(|(_, parts)| parts.as_ref())),
+        }
+    }
+
+    /// A model or a package.
+    fn described(
+        &self,
+        parts: &ImageParts,
+        titles: &[String],
+        budget: &mut usize,
+    ) -> Result<BundledArtifact, BundleError> {
+        let [config, layers @ ..] = &parts.blobs[..] else { return Err(BundleError::Cut) };
+        let (at, _) = self.known.get(&config.hex).ok_or_else(|| missing(config))?;
+        let (bytes, what) = (&self.documents[*at].1, format!("the blob sha256:{}", config.hex));
+        // A long configuration counts too, because it is parsed each time.
+        spend(budget, layers.len().max(bytes.len() / 256))?;
+        let mut artifact: BundledArtifact = parse(&what, bytes)?;
+        spend(budget, artifact.files.len().saturating_sub(layers.len()) + artifact.tags.len())?;
+        if artifact.kind == BundleKind::Docker {
+            return Err(BundleError::malformed(&what, "an image has no such configuration"));
+        }
+        let mut layers: BTreeMap<_, _> = titles.iter().zip(layers).collect();
+        for file in &mut artifact.files {
+            let Some(layer) = layers.remove(&file.name) else { continue };
+            if layer.len != file.size {
+                return Err(BundleError::WrongSize(layer.hex.clone()));
+            }
+            if file.digest.algorithm() == Algorithm::Sha256 && file.digest.hex() != layer.hex {
+                return Err(BundleError::WrongDigest(format!("{:?}", shown(&file.name))));
+            }
+            file.blob = Some(layer.hex.clone());
+        }
+        match layers.pop_first() {
+            Some((title, _)) => Err(BundleError::name("a file of its artifact", title)),
+            None => Ok(artifact),
+        }
+    }
+
+    /// An image. An index may lack the manifests of all platforms but one.
+    fn image(
+        &self,
+        root: &Descriptor,
+        blob: BundleBlob,
+        mode: ImportMode,
+        budget: &mut usize,
+    ) -> Result<BundledArtifact, BundleError> {
+        let version = format!("sha256:{}", blob.hex);
+        let mut image = match mode {
+            ImportMode::Artifacts => named_image(root, version)?,
+            ImportMode::Blobs => BundledArtifact::new(BundleKind::Docker, "image".into(), version),
+        };
+        let absent: BTreeSet<_> = annotation(root, ABSENT).unwrap_or_default().split(',').collect();
+        let (mut open, mut seen, mut has_platform) = (vec![blob], BTreeSet::new(), false);
+        let mut add = |folder: &str, blob: &BundleBlob, media_type| {
+            let digest = Digest::from_hex(Algorithm::Sha256, &blob.hex)?;
+            let (is_absent, name) =
+                (absent.contains(&*digest.to_string()), format!("{folder}/{digest}"));
+            seen.insert(name.clone()).then(|| {
+                let (file, blob) = (BundledFile::new(name, blob.len, digest), blob.hex.clone());
+                image.files.push(BundledFile {
+                    blob: (!is_absent).then_some(blob),
+                    media_type,
+                    ..file
+                });
+            })
+        };
+        while let Some(manifest) = open.pop() {
+            let Some(parts) = self.parts(&manifest)? else { continue };
+            if add("manifests", &manifest, Some(parts.media_type)).is_some() {
+                spend(budget, 1 + parts.manifests.len() + parts.blobs.len())?;
+                open.extend(parts.manifests.iter().rev().cloned());
+                has_platform |= !parts.blobs.is_empty();
+                for blob in &parts.blobs {
+                    add("blobs", blob, None);
+                }
+            }
+        }
+        if !has_platform {
+            return Err(BundleError::Missing(format!("every platform of {}", image.version)));
+        }
+        Ok(image)
+    }
+}
+
+/// An image without files, as its descriptor names it.
+fn named_image(root: &Descriptor, version: String) -> Result<BundledArtifact, BundleError> {
+    let full = annotation(root, FULL_NAME).or_else(|| annotation(root, ANNOTATION_REF_NAME));
+    // A single word is a tag by convention.
+    let Some(full) = full.filter(|name| name.contains(['/', ':'])) else {
+        return Err(BundleError::Unnamed(version));
+    };
+    let (name, digest) = full.split_once('@').map_or((full, None), |(name, own)| (name, Some(own)));
+    if digest.is_some_and(|digest| digest != version) {
+        return Err(BundleError::name("the name of another image", full));
+    }
+    let (repository, tag) = match name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')) {
+        Some((repository, tag)) => (repository, Some(tag)),
+        None => (name, digest.is_none().then_some("latest")),
+    };
+    let image = BundledArtifact::new(BundleKind::Docker, repository.to_owned(), version);
+    Ok(BundledArtifact { tags: tag.map(str::to_owned).into_iter().collect(), ..image })
+}
+
+fn spend(budget: &mut usize, files: usize) -> Result<(), BundleError> {
+    *budget = budget.checked_sub(files).ok_or(BundleError::Limit("more than 200,000 files"))?;
+    Ok(())
+}
+
+fn missing(blob: &BundleBlob) -> BundleError {
+    BundleError::Missing(EntryName::Blob(blob.hex.clone()).to_string())
+}
+
+fn blob_of(descriptor: &Descriptor) -> Result<BundleBlob, BundleError> {
+    let digest = descriptor.digest();
+    let hex = digest.strip_prefix("sha256:").filter(|hex| is_lower_hex(hex, 64));
+    let hex = hex.ok_or_else(|| BundleError::name("a SHA-256", digest))?.to_owned();
+    match u64::try_from(descriptor.size()) {
+        Ok(len) if len <= MAX_ENTRY_BYTES => Ok(BundleBlob { hex, len }),
+        _ => Err(BundleError::WrongSize(hex)),
+    }
+}
+
+fn annotation<'a>(descriptor: &'a Descriptor, name: &str) -> Option<&'a str> {
+    descriptor.annotations().as_ref()?.get(name).map(String::as_str)
+}
+
+fn parse<T: DeserializeOwned>(what: &str, bytes: &[u8]) -> Result<T, BundleError> {
+    serde_json::from_slice(bytes).map_err(|error| BundleError::malformed(what, error))
+}

@@ -1,0 +1,128 @@
+//! [`BundleReader`]: reads a bundle as a stream, in the order in which it is exported.
+use std::collections::BTreeMap;
+
+use super::archive::{EntryName, EntryReader, EntryStep};
+use super::artifact::BundleBlob;
+use super::error::BundleError;
+use super::layout::{BundleContents, ImportMode, LayoutReader, MAX_DOCUMENT_BYTES, check_marker};
+
+const OUT_OF_ORDER: &str = "is there twice, belongs to no artifact, or is out of order; `straightway import FILE` takes any order";
+
+/// What follows the bytes that a [`BundleReader`] has been given.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum BundleStep {
+    /// More for the reader.
+    More,
+    /// The bytes of this blob. The caller reads and verifies them itself.
+    Blob(BundleBlob),
+    /// Nothing. All blobs have come.
+    End,
+}
+
+/// Reads `oci-layout`, `index.json` and the documents, and then announces each blob.
+#[derive(Debug)]
+pub struct BundleReader {
+    mode: ImportMode,
+    entries: EntryReader,
+    phase: ReadPhase,
+    /// The document whose bytes come next.
+    document: Option<(EntryName, usize)>,
+    contents: Option<BundleContents>,
+}
+
+#[derive(Debug)]
+enum ReadPhase {
+    Marker,
+    Index,
+    Documents(Box<LayoutReader>),
+    /// With the lengths of those that are yet to come.
+    Blobs(BTreeMap<String, u64>),
+}
+
+impl BundleReader {
+    /// A reader before the first byte.
+    pub fn new(mode: ImportMode) -> Self {
+        let entries = EntryReader::default();
+        Self { mode, entries, phase: ReadPhase::Marker, document: None, contents: None }
+    }
+
+    /// The number of bytes that [`Self::feed`] takes next. At most [`MAX_DOCUMENT_BYTES`].
+    pub fn wanted(&self) -> usize {
+        self.document.as_ref().map_or_else(|| self.entries.wanted(), |(_, len)| *len)
+    }
+
+    /// The contents, once, after the first step that is not [`BundleStep::More`].
+    pub fn take_contents(&mut self) -> Option<BundleContents> {
+        self.contents.take()
+    }
+
+    /// Takes the next [`Self::wanted`] bytes. Fewer mean that the stream has ended. After an error, the reader is of no use.
+    pub fn feed(&mut self, bytes: Vec<u8>) -> Result<BundleStep, BundleError> {
+        if let Some((name, len)) = self.document.take() {
+            if bytes.len() != len {
+                return Err(BundleError::Cut);
+            }
+            match (&mut self.phase, name) {
+                (ReadPhase::Documents(layout), EntryName::Blob(hex)) => layout.add(&hex, bytes)?,
+                (_, EntryName::Index) => {
+                    self.phase = ReadPhase::Documents(Box::new(LayoutReader::new(bytes)?));
+                }
+                _ => {
+                    check_marker(&bytes)?;
+                    self.phase = ReadPhase::Index;
+                }
+            }
+            return Ok(BundleStep::More);
+        }
+        match self.entries.feed(&bytes)? {
+            EntryStep::More => Ok(BundleStep::More),
+            EntryStep::File(name, len) => self.begin(name, len),
+            EntryStep::End => match self.blobs()?.pop_first() {
+                Some((hex, _)) => Err(BundleError::Missing(EntryName::Blob(hex).to_string())),
+                None => Ok(BundleStep::End),
+            },
+        }
+    }
+
+    fn begin(&mut self, name: EntryName, len: u64) -> Result<BundleStep, BundleError> {
+        let unexpected = || BundleError::entry(&name.to_string(), OUT_OF_ORDER);
+        match (&self.phase, &name) {
+            (ReadPhase::Marker, EntryName::Marker) | (ReadPhase::Index, EntryName::Index) => {}
+            (ReadPhase::Documents(layout), EntryName::Blob(hex)) if layout.wants(hex).is_some() => {
+                if layout.wants(hex) != Some(len) {
+                    return Err(BundleError::WrongSize(hex.clone()));
+                }
+            }
+            (ReadPhase::Documents(_) | ReadPhase::Blobs(_), EntryName::Blob(hex)) => {
+                return match self.blobs()?.remove(hex) {
+                    Some(own) if own == len => {
+                        Ok(BundleStep::Blob(BundleBlob { hex: hex.clone(), len }))
+                    }
+                    Some(_) => Err(BundleError::WrongSize(hex.clone())),
+                    None => Err(unexpected()),
+                };
+            }
+            _ => return Err(unexpected()),
+        }
+        let len = usize::try_from(len).ok().filter(|_| len <= MAX_DOCUMENT_BYTES);
+        let len =
+            len.ok_or_else(|| BundleError::entry(&name.to_string(), "is longer than 16 MiB"))?;
+        self.document = Some((name, len));
+        Ok(BundleStep::More)
+    }
+
+    /// Ends the documents.
+    fn blobs(&mut self) -> Result<&mut BTreeMap<String, u64>, BundleError> {
+        self.phase = match std::mem::replace(&mut self.phase, ReadPhase::Marker) {
+            ReadPhase::Documents(layout) => {
+                let blobs = self.contents.insert(layout.finish(self.mode)?).blobs.iter();
+                ReadPhase::Blobs(blobs.map(|blob| (blob.hex.clone(), blob.len)).collect())
+            }
+            other => other,
+        };
+        match &mut self.phase {
+            ReadPhase::Blobs(blobs) => Ok(blobs),
+            _ => Err(BundleError::Missing(EntryName::Index.to_string())),
+        }
+    }
+}

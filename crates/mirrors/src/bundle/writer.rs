@@ -1,0 +1,105 @@
+//! [`LayoutWriter`]: makes the index and the manifests of a bundle.
+use std::collections::{BTreeMap, HashMap};
+
+use oci_spec::image::{
+    ANNOTATION_REF_NAME, ANNOTATION_TITLE, Descriptor, ImageIndex, ImageManifestBuilder, MediaType,
+    SCHEMA_VERSION,
+};
+use serde::Serialize;
+
+use super::artifact::{BundleBlob, BundledArtifact};
+use super::error::BundleError;
+use super::layout::{ABSENT, BundleContents, CONFIG_TYPE, ImportMode, MAX_DOCUMENT_BYTES};
+
+const ARTIFACT_TYPE: &str = "application/vnd.straightway.artifact.v1";
+const FILE_TYPE: &str = "application/octet-stream";
+
+/// Collects artifacts. The result does not depend on their order.
+#[derive(Debug, Default)]
+pub struct LayoutWriter {
+    /// By their names.
+    roots: BTreeMap<String, Descriptor>,
+    documents: BTreeMap<String, Vec<u8>>,
+}
+
+impl LayoutWriter {
+    /// Adds a model or a package. Its files with a blob become layers.
+    pub fn add_artifact(&mut self, mut artifact: BundledArtifact) -> Result<(), BundleError> {
+        artifact.files.sort_by(|a, b| a.name.cmp(&b.name));
+        let layers = artifact.files.iter().filter_map(|file| {
+            let blob = BundleBlob { hex: file.blob.clone()?, len: file.size };
+            Some(descriptor(FILE_TYPE, &blob, [(ANNOTATION_TITLE, file.name.clone())]))
+        });
+        let config = self.add_document(json(&artifact)?);
+        let manifest = ImageManifestBuilder::default()
+            .schema_version(SCHEMA_VERSION)
+            .media_type(MediaType::ImageManifest)
+            .artifact_type(MediaType::from(ARTIFACT_TYPE))
+            .config(descriptor(CONFIG_TYPE, &config, []))
+            .layers(layers.collect::<Vec<_>>())
+            .build()
+            .map_err(|error| BundleError::malformed("a manifest", error))?;
+        let (blob, name) = (self.add_document(json(&manifest)?), artifact.name());
+        let media_type = MediaType::ImageManifest.to_string();
+        let mut root = descriptor(&media_type, &blob, [(ANNOTATION_REF_NAME, name.clone())]);
+        root.set_artifact_type(Some(MediaType::from(ARTIFACT_TYPE)));
+        self.roots.insert(name, root);
+        Ok(())
+    }
+
+    /// Adds a manifest of an image.
+    pub fn add_document(&mut self, bytes: Vec<u8>) -> BundleBlob {
+        let blob = BundleBlob::of(&bytes);
+        self.documents.insert(blob.hex.clone(), bytes);
+        blob
+    }
+
+    /// Names an image whose manifests have been added. `absent` are the digits of the blobs of these manifests that the bundle lacks.
+    pub fn add_image(
+        &mut self,
+        name: String,
+        media_type: &str,
+        root: &BundleBlob,
+        absent: &[String],
+    ) {
+        let absent: Vec<_> = absent.iter().map(|hex| format!("sha256:{hex}")).collect();
+        let absent = (!absent.is_empty()).then(|| (ABSENT, absent.join(",")));
+        let annotations = [(ANNOTATION_REF_NAME, name.clone())].into_iter().chain(absent);
+        self.roots.insert(name, descriptor(media_type, root, annotations));
+    }
+
+    /// Reads its own result, so that no bundle is written which an import would refuse.
+    pub fn finish(mut self) -> Result<BundleContents, BundleError> {
+        let mut index = ImageIndex::default();
+        index.set_media_type(Some(MediaType::ImageIndex));
+        index.set_manifests(self.roots.into_values().collect());
+        let index = json(&index)?;
+        if index.len() as u64 > MAX_DOCUMENT_BYTES {
+            return Err(BundleError::Limit("an index of more than 16 MiB"));
+        }
+        BundleContents::read(index, ImportMode::Artifacts, |blob| {
+            Ok(self.documents.remove(&blob.hex))
+        })
+    }
+}
+
+fn descriptor(
+    media_type: &str,
+    blob: &BundleBlob,
+    annotations: impl IntoIterator<Item = (&'static str, String)>,
+) -> Descriptor {
+    let (len, digest) = (blob.len.cast_signed(), format!("sha256:{}", blob.hex));
+    let mut descriptor = Descriptor::new(media_type.into(), len, digest);
+    let annotations: HashMap<_, _> =
+        annotations.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
+    descriptor.set_annotations((!annotations.is_empty()).then_some(annotations));
+    descriptor
+}
+
+/// With sorted keys, because annotations have no order of their own.
+fn json(document: &impl Serialize) -> Result<Vec<u8>, BundleError> {
+    let value = serde_json::to_value(document);
+    let mut value = value.map_err(|error| BundleError::malformed("a manifest", error))?;
+    value.sort_all_objects();
+    Ok(value.to_string().into_bytes())
+}

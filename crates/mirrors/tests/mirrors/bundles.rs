@@ -1,0 +1,273 @@
+//! The format of bundles: what is written is read back, and damaged or hostile bytes are refused with the reason.
+use std::collections::BTreeMap;
+
+use proptest::prelude::*;
+use serde_json::{Value, json};
+use straightway_mirrors::bundle::{
+    BundleBlob, BundleContents, BundleError, BundleKind, BundleReader, BundleStep, BundledArtifact,
+    BundledFile, END_OF_ARCHIVE, EntryName, EntryReader, EntryStep, ImportMode, LayoutWriter, hub,
+    npm, padding, pypi,
+};
+use straightway_mirrors::{Algorithm, Digest};
+
+const COMMIT: &str = "0123456789abcdef0123456789abcdef01234567";
+
+fn file(name: &str, bytes: &[u8], algorithm: Algorithm) -> BundledFile {
+    let mut hasher = Digest::zero(algorithm).hasher(Some(bytes.len() as u64)).unwrap();
+    hasher.update(bytes);
+    let file = BundledFile::new(name.to_owned(), bytes.len() as u64, hasher.actual());
+    BundledFile { blob: Some(BundleBlob::of(bytes).hex), ..file }
+}
+
+fn artifact(
+    kind: BundleKind,
+    name: &str,
+    version: &str,
+    files: Vec<BundledFile>,
+) -> BundledArtifact {
+    BundledArtifact { files, ..BundledArtifact::new(kind, name.to_owned(), version.to_owned()) }
+}
+
+fn model(files: &BTreeMap<String, Vec<u8>>) -> BundledArtifact {
+    let files = files.iter().map(|(name, bytes)| file(name, bytes, Algorithm::Sha256)).collect();
+    artifact(BundleKind::HuggingFace, "org/model", COMMIT, files)
+}
+
+fn contents(artifact: BundledArtifact) -> Result<BundleContents, BundleError> {
+    let mut layout = LayoutWriter::default();
+    layout.add_artifact(artifact)?;
+    layout.finish()
+}
+
+fn entry(name: &EntryName, bytes: &[u8]) -> Vec<u8> {
+    [&name.header(bytes.len() as u64)[..], bytes, padding(bytes.len() as u64)].concat()
+}
+
+fn archive(files: &BTreeMap<String, Vec<u8>>) -> Vec<u8> {
+    let contents = contents(model(files)).unwrap();
+    let mut archive = contents.head();
+    for blob in &contents.blobs {
+        let bytes = files.values().find(|bytes| BundleBlob::of(bytes) == *blob).unwrap();
+        archive.extend(entry(&EntryName::Blob(blob.hex.clone()), bytes));
+    }
+    archive.extend(END_OF_ARCHIVE);
+    assert_eq!(archive.len() as u64, contents.archive_len());
+    archive
+}
+
+/// Reads and verifies as an import does.
+fn read(mut archive: &[u8]) -> Result<Vec<BundledArtifact>, BundleError> {
+    let mut reader = BundleReader::new(ImportMode::Artifacts);
+    let mut take = |len: usize| archive.split_off(..len.min(archive.len())).unwrap().to_vec();
+    loop {
+        match reader.feed(take(reader.wanted()))? {
+            BundleStep::More => {}
+            BundleStep::Blob(blob)
+                if BundleBlob::of(&take(blob.len.try_into().unwrap())) == blob => {}
+            BundleStep::Blob(blob) => return Err(BundleError::WrongDigest(blob.hex)),
+            BundleStep::End => return Ok(reader.take_contents().unwrap().artifacts),
+        }
+    }
+}
+
+fn files() -> impl Strategy<Value = BTreeMap<String, Vec<u8>>> {
+    let bytes = prop_oneof![
+        Just(Vec::new()),
+        Just(vec![0; 512]),
+        prop::collection::vec(any::<u8>(), 0..700)
+    ];
+    prop::collection::btree_map("[a-c %é#?]{1,3}(/[a-c]{1,2})?", bytes, 1..5)
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn a_bundle_is_read_back_and_no_cut_or_changed_byte_gives_other_content(
+        files in files(), at in any::<prop::sample::Index>(), change in 1..=255_u8,
+    ) {
+        let (mut archive, written) = (archive(&files), vec![model(&files)]);
+        prop_assert_eq!(read(&archive), Ok(written.clone()));
+        let at = at.index(archive.len());
+        prop_assert!(read(&archive[..at]).is_err());
+        archive[at] ^= change;
+        prop_assert!(read(&archive).ok().is_none_or(|read| read == written));
+    }
+}
+
+/// A header as other tools write it.
+fn header(path: &str, kind: tar::EntryType, len: u64) -> Vec<u8> {
+    let mut header = tar::Header::new_ustar();
+    header.as_old_mut().name[..path.len()].copy_from_slice(path.as_bytes());
+    header.set_entry_type(kind);
+    header.set_size(len);
+    header.set_cksum();
+    header.as_bytes().to_vec()
+}
+
+#[test]
+fn a_file_may_have_more_than_8_gib_in_both_forms_of_tar() {
+    let (name, len) = (EntryName::Blob("a".repeat(64)), 9 << 30);
+    assert_eq!(
+        EntryReader::default().feed(&name.header(len)),
+        Ok(EntryStep::File(name.clone(), len))
+    );
+    let (record, mut reader) = (format!("19 size={len}\n"), EntryReader::default());
+    reader.feed(&header("pax", tar::EntryType::XHeader, 19)).unwrap();
+    reader.feed(record.as_bytes()).unwrap();
+    let next = [padding(19), &header(&format!("./{name}"), tar::EntryType::Regular, 0)].concat();
+    assert_eq!(reader.feed(&next), Ok(EntryStep::File(name, len)));
+}
+
+#[test]
+fn hostile_archives_are_refused_before_their_bytes_are_read() {
+    use tar::EntryType::{Directory, GNULongName, Link, Regular, Symlink};
+    let start = entry(&EntryName::Marker, br#"{"imageLayoutVersion":"1.0.0"}"#);
+    let with_index = |text: &str| entry(&EntryName::Index, text.as_bytes());
+    let index = |digest: &str, size: i64| {
+        with_index(&json!({ "schemaVersion": 2, "manifests": [{ "mediaType": "a", "digest": digest, "size": size }] }).to_string())
+    };
+    let sha256 = format!("sha256:{}", "a".repeat(64));
+    for (rest, reason) in [
+        (header("blobs/../../x", Regular, 0), "leaves the bundle"),
+        (header("/index.json", Regular, 0), "leaves the bundle"),
+        (header("index.json", Symlink, 0), "is a link"),
+        (header("index.json", Link, 0), "is a link"),
+        (header("index.json", Regular, 1 << 40), "longer than 16 MiB"),
+        (header("name", GNULongName, 1 << 40), "too long"),
+        (start.clone(), "twice"),
+        (vec![1; 512], "checksum"),
+        (END_OF_ARCHIVE.to_vec(), "lacks index.json"),
+        (with_index(&"[".repeat(1000)), "malformed"),
+        (index("sha256:../../x", 1), "not valid"),
+        (index(&sha256, -1), "size"),
+        (index(&sha256, 1 << 30), "more than 16 MiB"),
+        ([index(&sha256, 2), entry(&EntryName::Blob("a".repeat(64)), b"{}")].concat(), "digest"),
+    ] {
+        let error = read(&[&start[..], &rest].concat()).unwrap_err().to_string();
+        assert!(error.contains(reason), "{reason}: {error}");
+    }
+    let (folder, mut reader) = (header("a/", Directory, 0), EntryReader::default());
+    assert!((0..=250_000).any(|_| reader.feed(&folder).is_err()));
+}
+
+#[test]
+fn names_that_reach_anything_else_are_refused() {
+    use BundleKind::{HuggingFace, Npm, PyPi};
+    let one = |kind, name, version, path| {
+        let algorithm = if kind == Npm { Algorithm::Sha512 } else { Algorithm::Sha256 };
+        artifact(kind, name, version, vec![file(path, b"", algorithm)])
+    };
+    let wheel = |folder: &str| {
+        let mut version = one(PyPi, "demo", "1.0", "demo-1.0-py3-none-any.whl");
+        version.files[0].folder = Some(folder.to_owned());
+        version
+    };
+    let branch = |tag: &str| BundledArtifact {
+        tags: [tag.to_owned()].into(),
+        ..one(HuggingFace, "a/b", COMMIT, "f")
+    };
+    for good in [
+        branch("refs/pr/1"),
+        wheel("packages/a/"),
+        one(Npm, "@a/b", "1.0.0-rc.1", "b-1.0.0-rc.1.tgz"),
+    ] {
+        contents(good).unwrap();
+    }
+    for bad in [
+        one(HuggingFace, "../pypi", COMMIT, "f"),
+        one(HuggingFace, "-/host.example", COMMIT, "f"),
+        one(HuggingFace, "api/models", COMMIT, "f"),
+        one(HuggingFace, "a/b", "main", "f"),
+        one(HuggingFace, "a/b", COMMIT, "../../../c/resolve/main/f"),
+        one(HuggingFace, "a/b", COMMIT, "f\r\nset-cookie: a"),
+        branch(".."),
+        branch(COMMIT),
+        one(PyPi, "demo", "1.0", "other-1.0-py3-none-any.whl"),
+        wheel("-/host.example/"),
+        wheel("%2e%2e/npm/"),
+        one(Npm, "a/b", "1.0.0", "b-1.0.0.tgz"),
+        one(Npm, "a", "1.0.0", "a-2.0.0.tgz"),
+    ] {
+        assert!(matches!(contents(bad.clone()), Err(BundleError::Name(..))), "{bad:?}");
+    }
+}
+
+#[test]
+fn an_image_needs_a_full_name_and_one_of_its_platforms() {
+    let described = |bytes: &[u8]| json!({ "mediaType": "a", "digest": format!("sha256:{}", BundleBlob::of(bytes).hex), "size": bytes.len() });
+    let manifest =
+        json!({ "schemaVersion": 2, "config": described(b"{}"), "layers": [] }).to_string();
+    let index = json!({ "schemaVersion": 2, "manifests": [described(b"other"), described(manifest.as_bytes())] });
+    let image = |name: &str, has_platform: bool| {
+        let mut layout = LayoutWriter::default();
+        let root = layout.add_document(index.to_string().into());
+        layout.add_document(if has_platform { manifest.clone().into() } else { Vec::new() });
+        layout.add_image(name.to_owned(), "a", &root, &[]);
+        layout.finish().map(|contents| contents.artifacts[0].clone())
+    };
+    let found = image("host:5000/team/app:3", true).unwrap();
+    assert_eq!(
+        (&*found.repository, found.tags, found.files.len()),
+        ("host:5000/team/app", ["3".to_owned()].into(), 3)
+    );
+    assert!(matches!(image("team/app:3", false), Err(BundleError::Missing(_))));
+    assert!(matches!(image("latest", true), Err(BundleError::Unnamed(_))));
+    for name in ["../token:1", "a/b:1?ns=host", &format!("a/b@sha256:{}", "0".repeat(64))] {
+        assert!(matches!(image(name, true), Err(BundleError::Name(..))), "{name}");
+    }
+}
+
+#[test]
+fn a_long_list_has_pages_that_lead_to_each_other() {
+    let files = (0..1500).map(|number| (format!("data/{number}"), Vec::new())).collect();
+    let pages = hub::documents(&model(&files), None);
+    let [second, first] = &pages[..] else { panic!("{} pages", pages.len()) };
+    assert_eq!((first.next.as_ref(), &second.next), (Some(&second.path), &None));
+    let len =
+        |page: &hub::HubDocument| serde_json::from_str::<Vec<Value>>(&page.body).unwrap().len();
+    assert_eq!(len(first) + len(second), 1501);
+}
+
+#[test]
+fn imported_versions_join_those_that_a_page_has() {
+    let mut page = pypi::ProjectPage::default();
+    page.read(br#"<a href="/pypi/f/demo-1.tar.gz#sha256=ab" data-requires-python="&gt;=3" data-yanked>1</a>"#);
+    let mut wheel = file("demo-2-py3-none-any.whl", b"", Algorithm::Sha256);
+    wheel.requires_python = Some("\"><script>".into());
+    page.add(&artifact(BundleKind::PyPi, "demo", "2", vec![wheel]), "/pypi/");
+    let [html, text] = page.write("demo");
+    assert!(
+        html.contains(r#"#sha256=ab" data-requires-python="&gt;=3" data-yanked="">"#)
+            && !html.contains("<script"),
+        "{html}"
+    );
+    let files = &serde_json::from_str::<Value>(&text).unwrap()["files"];
+    assert_eq!(
+        (&files[0]["yanked"], &files[1]["url"]),
+        (&json!(true), &json!("/pypi/packages/demo-2-py3-none-any.whl"))
+    );
+
+    let mut imported = String::new();
+    for number in ["1.10.0", "1.9.0"] {
+        let tarball = file(&format!("a-{number}.tgz"), b"", Algorithm::Sha512);
+        let mut version = artifact(BundleKind::Npm, "a", number, vec![tarball]);
+        let own =
+            json!({ "scripts": { "install": "make" }, "dist": { "tarball": "http://other/" } });
+        let package = json!({ "dist-tags": { "latest": number }, "versions": { number: own } });
+        npm::describe(&mut version, package.to_string().as_bytes());
+        imported = npm::with_versions(imported.as_bytes(), &[&version]).unwrap();
+    }
+    let stored = br#"{"versions":{"1.0.0":{}},"dist-tags":{"latest":"1.0.0"}}"#;
+    let package = npm::for_client(imported.as_bytes(), stored, "http://node/npm/").unwrap();
+    let package: Value = serde_json::from_str(&package).unwrap();
+    assert_eq!(
+        (&package["dist-tags"]["latest"], package["versions"].as_object().unwrap().len()),
+        (&json!("1.10.0"), 3)
+    );
+    let version = &package["versions"]["1.9.0"];
+    assert_eq!(
+        (&version["dist"]["tarball"], &version["hasInstallScript"]),
+        (&json!("http://node/npm/a/-/a-1.9.0.tgz"), &json!(true))
+    );
+}
