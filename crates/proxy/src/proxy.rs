@@ -13,6 +13,7 @@ use http::{Extensions, HeaderMap, HeaderName, HeaderValue, Uri};
 use straightway_cache::{Object, Purge};
 use straightway_caching::Forward;
 use straightway_mirrors::GitPost;
+use straightway_mirrors::bundle::ImportMode;
 
 use crate::body::service::BodyService;
 use crate::cache::hot::HotHit;
@@ -20,6 +21,11 @@ use crate::cache::response::{ProxyResponse, StoredBody};
 use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
 use crate::explain::{CheckReport, RequestExplainer, RequestFinding, check};
+use crate::mirror::bundle::error::{TransferError, TransferStream};
+use crate::mirror::bundle::export::{self, BundleExport, ExportSource};
+use crate::mirror::bundle::holder::{BUNDLE_CALL, answer_member};
+use crate::mirror::bundle::import::{self, ImportReport};
+use crate::mirror::bundle::site::BundleOperator;
 use crate::mirror::lfs::{self, ReadOnlyClient};
 use crate::mirror::query::is_query;
 use crate::mirror::service::MirrorService;
@@ -135,6 +141,9 @@ impl Proxy {
         mut body: RequestBody,
         extensions: Extensions,
     ) -> Result<ProxyResponse, ProxyError> {
+        if request.headers.contains_key(BUNDLE_CALL) {
+            return Ok(answer_member(&self.mirrors, request, body).boxed().await);
+        }
         if let Some(response) = answer_without_origin(request, true) {
             return Ok(response);
         }
@@ -153,6 +162,25 @@ impl Proxy {
             return self.mirrors.query_or_known(request, body).await;
         }
         self.cache.forward(self.routes.load_full(), request, body, extensions).await
+    }
+
+    /// Verifies and stores a bundle. Returns once all of it would survive a crash of the process.
+    pub async fn import(
+        &self,
+        operator: &BundleOperator,
+        mode: ImportMode,
+        bundle: TransferStream<'_>,
+    ) -> Result<ImportReport, TransferError> {
+        import::import((&self.mirrors, &self.routes.load_full()), operator, mode, bundle).await
+    }
+
+    /// Prepares a bundle of stored artifacts.
+    pub async fn export(
+        &self,
+        operator: &BundleOperator,
+        artifacts: Vec<ExportSource>,
+    ) -> Result<BundleExport, TransferError> {
+        export::prepare((&self.mirrors, &self.routes.load_full()), operator, artifacts).await
     }
 
     /// What this `GET` would get now.

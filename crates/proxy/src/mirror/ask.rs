@@ -44,7 +44,7 @@ impl Origin for MirrorService {
                 return Err(OriginError::Refused("the request is not a step of a mirror".into()));
             };
             let ask = Ask { mirrors: &self, request, mirrored, preset };
-            let answer = match ask.run_for_version(method, headers).await {
+            let answer = match Box::pin(ask.run_for_version(method, headers)).await {
                 Ok(response) => Ok(response),
                 Err(Unread::Status(status)) => Ok(bare(status)),
                 Err(Unread::Outage(status, advice)) => {

@@ -96,7 +96,7 @@ pub(super) fn stale_seconds(policy: &Policy) -> u64 {
 }
 
 /// `None`: the response is not stored.
-fn set_lifetime(
+pub(super) fn set_lifetime(
     fields: &mut HeaderMap,
     policy: &Policy,
     status: StatusCode,

@@ -9,6 +9,7 @@
 //!                 +----> Cache::get (body) --+               +----> index (Cache::get)
 //! ```
 mod ask;
+pub(crate) mod bundle;
 mod document;
 mod fields;
 mod former;
@@ -22,6 +23,7 @@ mod paths_info;
 pub(crate) mod query;
 mod reader;
 mod redirects;
+mod seeded;
 mod send;
 mod served;
 pub(crate) mod service;

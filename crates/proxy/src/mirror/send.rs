@@ -1,11 +1,13 @@
 //! [`ServiceCall`]: gets one response of a mirror's service, with as many logins, redirects and probes as that takes.
+use std::sync::Arc;
+
 use http::header::HOST;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 
 use super::service::MirrorService;
-use super::{former, lfs};
+use super::{former, lfs, seeded};
 use crate::request::ProxyRequest;
-use crate::request::mirrored::Mirrored;
+use crate::request::mirrored::{MirrorStep, Mirrored};
 use crate::route::{Located, Target};
 use crate::shared::collapse::hints::UrlHint;
 use crate::upstream::{
@@ -28,7 +30,7 @@ impl Destination {
 
 /// The requests for one step.
 pub(super) struct ServiceCall<'a> {
-    mirrors: &'a MirrorService,
+    mirrors: &'a Arc<MirrorService>,
     client: &'a OriginClient,
     request: &'a ProxyRequest,
     mirrored: &'a Mirrored,
@@ -39,7 +41,7 @@ pub(super) struct ServiceCall<'a> {
 
 impl<'a> ServiceCall<'a> {
     pub(super) fn new(
-        mirrors: &'a MirrorService,
+        mirrors: &'a Arc<MirrorService>,
         request: &'a ProxyRequest,
         mirrored: &'a Mirrored,
     ) -> Self {
@@ -128,6 +130,16 @@ impl<'a> ServiceCall<'a> {
             self.client.send_with_login(route, (&self.login, elsewhere), &mut sent, send).await?;
         if self.has_name && method == Method::HEAD {
             response = Box::pin(self.confirm(response)).await;
+        }
+        let is_name = method == Method::HEAD && matches!(self.mirrored.step, MirrorStep::Name);
+        if is_name && matches!(response.status().as_u16(), 302 | 307) {
+            Box::pin(seeded::shorten_probe(
+                self.mirrors,
+                self.request,
+                self.mirrored,
+                &mut response,
+            ))
+            .await;
         }
         self.client.follow(route, method, sent, response, RedirectRights::Login(&self.login)).await
     }

@@ -2,6 +2,7 @@
 mod any_host;
 pub(super) mod fallback;
 pub(super) mod forms;
+mod imported;
 mod kept;
 pub(super) mod known;
 mod one_body;

@@ -1,6 +1,7 @@
 //! Responses of origins in the cache.
 mod admission;
 pub(crate) mod attributes;
+pub(crate) mod complete;
 pub(crate) mod find;
 pub(crate) mod in_cache;
 pub(crate) mod kept;

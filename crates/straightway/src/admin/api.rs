@@ -10,6 +10,7 @@ use hyper::body::Incoming;
 use straightway_codec::event::Stats;
 use straightway_codec::{Encoding, Stamp};
 
+use super::bundles;
 use super::du;
 use super::explain;
 use super::history::History;
@@ -44,6 +45,7 @@ straightway admin listener
 /api/du               what takes the space, by route and next path segment: ?prefix=, ?host=, ?limit=
 /api/mirrors          the mirrors, with the setting that a client needs: ?host=
 /api/purge            POST a JSON object with key, prefix, tag or all: true; soft: true only marks responses stale
+/api/import           POST a bundle: ?host=, ?route=, ?keep=, and ?blobs=true to make no names
 /api/warm             POST a JSON object with names: the node fetches these models, images and packages; GET lists the jobs
 /api/keeps            what is kept: GET; POST keeps paths; DELETE with ?name= releases
 /api/resolve          the keys behind routes for a path or URL: ?key= or ?prefix=, and ?host=
@@ -88,7 +90,10 @@ async fn route(
         "/api/du" | "/api/mirrors" => Err(Problem::method("GET, HEAD")),
         "/api/keeps" => super::keeps::answer(node, request).await,
         "/api/purge" if request.method() == Method::POST => purge::answer(node, request).await,
-        "/api/purge" => Err(Problem::method("POST")),
+        "/api/import" if request.method() == Method::POST => {
+            Box::pin(bundles::import(node, request)).await
+        }
+        "/api/purge" | "/api/import" => Err(Problem::method("POST")),
         "/api/warm" => warm::answer(node, request).await,
         path if path.starts_with("/api/cluster") => cluster::answer(node, request).await,
         "/api/config" if request.method() == Method::PATCH => settings::change(node, request).await,

@@ -9,6 +9,7 @@ mod files;
 mod fsck;
 mod global;
 mod help;
+mod import;
 mod listeners;
 mod log_escapes;
 mod manual;
@@ -71,6 +72,8 @@ enum Command {
     Get(objects::Get),
     /// Have the node fetch URLs, models and images, so that they are there for clients and offline
     Warm(warm::Warm),
+    /// Verify and store a bundle of models, images and packages, or the blobs of a folder
+    Import(import::Import),
     /// List objects
     Ls(objects::Ls),
     /// Show what takes the space: bytes and objects by route and next path segment
@@ -139,6 +142,7 @@ pub fn main() -> ExitCode {
         Command::Sync(sync) => talk(sync.run(&global)),
         Command::Get(get) => talk(get.run(&global)),
         Command::Warm(warm) => talk(warm.run(&global)),
+        Command::Import(import) => talk(import.run(&global)),
         Command::Ls(ls) => talk(ls.run(&global)),
         Command::Du(du) => talk(du.run(&global)),
         Command::Stat(stat) => talk(stat.run(&global)),

@@ -7,9 +7,9 @@ use http::request::Parts;
 use http::{HeaderValue, Method, Response, StatusCode, Uri};
 use percent_encoding::percent_decode_str;
 use straightway_cache::Purge;
-use straightway_proxy::Proxy;
 use straightway_proxy::explain::QUESTION;
 use straightway_proxy::route::Resolved;
+use straightway_proxy::{BUNDLE_CALL, Proxy};
 
 use super::authorize::{authorize, authorize_purge};
 use super::body::Body;
@@ -64,6 +64,11 @@ pub(super) async fn answer(
             }
             let is_routed = matches!(proxied::route(exchange.node(), origins, parts), Ok(Some(_)));
             return Ok(Some(known(if is_routed { TO_ORIGIN } else { TO_CACHE })));
+        }
+        // The proxy answers another member's import or export, and never passes it on.
+        Method::PUT if parts.headers.contains_key(BUNDLE_CALL) => {
+            let route = proxied::route(exchange.node(), origins, parts)?;
+            return route.map(|_| None).ok_or_else(Problem::not_found);
         }
         Method::PUT | Method::HEAD
             if parts.headers.get(COMMAND).is_some_and(|kind| kind == OWN) =>

@@ -6,6 +6,7 @@ mod access;
 mod activation;
 mod behind_routes;
 mod bench_command;
+mod bundles;
 mod cache_file;
 mod cache_size;
 mod command_line;

@@ -32,9 +32,9 @@ impl Visit<'_> {
         let response = match self.own.located.resource.form {
             Form::Document(_) => match hub {
                 Some(hub) => from_list(self.client, self.reader().answer_from_list(&hub).await?),
-                None => match Box::pin(self.stored_in_other_form()).await {
-                    None => Box::pin(self.stored_for_any_host()).await?,
-                    Some(stored) => stored,
+                None => match Box::pin(self.imported_package()).await {
+                    Some(text) => from_list(self.client, text),
+                    None => Box::pin(self.stored_elsewhere()).await?,
                 },
             },
             Form::File | Form::Blob => Box::pin(self.known_file(hub)).await?,
@@ -42,9 +42,20 @@ impl Visit<'_> {
         Some(self.standing_in(response))
     }
 
+    /// The document in another form, or as it was warmed.
+    pub(super) async fn stored_elsewhere(&self) -> Option<ProxyResponse> {
+        match Box::pin(self.stored_in_other_form()).await {
+            None => Box::pin(self.stored_for_any_host()).await,
+            stored => stored,
+        }
+    }
+
     /// The file in the commit that its branch has moved to since the stale response with these fields. Otherwise the client would mix
-    /// the files of two commits.
+    /// the files of two commits. Likewise, the document of a package with the versions that were imported.
     pub(super) async fn newer_than(&self, stale: &HeaderMap) -> Option<ProxyResponse> {
+        if let Some(text) = Box::pin(self.imported_package()).await {
+            return Some(self.standing_in(from_list(self.client, text)));
+        }
         let (hub, former) = (self.hub_request()?, HubRequest::commit_of(stale)?);
         let (age, commit) = self.reader().pointer(&hub).await?;
         if commit == former || Some(age) >= parsed(stale, &AGE) {

@@ -1,0 +1,60 @@
+//! Ends a probe at the hub's redirect if the file was imported. The hub's storage has never been asked for it, and need not be reachable.
+use std::sync::Arc;
+
+use http::header::{CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, LOCATION};
+use http::{Extensions, HeaderMap, HeaderValue, Method, Response, StatusCode};
+use straightway_mirrors::Algorithm;
+
+use super::keys;
+use super::service::MirrorService;
+use crate::request::ProxyRequest;
+use crate::request::mirrored::{BodyName, MirrorStep, Mirrored, WITNESS};
+use crate::upstream::OriginBody;
+
+/// Turns the redirect that answers the probe for a name into the head of the file, if it states the digest and the length of an imported one.
+pub(super) async fn shorten_probe(
+    mirrors: &Arc<MirrorService>,
+    request: &ProxyRequest,
+    mirrored: &Mirrored,
+    redirect: &mut Response<OriginBody>,
+) {
+    let Some(len) = imported_len(mirrors, request, mirrored, redirect.headers()).await else {
+        return;
+    };
+    *redirect.status_mut() = StatusCode::OK;
+    let fields = redirect.headers_mut();
+    fields.remove(LOCATION);
+    fields.insert(CONTENT_LENGTH, len);
+    fields.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
+}
+
+async fn imported_len(
+    mirrors: &Arc<MirrorService>,
+    request: &ProxyRequest,
+    mirrored: &Mirrored,
+    redirect: &HeaderMap,
+) -> Option<HeaderValue> {
+    let len = redirect.get("x-linked-size")?;
+    let digest = request
+        .preset()?
+        .promised_digest(redirect)
+        .filter(|own| own.algorithm() == Algorithm::Sha256)?;
+    let etag = format!("\"{}\"", digest.hex()).try_into().ok()?;
+    let name = BodyName { etag, digest: Some(digest), len: None, versioned_path: None };
+    let body = Mirrored { step: MirrorStep::Body(name), ..mirrored.clone() };
+    let fields =
+        HeaderMap::from_iter([(CACHE_CONTROL, HeaderValue::from_static("only-if-cached"))]);
+    let at = request.original.path_and_query.clone();
+    let request = Arc::new(keys::request(mirrors, request, at, body, Method::HEAD, fields));
+    let bodies = &mirrors.cache.bodies;
+    // A body that is being fetched was not imported, and this must not wait for it.
+    if bodies.in_flight.contains(request.key())
+        || bodies.origins.members.is_none() && !bodies.store.may_hold(request.key())
+    {
+        return None;
+    }
+    let head = mirrors.cache.get(&request, Extensions::new).await.ok()?.head;
+    // Each body that an origin has sent has a witness.
+    let is_imported = head.status() == StatusCode::OK && !head.headers().contains_key(WITNESS);
+    (is_imported && head.headers().get(CONTENT_LENGTH) == Some(len)).then(|| len.clone())
+}

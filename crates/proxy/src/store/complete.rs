@@ -1,0 +1,159 @@
+//! Stores and reads whole responses without an origin or a client, for imports and exports.
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{Stream, stream};
+use http::HeaderMap;
+use straightway_buffer::Reason;
+use straightway_cache::{CacheError, Object};
+use straightway_caching::Stored;
+
+use super::responses::ResponseStore;
+use super::stored_response::{SlicedBody, StoredResponse};
+use super::timed::TimedWriter;
+use crate::clock::now_ms;
+use crate::request::ProxyRequest;
+use crate::request::mirrored::VERIFIED;
+
+/// How long the disk may take. No client waits, and there is no origin to turn to.
+const SLOW_DISK_TIMEOUT: Duration = Duration::from_mins(1);
+/// Bytes that are read at a time.
+const READ_BYTES: u64 = 1 << 20;
+
+/// A response that is being stored. No request finds any of it before [`Self::finish`], so the former one stays until then.
+pub(crate) struct ResponseUpload<'a> {
+    store: &'a ResponseStore,
+    request: &'a ProxyRequest,
+    head: Arc<Stored>,
+    /// Set for a long body. Its slices are discarded unless they get their head.
+    sliced: Option<SlicedBody>,
+    /// For the body, or for the current slice.
+    writer: Option<TimedWriter>,
+    written: u64,
+}
+
+impl<'a> ResponseUpload<'a> {
+    /// The head has to state `len`, and must not vary.
+    pub(crate) async fn begin(
+        store: &'a ResponseStore,
+        request: &'a ProxyRequest,
+        head: Stored,
+        len: u64,
+    ) -> Result<Self, CacheError> {
+        let head = Arc::new(head);
+        let (sliced, writer) = if len > 2 * store.slice_len() && head.has_safe_validator() {
+            let (head_key, slices) = (request.key().into(), store.new_slices());
+            let slices = slices.ok_or(CacheError::Closed)?;
+            (Some(SlicedBody { head_key, head: head.clone(), slices, len }), None)
+        } else {
+            let (writer, _) = store.begin(request, &head, Some(len)).await?;
+            (None, Some(writer.with_timeout(SLOW_DISK_TIMEOUT)))
+        };
+        Ok(Self { store, request, head, sliced, writer, written: 0 })
+    }
+
+    /// The caller keeps to the length.
+    pub(crate) async fn write(&mut self, mut bytes: &[u8]) -> Result<(), CacheError> {
+        let Some(body) = &self.sliced else {
+            return self.writer.as_mut().ok_or(CacheError::Closed)?.write(bytes).await;
+        };
+        while !bytes.is_empty() && self.written < body.len {
+            let index = self.written / body.slices.len;
+            let slice = body.bytes(index);
+            let mut writer = if let Some(writer) = self.writer.take() {
+                writer
+            } else {
+                let (key, len) = (body.key(index), slice.end - slice.start);
+                self.store.begin_slice(&key, &self.head, len).await?.with_timeout(SLOW_DISK_TIMEOUT)
+            };
+            let room = usize::try_from(slice.end - self.written).unwrap_or(usize::MAX);
+            let (own, rest) = bytes.split_at(room.min(bytes.len()));
+            writer.write(own).await?;
+            (self.written, bytes) = (self.written + own.len() as u64, rest);
+            if self.written == slice.end {
+                writer.finish(None).await?;
+            } else {
+                self.writer = Some(writer);
+            }
+        }
+        Ok(())
+    }
+
+    /// To be called once the body is known to be right. When this returns, the response survives a crash of the process.
+    pub(crate) async fn finish(mut self) -> Result<(), CacheError> {
+        let Some(body) = &self.sliced else {
+            self.store.before_removal(self.request.key()).await;
+            return self.writer.take().ok_or(CacheError::Closed)?.finish(None).await.map(drop);
+        };
+        let (head, mut fields) = (&self.head, self.head.headers().clone());
+        fields.insert(VERIFIED, now_ms().into());
+        let (policy, selecting) = (self.request.policy(), HeaderMap::new());
+        let head = Stored::restore(policy, head.status(), fields, &selecting, head.times());
+        self.store.store_head(self.request, &head, body.slices, || false).await?;
+        self.sliced = None;
+        Ok(())
+    }
+}
+
+impl Drop for ResponseUpload<'_> {
+    fn drop(&mut self) {
+        if let Some(body) = self.sliced.take()
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            let (store, begun) = (self.store.clone(), body.indices(&(0..self.written)));
+            runtime.spawn(async move { store.discard_slices(&body, begun).await });
+        }
+    }
+}
+
+impl ResponseStore {
+    /// Whether no slice of a response is missing.
+    pub(crate) async fn has_all_of(&self, entry: &StoredResponse) -> bool {
+        let Some(body) = entry.sliced() else { return true };
+        for index in 0..body.count() {
+            if self.open_slice(&body, index).await.is_none() {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// The body of a response. It ends early if a slice is missing or cannot be read.
+    pub(crate) fn bytes_of(
+        &self,
+        entry: StoredResponse,
+    ) -> impl Stream<Item = Bytes> + Send + use<> {
+        let sliced = entry.sliced();
+        let open = sliced.is_none().then_some(entry.object);
+        let reader =
+            BodyReader { store: self.clone(), sliced, next_slice: 0, open, at: 0, ahead: 0 };
+        stream::unfold(reader, |mut reader| async move { Some((reader.next().await?, reader)) })
+    }
+}
+
+struct BodyReader {
+    store: ResponseStore,
+    sliced: Option<SlicedBody>,
+    next_slice: u64,
+    open: Option<Object>,
+    /// The place in the open object, and up to where that has been read ahead.
+    at: u64,
+    ahead: u64,
+}
+
+impl BodyReader {
+    async fn next(&mut self) -> Option<Bytes> {
+        if self.open.as_ref().is_none_or(|object| self.at == object.len()) {
+            let body = self.sliced.as_ref().filter(|body| self.next_slice < body.count())?;
+            self.open = self.store.open_slice(body, self.next_slice).await;
+            (self.next_slice, self.at, self.ahead) = (self.next_slice + 1, 0, 0);
+        }
+        let object = self.open.as_ref()?;
+        let range = self.at..object.len().min(self.at + READ_BYTES);
+        self.ahead = object.read_ahead(&(self.at..object.len()), self.ahead, true);
+        self.at = range.end;
+        let read = || object.read(range, Reason::SmallRead);
+        self.store.disk_watch().limit(SLOW_DISK_TIMEOUT, read).await.ok()
+    }
+}

@@ -1,0 +1,146 @@
+//! `/api/import` takes a bundle whose entries are in the order of an export, and answers once all of it is stored.
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, stream};
+use http::header::AUTHORIZATION;
+use http::request::Parts;
+use http::{Request, Response, StatusCode};
+use http_body_util::BodyExt as _;
+use hyper::body::Incoming;
+use straightway_mirrors::ArtifactName;
+use straightway_mirrors::bundle::{BundleError, ImportMode};
+use straightway_proxy::{BundleOperator, ImportedArtifact, Proxy, TransferError};
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::timeout;
+
+use super::messages::{Answer, json};
+use super::pulse::Pulse;
+use super::query::{bad, parameters, unknown};
+use crate::auth::Act;
+use crate::http::authorize::authorize;
+use crate::http::problem::Problem;
+use crate::keep::messages::{KeepError, KeepRequest, WantedFile, WantedKeep};
+use crate::state::NodeState;
+use crate::warm::KeepTime;
+
+/// How long an import waits for its next bytes.
+const IDLE_TIMEOUT: Duration = Duration::from_mins(5);
+/// How long the rest of a refused bundle is read. A connection that is closed with unread bytes may lose the answer.
+const LINGER: Duration = Duration::from_secs(5);
+/// Far below the lifetime of a connection.
+const BEAT: Duration = Duration::from_secs(30);
+
+/// Imports and exports at a time. Each may hold the manifests of a bundle in memory.
+static TRANSFERS: Semaphore = Semaphore::const_new(8);
+
+/// Answers POST.
+pub(super) async fn import(
+    node: &Arc<NodeState>,
+    request: Request<Incoming>,
+) -> Result<Response<Answer>, Problem> {
+    let (head, mut body) = request.into_parts();
+    let answer = with_pulse(&head, store(node, &head, &mut body)).await;
+    tokio::spawn(timeout(LINGER, async move { while let Some(Ok(_)) = body.frame().await {} }));
+    answer
+}
+
+async fn store(
+    node: &NodeState,
+    head: &Parts,
+    body: &mut Incoming,
+) -> Result<Response<Answer>, Problem> {
+    let (proxy, mut operator, _permit) = admit(node, head)?;
+    let (mut mode, mut keep) = (ImportMode::Artifacts, None);
+    for parameter in parameters(head.uri.query().unwrap_or_default()) {
+        match parameter? {
+            ("host", value) => operator.host = value,
+            ("route", value) => operator.route = Some(value),
+            ("blobs", value) if value == "true" => mode = ImportMode::Blobs,
+            ("blobs", _) => return Err(bad("blobs takes only true")),
+            ("keep", value) => keep = Some(value.parse::<KeepTime>().map_err(bad)?),
+            (name, _) => return Err(unknown(name, "host, route, keep and blobs")),
+        }
+    }
+    if keep == Some(KeepTime::Release) || keep.is_some() && mode == ImportMode::Blobs {
+        return Err(bad(
+            "keep takes a time above 0 or forever, and needs names, so not blobs=true",
+        ));
+    }
+    let bundle = stream::try_unfold(body, |body| async move {
+        match timeout(IDLE_TIMEOUT, body.frame()).await {
+            Ok(Some(Ok(frame))) => Ok(Some((frame.into_data().unwrap_or_default(), body))),
+            Ok(None) => Ok(None),
+            Ok(Some(Err(_))) | Err(_) => Err(TransferError::from(BundleError::Cut)),
+        }
+    });
+    let report = proxy.import(&operator, mode, bundle.boxed()).await.map_err(|error| {
+        tracing::warn!(%error, "an import has failed");
+        problem(&error)
+    })?;
+    tracing::info!(artifacts = report.artifacts.len(), bytes = report.bytes, "import");
+    if let Some(time) = keep {
+        let keeps = report.artifacts.iter().map(|artifact| keep_of(artifact, time)).collect();
+        let request = KeepRequest { host: operator.host, keeps };
+        node.keeps.keep(request).await.map_err(|error| match error {
+            KeepError::NoRoom(why) => {
+                KeepError::NoRoom(format!("the bundle is imported, but not kept: {why}"))
+            }
+            other => other,
+        })?;
+    }
+    json(&report)
+}
+
+/// It has the names that `warm --keep` would give it, so `warm --keep 0` releases it.
+fn keep_of(artifact: &ImportedArtifact, time: KeepTime) -> WantedKeep {
+    let spelled = |name: String| name.parse::<ArtifactName>().map_or(name, |own| own.to_string());
+    let tag = artifact.tags.first().filter(|_| artifact.name.starts_with("docker:"));
+    let typed =
+        format!("{}{}", artifact.name, tag.map(|tag| format!(":{tag}")).unwrap_or_default());
+    let files = artifact.paths.iter().map(|(path, file)| WantedFile {
+        path: path.clone(),
+        digest: file.as_ref().map(|(digest, _)| digest.to_string()),
+        bytes: file.as_ref().map(|(_, len)| *len),
+    });
+    WantedKeep {
+        name: spelled(format!("{}@{}", artifact.name, artifact.revision)),
+        typed_name: Some(spelled(typed)),
+        keep_ms: if let KeepTime::Millis(ms) = time { Some(ms) } else { None },
+        forever: time == KeepTime::Forever,
+        files: files.collect(),
+    }
+}
+
+/// An import opens content to all readers of a mirror, and an export shows that of all logins. So both need the right to purge.
+fn admit<'a>(
+    node: &'a NodeState,
+    head: &Parts,
+) -> Result<(&'a Arc<Proxy>, BundleOperator, SemaphorePermit<'static>), Problem> {
+    authorize(node, &head.headers, Act::Purge)?;
+    let detail = "the node has no mirror; start it with --mirror KIND=URL";
+    let proxy = node.proxied().ok_or_else(|| Problem::new(StatusCode::CONFLICT, detail))?;
+    let busy = |_| Problem::busy("too many imports and exports are running; try again later");
+    let permit = TRANSFERS.try_acquire().map_err(busy)?;
+    let token = head.headers.get(AUTHORIZATION).filter(|_| node.tokens.guard_reads()).cloned();
+    let host = node.url.split_once("://").map_or("", |(_, host)| host).to_owned();
+    Ok((proxy, BundleOperator { host, route: None, token }, permit))
+}
+
+/// Keeps the connection open for as long as `work` takes. All its waits have limits of their own.
+async fn with_pulse<T>(head: &Parts, work: impl Future<Output = T>) -> T {
+    let mut work = pin!(work);
+    loop {
+        if let Ok(done) = timeout(BEAT, work.as_mut()).await {
+            return done;
+        }
+        if let Some(pulse) = head.extensions.get::<Arc<Pulse>>() {
+            pulse.beat();
+        }
+    }
+}
+
+fn problem(error: &TransferError) -> Problem {
+    Problem::new(error.status(), error.to_string())
+}

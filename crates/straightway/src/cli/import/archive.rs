@@ -1,0 +1,103 @@
+//! Opens a bundle in a file or a pipe, whose entries may be in any order.
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Cursor, Read, Seek as _, SeekFrom, Write as _};
+use std::path::Path;
+
+use straightway_mirrors::bundle::{
+    BundleContents, BundleError, EntryName, EntryReader, EntryStep, ImportMode, MAX_DOCUMENT_BYTES,
+    check_marker, first_block,
+};
+
+use super::source::{BundleSource, SourceError, check_blobs, read_up_to, unreadable};
+
+/// The offset and the length of each file in an archive.
+type EntryPlaces = BTreeMap<EntryName, (u64, u64)>;
+
+/// `-` is standard input.
+pub(super) fn open(path: &Path) -> Result<BundleSource, SourceError> {
+    if path.as_os_str() == "-" {
+        return open_pipe(path, Box::new(io::stdin()));
+    }
+    let file = File::open(path).map_err(unreadable(path))?;
+    if !file.metadata().map_err(unreadable(path))?.is_file() {
+        return open_pipe(path, Box::new(file));
+    }
+    let read = |len| read_up_to(&mut &file, len).map_err(unreadable(path));
+    let skip = |len: u64| (&file).seek_relative(len.cast_signed()).map_err(unreadable(path));
+    let places = scan(read, skip)?;
+    in_file(path, file, &places)
+}
+
+/// An export passes through. Any other archive may have its index at the end, so it is copied to a file.
+fn open_pipe(path: &Path, mut pipe: Box<dyn Read + Send>) -> Result<BundleSource, SourceError> {
+    let first = read_up_to(&mut pipe, 512).map_err(unreadable(path))?;
+    let is_export = first == first_block();
+    let mut pipe = Cursor::new(first).chain(pipe);
+    if is_export {
+        return Ok(BundleSource::Stream(path.to_owned(), Box::new(pipe)));
+    }
+    let spool = tempfile::tempfile().map_err(SourceError::Spool)?;
+    let pipe = std::cell::RefCell::new(&mut pipe);
+    let read = |len| {
+        let bytes = read_up_to(&mut *pipe.borrow_mut(), len).map_err(unreadable(path))?;
+        (&spool).write_all(&bytes).map(|()| bytes).map_err(SourceError::Spool)
+    };
+    let skip = |len| {
+        let copied = io::copy(&mut (&mut **pipe.borrow_mut()).take(len), &mut &spool);
+        copied.map(drop).map_err(SourceError::Spool)
+    };
+    let places = scan(read, skip)?;
+    in_file(path, spool, &places)
+}
+
+fn scan(
+    read: impl Fn(u64) -> Result<Vec<u8>, SourceError>,
+    skip: impl Fn(u64) -> Result<(), SourceError>,
+) -> Result<EntryPlaces, SourceError> {
+    let (mut entries, mut places, mut at) = (EntryReader::default(), EntryPlaces::new(), 0);
+    loop {
+        let wanted = entries.wanted() as u64;
+        at += wanted;
+        let (name, len) = match entries.feed(&read(wanted)?)? {
+            EntryStep::More => continue,
+            EntryStep::File(name, len) => (name, len),
+            EntryStep::End => return Ok(places),
+        };
+        if matches!(name, EntryName::Marker | EntryName::Index) && len > MAX_DOCUMENT_BYTES {
+            return Err(BundleError::entry(&name.to_string(), "is longer than 16 MiB").into());
+        }
+        if !matches!(name, EntryName::Other(_)) && places.insert(name.clone(), (at, len)).is_some()
+        {
+            return Err(BundleError::entry(&name.to_string(), "is there twice").into());
+        }
+        skip(len)?;
+        at += len;
+    }
+}
+
+fn in_file(path: &Path, file: File, places: &EntryPlaces) -> Result<BundleSource, SourceError> {
+    let read = |name: &EntryName| {
+        let read = |&(at, len): &(u64, u64)| {
+            (&file).seek(SeekFrom::Start(at))?;
+            read_up_to(&mut &file, len.min(MAX_DOCUMENT_BYTES + 1))
+        };
+        places.get(name).map(read).transpose().map_err(unreadable(path))
+    };
+    let required = |name: EntryName| {
+        read(&name)?.ok_or_else(|| SourceError::from(BundleError::Missing(name.to_string())))
+    };
+    check_marker(&required(EntryName::Marker)?)?;
+    let index = required(EntryName::Index)?;
+    let contents = BundleContents::read(index, ImportMode::Artifacts, |blob| {
+        read(&EntryName::Blob(blob.hex.clone()))
+    })?;
+    let place = |hex: &str| places.get(&EntryName::Blob(hex.to_owned()));
+    check_blobs(&contents, |hex| Some(place(hex)?.1))?;
+    let offsets = contents
+        .blobs
+        .iter()
+        .filter_map(|blob| Some((blob.hex.clone(), place(&blob.hex)?.0)))
+        .collect();
+    Ok(BundleSource::Archive(path.to_owned(), contents, file, offsets))
+}

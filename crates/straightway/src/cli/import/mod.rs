@@ -1,0 +1,148 @@
+//! `import`: sends a bundle, or the blobs of a folder, to a node.
+//!
+//! The node reads a bundle as a stream, so it needs the index first. This command puts other orders, and folders, into that form.
+mod archive;
+mod folder;
+mod source;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use clap::Args;
+use futures_util::{StreamExt as _, stream};
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, HeaderValue, Method};
+use http_body_util::{BodyExt as _, StreamBody};
+use hyper::body::Frame;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::Value;
+use straightway_mirrors::bundle::ImportMode;
+use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
+
+use self::source::{BundleSource, SourceError};
+use super::failure::Failure;
+use super::global::Global;
+use super::listeners;
+use super::output::{Bar, harmless, print_json, print_line};
+use super::typed_path::typed_path;
+use crate::client::{Progress as _, authority_of};
+use crate::config::units::human_bytes;
+use crate::warm::KeepTime;
+
+/// Longest answer of the node.
+const MAX_REPORT_BYTES: usize = 64 << 20;
+
+/// Arguments of `import`.
+#[derive(Debug, Args)]
+pub(super) struct Import {
+    /// A bundle, or - for standard input; or a folder with a Hugging Face cache or an OCI image layout, of which only the blobs are stored
+    #[arg(value_name = "FILE|FOLDER", value_parser = typed_path())]
+    from: PathBuf,
+    /// Also protect the bundle's artifacts from eviction, for a time such as 30d or forever
+    #[arg(long, value_name = "TIME|forever", value_parser = keep_time)]
+    keep: Option<String>,
+    /// The mirror to store it for, as `ls` names its route, if the node has several of one kind [default: the first]
+    #[arg(long, value_name = "ROUTE")]
+    route: Option<String>,
+    /// File with the node's bearer token
+    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
+    token_file: Option<PathBuf>,
+}
+
+impl Import {
+    pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
+        if self.keep.is_some() && is_folder(&self.from) {
+            let why = "the files of a folder get no names, so they cannot be kept; import them without --keep, and then run warm --keep";
+            return Err(Failure::Error(why.into()));
+        }
+        let client = listeners::admin(global, self.token_file.as_ref()).await?;
+        let name = self.from.display().to_string();
+        let bar = Arc::new(Bar::new(&name, global.quiet || global.json));
+        let from = self.from.clone();
+        let (source, mode) = spawn_blocking(move || open(&from)).await??;
+        if let Some(len) = source.len() {
+            bar.total(len);
+        }
+        let (sender, mut receiver) = mpsc::channel(4);
+        let shown = bar.clone();
+        let pieces = stream::poll_fn(move |cx| receiver.poll_recv(cx))
+            .inspect(move |bytes: &bytes::Bytes| shown.advance(bytes.len() as u64));
+        let body = StreamBody::new(pieces.map(|bytes| Ok(Frame::data(bytes)))).boxed_unsync();
+        let (failure, mut failed) = tokio::sync::oneshot::channel();
+        // The runtime would wait for a blocking task, which may be reading a silent pipe when the node refuses.
+        std::thread::spawn(move || {
+            // Before the body ends, so that the node's complaint about a cut does not hide the cause.
+            if let Err(error) = source.send(&sender) {
+                drop(failure.send(error));
+            }
+        });
+        let headers =
+            HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/x-tar"))]);
+        let target = self.target(global, mode);
+        let answer = client.expect_success(Method::POST, &name, &target, headers, Some(body)).await;
+        bar.finish();
+        if let Ok(error) = failed.try_recv() {
+            return Err(error.into());
+        }
+        let report: Value = serde_json::from_str(&answer?.text(MAX_REPORT_BYTES).await)?;
+        if global.json {
+            print_json(&report)?;
+        } else if !global.quiet {
+            print_report(&report)?;
+        }
+        Ok(())
+    }
+
+    fn target(&self, global: &Global, mode: ImportMode) -> String {
+        let parameters = [
+            ("host", authority_of(&global.url)),
+            ("route", self.route.clone()),
+            ("keep", self.keep.clone()),
+            ("blobs", (mode == ImportMode::Blobs).then(|| "true".to_owned())),
+        ];
+        let parameter = |(name, value): (&str, Option<String>)| {
+            Some(format!("{name}={}", utf8_percent_encode(&value?, NON_ALPHANUMERIC)))
+        };
+        let query: Vec<_> = parameters.into_iter().filter_map(parameter).collect();
+        format!("/api/import?{}", query.join("&"))
+    }
+}
+
+/// Checks the text, which the node reads again.
+fn keep_time(text: &str) -> Result<String, String> {
+    match text.parse() {
+        Ok(KeepTime::Millis(_) | KeepTime::Forever) => Ok(text.to_owned()),
+        _ => Err("write a time with its unit, such as 12h or 30d, or forever".to_owned()),
+    }
+}
+
+fn is_folder(from: &Path) -> bool {
+    from.as_os_str() != "-" && from.is_dir()
+}
+
+fn open(from: &Path) -> Result<(BundleSource, ImportMode), SourceError> {
+    if is_folder(from) {
+        Ok((folder::open(from)?, ImportMode::Blobs))
+    } else {
+        Ok((archive::open(from)?, ImportMode::Artifacts))
+    }
+}
+
+fn print_report(report: &Value) -> std::io::Result<()> {
+    let size = |of: &Value| human_bytes(of["bytes"].as_u64().unwrap_or_default());
+    let artifacts = report["artifacts"].as_array().map(Vec::as_slice).unwrap_or_default();
+    for artifact in artifacts {
+        let [name, revision] =
+            ["name", "revision"].map(|field| artifact[field].as_str().unwrap_or_default());
+        let tags = artifact["tags"].as_array().into_iter().flatten().filter_map(Value::as_str);
+        let mut notes: Vec<_> = tags.map(str::to_owned).collect();
+        notes.push(size(artifact));
+        notes.extend((artifact["complete"] == false).then(|| "incomplete".to_owned()));
+        print_line(&harmless(&format!("{name}@{revision} ({})", notes.join(", "))))?;
+    }
+    let (files, plural) = (&report["files"], if report["files"] == 1 { "" } else { "s" });
+    let note =
+        if artifacts.is_empty() { "; a client gets one when the service names it" } else { "" };
+    print_line(&format!("imported {files} file{plural}, {}{note}", size(report)))
+}

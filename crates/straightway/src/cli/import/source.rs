@@ -1,0 +1,129 @@
+//! [`BundleSource`]: where the bytes of a bundle are, and how they are sent in the order of an export. All of it blocks.
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Read, Seek as _, SeekFrom};
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use straightway_mirrors::bundle::{
+    BundleContents, BundleError, END_OF_ARCHIVE, EntryName, padding,
+};
+use thiserror::Error;
+use tokio::sync::mpsc::Sender;
+
+/// Bytes that are read at a time.
+const READ_BYTES: u64 = 512 * 1024;
+
+/// Why a file or a folder cannot be imported.
+#[derive(Debug, Error)]
+pub(super) enum SourceError {
+    #[error(transparent)]
+    Bundle(#[from] BundleError),
+    #[error("reading {} failed", .0.display())]
+    Read(PathBuf, #[source] io::Error),
+    #[error(
+        "a bundle that another tool has packed is first copied from the pipe to a temporary file, which failed; set TMPDIR, or import it as a file"
+    )]
+    Spool(#[source] io::Error),
+    #[error("{} holds neither a Hugging Face cache with files nor an OCI image layout", .0.display())]
+    UnknownFolder(PathBuf),
+}
+
+/// A bundle.
+pub(super) enum BundleSource {
+    /// It is in order already.
+    Stream(PathBuf, Box<dyn Read + Send>),
+    /// A file, with the offset of each blob.
+    Archive(PathBuf, BundleContents, File, BTreeMap<String, u64>),
+    /// With the file of each blob.
+    Folder(BundleContents, BTreeMap<String, PathBuf>),
+}
+
+impl BundleSource {
+    /// The bytes that will be sent, if that is known.
+    pub(super) fn len(&self) -> Option<u64> {
+        match self {
+            Self::Stream(..) => None,
+            Self::Archive(_, contents, ..) | Self::Folder(contents, _) => {
+                Some(contents.archive_len())
+            }
+        }
+    }
+
+    /// Ends early, and without an error, if the node takes no more.
+    pub(super) fn send(self, to: &Sender<Bytes>) -> Result<(), SourceError> {
+        match self {
+            Self::Stream(path, mut input) => {
+                copy(&mut input, u64::MAX, to).map(drop).map_err(unreadable(&path))
+            }
+            Self::Archive(path, contents, file, offsets) => send_all(&contents, to, |hex| {
+                let at = SeekFrom::Start(*offsets.get(hex).ok_or(BundleError::Cut)?);
+                let file = file.try_clone().and_then(|mut file| file.seek(at).map(|_| file));
+                Ok((&path, file.map_err(unreadable(&path))?))
+            }),
+            Self::Folder(contents, paths) => send_all(&contents, to, |hex| {
+                let path = paths.get(hex).ok_or(BundleError::Cut)?;
+                Ok((path, File::open(path).map_err(unreadable(path))?))
+            }),
+        }
+    }
+}
+
+fn send_all<'a>(
+    contents: &BundleContents,
+    to: &Sender<Bytes>,
+    open: impl Fn(&str) -> Result<(&'a PathBuf, File), SourceError>,
+) -> Result<(), SourceError> {
+    let mut framing = contents.head();
+    for blob in &contents.blobs {
+        framing.extend(EntryName::Blob(blob.hex.clone()).header(blob.len));
+        if to
+            .blocking_send(std::mem::replace(&mut framing, padding(blob.len).into()).into())
+            .is_err()
+        {
+            return Ok(());
+        }
+        let (path, mut file) = open(&blob.hex)?;
+        if copy(&mut file, blob.len, to).map_err(unreadable(path))? != blob.len && !to.is_closed() {
+            return Err(BundleError::WrongSize(blob.hex.clone()).into());
+        }
+    }
+    framing.extend(END_OF_ARCHIVE);
+    drop(to.blocking_send(framing.into()));
+    Ok(())
+}
+
+/// Sends up to `most` bytes, and counts them.
+fn copy(from: &mut impl Read, most: u64, to: &Sender<Bytes>) -> io::Result<u64> {
+    let mut sent = 0;
+    loop {
+        let piece = read_up_to(from, READ_BYTES.min(most - sent))?;
+        sent += piece.len() as u64;
+        if piece.is_empty() || to.blocking_send(piece.into()).is_err() {
+            return Ok(sent);
+        }
+    }
+}
+
+/// Fewer bytes mean that the input has ended.
+pub(super) fn read_up_to(from: &mut impl Read, len: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::with_capacity(usize::try_from(len.min(READ_BYTES)).unwrap_or_default());
+    from.take(len).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+pub(super) fn unreadable(path: &Path) -> impl Fn(io::Error) -> SourceError {
+    |error| SourceError::Read(path.to_owned(), error)
+}
+
+/// Refuses a layout whose blobs are missing or of another length, before any of them is sent.
+pub(super) fn check_blobs(
+    contents: &BundleContents,
+    len_of: impl Fn(&str) -> Option<u64>,
+) -> Result<(), BundleError> {
+    contents.blobs.iter().try_for_each(|blob| match len_of(&blob.hex) {
+        None => Err(BundleError::Missing(EntryName::Blob(blob.hex.clone()).to_string())),
+        Some(len) if len != blob.len => Err(BundleError::WrongSize(blob.hex.clone())),
+        Some(_) => Ok(()),
+    })
+}

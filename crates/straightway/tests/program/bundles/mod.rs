@@ -1,0 +1,189 @@
+//! `export` and `import`: content travels to a node that has never had an origin.
+mod sample;
+
+use std::fs;
+use std::io::Write as _;
+use std::path::Path;
+use std::process::{Command, Output, Stdio};
+
+use serde_json::{Value, json};
+use straightway_mirrors::{Algorithm, Digest};
+use straightway_testing::Node;
+use straightway_testing::http::Client;
+use tempfile::TempDir;
+
+use self::sample::{COMMIT, SAMPLE, assert_served, offline, sha256};
+use crate::origins::{Origin, Reply};
+
+const LOGIN: (&str, &str) = ("authorization", "Bearer hf_me");
+
+fn start(folder: &Path, cache: &str, size: &str, flags: &[String]) -> Node {
+    let flags: Vec<_> =
+        ["--size", size].into_iter().chain(flags.iter().map(String::as_str)).collect();
+    Node::start(&folder.join(cache), &flags)
+}
+
+fn folder() -> TempDir {
+    TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap()
+}
+
+/// Runs a command in a folder.
+fn run(node: &Node, folder: &Path, args: &[&str], input: &[u8]) -> Output {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_straightway"));
+    command
+        .args(["--url", &node.data.to_string(), "--admin-url", &node.admin.to_string()])
+        .args(args);
+    let piped = command
+        .current_dir(folder)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
+    let mut child = piped.spawn().unwrap();
+    // A refusal may come before all is read.
+    drop(child.stdin.take().unwrap().write_all(input));
+    child.wait_with_output().unwrap()
+}
+
+#[track_caller]
+fn done(output: Output) -> Vec<u8> {
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    output.stdout
+}
+
+#[track_caller]
+fn assert_refused(output: &Output, reason: &str) {
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.code() == Some(1) && error.contains(reason), "{reason}: {error}");
+}
+
+fn file(node: &Node, name: &str, fields: &[(&str, &str)]) -> Option<Vec<u8>> {
+    let path = format!("/huggingface/datasets/org/set/resolve/{COMMIT}/{name}");
+    let answer = node.client().request("GET", &path, fields, None).unwrap();
+    (answer.status == 200).then_some(answer.body)
+}
+
+fn git_sha1(bytes: &[u8]) -> String {
+    let mut hasher = Digest::zero(Algorithm::GitSha1).hasher(Some(bytes.len() as u64)).unwrap();
+    hasher.update(bytes);
+    hasher.actual().hex()
+}
+
+/// A hub whose gated dataset `org/set` has the files `large` and `small`.
+fn hub(large: Vec<u8>) -> Origin {
+    let (oid, large) = (sha256(&large), bytes::Bytes::from(large));
+    Origin::answering(move |asked| {
+        let json =
+            |value: Value| Reply::ok(value.to_string()).with("content-type: application/json");
+        let file = |reply: Reply, tag: &str| {
+            reply.with(format!("etag: \"{tag}\"")).with(format!("x-repo-commit: {COMMIT}"))
+        };
+        match asked.target.rsplit('/').next().unwrap() {
+            _ if asked.field(LOGIN.0) != Some(LOGIN.1) => Reply::status(401),
+            "large" => file(Reply::ok(large.clone()), &oid),
+            "small" => file(Reply::ok("text"), &git_sha1(b"text")),
+            _ if asked.target.contains("/tree/") => json(json!([
+                { "type": "file", "path": "large", "oid": COMMIT, "size": large.len(), "lfs": { "oid": oid } },
+                { "type": "file", "path": "small", "oid": git_sha1(b"text"), "size": 4 },
+            ])),
+            _ => json(json!({ "sha": COMMIT })),
+        }
+    })
+}
+
+#[test]
+fn the_sample_is_served_after_a_kill() {
+    let (dir, origin) = (folder(), Origin::start());
+    let (dir, sample) = (dir.path(), fs::read(SAMPLE).unwrap());
+    fs::write(dir.join("token"), "a-token-that-is-long-enough").unwrap();
+    let flags = [
+        &offline(&origin.url())[..],
+        &["--token-file".into(), dir.join("token").display().to_string()],
+    ]
+    .concat();
+    let node = start(dir, "cache", "32MiB", &flags);
+    assert_refused(&run(&node, dir, &["import", SAMPLE], b""), "--token-file");
+    let report = done(run(
+        &node,
+        dir,
+        &["import", "-", "--keep", "30d", "--json", "--token-file", "token"],
+        &sample,
+    ));
+    node.kill();
+    let report: Value = serde_json::from_slice(&report).unwrap();
+    assert_eq!(report["artifacts"].as_array().unwrap().len(), 4, "{report}");
+
+    let node = start(dir, "cache", "32MiB", &flags);
+    assert_served(|path, fields| node.client().request("GET", path, fields, None).unwrap());
+    let keeps = Client::connect(node.admin).unwrap().get("/api/keeps").unwrap().json();
+    assert_eq!(keeps["keeps"].as_array().unwrap().len(), 4, "{keeps}");
+    // Only members store responses for each other.
+    let call =
+        [("straightway-bundle", "\"Read\""), ("straightway-step", "name"), ("accept", "*/*")];
+    let answer =
+        node.client().request("PUT", "/v2/team/app/manifests/3", &call, Some(b"")).unwrap();
+    assert_eq!((answer.status, origin.lines()), (403, Vec::<String>::new()));
+}
+
+#[test]
+fn a_bundle_may_be_packed_again_in_any_order_and_its_folder_opens_nothing() {
+    let (dir, origin) = (folder(), Origin::start());
+    let dir = dir.path();
+    let node = start(dir, "cache", "32MiB", &offline(&origin.url()));
+    let tar =
+        |args: &[&str]| done(Command::new("tar").current_dir(dir).args(args).output().unwrap());
+    fs::create_dir(dir.join("layout")).unwrap();
+    tar(&["-xf", SAMPLE, "-C", "layout"]);
+    done(run(&node, dir, &["import", "layout"], b""));
+    for path in ["/v2/team/app/manifests/3", "/pypi/files/demo-1.0-py3-none-any.whl"] {
+        assert_eq!(node.client().get(path).unwrap().status, 504, "{path}");
+    }
+    let packed =
+        tar(&["-c", "--format=pax", "-C", "layout", "./blobs", "./index.json", "./oci-layout"]);
+    done(run(&node, dir, &["import", "-"], &packed));
+    assert_served(|path, fields| node.client().request("GET", path, fields, None).unwrap());
+}
+
+#[test]
+#[cfg(unix)]
+fn the_cache_of_a_client_spares_the_downloads_and_opens_nothing() {
+    let (dir, hub) = (folder(), hub(b"weights".to_vec()));
+    let (dir, repository) = (dir.path(), dir.path().join("home/hub/datasets--org--set"));
+    let snapshot = repository.join("snapshots").join(COMMIT);
+    fs::create_dir_all(repository.join("blobs"))
+        .and_then(|()| fs::create_dir_all(&snapshot))
+        .unwrap();
+    let files = [("large", "weights", sha256(b"weights")), ("small", "text", git_sha1(b"text"))];
+    for (name, body, digest) in &files {
+        fs::write(repository.join("blobs").join(digest), body).unwrap();
+        std::os::unix::fs::symlink(format!("../../blobs/{digest}"), snapshot.join(name)).unwrap();
+    }
+    // The hub's storage is not asked at all.
+    let oid = format!("x-linked-etag: \"{}\"", sha256(b"weights"));
+    hub.decides(&format!("/datasets/org/set/resolve/{COMMIT}/large"), move |asked| {
+        match asked.field(LOGIN.0) {
+            Some(_) => Reply::status(302)
+                .with("location: /storage")
+                .with(oid.clone())
+                .with("x-linked-size: 7"),
+            None => Reply::status(401),
+        }
+    });
+    let node =
+        start(dir, "cache", "32MiB", &["--mirror".into(), format!("huggingface={}", hub.url())]);
+    done(run(&node, dir, &["import", "home"], b""));
+    for (name, body, _) in files {
+        assert_eq!(
+            (file(&node, name, &[]), file(&node, name, &[LOGIN])),
+            (None, Some(body.into()))
+        );
+    }
+    assert_eq!(
+        hub.count(|asked| asked.target.contains("/resolve/")
+            && asked.method == "GET"
+            && asked.field(LOGIN.0).is_some()),
+        0
+    );
+    assert!(hub.asked("/storage").is_empty());
+    fs::write(repository.join("blobs").join(sha256(b"other")), "wrong").unwrap();
+    assert_refused(&run(&node, dir, &["import", "home"], b""), "digest");
+}
