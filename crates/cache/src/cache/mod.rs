@@ -1,6 +1,7 @@
 //! [`RawDiskCache`], the handle of an open cache.
 mod compat;
 mod keep;
+mod inspect;
 mod listed;
 mod measure;
 pub(crate) mod memory;

@@ -15,6 +15,24 @@ pub(crate) fn measure(
     listing: &Arc<Listing>,
     prefixes: &[String],
     needs_attributes: impl Fn(&str) -> bool,
+    visit: impl FnMut(&str, u64, &[u8]),
+) -> bool {
+    scan(listing, prefixes, |key, at| at.role() == Role::Divided || needs_attributes(key), visit)
+}
+
+/// See [`crate::RawDiskCache::each_key`].
+pub(crate) fn each_key(
+    listing: &Arc<Listing>,
+    prefixes: &[String],
+    mut visit: impl FnMut(&str),
+) -> bool {
+    scan(listing, prefixes, |_, _| false, |key, _, _| visit(key))
+}
+
+fn scan(
+    listing: &Arc<Listing>,
+    prefixes: &[String],
+    needs_header: impl Fn(&str, Location) -> bool,
     mut visit: impl FnMut(&str, u64, &[u8]),
 ) -> bool {
     let (keeper, catalog) = (Keeper(listing), &listing.catalog);
@@ -34,7 +52,7 @@ pub(crate) fn measure(
             let Ok(key) = key else { return false };
             let hash = catalog.hash(&key);
             let Some(location) = catalog.index.find(hash) else { continue };
-            if location.role() == Role::Divided || needs_attributes(&key) {
+            if needs_header(&key, location) {
                 unread.push((hash, location));
             } else {
                 visit(&key, location.size_units() * UNIT_BYTES, &[]);

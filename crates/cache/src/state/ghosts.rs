@@ -59,6 +59,12 @@ impl Ghosts {
             hash >> TAG_SHIFT << TAG_SHIFT | tick << TICK_SHIFT | size << 1 | u64::from(from_main);
     }
 
+    /// Whether a key has a ghost, however old.
+    pub(crate) fn has(&self, hash: u64) -> bool {
+        let ghost = *self.state.lock().slot(hash);
+        ghost != 0 && ghost >> TAG_SHIFT == hash >> TAG_SHIFT
+    }
+
     /// Removes the ghost of a key that is stored again. `false`: it has none.
     pub(crate) fn take(&self, hash: u64) -> bool {
         let mut state = self.state.lock();

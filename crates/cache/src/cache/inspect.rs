@@ -1,0 +1,62 @@
+//! Looks at many objects in a row, without counting them as used.
+use bytes::Bytes;
+
+use crate::cache::RawDiskCache;
+use crate::format::location::Role;
+use crate::format::units::{BLOCK_BYTES, UNIT_BYTES};
+use crate::list::measure::each_key;
+use crate::read::Object;
+
+impl RawDiskCache {
+    /// Visits the keys that begin with one of `prefixes`, of which none may begin with another. Blocks.
+    ///
+    /// The key of an expired or purged object is visited as long as the index has it. `false`: keys were missed, because the disk failed.
+    #[doc(hidden)]
+    pub fn each_key(&self, prefixes: &[String], visit: impl FnMut(&str)) -> bool {
+        each_key(&self.engine().listing, prefixes, visit)
+    }
+
+    /// The most bytes that the body of a key's object can have, as far as the index tells. `None`: it has no object.
+    #[doc(hidden)]
+    pub fn longest_body(&self, key: &str) -> Option<u64> {
+        let catalog = &self.engine().catalog;
+        let location = catalog.index.find(catalog.hash(key))?;
+        let is_divided = location.role() == Role::Divided;
+        Some(if is_divided { u64::MAX } else { location.size_units() * UNIT_BYTES })
+    }
+
+    /// Whether the object of a key was evicted lately. A restart forgets that.
+    #[doc(hidden)]
+    pub fn was_evicted(&self, key: &str) -> bool {
+        let catalog = &self.engine().catalog;
+        catalog.ghosts.has(catalog.hash(key))
+    }
+
+    /// Has the disk begin to read the header that [`Self::inspect`] will need.
+    #[doc(hidden)]
+    pub fn expect_inspection(&self, key: &str) {
+        let (catalog, file) = (&self.engine().catalog, self.engine().disk.device.file());
+        if let Some((location, file)) = catalog.index.find(catalog.hash(key)).zip(file) {
+            file.will_need(location.unit() * UNIT_BYTES, BLOCK_BYTES);
+        }
+    }
+
+    /// The object of a key, also if it has expired, with a verified copy of its body if that has 1 to `max_len` bytes. Blocks.
+    #[doc(hidden)]
+    pub fn inspect(&self, key: &str, max_len: u64) -> Option<(Object, Option<Bytes>)> {
+        let (catalog, reads) = (&self.engine().catalog, &self.engine().reads);
+        let hash = catalog.hash(key);
+        let object = Object::pin_latest(reads, hash, catalog.index.find(hash)?)?;
+        let is_purged =
+            catalog.rules.is_removal_overdue(hash) || catalog.rules.is_purged(object.description());
+        if is_purged || object.meta().key != key {
+            return None;
+        }
+        if !(1..=max_len).contains(&object.len()) {
+            return Some((object, None));
+        }
+        let object = object.holding();
+        let body = object.read_blocking(&(0..object.len())).ok()?;
+        Some((object, Some(body)))
+    }
+}
