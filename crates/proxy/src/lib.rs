@@ -9,6 +9,7 @@ mod cache;
 pub mod clock;
 mod error;
 pub mod explain;
+pub mod inventory;
 pub mod keep;
 pub mod media_type;
 mod mirror;

@@ -3,7 +3,9 @@
 //! ```text
 //! XetService -> MirrorService -> HttpCache -> BodyService -> OriginService
 //! ```
+use std::io;
 use std::ops::Range;
+use std::path::Path;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
@@ -26,6 +28,7 @@ use crate::mirror::bundle::export::{self, BundleExport, ExportSource};
 use crate::mirror::bundle::holder::{BUNDLE_CALL, answer_member};
 use crate::mirror::bundle::import::{self, ImportReport};
 use crate::mirror::bundle::site::BundleOperator;
+use crate::inventory::LocalCache;
 use crate::mirror::lfs::{self, ReadOnlyClient};
 use crate::mirror::query::is_query;
 use crate::mirror::service::MirrorService;
@@ -191,6 +194,21 @@ impl Proxy {
     /// Whether the whole response to this `GET` is stored durably. Waits for its store, and asks no origin.
     pub async fn check(&self, request: &Arc<ProxyRequest>) -> CheckReport {
         check::check(&self.mirrors, request).await
+    }
+
+    /// This node's part of the [inventory](crate::inventory).
+    pub fn local_cache(&self) -> LocalCache {
+        LocalCache { mirrors: self.mirrors.clone(), routes: self.routes.load_full() }
+    }
+
+    /// Takes the counts of pulls that [`Self::save_pulls`] has written. Blocks.
+    pub fn load_pulls(&self, path: &Path) -> io::Result<()> {
+        self.mirrors.pulls.load(path)
+    }
+
+    /// Writes the counts of pulls, if they have changed. Blocks.
+    pub fn save_pulls(&self, path: &Path) -> io::Result<()> {
+        self.mirrors.pulls.save(path)
     }
 
     /// The header for a response to another member of the cluster. Must be called before the response is looked up.

@@ -12,6 +12,7 @@ use crate::origin::service::OriginService;
 use crate::reason::refusals::Refusals;
 use crate::reason::too_large::TooLarge;
 use crate::request::ProxyRequest;
+use crate::route::Route;
 use crate::shared::background::BackgroundTasks;
 use crate::shared::collapse::budget::MemoryBudget;
 use crate::shared::collapse::hints::{UrlHint, UrlHints};
@@ -63,7 +64,12 @@ impl BodyService {
     /// The length of the largest body that is stored for a request, whole or in slices. `len` is that of the body, if it is known. One of
     /// unknown length may never end, so by default it gets less of the cache.
     pub(crate) fn max_object(&self, request: &ProxyRequest, len: Option<u64>) -> u64 {
-        match request.route.settings.max_object {
+        self.max_object_of(&request.route, len)
+    }
+
+    /// As [`Self::max_object`], for any request behind a route.
+    pub(crate) fn max_object_of(&self, route: &Route, len: Option<u64>) -> u64 {
+        match route.settings.max_object {
             Some(own) => own.min(self.store.largest_possible()),
             None if len.is_some() && self.store.has_default_limit() => {
                 self.store.largest_possible()

@@ -30,9 +30,18 @@ pub struct RequestFinding {
     pub max_object: u64,
     /// The largest value that this limit could have without a larger cache.
     pub largest_possible: u64,
+    /// Whether the response, or a slice of it, has probably been evicted.
+    #[serde(default)]
+    pub(super) was_evicted: bool,
 }
 
 impl RequestFinding {
+    /// Whether the request is no hit because of an eviction.
+    pub fn is_evicted(&self) -> bool {
+        let is_absent = matches!(self.reason, Some(Reason::NotYetStored | Reason::MissingSlice));
+        self.was_evicted && (is_absent || self.served == Served::Failed)
+    }
+
     /// Whether the origin is asked only because of a soft purge.
     pub fn follows_soft_purge(&self) -> bool {
         self.reason == Some(Reason::Expired)

@@ -109,6 +109,8 @@ impl<'a> RequestExplainer<'a> {
         finding.fields =
             found.response.as_ref().map(|own| own.head.headers().clone()).unwrap_or_default();
         finding.varies_by = varies_by(&found);
+        finding.was_evicted =
+            stored::was_evicted(&self.bodies.store, request, found.response.as_ref());
         // A body without a length has a limit of its own, and is only known to have outgrown that.
         let of_unknown_len = self.bodies.max_object(request, None);
         if last.as_ref().is_some_and(|last| last.len == Some(of_unknown_len + 1)) {
@@ -176,6 +178,7 @@ impl<'a> RequestExplainer<'a> {
             error: None,
             owner: None,
             max_object: self.bodies.max_object(request, Some(0)),
+            was_evicted: false,
             largest_possible: self.bodies.store.largest_possible(),
         }
     }

@@ -6,7 +6,7 @@ use straightway_caching::{LifetimeSource, Stored, Timestamp};
 
 use super::finding::{SliceCount, StoredFacts};
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{DIGEST, LENGTH, parsed};
+use crate::request::mirrored::{DIGEST, LENGTH, MirrorStep, parsed};
 use crate::shared::sharing::CachedResponse;
 use crate::store::responses::ResponseStore;
 use crate::store::stored_response::StoredResponse;
@@ -40,6 +40,21 @@ pub(super) fn facts(
         digest: request.mirrored.as_ref().and_then(|_| parsed(fields, &DIGEST)),
         slices: entry.and_then(|entry| slices(store, entry, &(0..entry.len()))),
     }
+}
+
+/// Whether the cache has evicted what it lacks of the response to a request.
+pub(super) fn was_evicted(
+    store: &ResponseStore,
+    request: &ProxyRequest,
+    response: Option<&CachedResponse>,
+) -> bool {
+    let is_named =
+        request.mirrored.as_ref().is_some_and(|own| matches!(own.step, MirrorStep::Body(_)));
+    let is_remembered = match response.and_then(CachedResponse::entry) {
+        Some(entry) => store.stored_bytes(entry).1,
+        None => store.was_evicted(request.key()),
+    };
+    is_remembered || is_named && store.has_been_full()
 }
 
 /// The slices that a range touches. `None`: the body is stored whole.

@@ -75,7 +75,7 @@ fn key_at(
             {
                 format!("{}#{digest}", mirrored.located.root)
             }
-            _ => format!("{url}#body-{}", hash(mirrors, &[name.etag.as_bytes()])),
+            _ => body_key(mirrors, url, name.etag.as_bytes()),
         },
         MirrorStep::Name => match reader(client, mirrored) {
             Some(reader) => format!("{url}#name-{}", hash(mirrors, &[&reader])),
@@ -92,6 +92,11 @@ fn key_at(
             }
         },
     }
+}
+
+/// The key of the body with this `ETag` behind the names of a URL, unless it is a blob.
+pub(crate) fn body_key(mirrors: &MirrorService, url: &str, etag: &[u8]) -> String {
+    format!("{url}#body-{}", hash(mirrors, &[etag]))
 }
 
 /// Whom the origin sees. The route stands for its own credentials, so that a new password keeps what is stored. It also counts for a

@@ -2,6 +2,7 @@
 use std::sync::Arc;
 
 use super::lessons::Lessons;
+use super::pulls::PullTable;
 use super::redirects::BodyRedirects;
 use super::served::VersionTables;
 use crate::cache::service::HttpCache;
@@ -11,6 +12,7 @@ use crate::upstream::Tokens;
 #[derive(Debug)]
 pub(crate) struct MirrorService {
     pub(crate) cache: Arc<HttpCache>,
+    pub(crate) pulls: PullTable,
     pub(super) tokens: Tokens,
     pub(super) lessons: Lessons,
     pub(super) redirects: BodyRedirects,
@@ -21,6 +23,7 @@ impl MirrorService {
     pub(crate) fn new(cache: Arc<HttpCache>) -> Self {
         Self {
             cache,
+            pulls: PullTable::default(),
             tokens: Tokens::default(),
             redirects: BodyRedirects::default(),
             lessons: Lessons::default(),

@@ -99,13 +99,17 @@ impl MirrorService {
         source: StepSource,
     ) -> Answer {
         let (visit, of_member) = Visit::new(self, request, preset, located, source);
-        match of_member {
-            Some(step) => visit.for_member(step).await,
-            None if visit.warms_for_any_host() => {
-                Ok(finish(request, preset, Box::pin(visit.fetch_for_any_host()).await?))
-            }
-            None => Ok(finish(request, preset, visit.answer().await?)),
+        if let Some(step) = of_member {
+            return visit.for_member(step).await;
         }
+        if visit.warms_for_any_host() {
+            return Ok(finish(request, preset, Box::pin(visit.fetch_for_any_host()).await?));
+        }
+        let response = finish(request, preset, visit.answer().await?);
+        if !matches!(visit.source, StepSource::DryRun(_)) {
+            self.pulls.note(request, preset, &visit.own.located.place, &response.head);
+        }
+        Ok(response)
     }
 }
 

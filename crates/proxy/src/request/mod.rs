@@ -96,6 +96,8 @@ pub struct ClientInfo {
     pub names_listener: bool,
     /// The node's token, if reading needed one. Another member asks for it too.
     pub token: Option<HeaderValue>,
+    /// The name of the token that a client of a mirror has shown.
+    pub token_name: Option<Arc<str>>,
     /// The number of the network thread that serves the client.
     pub worker: usize,
     /// Whether the client's socket can send slices of the cache's mapping.

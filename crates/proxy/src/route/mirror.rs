@@ -262,7 +262,7 @@ impl Route {
         let query = place.query.as_ref().map(|query| format!("?{query}")).unwrap_or_default();
         let Some(host) = &place.host else {
             let uri = format!("{}{}{query}", self.settings.path, place.path).parse().ok()?;
-            let root = format!("{}{}", self.key_start, self.places.first()?.base);
+            let root = self.root()?;
             let target = self.target("", &uri);
             return Some(Located {
                 resource,

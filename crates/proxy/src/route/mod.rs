@@ -8,6 +8,7 @@ mod allow;
 mod bypass;
 mod hosts;
 mod identity;
+mod kinds;
 mod listing;
 mod location;
 mod mirror;
@@ -46,7 +47,7 @@ pub(crate) use mirror::{Located, Routed};
 pub use name_rules::{NamePattern, NameRules};
 use names::Names;
 pub use names::RouteId;
-pub(crate) use owners::{Owner, Owners};
+pub(crate) use owners::{Owner, Owners, place_of};
 pub use pattern::PathPattern;
 pub use protocol::Protocol;
 pub use settings::{

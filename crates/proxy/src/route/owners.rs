@@ -3,7 +3,7 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 
 use http::Uri;
-use straightway_mirrors::Service;
+use straightway_mirrors::{Place, Service};
 
 use super::allow::Reach;
 use super::settings::{HostHeader, OriginAddress};
@@ -143,6 +143,22 @@ impl Route {
             && root[server.len()..] == *mirror.preset.base_of_others()
             && (is_of_preset || self.settings.reach(&url) == Some(Reach::Named))
     }
+}
+
+/// The place of a URL whose first `base` bytes stand for a mirror's path, or for another server.
+pub(crate) fn place_of(url: &str, base: usize, is_elsewhere: bool) -> Place {
+    let (root, target) = url.split_at_checked(base).unwrap_or_default();
+    let (path, query) =
+        target.split_once('?').map_or((target, None), |(path, query)| (path, Some(query)));
+    Place {
+        host: is_elsewhere.then(|| host_in(root).to_owned()),
+        path: path.to_owned(),
+        query: query.map(str::to_owned),
+    }
+}
+
+fn host_in(root: &str) -> &str {
+    root.split('/').nth(2).unwrap_or_default()
 }
 
 /// The scheme, host and port of a URL with a path.

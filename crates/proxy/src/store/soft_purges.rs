@@ -2,8 +2,7 @@
 //!
 //! No response is changed. A lookup compares the time at which the origin was asked for it with the [`SoftRules`]. So a response that
 //! is in flight during a purge is covered whenever it is stored, and one that the origin has confirmed since is not.
-use std::fs::File;
-use std::io::{self, ErrorKind, Write as _};
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,6 +14,7 @@ use straightway_caching::{Stored, Timestamp};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
+use super::replace::replace_file;
 use super::soft_rules::{POINTERS, SoftRules};
 use super::tags::tags;
 use crate::clock::now_ms;
@@ -114,7 +114,7 @@ impl SoftPurges {
         let work = move || {
             // A request after the answer must have a later time than the rules, or its response would be stale too.
             std::thread::sleep(Duration::from_millis(1));
-            path.map_or(Ok(()), |path| replace(&path, &serde_json::to_vec(&*rules)?))?;
+            path.map_or(Ok(()), |path| replace_file(&path, &serde_json::to_vec(&*rules)?))?;
             *written = count;
             Ok(())
         };
@@ -154,20 +154,4 @@ fn read(path: &Path) -> io::Result<SoftRules> {
         }
         Err(error) => Err(error),
     }
-}
-
-/// Replaces a file durably. A crash leaves the old one or the new one.
-fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let path = std::path::absolute(path)?;
-    path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
-    let (new, mut options) = (path.with_extension("new"), File::options());
-    // Keys may hold signatures.
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    let mut file = options.write(true).create(true).truncate(true).open(&new)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    std::fs::rename(&new, &path)?;
-    // The folder may be new too.
-    path.ancestors().skip(1).take(2).try_for_each(|folder| File::open(folder)?.sync_all())
 }

@@ -28,6 +28,11 @@ impl TimedCache {
         Self { watch: cache.disk_watch(), cache, counts: true }
     }
 
+    /// For methods that never wait for the disk, and for threads that may block.
+    pub(super) fn untimed(&self) -> &RawDiskCache {
+        &self.cache
+    }
+
     pub(super) fn open_expired<'a>(
         &'a self,
         key: &'a str,

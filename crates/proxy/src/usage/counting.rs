@@ -2,11 +2,12 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
+use straightway_mirrors::Preset;
 
 use super::largest::LargestPrefixes;
 use super::survey::{MAX_ROWS, UsageAmount, UsageKind, UsageLabel, UsageRow, UsageSurvey};
 use crate::request::mirrored::{DIGEST, LENGTH, parsed};
-use crate::route::{Owner, Owners, Routes};
+use crate::route::{Owner, Owners, Routes, place_of};
 use crate::store::attributes::{DecodedAttributes, decode};
 
 /// How the keys of responses begin.
@@ -105,7 +106,14 @@ impl<'a> UsageCounter<'a> {
         let repository = mirror.and_then(|mirror| mirror.preset.repository(&url[owner.base..]));
         // From the last letter of a repository's name, so that the row has all segments of that name.
         let start = repository.map_or(owner.base, |name| owner.base + name.len() - "x/".len());
-        let row = row_of(key, url, matched, start);
+        let package = mirror
+            .filter(|_| repository.is_none())
+            .and_then(|mirror| package_of(mirror.preset, url, owner));
+        // A longer prefix asks for the paths below it.
+        let row = package
+            .as_deref()
+            .filter(|_| matched <= owner.base)
+            .unwrap_or_else(|| row_of(key, url, matched, start));
         self.largest.add(group, row, amount);
         if form.starts_with("#name") {
             self.add_name(&url[..owner.base], attributes, group, row);
@@ -122,6 +130,8 @@ impl<'a> UsageCounter<'a> {
             };
             let kind = if prefix.contains(BLOB) { UsageKind::Digests } else { UsageKind::Route };
             let path = route.client_path(&prefix, self.node).filter(|_| !prefix.contains('#'));
+            let path = path
+                .or_else(|| (!prefix.is_empty() && !is_response(&prefix)).then(|| prefix.clone()));
             UsageLabel { prefix, route: Some(route.name().to_string()), kind, path }
         };
         let mut rows = Vec::new();
@@ -191,6 +201,14 @@ impl<'a> UsageCounter<'a> {
     }
 }
 
+/// The name of the repository that a URL belongs to, such as `pypi:PROJECT`.
+fn package_of(preset: &dyn Preset, url: &str, owner: Owner<'_>) -> Option<String> {
+    let subject = preset
+        .subject(&place_of(url, owner.base, owner.is_elsewhere))
+        .filter(|_| !preset.has_blobs())?;
+    Some(format!("{}:{}", preset.about().name, subject.repository))
+}
+
 fn is_response(key: &str) -> bool {
     SCHEMES.iter().any(|scheme| key.starts_with(scheme))
 }
@@ -201,12 +219,11 @@ fn disjoint(mut prefixes: Vec<String>) -> Vec<String> {
     prefixes
 }
 
-/// Whether a key that goes on like this behind its URL stands for a response, and not for a variant, a slice or a mirror's name.
+/// Whether a key that goes on like this behind its URL stands for a response, and not for a variant or a slice.
 fn is_main_object(form: &str) -> bool {
     let last = form.rsplit('#').next().unwrap_or_default();
     // Both begin with a number of 16 digits.
-    let is_variant_or_slice = matches!(last.as_bytes().get(16), Some(b'-' | b'.'));
-    !is_variant_or_slice && !form.starts_with("#name")
+    !matches!(last.as_bytes().get(16), Some(b'-' | b'.'))
 }
 
 /// The text up to the first slash from `start` on, or all of it.

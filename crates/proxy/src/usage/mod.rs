@@ -14,5 +14,5 @@ mod survey;
 mod tests;
 
 pub use counting::UsageCounter;
-pub use report::UsageReport;
+pub use report::{RouteUsage, UsageReport};
 pub use survey::{MAX_ROWS, UsageAmount, UsageKind, UsageLabel, UsageRow, UsageSurvey};

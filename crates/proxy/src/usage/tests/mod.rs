@@ -91,7 +91,7 @@ fn a_mirror_has_its_blobs_and_its_files_from_other_servers() {
         "https://other.example/v2/org/app/manifests/1#name-0123",
         "https://registry/v2/org/base/tags/list",
     ];
-    let (image, digests) = ("docker /v2/other.example/org/app/ 10 0", &blob[..blob.len() - 64]);
+    let (image, digests) = ("docker /v2/other.example/org/app/ 10 1", &blob[..blob.len() - 64]);
     let all = [&*format!("docker {digests} 20 1"), image, "docker /v2/org/base/ 10 1"];
     for typed in ["", "/", "/v2", "/v2/"] {
         assert_eq!(rows(&routes, typed, &keys), all, "{typed}");

@@ -1,0 +1,118 @@
+//! [`StoredRepository`]: the keys of one model, image or package in all caches, and what they stand for.
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use straightway_mirrors::{ArtifactName, Place, Preset, Subject};
+
+use super::artifact::{Artifact, ArtifactDocument};
+use super::question::StoredKey;
+use crate::mirror::pulls::PullCount;
+use crate::route::{Route, place_of};
+
+/// One repository of one mirror.
+pub(super) struct StoredRepository {
+    pub(super) route: Arc<Route>,
+    pub(super) preset: &'static dyn Preset,
+    /// As [`Subject::repository`].
+    pub(super) name: String,
+    /// In their order.
+    pub(super) keys: Vec<StoredKey>,
+    /// By version.
+    pub(super) pulls: HashMap<String, PullCount>,
+    /// The length of the largest file that the mirror stores.
+    pub(super) max_len: u64,
+}
+
+/// What a key leads to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum KeyForm {
+    /// A head that opens a body.
+    Name,
+    /// Such a body.
+    Body,
+    /// A head with its body.
+    Whole,
+}
+
+impl StoredRepository {
+    /// Each key with its subject.
+    pub(super) fn subjects(&self) -> impl Iterator<Item = (&StoredKey, Subject)> {
+        self.keys.iter().filter_map(|key| Some((key, self.preset.subject(&key.place())?)))
+    }
+
+    /// A version that has no files yet.
+    pub(super) fn artifact(&self, revision: Option<String>) -> Artifact {
+        let pulls = revision.as_ref().and_then(|revision| self.pulls.get(revision));
+        Artifact {
+            name: ArtifactName {
+                kind: self.preset,
+                repository: self.name.clone(),
+                version: None,
+                is_beginning: false,
+            },
+            route: self.route.clone(),
+            pulls: pulls.cloned().unwrap_or_default(),
+            revision,
+            pointers: Vec::new(),
+            platforms: Vec::new(),
+            is_listed: false,
+            files: Vec::new(),
+            documents: Vec::new(),
+            keys: Vec::new(),
+        }
+    }
+
+    /// The path and query of a key below the mirror's path.
+    pub(super) fn path_of(&self, key: &StoredKey) -> String {
+        self.path_beside(key, key.target())
+    }
+
+    /// The path below the mirror's for a target on the server of a key.
+    pub(super) fn path_beside(&self, key: &StoredKey, target: &str) -> String {
+        let host = place_of(key.root(), key.base, key.is_elsewhere).host;
+        host.map_or_else(|| target.to_owned(), |host| self.preset.path_on(&host, target))
+    }
+
+    pub(super) fn document(&self, key: &StoredKey) -> ArtifactDocument {
+        ArtifactDocument { path: self.path_of(key), key: key.key.clone() }
+    }
+}
+
+impl StoredKey {
+    pub(super) fn url(&self) -> &str {
+        self.key.split('#').next().unwrap_or_default()
+    }
+
+    /// What the keys of a name and of its body have in common.
+    pub(super) fn stem(&self) -> &str {
+        self.key.rsplit_once('#').map_or(&self.key, |(stem, _)| stem)
+    }
+
+    /// How the URLs of its service begin.
+    pub(super) fn root(&self) -> &str {
+        self.url().get(..self.base).unwrap_or_default()
+    }
+
+    /// The path and the query behind the root.
+    pub(super) fn target(&self) -> &str {
+        self.url().get(self.base..).unwrap_or_default()
+    }
+
+    pub(super) fn place(&self) -> Place {
+        place_of(self.url(), self.base, self.is_elsewhere)
+    }
+
+    pub(super) fn form(&self) -> KeyForm {
+        match self.key.rsplit_once('#') {
+            Some((_, form)) if form.starts_with("name") => KeyForm::Name,
+            Some((_, form)) if form.starts_with("body-") => KeyForm::Body,
+            _ => KeyForm::Whole,
+        }
+    }
+}
+
+/// Identifies a route on all members.
+pub(super) fn address_of(route: &Route) -> String {
+    let host = route.settings.host.as_ref().map(ToString::to_string);
+    host.unwrap_or_default() + &route.settings.path
+}

@@ -1,0 +1,44 @@
+//! The mirrors of one kind, which a name such as `pypi:PROJECT` stands for.
+use straightway_mirrors::Preset;
+
+use super::{Route, Routes};
+
+impl Routes {
+    /// The kinds of the mirrors, each once.
+    pub fn kinds(&self) -> Vec<&'static dyn Preset> {
+        let mut kinds: Vec<_> = self.all.iter().filter_map(|route| route.preset()).collect();
+        kinds.sort_by_key(|kind| kind.about().name);
+        kinds.dedup();
+        kinds
+    }
+
+    /// The path of each mirror of a kind, and how the keys for its origin begin.
+    pub fn mirrors_of(&self, kind: &'static dyn Preset) -> Vec<(String, String)> {
+        let mirrors = self.all.iter().filter(|route| route.preset() == Some(kind));
+        mirrors.filter_map(|route| Some((route.settings.path.clone(), route.root()?))).collect()
+    }
+
+    /// How the keys of the mirrors of a kind begin. None begins with another.
+    pub(crate) fn key_starts_of(&self, kind: &'static dyn Preset) -> Vec<String> {
+        // Layers and packages may lie on any server.
+        if !kind.is_hub() {
+            return ["http://", "https://"].map(str::to_owned).into();
+        }
+        let mut roots: Vec<_> = self.mirrors_of(kind).into_iter().map(|(_, root)| root).collect();
+        roots.sort();
+        roots.dedup_by(|later, earlier| later.starts_with(earlier.as_str()));
+        roots
+    }
+}
+
+impl Route {
+    /// The kind of service, if it is a mirror.
+    pub fn preset(&self) -> Option<&'static dyn Preset> {
+        self.settings.mirror.as_ref().map(|mirror| mirror.preset)
+    }
+
+    /// How the URLs of its origin begin.
+    pub(crate) fn root(&self) -> Option<String> {
+        Some(format!("{}{}", self.key_start, self.places.first()?.base))
+    }
+}

@@ -1,0 +1,20 @@
+//! Replaces the small files in the data folder.
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::path::Path;
+
+/// Replaces a file durably. A crash leaves the old one or the new one.
+pub(crate) fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let path = std::path::absolute(path)?;
+    path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
+    let (new, mut options) = (path.with_extension("new"), File::options());
+    // Keys may hold signatures.
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    let mut file = options.write(true).create(true).truncate(true).open(&new)?;
+    file.write_all(bytes)?;
+    file.sync_all()?;
+    std::fs::rename(&new, &path)?;
+    // The folder may be new too.
+    path.ancestors().skip(1).take(2).try_for_each(|folder| File::open(folder)?.sync_all())
+}
