@@ -10,6 +10,7 @@
 
 mod access_log;
 pub mod admin;
+mod artifacts;
 mod auth;
 pub mod bench;
 pub mod cli;

@@ -10,6 +10,7 @@ use hyper::body::Incoming;
 use straightway_codec::event::Stats;
 use straightway_codec::{Encoding, Stamp};
 
+use super::artifacts;
 use super::bundles;
 use super::du;
 use super::explain;
@@ -39,16 +40,17 @@ straightway admin listener
                       serve lease in its cluster
 /api/stats            statistics as JSON, or some of them in rkyv (Accept: application/rkyv)
 /api/history          the figures of the last day as JSON: ?range_s=
-/api/top              the URLs with the most traffic in the last minute: ?by=requests, bytes or misses, ?limit=
+/api/top              the URLs with the most traffic in the last minute: ?by=requests, bytes or misses, ?limit=, ?prefix=
 /api/regions          what the cache's regions hold
 /api/objects          stored objects as JSON: ?prefix=, ?limit=, ?cursor=
+/api/artifacts        stored models, images and packages: GET ?name=, ?search=, ?limit=, ?files=true; DELETE ?name=
 /api/du               what takes the space, by route and next path segment: ?prefix=, ?host=, ?limit=
 /api/mirrors          the mirrors, with the setting that a client needs: ?host=
 /api/purge            POST a JSON object with key, prefix, tag or all: true; soft: true only marks responses stale
 /api/import           POST a bundle: ?host=, ?route=, ?keep=, and ?blobs=true to make no names
 /api/warm             POST a JSON object with names: the node fetches these models, images and packages; GET lists the jobs
 /api/keeps            what is kept: GET; POST keeps paths; DELETE with ?name= releases
-/api/resolve          the keys behind routes for a path or URL: ?key= or ?prefix=, and ?host=
+/api/resolve          the keys behind routes for a path or URL: ?key= or ?prefix=, and ?host=; for mirrors: ?kind=
 /api/explain          why a request would be a hit or not, and the setting that would change it: ?url=, ?header=, ?host=
 /events               the live feed: WebSocket (straightway.v1.json, straightway.v1.rkyv) or server-sent events
 /api/cluster          the cluster's members: GET; POST to .../ticket, .../add, .../remove, .../transfer
@@ -81,6 +83,7 @@ async fn route(
     }
     match path {
         "/events" => events::answer(node, request, peer),
+        "/api/artifacts" => artifacts::answer(node, request).await,
         "/api/du" if reads => {
             json(&du::answer(node, request.uri().query().unwrap_or_default()).await?)
         }

@@ -4,7 +4,9 @@ use std::time::Duration;
 use serde::Serialize;
 use straightway_proxy::usage::{MAX_ROWS, UsageReport};
 
+use super::artifacts;
 use super::query::{number, parameters, unknown};
+use crate::artifacts::lookup::name_in;
 use crate::http::problem::Problem;
 use crate::objects::cluster::questions::MissingMember;
 use crate::objects::cluster::usage::surveys;
@@ -29,6 +31,10 @@ pub(super) struct Answer {
 /// Answers a request with this query.
 pub(super) async fn answer(node: &NodeState, query: &str) -> Result<Answer, Problem> {
     let (wanted, limit) = parse(query)?;
+    if let Some(name) = name_in(node, &wanted.0, true)? {
+        let (usage, missing_members) = artifacts::usage(node, name, limit).await?;
+        return Ok(Answer { usage, missing_members });
+    }
     let surveying = async {
         if let Some(cluster) = node.cluster() {
             return surveys(cluster, wanted).await;

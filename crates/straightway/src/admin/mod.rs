@@ -2,6 +2,7 @@
 //!
 //! It shares only the node's state with the network threads, so monitoring does not slow down clients.
 mod api;
+pub(crate) mod artifacts;
 mod bundles;
 mod cache_watch;
 mod cluster;

@@ -8,8 +8,10 @@ use serde::Serialize;
 use straightway_cache::ObjectMeta;
 
 use super::query::{number, parameters, unknown};
+use crate::artifacts::lookup::with_inventory;
 use crate::http::etag;
 use crate::http::problem::Problem;
+use crate::objects::names::is_url;
 use crate::objects::{self, Cursor, MissingMember};
 use crate::state::NodeState;
 
@@ -37,6 +39,9 @@ struct ListedObject {
     last_modified_ms: u64,
     expires_ms: Option<u64>,
     tags: Vec<String>,
+    /// Only for a mirror's name, whose `len` is that of its file: how much of that is stored.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stored_bytes: Option<u64>,
 }
 
 impl From<ObjectMeta> for ListedObject {
@@ -50,6 +55,7 @@ impl From<ObjectMeta> for ListedObject {
             last_modified_ms: meta.last_modified_ms,
             expires_ms: meta.expires_ms,
             tags: meta.tags,
+            stored_bytes: None,
         }
     }
 }
@@ -61,7 +67,23 @@ pub(super) async fn list(node: &NodeState, query: &str) -> Result<Page, Problem>
         Some(_) => node.objects.list_with_responses(&prefix, limit, cursor.as_deref()).await?,
         None => node.objects.list(&prefix, limit, cursor.as_deref()).await?,
     };
-    let objects = objects.into_iter().map(ListedObject::from).collect();
+    let mut objects: Vec<_> = objects.into_iter().map(ListedObject::from).collect();
+    let names: Vec<_> = objects
+        .iter_mut()
+        .filter(|object| is_url(&object.key) && object.key.contains("#name"))
+        .collect();
+    let keys: Vec<_> = names.iter().map(|name| name.key.clone()).collect();
+    // A member that is away would hold up each page once more.
+    if !keys.is_empty()
+        && missing.is_empty()
+        && let Ok((files, _)) = with_inventory(node, move |own| own.files_behind(&keys)).await
+    {
+        for (name, file) in
+            names.into_iter().zip(files).filter_map(|(name, file)| Some((name, file?)))
+        {
+            (name.len, name.stored_bytes) = (file.len, Some(file.stored_bytes));
+        }
+    }
     Ok(Page { objects, cursor, missing_members: missing })
 }
 

@@ -1,8 +1,10 @@
 //! `/api/resolve?host=&key=` or `?host=&prefix=`: the keys behind routes that a path, a URL or a key stands for.
+//! `?kind=`: the paths of the mirrors of a kind, and how their keys begin.
 use http::StatusCode;
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 
+use crate::artifacts::filter::MirrorPlaces;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
 
@@ -14,6 +16,11 @@ pub(super) fn answer(node: &NodeState, query: &str) -> Result<Value, Problem> {
         let value = pairs.find(|(have, _)| *have == name)?.1.replace('+', " ");
         Some(percent_decode_str(&value).decode_utf8_lossy().into_owned())
     };
+    if let Some(kind) = value("kind") {
+        let found = straightway_mirrors::named(&kind).zip(node.proxied());
+        let places = found.map(|(kind, proxy)| MirrorPlaces::of(&proxy.routes.load(), kind));
+        return Ok(json!(places.unwrap_or_default()));
+    }
     let (typed, is_prefix) = match (value("key"), value("prefix")) {
         (Some(key), None) => (key, false),
         (None, Some(prefix)) => (prefix, true),

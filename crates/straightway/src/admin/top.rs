@@ -1,4 +1,4 @@
-//! `/api/top?by=&limit=`: the URLs with the most requests, bytes or misses in the last minute.
+//! `/api/top?by=&limit=&prefix=`: the URLs with the most requests, bytes or misses in the last minute.
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -8,6 +8,8 @@ use serde_json::{Value, json};
 use straightway_proxy::{Routes, redacted};
 
 use super::query::{bad, number, parameters, unknown};
+use crate::artifacts::filter::{MirrorPlaces, NameFilter};
+use crate::artifacts::lookup::name_in;
 use crate::auth::Act;
 use crate::config::settings::HostHeader;
 use crate::http::problem::Problem;
@@ -22,10 +24,21 @@ type Measure = fn(&Counts) -> u64;
 /// Needs a token if the node has one, like the feed, because it also shows URLs that are never stored.
 pub(super) fn answer(node: &NodeState, headers: &HeaderMap, query: &str) -> Result<Value, Problem> {
     node.tokens.judge(headers, Act::List("/")).map_err(|_| Problem::unauthorized())?;
-    let (measure, limit) = parse(query)?;
+    let (measure, limit, prefix) = parse(query)?;
     let routes = node.proxied().map(|proxy| proxy.routes.load_full()).unwrap_or_default();
-    let mut urls: Vec<_> =
-        add_up(node, &routes).into_iter().filter(|(_, counts)| measure(counts) > 0).collect();
+    let name = name_in(node, &prefix, true)?;
+    let name = name.map(|name| NameFilter { mirrors: MirrorPlaces::of(&routes, name.kind), name });
+    let is_wanted = |url: &str| {
+        let path = url
+            .split_once("://")
+            .filter(|_| !url.starts_with('/'))
+            .and_then(|(_, rest)| rest.get(rest.find('/')?..));
+        let is_below =
+            || url.starts_with(&prefix) || path.is_some_and(|path| path.starts_with(&prefix));
+        name.as_ref().map_or_else(is_below, |name| name.has_target(path.unwrap_or(url)))
+    };
+    let mut urls: Vec<_> = add_up(node, &routes).into_iter().collect();
+    urls.retain(|((url, _), counts)| measure(counts) > 0 && is_wanted(url));
     urls.sort_by_key(|(_, counts)| Reverse((measure(counts), counts.requests, counts.bytes)));
     let urls = urls.into_iter().take(limit).map(|((url, route), counts)| {
         let (Counts { requests, bytes, misses }, route) = (counts, route.as_deref());
@@ -60,7 +73,8 @@ fn shown(url: &Url, with_host: bool) -> String {
     format!("{scheme}://{}{target}{end}", host.to_ascii_lowercase())
 }
 
-fn parse(query: &str) -> Result<(Measure, usize), Problem> {
+fn parse(query: &str) -> Result<(Measure, usize, String), Problem> {
+    let mut prefix = String::new();
     let (mut measure, mut limit): (Measure, _) = (|counts| counts.requests, DEFAULT_LIMIT);
     for parameter in parameters(query) {
         let (name, value) = parameter?;
@@ -70,8 +84,9 @@ fn parse(query: &str) -> Result<(Measure, usize), Problem> {
             ("by", "misses") => measure = |counts| counts.misses,
             ("by", _) => return Err(bad("by must be requests, bytes or misses")),
             ("limit", value) => limit = number(name, value)?,
-            _ => return Err(unknown(name, "by and limit")),
+            ("prefix", value) => value.clone_into(&mut prefix),
+            _ => return Err(unknown(name, "by, limit and prefix")),
         }
     }
-    Ok((measure, limit.clamp(1, KEPT)))
+    Ok((measure, limit.clamp(1, KEPT), prefix))
 }

@@ -7,9 +7,10 @@ use serde::Deserialize;
 use serde_json::Value;
 use straightway_proxy::usage::{UsageAmount, UsageKind, UsageLabel, UsageReport};
 
+use super::artifacts::{name_in, nothing_matches};
 use super::failure::Failure;
 use super::global::Global;
-use super::objects::fetch_json;
+use super::names::fetch_json;
 use super::output::{harmless, print_json, print_table};
 use super::typed_path::typed_path;
 use super::{listeners, names};
@@ -21,7 +22,7 @@ use crate::shown::redacted_key;
 /// Arguments of `du`.
 #[derive(Debug, Args)]
 pub(super) struct Du {
-    /// Count only objects whose keys, paths or URLs begin with this
+    /// Count only objects whose keys, paths or URLs begin with this; or KIND: and the beginning of a name
     #[arg(default_value = "")]
     prefix: String,
     /// Most rows to show; the others are summed up in one
@@ -49,10 +50,17 @@ impl Du {
             [&host, &self.prefix].map(|text| utf8_percent_encode(text, NON_ALPHANUMERIC));
         let path = format!("/api/du?prefix={prefix}&host={host}&limit={}", self.limit);
         let answer: Value = fetch_json(&client, &path).await?;
+        let Answer { usage, missing_members } = serde_json::from_value(answer.clone())?;
         if global.json {
-            return Ok(print_json(&answer)?);
+            print_json(&answer)?;
         }
-        let Answer { usage, missing_members } = serde_json::from_value(answer)?;
+        if usage.total == UsageAmount::default() {
+            let filter = name_in(&client, &self.prefix, true).await?;
+            nothing_matches(global, &self.prefix, filter.as_ref().map(|filter| &filter.name))?;
+        }
+        if global.json {
+            return Ok(());
+        }
         for MissingMember { id, name, reason } in missing_members {
             eprintln!(
                 "{}",

@@ -8,6 +8,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use straightway_proxy::explain::StoredFacts;
 
+use super::artifacts::has_kind;
 use super::failure::Failure;
 use super::global::Global;
 use super::output::{harmless, print_json, print_line};
@@ -55,7 +56,9 @@ impl Explain {
         let path = format!("{ENDPOINT}?{}", self.query(&global.url));
         let sent = client.expect_success(Method::GET, ENDPOINT, &path, HeaderMap::new(), None);
         let reply = match sent.await {
-            Err(ClientError::Refused { status: StatusCode::NOT_FOUND, .. }) => {
+            Err(ClientError::Refused { status: StatusCode::NOT_FOUND, .. })
+                if !has_kind(&self.name) =>
+            {
                 return Err(Failure::Error("the node cannot explain requests; upgrade it".into()));
             }
             reply => reply?,

@@ -11,6 +11,10 @@ use crate::objects::MissingMember;
 pub(super) struct Missing(BTreeMap<u64, MissingMember>);
 
 impl Missing {
+    pub(super) fn of(members: Vec<MissingMember>) -> Self {
+        Self(members.into_iter().map(|member| (member.id, member)).collect())
+    }
+
     /// Adds those of a field `missing_members`.
     pub(super) fn add(&mut self, members: Value) {
         let members: Vec<MissingMember> = serde_json::from_value(members).unwrap_or_default();

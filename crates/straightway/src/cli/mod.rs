@@ -1,4 +1,5 @@
 //! The command line and its commands.
+mod artifacts;
 mod bench;
 mod check;
 mod cluster;
@@ -36,6 +37,7 @@ mod typed_path;
 mod variables;
 mod warm;
 mod watch;
+mod watch_filter;
 mod watch_requests;
 
 use std::error::Error;
@@ -74,17 +76,17 @@ enum Command {
     Warm(warm::Warm),
     /// Verify and store a bundle of models, images and packages, or the blobs of a folder
     Import(import::Import),
-    /// List objects
+    /// List objects, or models, images and packages
     Ls(objects::Ls),
     /// Show what takes the space: bytes and objects by route and next path segment
     Du(du::Du),
-    /// Show an object's metadata, or without a key the node's health and statistics
+    /// Show an object's metadata, the files of a model or an image, or without a key the node's health and statistics
     Stat(stat::Stat),
     /// Show why a URL is a hit or not, and the setting that would change it
     Explain(explain::Explain),
-    /// Remove objects
+    /// Remove objects, or models, images and packages with their files
     Rm(objects::Rm),
-    /// Purge objects by key, prefix or tag, or all of them; durable when the command returns
+    /// Purge objects by name, key, prefix or tag, or all of them; durable when the command returns
     Purge(purge::Purge),
     /// Have a node read its configuration file and certificates again
     Reload(reload::Reload),

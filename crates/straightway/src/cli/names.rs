@@ -114,6 +114,18 @@ pub(super) async fn prefixes(
     Ok(prefixes)
 }
 
+/// An answer in JSON.
+pub(super) async fn fetch_json<T: for<'de> Deserialize<'de>>(
+    client: &Client,
+    path: &str,
+) -> Result<T, Failure> {
+    // Errors leave out the query, because a cursor may hold the signature of a URL.
+    let name = path.split('?').next().unwrap_or(path);
+    let reply = client.expect_success(Method::GET, name, path, HeaderMap::new(), None).await?;
+    let text = reply.text(64 << 20).await;
+    Ok(serde_json::from_str(&text)?)
+}
+
 async fn resolve(
     global: &Global,
     admin: &Client,

@@ -5,16 +5,17 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use http::{HeaderMap, Method};
+use http::HeaderMap;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::artifacts::{self, has_kind, name_in, nothing_matches, own_key};
 use super::failure::Failure;
 use super::global::Global;
 use super::listeners;
 use super::missing::Missing;
-use super::names::{self, Remover};
+use super::names::{self, Remover, fetch_json};
 use super::output::{Bar, harmless, print_json, print_line, print_table};
 use super::typed_path::typed_path;
 use crate::client::{Client, download_to_file, download_to_writer};
@@ -38,8 +39,9 @@ pub(super) struct Get {
 }
 
 impl Get {
-    pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
+    pub(super) async fn run(mut self, global: &Global) -> Result<(), Failure> {
         names::refuse_redacted(&self.key)?;
+        self.key = own_key(&self.key).to_owned();
         let client = listeners::data_to_read(global, self.token_file.as_ref())?.for_name(&self.key);
         let bar = Bar::new(&self.key, global.quiet);
         let fetched = match &self.output {
@@ -74,7 +76,7 @@ impl Get {
 /// Arguments of `ls`.
 #[derive(Debug, Args)]
 pub(super) struct Ls {
-    /// Show only objects whose keys, paths or URLs begin with this
+    /// Show only objects whose keys, paths or URLs begin with this; or KIND: and the beginning of a name, such as huggingface:ORG/
     #[arg(default_value = "")]
     prefix: String,
     /// File with the node's bearer token, if the node requires one for reading
@@ -94,11 +96,17 @@ struct Page {
 impl Ls {
     pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
         let client = listeners::admin_to_read(global, self.token_file.as_ref()).await?;
+        if let Some(filter) = name_in(&client, &self.prefix, true).await? {
+            return artifacts::list(global, &client, &filter.name).await;
+        }
         let (mut objects, mut missing) = (Vec::new(), Missing::default());
-        for prefix in names::prefixes(global, &client, &self.prefix).await? {
+        for prefix in names::prefixes(global, &client, own_key(&self.prefix)).await? {
             objects.extend(list_noting(&client, &prefix, &mut missing).await?);
         }
         missing.warn("listed");
+        if objects.is_empty() {
+            nothing_matches(global, &self.prefix, None)?;
+        }
         if global.json {
             print_json(&objects)?;
         } else if std::io::stdout().is_terminal() {
@@ -146,18 +154,6 @@ async fn list_noting(
     Ok(objects)
 }
 
-/// An answer in JSON.
-pub(super) async fn fetch_json<T: for<'de> Deserialize<'de>>(
-    client: &Client,
-    path: &str,
-) -> Result<T, Failure> {
-    // Errors leave out the query, because a cursor may hold the signature of a URL.
-    let name = path.split('?').next().unwrap_or(path);
-    let reply = client.expect_success(Method::GET, name, path, HeaderMap::new(), None).await?;
-    let text = reply.text(64 << 20).await;
-    Ok(serde_json::from_str(&text)?)
-}
-
 /// The keys of the node's own objects stay whole, because scripts pass them to other commands.
 fn shown_key(object: &Value) -> Cow<'_, str> {
     let key = object["key"].as_str().unwrap_or_default();
@@ -171,9 +167,11 @@ fn row(object: &Value, now_ms: u64) -> Vec<String> {
     let until = |from: u64, to: u64| human_duration(Duration::from_millis(to.saturating_sub(from)));
     let left = number("expires_ms")
         .map(|end| if end > now_ms { until(now_ms, end) } else { "stale".to_owned() });
+    let (len, size) = (number("len").unwrap_or(0), human_bytes(number("len").unwrap_or(0)));
+    let part = number("stored_bytes").filter(|stored| *stored < len);
     vec![
         shown_key(object).into_owned(),
-        human_bytes(number("len").unwrap_or(0)),
+        part.map_or(size.clone(), |stored| format!("{} of {size}", human_bytes(stored))),
         text("content_type"),
         until(stored, now_ms),
         left.unwrap_or_else(|| "-".to_owned()),
@@ -183,7 +181,7 @@ fn row(object: &Value, now_ms: u64) -> Vec<String> {
 /// Arguments of `rm`.
 #[derive(Debug, Args)]
 pub(super) struct Rm {
-    /// Keys to remove from the cache; behind a route also paths or URLs
+    /// Keys to remove from the cache; behind a route also paths or URLs, or names such as huggingface:ORG/MODEL
     #[arg(required = true)]
     keys: Vec<String>,
     /// File with the node's bearer token
@@ -198,7 +196,12 @@ impl Rm {
         let mut remover = Remover::new(&client, NAME);
         let mut missing = false;
         for key in &self.keys {
-            if !remover.remove(key, HeaderMap::new()).await? {
+            if has_kind(key)
+                && let admin = listeners::admin(global, self.token_file.as_ref()).await?
+                && let Some(filter) = name_in(&admin, key, false).await?
+            {
+                missing |= !artifacts::remove_and_say(global, &admin, &filter.name).await?;
+            } else if !remover.remove(own_key(key), HeaderMap::new()).await? {
                 missing = true;
                 eprintln!("error: {}: no such object", harmless(key));
             } else if global.json {

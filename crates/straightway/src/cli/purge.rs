@@ -8,12 +8,14 @@ use http::{HeaderMap, HeaderValue, Method};
 use http_body_util::{BodyExt, Full};
 use serde_json::{Value, json};
 
+use super::artifacts::{self, name_in, nothing_matches, own_key};
 use super::failure::Failure;
 use super::global::Global;
 use super::missing::Missing;
 use super::output::{print_json, print_line};
 use super::typed_path::typed_path;
 use super::{listeners, names};
+use crate::artifacts::filter::NameFilter;
 use crate::client::Client;
 use crate::http::purge::OWN_OBJECTS_STAY;
 
@@ -33,10 +35,13 @@ pub(super) struct Purge {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 struct What {
-    /// The object with this key, path or URL
+    /// The same as --key
+    #[arg(value_name = "NAME")]
+    name: Option<String>,
+    /// The object with this key, path or URL; or all of a name such as huggingface:ORG/MODEL
     #[arg(long, value_name = "KEY")]
     key: Option<String>,
-    /// All objects whose keys, paths or URLs begin with this
+    /// All objects whose keys, paths, URLs or names begin with this
     #[arg(long, value_name = "PREFIX")]
     prefix: Option<String>,
     /// All objects with this tag
@@ -50,20 +55,29 @@ struct What {
 impl Purge {
     pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
         let client = listeners::admin(global, self.token_file.as_ref()).await?;
-        let What { key, prefix, tag, all: _ } = self.what;
+        let What { name, key, prefix, tag, all: _ } = self.what;
+        let key = key.or(name);
+        let typed = key.clone().or(prefix.clone()).unwrap_or_default();
+        let mut by_name = 0;
+        let filter = name_in(&client, &typed, prefix.is_some()).await?;
         let wanted: Vec<Value> = match (key, prefix, tag) {
+            _ if let Some(NameFilter { name, .. }) = &filter => {
+                by_name =
+                    artifacts::remove(&client, name, self.soft).await?.map_or(0, |own| own.purged);
+                Vec::new()
+            }
             (Some(key), ..) => {
-                let keys = names::keys(global, &client, &key).await?;
+                let keys = names::keys(global, &client, own_key(&key)).await?;
                 keys.iter().map(|key| json!({ "key": key })).collect()
             }
             (_, Some(prefix), _) => {
-                let prefixes = names::prefixes(global, &client, &prefix).await?;
+                let prefixes = names::prefixes(global, &client, own_key(&prefix)).await?;
                 prefixes.iter().map(|prefix| json!({ "prefix": prefix })).collect()
             }
             (.., Some(tag)) => vec![json!({ "tag": tag })],
             _ => vec![json!({ "all": true })],
         };
-        let (mut purged, mut is_complete, mut missing) = (0_u64, true, Missing::default());
+        let (mut purged, mut is_complete, mut missing) = (by_name as u64, true, Missing::default());
         let mut has_own_objects = true;
         for mut one in wanted {
             // Older nodes refuse this field, whatever its value.
@@ -100,6 +114,9 @@ impl Purge {
             } else {
                 format!("{purged}{more} object{plural} purged")
             })?;
+        }
+        if purged == 0 && is_complete {
+            nothing_matches(global, &typed, filter.as_ref().map(|filter| &filter.name))?;
         }
         Ok(())
     }

@@ -8,9 +8,10 @@ use http::header::CACHE_CONTROL;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use serde_json::{Value, json};
 
+use super::artifacts::{self, has_kind, name_in, own_key};
 use super::failure::Failure;
 use super::global::Global;
-use super::objects::fetch_json;
+use super::names::fetch_json;
 use super::output::{harmless, print_json, print_line, print_table};
 use super::typed_path::typed_path;
 use super::{listeners, names};
@@ -21,7 +22,7 @@ use crate::shown::counted;
 /// Arguments of `stat`.
 #[derive(Debug, Args)]
 pub(super) struct Stat {
-    /// Key, path or URL to describe [default: none, the node's statistics]
+    /// Key, path, URL or name, such as huggingface:ORG/MODEL, to describe [default: none, the node's statistics]
     key: Option<String>,
     /// Show all statistics of the node, one per line, on a terminal too
     #[arg(long)]
@@ -45,6 +46,13 @@ impl Stat {
             }
             return Ok(summary(&statistics).iter().try_for_each(|line| print_line(line))?);
         };
+        if has_kind(&key)
+            && let admin = listeners::admin_to_read(global, token_file).await?
+            && let Some(filter) = name_in(&admin, &key, false).await?
+        {
+            return artifacts::describe(global, &admin, &filter.name).await;
+        }
+        let key = own_key(&key).to_owned();
         names::refuse_redacted(&key)?;
         let client = listeners::data_to_read(global, token_file)?.for_name(&key);
         let target = Client::key_path(&key);

@@ -4,12 +4,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, value_parser};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 
 use super::failure::Failure;
 use super::global::Global;
 use super::listeners;
-use super::objects::fetch_json;
+use super::names::fetch_json;
 use super::output::{harmless, print_json, print_line};
 use super::typed_path::typed_path;
 use crate::config::units::human_bytes;
@@ -19,6 +20,8 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// Arguments of `top`.
 #[derive(Debug, Args)]
 pub(super) struct Top {
+    /// Show only paths or URLs that begin with this; or KIND: and the beginning of a name
+    prefix: Option<String>,
     /// What to rank by
     #[arg(long, default_value = "requests", value_parser = ["requests", "bytes", "misses"])]
     by: String,
@@ -51,13 +54,25 @@ struct Row {
 impl Top {
     pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
         let client = listeners::admin_to_read(global, self.token_file.as_ref()).await?;
-        let path = format!("/api/top?by={}&limit={}", self.by, self.limit);
+        let prefix = self
+            .prefix
+            .as_ref()
+            .map(|own| format!("&prefix={}", utf8_percent_encode(own, NON_ALPHANUMERIC)));
+        let path =
+            format!("/api/top?by={}&limit={}{}", self.by, self.limit, prefix.unwrap_or_default());
         let mut ranking: Ranking = fetch_json(&client, &path).await?;
         if global.json {
             return Ok(print_json(&ranking)?);
         }
         let is_dumb = std::env::var_os("TERM").is_some_and(|name| name == "dumb");
         if self.once || global.quiet || is_dumb || !io::stdout().is_terminal() {
+            if let Some(prefix) = self.prefix.filter(|_| ranking.urls.is_empty() && !global.quiet) {
+                eprintln!(
+                    "no request of the last {} s matches {}",
+                    ranking.window_s,
+                    harmless(&prefix)
+                );
+            }
             return Ok(table(&ranking.urls).iter().try_for_each(|line| print_line(line))?);
         }
         loop {

@@ -7,11 +7,13 @@ use serde_json::Value;
 use straightway_codec::Encoding;
 use straightway_codec::event::{Kind, OnLag, Subscribe};
 
+use super::artifacts::has_kind;
 use super::failure::Failure;
 use super::global::Global;
 use super::listeners;
 use super::output::harmless;
 use super::typed_path::typed_path;
+use super::watch_filter::EventFilter;
 use super::watch_requests::describe;
 use crate::client::FeedClient;
 use crate::config::options::ConfigError;
@@ -21,7 +23,7 @@ use crate::feed::RequestFilter;
 /// Arguments of `watch`.
 #[derive(Debug, Args)]
 pub(super) struct Watch {
-    /// Show only keys that begin with this; with --requests, only such paths
+    /// Show only keys, paths or names (KIND:NAME) that begin with this; with --requests, only such paths or names
     #[arg(default_value = "")]
     prefix: String,
     /// The same as PREFIX
@@ -67,8 +69,12 @@ impl Watch {
             return Err(ConfigError::Value { key: "watch", message }.into());
         }
         if self.requests {
-            RequestFilter::new(&prefix, &self.statuses, &self.results)
-                .map_err(|message| ConfigError::Value { key: "watch", message })?;
+            RequestFilter::new(
+                if has_kind(&prefix) { "" } else { &prefix },
+                &self.statuses,
+                &self.results,
+            )
+            .map_err(|message| ConfigError::Value { key: "watch", message })?;
         }
         let node = listeners::admin(global, self.token_file.as_ref()).await?;
         if let Some(unknown) = self.kinds.iter().find(|kind| Kind::from_name(kind).is_none()) {
@@ -82,9 +88,10 @@ impl Watch {
         } else {
             self.kinds
         };
+        let filter = EventFilter::of(global, &node, prefix, self.requests).await?;
         let wanted = Subscribe {
             kinds,
-            prefix,
+            prefix: filter.common_prefix().to_owned(),
             tags: self.tags,
             from: self.from,
             epoch: None,
@@ -100,6 +107,9 @@ impl Watch {
         let mut left = self.count.unwrap_or(u64::MAX);
         while left > 0 {
             let event = feed.next().await?.to_json()?;
+            if !filter.accepts(&event) {
+                continue;
+            }
             let line = if global.json {
                 crate::shown::harmless_json(&event.to_string())
             } else if self.requests {

@@ -110,11 +110,7 @@ pub(crate) async fn purge_softly(
         return Err(Problem::new(StatusCode::BAD_REQUEST, detail));
     }
     for what in with_forms(node, what.clone()) {
-        let purged = node.objects.purge_softly(&what).await;
-        if let Some(origins) = node.proxied() {
-            origins.after_soft_purge(&what);
-        }
-        purged?;
+        mark_stale(node, &what).await?;
     }
     let count = match node.proxied() {
         Some(_) => node.objects.count_responses(&what).await,
@@ -125,6 +121,15 @@ pub(crate) async fn purge_softly(
     document["has_own_objects"] = node.objects.may_have_own().await.into();
     document["note"] = OWN_OBJECTS_STAY.into();
     Ok(document)
+}
+
+/// One soft purge, without the other forms of a key.
+pub(crate) async fn mark_stale(node: &NodeState, what: &Purge) -> Result<(), Problem> {
+    let purged = node.objects.purge_softly(what).await;
+    if let Some(origins) = node.proxied() {
+        origins.after_soft_purge(what);
+    }
+    Ok(purged?)
 }
 
 /// Whether a request asks for a soft purge. An unknown value is refused, so that a typing error removes nothing.
@@ -157,7 +162,8 @@ fn with_forms(node: &NodeState, what: Purge) -> Vec<Purge> {
     }
 }
 
-async fn purge_exactly(node: &NodeState, what: Purge) -> Result<Purged, Problem> {
+/// One purge, without the other forms of a key.
+pub(crate) async fn purge_exactly(node: &NodeState, what: Purge) -> Result<Purged, Problem> {
     let varied = match node.proxied() {
         Some(origins) => origins.before_purge(&what).await,
         None => false,

@@ -15,6 +15,7 @@ use super::reload::Reloader;
 use super::sockets::{Sockets, bind, local};
 use crate::access_log::AccessLogger;
 use crate::admin::{AdminServer, Starting};
+use crate::artifacts::pulls::PullFile;
 use crate::config::groups::{Listeners, Settings};
 use crate::config::settings::{MoreSettings, NodeSettings};
 use crate::config::sources::Sources;
@@ -62,6 +63,7 @@ pub struct Node {
     admin: AdminServer,
     /// Fetches lost files of keeps again.
     keeping: JoinHandle<()>,
+    pulls: Option<PullFile>,
     /// The runtime of the cluster's connections.
     runtime: Option<ClusterRuntime>,
 }
@@ -161,9 +163,12 @@ impl Node {
             .end()
             .await
             .map_err(|source| NodeError::System { what: "the admin listener", source })?;
+        let data_dir = settings.storage.data_dir.clone();
         let state = Arc::new(NodeState::new(parts, settings, workers));
+        let mut pulls = None;
         if let Some(origins) = state.proxied() {
             observer.asks_origins(origins);
+            pulls = Some(PullFile::open(origins.clone(), &data_dir).await);
         }
         let ready = Ready {
             data: data_addresses,
@@ -183,7 +188,7 @@ impl Node {
         let admin = AdminServer::start(&state, admin_listener);
         tokio::spawn(reloader.run(Arc::downgrade(&state), requests));
         let keeping = tokio::spawn(keep::maintain(state.keeps.clone()));
-        Ok(Self { state, ready, data, admin, keeping, runtime })
+        Ok(Self { state, ready, data, admin, keeping, pulls, runtime })
     }
 
     /// The node's addresses and the other information about its start.
@@ -200,6 +205,9 @@ impl Node {
     pub async fn stop(self) -> Result<(), NodeError> {
         self.keeping.abort();
         self.data.stop().await;
+        if let Some(pulls) = self.pulls {
+            pulls.close().await;
+        }
         if let Some(cluster) = self.state.cluster() {
             cluster.stop().await;
         }

@@ -75,7 +75,7 @@ fn responses_and_own_objects_are_counted_by_route_and_segment() {
 }
 
 #[test]
-fn the_bodies_of_mirrors_count_once_for_their_model_image_or_server() {
+fn the_bodies_of_mirrors_count_once_for_their_model_image_or_package() {
     let services = [(Kind::HuggingFace, 5), (Kind::Docker, 2), (Kind::PyPi, 1)]
         .map(|(kind, units)| Service::start(kind, &pattern(1, units * UNIT)));
     let routes: String = services.iter().map(Service::route).collect();
@@ -86,14 +86,14 @@ fn the_bodies_of_mirrors_count_once_for_their_model_image_or_server() {
         assert_eq!(setup.get(&path).0, 200, "{path}");
     }
     wait_until("all bodies", || du(&setup, &[])["bytes"].as_u64().unwrap() / UNIT as u64 == 8);
-    let files = format!("/pypi/-/{}/packages/ 1 1", services[2].files.address);
-    let largest = ["/huggingface/org/demo/ 5 1", "/v2/org/demo/ 2 1", &files];
-    assert_eq!(rows(&setup, "")[..3], largest);
+    // The model has two names, and the layer has one.
+    let largest = ["/huggingface/org/demo/ 5 3", "/v2/org/demo/ 2 2", "pypi:demo 1 1"];
+    wait_until("the names", || rows(&setup, "")[..3] == largest);
     for (prefix, row) in ["/huggingface/", "/v2/org/", "/pypi/"].into_iter().zip(largest) {
         assert_eq!(rows(&setup, prefix)[0], row);
     }
     let names = "/huggingface/org/demo/resolve/";
-    assert_eq!(du(&setup, &[names])["objects"], 1);
+    assert_eq!(du(&setup, &[names])["objects"], 3);
     assert!(run(&setup.node, &["purge", "--prefix", names]).status.success());
     let left = du(&setup, &["/huggingface/"])["rows"][0].take();
     assert_eq!((&left["kind"], &left["route"]), (&"digests".into(), &"huggingface".into()));

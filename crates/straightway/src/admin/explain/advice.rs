@@ -30,7 +30,12 @@ pub(super) struct Advice {
 /// `path` is that of the client's request.
 pub(super) fn of(finding: &RequestFinding, route: &Route, path: &str) -> Advice {
     let mut advisor = Advisor { finding, route, path, advice: Advice::default() };
-    if let Some(reason) = finding.reason {
+    if finding.is_evicted() {
+        advisor.say(
+            "Enlarge the cache with --size, or protect the file with straightway warm --keep."
+                .to_owned(),
+        );
+    } else if let Some(reason) = finding.reason {
         // A request like the last one is the one that the operator wonders about.
         let last = finding.last.as_ref().filter(|last| !last.is_outdated);
         let is_usual = matches!(reason, Reason::NotYetStored | Reason::Expired);

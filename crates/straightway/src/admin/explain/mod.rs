@@ -1,5 +1,6 @@
 //! `/api/explain?url=&header=&host=`: what a `GET` would get now, why, and which setting would change it. No origin is asked.
 mod advice;
+mod artifact;
 pub(crate) mod question;
 mod summary;
 
@@ -14,8 +15,10 @@ use straightway_proxy::route::Resolved;
 use straightway_proxy::{ClientInfo, FROM_MEMBER, Proxy, ProxyRequest, Reason, Served, redacted};
 
 use self::advice::Advice;
+use self::artifact::NameFinding;
 use self::question::{Question, host_in};
 use super::query::bad;
+use crate::artifacts::lookup::name_in;
 use crate::clock::now_ms;
 use crate::http::problem::Problem;
 use crate::http::{etag, key};
@@ -31,7 +34,7 @@ pub(super) struct Explanation {
     route: Option<String>,
     key: String,
     result: Served,
-    reason: Option<Reason>,
+    reason: Option<&'static str>,
     summary: String,
     stored: Option<StoredFacts>,
     varies_by: Vec<String>,
@@ -43,6 +46,17 @@ pub(super) struct Explanation {
 
 pub(super) async fn answer(node: &NodeState, query: &str) -> Result<Explanation, Problem> {
     let question = Question::parse(query, &node.url)?;
+    let Some(name) = name_in(node, &question.typed, false)? else {
+        return of_target(node, question).await;
+    };
+    let NameFinding { target, summary, advice } = artifact::examine(node, &name).await?;
+    let mut explanation = of_target(node, Question { typed: target, ..question }).await?;
+    explanation.summary = format!("{summary} {}", explanation.summary);
+    explanation.advice.sentences.splice(..0, advice);
+    Ok(explanation)
+}
+
+async fn of_target(node: &NodeState, question: Question) -> Result<Explanation, Problem> {
     if let Some(proxy) = node.proxied() {
         let routes = proxy.routes.load_full();
         // Clients may know the node by another name than the operator does.
@@ -86,7 +100,7 @@ async fn of_route(
         route: Some(route.name().to_string()),
         key: redacted_key(&key),
         result: finding.served,
-        reason: finding.reason,
+        reason: finding.reason.map(|own| if finding.is_evicted() { "evicted" } else { own.name() }),
         summary: summary::of(&finding),
         advice: advice::of(&finding, &route, uri.path()),
         stored: finding.stored,
@@ -135,7 +149,7 @@ async fn of_own_object(node: &NodeState, typed: &str) -> Result<Explanation, Pro
         route: None,
         key: redacted_key(&key),
         result,
-        reason: stored.is_none().then_some(Reason::NotYetStored),
+        reason: stored.is_none().then_some(Reason::NotYetStored.name()),
         summary: summary.to_owned(),
         stored,
         varies_by: Vec::new(),

@@ -39,6 +39,9 @@ pub(super) fn of(finding: &RequestFinding) -> String {
             sentences.push(format!("{course}, because {}.", purged.unwrap_or(cause(reason))));
         }
     }
+    if finding.is_evicted() {
+        sentences.push("It was stored, and was evicted to make room for other objects.".to_owned());
+    }
     sentences.extend(last.map(|last| refusal(last, finding.max_object)));
     if let Some(owner) = &finding.owner {
         let is_unknown = !owner.has_answered && finding.stored.is_none();

@@ -60,6 +60,7 @@ pub(in crate::http) fn request(
     let tokens = &exchange.node().tokens;
     let is_for_members =
         tokens.guard_reads() && headers.get_all(AUTHORIZATION).iter().nth(1).is_none();
+    let token_name = route.preset().and_then(|_| tokens.name_in(&headers));
     let token = tokens.are_shown(&headers).then(|| headers.remove(AUTHORIZATION)).flatten();
     let host = host_of(&uri, &headers).to_owned();
     let Listeners { data, plain, .. } = &exchange.node().listeners;
@@ -70,6 +71,7 @@ pub(in crate::http) fn request(
         is_https: exchange.is_https(),
         is_member: exchange.client.is_member(),
         token: token.filter(|_| is_for_members),
+        token_name,
         worker: exchange.worker(),
         takes_mapped: !exchange.copies(),
         is_repair: false,

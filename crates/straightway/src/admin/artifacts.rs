@@ -1,0 +1,157 @@
+//! `/api/artifacts`: the stored versions of models, images and packages.
+//!
+//! `GET ?name=&search=&limit=&files=` lists them. `DELETE ?name=&beginning=&soft=` removes them.
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+
+use http::{HeaderMap, Method, Request, Response};
+use hyper::body::Incoming;
+use straightway_mirrors::ArtifactName;
+use straightway_proxy::inventory::Artifact;
+use straightway_proxy::usage::{
+    RouteUsage, UsageAmount, UsageKind, UsageLabel, UsageReport, UsageRow,
+};
+
+use super::messages::{Answer, json};
+use super::query::{bad, number, parameters, unknown};
+use crate::artifacts::lookup::{required_name, with_inventory};
+use crate::artifacts::remove::remove;
+use crate::artifacts::row::{ArtifactList, ArtifactRow};
+use crate::auth::Act;
+use crate::http::authorize::authorize;
+use crate::http::problem::Problem;
+use crate::objects::MissingMember;
+use crate::state::NodeState;
+
+/// Rows of an answer when the request does not say.
+const DEFAULT_LIMIT: usize = 1000;
+/// Most rows of an answer. Each has about 500 bytes.
+pub(crate) const MAX_LIMIT: usize = 100_000;
+
+pub(super) async fn answer(
+    node: &Arc<NodeState>,
+    request: Request<Incoming>,
+) -> Result<Response<Answer>, Problem> {
+    let (parts, _) = request.into_parts();
+    let query = parts.uri.query().unwrap_or_default();
+    match parts.method {
+        Method::GET | Method::HEAD => json(&list(node, &parts.headers, query).await?),
+        Method::DELETE => delete(node, &parts.headers, query).await,
+        _ => Err(Problem::method("GET, HEAD, DELETE")),
+    }
+}
+
+async fn list(node: &NodeState, headers: &HeaderMap, query: &str) -> Result<ArtifactList, Problem> {
+    let (mut typed, mut search, mut limit, mut has_files) =
+        (String::new(), String::new(), DEFAULT_LIMIT, false);
+    // Like the live requests, the addresses of clients need a token if the node has one.
+    let shows_clients = node.tokens.judge(headers, Act::List("/")).is_ok();
+    for parameter in parameters(query) {
+        match parameter? {
+            ("name", value) => typed = value,
+            ("search", value) => search = value.trim().to_lowercase(),
+            (name @ "limit", value) => limit = number(name, &value)?.min(MAX_LIMIT),
+            (name @ "files", value) => has_files = switch(name, &value)?,
+            (name @ "clients", value) if switch(name, &value)? && !shows_clients => {
+                return Err(Problem::unauthorized());
+            }
+            ("clients", _) => {}
+            (name, _) => return Err(unknown(name, "name, search, limit, files and clients")),
+        }
+    }
+    let name = (has_files || !typed.is_empty())
+        .then(|| required_name(node, &typed, !has_files))
+        .transpose()?;
+    if node.proxied().is_none() {
+        return Ok(ArtifactList::default());
+    }
+    let listing = with_inventory(node, move |inventory| {
+        let mut list = ArtifactList::default();
+        let all = || inventory.kinds().into_iter().map(ArtifactName::all).collect();
+        for name in name.map_or_else(all, |name| vec![name]) {
+            inventory.each(&name, |artifact| {
+                if search.is_empty() || is_found_by(&artifact, &search) {
+                    list.total += 1;
+                    list.artifacts.extend(
+                        (list.total <= limit).then(|| ArtifactRow::of(artifact, has_files)),
+                    );
+                }
+            })?;
+        }
+        Ok(list)
+    });
+    let (mut list, missing_members) = listing.await?;
+    for row in list.artifacts.iter_mut().filter(|_| !shows_clients) {
+        (row.last_client, row.last_token) = (None, None);
+    }
+    Ok(ArtifactList { missing_members, ..list })
+}
+
+fn is_found_by(artifact: &Artifact, search: &str) -> bool {
+    artifact.name.to_string().to_lowercase().contains(search)
+        || artifact.versioned_name().to_string().to_lowercase() == search
+}
+
+async fn delete(
+    node: &Arc<NodeState>,
+    headers: &HeaderMap,
+    query: &str,
+) -> Result<Response<Answer>, Problem> {
+    authorize(node, headers, Act::Purge)?;
+    let (mut typed, mut is_beginning, mut soft) = (String::new(), false, false);
+    for parameter in parameters(query) {
+        match parameter? {
+            ("name", value) => typed = value,
+            (name @ "beginning", value) => is_beginning = switch(name, &value)?,
+            (name @ "soft", value) => soft = switch(name, &value)?,
+            (name, _) => return Err(unknown(name, "name, beginning and soft")),
+        }
+    }
+    let name = required_name(node, &typed, is_beginning)?;
+    tracing::info!(%name, is_beginning, soft, "purge");
+    json(&remove(node, &name, soft).await?)
+}
+
+fn switch(name: &str, value: &str) -> Result<bool, Problem> {
+    value.parse().map_err(|_| bad(format!("{name} is true or false")))
+}
+
+/// The answer of `/api/du` for a name: a row for each repository. A shared blob counts for the first one that has it.
+pub(super) async fn usage(
+    node: &NodeState,
+    name: ArtifactName,
+    limit: usize,
+) -> Result<(UsageReport, Vec<MissingMember>), Problem> {
+    with_inventory(node, move |inventory| {
+        let (mut counted, mut sums) = (HashSet::new(), BTreeMap::<_, UsageAmount>::new());
+        inventory.each(&name, |artifact| {
+            let repository = ArtifactName { version: None, ..artifact.name.clone() }.to_string();
+            let sum = sums.entry((artifact.route.name().to_string(), repository)).or_default();
+            for (key, bytes) in artifact.objects() {
+                if counted.insert(key.to_owned()) {
+                    *sum += UsageAmount { bytes, objects: 1 };
+                }
+            }
+        })?;
+        let (mut report, mut routes) = (UsageReport::default(), BTreeMap::<_, UsageAmount>::new());
+        for ((route, prefix), amount) in sums {
+            report.total += amount;
+            *routes.entry(route.clone()).or_default() += amount;
+            let label = UsageLabel {
+                path: Some(prefix.clone()),
+                prefix,
+                route: Some(route),
+                kind: UsageKind::Route,
+            };
+            report.rows.push(UsageRow { label, amount });
+        }
+        report.rows.sort_by_key(|row| std::cmp::Reverse(row.amount.bytes));
+        for row in report.rows.split_off(limit.min(report.rows.len())) {
+            *report.rest.get_or_insert_default() += row.amount;
+        }
+        let route =
+            |(route, amount)| RouteUsage { route: Some(route), kind: UsageKind::Route, amount };
+        Ok(UsageReport { routes: routes.into_iter().map(route).collect(), ..report })
+    })
+    .await
+}

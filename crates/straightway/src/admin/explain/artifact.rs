@@ -1,0 +1,63 @@
+//! Explains a name by its first missing file, or by its largest one.
+use straightway_mirrors::ArtifactName;
+use straightway_proxy::inventory::{Artifact, MissingReason};
+
+use crate::artifacts::lookup::{find, nothing_matches};
+use crate::artifacts::row::cause_of;
+use crate::http::problem::Problem;
+use crate::shown::counted;
+use crate::state::NodeState;
+
+/// What is said about a name before its file is explained.
+pub(super) struct NameFinding {
+    /// The path or URL of that file.
+    pub(super) target: String,
+    pub(super) summary: String,
+    pub(super) advice: Option<String>,
+}
+
+pub(super) async fn examine(node: &NodeState, name: &ArtifactName) -> Result<NameFinding, Problem> {
+    let (mut found, _) = find(node, name).await?;
+    let artifact = found.pop().ok_or_else(|| nothing_matches(name))?;
+    let file = artifact.files.iter().max_by_key(|file| (file.missing.is_some(), file.len));
+    let settings = &artifact.route.settings;
+    let host = settings
+        .host
+        .as_ref()
+        .map(|host| format!("http://{}", host.to_string().replace('*', "any")));
+    let path = file.map(|file| &file.path).or(artifact.documents.first().map(|own| &own.path));
+    let target = format!(
+        "{}{}{}",
+        host.unwrap_or_default(),
+        settings.path,
+        path.ok_or_else(|| nothing_matches(name))?
+    );
+    let example = file.map(|file| format!(" For {}:", file.name)).unwrap_or_default();
+    let advice =
+        (!artifact.is_complete()).then(|| format!("Fetch the rest with: straightway warm {name}"));
+    Ok(NameFinding {
+        target,
+        summary: format!("{} {}.{example}", artifact.versioned_name(), state_of(&artifact)),
+        advice,
+    })
+}
+
+fn state_of(artifact: &Artifact) -> String {
+    let reasons = [MissingReason::Evicted, MissingReason::TooLarge, MissingReason::NeverFetched];
+    let causes = reasons.into_iter().filter_map(|reason| {
+        let count = artifact.files.iter().filter(|file| file.missing == Some(reason)).count();
+        let cause = if count == 1 {
+            cause_of(reason).to_owned()
+        } else {
+            cause_of(reason).replace("was", "were").replace("is ", "are ")
+        };
+        (count > 0).then(|| format!("{} {cause}", counted(count, "file")))
+    });
+    let unlisted = (!artifact.is_listed).then(|| "the list of its files is not stored".to_owned());
+    let causes: Vec<_> = causes.chain(unlisted).collect();
+    if causes.is_empty() {
+        "is complete".to_owned()
+    } else {
+        format!("is not complete: {}", causes.join(", "))
+    }
+}

@@ -1,0 +1,67 @@
+//! [`NameFilter`]: whether a key or a request belongs to a name, for `watch` and `top`.
+use serde::{Deserialize, Serialize};
+use straightway_mirrors::{ArtifactName, Origin, Place, Preset};
+use straightway_proxy::Routes;
+
+/// Where the mirrors of one kind are. It is the answer of `/api/resolve?kind=`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct MirrorPlaces {
+    /// Their paths at the node.
+    pub(crate) paths: Vec<String>,
+    /// How the keys for their origins begin.
+    pub(crate) keys: Vec<String>,
+}
+
+/// A name, with the mirrors that it stands for.
+#[derive(Debug)]
+pub(crate) struct NameFilter {
+    pub(crate) name: ArtifactName,
+    pub(crate) mirrors: MirrorPlaces,
+}
+
+impl MirrorPlaces {
+    pub(crate) fn of(routes: &Routes, kind: &'static dyn Preset) -> Self {
+        let (paths, keys) = routes.mirrors_of(kind).into_iter().unzip();
+        Self { paths, keys }
+    }
+}
+
+impl NameFilter {
+    /// Whether the path and query of a request are about the name. All versions count.
+    pub(crate) fn has_target(&self, target: &str) -> bool {
+        let (path, query) =
+            target.split_once('?').map_or((target, None), |(path, query)| (path, Some(query)));
+        let mut below = self.mirrors.paths.iter().filter_map(|own| path.strip_prefix(own));
+        below.any(|path| {
+            self.has_place(&self.name.kind.locate(path, query, Origin { host: "", path: "" }))
+        })
+    }
+
+    /// Whether the key of a response is. That of a blob has no name.
+    pub(crate) fn has_key(&self, key: &str) -> bool {
+        let url = key.split(['#', '?']).next().unwrap_or_default();
+        let place = |host: Option<&str>, path: &str| Place {
+            host: host.map(str::to_owned),
+            path: path.to_owned(),
+            query: None,
+        };
+        if let Some(path) = self.mirrors.keys.iter().find_map(|root| url.strip_prefix(root)) {
+            return self.has_place(&place(None, path));
+        }
+        let elsewhere = url.split_once("://").and_then(|(_, rest)| {
+            let (host, path) = rest.split_at(rest.find('/')?);
+            Some(place(Some(host), path.strip_prefix(self.name.kind.base_of_others())?))
+        });
+        // On other servers, only the name of a file tells whose it is.
+        let subject = elsewhere
+            .filter(|_| !self.name.kind.is_hub())
+            .and_then(|place| self.name.kind.subject(&place));
+        subject.is_some_and(|own| {
+            (own.version.is_some() || own.file.is_some()) && self.name.selects(&own.repository)
+        })
+    }
+
+    fn has_place(&self, place: &Place) -> bool {
+        self.name.kind.subject(place).is_some_and(|subject| self.name.selects(&subject.repository))
+    }
+}

@@ -1,0 +1,105 @@
+//! [`ArtifactRow`]: an artifact in the JSON of the admin API and of the commands.
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+use straightway_mirrors::ArtifactName;
+use straightway_proxy::inventory::{Artifact, ArtifactFile, MissingReason};
+
+use crate::objects::MissingMember;
+
+/// The answer of `/api/artifacts`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct ArtifactList {
+    pub(crate) artifacts: Vec<ArtifactRow>,
+    /// All that match, also beyond the limit.
+    pub(crate) total: usize,
+    /// The members whose files count as missing.
+    pub(crate) missing_members: Vec<MissingMember>,
+}
+
+/// One stored version.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ArtifactRow {
+    pub(crate) name: String,
+    /// The name of this version alone.
+    pub(crate) versioned_name: String,
+    pub(crate) revision: Option<String>,
+    /// The branches and tags that lead to it.
+    pub(crate) pointers: Vec<String>,
+    pub(crate) platforms: Vec<String>,
+    pub(crate) route: String,
+    pub(crate) bytes: Option<u64>,
+    pub(crate) stored_bytes: u64,
+    pub(crate) complete: bool,
+    /// Whether its list, manifests or index page are stored.
+    pub(crate) listed: bool,
+    pub(crate) kept: bool,
+    /// `None` if it is kept for ever, or not at all.
+    pub(crate) kept_until_ms: Option<u64>,
+    pub(crate) pulls: u64,
+    pub(crate) last_pulled_ms: Option<u64>,
+    pub(crate) last_client: Option<IpAddr>,
+    pub(crate) last_token: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) files: Option<Vec<FileRow>>,
+}
+
+/// One file of it.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct FileRow {
+    pub(crate) name: String,
+    /// At the node.
+    pub(crate) path: String,
+    pub(crate) bytes: Option<u64>,
+    pub(crate) stored_bytes: u64,
+    pub(crate) missing: Option<MissingReason>,
+}
+
+impl ArtifactRow {
+    /// The row without its keep.
+    pub(crate) fn of(artifact: Artifact, has_files: bool) -> Self {
+        let file = |file: &ArtifactFile| FileRow {
+            name: file.name.clone(),
+            path: format!("{}{}", artifact.route.settings.path, file.path),
+            bytes: file.len,
+            stored_bytes: file.stored_bytes,
+            missing: file.missing,
+        };
+        Self {
+            name: artifact.name.to_string(),
+            versioned_name: artifact.versioned_name().to_string(),
+            route: artifact.route.name().to_string(),
+            bytes: artifact.bytes(),
+            stored_bytes: artifact.stored_bytes(),
+            complete: artifact.is_complete(),
+            listed: artifact.is_listed,
+            kept: false,
+            kept_until_ms: None,
+            files: has_files.then(|| artifact.files.iter().map(file).collect()),
+            revision: artifact.revision,
+            pointers: artifact.pointers,
+            platforms: artifact.platforms,
+            pulls: artifact.pulls.count,
+            last_pulled_ms: artifact.pulls.last_ms,
+            last_client: artifact.pulls.last_address,
+            last_token: artifact.pulls.last_token,
+        }
+    }
+}
+
+/// Completes "the file is missing, because it".
+pub(crate) fn cause_of(missing: MissingReason) -> &'static str {
+    match missing {
+        MissingReason::NeverFetched => "was never fetched",
+        MissingReason::Evicted => "was evicted",
+        MissingReason::TooLarge => "is too large for the cache",
+    }
+}
+
+/// The message for a name that selects nothing.
+pub(crate) fn no_match_text(name: &ArtifactName) -> String {
+    format!(
+        "nothing that is stored matches {name}; ls {}: shows what is there",
+        name.kind.about().name
+    )
+}

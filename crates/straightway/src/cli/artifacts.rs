@@ -1,0 +1,313 @@
+//! Names such as `huggingface:ORG/MODEL` in `ls`, `stat`, `rm` and `purge`.
+use std::borrow::Cow;
+use std::io::IsTerminal as _;
+use std::time::Duration;
+
+use http::{HeaderMap, Method, StatusCode};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::json;
+use straightway_mirrors::{ArtifactName, NameError};
+
+use super::failure::Failure;
+use super::global::Global;
+use super::missing::Missing;
+use super::names::fetch_json;
+use super::output::{harmless, print_error, print_json, print_line, print_table};
+use crate::admin::artifacts::MAX_LIMIT;
+use crate::artifacts::filter::{MirrorPlaces, NameFilter};
+use crate::artifacts::remove::ArtifactRemoval;
+use crate::artifacts::row::{ArtifactList, ArtifactRow, FileRow, cause_of, no_match_text};
+use crate::client::{Client, ClientError};
+use crate::clock::now_ms;
+use crate::config::options::ConfigError;
+use crate::config::units::{human_bytes, human_duration};
+use crate::shown::counted;
+
+const ENDPOINT: &str = "/api/artifacts";
+/// Digits of a commit or a digest in a table.
+const SHORT_DIGITS: usize = 12;
+
+/// Whether a text begins with a kind of mirror and a colon.
+pub(super) fn has_kind(typed: &str) -> bool {
+    ArtifactName::beginning(typed) != Err(NameError::NoKind)
+}
+
+/// The key of one of the node's own objects. One that looks like a name is typed as `/KEY`.
+pub(super) fn own_key(typed: &str) -> &str {
+    typed.strip_prefix('/').filter(|key| has_kind(key)).unwrap_or(typed)
+}
+
+/// The name that a text is, if the node has a mirror of its kind. Otherwise it is a key.
+pub(super) async fn name_in(
+    admin: &Client,
+    typed: &str,
+    is_beginning: bool,
+) -> Result<Option<NameFilter>, Failure> {
+    let kind = typed
+        .split_once(':')
+        .and_then(|(kind, _)| ArtifactName::beginning(&format!("{kind}:")).ok());
+    let Some(kind) = kind.map(|name| name.kind.about().name) else { return Ok(None) };
+    let path = format!("/api/resolve?kind={kind}");
+    let mirrors: MirrorPlaces = match admin
+        .expect_success(Method::GET, "/api/resolve", &path, HeaderMap::new(), None)
+        .await
+    {
+        Ok(reply) => serde_json::from_str(&reply.text(1 << 20).await)?,
+        // An older node.
+        Err(ClientError::Refused { .. }) => return Ok(None),
+        // A key needs only the data listener.
+        Err(error) => {
+            eprintln!(
+                "warning: {} is taken for a key, because names need the admin listener: {}",
+                harmless(typed),
+                harmless(&error.to_string())
+            );
+            return Ok(None);
+        }
+    };
+    if mirrors.paths.is_empty() {
+        return Ok(None);
+    }
+    let name = if is_beginning { ArtifactName::beginning(typed) } else { typed.parse() };
+    let name =
+        name.map_err(|error| ConfigError::Value { key: "name", message: error.to_string() })?;
+    Ok(Some(NameFilter { name, mirrors }))
+}
+
+/// Says that a name or a prefix selects nothing. That is a failure only for a name that is more than its kind.
+pub(super) fn nothing_matches(
+    global: &Global,
+    typed: &str,
+    name: Option<&ArtifactName>,
+) -> Result<(), Failure> {
+    let Some(name) = name.filter(|name| !name.repository.is_empty()) else {
+        if !global.quiet && !global.json && !typed.is_empty() {
+            let hint = if name.is_none() && has_kind(typed) {
+                ", and the node has no mirror of that kind"
+            } else {
+                ""
+            };
+            eprintln!(
+                "nothing that is stored matches {}{hint}",
+                harmless(&crate::shown::redacted_key(typed))
+            );
+        }
+        return Ok(());
+    };
+    Err(Failure::Error(no_match(name)))
+}
+
+fn no_match(name: &ArtifactName) -> Box<dyn std::error::Error + Send + Sync> {
+    no_match_text(name).into()
+}
+
+/// `ls`.
+pub(super) async fn list(
+    global: &Global,
+    admin: &Client,
+    name: &ArtifactName,
+) -> Result<(), Failure> {
+    let list: ArtifactList =
+        fetch_json(admin, &format!("{}&limit={MAX_LIMIT}", target(name))).await?;
+    let ArtifactList { artifacts: rows, total, missing_members } = list;
+    Missing::of(missing_members).warn("listed");
+    if total > rows.len() {
+        eprintln!("warning: only {} of {total} are listed; give a longer name", rows.len());
+    }
+    if global.json {
+        print_json(&rows)?;
+    } else if !rows.is_empty() {
+        let headings = ["NAME", "REVISION", "SIZE", "COMPLETE", "KEPT", "LAST PULL"];
+        let is_terminal = std::io::stdout().is_terminal();
+        let cells = |row: &ArtifactRow| {
+            let size = row
+                .bytes
+                .map_or_else(|| format!("{} or more", human_bytes(row.stored_bytes)), human_bytes);
+            vec![
+                row.name.clone(),
+                revision(row, is_terminal),
+                size,
+                completeness(row),
+                keep(row),
+                last_pull(row),
+            ]
+        };
+        print_table(&headings, &rows.iter().map(cells).collect::<Vec<_>>())?;
+    }
+    if rows.is_empty() { nothing_matches(global, &name.to_string(), Some(name)) } else { Ok(()) }
+}
+
+/// `stat`. Without a version, it is about the default one if that is stored, and else about all.
+pub(super) async fn describe(
+    global: &Global,
+    admin: &Client,
+    name: &ArtifactName,
+) -> Result<(), Failure> {
+    let path = format!("{}&files=true", target(name));
+    // The node asks for its token only if it is told that the clients are wanted.
+    let with_clients = format!("{path}&clients=true");
+    let list: ArtifactList = match admin
+        .expect_success(Method::GET, ENDPOINT, &with_clients, HeaderMap::new(), None)
+        .await
+    {
+        Err(ClientError::Refused { status: StatusCode::UNAUTHORIZED, .. }) => {
+            fetch_json(admin, &path).await?
+        }
+        reply => serde_json::from_str(&reply?.text(256 << 20).await)?,
+    };
+    Missing::of(list.missing_members).warn("counted");
+    let is_default = |row: &ArtifactRow| {
+        row.pointers.iter().any(|own| Some(&**own) == name.kind.default_version())
+    };
+    let mut rows = list.artifacts;
+    if name.version.is_none() && rows.iter().any(is_default) {
+        rows.retain(is_default);
+    }
+    if rows.is_empty() {
+        return nothing_matches(global, "", Some(name));
+    }
+    for (number, row) in rows.iter().enumerate() {
+        if global.json {
+            print_json(row)?;
+        } else {
+            (number > 0).then(|| print_line("")).transpose()?;
+            print_details(row)?;
+        }
+    }
+    let Some(row) = rows.iter().find(|row| !row.complete) else { return Ok(()) };
+    let lacks = match row.files.iter().flatten().filter(|file| file.missing.is_some()).count() {
+        0 => "the list of its files".to_owned(),
+        count => counted(count, "file"),
+    };
+    Err(Failure::Error(
+        format!(
+            "{} lacks {lacks}; fetch the rest with: straightway warm {name}",
+            row.versioned_name
+        )
+        .into(),
+    ))
+}
+
+/// `rm`. Returns whether all of it was there, and is gone. A name that matches nothing does not end the command.
+pub(super) async fn remove_and_say(
+    global: &Global,
+    admin: &Client,
+    name: &ArtifactName,
+) -> Result<bool, Failure> {
+    let Some(removal) = remove(admin, name, false).await? else {
+        print_error(&*no_match(name), global.json);
+        return Ok(false);
+    };
+    if global.json {
+        print_json(
+            &json!({ "key": name.to_string(), "removed": true, "versions": removal.removed }),
+        )?;
+    } else if !global.quiet {
+        let name = [name.to_string()];
+        for version in if removal.removed.is_empty() { &name[..] } else { &removal.removed } {
+            print_line(&format!("{}: removed", harmless(version)))?;
+        }
+    }
+    Ok(removal.missing_members.is_empty())
+}
+
+/// `None`: nothing matches.
+pub(super) async fn remove(
+    admin: &Client,
+    name: &ArtifactName,
+    is_soft: bool,
+) -> Result<Option<ArtifactRemoval>, Failure> {
+    let path = format!("{}&beginning={}&soft={is_soft}", target(name), name.is_beginning);
+    let removal: ArtifactRemoval =
+        match admin.expect_success(Method::DELETE, ENDPOINT, &path, HeaderMap::new(), None).await {
+            Err(ClientError::Refused { status: StatusCode::NOT_FOUND, .. }) => return Ok(None),
+            reply => serde_json::from_str(&reply?.text(64 << 20).await)?,
+        };
+    Missing::of(removal.missing_members.clone())
+        .warn("all removed, so repeat the command when it is back");
+    Ok(Some(removal))
+}
+
+fn target(name: &ArtifactName) -> String {
+    format!("{ENDPOINT}?name={}", utf8_percent_encode(&name.to_string(), NON_ALPHANUMERIC))
+}
+
+fn print_details(row: &ArtifactRow) -> std::io::Result<()> {
+    let token = row.last_token.as_ref().map(|token| format!(" with the token {token}"));
+    let client = row.last_client.map(|address| format!(", by {address}"));
+    let pulled = [Some(last_pull(row)), client, token].into_iter().flatten().collect();
+    let of = row.bytes.map(|bytes| format!(" of {}", human_bytes(bytes))).unwrap_or_default();
+    for (label, text) in [
+        ("name", row.name.clone()),
+        ("revision", revision(row, false)),
+        ("platforms", row.platforms.join(", ")),
+        ("stored", format!("{}{of}", human_bytes(row.stored_bytes))),
+        ("complete", completeness(row)),
+        ("kept", keep(row)),
+        ("pulls", row.pulls.to_string()),
+        ("last pull", pulled),
+    ] {
+        if !text.is_empty() {
+            print_line(&format!("{label:<11}{}", harmless(&text)))?;
+        }
+    }
+    let cells = |file: &FileRow| {
+        let state = match file.missing {
+            None => Cow::Borrowed("stored"),
+            Some(why) if file.stored_bytes == 0 => format!("missing: it {}", cause_of(why)).into(),
+            Some(why) => {
+                format!("{} stored; the rest {}", human_bytes(file.stored_bytes), cause_of(why))
+                    .into()
+            }
+        };
+        vec![file.name.clone(), file.bytes.map_or("-".to_owned(), human_bytes), state.into_owned()]
+    };
+    print_line("")?;
+    print_table(
+        &["FILE", "SIZE", "STATE"],
+        &row.files.iter().flatten().map(cells).collect::<Vec<_>>(),
+    )
+}
+
+/// With the branches that lead to it. The tag of an image is part of its name.
+fn revision(row: &ArtifactRow, is_short: bool) -> String {
+    let revision = row.revision.as_deref().unwrap_or("-");
+    let digits = revision.rsplit(':').next().unwrap_or(revision);
+    let is_hash = digits.len() >= 40 && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let revision = if is_short && is_hash { &digits[..SHORT_DIGITS] } else { revision };
+    let is_in_name = |pointer: &String| row.name.ends_with(&format!(":{pointer}"));
+    if row.pointers.iter().all(is_in_name) {
+        revision.to_owned()
+    } else {
+        format!("{revision} ({})", row.pointers.join(", "))
+    }
+}
+
+fn completeness(row: &ArtifactRow) -> String {
+    match row.bytes {
+        _ if row.complete => "yes".to_owned(),
+        // Never 100, because something is missing.
+        Some(bytes) => format!(
+            "no ({} %)",
+            (u128::from(row.stored_bytes) * 100 / u128::from(bytes.max(1))).min(99)
+        ),
+        None => "no (no list)".to_owned(),
+    }
+}
+
+fn keep(row: &ArtifactRow) -> String {
+    match (row.kept, row.kept_until_ms) {
+        (false, _) => "no".to_owned(),
+        (true, None) => "forever".to_owned(),
+        (true, Some(end)) => format!("for {}", time_between(now_ms(), end)),
+    }
+}
+
+fn last_pull(row: &ArtifactRow) -> String {
+    row.last_pulled_ms
+        .map_or("-".to_owned(), |then| format!("{} ago", time_between(then, now_ms())))
+}
+
+fn time_between(from_ms: u64, to_ms: u64) -> String {
+    human_duration(Duration::from_secs(to_ms.saturating_sub(from_ms) / 1000))
+}

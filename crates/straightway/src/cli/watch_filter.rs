@@ -1,0 +1,64 @@
+//! [`EventFilter`]: the part of the filter of `watch` that the feed, which knows only one prefix, cannot apply.
+use serde_json::Value;
+
+use super::artifacts::{name_in, own_key};
+use super::failure::Failure;
+use super::global::Global;
+use super::names;
+use crate::artifacts::filter::NameFilter;
+use crate::client::Client;
+
+/// What the operator's prefix stands for.
+#[derive(Debug)]
+pub(super) enum EventFilter {
+    /// The beginnings of keys, or that of the paths of requests. They are sorted.
+    Prefixes(Vec<String>),
+    Name(NameFilter),
+}
+
+impl EventFilter {
+    pub(super) async fn of(
+        global: &Global,
+        admin: &Client,
+        typed: String,
+        is_for_requests: bool,
+    ) -> Result<Self, Failure> {
+        if let Some(filter) = name_in(admin, &typed, true).await? {
+            return Ok(Self::Name(filter));
+        }
+        // Without a node, the feed's client waits for one.
+        let resolved = if is_for_requests {
+            None
+        } else {
+            names::prefixes(global, admin, own_key(&typed)).await.ok()
+        };
+        Ok(Self::Prefixes(resolved.unwrap_or_else(|| vec![typed])))
+    }
+
+    /// The prefix for the feed.
+    pub(super) fn common_prefix(&self) -> &str {
+        match self {
+            Self::Prefixes(prefixes) if prefixes.len() == 1 => &prefixes[0],
+            _ => "",
+        }
+    }
+
+    pub(super) fn accepts(&self, event: &Value) -> bool {
+        let (key, scope) = (event["key"].as_str().unwrap_or_default(), event["scope"].as_str());
+        let is_about_key =
+            matches!(event["kind"].as_str(), Some("stored" | "removed" | "expired" | "evicted"))
+                || matches!(scope, Some("key" | "prefix"));
+        let covers = |own: &String| scope == Some("prefix") && own.starts_with(key);
+        match self {
+            Self::Prefixes(prefixes) if prefixes.len() == 1 => true,
+            Self::Name(filter) if let Some(target) = event["target"].as_str() => {
+                filter.has_target(target)
+            }
+            _ if !is_about_key => true,
+            Self::Prefixes(prefixes) => {
+                prefixes.iter().any(|own| key.starts_with(own) || covers(own))
+            }
+            Self::Name(filter) => filter.has_key(key) || filter.mirrors.keys.iter().any(covers),
+        }
+    }
+}
