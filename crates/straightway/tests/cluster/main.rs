@@ -2,6 +2,7 @@
 //!
 //! One binary for all of them, because each binary links the whole program.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test stops at the first surprise")]
+mod artifacts;
 mod bundles;
 mod catalogue;
 mod clocks;

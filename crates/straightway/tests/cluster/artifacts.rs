@@ -1,0 +1,52 @@
+//! Names in a cluster, where the list, the names and the files of one model lie on different members.
+use serde_json::{Value, json};
+
+use crate::nodes::Nodes;
+use crate::scripted::publisher::Publisher;
+use crate::support::pattern;
+
+fn json_of(nodes: &Nodes, at: usize, words: &[&str]) -> Value {
+    serde_json::from_slice(&nodes.cli(at, &[&["--json"], words].concat()).stdout)
+        .unwrap_or_default()
+}
+
+#[test]
+fn each_member_lists_a_model_whole_and_removes_it_from_all() {
+    let (hub, config) = (Publisher::start(), tempfile::NamedTempFile::new().unwrap());
+    std::fs::write(&config, hub.routes()).unwrap();
+    let nodes = Nodes::start_with(3, &["--config", config.path().to_str().unwrap()]);
+    nodes.wait_for("all are ready", |nodes| (0..3).all(|at| nodes.ready(at) == Some(200)));
+    // With such names, the keys of a member do not fit into one call.
+    let bodies: Vec<_> = (0..90)
+        .map(|n| {
+            (format!("{n}{}", "x".repeat(1500)), pattern(n, 990 + usize::try_from(n).unwrap()))
+        })
+        .collect();
+    let files: Vec<_> =
+        bodies.iter().map(|(path, body)| (path.as_str(), body.as_slice())).collect();
+    let commits = [("org/first", &files[..]), ("org/second", &files[88..])].map(|(name, files)| {
+        let commit = hub.push_model(name, files);
+        for (at, (path, _)) in files.iter().enumerate() {
+            assert_eq!(
+                nodes
+                    .get(at % 3, &format!("/huggingface/{name}/resolve/{commit}/{path}"), &[])
+                    .status,
+                200
+            );
+        }
+        commit
+    });
+    let rows = |at| {
+        let rows = json_of(&nodes, at, &["ls", "huggingface:"]);
+        let row = |row: &Value| json!([row["revision"], row["complete"]]);
+        rows.as_array().into_iter().flatten().map(row).collect::<Value>()
+    };
+    let both = json!([[commits[0], true], [commits[1], true]]);
+    nodes.wait_for("all members list both", |_| (0..3).all(|at| rows(at) == both));
+    assert!(nodes.cli(1, &["rm", "huggingface:org/first"]).status.success());
+    nodes.wait_for("only the second is left", |_| {
+        (0..3).all(|at| rows(at) == json!([[commits[1], true]]))
+    });
+    let blobs = json_of(&nodes, 2, &["ls", &format!("{}/hub/#sha256:", hub.origin.url())]);
+    assert_eq!(blobs.as_array().unwrap().len(), 2);
+}

@@ -1,0 +1,281 @@
+//! Models, images and packages by name: `ls`, `stat`, `du`, `explain`, `rm`, `purge`, `watch` and `top`.
+use serde_json::{Value, json};
+use straightway_testing::wait_until;
+
+use crate::behind_routes::run;
+use crate::mirrors::Setup;
+use crate::origins::kinds::Kind;
+use crate::origins::publisher::Publisher;
+use crate::origins::service::Service;
+use crate::process::{Client, Node, sh};
+use crate::support::pattern;
+
+const LEN: usize = 100_000;
+
+/// The exit code, and all that the command has printed.
+fn said(setup: &Setup, words: &str) -> (i32, String) {
+    let output = run(&setup.node, &words.split(' ').collect::<Vec<_>>());
+    (
+        output.status.code().unwrap(),
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap(),
+    )
+}
+
+fn json_of(setup: &Setup, words: &[&str]) -> Value {
+    serde_json::from_slice(&run(&setup.node, &[&["--json"], words].concat()).stdout).unwrap()
+}
+
+/// These fields of each row.
+fn rows(setup: &Setup, name: &str, fields: &str) -> Value {
+    let row = |row: &Value| fields.split(' ').map(|field| row[field].clone()).collect::<Value>();
+    json_of(setup, &["ls", name]).as_array().unwrap().iter().map(row).collect()
+}
+
+/// Responses and lists are stored behind their clients.
+#[track_caller]
+fn wait_for_rows(setup: &Setup, name: &str, fields: &str, expected: &Value) {
+    wait_until(&format!("{name} has {expected}"), || rows(setup, name, fields) == *expected);
+}
+
+fn pull(setup: &Setup, model: &str, revision: &str, files: &[&str]) {
+    for file in files {
+        let path = format!("/huggingface/{model}/resolve/{revision}/{}", file.replace(' ', "%20"));
+        assert_eq!(setup.get(&path).0, 200, "{path}");
+    }
+}
+
+/// The files of a model that the node serves without its hub.
+fn served(setup: &Setup, model: &str, revision: &str, files: &[&str]) -> usize {
+    files
+        .iter()
+        .filter(|file| {
+            setup.get(&format!("/huggingface/{model}/resolve/{revision}/{file}")).0 == 200
+        })
+        .count()
+}
+
+#[test]
+fn models_are_listed_whichever_way_they_were_pulled_and_their_pulls_outlast_a_restart() {
+    let (hub, weights) = (Publisher::start(), pattern(1, LEN));
+    let files: [(&str, &[u8]); 4] =
+        [("a b.json", b"{}"), ("empty", b""), ("w", &weights), ("x/v", &weights[1..])];
+    let [whole, half] = ["Org/Whole", "org/half"].map(|name| hub.push_model(name, &files));
+    let mut setup = Setup::start(&hub.routes(), &[]);
+    assert_eq!(
+        said(&setup, "ls huggingface:"),
+        (0, "nothing that is stored matches huggingface:\n".into())
+    );
+    pull(&setup, "Org/Whole", "main", &["a b.json", "empty", "a b.json"]);
+    pull(&setup, "Org/Whole", &whole, &["w", "x/v"]);
+    pull(&setup, "org/half", "main", &["w"]);
+    let (all, fields) =
+        (2 * LEN + 1, "name revision bytes stored_bytes complete pulls last_client");
+    let expected = json!([
+        ["huggingface:org/half", half, all, LEN, false, 1, "127.0.0.1"],
+        ["huggingface:Org/Whole", whole, all, all, true, 2, "127.0.0.1"],
+    ]);
+    wait_for_rows(&setup, "huggingface:", fields, &expected);
+    assert_eq!(rows(&setup, "huggingface:ORG/WH", "complete pointers"), json!([[true, ["main"]]]));
+    assert_eq!(said(&setup, "stat huggingface:org/whole@main").0, 0);
+    let (code, text) = said(&setup, "stat huggingface:org/half");
+    let line = text.lines().find(|line| line.starts_with("x/v")).unwrap();
+    assert!(
+        code == 1 && line.ends_with("it was never fetched") && text.contains("by 127.0.0.1"),
+        "{text}"
+    );
+    let usage = json_of(&setup, &["du", "huggingface:org/"]);
+    assert_eq!(
+        (&usage["bytes"], usage["rows"].as_array().unwrap().len()),
+        (&json!(all), 2),
+        "a shared file counts once"
+    );
+    let top = json_of(&setup, &["top", "huggingface:org/half"]);
+    assert!(
+        top["urls"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .all(|row| row["url"].as_str().unwrap().contains("half"))
+    );
+    let stored = said(&setup, "watch huggingface:org/half --from 1 --count 2").1;
+    assert!(stored.lines().all(|line| line.contains("/org/half")), "{stored}");
+    assert!(said(&setup, "watch /huggingface/api/ --from 1 --count 1").1.contains("/hub/api/"));
+    for command in ["ls", "du", "stat", "explain", "rm", "purge", "purge --prefix"] {
+        let (code, text) = said(&setup, &format!("{command} huggingface:org/none"));
+        assert!(
+            code == 1 && text.contains("nothing that is stored matches huggingface:org/none"),
+            "{command}: {text}"
+        );
+    }
+    assert_eq!(said(&setup, "stat huggingface:a/../b").0, 2);
+    let mut admin = Client::connect(setup.node.admin).unwrap();
+    let found: Value =
+        serde_json::from_slice(&admin.get("/api/artifacts?search=HOL").unwrap().body).unwrap();
+    assert_eq!((&found["total"], &found["artifacts"][0]["revision"]), (&json!(1), &json!(whole)));
+
+    sh(&format!("kill {}", setup.node.child.id())).unwrap();
+    setup.node.child.wait().unwrap();
+    let config = setup.dir.path().join("node.toml");
+    setup.node = Node::start(
+        &setup.dir.path().join("cache"),
+        &["--offline", "--config", config.to_str().unwrap()],
+    );
+    assert_eq!(rows(&setup, "huggingface:", fields), expected);
+}
+
+#[test]
+fn rm_frees_the_files_of_a_version_or_a_model_that_no_other_one_has() {
+    let hub = Publisher::start();
+    let [base, old, new, other] = [1, 2, 3, 4].map(|seed| pattern(seed, LEN));
+    let (setup, files) = (Setup::start(&hub.routes(), &[]), ["config", "base", "own"]);
+    let push = |name, own: &[u8]| {
+        let commit = hub.push_model(name, &[("config", b"{}"), ("base", &base), ("own", own)]);
+        pull(&setup, name, &commit, &files);
+        wait_for_rows(
+            &setup,
+            &format!("huggingface:{name}@{commit}"),
+            "complete",
+            &json!([[true]]),
+        );
+        commit
+    };
+    let [first, second, third] =
+        [("org/m", &old), ("org/m", &new), ("org/m2", &other)].map(|(name, own)| push(name, own));
+    setup.reload(&format!("offline = true\n{}", hub.routes()));
+    let blobs = || {
+        json_of(&setup, &["ls", &format!("{}/hub/#sha256:", hub.origin.url())])
+            .as_array()
+            .unwrap()
+            .len()
+    };
+    assert_eq!(blobs(), 4);
+
+    assert_eq!(
+        said(&setup, &format!("rm huggingface:org/m@{}", &first[..7])),
+        (0, format!("huggingface:org/m@{first}: removed\n"))
+    );
+    assert_eq!(
+        (
+            served(&setup, "org/m", &first, &files),
+            served(&setup, "org/m", &second, &files),
+            blobs()
+        ),
+        (0, 3, 3)
+    );
+    assert_eq!(said(&setup, "rm huggingface:ORG/M").0, 0);
+    assert_eq!(
+        (
+            served(&setup, "org/m", &second, &files),
+            served(&setup, "org/m2", &third, &files),
+            blobs()
+        ),
+        (0, 3, 2)
+    );
+    assert_eq!(
+        rows(&setup, "huggingface:", "name complete"),
+        json!([["huggingface:org/m2", true]])
+    );
+
+    assert_eq!(said(&setup, "purge --soft huggingface:org/m2").0, 0);
+    assert_eq!(served(&setup, "org/m2", &third, &files), 3);
+    let objects = json_of(&setup, &["du"])["objects"].take();
+    assert_eq!(json_of(&setup, &["ls"]).as_array().unwrap().len() as u64, objects);
+    assert_eq!(setup.node.stats()["cache"]["objects"], objects);
+    assert_eq!(json_of(&setup, &["du", "huggingface:"])["objects"], objects);
+    assert_eq!(json_of(&setup, &["purge", "--prefix", "huggingface:org/"])["purged"], objects);
+    assert_eq!(json_of(&setup, &["ls"]), json!([]));
+}
+
+#[test]
+fn an_image_has_a_row_for_each_tag_and_keeps_the_layers_of_the_others() {
+    let (registry, [base, first, second]) =
+        (Publisher::start(), [1, 2, 3].map(|seed| pattern(seed, LEN)));
+    let (one, pull_one) = registry.push_image("library/app", "1", &[&base, &first]);
+    let (two, pull_two) = registry.push_image("library/app", "2", &[&base, &second]);
+    let setup = Setup::start(&registry.routes(), &[]);
+    let count = |paths: &[String]| paths.iter().filter(|path| setup.get(path).0 == 200).count();
+    assert_eq!(count(&pull_one), 4);
+    assert_eq!(count(&[pull_two[0].clone(), pull_two[3].clone()]), 2);
+    let expected = json!([
+        ["docker:library/app:1", one, 2 * LEN, 2 * LEN, true, ["linux/amd64"], 1],
+        ["docker:library/app:2", two, 2 * LEN, LEN, false, ["linux/amd64"], 1],
+    ]);
+    wait_for_rows(
+        &setup,
+        "docker:app",
+        "name revision bytes stored_bytes complete platforms pulls",
+        &expected,
+    );
+    assert_eq!(count(&pull_two), 4);
+    wait_for_rows(&setup, &format!("docker:app@{two}"), "complete", &json!([[true]]));
+    setup.reload(&format!("offline = true\n{}", registry.routes()));
+    assert_eq!(said(&setup, "rm docker:app:1").0, 0);
+    assert_eq!(
+        (count(&pull_one), count(&pull_two)),
+        (1, 4),
+        "only the shared layer of the first is left"
+    );
+    assert_eq!(rows(&setup, "docker:", "name"), json!([["docker:library/app:2"]]));
+    assert_eq!(said(&setup, "rm docker:library/app").0, 0);
+    assert_eq!(json_of(&setup, &["ls"]), json!([]));
+}
+
+#[test]
+fn packages_have_names_and_an_own_key_that_looks_like_one_stays_reachable() {
+    let services = [Kind::PyPi, Kind::Npm].map(|kind| Service::start(kind, &pattern(1, LEN)));
+    let setup = Setup::start(&services.iter().map(Service::route).collect::<String>(), &[]);
+    for service in &services {
+        assert_eq!((setup.get(&service.index()).0, setup.get(&service.path(0)).0), (200, 200));
+        let kind = format!("{}:", service.kind.preset());
+        wait_for_rows(&setup, &kind, "bytes complete", &json!([[LEN, true]]));
+        let name = rows(&setup, &kind, "name")[0][0].take();
+        assert_eq!(
+            json_of(&setup, &["du", &format!("/{}/", service.kind.preset())])["rows"][0]["path"],
+            name
+        );
+        assert_eq!(said(&setup, &format!("rm {}", name.as_str().unwrap())).0, 0);
+    }
+    assert_eq!(json_of(&setup, &["ls"]), json!([]));
+    for (key, typed) in [("pypi:own", "/pypi:own"), ("docker:own", "docker:own")] {
+        assert_eq!(setup.node.client().put(&format!("/{key}"), b"own").unwrap(), 201);
+        assert_eq!(said(&setup, &format!("ls {typed}")), (0, format!("{key}\n")));
+        assert_eq!(
+            [said(&setup, &format!("stat {typed}")).0, said(&setup, &format!("rm {typed}")).0],
+            [0, 0]
+        );
+    }
+}
+
+#[test]
+fn a_missing_file_was_evicted_or_is_too_large() {
+    let (hub, weights) = (Publisher::start(), pattern(1, 2 << 20));
+    let commit = hub.push_model("org/m", &[("large", &pattern(2, 5 << 20)), ("w", &weights)]);
+    let setup = Setup::start(&hub.routes(), &["--max-object", "4MiB"]);
+    pull(&setup, "org/m", &commit, &["w"]);
+    wait_for_rows(&setup, "huggingface:", "stored_bytes listed", &json!([[weights.len(), true]]));
+    let (path, mut filled) = (format!("/huggingface/org/m/resolve/{commit}/w"), 0);
+    let blobs = format!("{}/hub/#sha256:", hub.origin.url());
+    while json_of(&setup, &["ls", &blobs]) != json!([]) {
+        for _ in 0..4 {
+            filled += 1;
+            assert_eq!(
+                setup.node.client().put(&format!("/filler/{filled}"), &weights).unwrap(),
+                201
+            );
+        }
+        assert!(filled < 400, "the file is never evicted");
+    }
+    // The name and the list may have been evicted too.
+    setup.node.client().request("HEAD", &path, &[], None).unwrap();
+    setup.get(&format!("/huggingface/api/models/org/m/tree/{commit}?recursive=true&expand=false"));
+    wait_until("the causes", || {
+        let files = run(&setup.node, &["stat", "--json", "huggingface:org/m"]).stdout;
+        let files = serde_json::from_slice::<Value>(&files).unwrap_or_default()["files"].take();
+        (&files[0]["missing"], &files[1]["missing"]) == (&json!("too_large"), &json!("evicted"))
+    });
+    wait_until("the name", || json_of(&setup, &["ls", &path])[0]["stored_bytes"] == 0);
+    assert_eq!(json_of(&setup, &["ls", &path])[0]["len"], weights.len());
+    assert_eq!(json_of(&setup, &["explain", &path])["reason"], "evicted");
+    let text = said(&setup, "explain huggingface:org/m").1;
+    assert!(text.contains("1 file was evicted, 1 file is too large"), "{text}");
+}
