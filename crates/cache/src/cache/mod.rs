@@ -1,7 +1,7 @@
 //! [`RawDiskCache`], the handle of an open cache.
 mod compat;
-mod keep;
 mod inspect;
+mod keep;
 mod listed;
 mod measure;
 pub(crate) mod memory;

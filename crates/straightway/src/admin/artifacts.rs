@@ -65,6 +65,7 @@ async fn list(node: &NodeState, headers: &HeaderMap, query: &str) -> Result<Arti
     if node.proxied().is_none() {
         return Ok(ArtifactList::default());
     }
+    let kept = node.keeps.versions();
     let listing = with_inventory(node, move |inventory| {
         let mut list = ArtifactList::default();
         let all = || inventory.kinds().into_iter().map(ArtifactName::all).collect();
@@ -73,7 +74,7 @@ async fn list(node: &NodeState, headers: &HeaderMap, query: &str) -> Result<Arti
                 if search.is_empty() || is_found_by(&artifact, &search) {
                     list.total += 1;
                     list.artifacts.extend(
-                        (list.total <= limit).then(|| ArtifactRow::of(artifact, has_files)),
+                        (list.total <= limit).then(|| ArtifactRow::of(artifact, has_files, &kept)),
                     );
                 }
             })?;

@@ -26,7 +26,8 @@ pub(crate) struct ArtifactRemoval {
     pub(crate) missing_members: Vec<MissingMember>,
 }
 
-/// Purges the names of all that `name` selects, and the bodies that no other name has. With `is_soft` they only become stale.
+/// Purges the names of all that `name` selects, and the bodies that no other name has. Their keeps end. With `is_soft` they only become
+/// stale, and stay kept.
 ///
 /// # Errors
 /// 404 if nothing matches, and those of a purge.
@@ -39,7 +40,17 @@ pub(crate) async fn remove(
     let (plan, missing_members) =
         with_inventory(node, move |inventory| inventory.plan_removal(&selected)).await?;
     if plan.names.is_empty() && plan.artifacts.is_empty() {
-        return Err(nothing_matches(name));
+        // A keep whose files have never arrived still claims their space.
+        let removed: Vec<_> = if is_soft {
+            Vec::new()
+        } else {
+            let released = node.keeps.release_removed(name.clone(), Vec::new()).await?;
+            released.keeps.into_iter().map(|keep| keep.name).collect()
+        };
+        if removed.is_empty() {
+            return Err(nothing_matches(name));
+        }
+        return Ok(ArtifactRemoval { removed, purged: 0, missing_members });
     }
     let removed = plan.artifacts.iter().map(|artifact| match artifact.name.version {
         Some(_) => artifact.name.to_string(),
@@ -54,7 +65,15 @@ pub(crate) async fn remove(
         missing_members,
     };
     // A task, so that a client that leaves causes no half removal.
-    let purging = tokio::spawn(purge_all(node.clone(), [plan.names, blobs], is_soft));
+    let (node, name, steps) = (node.clone(), name.clone(), [plan.names, blobs]);
+    let purging = tokio::spawn(async move {
+        // The keeps end first, or the node would fetch the purged files again.
+        if !is_soft {
+            node.keeps.release_removed(name, plan.artifacts).await?;
+            node.keeps.drop_purged(&steps.concat()).await?;
+        }
+        purge_all(node, steps, is_soft).await
+    });
     purging.await.map_err(|_| Problem::busy("the removal broke off; repeat it"))??;
     Ok(removal)
 }

@@ -2,9 +2,11 @@
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
+use straightway_cache::Keep;
 use straightway_mirrors::ArtifactName;
 use straightway_proxy::inventory::{Artifact, ArtifactFile, MissingReason};
 
+use crate::keep::KeptVersions;
 use crate::objects::MissingMember;
 
 /// The answer of `/api/artifacts`.
@@ -56,8 +58,8 @@ pub(crate) struct FileRow {
 }
 
 impl ArtifactRow {
-    /// The row without its keep.
-    pub(crate) fn of(artifact: Artifact, has_files: bool) -> Self {
+    pub(crate) fn of(artifact: Artifact, has_files: bool, kept: &KeptVersions) -> Self {
+        let until_ms = kept.until_ms(&artifact);
         let file = |file: &ArtifactFile| FileRow {
             name: file.name.clone(),
             path: format!("{}{}", artifact.route.settings.path, file.path),
@@ -73,8 +75,8 @@ impl ArtifactRow {
             stored_bytes: artifact.stored_bytes(),
             complete: artifact.is_complete(),
             listed: artifact.is_listed,
-            kept: false,
-            kept_until_ms: None,
+            kept: until_ms.is_some(),
+            kept_until_ms: until_ms.filter(|ms| *ms != Keep::FOREVER),
             files: has_files.then(|| artifact.files.iter().map(file).collect()),
             revision: artifact.revision,
             pointers: artifact.pointers,

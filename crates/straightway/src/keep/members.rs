@@ -99,6 +99,11 @@ impl KeepMembers {
         self.ask_all(KeepQuestion::Stores).await;
     }
 
+    /// Returns once this member follows the catalogue. It waits for no other member, unless it lacks a record.
+    pub(super) async fn catch_up(&self) {
+        self.follow(&[]).await;
+    }
+
     /// What any member has under each stem.
     pub(super) async fn contents(&self, stems: &[String]) -> Vec<StemContent> {
         let mut all = Vec::new();

@@ -5,6 +5,7 @@
 //! | `service.rs` | [`Keeps`]: makes, releases and lists them, and drops what a purge covers |
 //! | `resolve.rs` | turns the paths of a request into a record |
 //! | `record.rs` | what one keep is, without I/O |
+//! | `names.rs` | which keeps a name or an artifact stands for |
 //! | `table.rs` | the records of this node, and their stems in its cache |
 //! | `agreed.rs` | in a cluster, each record is an object of the catalogue, and each member's table follows that |
 //! | `members.rs` | what a request asks of each member's cache |
@@ -12,11 +13,13 @@
 mod agreed;
 mod members;
 pub(crate) mod messages;
+mod names;
 mod record;
 mod repair;
 mod resolve;
 mod service;
 mod table;
 
+pub(crate) use names::KeptVersions;
 pub(crate) use repair::run as maintain;
 pub(crate) use service::Keeps;

@@ -3,7 +3,6 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use serde::{Deserialize, Serialize};
 use straightway_cache::{Keep, Purge};
-use straightway_mirrors::ArtifactName;
 use straightway_proxy::keep::StoredPart;
 
 use super::messages::KeepSummary;
@@ -88,11 +87,6 @@ impl KeepRecord {
         (rest.paths.iter().map(rank).max() == self.paths.iter().map(rank).max()).then_some(rest)
     }
 
-    /// Whether a name is that of its version, or one by which it was kept.
-    pub(super) fn is_named(&self, name: &str) -> bool {
-        [&self.name].into_iter().chain(&self.typed_names).any(|own| is_same_name(own, name))
-    }
-
     pub(super) fn summary(&self) -> KeepSummary {
         let mut stems = BTreeMap::new();
         stems.extend(self.stems().map(|(stem, bytes, _)| (stem, bytes)));
@@ -135,17 +129,6 @@ impl PurgedStems {
     fn covers(&self, stem: &str) -> bool {
         self.stems.contains(stem) || self.prefixes.iter().any(|prefix| stem.starts_with(prefix))
     }
-}
-
-/// A name without a version stands for the default branch or tag, as it does for `warm`.
-fn is_same_name(one: &str, other: &str) -> bool {
-    let (Ok(one), Ok(other)) = (one.parse::<ArtifactName>(), other.parse::<ArtifactName>()) else {
-        return one == other;
-    };
-    let default = if one.kind.is_hub() { "main" } else { "latest" };
-    one.kind == other.kind
-        && (one.selects(&other.repository) || other.selects(&one.repository))
-        && one.version.as_deref().unwrap_or(default) == other.version.as_deref().unwrap_or(default)
 }
 
 #[cfg(test)]
@@ -194,9 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_keep_has_the_names_by_which_it_was_made() {
-        assert!(image().is_named("docker:team/app:latest"));
-        assert!(!image().is_named("docker:team/app:3") && !image().is_named("docker:team/ap"));
+    fn a_blob_of_several_paths_counts_once() {
         assert_eq!(image().summary().bytes, 3);
     }
 }

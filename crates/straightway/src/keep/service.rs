@@ -9,13 +9,16 @@ use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use straightway_cache::{CacheError, Purge};
 use straightway_cluster::Cluster;
+use straightway_mirrors::ArtifactName;
 use straightway_proxy::Proxy;
+use straightway_proxy::inventory::Artifact;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use super::agreed::AgreedKeeps;
 use super::members::KeepMembers;
 use super::messages::{KeepError, KeepList, KeepRequest, KeepSummary};
+use super::names::{KeptVersions, is_named, is_removed};
 use super::record::{KeepRecord, PurgedStems};
 use super::resolve;
 use super::table::KeepTable;
@@ -67,14 +70,24 @@ impl Keeps {
 
     /// Ends the keeps of a version, of a name as it was typed, or of a path, and returns them.
     pub(crate) async fn release(self: &Arc<Self>, name: &str) -> Result<KeepList, KeepError> {
-        let (keeps, name) = (self.clone(), name.to_owned());
-        detached(async move {
-            keeps.members.settle(&[]).await;
-            let named: Vec<_> = keeps.records().filter(|record| record.is_named(&name)).collect();
-            keeps.change_all(&named, |_| None).await?;
-            Ok(KeepList { keeps: named.iter().map(|record| record.summary()).collect() })
-        })
-        .await
+        let name = name.to_owned();
+        Ok(self.release_where(move |record| is_named(record, &name)).await?)
+    }
+
+    /// Ends the keeps that the removal of a name ends, and returns them. `going` are the artifacts that it selects.
+    pub(crate) async fn release_removed(
+        self: &Arc<Self>,
+        name: ArtifactName,
+        going: Vec<Artifact>,
+    ) -> Result<KeepList, ObjectError> {
+        self.release_where(move |record| is_removed(record, &name, &going)).await
+    }
+
+    /// The kept versions, for looking up many artifacts.
+    pub(crate) fn versions(&self) -> KeptVersions {
+        let mut versions = KeptVersions::default();
+        self.records().for_each(|record| versions.add(&record));
+        versions
     }
 
     /// All keeps, by name.
@@ -121,6 +134,20 @@ impl Keeps {
 
     fn records(&self) -> impl Iterator<Item = Arc<KeepRecord>> {
         self.table().all().into_iter().map(|held| held.record)
+    }
+
+    async fn release_where(
+        self: &Arc<Self>,
+        ends: impl Fn(&KeepRecord) -> bool + Send + Sync + 'static,
+    ) -> Result<KeepList, ObjectError> {
+        let keeps = self.clone();
+        detached(async move {
+            keeps.members.catch_up().await;
+            let ending: Vec<_> = keeps.records().filter(|record| ends(record)).collect();
+            keeps.change_all(&ending, |_| None).await?;
+            Ok(KeepList { keeps: ending.iter().map(|record| record.summary()).collect() })
+        })
+        .await
     }
 
     async fn make(&self, request: KeepRequest) -> Result<KeepList, KeepError> {

@@ -279,3 +279,55 @@ fn a_missing_file_was_evicted_or_is_too_large() {
     let text = said(&setup, "explain huggingface:org/m").1;
     assert!(text.contains("1 file was evicted, 1 file is too large"), "{text}");
 }
+
+#[test]
+fn ls_shows_the_keeps_of_versions_and_rm_releases_them() {
+    let (service, file) = (Publisher::start(), pattern(1, 100));
+    let setup = Setup::start(&service.routes(), &[]);
+    let api = |method, target: &str, body: Value| {
+        let mut admin = Client::connect(setup.node.admin).unwrap();
+        let answer = admin.request(method, target, &[], Some(body.to_string().as_bytes())).unwrap();
+        assert_eq!(answer.status, 200);
+        answer.json()["keeps"].take()
+    };
+    let count = || api("GET", "/api/keeps", Value::Null).as_array().unwrap().len();
+    let keep = |name: String, typed: &str, paths: &[String], keep_ms: Option<u64>| {
+        let files: Vec<_> = paths.iter().map(|path| json!({ "path": path })).collect();
+        let keep = json!({ "name": name, "typed_name": typed, "files": files, "keep_ms": keep_ms, "forever": keep_ms.is_none() });
+        api("POST", "/api/keeps", json!({ "keeps": [keep] }))[0]["kept_until_ms"].take()
+    };
+    let keep_model = |commit: &str, keep_ms| {
+        let paths = [format!("/huggingface/Org/M/resolve/{commit}/w")];
+        keep(format!("huggingface:ORG/m@{commit}"), "huggingface:org/m", &paths, keep_ms)
+    };
+    let [first, second] = [1, 2].map(|from| {
+        let commit = service.push_model("Org/M", &[("w", &file[from..])]);
+        pull(&setup, "Org/M", &commit, &["w"]);
+        let name = format!("huggingface:org/m@{commit}");
+        wait_for_rows(&setup, &name, "complete kept", &json!([[true, false]]));
+        commit
+    });
+    let kept = |commit| rows(&setup, &format!("huggingface:org/m@{commit}"), "kept kept_until_ms");
+    let until = keep_model(&first, Some(3_600_000));
+    assert_eq!([kept(&first), kept(&second)], [json!([[true, until]]), json!([[false, null]])]);
+    keep_model(&second, None);
+    assert_eq!(said(&setup, "purge --soft huggingface:org/m").0, 0);
+    assert_eq!(said(&setup, &format!("rm huggingface:org/m@{}", &first[..7])).0, 0);
+    assert_eq!((count(), kept(&second)), (1, json!([[true, null]])));
+    api("DELETE", &format!("/api/keeps?name=huggingface:org/m@{}", &second[..7]), Value::Null);
+    assert_eq!(kept(&second), json!([[false, null]]));
+    keep_model(&second, None);
+    assert_eq!((said(&setup, "purge --prefix huggingface:org/").0, count()), (0, 0));
+    keep_model(&first, None);
+    assert_eq!((said(&setup, "rm huggingface:org/m").0, count()), (0, 0), "nothing is stored");
+
+    let images = ["1", "2"].map(|tag| service.push_image("library/app", tag, &[&file]));
+    assert!(images.iter().flat_map(|(_, paths)| paths).all(|path| setup.get(path).0 == 200));
+    let (digest, paths) = &images[1];
+    keep(format!("docker:app@{digest}"), "docker:app:2", paths, None);
+    wait_for_rows(&setup, "docker:app:1", "complete", &json!([[true]]));
+    wait_for_rows(&setup, "docker:app:2", "complete kept", &json!([[true, true]]));
+    assert_eq!((said(&setup, "rm docker:app:1").0, count()), (0, 1));
+    assert_eq!((said(&setup, "rm docker:library/app:2").0, count()), (0, 0));
+    assert_eq!(setup.node.stats()["cache"]["kept_bytes"], 0);
+}
