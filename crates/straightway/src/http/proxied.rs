@@ -6,12 +6,12 @@ mod upload;
 
 use std::sync::Arc;
 
-use http::header::TRANSFER_ENCODING;
+use http::header::{CACHE_CONTROL, TRANSFER_ENCODING};
 use http::request::Parts;
 use http::{Extensions, HeaderValue, Method, Response, StatusCode, Version};
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
-use straightway_caching::Forward;
+use straightway_caching::{Forward, RequestDirectives};
 use tokio::sync::oneshot;
 
 use super::authorize::{authorize, authorize_aliases, authorize_purge, is_listed};
@@ -66,6 +66,12 @@ pub(super) async fn answer(
         exchange.linger();
         return Err(problem);
     }
+    if parts.method == Method::HEAD
+        && route.preset().is_some()
+        && parts.headers.contains_key(CACHE_CONTROL)
+    {
+        Box::pin(require_stored(exchange, origins, &route, &parts)).await?;
+    }
     let request = request(exchange, route, parts);
     // Before anything is looked up.
     let applied = if exchange.client.is_member() { origins.applied() } else { None };
@@ -82,6 +88,27 @@ pub(super) async fn answer(
         tunnel::open(exchange, &mut response);
     }
     Ok(response)
+}
+
+/// A mirror answers `HEAD` from a name, which may outlive its file. With `only-if-cached`, as `stat` sends it, all bytes must be there.
+async fn require_stored(
+    exchange: &Exchange,
+    origins: &Proxy,
+    route: &Arc<Route>,
+    parts: &Parts,
+) -> Result<(), Problem> {
+    if exchange.client.is_member() || !RequestDirectives::of(&parts.headers).only_if_cached {
+        return Ok(());
+    }
+    let mut get = parts.clone();
+    get.method = Method::GET;
+    match origins.check(&request(exchange, route.clone(), get)).await.stored {
+        Some(_) => Ok(()),
+        None => Err(Problem::new(
+            StatusCode::GATEWAY_TIMEOUT,
+            "the file is not stored, or only a part of it",
+        )),
+    }
 }
 
 /// A client may read or change a private path through the origin only if it may do so on this node, under whichever name.

@@ -275,6 +275,7 @@ fn a_missing_file_was_evicted_or_is_too_large() {
     });
     wait_until("the name", || json_of(&setup, &["ls", &path])[0]["stored_bytes"] == 0);
     assert_eq!(json_of(&setup, &["ls", &path])[0]["len"], weights.len());
+    assert_eq!(said(&setup, &format!("stat {path}")).0, 1);
     assert_eq!(json_of(&setup, &["explain", &path])["reason"], "evicted");
     let text = said(&setup, "explain huggingface:org/m").1;
     assert!(text.contains("1 file was evicted, 1 file is too large"), "{text}");
