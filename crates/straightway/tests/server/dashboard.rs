@@ -1,5 +1,6 @@
 //! The dashboard in a real browser. This file has a node without routes: numbers move under load, a purge from the page removes the
 //! object, and the loss of the node is shown and recovered from.
+mod artifacts;
 mod browser;
 mod cluster;
 mod feed;

@@ -18,9 +18,11 @@ export function follow(show) {
   listener();
 }
 
-export function go(view, params = {}, secrets = {}) {
+// `replaces`: going back skips the present place.
+export function go(view, params = {}, secrets = {}, { replaces = false } = {}) {
   const url = address(view, params);
-  if (url === location.hash && JSON.stringify(secrets) === JSON.stringify(here().secrets)) history.replaceState(secrets, "");
+  const isSame = url === location.hash && JSON.stringify(secrets) === JSON.stringify(here().secrets);
+  if (replaces || isSame) history.replaceState(secrets, "", url);
   else history.pushState(secrets, "", url);
   listener();
 }

@@ -4,6 +4,7 @@
 // node's statistics while it is shown.
 import { aim, follow, here } from "./address.js";
 import { ask, onToken, refusal, token } from "./api.js";
+import { artifacts } from "./artifacts.js";
 import { $, say } from "./dom.js";
 import { logEvent } from "./events.js";
 import { explain } from "./explain.js";
@@ -19,7 +20,7 @@ import { requests } from "./requests.js";
 import { forgetSpace } from "./routes.js";
 import { showDoubt, showLoss, showVerdict } from "./verdict.js";
 
-const VIEWS = { overview, objects, explain, requests, cluster, internals };
+const VIEWS = { overview, artifacts, objects, explain, requests, cluster, internals };
 const PAUSE_MS = 2000;
 
 let shown = null;

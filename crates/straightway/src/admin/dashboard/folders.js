@@ -1,7 +1,7 @@
 // Where the browser of objects stands, and what takes the space there.
 import { link } from "./address.js";
 import { ask, missingFrom, withQuery } from "./api.js";
-import { $, element, meter, row, say } from "./dom.js";
+import { $, breakable, element, meter, row, say } from "./dom.js";
 import { bytes, count, number, sentence, withoutValues } from "./format.js";
 import { share } from "./results.js";
 
@@ -25,6 +25,12 @@ export function below(prefix, key) {
   const folder = prefix.slice(0, prefix.split("?")[0].lastIndexOf("/") + 1);
   const shown = withoutValues(key);
   return (!folder.endsWith("//") && shown.startsWith(folder) && shown.slice(folder.length)) || shown;
+}
+
+// A key for a list, with its origin in the background.
+export function setOff(shown) {
+  const [, origin = "", rest] = shown.match(/^(\w+:\/\/[^/?]*\/(?=.))?(.*)$/s);
+  return element("span", "", element("span", "kind", origin), ...breakable(rest));
 }
 
 export function showCrumbs(prefix) {
@@ -59,9 +65,13 @@ function showRows(prefix, usage, limit = FIRST_ROWS) {
   const table = $("folders");
   const line = (title, route, one) => row(table, [title, route, number(one.objects), [bytes(one.bytes), meter(share(one.bytes, usage.bytes) ?? 0)]]);
   const lines = usage.rows.slice(0, limit).map((one) => {
-    const name = below(prefix, one.prefix);
+    // The files of a package share no prefix, so its row has its name.
+    if (one.route && /^\w+:(?!\/\/)/.test(one.prefix)) return line(link(one.prefix, "artifacts", { search: one.prefix }), one.route, one);
+    // At the top, the path at the node tells more than the origin does.
+    const hasPath = !prefix && one.path && !REMARKS[one.kind];
+    const name = setOff(hasPath ? withoutValues(one.path) : below(prefix, one.prefix));
     const title = one.prefix === prefix || one.kind === "digests" ? name : link(name, "objects", ...placeOf(one.prefix));
-    const remark = REMARKS[one.kind] ?? (!prefix && one.path ? `at ${withoutValues(one.path)}` : "");
+    const remark = REMARKS[one.kind] ?? (hasPath ? `from ${withoutValues(one.prefix)}` : "");
     return line([title, element("span", "note", remark)], one.route ?? "", one);
   });
   const more = usage.rows.length - limit;

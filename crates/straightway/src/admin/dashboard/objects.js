@@ -2,8 +2,8 @@
 import { go, here, link } from "./address.js";
 import { ask, missingFrom, resolve, withQuery } from "./api.js";
 import { $, badge, button, row, say } from "./dom.js";
-import { below, forgetFolders, loadFolders, placeOf, showCrumbs } from "./folders.js";
-import { bytes, duration, sentence, withoutValues } from "./format.js";
+import { below, forgetFolders, loadFolders, placeOf, setOff, showCrumbs } from "./folders.js";
+import { NEVER_MS, ago, bytes, duration, sentence, shortened, withoutValues } from "./format.js";
 import { confirmPurge } from "./purge.js";
 
 const PAGE = 50;
@@ -39,31 +39,58 @@ async function loadPage(prefix, first, signal) {
 }
 
 function whyEmpty(prefix, first, next) {
+  if (prefix.startsWith("/")) return "";
   if (next !== null) return "None so far. The search goes on with the next page.";
   if (first) return "There are no more objects.";
   return prefix ? "No key begins with this." : "The cache is empty.";
 }
 
-function cells(prefix, { key, len, content_type: type, stored_ms: stored, expires_ms: expires, tags }) {
-  const name = link(below(prefix, key), "explain", { url: withoutValues(key) }, { url: key });
+function cells(prefix, { key, len, stored_bytes: storedBytes = len, content_type: type, stored_ms: stored, expires_ms: expires, tags }) {
+  const [shown, ...marks] = described(below(prefix, key));
+  if (storedBytes < len) marks.push(badge(storedBytes ? "partly stored" : "not stored", "degraded"));
+  const name = link(setOff(shortened(shown)), "explain", { url: withoutValues(key) }, { url: key });
   name.title = "Explain";
   const purge = button("Purge…", "risky", () => confirmPurge("key", [key]));
   purge.setAttribute("aria-label", `Purge ${name.textContent}`);
   const left = expires - Date.now();
-  const ends = left > 0 ? `in ${duration(left)}` : "stale";
-  const age = `${duration(Math.max(0, Date.now() - stored))} ago`;
-  return [[name, ...tags.map((tag) => badge(tag))], type ?? "", bytes(len), age, expires === null ? "never" : ends, purge];
+  const ends = expires === null || left > NEVER_MS ? "never" : left > 0 ? `in ${duration(left)}` : "stale";
+  return [[name, ...marks, ...tags.map((tag) => badge(tag))], type ?? "", bytes(len), ago(stored), ends, purge];
+}
+
+// A key without the ending that a mirror gives it, and a badge for that ending.
+function described(key) {
+  const [, start, ending] = key.match(/^((?:\w+:\/\/)?[^#]*)#(name|body-|sha256:|[0-9a-f]{24}$)/s) ?? [];
+  if (!ending) return [key];
+  if (ending === "name") return [start];
+  return [ending === "sha256:" ? key : start, badge(["body-", "sha256:"].includes(ending) ? "content" : "variant")];
 }
 
 // A path or a URL stands for the keys of its route. A short one may stand for those of several routes.
 async function search(typed) {
   const prefixes = typed ? await resolve("prefix", typed) : [];
-  if (prefixes.length > 1) {
-    const links = prefixes.map((prefix) => link(withoutValues(prefix), "objects", ...placeOf(prefix)));
-    $("search-said").replaceChildren("Several routes have such paths:", ...links);
-  } else {
-    go("objects", ...placeOf(prefixes[0] ?? ownKey(typed)));
-  }
+  if (prefixes.length) show(prefixes);
+  else if (await isInNames(typed)) go("artifacts", { search: typed });
+  else show([ownKey(typed)]);
+}
+
+function show(prefixes, how = {}) {
+  if (prefixes.length === 1) go("objects", ...placeOf(prefixes[0]), how);
+  if (prefixes.length <= 1) return;
+  const links = prefixes.map((prefix) => link(withoutValues(prefix), "objects", ...placeOf(prefix)));
+  $("search-said").replaceChildren("Several routes have such paths:", ...links);
+}
+
+// Whether the text is part of the name of a model or an image, and no key begins with it.
+async function isInNames(typed) {
+  if (!typed || !document.body.classList.contains("mirroring")) return false;
+  const { objects: found } = await ask(withQuery("/api/objects", { prefix: typed, limit: 1 }));
+  return !found.length && (await ask(withQuery("/api/artifacts", { search: typed, limit: 1 }))).total > 0;
+}
+
+// A link may have a path in place of a key.
+async function followPath(path, signal) {
+  const prefixes = await resolve("prefix", path).catch(() => []);
+  if (!signal.aborted) show(prefixes, { replaces: true });
 }
 
 // The node's own objects have their decoded paths as keys.
@@ -100,6 +127,7 @@ export const objects = {
     showCrumbs(prefix);
     loadFolders(prefix, loading.signal);
     loadPage(prefix, cursor, loading.signal);
+    if (prefix.startsWith("/")) followPath(prefix, loading.signal);
   },
   leave() {
     loading?.abort();

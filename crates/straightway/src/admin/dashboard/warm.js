@@ -1,0 +1,140 @@
+// What can be done with a model or an image: warm, keep, release and remove it. The node warms by itself, and this page shows its jobs.
+import { go, here } from "./address.js";
+import { ask, missingFrom, withQuery } from "./api.js";
+import { $, badge, breakable, button, element, meter, row, say, tell, update } from "./dom.js";
+import { bytes, count, sentence, shortened } from "./format.js";
+import { Poll } from "./poll.js";
+import { share } from "./results.js";
+
+const PAUSE_MS = 1000;
+const ENDED_SHOWN = 3;
+
+let listener = () => {};
+let states = null; // of the jobs at the last look
+
+// `callback` is called when the stored versions may have changed.
+export function onChange(callback) {
+  listener = callback;
+}
+
+export const watchJobs = new Poll(PAUSE_MS, async (signal) => {
+  const { jobs } = await ask("/api/warm", { signal });
+  let ended = 0;
+  const shown = jobs.filter(({ state }) => state === "running" || (ended += 1) <= ENDED_SHOWN);
+  const table = $("jobs");
+  update(table.tBodies[0], shown.map((job) => row(table, jobCells(job))));
+  $("jobs-card").hidden = !shown.length;
+  for (const { id, state, error } of jobs) {
+    if (state === "failed" && states?.get(id) === "running") tell(sentence(error?.split("\n")[0] ?? "warming has failed"));
+  }
+  if (states && jobs.some(({ id, state }) => states.get(id) !== state)) listener();
+  states = new Map(jobs.map(({ id, state }) => [id, state]));
+});
+
+function jobCells({ names, state, bytes: whole, done_bytes: done, error }) {
+  const errors = (error?.split("\n") ?? []).map((line) => element("p", "note", sentence(line)));
+  const progress = element("span", "filled", meter(share(done, whole) ?? 0), whole ? `${bytes(done)} of ${bytes(whole)}` : bytes(done));
+  const outcome = { done: badge("done", "ok"), failed: badge("failed", "failing") }[state];
+  return [[...breakable(names.map((name) => shortened(name)).join(", ")), ...errors], outcome ?? progress];
+}
+
+async function warm(names, keep) {
+  const { id } = await ask("/api/warm", { method: "POST", body: keep ? { names, keep } : { names } });
+  states?.set(id, "running");
+  tell("The node has begun to warm it.");
+  watchJobs.start();
+}
+
+// An image has a row for each of its tags, so its digest may stand for several rows.
+const isTagged = ({ name, pointers }) => pointers.some((tag) => name.endsWith(`:${tag}`));
+
+// The name that selects this row.
+export const nameOf = (one) => (isTagged(one) ? one.name : one.versioned_name);
+
+// Clients mostly ask by a branch or a tag, so those are kept beside the version itself.
+const namesOf = (one) => [one.versioned_name, ...(isTagged(one) ? [one.name] : one.pointers.map((pointer) => `${one.name}@${pointer}`))];
+
+// The buttons for one version.
+export function actions(one) {
+  const action = (text, className, run) => {
+    const made = button(text, className, async () => {
+      try {
+        await run(one);
+      } catch (error) {
+        tell(sentence(error.message));
+      }
+    });
+    made.setAttribute("aria-label", `${text.replace("…", "")} ${nameOf(one)}`);
+    return made;
+  };
+  const removal = action("Remove…", "risky", confirmRemoval);
+  // Only layers of the image are stored, and they name no version.
+  if (!one.revision) return element("span", "actions", removal);
+  const warming = one.complete ? [] : [action("Warm", "", () => warm([one.versioned_name]))];
+  return element("span", "actions", ...warming, one.kept ? action("Release…", "", confirmRelease) : action("Keep…", "", confirmKeep), removal);
+}
+
+function confirmKeep(one) {
+  const sentences = [
+    "The node fetches what is missing, and does not evict it.",
+    one.name.startsWith("pypi:") && "That includes the wheels of this release for all platforms.",
+    one.platforms.length && "Only the node's own platform is kept; the command warm can keep others.",
+    one.pointers.length && "If its branch or tag has moved, the newer version is kept too.",
+  ];
+  confirm("Keep", one, sentences.filter(Boolean).join(" "), () => warm(namesOf(one), $("act-time").value));
+}
+
+function confirmRelease(one) {
+  confirm("Release", one, "It stays in the cache, and may be evicted like everything else.", async () => {
+    const { keeps } = await ask(withQuery("/api/keeps", { name: one.versioned_name }), { method: "DELETE" });
+    tell(keeps.length ? "Released." : "It has no keep of its own. Its files are kept under another name.");
+  });
+}
+
+function confirmRemoval(one) {
+  const kept = one.kept ? "It is kept, and the service may no longer have it. " : "";
+  confirm("Remove", one, `${kept}Files that other versions share stay. The next pull fetches the rest again.`, async () => {
+    const answer = await ask(withQuery("/api/artifacts", { name: nameOf(one) }), { method: "DELETE" });
+    tell(missingFrom(answer) || `${count(answer.removed.length, "version")} removed.`);
+    if (here().params.name) go("artifacts");
+  });
+}
+
+function confirm(verb, one, text, run) {
+  const where = document.body.classList.contains("clustered") ? " in the whole cluster" : "";
+  say($("act-h"), `${verb} ${one.revision ? "this version" : "all versions"}${where}?`);
+  say($("act-name"), nameOf(one));
+  say($("act-text"), text);
+  say($("act-said"), "");
+  say($("act-yes"), verb);
+  $("act-yes").classList.toggle("risky", verb === "Remove");
+  $("act-for").hidden = verb !== "Keep";
+  $("act-form").onsubmit = async (event) => {
+    event.preventDefault();
+    $("act-yes").disabled = true;
+    try {
+      await run();
+      $("act").close();
+      listener();
+    } catch (error) {
+      // The dialog may have been closed while the node worked.
+      if ($("act").open) say($("act-said"), sentence(error.message), "failing");
+      else tell(sentence(error.message));
+    }
+    $("act-yes").disabled = false;
+  };
+  $("act").showModal();
+}
+
+$("act-no").onclick = () => $("act").close();
+
+$("warm").onsubmit = async (event) => {
+  event.preventDefault();
+  say($("warm-said"), "");
+  try {
+    await warm($("warm-names").value.split(/\s+/).filter(Boolean), $("warm-keep").value);
+    $("warm-names").value = "";
+  } catch (error) {
+    say($("warm-said"), sentence(error.message), "failing");
+  }
+};
