@@ -48,6 +48,7 @@ straightway admin listener
 /api/mirrors          the mirrors, with the setting that a client needs: ?host=
 /api/purge            POST a JSON object with key, prefix, tag or all: true; soft: true only marks responses stale
 /api/import           POST a bundle: ?host=, ?route=, ?keep=, and ?blobs=true to make no names
+/api/export           POST a JSON object with names: the answer is a bundle of these artifacts
 /api/warm             POST a JSON object with names: the node fetches these models, images and packages; GET lists the jobs
 /api/keeps            what is kept: GET; POST keeps paths; DELETE with ?name= releases
 /api/resolve          the keys behind routes for a path or URL: ?key= or ?prefix=, and ?host=; for mirrors: ?kind=
@@ -96,7 +97,10 @@ async fn route(
         "/api/import" if request.method() == Method::POST => {
             Box::pin(bundles::import(node, request)).await
         }
-        "/api/purge" | "/api/import" => Err(Problem::method("POST")),
+        "/api/export" if request.method() == Method::POST => {
+            Box::pin(bundles::export(node, request)).await
+        }
+        "/api/purge" | "/api/import" | "/api/export" => Err(Problem::method("POST")),
         "/api/warm" => warm::answer(node, request).await,
         path if path.starts_with("/api/cluster") => cluster::answer(node, request).await,
         "/api/config" if request.method() == Method::PATCH => settings::change(node, request).await,

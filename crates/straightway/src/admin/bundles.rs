@@ -1,23 +1,25 @@
-//! `/api/import` takes a bundle whose entries are in the order of an export, and answers once all of it is stored.
+//! `/api/import` takes a bundle whose entries are in the order of an export, and answers once all of it is stored. `/api/export` sends one.
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use http::header::AUTHORIZATION;
+use http::header::{AUTHORIZATION, CONTENT_LENGTH};
 use http::request::Parts;
 use http::{Request, Response, StatusCode};
-use http_body_util::BodyExt as _;
-use hyper::body::Incoming;
+use http_body_util::{BodyExt as _, StreamBody};
+use hyper::body::{Frame, Incoming};
 use straightway_mirrors::ArtifactName;
 use straightway_mirrors::bundle::{BundleError, ImportMode};
 use straightway_proxy::{BundleOperator, ImportedArtifact, Proxy, TransferError};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use tokio::time::timeout;
 
-use super::messages::{Answer, json};
+use super::messages::{Answer, json, read_json, text};
 use super::pulse::Pulse;
 use super::query::{bad, parameters, unknown};
+use crate::artifacts::export::{EXPORTED, ExportRequest, LEFT_OUT, choose};
 use crate::auth::Act;
 use crate::http::authorize::authorize;
 use crate::http::problem::Problem;
@@ -34,6 +36,45 @@ const BEAT: Duration = Duration::from_secs(30);
 
 /// Imports and exports at a time. Each may hold the manifests of a bundle in memory.
 static TRANSFERS: Semaphore = Semaphore::const_new(8);
+
+/// Answers POST with the bundle. If a file is lost after that, the body ends before its length.
+pub(super) async fn export(
+    node: &Arc<NodeState>,
+    request: Request<Incoming>,
+) -> Result<Response<Answer>, Problem> {
+    let (head, body) = request.into_parts();
+    let (proxy, mut operator, permit) = admit(node, &head)?;
+    let wanted: ExportRequest = read_json(Request::new(body)).await?;
+    if let Some(host) = &wanted.host {
+        operator.host.clone_from(host);
+    }
+    let preparing = async {
+        let (sources, left_out) = choose(node, &wanted).await?;
+        let bundle = proxy.export(&operator, sources).await.map_err(|error| problem(&error))?;
+        Ok::<_, Problem>((bundle, left_out))
+    };
+    let (bundle, left_out) = with_pulse(&head, preparing).await?;
+    let (artifacts, bytes) = (bundle.artifacts(), bundle.archive_len());
+    let (sender, mut receiver) = mpsc::channel(4);
+    tokio::spawn(async move {
+        let _permit = permit;
+        match bundle.write(sender).await {
+            Ok(()) => tracing::info!(artifacts, bytes, "export"),
+            Err(error) => tracing::warn!(%error, "an export has failed"),
+        }
+    });
+    let pulse = head.extensions.get::<Arc<Pulse>>().cloned().unwrap_or_default();
+    let frames = stream::poll_fn(move |cx| receiver.poll_recv(cx)).map(move |bytes| {
+        pulse.beat();
+        Ok(Frame::data(bytes))
+    });
+    let mut response = text(StatusCode::OK, "application/x-tar", Bytes::new());
+    let fields = response.headers_mut();
+    fields.insert(CONTENT_LENGTH, bytes.into());
+    fields.insert(EXPORTED, artifacts.into());
+    fields.insert(LEFT_OUT, left_out.into());
+    Ok(response.map(|_| StreamBody::new(frames).boxed_unsync()))
+}
 
 /// Answers POST.
 pub(super) async fn import(

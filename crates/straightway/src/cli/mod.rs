@@ -5,6 +5,7 @@ mod check;
 mod cluster;
 mod du;
 mod explain;
+mod export;
 mod failure;
 mod files;
 mod fsck;
@@ -74,7 +75,9 @@ enum Command {
     Get(objects::Get),
     /// Have the node fetch URLs, models and images, so that they are there for clients and offline
     Warm(warm::Warm),
-    /// Verify and store a bundle of models, images and packages, or the blobs of a folder
+    /// Write stored models, images and packages into one file, a bundle
+    Export(export::Export),
+    /// Verify and store a bundle that `export` has written, or the blobs of a folder
     Import(import::Import),
     /// List objects, or models, images and packages
     Ls(objects::Ls),
@@ -144,6 +147,7 @@ pub fn main() -> ExitCode {
         Command::Sync(sync) => talk(sync.run(&global)),
         Command::Get(get) => talk(get.run(&global)),
         Command::Warm(warm) => talk(warm.run(&global)),
+        Command::Export(export) => talk(export.run(&global)),
         Command::Import(import) => talk(import.run(&global)),
         Command::Ls(ls) => talk(ls.run(&global)),
         Command::Du(du) => talk(du.run(&global)),

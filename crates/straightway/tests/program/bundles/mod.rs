@@ -12,8 +12,9 @@ use straightway_testing::Node;
 use straightway_testing::http::Client;
 use tempfile::TempDir;
 
-use self::sample::{COMMIT, SAMPLE, assert_served, offline, sha256};
+use self::sample::{COMMIT, NAMES, SAMPLE, assert_served, offline, sha256};
 use crate::origins::{Origin, Reply};
+use crate::support::pattern;
 
 const LOGIN: (&str, &str) = ("authorization", "Bearer hf_me");
 
@@ -91,7 +92,7 @@ fn hub(large: Vec<u8>) -> Origin {
 }
 
 #[test]
-fn the_sample_is_served_after_a_kill() {
+fn the_sample_is_served_after_a_kill_and_exported_with_the_same_bytes() {
     let (dir, origin) = (folder(), Origin::start());
     let (dir, sample) = (dir.path(), fs::read(SAMPLE).unwrap());
     fs::write(dir.join("token"), "a-token-that-is-long-enough").unwrap();
@@ -115,7 +116,18 @@ fn the_sample_is_served_after_a_kill() {
     let node = start(dir, "cache", "32MiB", &flags);
     assert_served(|path, fields| node.client().request("GET", path, fields, None).unwrap());
     let keeps = Client::connect(node.admin).unwrap().get("/api/keeps").unwrap().json();
-    assert_eq!(keeps["keeps"].as_array().unwrap().len(), 4, "{keeps}");
+    let keeps = keeps["keeps"].as_array().unwrap();
+    for kind in ["huggingface:", "docker:", "pypi:", "npm:"] {
+        let rows = done(run(&node, dir, &["ls", "--json", kind], b""));
+        let row = &serde_json::from_slice::<Value>(&rows).unwrap()[0];
+        let is_its = |keep: &Value| keep["name"] == row["versioned_name"];
+        assert!(row["complete"] == true && keeps.iter().any(is_its), "{row} {keeps:?}");
+    }
+    let export = [&["export", "-o", "-"], &NAMES[..]].concat();
+    assert_refused(&run(&node, dir, &export, b""), "--token-file");
+    assert!(
+        done(run(&node, dir, &[&export[..], &["--token-file", "token"]].concat(), b"")) == sample
+    );
     // Only members store responses for each other.
     let call =
         [("straightway-bundle", "\"Read\""), ("straightway-step", "name"), ("accept", "*/*")];
@@ -141,6 +153,53 @@ fn a_bundle_may_be_packed_again_in_any_order_and_its_folder_opens_nothing() {
         tar(&["-c", "--format=pax", "-C", "layout", "./blobs", "./index.json", "./oci-layout"]);
     done(run(&node, dir, &["import", "-"], &packed));
     assert_served(|path, fields| node.client().request("GET", path, fields, None).unwrap());
+}
+
+#[test]
+fn a_gated_dataset_travels_whole_or_in_part_and_a_damaged_bundle_spoils_nothing() {
+    // More than two slices.
+    let (dir, large) = (folder(), pattern(1, 17 << 20));
+    let (dir, hub) = (dir.path(), hub(large.clone()));
+    let source =
+        start(dir, "source", "64MiB", &["--mirror".into(), format!("huggingface={}", hub.url())]);
+    let export = |flags: &[&str]| {
+        run(&source, dir, &[&["export", "huggingface:datasets/org/set"], flags].concat(), b"")
+    };
+    assert_refused(&export(&["-o", "part"]), "404");
+    file(&source, "small", &[LOGIN]).unwrap();
+    straightway_testing::wait_until("the list and the file are stored", || {
+        export(&["-o", "part", "--partial"]).status.success()
+    });
+    assert_refused(&export(&["-o", "whole"]), "lacks large");
+    assert!(!dir.join("whole").exists());
+    file(&source, "large", &[LOGIN]).unwrap();
+    straightway_testing::wait_until("all is stored", || export(&["-o", "whole"]).status.success());
+
+    let (flags, whole) = (offline(&hub.url()), fs::read(dir.join("whole")).unwrap());
+    let small = start(dir, "small", "16MiB", &flags);
+    assert_refused(&run(&small, dir, &["import", "whole"], b""), "--size");
+    let node = start(dir, "cache", "96MiB", &flags);
+    assert!(
+        String::from_utf8(done(run(&node, dir, &["import", "part"], b"")))
+            .unwrap()
+            .contains("incomplete")
+    );
+    let mut damaged = whole.clone();
+    damaged[9 << 20] ^= 1;
+    for (bad, reason) in [
+        (&damaged[..], "digest"),
+        (&whole[..9 << 20], "cut off"),
+        (&whole[..whole.len() - 1], "cut off"),
+    ] {
+        assert_refused(&run(&node, dir, &["import", "-"], bad), reason);
+        assert_eq!(
+            (file(&node, "large", &[]), file(&node, "small", &[])),
+            (None, Some(b"text".to_vec()))
+        );
+    }
+    done(run(&node, dir, &["import", "whole"], b""));
+    assert_refused(&run(&node, dir, &["import", "-"], &damaged), "digest");
+    assert!(file(&node, "large", &[]) == Some(large));
 }
 
 #[test]

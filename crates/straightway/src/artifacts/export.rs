@@ -1,0 +1,138 @@
+//! Chooses the stored artifacts that an export takes.
+use http::StatusCode;
+use serde::{Deserialize, Serialize};
+use straightway_mirrors::ArtifactName;
+use straightway_mirrors::bundle::{BundleKind, BundledArtifact};
+use straightway_proxy::inventory::{Artifact, ArtifactDocument, ArtifactFile};
+use straightway_proxy::{ExportSource, SourceFile};
+
+use super::lookup::{find, nothing_matches, required_name};
+use super::row::cause_of;
+use crate::http::problem::Problem;
+use crate::state::NodeState;
+
+/// In the answer of `/api/export`: the number of artifacts in the bundle.
+pub(crate) const EXPORTED: &str = "straightway-artifacts";
+/// Likewise, the number of those that a partial export has left out.
+pub(crate) const LEFT_OUT: &str = "straightway-left-out";
+/// Most files of an export, as in a bundle.
+const MAX_FILES: usize = 200_000;
+
+/// The body of `POST /api/export`.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ExportRequest {
+    /// Whole names, or their beginnings.
+    pub(crate) names: Vec<String>,
+    /// Whether incomplete artifacts are exported as far as they are stored.
+    #[serde(default)]
+    pub(crate) partial: bool,
+    /// The host by which clients reach the node, for routes that have one.
+    #[serde(default)]
+    pub(crate) host: Option<String>,
+}
+
+/// The artifacts of a request, and the number of those of which too little is stored.
+pub(crate) async fn choose(
+    node: &NodeState,
+    request: &ExportRequest,
+) -> Result<(Vec<ExportSource>, usize), Problem> {
+    if request.names.is_empty() {
+        return Err(Problem::new(StatusCode::BAD_REQUEST, "names is empty; give at least one"));
+    }
+    let (mut sources, mut left_out, mut files) = (Vec::new(), 0, 0);
+    for typed in &request.names {
+        let name = required_name(node, typed, true)?;
+        let kind = BundleKind::of(name.kind.about().name).ok_or_else(|| {
+            let detail = "only huggingface:, docker:, ollama:, pypi: and npm: can be exported";
+            Problem::new(StatusCode::BAD_REQUEST, detail)
+        })?;
+        let found = selected(node, typed, &name).await?;
+        let has_nothing = !found.iter().any(|artifact| can_travel(artifact, kind));
+        let incomplete = found.iter().find(|artifact| !artifact.is_complete());
+        if let Some(artifact) = incomplete.filter(|_| has_nothing || !request.partial) {
+            return Err(refusal(artifact, kind));
+        }
+        for artifact in found {
+            if can_travel(&artifact, kind) {
+                files += 1 + artifact.files.len();
+                sources.push(source(artifact, kind));
+            } else {
+                left_out += 1;
+            }
+        }
+        if files > MAX_FILES {
+            let detail = "a bundle has at most 200,000 files; export fewer artifacts at a time";
+            return Err(Problem::new(StatusCode::BAD_REQUEST, detail));
+        }
+    }
+    Ok((sources, left_out))
+}
+
+/// A text is only read as a beginning if no repository has that name, so `org/model` does not bring `org/model-large` along.
+async fn selected(
+    node: &NodeState,
+    typed: &str,
+    beginning: &ArtifactName,
+) -> Result<Vec<Artifact>, Problem> {
+    let whole = typed.parse::<ArtifactName>().ok().filter(|_| !typed.ends_with(['/', '-']));
+    let mut found = match &whole {
+        Some(name) => find(node, name).await?.0,
+        None => Vec::new(),
+    };
+    if beginning.version.is_none() && found.iter().any(Artifact::is_default) {
+        found.retain(Artifact::is_default);
+    }
+    if found.is_empty() && beginning.is_beginning {
+        found = find(node, beginning).await?.0;
+    }
+    if found.is_empty() { Err(nothing_matches(beginning)) } else { Ok(found) }
+}
+
+/// Without its list or its manifests, the other site would take a part for the whole. The page of a package is made anew there.
+fn can_travel(artifact: &Artifact, kind: BundleKind) -> bool {
+    let is_package = matches!(kind, BundleKind::PyPi | BundleKind::Npm);
+    let has_file = artifact.files.iter().any(|file| file.missing.is_none());
+    artifact.is_complete() || has_file && (artifact.is_listed || is_package)
+}
+
+fn refusal(artifact: &Artifact, kind: BundleKind) -> Problem {
+    let missing = artifact.files.iter().find_map(|file| Some((&file.name, file.missing?)));
+    let lacks = match (missing.filter(|_| artifact.is_listed), kind) {
+        (Some((name, why)), _) => format!("{name}, which {}", cause_of(why)),
+        (None, BundleKind::HuggingFace) => "the list of its files".to_owned(),
+        (None, BundleKind::Docker) => "a manifest".to_owned(),
+        (None, _) => "its index page".to_owned(),
+    };
+    let or =
+        if can_travel(artifact, kind) { ", or export what is stored with --partial" } else { "" };
+    let name = artifact.versioned_name();
+    Problem::new(StatusCode::CONFLICT, format!("{name} lacks {lacks}; warm it{or}"))
+}
+
+fn source(stored: Artifact, kind: BundleKind) -> ExportSource {
+    let file = |file: ArtifactFile| SourceFile {
+        name: file.name,
+        path: file.path,
+        len: file.len,
+        digest: file.digest,
+        is_absent: file.missing.is_some(),
+    };
+    let document = |own: ArtifactDocument| SourceFile {
+        digest: own.key.rsplit_once('#').and_then(|(_, digest)| digest.parse().ok()),
+        path: own.path,
+        ..SourceFile::default()
+    };
+    let version = stored.revision.unwrap_or_default();
+    let artifact = BundledArtifact::new(kind, stored.name.repository, version);
+    // Clients read the metadata of a wheel from the wheel itself if the page offers none.
+    let files = stored.files.into_iter();
+    let files = files.filter(|own| kind != BundleKind::PyPi || !own.name.ends_with(".metadata"));
+    let documents = stored.documents.into_iter().filter(|_| kind != BundleKind::HuggingFace);
+    ExportSource {
+        artifact: BundledArtifact { tags: stored.pointers.into_iter().collect(), ..artifact },
+        route: stored.route.name().to_string(),
+        files: files.map(file).collect(),
+        documents: documents.map(document).collect(),
+    }
+}

@@ -1,0 +1,139 @@
+//! `export`: writes stored models, images and packages into a bundle.
+use std::io::{self, IsTerminal as _};
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
+use http::{HeaderMap, HeaderValue, Method};
+use http_body_util::{BodyExt as _, Full};
+use serde_json::json;
+use tokio::fs::File;
+use tokio::io::{AsyncWrite, AsyncWriteExt as _, BufWriter};
+
+use super::failure::Failure;
+use super::global::Global;
+use super::listeners;
+use super::output::{Bar, harmless, print_json, print_line};
+use super::typed_path::typed_path;
+use crate::artifacts::export::{EXPORTED, ExportRequest, LEFT_OUT};
+use crate::client::{ClientError, Progress as _, Reply, authority_of};
+use crate::config::units::human_bytes;
+use crate::shown::counted;
+
+/// Bytes that are written at a time.
+const WRITE_BYTES: usize = 1 << 20;
+
+/// Arguments of `export`.
+#[derive(Debug, Args)]
+pub(super) struct Export {
+    /// Names such as huggingface:ORG/MODEL and docker:IMAGE:TAG, or their beginnings, such as pypi:
+    #[arg(required = true, value_name = "NAME")]
+    names: Vec<String>,
+    /// File to write; - for standard output
+    #[arg(long, short, value_name = "FILE", value_parser = typed_path())]
+    output: PathBuf,
+    /// Also export incomplete artifacts, as far as they are stored
+    #[arg(long)]
+    partial: bool,
+    /// File with the node's bearer token
+    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
+    token_file: Option<PathBuf>,
+}
+
+impl Export {
+    pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let (path, is_stdout) = (&self.output, self.output.as_os_str() == "-");
+        if is_stdout && io::stdout().is_terminal() {
+            let why = "a bundle is not written to a terminal; give -o a file, or use a pipe";
+            return Err(Failure::Error(why.into()));
+        }
+        let bar = Bar::new(&path.display().to_string(), global.quiet || global.json);
+        let written = self.write(global, &bar).await;
+        bar.finish();
+        let reply = written?;
+        let [artifacts, left_out, bytes] =
+            [EXPORTED, LEFT_OUT, CONTENT_LENGTH.as_str()].map(|name| number(&reply, name));
+        let count = |number| counted(usize::try_from(number).unwrap_or(usize::MAX), "artifact");
+        if left_out > 0 {
+            eprintln!("warning: left out {} of which too little is stored", count(left_out));
+        }
+        if global.json && !is_stdout {
+            print_json(
+                &json!({ "file": path, "artifacts": artifacts, "left_out": left_out, "bytes": bytes }),
+            )?;
+        } else if !global.quiet && !is_stdout {
+            let line = format!("{}: {}, {}", path.display(), count(artifacts), human_bytes(bytes));
+            print_line(&harmless(&line))?;
+        }
+        Ok(())
+    }
+
+    /// Returns the answer, whose body has been read.
+    async fn write(&self, global: &Global, bar: &Bar) -> Result<Reply, Failure> {
+        let client = listeners::admin(global, self.token_file.as_ref()).await?;
+        let (names, host) = (self.names.clone(), authority_of(&global.url));
+        let request = serde_json::to_vec(&ExportRequest { names, partial: self.partial, host })?;
+        let body = Full::new(request.into()).map_err(|never| match never {}).boxed_unsync();
+        let headers =
+            HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
+        let target = "/api/export";
+        let mut reply =
+            client.expect_success(Method::POST, target, target, headers, Some(body)).await?;
+        bar.total(number(&reply, CONTENT_LENGTH.as_str()));
+        let path = &self.output;
+        if path.as_os_str() == "-" {
+            copy(&mut reply, tokio::io::stdout(), path, bar).await?;
+        } else if path.metadata().is_ok_and(|own| !own.is_file()) {
+            // A pipe or a device, such as a tape, cannot be replaced.
+            let file = File::create(path).await.map_err(unwritable(path))?;
+            copy(&mut reply, file, path, bar).await?;
+        } else {
+            replace(&mut reply, path, bar).await?;
+        }
+        Ok(reply)
+    }
+}
+
+/// The file gets its name once it is whole and flushed, so a failure leaves an earlier bundle as it was.
+async fn replace(reply: &mut Reply, path: &Path, bar: &Bar) -> Result<(), Failure> {
+    let path = &path.canonicalize().unwrap_or_else(|_| path.to_owned());
+    let mut partial = path.clone().into_os_string();
+    partial.push(".part");
+    let mut file = File::create(&partial).await.map_err(unwritable(path))?;
+    let writing = async {
+        copy(reply, &mut file, path, bar).await?;
+        file.sync_all().await.map_err(unwritable(path))?;
+        Ok(tokio::fs::rename(&partial, path).await.map_err(unwritable(path))?)
+    };
+    let written: Result<(), Failure> = writing.await;
+    if written.is_err() {
+        drop(tokio::fs::remove_file(&partial).await);
+    }
+    written
+}
+
+async fn copy(
+    reply: &mut Reply,
+    to: impl AsyncWrite + Unpin,
+    path: &Path,
+    bar: &Bar,
+) -> Result<(), Failure> {
+    let mut to = BufWriter::with_capacity(WRITE_BYTES, to);
+    while let Some(bytes) = reply.chunk().await {
+        let bytes = bytes.map_err(|error| {
+            let why = format!("the export broke off ({error}); the node's log has the reason");
+            Failure::Error(why.into())
+        })?;
+        to.write_all(&bytes).await.map_err(unwritable(path))?;
+        bar.advance(bytes.len() as u64);
+    }
+    Ok(to.flush().await.map_err(unwritable(path))?)
+}
+
+fn number(reply: &Reply, name: &str) -> u64 {
+    reply.header(name).and_then(|text| text.parse().ok()).unwrap_or_default()
+}
+
+fn unwritable(path: &Path) -> impl Fn(io::Error) -> ClientError {
+    |source| ClientError::File { act: "writing", path: path.to_owned(), source }
+}
