@@ -229,7 +229,7 @@ async fn refusal(path: &str, reply: NodeReply) -> WarmError {
     let of_body = detail_of(status, &String::from_utf8_lossy(&message(reply).await));
     let advice = match status {
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-            "check the name, and the login: HF_TOKEN for a model, --login-file for an image, --token-file for a private path of the node"
+            "check the name, and the login: HF_TOKEN for a model, --login-file for an image, the mirror's credentials_file for either, --token-file for a private path of the node"
         }
         StatusCode::NOT_FOUND => "check the name, and that the node has a mirror or a route for it",
         StatusCode::METHOD_NOT_ALLOWED => "a proxy in front of the node must pass on OPTIONS",
