@@ -44,8 +44,8 @@ pub(super) async fn answer(
 async fn list(node: &NodeState, headers: &HeaderMap, query: &str) -> Result<ArtifactList, Problem> {
     let (mut typed, mut search, mut limit, mut has_files) =
         (String::new(), String::new(), DEFAULT_LIMIT, false);
-    // Like the live requests, the addresses of clients need a token if the node has one.
-    let shows_clients = node.tokens.judge(headers, Act::List("/")).is_ok();
+    // As in the live requests, only an admin learns who the clients are.
+    let shows_clients = node.tokens.judge(headers, Act::Manage).is_ok();
     for parameter in parameters(query) {
         match parameter? {
             ("name", value) => typed = value,

@@ -108,6 +108,12 @@ fn the_log_and_admins_learn_the_address_and_the_name_of_the_token() {
     });
     assert_eq!(seen, [json!([200, INSIDE, "ci"]), json!([200, null, null])]);
     wait_until("a line", || setup.log().contains("10.1.2.3 - ci ["));
+    let statuses = ["Bearer adm1n", "Bearer r3ad"].map(|token| {
+        let mut admin = Client::connect(setup.node.admin).unwrap();
+        let headers = [("authorization", token)];
+        admin.request("GET", "/api/artifacts?clients=true", &headers, None).unwrap().status
+    });
+    assert_eq!(statuses, [200, 401]);
 }
 
 #[test]
