@@ -24,7 +24,7 @@ const ENDPOINT: &str = "/api/explain";
 /// Arguments of `explain`.
 #[derive(Debug, Args)]
 pub(super) struct Explain {
-    /// The path or URL that clients use, or a key
+    /// The path or URL that clients use, a key, or a name such as `huggingface:ORG/MODEL`
     #[arg(value_name = "URL", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     name: String,
     /// A header of the request, as "Name: value"; repeatable

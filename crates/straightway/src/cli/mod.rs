@@ -73,7 +73,7 @@ enum Command {
     Sync(sync::Sync),
     /// Fetch an object, resume an interrupted download, and verify the digest
     Get(objects::Get),
-    /// Have the node fetch URLs, models and images, so that they are there for clients and offline
+    /// Have the node fetch URLs, models, images and packages, so that they are there for clients and offline
     Warm(warm::Warm),
     /// Write stored models, images and packages into one file, a bundle
     Export(export::Export),

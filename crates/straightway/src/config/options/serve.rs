@@ -142,7 +142,7 @@ options! {
         /// Entries at which the log of changes is truncated; a member that was away for longer takes a snapshot [default: 10000]
         #[arg(env = "STRAIGHTWAY_LOG_ENTRIES", value_name = "N")]
         log_entries: Option<String>, Restart => if let Some(cluster) = &mut node.cluster { cluster.log_entries = count(text)? as u64 },
-        /// Directory for the key, log and catalogue of a cluster member [default: beside the cache file, ending in .data]
+        /// Directory for soft purges, counts of pulls, and the key, log and catalogue of a cluster member [default: beside the cache file, ending in .data]
         #[arg(env = "STRAIGHTWAY_DATA_DIR", value_name = "DIR")]
         data_dir: Option<String>, Restart => node.data_dir = path(text),
     }
