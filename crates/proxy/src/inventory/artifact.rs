@@ -31,7 +31,7 @@ pub struct Artifact {
     pub documents: Vec<ArtifactDocument>,
     /// The pulls by clients.
     pub pulls: PullCount,
-    /// The keys of its names and documents, and of the bodies that lie beside them.
+    /// The keys of its names and documents, of the bodies that lie beside them, and of what it needs from other versions.
     pub(super) keys: Vec<String>,
 }
 

@@ -5,7 +5,7 @@ use http::header::LINK;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 use straightway_mirrors::{HubRepository, HubRequest, ListedFile};
 
-use super::artifact::Artifact;
+use super::artifact::{Artifact, ArtifactFile};
 use super::batch::ProbeBatch;
 use super::files::{FileContent, WantedFile, measure};
 use super::question::{Probe, Probed, StoredKey};
@@ -70,9 +70,23 @@ pub(super) async fn versions(repository: &StoredRepository, batch: &ProbeBatch) 
     for commit in commits {
         let Some((mut artifact, wanted)) = keys.version(repository, &commit) else { continue };
         artifact.files = measure(repository, batch, wanted).await;
+        let needed = artifact.files.iter().flat_map(|file| keys.needed_for(&commit, file));
+        artifact.keys.extend(needed.map(|key| key.key.clone()));
         versions.push(artifact);
     }
-    versions
+    without_remains(versions)
+}
+
+/// Leaves out the commits of which nothing is stored but what a listed one needs, as after their removal.
+fn without_remains(versions: Vec<Artifact>) -> Vec<Artifact> {
+    let (mut named, mut others): (Vec<_>, Vec<_>) =
+        versions.into_iter().partition(|own| own.is_listed || !own.pointers.is_empty());
+    if !others.is_empty() {
+        let needed: HashSet<_> = named.iter().flat_map(|own| &own.keys).collect();
+        others.retain(|own| !own.keys.iter().all(|key| needed.contains(key)));
+    }
+    named.extend(others);
+    named
 }
 
 impl<'a> ModelKeys<'a> {
@@ -154,6 +168,18 @@ impl<'a> ModelKeys<'a> {
                 point(&mut self.pointers, revision, &probed, &commit);
             }
         }
+    }
+
+    /// The body of a file, and the names that open it if its commit has none. Those of an unchanged file lie in another revision.
+    fn needed_for(&self, commit: &str, file: &ArtifactFile) -> impl Iterator<Item = &'a StoredKey> {
+        let keys = self.files.get(&file.name).map_or(&[][..], Vec::as_slice);
+        let stem = file.body_key.as_ref().and_then(|key| Some(key.rsplit_once('#')?.0));
+        let has_name = keys.iter().any(|own| own.commit.as_deref() == Some(commit));
+        let is_needed = move |own: &&FileKey<'_>| match own.key.form() {
+            KeyForm::Body => own.revision != commit && Some(own.key.stem()) == stem,
+            _ => !has_name && file.digest.is_some() && own.content.digest == file.digest,
+        };
+        keys.iter().filter(is_needed).map(|own| own.key)
     }
 
     /// One version, and the files whose bodies are still to be looked for.

@@ -1,5 +1,5 @@
 //! [`RemovalPlan`]: the purges that remove artifacts, and leave what others share with them.
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use straightway_cache::Purge;
 use straightway_mirrors::ArtifactName;
@@ -30,6 +30,7 @@ impl Inventory<'_> {
     /// A cache cannot be read.
     pub fn plan_removal(&self, name: &ArtifactName) -> Result<RemovalPlan, InventoryError> {
         let (mut plan, mut shared) = (RemovalPlan::default(), HashSet::new());
+        let mut folders: BTreeMap<String, Vec<Purge>> = BTreeMap::new();
         let scope = if name.kind.has_blobs() { ArtifactName::all(name.kind) } else { name.clone() };
         self.each_repository(&scope, |repository, versions| {
             let is_selected = name.selects(&repository.name);
@@ -41,25 +42,32 @@ impl Inventory<'_> {
             for key in staying.iter().flat_map(|own| &own.keys) {
                 keys.remove(key);
             }
-            let (mut folders, mut own_blobs) = (BTreeSet::new(), Vec::new());
+            let mut own_blobs = Vec::new();
             for key in &repository.keys {
                 let blob = blob_in_path(repository, key);
                 if !is_whole && !keys.contains(&key.key) {
                     shared.extend(blob);
+                    // The image `app/blobs` lies in a folder of `app`, and is visited after it.
+                    let folder = folders.range_mut::<String, _>(..=&key.key).next_back();
+                    if let Some((_, own)) = folder.filter(|(own, _)| key.key.starts_with(*own)) {
+                        plan.names.append(own);
+                    }
                     continue;
                 }
                 own_blobs.extend(blob);
                 plan.objects += 1;
-                match folder_of(repository, key).filter(|_| is_whole) {
-                    Some(folder) => drop(folders.insert(folder)),
-                    None => plan.names.push(Purge::Key(key.key.clone())),
-                }
+                let purges = match folder_of(repository, key).filter(|_| is_whole) {
+                    Some(folder) => folders.entry(folder).or_default(),
+                    None => &mut plan.names,
+                };
+                purges.push(Purge::Key(key.key.clone()));
             }
-            plan.names.extend(folders.into_iter().map(Purge::Prefix));
             plan.blobs.extend(own_blobs.into_iter().chain(going.iter().flat_map(blobs_of)));
             shared.extend(staying.iter().flat_map(blobs_of));
             plan.artifacts.extend(going);
         })?;
+        folders.retain(|_, keys| !keys.is_empty());
+        plan.names.extend(folders.into_keys().map(Purge::Prefix));
         plan.blobs.retain(|key| !shared.contains(key));
         Ok(plan)
     }

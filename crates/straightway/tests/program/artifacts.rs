@@ -187,6 +187,42 @@ fn rm_frees_the_files_of_a_version_or_a_model_that_no_other_one_has() {
 }
 
 #[test]
+fn rm_of_a_version_leaves_the_unchanged_files_that_a_later_one_has_not_fetched_again() {
+    let (hub, weights) = (Publisher::start(), pattern(1, LEN));
+    let (setup, files) = (Setup::start(&hub.routes(), &[]), ["config", "card", "weights"]);
+    let [old, new] = [(b"1", &files[..]), (b"2", &files[..1])].map(|(config, pulled)| {
+        let commit =
+            hub.push_model("org/m", &[("config", config), ("card", b"c"), ("weights", &weights)]);
+        pull(&setup, "org/m", &commit, pulled);
+        wait_for_rows(&setup, &format!("huggingface:org/m@{commit}"), "complete", &json!([[true]]));
+        commit
+    });
+    setup.reload(&format!("offline = true\n{}", hub.routes()));
+    assert_eq!(said(&setup, &format!("rm huggingface:org/m@{old}")).0, 0);
+    assert_eq!(served(&setup, "org/m", &old, &["config"]), 0);
+    assert_eq!(served(&setup, "org/m", &new, &files), 3);
+    assert_eq!(rows(&setup, "huggingface:", "revision complete"), json!([[new, true]]));
+    assert_eq!(said(&setup, &format!("rm huggingface:org/m@{new}")).0, 0);
+    assert_eq!(json_of(&setup, &["ls"]), json!([]));
+}
+
+#[test]
+fn rm_of_an_image_leaves_one_whose_name_lies_in_its_folders() {
+    let registry = Publisher::start();
+    let setup = Setup::start(&registry.routes(), &[]);
+    let pulls = [("team/app", 1), ("team/app/blobs", 2)].map(|(name, seed)| {
+        let (_, paths) = registry.push_image(name, "1", &[&pattern(seed, LEN)]);
+        assert!(paths.iter().all(|path| setup.get(path).0 == 200));
+        wait_for_rows(&setup, &format!("docker:{name}:1"), "complete", &json!([[true]]));
+        paths
+    });
+    setup.reload(&format!("offline = true\n{}", registry.routes()));
+    assert_eq!(said(&setup, "rm docker:team/app").0, 0);
+    let served = pulls.map(|paths| paths.iter().filter(|path| setup.get(path).0 == 200).count());
+    assert_eq!(served, [0, 3]);
+}
+
+#[test]
 fn an_image_has_a_row_for_each_tag_and_keeps_the_layers_of_the_others() {
     let (registry, [base, first, second]) =
         (Publisher::start(), [1, 2, 3].map(|seed| pattern(seed, LEN)));

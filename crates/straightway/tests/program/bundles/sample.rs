@@ -4,10 +4,12 @@ use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use straightway_testing::http::Answer;
 
-pub(super) const SAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/bundles/v1.tar");
+pub(super) const SAMPLE: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/bundles/v1.tar");
 pub(super) const COMMIT: &str = "0123456789abcdef0123456789abcdef01234567";
 /// These select all of the sample.
-pub(super) const NAMES: [&str; 4] = ["npm:", "huggingface:org/model", "docker:team/", "pypi:demo@1.0"];
+pub(super) const NAMES: [&str; 4] =
+    ["npm:", "huggingface:org/model", "docker:team/", "pypi:demo@1.0"];
 
 /// The flags of a node that has a mirror for each kind, and asks none of them.
 pub(super) fn offline(origin: &str) -> [String; 3] {
