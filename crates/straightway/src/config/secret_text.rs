@@ -3,7 +3,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 /// Words that tell the name of a variable from the beginning of a token with an equals sign.
-const VARIABLE_WORDS: [&str; 5] = ["TOKEN", "KEY", "SECRET", "LOGIN", "CREDENTIALS"];
+const VARIABLE_WORDS: [&str; 9] =
+    ["TOKEN", "KEY", "APIKEY", "SECRET", "LOGIN", "CREDENTIALS", "PASSWORD", "PAT", "AUTH"];
 /// Some tokens end with `=CHECKSUM`, after far more characters than this.
 const MAX_VARIABLE_BYTES: usize = 32;
 
@@ -23,7 +24,10 @@ impl<'a> Credentials<'a> {
     /// # Errors
     /// The rest of a sentence that begins with the name of the file or variable.
     pub(crate) fn read(text: &'a str) -> Result<Self, &'static str> {
-        let text = unwrapped(text);
+        let (whole, text) = (text.trim(), unwrapped(text));
+        if text != whole && whole.ends_with([',', ';']) {
+            return Err("ends like a line of a program; put only the token in it");
+        }
         let text = behind(text, "authorization:").map_or(text, unwrapped);
         if text.contains(char::is_control) {
             return Err("holds more than one line; put one token or login in it");
@@ -37,11 +41,6 @@ impl<'a> Credentials<'a> {
         }
         if let Some(rest) = behind(text, "bearer ") {
             return token(unwrapped(rest)).map(Self::Token);
-        }
-        if assignment(text).is_some_and(|(_, value)| !is_padding(value)) {
-            return Err(
-                "holds NAME=VALUE; put only the value in it, or write Bearer before a token of this form",
-            );
         }
         if text.contains(':') { login(text) } else { token(text).map(Self::Token) }
     }
@@ -65,26 +64,36 @@ pub(crate) fn node_token(text: &str) -> &str {
 }
 
 fn token(text: &str) -> Result<&str, &'static str> {
-    let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"\"'`".contains(&byte);
     if text.is_empty() || text.eq_ignore_ascii_case("bearer") || text.eq_ignore_ascii_case("basic")
     {
         Err("holds no token; put one in it")
-    } else if text.starts_with(['$', '<', '{', '#']) {
-        Err("holds a placeholder or a comment; put only the token in it")
-    } else if !text.bytes().all(is_plain) || text.ends_with([',', ';']) {
+    } else if is_placeholder(text) {
+        Err("holds a placeholder; put only the token in it")
+    } else if !text.bytes().all(|byte| byte.is_ascii_graphic()) || has_stray_quote(text) {
         Err("holds spaces, quotes or other characters that no token has; put only the token in it")
     } else {
         Ok(text)
     }
 }
 
+fn is_placeholder(text: &str) -> bool {
+    let is_in = |(open, close)| text.starts_with(open) && text.ends_with(close);
+    [("<", ">"), ("${", "}"), ("$(", ")"), ("{{", "}}")].into_iter().any(is_in)
+        || text.strip_prefix('$').is_some_and(is_variable)
+}
+
+fn has_stray_quote(text: &str) -> bool {
+    let quotes = ['"', '\'', '`'];
+    text.starts_with(quotes) || text.ends_with(quotes) || text.starts_with("{\"")
+}
+
 fn login(text: &str) -> Result<Credentials<'_>, &'static str> {
     let (user, password) = text.split_once(':').unwrap_or_default();
-    if password.starts_with("//") || user.starts_with("//") {
+    if behind(text, "http://").or(behind(text, "https://")).is_some() || user.starts_with("//") {
         Err("holds a URL; put only USER:PASSWORD or the token in it")
     } else if user.trim() != user || password.trim() != password {
         Err("has a space beside its colon; write USER:PASSWORD without one, or only the token")
-    } else if user.contains(['"', '\'', '#', '{']) || unquoted(password) != password {
+    } else if has_stray_quote(user) || user.starts_with('#') || unquoted(password) != password {
         Err(
             "has quotes or other text around a part of the login; write only USER:PASSWORD, or Basic and its Base64 form",
         )
@@ -103,14 +112,16 @@ fn unwrapped(text: &str) -> &str {
         return unquoted(value);
     }
     let Some((name, value)) = assignment(line) else { return text };
-    let name = name.to_ascii_uppercase();
-    let is_variable = if is_padding(value) {
-        // Base64 ends like this too, and may have such a word anywhere by chance.
-        value.is_empty() && name.rsplit('_').next().is_some_and(|end| VARIABLE_WORDS.contains(&end))
-    } else {
-        VARIABLE_WORDS.iter().any(|word| name.contains(word))
-    };
-    if is_variable || command.is_some() { unquoted(value) } else { text }
+    // Base64 ends with equals signs too.
+    let is_token = is_padding(value) && (!value.is_empty() || name != name.to_ascii_uppercase());
+    if command.is_some() || is_variable(name) && !is_token { unquoted(value) } else { text }
+}
+
+/// Whether a text is like `TOKEN` or `hf_token`. A secret may begin with `key=`, `KEY1=` or `monkey=`.
+fn is_variable(name: &str) -> bool {
+    let capitals = name.to_ascii_uppercase();
+    (name == capitals || name.contains('_'))
+        && capitals.split('_').any(|word| VARIABLE_WORDS.contains(&word))
 }
 
 /// The two sides of `NAME=VALUE`.
@@ -173,9 +184,22 @@ mod tests {
     }
 
     #[test]
+    fn a_secret_that_only_resembles_another_form_is_sent_whole() {
+        let tokens = "key1=abc KEY1=abc key=abc monkey=a a=b key= a_key= YWtleQ==.c2ln $2a$10$abc {0-1} #abc a'b abc;";
+        for text in tokens.split(' ') {
+            assert_eq!(header(text), Ok(format!("Bearer {text}")));
+            assert_eq!(header(&format!("Bearer {text}")), header(text));
+            assert_eq!(node_token(text), text);
+        }
+        for text in ["key1=a:b", "o'brien:a", "ci#1:a", "me://a+b", "me:a;"] {
+            assert_eq!(Credentials::read(text), Ok(Credentials::Login(text)));
+        }
+    }
+
+    #[test]
     fn all_others_are_refused_except_as_tokens_of_the_node() {
         let texts = "alice: s3cret|alice :s3cret|token: s3cret|alice:\"s3cret\"|\"alice\":\"s3cret\"|{\"token\":\"s3cret\"}|HF_TOKEN=|\
-                     HF_TOKEN=\"\"|\"s3cret|s3cret # mine|HF_TOKEN=s3cret # mine|HF_TOKEN=s3cret;|password=s3cret|$HF_TOKEN|<token>|Bearer|\
+                     HF_TOKEN=\"\"|\"s3cret|s3cret # mine|HF_TOKEN=s3cret # mine|HF_TOKEN=s3cret;|PASSWORD = s3cret;|token=\"s3cret\"|${T}|$HF_TOKEN|<token>|Bearer|\
                      token s3cret|machine a login b password s3cret|https://me:s3cret@a.example|s3cret\u{200b}|a\ns3cret";
         for text in texts.split('|') {
             assert!(
