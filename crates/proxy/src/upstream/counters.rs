@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 
 use crate::bump::bump;
 use crate::upstream::fault::{FailureStage, FailureStreak, OriginFault, Outage};
+use crate::upstream::status::StatusClass;
 
 /// Origins that one network thread tells apart. All others are counted together.
 const MAX_ORIGINS: usize = 32;
@@ -119,7 +120,10 @@ impl OriginCounter {
         if status.is_server_error() {
             self.answered_badly(status);
         } else if let Some(streak) = &self.streak {
-            streak.answered();
+            match StatusClass::of(status) {
+                StatusClass::Outage => streak.failed(OriginFault::Status, FailureStage::Throttled),
+                _ => streak.answered(),
+            }
         }
     }
 
@@ -243,6 +247,20 @@ mod tests {
         assert_eq!(totals[1].faults, [0, 1, 1, 1]);
         assert_eq!((totals[1].latency[1], totals[1].latency_sum_ns), (2, 4_000_000));
         assert_eq!(totals[1].since(&totals[1]).faults, [0; 4]);
+    }
+
+    #[test]
+    fn an_origin_that_only_throttles_is_logged_but_is_not_failing() {
+        for status in [StatusCode::TOO_MANY_REQUESTS, StatusCode::REQUEST_TIMEOUT] {
+            let counter = OriginCounters::default().of("http://a");
+            let streak = counter.streak.as_ref().unwrap();
+            let logged = [status, status, status, status, StatusCode::OK].map(|status| {
+                counter.answered(status, Duration::ZERO);
+                assert_eq!(streak.outage(), None);
+                streak.is_announced()
+            });
+            assert_eq!(logged, [false, false, true, true, false]);
+        }
     }
 
     #[test]

@@ -94,6 +94,8 @@ pub(super) enum FailureStage {
     /// The origin has sent nothing.
     Silent,
     Head,
+    /// It has answered 408 or 429. One client can cause that, so it is logged but does not make the origin failing.
+    Throttled,
     Body,
 }
 
@@ -104,6 +106,11 @@ impl FailureStreak {
 
     pub(super) fn is_logged(&self) -> bool {
         self.name.is_some()
+    }
+
+    #[cfg(test)]
+    pub(super) fn is_announced(&self) -> bool {
+        self.failures.lock().logged.is_some()
     }
 
     /// Logs the start of an outage, unless that is done.
@@ -148,8 +155,11 @@ impl FailureStreak {
         failures.count += 1;
         failures.last = Some((fault, stage, Instant::now()));
         self.has_failures.store(true, Ordering::Relaxed);
+        let is_throttling = stage == FailureStage::Throttled && failures.count >= BAD_RESPONSES;
         drop(failures);
-        if self.outage().is_some() {
+        if is_throttling {
+            self.announce("answers with 429 or 408", None);
+        } else if self.outage().is_some() {
             let what = match fault {
                 OriginFault::Unreachable => "cannot be reached",
                 OriginFault::TimedOut => "does not answer in time",
@@ -163,7 +173,7 @@ impl FailureStreak {
     /// `None`: the origin is not failing.
     pub(super) fn outage(&self) -> Option<Outage> {
         let failures = self.failures.lock();
-        let (fault, stage, at) = failures.last?;
+        let (fault, stage, at) = failures.last.filter(|last| last.1 != FailureStage::Throttled)?;
         let (requests, age) = (failures.count, at.elapsed());
         let outage = Outage { fault, requests, age, stops_route: false, is_mirrored: false };
         (stage == FailureStage::Silent || requests >= BAD_RESPONSES).then_some(outage)
