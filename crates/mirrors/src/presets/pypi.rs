@@ -104,7 +104,16 @@ impl Preset for PyPi {
             return Some(Subject { file, ..Subject::of(project).at(version) });
         }
         let project = |name| normal_name(name).map(Subject::of);
-        match path.split('/').collect::<Vec<_>>()[..] {
+        let mut segments: Vec<_> = path.split('/').collect();
+        // A static server has the page of a folder under these names too.
+        if let Some(last @ &mut ("index.html" | "index.htm")) = segments.last_mut() {
+            *last = "";
+        }
+        let mut below = segments.iter().skip_while(|own| !matches!(**own, "simple" | "+simple"));
+        if let (Some(folder), Some(_), true) = (below.nth(1), below.next(), is_link_page(name)) {
+            return project(folder);
+        }
+        match segments[..] {
             ["pypi", name, version, "json"] => Some(project(name)?.at(version)),
             [.., "simple" | "+simple", ""] => None,
             ["pypi", name, "json"] | [.., "simple" | "+simple", name] | [.., name, ""] => {

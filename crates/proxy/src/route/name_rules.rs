@@ -75,9 +75,7 @@ impl NamePattern {
 impl NameRules {
     /// Why `deny` refuses a place.
     pub(super) fn denial(&self, preset: &dyn Preset, place: &Place) -> Option<String> {
-        // Some servers ignore a slash behind the name of a file.
-        let bare = place.path.strip_suffix('/').map(|path| path.trim_end_matches('/').to_owned());
-        let bare = bare.map(|path| Place { path, ..place.clone() });
+        let bare = without_slash(place);
         let subjects = std::iter::once(place).chain(&bare).filter_map(|own| preset.subject(own));
         let mut names = subjects.map(|own| own.repository).chain(preset.other_repositories(place));
         names.find_map(|name| {
@@ -95,17 +93,28 @@ impl NameRules {
         // A server may drop these characters, or all from them on.
         let is_odd = |own: char| own.is_control() || own.is_whitespace() || "?#%".contains(own);
         let name = preset.subject(place).map(|own| own.repository);
-        match (name.filter(|name| !name.contains(is_odd)), &self.allow) {
-            (None, _) if preset.is_of_service(&place.path) => None,
-            (None, _) => Some(
+        let name = name.filter(|name| !name.contains(is_odd));
+        let may_end_early = ["%3F", "%23", "%00"].iter().any(|mark| place.path.contains(mark));
+        if name.is_none() && (may_end_early || !preset.is_of_service(&place.path)) {
+            return Some(
                 "this mirror has rules allow or deny, and cannot tell which model, image or package this path belongs to".to_owned(),
-            ),
-            (Some(name), Some(allow)) if !allow.iter().any(|rule| rule.fits(preset, place, &name)) => {
-                Some(format!("this mirror does not serve {}, because it is not in its rule allow", shown(&name)))
-            }
-            (Some(_), _) => None,
+            );
         }
+        let allow = self.allow.as_ref()?;
+        let bare = without_slash(place).and_then(|bare| preset.subject(&bare));
+        let mut names = name.into_iter().chain(bare.map(|own| own.repository));
+        let name = names.find(|name| !allow.iter().any(|rule| rule.fits(preset, place, name)))?;
+        Some(format!(
+            "this mirror does not serve {}, because it is not in its rule allow",
+            shown(&name)
+        ))
     }
+}
+
+/// The place without the slash at its end, which some servers ignore behind the name of a file.
+fn without_slash(place: &Place) -> Option<Place> {
+    let path = place.path.strip_suffix('/')?.trim_end_matches('/').to_owned();
+    Some(Place { path, ..place.clone() })
 }
 
 /// A name in a form that a header can hold.

@@ -35,11 +35,12 @@ const CASES: [(&str, &str, &str, &str); 10] = [
     ),
     (
         "pypi",
-        "deny = ['Bad_Name', 'evil.*']",
-        "simple/ simple/good/ simple/bad-name2/ packages/good-1.0.tar.gz links.html POST:",
+        "allow = ['good', 'bad*', 'evil*', '*json']\ndeny = ['Bad_Name', 'evil.*']",
+        "simple/ simple/good/ simple/bad-name2/ packages/good-1.0.tar.gz links.html POST: simple/index.html simple/good/index.html good/index.html",
         "simple/bad-name/ simple/BAD.name simple/evil_one/ pypi/bad_name/json packages/Bad_Name-1.0-py3-none-any.whl.metadata \
          packages/bad.name-1.0.tar.gz packages/bad.name-1.0.tar.gz/ -/files.example/bad_name-1.0-py3-none-any.whl packages/bad_name-1.0.exe \
-         simple/bad-name/index.html",
+         simple/bad-name/index.html simple/other/index.html simple/other/index%2Ehtm other/index.html bad-name/index.html \
+         simple/other/1.0/links.html -/files.example/simple/other/index.html pypi/other/json/",
     ),
     (
         "npm",
@@ -70,13 +71,15 @@ const CASES: [(&str, &str, &str, &str); 10] = [
         "conda",
         "allow = 'forge/*'\ndeny = 'bad-name'",
         "forge/noarch/repodata.json.zst forge/noarch/good-1.0-0.conda forge/label/dev/noarch/good-1.0-0.tar.bz2",
-        "forge/noarch/bad-name-1.0-0.conda t/secret/forge/noarch/bad-name-1.0-0.tar.bz2 other/noarch/good-1.0-0.conda forge/a.zip",
+        "forge/noarch/bad-name-1.0-0.conda t/secret/forge/noarch/bad-name-1.0-0.tar.bz2 other/noarch/good-1.0-0.conda forge/a.zip \
+         other/noarch/good-1.0-0.conda%3f.json",
     ),
     (
         "apt",
-        "deny = 'bad++'",
+        "allow = ['good', 'bad*']\ndeny = 'bad++'",
         "dists/a/InRelease /dists/a/main/binary-all/Packages.xz ./Packages key.gpg pool/g/good_1.0_all.deb",
-        "pool/b/bad%2b%2b_1.0_all.deb pool/b/bad++_1.0.orig.tar.gz dists/a/pool/bad++_1.0_all.deb dists/a/bad++-1.0.deb",
+        "pool/b/bad%2b%2b_1.0_all.deb pool/b/bad++_1.0.orig.tar.gz dists/a/pool/bad++_1.0_all.deb dists/a/bad++-1.0.deb \
+         dists/a/pool/other_1.0_all.deb/",
     ),
 ];
 
