@@ -116,9 +116,10 @@ async fn route(
         "/api/explain" => {
             json(&explain::answer(node, request.uri().query().unwrap_or_default()).await?)
         }
-        "/api/top" => {
-            json(&top::answer(node, request.headers(), request.uri().query().unwrap_or_default())?)
-        }
+        "/api/top" => json(
+            &top::answer(node, request.headers(), request.uri().query().unwrap_or_default())
+                .await?,
+        ),
         "/api/regions" => json(&regions::current(node)),
         "/metrics" => render_metrics(node, request.headers()).await,
         "/health/live" => Ok(live()),

@@ -6,7 +6,7 @@ use straightway_proxy::usage::{MAX_ROWS, UsageReport};
 
 use super::artifacts;
 use super::query::{number, parameters, unknown};
-use crate::artifacts::lookup::name_in;
+use crate::artifacts::lookup::name_unless_key;
 use crate::http::problem::Problem;
 use crate::objects::cluster::questions::MissingMember;
 use crate::objects::cluster::usage::surveys;
@@ -31,7 +31,7 @@ pub(super) struct Answer {
 /// Answers a request with this query.
 pub(super) async fn answer(node: &NodeState, query: &str) -> Result<Answer, Problem> {
     let (wanted, limit) = parse(query)?;
-    if let Some(name) = name_in(node, &wanted.0, true)? {
+    if let Some(name) = name_unless_key(node, &wanted.0, true).await? {
         let (usage, missing_members) = artifacts::usage(node, name, limit).await?;
         return Ok(Answer { usage, missing_members });
     }

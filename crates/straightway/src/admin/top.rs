@@ -9,7 +9,7 @@ use straightway_proxy::{Routes, redacted};
 
 use super::query::{bad, number, parameters, unknown};
 use crate::artifacts::filter::{MirrorPlaces, NameFilter};
-use crate::artifacts::lookup::name_in;
+use crate::artifacts::lookup::name_unless_key;
 use crate::auth::Act;
 use crate::config::settings::HostHeader;
 use crate::http::problem::Problem;
@@ -22,11 +22,15 @@ const DEFAULT_LIMIT: usize = 20;
 type Measure = fn(&Counts) -> u64;
 
 /// Needs a token if the node has one, like the feed, because it also shows URLs that are never stored.
-pub(super) fn answer(node: &NodeState, headers: &HeaderMap, query: &str) -> Result<Value, Problem> {
+pub(super) async fn answer(
+    node: &NodeState,
+    headers: &HeaderMap,
+    query: &str,
+) -> Result<Value, Problem> {
     node.tokens.judge(headers, Act::List("/")).map_err(|_| Problem::unauthorized())?;
     let (measure, limit, prefix) = parse(query)?;
     let routes = node.proxied().map(|proxy| proxy.routes.load_full()).unwrap_or_default();
-    let name = name_in(node, &prefix, true)?;
+    let name = name_unless_key(node, &prefix, true).await?;
     let name = name.map(|name| NameFilter { mirrors: MirrorPlaces::of(&routes, name.kind), name });
     let is_wanted = |url: &str| {
         let path = url

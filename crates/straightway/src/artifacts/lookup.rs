@@ -22,7 +22,7 @@ const PATIENCE: Duration = Duration::from_mins(2);
 ///
 /// # Errors
 /// 400 if the name is malformed.
-pub(crate) fn name_in(
+fn name_in(
     node: &NodeState,
     typed: &str,
     is_beginning: bool,
@@ -36,6 +36,23 @@ pub(crate) fn name_in(
     }
     let name = if is_beginning { ArtifactName::beginning(typed) } else { typed.parse() };
     name.map(Some).map_err(|error| Problem::new(StatusCode::BAD_REQUEST, error.to_string()))
+}
+
+/// As [`name_in`], where a key will do too. An object with this key or prefix goes first.
+pub(crate) async fn name_unless_key(
+    node: &NodeState,
+    typed: &str,
+    is_beginning: bool,
+) -> Result<Option<ArtifactName>, Problem> {
+    let name = name_in(node, typed, is_beginning);
+    if matches!(name, Ok(None)) {
+        return name;
+    }
+    // A key is listed before all others that begin with it.
+    let is_own = node.objects.list(typed, 1, None).await.is_ok_and(|page| {
+        page.objects.first().is_some_and(|first| is_beginning || first.key == typed)
+    });
+    if is_own { Ok(None) } else { name }
 }
 
 /// As [`name_in`], where only a name will do.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use http::{HeaderMap, Method, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use serde_json::json;
+use serde_json::{Value, json};
 use straightway_mirrors::{ArtifactName, NameError};
 
 use super::failure::Failure;
@@ -32,12 +32,7 @@ pub(super) fn has_kind(typed: &str) -> bool {
     ArtifactName::beginning(typed) != Err(NameError::NoKind)
 }
 
-/// The key of one of the node's own objects. One that looks like a name is typed as `/KEY`.
-pub(super) fn own_key(typed: &str) -> &str {
-    typed.strip_prefix('/').filter(|key| has_kind(key)).unwrap_or(typed)
-}
-
-/// The name that a text is, if the node has a mirror of its kind. Otherwise it is a key.
+/// The name that a text is, if the node has a mirror of its kind and no object with that key or prefix. Otherwise it is a key.
 pub(super) async fn name_in(
     admin: &Client,
     typed: &str,
@@ -68,10 +63,22 @@ pub(super) async fn name_in(
     if mirrors.paths.is_empty() {
         return Ok(None);
     }
+    if is_own(admin, typed, is_beginning).await {
+        return Ok(None);
+    }
     let name = if is_beginning { ArtifactName::beginning(typed) } else { typed.parse() };
     let name =
         name.map_err(|error| ConfigError::Value { key: "name", message: error.to_string() })?;
     Ok(Some(NameFilter { name, mirrors }))
+}
+
+async fn is_own(admin: &Client, typed: &str, is_beginning: bool) -> bool {
+    let prefix = utf8_percent_encode(typed, NON_ALPHANUMERIC);
+    let page = fetch_json::<Value>(admin, &format!("/api/objects?prefix={prefix}&limit=1")).await;
+    // A key is listed before all others that begin with it.
+    page.is_ok_and(|page| {
+        page["objects"][0]["key"].as_str().is_some_and(|key| is_beginning || key == typed)
+    })
 }
 
 /// Says that a name or a prefix selects nothing. That is a failure only for a name that is more than its kind.

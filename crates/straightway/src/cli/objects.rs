@@ -10,7 +10,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::artifacts::{self, has_kind, name_in, nothing_matches, own_key};
+use super::artifacts::{self, has_kind, name_in, nothing_matches};
 use super::failure::Failure;
 use super::global::Global;
 use super::listeners;
@@ -39,9 +39,8 @@ pub(super) struct Get {
 }
 
 impl Get {
-    pub(super) async fn run(mut self, global: &Global) -> Result<(), Failure> {
+    pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
         names::refuse_redacted(&self.key)?;
-        self.key = own_key(&self.key).to_owned();
         let client = listeners::data_to_read(global, self.token_file.as_ref())?.for_name(&self.key);
         let bar = Bar::new(&self.key, global.quiet);
         let fetched = match &self.output {
@@ -100,7 +99,7 @@ impl Ls {
             return artifacts::list(global, &client, &filter.name).await;
         }
         let (mut objects, mut missing) = (Vec::new(), Missing::default());
-        for prefix in names::prefixes(global, &client, own_key(&self.prefix)).await? {
+        for prefix in names::prefixes(global, &client, &self.prefix).await? {
             objects.extend(list_noting(&client, &prefix, &mut missing).await?);
         }
         missing.warn("listed");
@@ -201,7 +200,7 @@ impl Rm {
                 && let Some(filter) = name_in(&admin, key, false).await?
             {
                 missing |= !artifacts::remove_and_say(global, &admin, &filter.name).await?;
-            } else if !remover.remove(own_key(key), HeaderMap::new()).await? {
+            } else if !remover.remove(key, HeaderMap::new()).await? {
                 missing = true;
                 eprintln!("error: {}: no such object", harmless(key));
             } else if global.json {

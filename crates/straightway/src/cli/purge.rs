@@ -8,7 +8,7 @@ use http::{HeaderMap, HeaderValue, Method};
 use http_body_util::{BodyExt, Full};
 use serde_json::{Value, json};
 
-use super::artifacts::{self, name_in, nothing_matches, own_key};
+use super::artifacts::{self, name_in, nothing_matches};
 use super::failure::Failure;
 use super::global::Global;
 use super::missing::Missing;
@@ -67,11 +67,11 @@ impl Purge {
                 Vec::new()
             }
             (Some(key), ..) => {
-                let keys = names::keys(global, &client, own_key(&key)).await?;
+                let keys = names::keys(global, &client, &key).await?;
                 keys.iter().map(|key| json!({ "key": key })).collect()
             }
             (_, Some(prefix), _) => {
-                let prefixes = names::prefixes(global, &client, own_key(&prefix)).await?;
+                let prefixes = names::prefixes(global, &client, &prefix).await?;
                 prefixes.iter().map(|prefix| json!({ "prefix": prefix })).collect()
             }
             (.., Some(tag)) => vec![json!({ "tag": tag })],

@@ -8,7 +8,7 @@ use http::header::CACHE_CONTROL;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use serde_json::{Value, json};
 
-use super::artifacts::{self, has_kind, name_in, own_key};
+use super::artifacts::{self, has_kind, name_in};
 use super::failure::Failure;
 use super::global::Global;
 use super::names::fetch_json;
@@ -52,7 +52,6 @@ impl Stat {
         {
             return artifacts::describe(global, &admin, &filter.name).await;
         }
-        let key = own_key(&key).to_owned();
         names::refuse_redacted(&key)?;
         let client = listeners::data_to_read(global, token_file)?.for_name(&key);
         let target = Client::key_path(&key);

@@ -1,7 +1,7 @@
 //! [`EventFilter`]: the part of the filter of `watch` that the feed, which knows only one prefix, cannot apply.
 use serde_json::Value;
 
-use super::artifacts::{name_in, own_key};
+use super::artifacts::name_in;
 use super::failure::Failure;
 use super::global::Global;
 use super::names;
@@ -27,11 +27,8 @@ impl EventFilter {
             return Ok(Self::Name(filter));
         }
         // Without a node, the feed's client waits for one.
-        let resolved = if is_for_requests {
-            None
-        } else {
-            names::prefixes(global, admin, own_key(&typed)).await.ok()
-        };
+        let resolved =
+            if is_for_requests { None } else { names::prefixes(global, admin, &typed).await.ok() };
         Ok(Self::Prefixes(resolved.unwrap_or_else(|| vec![typed])))
     }
 

@@ -272,13 +272,15 @@ fn packages_have_names_and_an_own_key_that_looks_like_one_stays_reachable() {
         assert_eq!(said(&setup, &format!("rm {}", name.as_str().unwrap())).0, 0);
     }
     assert_eq!(json_of(&setup, &["ls"]), json!([]));
-    for (key, typed) in [("pypi:own", "/pypi:own"), ("docker:own", "docker:own")] {
-        assert_eq!(setup.node.client().put(&format!("/{key}"), b"own").unwrap(), 201);
-        assert_eq!(said(&setup, &format!("ls {typed}")), (0, format!("{key}\n")));
-        assert_eq!(
-            [said(&setup, &format!("stat {typed}")).0, said(&setup, &format!("rm {typed}")).0],
-            [0, 0]
-        );
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for key in ["pypi:own", "/pypi:own", "docker:own", "/docker:own", "npm:no//name"] {
+        assert_eq!(said(&setup, &format!("put {} {key}", file.path().display())).0, 0);
+        assert_eq!(said(&setup, &format!("ls {key}")), (0, format!("{key}\n")));
+        assert_eq!(json_of(&setup, &["stat", key])["key"], key);
+        for command in ["get", "du", "explain", "rm"] {
+            assert_eq!(said(&setup, &format!("{command} {key}")).0, 0, "{command} {key}");
+        }
+        assert_eq!(json_of(&setup, &["ls"]), json!([]), "{key}");
     }
 }
 

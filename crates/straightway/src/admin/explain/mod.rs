@@ -18,7 +18,7 @@ use self::advice::Advice;
 use self::artifact::NameFinding;
 use self::question::{Question, host_in};
 use super::query::bad;
-use crate::artifacts::lookup::name_in;
+use crate::artifacts::lookup::name_unless_key;
 use crate::clock::now_ms;
 use crate::http::problem::Problem;
 use crate::http::{etag, key};
@@ -46,7 +46,7 @@ pub(super) struct Explanation {
 
 pub(super) async fn answer(node: &NodeState, query: &str) -> Result<Explanation, Problem> {
     let question = Question::parse(query, &node.url)?;
-    let Some(name) = name_in(node, &question.typed, false)? else {
+    let Some(name) = name_unless_key(node, &question.typed, false).await? else {
         return of_target(node, question).await;
     };
     let NameFinding { target, summary, advice } = artifact::examine(node, &name).await?;
