@@ -250,7 +250,9 @@ impl OriginFetch {
         let former = stale.head.clone();
         let confirmed = stale.with_head(head);
         let reason = if may_extend {
-            self.cache.bodies.hints.forget(self.request.key(), self.hit_for_pass());
+            for hint in self.pass_hints() {
+                self.cache.bodies.hints.forget(self.request.key(), hint);
+            }
             self.cache.bodies.refusals.forget(&self.request);
             if let Some(guard) = &self.guard {
                 guard.learn_renewed_tags(&former, &confirmed.head);
@@ -483,9 +485,10 @@ impl OriginFetch {
         if self.plan == FetchPlan::AS_SENT || self.plan.suits(&self.request, status) {
             return FetchStep::own(response, reason);
         }
+        let has = |hint| self.cache.bodies.hints.has(self.request.key(), hint);
         if !is_outdated
             && self.plan.changes_range(&self.request)
-            && !self.cache.bodies.hints.has(self.request.key(), self.hit_for_pass())
+            && !self.pass_hints().into_iter().any(has)
         {
             self.cache.bodies.hints.note(self.request.key(), UrlHint::KeepRange);
         }
@@ -534,12 +537,14 @@ impl OriginFetch {
             && self.request.method == Method::GET
             && !may_be_about_signature(&self.request, status)
         {
-            self.cache.bodies.hints.note(self.request.key(), self.hit_for_pass());
+            let [after_success, after_error] = self.pass_hints();
+            let hint = if status.as_u16() < 400 { after_success } else { after_error };
+            self.cache.bodies.hints.note(self.request.key(), hint);
         }
     }
 
-    fn hit_for_pass(&self) -> UrlHint {
-        UrlHint::HitForPass { with_credentials: self.request.head().has_credentials() }
+    fn pass_hints(&self) -> [UrlHint; 2] {
+        UrlHint::for_pass(self.request.head().has_credentials())
     }
 
     fn status(&self, answered: StatusCode) -> CacheStatus {

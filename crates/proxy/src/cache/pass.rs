@@ -10,9 +10,17 @@ use crate::error::ProxyError;
 use crate::origin::service::Via;
 use crate::reason::Reason;
 use crate::request::ProxyRequest;
+use crate::shared::collapse::hints::UrlHint;
 use crate::upstream::no_body;
 
 impl HttpCache {
+    /// Whether the last response to such a request was not stored, so that this one waits for no other and goes to the origin itself.
+    pub(crate) fn is_passed(&self, request: &ProxyRequest) -> bool {
+        let has = |hint| self.bodies.hints.has(request.key(), hint);
+        let [after_success, after_error] = UrlHint::for_pass(request.head().has_credentials());
+        has(after_success) || has(after_error) && !self.bodies.origins.has_other_owner(request)
+    }
+
     /// Answers `GET` or `HEAD` from the origin alone, also in a cluster.
     pub(crate) async fn pass(
         self: &Arc<Self>,

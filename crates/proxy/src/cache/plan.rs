@@ -52,8 +52,7 @@ impl FetchPlan {
         for_others: bool,
     ) -> Self {
         let has = |hint| cache.bodies.hints.has(request.key(), hint);
-        let is_storable = !request.directives().no_store
-            && !has(UrlHint::HitForPass { with_credentials: request.head().has_credentials() });
+        let is_storable = !request.directives().no_store && !cache.is_passed(request);
         let may_slice = || {
             is_storable
                 && !request.is_signed

@@ -23,10 +23,7 @@ impl HttpCache {
         let range = request.range();
         // A multipart body could not be resumed if the owner fails.
         let is_multipart = range.is_some_and(|range| range.as_bytes().contains(&b','));
-        self.bodies
-            .origins
-            .members_for(request)
-            .is_some_and(|members| members.has_other_owner(request.placement()))
+        self.bodies.origins.has_other_owner(request)
             && request.method == Method::GET
             && !is_multipart
             && (request.is_warming() || !self.heat.note_request(request.key(), range.is_none()))

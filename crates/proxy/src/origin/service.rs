@@ -169,6 +169,11 @@ impl OriginService {
         self.members.as_ref().filter(|_| !request.client.is_member && !request.signs_in())
     }
 
+    /// Whether this request would go to another member first.
+    pub(crate) fn has_other_owner(&self, request: &ProxyRequest) -> bool {
+        self.members_for(request).is_some_and(|own| own.has_other_owner(request.placement()))
+    }
+
     /// The number of network threads.
     pub(crate) fn threads(&self) -> usize {
         self.clients.len().max(1)

@@ -78,3 +78,21 @@ fn keeps_outlast_the_loss_of_members_and_a_member_that_returns_undoes_nothing() 
     nodes.restart(1);
     nodes.wait_for("the release holds", |nodes| (0..3).all(|at| names(nodes, at) == ["model"]));
 }
+
+#[test]
+fn an_error_while_the_owner_is_away_does_not_hide_its_kept_files() {
+    let origin = Origin::start();
+    origin.otherwise(|_| Reply::ok(vec![7; LEN]).with("cache-control: max-age=3600"));
+    let mut nodes = Nodes::start_with(3, &["--origin", &origin.url()]);
+    warm(&nodes, 0, "model", FILES);
+    origin.otherwise(|_| Reply::status(404));
+    let count_served = |nodes: &Nodes| {
+        let get = |number| nodes.client(0).get(&format!("/model/{number}"));
+        (0..FILES).filter(|number| get(*number).is_ok_and(|got| got.status == 200)).count()
+    };
+
+    nodes.kill(2);
+    assert!(count_served(&nodes) < FILES);
+    nodes.restart(2);
+    nodes.wait_for("its files are served again", |nodes| count_served(nodes) == FILES);
+}

@@ -29,7 +29,9 @@ impl OriginFetch {
         if !is_left_to_owner && !bodies.store.admits(request, more, 0) {
             return Some(Reason::NoRoom);
         }
-        bodies.hints.forget(request.key(), self.hit_for_pass());
+        for hint in self.pass_hints() {
+            bodies.hints.forget(request.key(), hint);
+        }
         None
     }
 

@@ -13,6 +13,8 @@ const MAX_HINTS: usize = 64 * 1024;
 pub(crate) enum UrlHint {
     /// The response to a request with or without credentials was not stored, so such requests do not wait for each other.
     HitForPass { with_credentials: bool },
+    /// The same for an error. It does not hold while another member owns the response: that one may have a copy which stands in.
+    ErrorForPass { with_credentials: bool },
     /// Ranges go to the origin as the client sent them.
     KeepRange,
     /// The origin fails on the conditions that revalidate a response.
@@ -21,6 +23,13 @@ pub(crate) enum UrlHint {
     NoHead,
     /// A body did not have its digest, so a client may hold wrong first bytes.
     WrongDigest,
+}
+
+impl UrlHint {
+    /// The two hints that keep a request from waiting for others.
+    pub(crate) fn for_pass(with_credentials: bool) -> [Self; 2] {
+        [Self::HitForPass { with_credentials }, Self::ErrorForPass { with_credentials }]
+    }
 }
 
 /// The hints, by a keyed hash. A collision costs an origin some requests, or a client its range.
