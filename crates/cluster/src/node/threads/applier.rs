@@ -21,6 +21,8 @@ use crate::node::threads::wake::Wake;
 /// The catalogue is made durable after this time, or after this many bytes of commands. The log in memory is cut only up to there.
 const SYNC_EVERY: Duration = Duration::from_secs(5);
 const SYNC_BYTES: u64 = 8 << 20;
+/// The time after a purge. A start applies the entries since the last sync again, and a purge then removes what was stored after it.
+const SYNC_PURGES_EVERY: Duration = Duration::from_millis(100);
 /// Rows that are written in one transaction. Until then, the log has them.
 const WRITE_ROWS: usize = 1024;
 
@@ -70,15 +72,18 @@ pub(crate) struct Applier {
 impl Applier {
     /// Runs until it is stopped. `Err`: it cannot go on, and the node must stop.
     pub(crate) fn run(mut self, tasks: &Receiver<Task>) -> Result<(), ClusterError> {
-        let mut synced = Instant::now();
+        let (mut synced, mut interval) = (Instant::now(), SYNC_EVERY);
         loop {
-            let task = match tasks.recv_timeout(SYNC_EVERY) {
+            let task = match tasks.recv_deadline(synced + interval) {
                 Ok(task) => Some(task),
                 Err(RecvTimeoutError::Timeout) => None,
                 Err(RecvTimeoutError::Disconnected) => break,
             };
             match task {
-                Some(Task::Apply(batch)) => self.apply(&batch)?,
+                Some(Task::Apply(batch)) => {
+                    self.apply(&batch)?;
+                    interval = interval.min(sync_interval(&batch));
+                }
                 Some(Task::Install(snapshot, done)) => {
                     let installed = self.install(*snapshot);
                     let failed = installed.is_err();
@@ -98,10 +103,8 @@ impl Applier {
                 Some(Task::Stop) => break,
                 None => {}
             }
-            let due =
-                synced.elapsed() >= SYNC_EVERY || self.catalogue.unsynced_bytes() >= SYNC_BYTES;
-            if due {
-                synced = Instant::now();
+            if synced.elapsed() >= interval || self.catalogue.unsynced_bytes() >= SYNC_BYTES {
+                (synced, interval) = (Instant::now(), SYNC_EVERY);
                 self.sync()?;
             }
         }
@@ -190,6 +193,15 @@ impl Applier {
         self.lease.applied(index, let_go);
         self.marks.applied.store(index, Ordering::Release);
     }
+}
+
+/// How long after the last sync these entries must be durable.
+fn sync_interval(batch: &[Committed]) -> Duration {
+    let is_purge = |committed: &Committed| match committed {
+        Committed::Command { data, .. } => Command::purge_in(data).is_some(),
+        Committed::Members { .. } => false,
+    };
+    if batch.iter().any(is_purge) { SYNC_PURGES_EVERY } else { SYNC_EVERY }
 }
 
 fn input<'a>(committed: &'a Committed, members: &'a [u8]) -> Input<'a> {

@@ -136,6 +136,13 @@ fn tasks_run_in_order_and_applied_entries_survive_a_stop() {
 }
 
 #[test]
+fn only_a_purge_hastens_the_next_sync() {
+    let empty = || Committed::Command { index: 2, term: 1, data: Bytes::new() };
+    assert_eq!(sync_interval(&[empty()]), SYNC_EVERY);
+    assert_eq!(sync_interval(&[empty(), purge(3, request(3))]), SYNC_PURGES_EVERY);
+}
+
+#[test]
 fn a_frozen_snapshot_lets_the_log_be_cut() {
     let Parts { marks, applier, .. } = parts();
     let (sender, tasks) = unbounded();
