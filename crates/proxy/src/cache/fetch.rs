@@ -465,7 +465,12 @@ impl OriginFetch {
     /// Removes the stale response if the origin no longer sends it.
     async fn remove_stale(&mut self, status: StatusCode) {
         let is_comparable = self.plan.revalidates() || status != StatusCode::PARTIAL_CONTENT;
-        if self.verdict == AnswerVerdict::Successor && is_comparable && self.stale.take().is_some()
+        let stays = |stale: &CachedResponse| {
+            status.as_u16() < 400 && self.cache.outlasts_unstored(&self.request, stale)
+        };
+        if self.verdict == AnswerVerdict::Successor
+            && is_comparable
+            && self.stale.take_if(|stale| !stays(stale)).is_some()
         {
             self.cache.invalidate_stale(&self.request).await;
         }

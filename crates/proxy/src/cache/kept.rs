@@ -28,6 +28,12 @@ impl HttpCache {
         is_withdrawn
     }
 
+    /// Whether a stale response stays although the origin sends something that cannot be stored, such as a page of a portal. For a
+    /// client's own login, such a page may say that its access has ended.
+    pub(super) fn outlasts_unstored(&self, request: &ProxyRequest, stale: &CachedResponse) -> bool {
+        !request.is_personal() && self.is_kept(request, stale)
+    }
+
     /// The stale response for an outage, if it is kept. The rules of sharing hold, and the limits on its age do not.
     pub(super) fn grant_kept(
         &self,

@@ -56,12 +56,12 @@ impl Origin for MirrorService {
             };
             let head = answer.as_ref().map(|own| (own.status(), own.extensions()));
             if AnswerVerdict::of(request, head) == AnswerVerdict::Refusal {
-                let is_kept = self.cache.bodies.store.is_kept(request.key());
+                let store = &self.cache.bodies.store;
                 let is_withdrawn = head.is_ok_and(|(status, _)| is_withdrawal(request, status));
-                if !(is_kept && is_withdrawn) {
+                if !(is_withdrawn && store.is_kept(request.key())) {
                     Box::pin(self.forget_other_form(request)).await;
                 }
-                if is_kept && mirrored.is_personal() {
+                if store.has_keeps() && mirrored.is_personal() {
                     Box::pin(self.forget_kept_names(request, mirrored)).await;
                 }
             }
