@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use serde::{Deserialize, Serialize};
 use straightway_cache::{Keep, Purge};
 use straightway_proxy::keep::StoredPart;
+use straightway_proxy::redacted;
 
 use super::messages::KeepSummary;
 
@@ -80,7 +81,7 @@ impl KeepRecord {
         let version = self.name.rsplit(['@', ':']).next().filter(|_| !self.name.starts_with('/'));
         let rank = |(stem, own): (&String, &KeptPath)| {
             let has_version = version.is_some_and(|version| stem.contains(version));
-            (own.path == self.name, !own.is_document, has_version)
+            (redacted(&own.path) == self.name, !own.is_document, has_version)
         };
         let mut rest = self.clone();
         rest.paths.retain(|stem, own| !purged.covers_path(stem, own));

@@ -2,8 +2,8 @@
 use std::collections::BTreeMap;
 
 use straightway_cache::Keep;
-use straightway_proxy::Routes;
 use straightway_proxy::keep::{KeepablePath, StoredPart};
+use straightway_proxy::{Routes, redacted};
 
 use super::members::KeepMembers;
 use super::messages::{KeepError, WantedFile, WantedKeep};
@@ -22,8 +22,12 @@ pub(super) async fn record(
     members: &KeepMembers,
     routes: &Routes,
     host: &str,
-    wanted: WantedKeep,
+    mut wanted: WantedKeep,
 ) -> Result<KeepRecord, KeepError> {
+    // Names are listed and logged, and that of a path may hold a signature.
+    for name in [&mut wanted.name].into_iter().chain(&mut wanted.typed_name) {
+        *name = redacted(name).into_owned();
+    }
     let until_ms = end_of(&wanted)?;
     let WantedKeep { name, typed_name, files: mut next, .. } = wanted;
     let mut paths = BTreeMap::new();

@@ -10,8 +10,8 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use straightway_cache::{CacheError, Purge};
 use straightway_cluster::Cluster;
 use straightway_mirrors::ArtifactName;
-use straightway_proxy::Proxy;
 use straightway_proxy::inventory::Artifact;
+use straightway_proxy::{Proxy, redacted};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
@@ -70,7 +70,7 @@ impl Keeps {
 
     /// Ends the keeps of a version, of a name as it was typed, or of a path, and returns them.
     pub(crate) async fn release(self: &Arc<Self>, name: &str) -> Result<KeepList, KeepError> {
-        let name = name.to_owned();
+        let name = redacted(name).into_owned();
         Ok(self.release_where(move |record| is_named(record, &name)).await?)
     }
 
