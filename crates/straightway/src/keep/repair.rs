@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use straightway_cluster::Cluster;
-use straightway_proxy::keep::{KeepablePath, RefetchError, StoredPart};
+use straightway_proxy::keep::{KeepablePath, StoredPart};
 use straightway_proxy::{Proxy, redacted};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -45,8 +45,8 @@ enum RepairOutcome {
     /// No file was at stake. A branch or a tag may have moved on, which is no loss.
     Needless,
     Fetched,
-    /// With the first failure.
-    Failed(RefetchError),
+    /// With the reason of the first failure.
+    Failed(String),
 }
 
 /// A path to ask for.
@@ -196,6 +196,9 @@ impl Repairer {
             .collect();
         places.sort_by_key(|(place, _)| place.is_pointer());
         let (mut outcome, mut failures) = (RepairOutcome::Needless, 0);
+        if places.len() < lost.len() {
+            outcome = RepairOutcome::Failed("no route leads to their origin any more".to_owned());
+        }
         for (place, path) in places {
             if failures == MAX_FAILURES || !self.lacks(path).await {
                 continue;
@@ -206,7 +209,8 @@ impl Repairer {
             let failure = place.refetch(proxy, path.wanted().1, blob).await.err();
             failures += usize::from(failure.is_some());
             if is_at_stake && !matches!(outcome, RepairOutcome::Failed(_)) {
-                outcome = failure.map_or(RepairOutcome::Fetched, RepairOutcome::Failed);
+                let reason = failure.as_ref().map(ToString::to_string);
+                outcome = reason.map_or(RepairOutcome::Fetched, RepairOutcome::Failed);
             }
         }
         outcome
@@ -219,23 +223,19 @@ impl Repairer {
         trouble.next = now + MAX_PAUSE.min(FIRST_PAUSE * (1 << trouble.attempts.min(16)));
         trouble.attempts += 1;
         let reason = match outcome {
-            RepairOutcome::Failed(failure) => failure.to_string(),
+            RepairOutcome::Failed(reason) => reason,
             RepairOutcome::Fetched if trouble.attempts >= MAX_SILENT_ATTEMPTS => {
                 "they are not stored".to_owned()
             }
             RepairOutcome::Fetched => {
-                return tracing::info!(
-                    name = shown(name),
-                    "lost files of a keep were fetched again"
-                );
+                return tracing::info!(name, "lost files of a keep were fetched again");
             }
             RepairOutcome::Needless => return,
         };
         if !std::mem::replace(&mut trouble.has_warned, true) {
             tracing::warn!(
                 reason,
-                "kept files are lost, and the node could not fetch them again without a login; it goes on trying, or run: straightway warm {}",
-                shown(name),
+                "kept files are lost, and the node could not fetch them again without a login; it goes on trying, or run: straightway warm {name}",
             );
         }
     }
@@ -250,9 +250,4 @@ impl LostPath<'_> {
             _ => (self.stem, StoredPart::Nothing),
         }
     }
-}
-
-/// A name for the log. The query of a path may hold a signature.
-fn shown(name: &str) -> &str {
-    name.split('?').next().unwrap_or(name)
 }
