@@ -41,6 +41,10 @@ fn purge(mirror: &Mirror, what: &Value) {
     assert_eq!(api(mirror, "POST", "/api/purge", what).status, 200);
 }
 
+fn plain_route(origin: &Origin) -> String {
+    format!("[[route]]\norigin = {:?}\n", origin.url())
+}
+
 fn model() -> Value {
     let mut keep = wanted(
         &format!("huggingface:org/demo@{COMMIT}"),
@@ -166,8 +170,7 @@ fn a_path_outlasts_traffic_and_a_410_and_is_fetched_again_if_it_is_lost() {
     let origin = Origin::start();
     origin.otherwise(|_| Reply::ok(vec![b'a'; MIB]).with("cache-control: max-age=600"));
     origin.answers("/kept", [Reply::ok("kept").with("cache-control: max-age=600")]);
-    let route = format!("[[route]]\norigin = {:?}\n", origin.url());
-    let mut mirror = Mirror::start(&route, &["--size", "32MiB"]);
+    let mut mirror = Mirror::start(&plain_route(&origin), &["--size", "32MiB"]);
     let paths = ["/kept".to_owned(), "/large".to_owned()];
     warm(&mirror, &wanted("both", &paths), &[]);
     for number in 0..48 {
@@ -215,4 +218,66 @@ fn keeps_are_all_refused_with_a_size_that_holds_them() {
     short["keep_ms"] = 1.into();
     api(&larger, "POST", "/api/keeps", &json!({ "keeps": [short] }));
     wait_until("the keep has ended", || keeps(&larger).len() == 2);
+}
+
+#[test]
+fn a_refusal_for_any_path_of_a_repository_ends_the_access_to_its_kept_files() {
+    let service = Service::private(Kind::Docker, b"file");
+    let mirror = Mirror::with(&service, ALWAYS_ASKS);
+    let (file, bob) = (service.path(0), login(BOB));
+    warm(&mirror, &wanted("image", std::slice::from_ref(&file)), &[&bob]);
+    service.state().readers = Some(vec![ANN]);
+    assert_eq!(mirror.get(&service.index(), &[&bob]).status, 401);
+    service.state().outage = Some(404);
+    assert_eq!(mirror.get(&file, &[&bob]).status, 404);
+}
+
+#[test]
+fn a_page_in_place_of_a_kept_file_does_not_remove_it() {
+    let service = hub(Kind::HuggingFace);
+    let mirror = Mirror::with(&service, ALWAYS_ASKS);
+    warm(&mirror, &model(), &[]);
+    service.origin.otherwise(|_| Reply::ok("<h1>Sign in</h1>").with("content-type: text/html"));
+    mirror.get(&file("main", "weights"), &[]);
+    service.origin.otherwise(|_| Reply::status(410));
+    mirror.check(&file("main", "weights"), &[], b"file");
+
+    let origin = Origin::start();
+    let mirror = Mirror::start(&plain_route(&origin), &["--size", "32MiB"]);
+    origin.otherwise(|_| Reply::ok("kept").with("cache-control: max-age=600"));
+    warm(&mirror, &wanted("path", &["/kept".to_owned()]), &[]);
+    purge(&mirror, &json!({ "all": true, "soft": true }));
+    origin.otherwise(|_| Reply::ok("closed").with("cache-control: no-store"));
+    mirror.check("/kept", &[], b"closed");
+    origin.otherwise(|_| Reply::status(410));
+    mirror.check("/kept", &[], b"kept");
+}
+
+#[test]
+fn the_name_of_a_keep_shows_no_signature() {
+    let origin = Origin::start();
+    origin.otherwise(|_| Reply::ok("kept").with("cache-control: max-age=600"));
+    let mirror = Mirror::start(&plain_route(&origin), &["--size", "32MiB"]);
+    let paths = ["/kept?v=1&sig=hush".to_owned()];
+    let mut keep = wanted(&paths[0], &paths);
+    keep["typed_name"] = "/other?token=hush".into();
+    warm(&mirror, &keep, &[]);
+    let listed = Value::from(keeps(&mirror)).to_string();
+    assert!(listed.contains("/kept?v=1") && !listed.contains("hush"), "{listed}");
+    api(&mirror, "DELETE", "/api/keeps?name=/kept%3Fv%3D1%26sig%3Dhush", &Value::Null);
+    assert!(keeps(&mirror).is_empty());
+}
+
+#[test]
+fn a_lost_file_whose_route_has_changed_is_in_the_log() {
+    let (origin, other) = (Origin::start(), Origin::start());
+    origin.otherwise(|_| Reply::ok("kept").with("cache-control: max-age=600"));
+    let mut mirror = Mirror::start(&plain_route(&origin), &["--size", "32MiB"]);
+    warm(&mirror, &wanted("path", &["/kept".to_owned()]), &[]);
+    origin.otherwise(|asked| Reply::status(if asked.method == "POST" { 200 } else { 503 }));
+    mirror.request("POST", "/kept", &[]);
+    mirror.reload(&plain_route(&other));
+    mirror.restart();
+    wait_until("the loss is logged", || mirror.log().contains("no route leads to their origin"));
+    assert!(other.asked("/kept").is_empty());
 }
