@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};
 
 use super::archive::{MAX_ENTRY_BYTES, is_lower_hex};
-use super::error::BundleError;
+use super::error::{BundleError, shown};
 use crate::digest::{Algorithm, Digest};
 use crate::hub_path::{COMMIT, is_repository};
 use crate::preset::{decoded, file_name};
@@ -18,6 +18,8 @@ use crate::presets::named;
 
 /// Longest name, version or path. A key of the cache has 2 KiB.
 const MAX_NAME_BYTES: usize = 1024;
+/// Most branches and tags of one version. Each gets a stored copy of its description.
+pub(super) const MAX_TAGS: usize = 64;
 const IN_SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 const IN_PATH: &AsciiSet = &IN_SEGMENT.remove(b'/');
 
@@ -126,6 +128,11 @@ impl BundledFile {
         let (blob, media_type) = (None, None);
         Self { name, size, digest, folder, requires_python, yanked, upload_time, blob, media_type }
     }
+
+    /// The paths of the folders in its name, from the top.
+    pub(super) fn folders(&self) -> impl Iterator<Item = &str> {
+        self.name.match_indices('/').map(|(end, _)| &self.name[..end])
+    }
 }
 
 impl BundledArtifact {
@@ -191,6 +198,9 @@ impl BundledArtifact {
         };
         require(has_repository && is_path(repository), "the name of a repository", repository)?;
         require(has_version, "a version", version)?;
+        if self.tags.len() > MAX_TAGS {
+            return Err(BundleError::Oversized(shown(&self.name()), "more than 64 tags"));
+        }
         for tag in &self.tags {
             let is_valid = match self.kind {
                 BundleKind::HuggingFace => is_path(tag) && !crate::preset::is_hex(tag, 40),

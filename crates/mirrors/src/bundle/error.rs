@@ -42,6 +42,9 @@ pub enum BundleError {
     /// It is beyond a limit.
     #[error("the bundle has {0}; export fewer artifacts at a time")]
     Limit(&'static str),
+    /// One artifact is beyond a limit.
+    #[error("{0} has {1}, which no bundle may have; leave it out of the export")]
+    Oversized(String, &'static str),
 }
 
 impl BundleError {

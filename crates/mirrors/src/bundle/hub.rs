@@ -18,8 +18,8 @@ const NO_OID: &str = "0000000000000000000000000000000000000000";
 /// A document in JSON.
 #[derive(Debug)]
 pub struct HubDocument {
-    /// Its path below the mirror's, with its query.
-    pub path: String,
+    /// Its paths below the mirror's, with their queries.
+    pub paths: Vec<String>,
     /// Its text.
     pub body: String,
     /// The path of the next page.
@@ -32,13 +32,12 @@ pub fn repository(model: &BundledArtifact) -> Option<HubRepository> {
     Some(HubRequest::of(named("huggingface")?, &place)?.repository)
 }
 
-/// The pages of the list, and then the descriptions. Files above `xet_from` bytes are listed for Xet.
+/// The pages of the list, and then the description. Files above `xet_from` bytes are listed for Xet.
 pub fn documents(model: &BundledArtifact, xet_from: Option<u64>) -> Vec<HubDocument> {
     let Some(repository) = repository(model) else { return Vec::new() };
     let mut entries = BTreeMap::new();
     for file in &model.files {
-        for (end, _) in file.name.match_indices('/') {
-            let path = &file.name[..end];
+        for path in file.folders() {
             let folder = || json!({ "type": "directory", "oid": NO_OID, "size": 0, "path": path });
             entries.entry((false, path)).or_insert_with(|| folder().to_string());
         }
@@ -49,7 +48,7 @@ pub fn documents(model: &BundledArtifact, xet_from: Option<u64>) -> Vec<HubDocum
     let path =
         |page: usize| if page == 0 { first.clone() } else { format!("{first}&cursor={page}") };
     let pages = entries.chunks(PAGE_ENTRIES).enumerate().map(|(page, own)| HubDocument {
-        path: path(page),
+        paths: vec![path(page)],
         body: format!("[{}]", own.join(",")),
         next: ((page + 1) * PAGE_ENTRIES < entries.len()).then(|| path(page + 1)),
     });
@@ -63,11 +62,7 @@ pub fn documents(model: &BundledArtifact, xet_from: Option<u64>) -> Vec<HubDocum
     let mut paths: Vec<_> =
         model.tags.iter().map(|tag| format!("{api}/revision/{}", segment(tag))).collect();
     paths.extend(model.tags.contains(HubRequest::MAIN).then(|| api.clone()));
-    documents.extend(paths.into_iter().map(|path| HubDocument {
-        path,
-        body: body.clone(),
-        next: None,
-    }));
+    documents.extend((!paths.is_empty()).then_some(HubDocument { paths, body, next: None }));
     documents
 }
 

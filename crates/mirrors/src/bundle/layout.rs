@@ -5,7 +5,8 @@ use oci_spec::image::{
     ANNOTATION_REF_NAME, ANNOTATION_TITLE, Descriptor, ImageIndex, ImageManifest,
 };
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde_json::Value;
 
 use super::archive::{END_OF_ARCHIVE, EntryName, MARKER, MAX_ENTRY_BYTES, is_lower_hex, padding};
 use super::artifact::{BundleBlob, BundleKind, BundledArtifact, BundledFile};
@@ -16,8 +17,12 @@ use crate::digest::{Algorithm, Digest};
 pub const MAX_DOCUMENT_BYTES: u64 = 16 << 20;
 /// Of all of them together.
 const MAX_TOTAL_BYTES: u64 = 64 << 20;
-/// Most files of all artifacts. A manifest counts each time that it is referred to.
+/// Most files, folders and tags of all artifacts. A manifest counts each time that it is referred to.
 const MAX_FILES: usize = 200_000;
+/// Longest configuration with the document of an npm package. Parsed JSON may take a hundred times its length.
+const MAX_PACKAGE_BYTES: usize = 256 << 10;
+/// Limit on the [`weight`] of all these documents.
+const MAX_PACKAGE_WEIGHT: usize = 1_000_000;
 
 pub(super) const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 pub(super) const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
@@ -138,7 +143,7 @@ impl ImageParts {
         #[serde(rename_all = "camelCase")]
         struct Shape {
             media_type: Option<String>,
-            manifests: Option<serde::de::IgnoredAny>,
+            manifests: Option<IgnoredAny>,
         }
         let what = format!("the manifest sha256:{hex}");
         let shape: Shape = parse(&what, bytes)?;
@@ -225,6 +230,7 @@ impl LayoutReader {
     /// To be called when no further document will come.
     pub(super) fn finish(self, mode: ImportMode) -> Result<BundleContents, BundleError> {
         let (mut artifacts, mut budget) = (Vec::new(), MAX_FILES);
+        let mut package_weight = 0;
         for root in &self.roots {
             let blob = blob_of(root)?;
             let parts = self.parts(&blob)?.ok_or_else(|| missing(&blob))?;
@@ -233,6 +239,16 @@ impl LayoutReader {
                 None => self.image(root, blob, mode, &mut budget)?,
             };
             artifact.check()?;
+            if artifact.kind == BundleKind::HuggingFace {
+                spend_on_folders(&mut budget, &artifact)?;
+            }
+            package_weight +=
+                artifact.document.iter().flatten().map(|(_, own)| weight(own)).sum::<usize>();
+            if package_weight > MAX_PACKAGE_WEIGHT {
+                return Err(BundleError::Limit(
+                    "more than 1,000,000 values in the documents of packages",
+                ));
+            }
             artifacts.push(artifact);
         }
         let (mut lens, mut blobs) = (BTreeMap::new(), Vec::new());
@@ -264,11 +280,24 @@ impl LayoutReader {
         titles: &[String],
         budget: &mut usize,
     ) -> Result<BundledArtifact, BundleError> {
+        #[derive(Deserialize)]
+        struct Shape {
+            repository: String,
+            document: Option<IgnoredAny>,
+        }
         let [config, layers @ ..] = &parts.blobs[..] else { return Err(BundleError::Cut) };
         let (at, _) = self.known.get(&config.hex).ok_or_else(|| missing(config))?;
         let (bytes, what) = (&self.documents[*at].1, format!("the blob sha256:{}", config.hex));
         // A long configuration counts too, because it is parsed each time.
         spend(budget, layers.len().max(bytes.len() / 256))?;
+        if bytes.len() > MAX_PACKAGE_BYTES
+            && let Shape { repository, document: Some(_) } = parse(&what, bytes)?
+        {
+            return Err(BundleError::Oversized(
+                shown(&repository),
+                "a document of more than 256 KiB",
+            ));
+        }
         let mut artifact: BundledArtifact = parse(&what, bytes)?;
         spend(budget, artifact.files.len().saturating_sub(layers.len()) + artifact.tags.len())?;
         if artifact.kind == BundleKind::Docker {
@@ -357,8 +386,26 @@ fn named_image(root: &Descriptor, version: String) -> Result<BundledArtifact, Bu
 }
 
 fn spend(budget: &mut usize, files: usize) -> Result<(), BundleError> {
-    *budget = budget.checked_sub(files).ok_or(BundleError::Limit("more than 200,000 files"))?;
+    *budget = budget
+        .checked_sub(files)
+        .ok_or(BundleError::Limit("more than 200,000 files and folders"))?;
     Ok(())
+}
+
+/// The list of a model has an entry for each folder, and one name can have hundreds of them.
+fn spend_on_folders(budget: &mut usize, model: &BundledArtifact) -> Result<(), BundleError> {
+    let (mut seen, folders) = (BTreeSet::new(), model.files.iter().flat_map(BundledFile::folders));
+    let mut distinct = folders.filter(|folder| seen.insert(*folder));
+    distinct.try_for_each(|folder| spend(budget, 1 + folder.len() / 256))
+}
+
+/// The memory of a parsed value without its texts, in units of about 100 bytes. The parser limits the depth.
+fn weight(value: &Value) -> usize {
+    match value {
+        Value::Object(members) => 8 + members.values().map(weight).sum::<usize>(),
+        Value::Array(items) => 1 + items.iter().map(weight).sum::<usize>(),
+        _ => 1,
+    }
 }
 
 fn missing(blob: &BundleBlob) -> BundleError {

@@ -7,9 +7,10 @@ use oci_spec::image::{
 };
 use serde::Serialize;
 
-use super::artifact::{BundleBlob, BundledArtifact};
+use super::artifact::{BundleBlob, BundledArtifact, MAX_TAGS};
 use super::error::BundleError;
 use super::layout::{ABSENT, BundleContents, CONFIG_TYPE, ImportMode, MAX_DOCUMENT_BYTES};
+use crate::hub::HubRequest;
 
 const ARTIFACT_TYPE: &str = "application/vnd.straightway.artifact.v1";
 const FILE_TYPE: &str = "application/octet-stream";
@@ -23,9 +24,12 @@ pub struct LayoutWriter {
 }
 
 impl LayoutWriter {
-    /// Adds a model or a package. Its files with a blob become layers.
+    /// Adds a model or a package. Its files with a blob become layers. Tags beyond the limit are left out, but never the default one.
     pub fn add_artifact(&mut self, mut artifact: BundledArtifact) -> Result<(), BundleError> {
         artifact.files.sort_by(|a, b| a.name.cmp(&b.name));
+        let mut tags = Vec::from_iter(artifact.tags);
+        tags.sort_by_key(|tag| tag != HubRequest::MAIN && tag != "latest");
+        artifact.tags = tags.into_iter().take(MAX_TAGS).collect();
         let layers = artifact.files.iter().filter_map(|file| {
             let blob = BundleBlob { hex: file.blob.clone()?, len: file.size };
             Some(descriptor(FILE_TYPE, &blob, [(ANNOTATION_TITLE, file.name.clone())]))

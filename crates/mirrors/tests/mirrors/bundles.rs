@@ -223,7 +223,7 @@ fn a_long_list_has_pages_that_lead_to_each_other() {
     let files = (0..1500).map(|number| (format!("data/{number}"), Vec::new())).collect();
     let pages = hub::documents(&model(&files), None);
     let [second, first] = &pages[..] else { panic!("{} pages", pages.len()) };
-    assert_eq!((first.next.as_ref(), &second.next), (Some(&second.path), &None));
+    assert_eq!((first.next.as_ref(), &second.next), (second.paths.first(), &None));
     let len =
         |page: &hub::HubDocument| serde_json::from_str::<Vec<Value>>(&page.body).unwrap().len();
     assert_eq!(len(first) + len(second), 1501);
@@ -270,4 +270,47 @@ fn imported_versions_join_those_that_a_page_has() {
         (&version["dist"]["tarball"], &version["hasInstallScript"]),
         (&json!("http://node/npm/a/-/a-1.9.0.tgz"), &json!(true))
     );
+}
+
+#[test]
+fn a_version_has_at_most_64_tags_which_share_one_description() {
+    let mut model = model(&[("f".to_owned(), Vec::new())].into());
+    model.tags = (0..100).map(|number| format!("a{number}")).chain(["main".into()]).collect();
+    let written = contents(model.clone()).unwrap().artifacts.remove(0);
+    assert!(written.tags.len() == 64 && written.tags.contains("main"));
+    let paths = hub::documents(&written, None).into_iter().map(|own| own.paths.len());
+    assert_eq!(paths.collect::<Vec<_>>(), [1, 65]);
+
+    let mut layout = LayoutWriter::default();
+    let config = layout.add_document(serde_json::to_vec(&model).unwrap());
+    let config = json!({
+        "mediaType": "application/vnd.straightway.config.v1+json", "digest": format!("sha256:{}", config.hex), "size": config.len,
+    });
+    let manifest = json!({ "schemaVersion": 2, "config": config, "layers": [] });
+    let root = layout.add_document(manifest.to_string().into());
+    layout.add_image("a/b:1".into(), "a", &root, &[]);
+    assert!(layout.finish().unwrap_err().to_string().contains("more than 64 tags"));
+}
+
+#[test]
+fn short_bundles_that_would_take_much_memory_are_refused() {
+    let packages = |count: usize, bin: Value| {
+        let mut layout = LayoutWriter::default();
+        for number in 0..count {
+            let version = artifact(BundleKind::Npm, "a", &number.to_string(), Vec::new());
+            let document = Some([("bin".to_owned(), bin.clone())].into_iter().collect());
+            layout.add_artifact(BundledArtifact { document, ..version }).unwrap();
+        }
+        layout.finish()
+    };
+    packages(2, "x".repeat(255 << 10).into()).unwrap();
+    let deep = (0..200).map(|number| (format!("{number}/{}f", "a/".repeat(500)), Vec::new()));
+    for (refused, reason) in [
+        (packages(1, "x".repeat(256 << 10).into()), "256 KiB"),
+        (packages(4, vec![json!({ "": 0 }); 30_000].into()), "1,000,000 values"),
+        (contents(model(&deep.collect())), "folders"),
+    ] {
+        let error = refused.map(drop).unwrap_err().to_string();
+        assert!(error.contains(reason), "{reason}: {error}");
+    }
 }

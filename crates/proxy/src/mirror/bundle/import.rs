@@ -112,7 +112,7 @@ pub(crate) async fn import(
     let bytes = import.plan(&artifacts, mode).await?;
     for (hex, document) in documents {
         let blob = BundleBlob { hex, len: document.len() as u64 };
-        import.store_blob(&blob, in_memory(document).1).await?;
+        import.store_blob(&blob, in_memory(document.into()).1).await?;
     }
     while let BundleStep::Blob(blob) = step {
         import.store_blob(&blob, input.next_bytes(blob.len)).await?;
@@ -274,13 +274,16 @@ impl Import {
             return Ok(placements);
         }
         let route = self.site(kind)?.route();
-        for hub::HubDocument { path, body, next } in hub::documents(artifact, route.xet_from()) {
+        for hub::HubDocument { paths, body, next } in hub::documents(artifact, route.xet_from()) {
             let mut fields = content_type(JSON);
             if let Some(next) = next {
                 set(&mut fields, LINK, format!("<{}{next}>; rel=\"next\"", route.settings.path));
             }
-            let placement = Placement { kind, path, form: ResponseForm::Whole("") };
-            placements.push(self.store_text(placement, &fields, body).await?);
+            let body = Bytes::from(body);
+            for path in paths {
+                let placement = Placement { kind, path, form: ResponseForm::Whole("") };
+                placements.push(self.store_text(placement, &fields, body.clone()).await?);
+            }
         }
         Ok(placements)
     }
@@ -349,7 +352,7 @@ impl Import {
         &self,
         placement: Placement,
         fields: &HeaderMap,
-        text: String,
+        text: impl Into<Bytes>,
     ) -> Result<Placement, TransferError> {
         self.holders
             .store(&self.request(&placement)?, (fields, &[]), in_memory(text.into()))
@@ -432,9 +435,9 @@ fn content_type(media_type: &'static str) -> HeaderMap {
     HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static(media_type))])
 }
 
-fn in_memory(bytes: Vec<u8>) -> (u64, TransferStream<'static>) {
+fn in_memory(bytes: Bytes) -> (u64, TransferStream<'static>) {
     let len = bytes.len() as u64;
-    (len, stream::iter((len > 0).then(|| Ok(Bytes::from(bytes)))).boxed())
+    (len, stream::iter((len > 0).then_some(Ok(bytes))).boxed())
 }
 
 impl ImportedArtifact {
@@ -443,7 +446,7 @@ impl ImportedArtifact {
         let (name, tags) = (&artifact.repository, artifact.tags.iter());
         let documents = match artifact.kind {
             BundleKind::HuggingFace => {
-                hub::documents(artifact, None).into_iter().map(|own| own.path).collect()
+                hub::documents(artifact, None).into_iter().flat_map(|own| own.paths).collect()
             }
             BundleKind::Docker => tags.map(|tag| format!("{name}/manifests/{tag}")).collect(),
             BundleKind::PyPi => vec![format!("simple/{name}/")],
