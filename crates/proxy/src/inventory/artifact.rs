@@ -54,6 +54,8 @@ pub struct ArtifactFile {
     pub body_key: Option<String>,
     /// Whether the repository has a name for it.
     pub(super) is_named: bool,
+    /// Whether a cache has its body, with or without a name.
+    pub(super) has_body: bool,
 }
 
 /// A stored document that describes an artifact.

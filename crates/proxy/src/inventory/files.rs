@@ -101,7 +101,18 @@ pub(super) async fn measure(
         };
         let stored_bytes = if is_named { best.stored_bytes } else { 0 };
         let (name, digest) = (file.name, file.content.digest);
-        ArtifactFile { name, path, len, digest, stored_bytes, missing, body_key, is_named }
+        let has_body = best.is_found;
+        ArtifactFile {
+            name,
+            path,
+            len,
+            digest,
+            stored_bytes,
+            missing,
+            body_key,
+            is_named,
+            has_body,
+        }
     };
     asked.into_iter().map(measured).collect()
 }

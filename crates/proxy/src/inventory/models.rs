@@ -170,14 +170,20 @@ impl<'a> ModelKeys<'a> {
         }
     }
 
-    /// The body of a file, and the names that open it if its commit has none. Those of an unchanged file lie in another revision.
+    /// The body of a file, the names beside it, and those that open it if its commit has none. Those of an unchanged file lie in another revision.
     fn needed_for(&self, commit: &str, file: &ArtifactFile) -> impl Iterator<Item = &'a StoredKey> {
         let keys = self.files.get(&file.name).map_or(&[][..], Vec::as_slice);
         let stem = file.body_key.as_ref().and_then(|key| Some(key.rsplit_once('#')?.0));
         let has_name = keys.iter().any(|own| own.commit.as_deref() == Some(commit));
-        let is_needed = move |own: &&FileKey<'_>| match own.key.form() {
-            KeyForm::Body => own.revision != commit && Some(own.key.stem()) == stem,
-            _ => !has_name && file.digest.is_some() && own.content.digest == file.digest,
+        let is_needed = move |own: &&FileKey<'_>| {
+            let is_borrowed = own.revision != commit && Some(own.key.stem()) == stem;
+            let is_same = file.digest.is_some() && own.content.digest == file.digest;
+            match own.key.form() {
+                KeyForm::Body => is_borrowed,
+                // A mirror looks for a body only in revisions that have names.
+                _ if is_borrowed => is_same || own.commit.is_none(),
+                _ => is_same && !has_name,
+            }
         };
         keys.iter().filter(is_needed).map(|own| own.key)
     }
@@ -199,6 +205,10 @@ impl<'a> ModelKeys<'a> {
         let sample = named().or(list.and_then(|list| list.pages.first().copied()))?;
         let mut artifact = repository.artifact(Some(commit.to_owned()));
         artifact.name.repository = spelled_name(repository, sample);
+        let pointers = self.pointers.iter().filter(|(_, (_, target))| *target == commit);
+        artifact.pointers = pointers.map(|(pointer, _)| pointer.clone()).collect();
+        let is_own =
+            |revision: &String| *revision == commit || artifact.pointers.contains(revision);
         let folder = format!("{}/resolve/{commit}/", artifact.name.repository);
         let wanted = |(file, content): (&String, &FileContent)| {
             let keys = self.files.get(file).map_or(&[][..], Vec::as_slice);
@@ -209,17 +219,17 @@ impl<'a> ModelKeys<'a> {
             let encoded = utf8_percent_encode(file, DELIMITERS).to_string();
             let target = format!("{folder}{}", spelling::path(&encoded));
             let has_body = keys.iter().any(|own| own.key.form() == KeyForm::Body);
-            let places = keys
-                .iter()
-                .map(|own| own.key)
-                .filter(|key| key.form() == KeyForm::Body || !has_body);
+            let mut places: Vec<_> =
+                keys.iter().filter(|own| own.key.form() == KeyForm::Body || !has_body).collect();
+            // The first whole body counts, and a version that has its own needs none of another.
+            places.sort_by_key(|own| !is_own(&own.revision));
             WantedFile {
                 name: file.clone(),
                 path: repository.path_beside(sample, &target),
                 content: content.clone(),
                 root: sample.root(),
                 is_named: keys.iter().any(opens),
-                places: places.collect(),
+                places: places.into_iter().map(|own| own.key).collect(),
                 whole: None,
             }
         };
@@ -227,10 +237,6 @@ impl<'a> ModelKeys<'a> {
         artifact.is_listed = list.is_some_and(|list| {
             list.cursors.contains("") && list.next_cursors.is_subset(&list.cursors)
         });
-        let pointers = self.pointers.iter().filter(|(_, (_, target))| *target == commit);
-        artifact.pointers = pointers.map(|(pointer, _)| pointer.clone()).collect();
-        let is_own =
-            |revision: &String| *revision == commit || artifact.pointers.contains(revision);
         for (key, _) in self.documents.iter().filter(|(_, revision)| is_own(revision)) {
             artifact.documents.push(repository.document(key));
             artifact.keys.push(key.key.clone());

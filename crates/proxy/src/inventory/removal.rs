@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use straightway_cache::Purge;
 use straightway_mirrors::ArtifactName;
 
-use super::artifact::Artifact;
+use super::artifact::{Artifact, ArtifactFile};
 use super::files::FileContent;
 use super::question::{InventoryError, StoredKey};
 use super::repository::{KeyForm, StoredRepository};
@@ -62,8 +62,11 @@ impl Inventory<'_> {
                 };
                 purges.push(Purge::Key(key.key.clone()));
             }
-            plan.blobs.extend(own_blobs.into_iter().chain(going.iter().flat_map(blobs_of)));
-            shared.extend(staying.iter().flat_map(blobs_of));
+            // A branch that has moved leaves blobs behind, to which only the list of their commit leads.
+            let freed =
+                going.iter().flat_map(|own| blobs_of(own, |file| file.is_named || file.has_body));
+            plan.blobs.extend(own_blobs.into_iter().chain(freed));
+            shared.extend(staying.iter().flat_map(|own| blobs_of(own, |file| file.is_named)));
             plan.artifacts.extend(going);
         })?;
         folders.retain(|_, keys| !keys.is_empty());
@@ -73,12 +76,15 @@ impl Inventory<'_> {
     }
 }
 
-/// The keys of the blobs that an artifact has names for.
-fn blobs_of(artifact: &Artifact) -> impl Iterator<Item = String> {
+/// The keys of the blobs of an artifact's manifests, and of those of its files that count.
+fn blobs_of(
+    artifact: &Artifact,
+    counts: fn(&ArtifactFile) -> bool,
+) -> impl Iterator<Item = String> {
     let files = artifact
         .files
         .iter()
-        .filter(|file| file.is_named)
+        .filter(move |file| counts(file))
         .filter_map(|file| file.body_key.as_ref());
     let manifests = artifact.documents.iter().map(|document| &document.key);
     files.chain(manifests).filter(|key| key.contains("#sha256:")).cloned()

@@ -206,6 +206,78 @@ fn rm_of_a_version_leaves_the_unchanged_files_that_a_later_one_has_not_fetched_a
     assert_eq!(json_of(&setup, &["ls"]), json!([]));
 }
 
+/// The files that both commits of [`moved_models`] have, with their lengths.
+const UNCHANGED: [(&str, usize); 3] = [("card", 4), ("license", 7), ("base", LEN)];
+
+/// Models whose branch has moved, each with its two commits, behind a hub that has stopped. Each commit was pulled by its branch or by
+/// its own name. The second client either lacks the unchanged files, or has them and sends only a `HEAD`.
+fn moved_models() -> (Setup, Vec<(String, [String; 2])>) {
+    let mut hub = Publisher::start();
+    let setup = Setup::start(&hub.routes().replacen("origin", "ttl = '0s'\norigin", 1), &[]);
+    let models = (0..8).map(|way: u64| {
+        let (name, base) = (format!("org/m{way}"), pattern(way, LEN));
+        let commits = [0, 1].map(|round: u64| {
+            let (config, own) = (round.to_string(), pattern(10 + 2 * way + round, LEN));
+            let files: [(&str, &[u8]); 5] = [
+                ("config", config.as_bytes()),
+                ("own", &own),
+                ("card", b"card"),
+                ("license", b"license"),
+                ("base", &base),
+            ];
+            let commit = hub.push_model(&name, &files);
+            let revision = if (way >> round) & 1 == 0 { "main" } else { &commit };
+            assert_eq!(setup.get(&format!("/huggingface/api/models/{name}/revision/main")).0, 200);
+            for (at, (file, _)) in files.iter().enumerate() {
+                let path = format!("/huggingface/{name}/resolve/{revision}/{file}");
+                let head = setup.node.client().request("HEAD", &path, &[], None).unwrap();
+                assert_eq!(head.header("x-repo-commit"), Some(&*commit));
+                if round == 0 || at < 2 || way < 4 {
+                    pull(&setup, &name, revision, &[file]);
+                }
+            }
+            let version = format!("huggingface:{name}@{commit}");
+            wait_for_rows(&setup, &version, "complete pointers", &json!([[true, ["main"]]]));
+            commit
+        });
+        (name, commits)
+    });
+    let models = models.collect();
+    hub.origin.stop();
+    (setup, models)
+}
+
+#[test]
+fn rm_of_the_former_commit_of_a_branch_leaves_all_that_the_present_one_needs() {
+    let (setup, models) = moved_models();
+    for (name, [old, new]) in &models {
+        assert_eq!(said(&setup, &format!("rm huggingface:{name}@{old}")).0, 0);
+        assert_eq!(served(&setup, name, old, &["config", "own"]), 0, "{name}");
+        for (file, len) in UNCHANGED.into_iter().chain([("config", 1), ("own", LEN)]) {
+            for revision in ["main", new] {
+                let path = format!("/huggingface/{name}/resolve/{revision}/{file}");
+                let [head, get] = ["HEAD", "GET"]
+                    .map(|method| setup.node.client().request(method, &path, &[], None).unwrap());
+                assert_eq!((head.status, get.status, get.body.len()), (200, 200, len), "{path}");
+            }
+        }
+        let left = rows(&setup, &format!("huggingface:{name}"), "revision complete pointers");
+        assert_eq!(left, json!([[new, true, ["main"]]]), "{name}");
+        assert_eq!(said(&setup, &format!("rm huggingface:{name}@main")).0, 0);
+    }
+    assert_eq!(json_of(&setup, &["ls"]), json!([]));
+}
+
+#[test]
+fn rm_of_a_model_also_frees_the_files_that_its_branch_has_left_behind() {
+    let (setup, models) = moved_models();
+    for (name, _) in models {
+        assert_eq!(said(&setup, &format!("rm huggingface:{name}")).0, 0);
+    }
+    assert_eq!(json_of(&setup, &["ls"]), json!([]));
+    assert_eq!(setup.node.stats()["cache"]["objects"], 0);
+}
+
 #[test]
 fn rm_of_an_image_leaves_one_whose_name_lies_in_its_folders() {
     let registry = Publisher::start();
