@@ -19,7 +19,9 @@ use tokio::time::timeout;
 use super::messages::{Answer, json, read_json, text};
 use super::pulse::Pulse;
 use super::query::{bad, parameters, unknown};
-use crate::artifacts::export::{EXPORTED, ExportRequest, LEFT_OUT, choose};
+use crate::artifacts::export::{
+    EXPORTED, ExportChoice, ExportRequest, LEFT_OUT, MISSING_MEMBERS, choose,
+};
 use crate::auth::Act;
 use crate::http::authorize::authorize;
 use crate::http::problem::Problem;
@@ -49,11 +51,11 @@ pub(super) async fn export(
         operator.host.clone_from(host);
     }
     let preparing = async {
-        let (sources, left_out) = choose(node, &wanted).await?;
+        let ExportChoice { sources, left_out, missing_members } = choose(node, &wanted).await?;
         let bundle = proxy.export(&operator, sources).await.map_err(|error| problem(&error))?;
-        Ok::<_, Problem>((bundle, left_out))
+        Ok::<_, Problem>((bundle, left_out, missing_members))
     };
-    let (bundle, left_out) = with_pulse(&head, preparing).await?;
+    let (bundle, left_out, missing_members) = with_pulse(&head, preparing).await?;
     let (artifacts, bytes) = (bundle.artifacts(), bundle.archive_len());
     let (sender, mut receiver) = mpsc::channel(4);
     tokio::spawn(async move {
@@ -73,6 +75,7 @@ pub(super) async fn export(
     fields.insert(CONTENT_LENGTH, bytes.into());
     fields.insert(EXPORTED, artifacts.into());
     fields.insert(LEFT_OUT, left_out.into());
+    fields.insert(MISSING_MEMBERS, missing_members.len().into());
     Ok(response.map(|_| StreamBody::new(frames).boxed_unsync()))
 }
 

@@ -1,4 +1,6 @@
 //! Chooses the stored artifacts that an export takes.
+use std::collections::BTreeSet;
+
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use straightway_mirrors::ArtifactName;
@@ -9,12 +11,15 @@ use straightway_proxy::{ExportSource, SourceFile};
 use super::lookup::{find, nothing_matches, required_name};
 use super::row::cause_of;
 use crate::http::problem::Problem;
+use crate::objects::MissingMember;
 use crate::state::NodeState;
 
 /// In the answer of `/api/export`: the number of artifacts in the bundle.
 pub(crate) const EXPORTED: &str = "straightway-artifacts";
 /// Likewise, the number of those that a partial export has left out.
 pub(crate) const LEFT_OUT: &str = "straightway-left-out";
+/// Likewise, the number of members without whose answers a partial export was made.
+pub(crate) const MISSING_MEMBERS: &str = "straightway-missing-members";
 /// Most files of an export, as in a bundle.
 const MAX_FILES: usize = 200_000;
 
@@ -24,7 +29,7 @@ const MAX_FILES: usize = 200_000;
 pub(crate) struct ExportRequest {
     /// Whole names, or their beginnings.
     pub(crate) names: Vec<String>,
-    /// Whether incomplete artifacts are exported as far as they are stored.
+    /// Whether incomplete artifacts are exported as far as they are stored, and whether members may be missing.
     #[serde(default)]
     pub(crate) partial: bool,
     /// The host by which clients reach the node, for routes that have one.
@@ -32,23 +37,41 @@ pub(crate) struct ExportRequest {
     pub(crate) host: Option<String>,
 }
 
-/// The artifacts of a request, and the number of those of which too little is stored.
+/// What an export takes, and what it goes without.
+#[derive(Default)]
+pub(crate) struct ExportChoice {
+    pub(crate) sources: Vec<ExportSource>,
+    /// The number of artifacts of which too little is stored.
+    pub(crate) left_out: usize,
+    /// The ids of the members that have not answered.
+    pub(crate) missing_members: BTreeSet<u64>,
+}
+
+/// The artifacts of a request.
 pub(crate) async fn choose(
     node: &NodeState,
     request: &ExportRequest,
-) -> Result<(Vec<ExportSource>, usize), Problem> {
+) -> Result<ExportChoice, Problem> {
     if request.names.is_empty() {
         return Err(Problem::new(StatusCode::BAD_REQUEST, "names is empty; give at least one"));
     }
-    let (mut sources, mut left_out, mut files) = (Vec::new(), 0, 0);
+    let (mut choice, mut files) = (ExportChoice::default(), 0);
     for typed in &request.names {
         let name = required_name(node, typed, true)?;
         let kind = BundleKind::of(name.kind.about().name).ok_or_else(|| {
             let detail = "only huggingface:, docker:, ollama:, pypi: and npm: can be exported";
             Problem::new(StatusCode::BAD_REQUEST, detail)
         })?;
-        let found = selected(node, typed, &name).await?;
+        let (found, missing) = selected(node, typed, &name).await?;
         let has_nothing = !found.iter().any(|artifact| can_travel(artifact, kind));
+        // Whole versions may lie on such a member, so what is found can look complete.
+        if let Some(member) = missing.first().filter(|_| has_nothing || !request.partial) {
+            return Err(unanswered(member, has_nothing));
+        }
+        if found.is_empty() {
+            return Err(nothing_matches(&name));
+        }
+        choice.missing_members.extend(missing.iter().map(|member| member.id));
         let incomplete = found.iter().find(|artifact| !artifact.is_complete());
         if let Some(artifact) = incomplete.filter(|_| has_nothing || !request.partial) {
             return Err(refusal(artifact, kind));
@@ -56,9 +79,9 @@ pub(crate) async fn choose(
         for artifact in found {
             if can_travel(&artifact, kind) {
                 files += 1 + artifact.files.len();
-                sources.push(source(artifact, kind));
+                choice.sources.push(source(artifact, kind));
             } else {
-                left_out += 1;
+                choice.left_out += 1;
             }
         }
         if files > MAX_FILES {
@@ -66,7 +89,7 @@ pub(crate) async fn choose(
             return Err(Problem::new(StatusCode::BAD_REQUEST, detail));
         }
     }
-    Ok((sources, left_out))
+    Ok(choice)
 }
 
 /// A text is only read as a beginning if no repository has that name, so `org/model` does not bring `org/model-large` along.
@@ -74,19 +97,28 @@ async fn selected(
     node: &NodeState,
     typed: &str,
     beginning: &ArtifactName,
-) -> Result<Vec<Artifact>, Problem> {
+) -> Result<(Vec<Artifact>, Vec<MissingMember>), Problem> {
     let whole = typed.parse::<ArtifactName>().ok().filter(|_| !typed.ends_with(['/', '-']));
-    let mut found = match &whole {
-        Some(name) => find(node, name).await?.0,
-        None => Vec::new(),
+    let (mut found, mut missing) = match &whole {
+        Some(name) => find(node, name).await?,
+        None => Default::default(),
     };
     if beginning.version.is_none() && found.iter().any(Artifact::is_default) {
         found.retain(Artifact::is_default);
     }
     if found.is_empty() && beginning.is_beginning {
-        found = find(node, beginning).await?.0;
+        let (others, also_missing) = find(node, beginning).await?;
+        found = others;
+        missing.extend(also_missing);
     }
-    if found.is_empty() { Err(nothing_matches(beginning)) } else { Ok(found) }
+    Ok((found, missing))
+}
+
+fn unanswered(MissingMember { id, name, reason }: &MissingMember, has_nothing: bool) -> Problem {
+    let or = if has_nothing { "" } else { ", or export what the others have with --partial" };
+    Problem::busy(format!(
+        "member {id} ({name}) does not answer, and may have a part of the export: {reason}; try again when it is back{or}"
+    ))
 }
 
 /// Without its list or its manifests, the other site would take a part for the whole. The page of a package is made anew there.

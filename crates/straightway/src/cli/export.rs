@@ -15,7 +15,7 @@ use super::global::Global;
 use super::listeners;
 use super::output::{Bar, harmless, print_json, print_line};
 use super::typed_path::typed_path;
-use crate::artifacts::export::{EXPORTED, ExportRequest, LEFT_OUT};
+use crate::artifacts::export::{EXPORTED, ExportRequest, LEFT_OUT, MISSING_MEMBERS};
 use crate::client::{ClientError, Progress as _, Reply, authority_of};
 use crate::config::units::human_bytes;
 use crate::shown::counted;
@@ -32,7 +32,7 @@ pub(super) struct Export {
     /// File to write; - for standard output
     #[arg(long, short, value_name = "FILE", value_parser = typed_path())]
     output: PathBuf,
-    /// Also export incomplete artifacts, as far as they are stored
+    /// Also export incomplete artifacts, as far as they are stored, and go on without members that do not answer
     #[arg(long)]
     partial: bool,
     /// File with the node's bearer token
@@ -56,6 +56,11 @@ impl Export {
         let count = |number| counted(usize::try_from(number).unwrap_or(usize::MAX), "artifact");
         if left_out > 0 {
             eprintln!("warning: left out {} of which too little is stored", count(left_out));
+        }
+        if number(&reply, MISSING_MEMBERS) > 0 {
+            eprintln!(
+                "warning: not all members have answered, so the bundle lacks what only they have"
+            );
         }
         if global.json && !is_stdout {
             print_json(

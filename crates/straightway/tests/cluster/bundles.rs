@@ -25,3 +25,26 @@ fn a_bundle_that_one_member_imports_is_served_and_exported_by_all() {
         assert_served(|path, fields| nodes.get(at, path, fields));
     }
 }
+
+#[test]
+fn an_export_without_the_answer_of_a_member_needs_partial() {
+    let origin = Origin::start();
+    let mut nodes = Nodes::start_with(3, &offline(&origin.url()).each_ref().map(String::as_str));
+    nodes.wait_until_all_hear_each_other();
+    nodes.kill(2);
+    // The others then have all of it, but cannot know that.
+    let export = [&["export", "-o", "-"], &NAMES[..]].concat();
+    nodes.wait_for("the others import and export it", |nodes| {
+        nodes.cli(0, &["import", SAMPLE]).status.success() && {
+            let partial = nodes.cli(0, &[&export[..], &["--partial"]].concat());
+            partial.stdout == std::fs::read(SAMPLE).unwrap()
+                && String::from_utf8_lossy(&partial.stderr).contains("not all members")
+        }
+    });
+    for args in [&export[..], &["export", "-o", "-", "pypi:other"]] {
+        let output = nodes.cli(0, args);
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && output.stdout.is_empty(), "{error}");
+        assert!(error.contains("503") && error.contains("does not answer"), "{error}");
+    }
+}
