@@ -24,6 +24,7 @@ use crate::error::ProxyError;
 use crate::mirror::service::MirrorService;
 use crate::mirror::{fields, keys};
 use crate::reason::Reason;
+use crate::reason::too_large::size_to_hold;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{DIGEST, LENGTH, MirrorStep, Mirrored, parsed};
 use crate::route::Routed;
@@ -52,7 +53,9 @@ pub(super) enum HolderCall {
     Read,
     /// Read a response for its URL, whichever login has fetched it: this file, or else a document after `skip` others.
     ReadAny { file: Option<WantedFile>, skip: usize },
-    /// Look whether the cache has room for these bytes, and for the longest file among them.
+    /// Look whether a keep covers it.
+    IsKept,
+    /// Look whether the cache has room for these bytes beside the kept ones, and for the longest file among them.
     Room { bytes: u64, longest: u64 },
 }
 
@@ -248,6 +251,7 @@ async fn run(
                 .await
                 .map(|()| None);
         }
+        HolderCall::IsKept => return Ok(store.is_kept(request.key()).then(done)),
         HolderCall::Room { bytes, longest } => {
             return check_room(mirrors, request, *bytes, *longest).map(|()| None);
         }
@@ -355,18 +359,20 @@ fn check_room(
     longest: u64,
 ) -> Result<(), TransferError> {
     let bodies = &mirrors.cache.bodies;
-    let (room, limit) =
-        (bodies.store.largest_possible(), bodies.max_object(request, Some(longest)));
+    let (kept, limit) = (bodies.store.kept_bytes(), bodies.max_object(request, Some(longest)));
+    let room = bodies.store.largest_possible().saturating_sub(kept);
     let mib = |bytes: u64| bytes.div_ceil(1 << 20);
     let why = if bytes > room {
         // Twice the length leaves room for other objects.
-        let size = if bytes < 1 << 29 {
-            format!("{}MiB", mib(2 * bytes))
+        let all = bytes.saturating_add(kept);
+        let size = if all < 1 << 29 { format!("{}MiB", mib(2 * all)) } else { size_to_hold(all) };
+        let beside = if kept > 0 {
+            format!(" beside {} MiB that are kept", mib(kept))
         } else {
-            format!("{}GiB", bytes.div_ceil(1 << 29))
+            String::new()
         };
         format!(
-            "the import needs {} MiB, but the cache has room for {} MiB; --size {size} would hold it",
+            "the import needs {} MiB, but the cache has room for {} MiB{beside}; --size {size} would hold it",
             mib(bytes),
             room >> 20
         )

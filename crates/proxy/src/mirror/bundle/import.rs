@@ -139,7 +139,7 @@ impl Import {
         mode: ImportMode,
     ) -> Result<u64, TransferError> {
         let (mut keys, mut total) = (HashSet::new(), 0);
-        // For each member: its bytes, and the place and length of its longest file.
+        // For each member: the bytes that it needs, and the place and length of its longest file.
         let mut shares: BTreeMap<_, (u64, Placement, u64)> = BTreeMap::new();
         for artifact in artifacts {
             for (hex, placement, len) in body_placements(artifact, mode) {
@@ -151,7 +151,10 @@ impl Import {
                 let share = shares.entry(self.holders.owner_of(&request));
                 let (bytes, longest, longest_len) =
                     share.or_insert_with(|| (0, placement.clone(), 0));
-                *bytes += len + OVERHEAD_BYTES;
+                // A kept file has its space already.
+                if self.holders.ask(&request, HolderCall::IsKept).await?.is_none() {
+                    *bytes += len + OVERHEAD_BYTES;
+                }
                 if len > *longest_len {
                     (*longest, *longest_len) = (placement.clone(), len);
                 }
