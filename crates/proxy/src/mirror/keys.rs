@@ -103,10 +103,7 @@ pub(crate) fn body_key(mirrors: &MirrorService, url: &str, etag: &[u8]) -> Strin
 /// host that the client has named, whose URLs another route may have stored for its own clients.
 fn reader(client: &ProxyRequest, mirrored: &Mirrored) -> Option<Vec<u8>> {
     let settings = &client.route.settings;
-    let route_counts = mirrored.located.elsewhere.is_some()
-        || settings.credentials.is_some()
-        || settings.tls.as_ref().is_some_and(|tls| tls.identity.is_some())
-        || !settings.request_headers.set.is_empty();
+    let route_counts = mirrored.located.elsewhere.is_some() || settings.has_own_keys();
     let route = route_counts.then(|| {
         let host = settings.host.as_ref().map(ToString::to_string).unwrap_or_default();
         format!("{host}{}", settings.path).into_bytes()

@@ -95,6 +95,25 @@ impl<'a> Owners<'a> {
     }
 }
 
+impl Routes {
+    /// Another route that serves what `own` has stored for a URL of its origin.
+    pub(crate) fn sharing(&self, own: &Route, url: &str) -> Option<&Route> {
+        let serves = |other: &&Route| {
+            let Some((host, rest)) = other.split_key(url) else { return false };
+            let settings = &other.settings;
+            let path = format!("{}{}", settings.path, rest.split('?').next().unwrap_or(rest));
+            let pattern = settings.host.as_ref().map(ToString::to_string).unwrap_or_default();
+            let host = host.filter(|_| settings.mirror.is_none()).map_or(&*pattern, bare_host);
+            let first = self.all.iter().find(|one| one.settings.takes(host, &path));
+            settings.cache
+                && !settings.has_own_keys()
+                && first.is_some_and(|first| std::ptr::eq(first.as_ref(), *other))
+        };
+        let mut others = self.all.iter().map(|one| &**one).filter(|one| !std::ptr::eq(*one, own));
+        others.find(serves).filter(|_| !own.settings.has_own_keys())
+    }
+}
+
 impl Route {
     /// The client's host, if the route's keys hold it, and what follows the route's path. `None`: its keys begin otherwise.
     pub(super) fn split_key<'k>(&self, key: &'k str) -> Option<(Option<&'k str>, &'k str)> {

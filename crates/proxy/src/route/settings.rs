@@ -262,6 +262,14 @@ impl RouteSettings {
             && self.mirror.is_none()
     }
 
+    /// Whether it is a mirror that the origin can tell from other clients. Its keys then name the route.
+    pub(crate) fn has_own_keys(&self) -> bool {
+        self.mirror.is_some()
+            && (self.credentials.is_some()
+                || self.tls.as_ref().is_some_and(|tls| tls.identity.is_some())
+                || !self.request_headers.set.is_empty())
+    }
+
     /// The proxy through which a host is reached.
     pub(crate) fn proxy_for(&self, authority: &Authority) -> Option<&Arc<OutgoingProxy>> {
         let is_direct = || self.no_proxy.iter().flatten().any(|one| one.fits(authority.host()));

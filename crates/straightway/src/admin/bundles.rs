@@ -126,7 +126,7 @@ async fn store(
     tracing::info!(artifacts = report.artifacts.len(), bytes = report.bytes, "import");
     if let Some(time) = keep {
         let keeps = report.artifacts.iter().map(|artifact| keep_of(artifact, time)).collect();
-        let request = KeepRequest { host: operator.host, keeps };
+        let request = KeepRequest { host: report.host.clone(), keeps };
         node.keeps.keep(request).await.map_err(|error| match error {
             KeepError::NoRoom(why) => {
                 KeepError::NoRoom(format!("the bundle is imported, but not kept: {why}"))
@@ -157,12 +157,12 @@ fn keep_of(artifact: &ImportedArtifact, time: KeepTime) -> WantedKeep {
     }
 }
 
-/// An import opens content to all readers of a mirror, and an export shows that of all logins. So both need the right to purge.
+/// An import opens content to all readers of a mirror, and an export shows that of all logins. So both are for admins.
 fn admit<'a>(
     node: &'a NodeState,
     head: &Parts,
 ) -> Result<(&'a Arc<Proxy>, BundleOperator, SemaphorePermit<'static>), Problem> {
-    authorize(node, &head.headers, Act::Purge)?;
+    authorize(node, &head.headers, Act::Manage)?;
     let detail = "the node has no mirror; start it with --mirror KIND=URL";
     let proxy = node.proxied().ok_or_else(|| Problem::new(StatusCode::CONFLICT, detail))?;
     let busy = |_| Problem::busy("too many imports and exports are running; try again later");

@@ -1,4 +1,6 @@
 //! [`TransferError`]: why an import or an export fails.
+use std::sync::Arc;
+
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use http::StatusCode;
@@ -17,9 +19,22 @@ pub enum TransferError {
     Bundle(#[from] BundleError),
     /// The node has no such mirror.
     #[error(
-        "the node has no mirror of the kind {0} for this host and route; start it with --mirror {0}=URL, or choose one with --url and --route"
+        "the node has no mirror of the kind {0} for this host; start it with --mirror {0}=URL, or choose one with --url or --route"
     )]
     NoMirror(&'static str),
+    /// The named route is missing, or is no mirror of this kind.
+    #[error(
+        "the bundle has artifacts of the kind {1}, but the node has no such mirror named {0:?}; check --route, and make a bundle for each kind"
+    )]
+    NoRoute(String, &'static str),
+    /// Requests to this host do not reach the named route.
+    #[error("requests to {1} do not reach the route {0:?}; name one of its hosts in --url")]
+    OtherHost(String, String),
+    /// The second route would serve what is imported for the first.
+    #[error(
+        "the route {0:?} shares its stored responses with the route {1:?}, which would serve the import too; give {0:?} another origin or a credentials_file"
+    )]
+    Shared(Arc<str>, Arc<str>),
     /// A path leads elsewhere.
     #[error(
         "the mirror does not serve {0:?}; another route takes it, or it names a host that allow_hosts lacks"
@@ -50,7 +65,12 @@ impl TransferError {
     pub fn status(&self) -> StatusCode {
         match self {
             Self::Bundle(_) => StatusCode::BAD_REQUEST,
-            Self::NoMirror(_) | Self::NotServed(_) | Self::Unreadable(_) => StatusCode::CONFLICT,
+            Self::NoMirror(_)
+            | Self::NoRoute(..)
+            | Self::OtherHost(..)
+            | Self::Shared(..)
+            | Self::NotServed(_)
+            | Self::Unreadable(_) => StatusCode::CONFLICT,
             Self::NoRoom(_) | Self::Lost(_) => StatusCode::INSUFFICIENT_STORAGE,
             Self::Cache(..) | Self::Interrupted => StatusCode::SERVICE_UNAVAILABLE,
             Self::Member(_, status, _) => *status,

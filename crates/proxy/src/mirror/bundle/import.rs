@@ -47,6 +47,9 @@ pub struct ImportReport {
     pub files: usize,
     /// Their bytes.
     pub bytes: u64,
+    /// The host at which the paths of its artifacts lead to their mirrors.
+    #[serde(skip)]
+    pub host: String,
 }
 
 /// One artifact of an [`ImportReport`].
@@ -79,6 +82,8 @@ struct Import {
     mirrors: Arc<MirrorService>,
     holders: ResponseHolders,
     sites: BTreeMap<BundleKind, MirrorSite>,
+    /// Whether no other route may serve it.
+    is_for_one_route: bool,
     /// Where the bytes of each blob go.
     bodies: BTreeMap<String, Vec<Placement>>,
 }
@@ -104,6 +109,8 @@ pub(crate) async fn import(
         mirrors: node.0.clone(),
         holders: ResponseHolders::new(node.0),
         sites: BTreeMap::new(),
+        // Bodies without names open nothing.
+        is_for_one_route: operator.route.is_some() && mode == ImportMode::Artifacts,
         bodies: BTreeMap::new(),
     };
     for kind in artifacts.iter().map(|artifact| artifact.kind).collect::<BTreeSet<_>>() {
@@ -119,7 +126,9 @@ pub(crate) async fn import(
         (reader, step) = input.advance(reader).await?;
     }
     let mut placements: Vec<_> = import.bodies.values().flatten().cloned().collect();
-    let mut report = ImportReport { artifacts: Vec::new(), files: import.bodies.len(), bytes };
+    let host = import.sites.values().next().map_or(&*operator.host, MirrorSite::host).to_owned();
+    let mut report =
+        ImportReport { artifacts: Vec::new(), files: import.bodies.len(), bytes, host };
     import.confirm(&placements).await?;
     if mode == ImportMode::Artifacts {
         placements.extend(import.name(&artifacts).await?);
@@ -389,7 +398,12 @@ impl Import {
     }
 
     fn request(&self, placement: &Placement) -> Result<ProxyRequest, TransferError> {
-        self.site(placement.kind)?.request(&placement.path, &placement.form)
+        let site = self.site(placement.kind)?;
+        let request = site.request(&placement.path, &placement.form)?;
+        if self.is_for_one_route {
+            site.require_own(&request)?;
+        }
+        Ok(request)
     }
 
     fn site(&self, kind: BundleKind) -> Result<&MirrorSite, TransferError> {

@@ -11,14 +11,14 @@ use crate::mirror::keys;
 use crate::mirror::service::MirrorService;
 use crate::request::mirrored::{BodyName, MirrorStep, Mirrored};
 use crate::request::{ClientInfo, ProxyRequest};
-use crate::route::{Route, Routed, Routes, spelling};
+use crate::route::{HostPattern, Route, Routed, Routes, spelling};
 
 /// The operator who imports or exports.
 #[derive(Debug, Clone, Default)]
 pub struct BundleOperator {
     /// The host by which the operator reaches the data listener. It chooses among routes with a `host`.
     pub host: String,
-    /// The name of a route, to choose among several mirrors of one kind.
+    /// The name of a route, which is then the only one that is used.
     pub route: Option<String>,
     /// The operator's `Authorization`, which other members want for private paths.
     pub token: Option<HeaderValue>,
@@ -53,36 +53,57 @@ impl ResponseForm {
 }
 
 impl MirrorSite {
-    /// The first mirror of a kind that the operator's requests would reach.
+    /// The mirror that the operator names, or else the first one of a kind that the operator's requests would reach.
     pub(super) fn find(
         (mirrors, routes): (&Arc<MirrorService>, &Arc<Routes>),
         operator: &BundleOperator,
         kind: BundleKind,
     ) -> Result<Self, TransferError> {
-        let of_kind = || {
-            routes.iter().filter(|route| {
-                let mirror = route.settings.mirror.as_ref();
-                mirror.is_some_and(|own| own.preset.about().name == kind.name())
-                    && takes(routes, route, &operator.host, &route.settings.path)
-            })
-        };
-        let route = match &operator.route {
-            // The other kinds of a bundle go to their first mirrors.
-            Some(name) if routes.iter().any(|route| **route.name() == **name) => {
-                of_kind().find(|route| **route.name() == **name).or_else(|| of_kind().next())
+        let is_of_kind =
+            |route: &&Arc<Route>| route.preset().is_some_and(|own| own.about().name == kind.name());
+        let reaches = |route: &Arc<Route>, host| takes(routes, route, host, &route.settings.path);
+        let (mut of_kind, mut host) = (routes.iter().filter(is_of_kind), operator.host.as_str());
+        let route = if let Some(name) = &operator.route {
+            // No other route may stand in, because other clients can read it.
+            let route = of_kind.find(|route| **route.name() == **name);
+            let route = route.ok_or_else(|| TransferError::NoRoute(name.clone(), kind.name()))?;
+            if let Some(HostPattern::Exact(own)) = &route.settings.host
+                && !reaches(route, host)
+            {
+                host = own;
             }
-            Some(_) => None,
-            None => of_kind().next(),
+            if !reaches(route, host) {
+                return Err(TransferError::OtherHost(name.clone(), host.to_owned()));
+            }
+            route
+        } else {
+            of_kind
+                .find(|route| reaches(route, host))
+                .ok_or(TransferError::NoMirror(kind.name()))?
         };
-        let route = route.ok_or(TransferError::NoMirror(kind.name()))?.clone();
         let info = ClientInfo { token: operator.token.clone(), ..ClientInfo::default() };
         let (uri, fields) = (route.settings.path.parse().unwrap_or_default(), HeaderMap::new());
-        let client = ProxyRequest::new(route, &operator.host, Method::GET, uri, fields, info);
+        let client = ProxyRequest::new(route.clone(), host, Method::GET, uri, fields, info);
         Ok(Self { mirrors: mirrors.clone(), routes: routes.clone(), client })
     }
 
     pub(super) fn route(&self) -> &Route {
         &self.client.route
+    }
+
+    /// A host by which clients reach the mirror.
+    pub(super) fn host(&self) -> &str {
+        self.client.client_url().0
+    }
+
+    /// Fails if another route would serve the response to one of this mirror's requests.
+    pub(super) fn require_own(&self, request: &ProxyRequest) -> Result<(), TransferError> {
+        let located = request.mirrored.as_ref().map(|own| &own.located);
+        // The keys for other servers name their route.
+        let Some(located) = located.filter(|own| own.elsewhere.is_none()) else { return Ok(()) };
+        self.routes.sharing(self.route(), &located.target.key).map_or(Ok(()), |other| {
+            Err(TransferError::Shared(self.route().name().clone(), other.name().clone()))
+        })
     }
 
     /// The request for a response at a path below the mirror's.

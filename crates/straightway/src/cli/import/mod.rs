@@ -42,7 +42,7 @@ pub(super) struct Import {
     /// Also protect the bundle's artifacts from eviction, for a time such as 30d or forever
     #[arg(long, value_name = "TIME|forever", value_parser = keep_time)]
     keep: Option<String>,
-    /// The mirror to store it for, as `ls` names its route, if the node has several of one kind [default: the first]
+    /// The only mirror to store it for, as `ls` names its route [default: the first of each kind]
     #[arg(long, value_name = "ROUTE")]
     route: Option<String>,
     /// File with the node's bearer token

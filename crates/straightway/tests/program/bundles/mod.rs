@@ -1,5 +1,7 @@
 //! `export` and `import`: content travels to a node that has never had an origin.
+mod routes;
 mod sample;
+mod space;
 
 use std::fs;
 use std::io::Write as _;
@@ -7,6 +9,9 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 use serde_json::{Value, json};
+use straightway_mirrors::bundle::{
+    BundleKind, BundledArtifact, BundledFile, END_OF_ARCHIVE, EntryName, LayoutWriter, padding,
+};
 use straightway_mirrors::{Algorithm, Digest};
 use straightway_testing::Node;
 use straightway_testing::http::Client;
@@ -67,6 +72,30 @@ fn git_sha1(bytes: &[u8]) -> String {
     let mut hasher = Digest::zero(Algorithm::GitSha1).hasher(Some(bytes.len() as u64)).unwrap();
     hasher.update(bytes);
     hasher.actual().hex()
+}
+
+/// The bundle of a model whose branch `main` has these files, named `0`, `1` and so on.
+fn model_bundle(name: &str, files: &[impl AsRef<[u8]>]) -> Vec<u8> {
+    let digests: Vec<_> = files.iter().map(|body| sha256(body.as_ref())).collect();
+    let commit = sha256(digests.concat().as_bytes())[..40].to_owned();
+    let mut model = BundledArtifact::new(BundleKind::HuggingFace, name.to_owned(), commit);
+    model.tags.insert("main".to_owned());
+    for (at, hex) in digests.iter().enumerate() {
+        let digest = Digest::from_hex(Algorithm::Sha256, hex).unwrap();
+        let file = BundledFile::new(at.to_string(), files[at].as_ref().len() as u64, digest);
+        model.files.push(BundledFile { blob: Some(hex.clone()), ..file });
+    }
+    let mut layout = LayoutWriter::default();
+    layout.add_artifact(model).unwrap();
+    let contents = layout.finish().unwrap();
+    let mut bundle = contents.head();
+    for blob in contents.blobs {
+        let body = files[digests.iter().position(|hex| *hex == blob.hex).unwrap()].as_ref();
+        let header = EntryName::Blob(blob.hex).header(blob.len);
+        bundle.extend_from_slice(&[&header[..], body, padding(blob.len)].concat());
+    }
+    bundle.extend(END_OF_ARCHIVE);
+    bundle
 }
 
 /// A hub whose gated dataset `org/set` has the files `large` and `small`.
@@ -245,4 +274,15 @@ fn the_cache_of_a_client_spares_the_downloads_and_opens_nothing() {
     assert!(hub.asked("/storage").is_empty());
     fs::write(repository.join("blobs").join(sha256(b"other")), "wrong").unwrap();
     assert_refused(&run(&node, dir, &["import", "home"], b""), "digest");
+}
+
+#[test]
+fn a_later_import_of_a_model_moves_its_branch() {
+    let (dir, origin) = (folder(), Origin::start());
+    let node = start(dir.path(), "cache", "32MiB", &offline(&origin.url()));
+    let get = |name| node.client().get(&format!("/huggingface/org/m/resolve/main/{name}")).unwrap();
+    done(run(&node, dir.path(), &["import", "-"], &model_bundle("org/m", &["old", "deleted"])));
+    assert_eq!([get(0).text(), get(1).text()], ["old", "deleted"]);
+    done(run(&node, dir.path(), &["import", "-"], &model_bundle("org/m", &["new"])));
+    assert_eq!((get(0).text(), get(1).status), ("new", 404));
 }

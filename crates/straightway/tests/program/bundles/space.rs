@@ -1,0 +1,46 @@
+//! Imports into a cache whose space is claimed by keeps.
+use straightway_testing::Node;
+
+use super::sample::offline;
+use super::{assert_refused, done, folder, model_bundle, run, start};
+use crate::origins::Origin;
+use crate::support::pattern;
+
+const FILE_BYTES: usize = 500_000;
+
+/// A model that takes this share of the limit on keeps, and the number of its files.
+fn model(node: &Node, name: &str, percent: u64) -> (Vec<u8>, u64) {
+    let limit = node.stats()["cache"]["keep_limit_bytes"].as_u64().unwrap();
+    let count = (limit * percent / 100).div_ceil(FILE_BYTES as u64);
+    let files: Vec<_> = (0..count).map(|at| pattern(percent * 1000 + at, FILE_BYTES)).collect();
+    (model_bundle(name, &files), count)
+}
+
+#[test]
+fn an_import_must_fit_beside_the_kept_files_that_are_not_its_own() {
+    let (dir, origin) = (folder(), Origin::start());
+    let node = start(dir.path(), "cache", "32MiB", &offline(&origin.url()));
+    let import = |bundle| run(&node, dir.path(), &["import", "-", "--keep", "forever"], bundle);
+    let [(kept, _), (other, _)] =
+        [("org/kept", 70), ("org/other", 60)].map(|(name, percent)| model(&node, name, percent));
+    done(import(&kept));
+    let objects = node.stats()["cache"]["objects"].take();
+    assert_refused(&import(&other), "MiB that are kept; --size");
+    assert_eq!(node.stats()["cache"]["objects"], objects);
+    done(import(&kept));
+}
+
+#[test]
+fn a_bundle_beyond_the_share_of_keeps_is_imported_but_not_kept() {
+    let (dir, origin) = (folder(), Origin::start());
+    let node = start(dir.path(), "cache", "32MiB", &offline(&origin.url()));
+    let (bundle, count) = model(&node, "org/m", 101);
+    let output = run(&node, dir.path(), &["import", "-", "--keep", "forever"], &bundle);
+    assert_refused(&output, "imported, but not kept");
+    assert_refused(&output, "--size");
+    assert_eq!(node.stats()["cache"]["kept_bytes"], 0);
+    for name in 0..count {
+        let path = format!("/huggingface/org/m/resolve/main/{name}");
+        assert_eq!(node.client().get(&path).unwrap().body.len(), FILE_BYTES);
+    }
+}
