@@ -22,6 +22,7 @@ mod redact;
 mod request;
 pub mod route;
 mod shared;
+mod signing;
 mod store;
 mod upstream;
 pub mod usage;
@@ -53,6 +54,6 @@ pub use store::timed::{DISK_TIMEOUT, TimedWriter};
 pub use upstream::counters::{ORIGIN_BOUNDS_US, OriginCounter, OriginCounters, OriginStats};
 pub use upstream::fault::{OriginFault, Outage};
 pub use upstream::{
-    ListedVerifier, LoginHandshake, OriginBody, OriginClient, OriginError, RequestBody, route_tls,
-    tls_config,
+    BucketObject, BucketPage, ListedVerifier, LoginHandshake, OriginBody, OriginClient,
+    OriginError, RequestBody, route_tls, tls_config,
 };

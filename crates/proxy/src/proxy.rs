@@ -42,7 +42,7 @@ use crate::request::ProxyRequest;
 use crate::route::{Route, RouteSettings, Routes};
 use crate::store::responses::ResponseStore;
 use crate::upstream::counters::OriginStats;
-use crate::upstream::{OriginClient, RequestBody};
+use crate::upstream::{BucketPage, OriginClient, OriginError, RequestBody};
 
 /// The origins of a node, and their stored responses.
 #[derive(Debug)]
@@ -194,6 +194,28 @@ impl Proxy {
     /// Whether the whole response to this `GET` is stored durably. Waits for its store, and asks no origin.
     pub async fn check(&self, request: &Arc<ProxyRequest>) -> CheckReport {
         check::check(&self.mirrors, request).await
+    }
+
+    /// One page of the objects that the route of this request serves below its path, which ends with a slash. `next` is from the page
+    /// before. The route must lead to a bucket, and the caller checks the client's right to list.
+    pub async fn list_bucket(
+        &self,
+        request: &ProxyRequest,
+        next: Option<&str>,
+    ) -> Result<BucketPage, ProxyError> {
+        let (route, folder) = (&request.route, &request.uri);
+        let query = route.folder_query(folder, next);
+        let query = query.map_err(|why| OriginError::Bucket(why.to_string()))?;
+        let client = self.bodies().origins.client_for(request);
+        let mut page = client.list_bucket(route, folder, query).await?;
+        let (routes, (host, _)) = (self.routes.load(), request.client_url());
+        // Another route may have other rights. A reload may have replaced this one by its like.
+        let is_own = |other: &Arc<Route>| other.name() == route.name();
+        page.objects.retain(|object| {
+            routes.choose(host, &object.path).is_ok_and(|taker| taker.is_some_and(is_own))
+                && object.path.parse().is_ok_and(|uri| route.bucket_refusal(&uri).is_none())
+        });
+        Ok(page)
     }
 
     /// This node's part of the [inventory](crate::inventory).

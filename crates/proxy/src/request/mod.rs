@@ -22,7 +22,7 @@ use straightway_mirrors::{Hasher, Preset};
 use crate::redact::redacted;
 use crate::request::mirrored::{MirrorStep, Mirrored};
 use crate::request::own_fields::OwnFields;
-use crate::route::{OriginAddress, Route, Target, has_host_characters};
+use crate::route::{BucketSettings, OriginAddress, Route, Target, has_host_characters};
 use crate::upstream::{
     ForwardedFor, LastRedirect, OriginBody, OriginError, RequestBody, fields, no_body, signs_in,
 };
@@ -125,6 +125,9 @@ impl ProxyRequest {
         client: ClientInfo,
     ) -> Self {
         let target = route.target(host, &uri);
+        if route.settings.bucket.is_some() {
+            BucketSettings::limit_fields(&mut headers);
+        }
         let is_keyed = route.settings.unkeyed_query.is_empty();
         let query = target.path_and_query.query().filter(|query| is_keyed || signs_fields(query));
         let is_signed = is_signed(&headers, query);

@@ -5,6 +5,7 @@
 mod address;
 mod aliases;
 mod allow;
+mod bucket;
 mod bypass;
 mod hosts;
 mod identity;
@@ -40,7 +41,10 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use sha2::{Digest as _, Sha256};
 use thiserror::Error;
 
+use crate::signing::KeyCache;
 pub(crate) use allow::{Reach, is_public};
+pub use bucket::NoObject;
+pub(crate) use bucket::{FolderQuery, path_of_name};
 pub use hosts::{AllowedHost, HostPattern, ServedHost, has_host_characters};
 pub(crate) use listing::{FileListing, IndexPage, LifetimeRule};
 pub(crate) use mirror::{Located, Routed};
@@ -51,7 +55,8 @@ pub(crate) use owners::{Owner, Owners, place_of};
 pub use pattern::PathPattern;
 pub use protocol::Protocol;
 pub use settings::{
-    FieldChanges, HostHeader, MirrorSettings, NextOrigin, OriginAddress, QueryRule, RouteSettings,
+    BucketKey, BucketSettings, FieldChanges, HostHeader, MirrorSettings, NextOrigin, OriginAddress,
+    QueryRule, RouteSettings,
 };
 pub use transport::{NoProxy, OutgoingProxy, RouteTls};
 pub use typed::Resolved;
@@ -110,6 +115,8 @@ pub struct Route {
     key_start: String,
     /// The servers to which the log has said that clients are sent past the node.
     bypassed: parking_lot::Mutex<Vec<String>>,
+    /// The key for its buckets, if that comes from the environment.
+    pub(crate) bucket_key: KeyCache,
 }
 
 /// The host and path that replace the client's in requests to an origin.
@@ -249,6 +256,7 @@ impl Route {
             places,
             key_start,
             bypassed: parking_lot::Mutex::default(),
+            bucket_key: KeyCache::default(),
         }
     }
 
@@ -283,6 +291,9 @@ impl Route {
         }
         let start = key.len();
         push_moved(&mut key, path, &self.settings.path, base);
+        if self.settings.bucket.is_some() {
+            bucket::respell_from(&mut key, start + base.len());
+        }
         query::push(&mut key, query, &self.settings.query, &self.settings.unkeyed_query);
         let path_and_query = match own {
             Some(own) if own.as_str() == &key[start..] => own.clone(),

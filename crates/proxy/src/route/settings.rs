@@ -97,6 +97,48 @@ pub struct RouteSettings {
     /// The clients that need no token of the node, while all others need one. `None`: as the node's settings say.
     #[doc(hidden)]
     pub allow_clients: Option<Vec<IpNet>>,
+    /// Set if the origins are buckets, for which the node signs its requests.
+    #[doc(hidden)]
+    pub bucket: Option<BucketSettings>,
+}
+
+/// How the requests to the buckets of a route are signed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BucketSettings {
+    /// The region that signatures name.
+    pub region: String,
+    /// Whether the host names the bucket, instead of the first segment of the path. `None`: only a host of AWS does.
+    pub is_virtual_host: Option<bool>,
+    /// `None`: the key comes from the node's environment.
+    pub key: Option<BucketKey>,
+}
+
+impl BucketSettings {
+    /// The defaults for buckets in this region.
+    pub fn new(region: String) -> Self {
+        Self { region, is_virtual_host: None, key: None }
+    }
+}
+
+/// An access key. `Debug` shows nothing of it.
+#[derive(Clone, PartialEq, Eq)]
+pub struct BucketKey {
+    pub(crate) id: String,
+    pub(crate) secret: String,
+}
+
+impl BucketKey {
+    /// The key with this ID.
+    pub fn new(id: &str, secret: &str) -> Self {
+        Self { id: id.to_owned(), secret: secret.to_owned() }
+    }
+}
+
+impl std::fmt::Debug for BucketKey {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("BucketKey").finish_non_exhaustive()
+    }
 }
 
 /// The answers after which the next origin of a route is asked.
@@ -300,6 +342,7 @@ impl RouteSettings {
         let are_mirrors = self.mirror.is_some() && other.mirror.is_some();
         let identity = |route: &Self| route.tls.as_ref().and_then(|tls| tls.identity.clone());
         let asks_alike = self.request_headers == other.request_headers
+            && self.bucket == other.bucket
             && (are_mirrors
                 || self.credentials == other.credentials
                     && identity(self) == identity(other)
@@ -389,6 +432,7 @@ impl RouteSettings {
             no_proxy: None,
             fill_connections: None,
             allow_clients: None,
+            bucket: None,
             next_origin: NextOrigin { after_failure: true, after_not_found: false },
         }
     }

@@ -17,6 +17,7 @@ impl Route {
             && settings.path == path
             && settings.cache
             && settings.credentials.is_none()
+            && settings.bucket.is_none()
             && settings.request_headers == FieldChanges::default()
             && settings.response_headers == FieldChanges::default()
     }

@@ -58,6 +58,9 @@ pub enum OriginError {
         "the outgoing proxy refuses the request with {0}; check the settings proxy and no_proxy"
     )]
     ProxyRefused(StatusCode),
+    /// The node has no key that the bucket accepts, or the bucket does not list its objects.
+    #[error("{0}")]
+    Bucket(String),
 }
 
 impl OriginError {
@@ -90,7 +93,9 @@ impl OriginError {
     /// The kind under which the error is counted. `None`: the origin did not cause it.
     pub(super) fn fault(&self) -> Option<OriginFault> {
         match self {
-            Self::Unreachable(_) | Self::ProxyRefused(_) => Some(OriginFault::Unreachable),
+            Self::Unreachable(_) | Self::ProxyRefused(_) | Self::Bucket(_) => {
+                Some(OriginFault::Unreachable)
+            }
             Self::TimedOut => Some(OriginFault::TimedOut),
             Self::Broken(_) => Some(OriginFault::Broken),
             _ => None,

@@ -164,10 +164,11 @@ impl OriginClient {
             return Err(OriginError::Offline);
         }
         fields::add_via(&mut headers, &self.pool.via)?;
-        let mut host = None;
+        let (mut host, mut object) = (None, None);
         if is_for_origin && reach == Reach::Origin {
             host = sent_host(settings, &headers).cloned();
             fields::change_request(&method, &mut headers, settings);
+            object = route.object_of_url(url);
         }
         if let Some(host) = host.or_else(|| HeaderValue::from_str(authority.as_str()).ok()) {
             headers.insert(HOST, host);
@@ -178,7 +179,12 @@ impl OriginClient {
         let authority = as_in_settings(settings, url).unwrap_or(authority);
         let (server, began) =
             (self.pool.server(scheme, authority, settings, reach), Instant::now());
-        match Outgoing::new(request).ask(&server, settings).await {
+        let mut outgoing = Outgoing::new(request);
+        let answer = match object {
+            Some(object) => Box::pin(self.ask_signed(&mut outgoing, object, &server, route)).await,
+            None => outgoing.ask(&server, settings).await,
+        };
+        match answer {
             Ok(mut response) => {
                 server.counter.answered(response.status(), began.elapsed());
                 response.extensions_mut().insert(AskedUrl(url.clone()));

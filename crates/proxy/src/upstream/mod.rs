@@ -3,6 +3,7 @@
 //! [`pool`] has the connections that are open, [`connect`] opens them. [`server`] sends a request to one server, and this file
 //! chooses the server. [`reader`] reads a body that is to be stored.
 mod body;
+mod bucket;
 mod connect;
 mod connection;
 pub(crate) mod counters;
@@ -35,6 +36,7 @@ use http::{Request, Response, Version};
 use rustls::ClientConfig;
 
 pub use body::OriginBody;
+pub use bucket::{BucketObject, BucketPage};
 pub use error::OriginError;
 pub(crate) use fields::ForwardedFor;
 use follow::AskedUrl;
@@ -168,7 +170,12 @@ impl OriginClient {
                             failed.push(index);
                             continue;
                         }
-                        let answer = outgoing.ask(&server, &route.settings).await;
+                        let answer = if route.settings.bucket.is_some() {
+                            Box::pin(self.ask_for_object(&mut outgoing, &server, (route, index)))
+                                .await
+                        } else {
+                            outgoing.ask(&server, &route.settings).await
+                        };
                         (server.counter.clone(), answer)
                     }
                     OriginAddress::Folder(folder) => {

@@ -16,6 +16,7 @@ use super::pool::{ConnectionLease, ConnectionReuse, NextUser, PooledServer};
 use super::upload::UploadBody;
 use super::{RequestBody, SignedIn};
 use crate::route::RouteSettings;
+use crate::signing::RequestSignature;
 
 /// A request until it is answered.
 #[derive(Debug)]
@@ -25,6 +26,8 @@ pub(super) struct Outgoing {
     body: Option<UploadBody>,
     /// Whether a server may see the request twice: it changes nothing there, and it has no body.
     pub(super) is_repeatable: bool,
+    /// Added to each copy that is sent, and never to `head`, which may go to another server.
+    pub(super) signature: Option<Box<RequestSignature>>,
 }
 
 /// Why a server gave no response.
@@ -48,7 +51,7 @@ impl Outgoing {
         }
         let body = UploadBody::new(body);
         let is_repeatable = head.method.is_safe() && body.pace().is_none();
-        Self { head, body: Some(body), is_repeatable }
+        Self { head, body: Some(body), is_repeatable, signature: None }
     }
 
     pub(super) fn host(&self) -> Option<&HeaderValue> {
@@ -128,8 +131,12 @@ impl Outgoing {
         if self.head.headers.contains_key(UPGRADE) {
             lease.sender.allow_upgrade();
         }
+        let signed = match &self.signature {
+            Some(signature) => Some(Box::pin(signed(signature, self.head.clone())).await?),
+            None => None,
+        };
         let answer = {
-            let mut head = self.head.clone();
+            let mut head = signed.map_or_else(|| self.head.clone(), |head| *head);
             lease.address().address_to_proxy(&mut head)?;
             lease.sender.try_send_request(Request::from_parts(head, body))
         };
@@ -169,6 +176,16 @@ impl ServerFailure {
     fn late(error: OriginError) -> Self {
         Self { error, is_final: true }
     }
+}
+
+/// The head is boxed, because the state of every other request would have room for it too.
+async fn signed(
+    signature: &RequestSignature,
+    mut head: request::Parts,
+) -> Result<Box<request::Parts>, OriginError> {
+    let failed = |error| OriginError::Bucket(format!("the request cannot be signed: {error}"));
+    signature.add_to(&mut head).await.map_err(failed)?;
+    Ok(Box::new(head))
 }
 
 /// Checks the head of a response and puts its body together with the connection that it comes from.

@@ -331,11 +331,12 @@ fn note_open_credentials(
 ) {
     let path = if route.path.is_empty() { "/" } else { &route.path };
     let decoded = percent_decode_str(path).decode_utf8_lossy();
-    if route.credentials.is_some()
+    let lent = if route.bucket.is_some() { "the key for the bucket" } else { "credentials_file" };
+    if (route.credentials.is_some() || route.bucket.is_some())
         && route.allow_clients.is_none()
         && !private.iter().any(|one| decoded.starts_with(one.as_str()))
     {
-        found.doubtful(at, format!("every client can read what credentials_file gives access to; to require a token, write private = {path:?} above the first [[route]]"));
+        found.doubtful(at, format!("every client can read what {lent} gives access to; to require a token, write private = {path:?} above the first [[route]]"));
         found.belong(at, "private");
     }
 }

@@ -47,6 +47,12 @@ pub(super) async fn answer(
     let is_read = matches!(parts.method, Method::GET | Method::HEAD);
     let (is_websocket, version) = (tunnel::is_asked_for(&parts), parts.version);
     let is_forwarded = !is_read || !body.is_end_stream() || is_websocket;
+    if let Err(problem) = fits_bucket(&route, &parts, is_forwarded) {
+        if !body.is_end_stream() {
+            exchange.linger();
+        }
+        return Err(problem);
+    }
     let mut may_write = true;
     if is_forwarded
         && exchange.node().tokens.guard_reads()
@@ -122,6 +128,15 @@ fn may_forward(node: &NodeState, route: &Route, parts: &Parts) -> Result<(), Pro
         authorize(node, headers, Act::Write(path))?;
     }
     authorize_aliases(node, headers, &aliases, Act::Write)
+}
+
+/// Refuses what the proxy would not sign, before it counts as a failure of the origin.
+fn fits_bucket(route: &Route, parts: &Parts, is_forwarded: bool) -> Result<(), Problem> {
+    if is_forwarded && route.settings.bucket.is_some() {
+        return Err(Problem::method("GET, HEAD"));
+    }
+    let refusal = route.bucket_refusal(&parts.uri);
+    refusal.map_or(Ok(()), |why| Err(Problem::new(StatusCode::FORBIDDEN, why.to_string())))
 }
 
 fn is_supported(parts: &Parts) -> Result<(), Problem> {

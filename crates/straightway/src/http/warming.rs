@@ -1,10 +1,11 @@
-//! The questions that `warm` asks with `OPTIONS`: where a mirror is, and whether a response is stored.
+//! The questions that `warm` asks with `OPTIONS`: where a mirror is, which objects a bucket has, and whether a response is stored.
 use std::sync::Arc;
 
 use bytes::Bytes;
 use http::header::CACHE_CONTROL;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
+use percent_encoding::percent_decode_str;
 use straightway_mirrors::{Preset, named};
 use straightway_proxy::explain::{CHECK, QUESTION};
 use straightway_proxy::{Proxy, ProxyRequest, Route};
@@ -21,6 +22,8 @@ use crate::state::NodeState;
 pub(crate) const WHERE_IS: &str = "mirror=";
 /// The field of its answer.
 pub(crate) const MIRROR_PATH: &str = "straightway-mirror";
+/// How the question for the objects below a path of a bucket begins. What the page before has named follows, percent-encoded.
+pub(crate) const LIST_FROM: &str = "objects=";
 
 /// Answers the `OPTIONS` of a command. `None`: it has none of these questions, or the node has nothing to say.
 pub(super) async fn answer(
@@ -40,15 +43,26 @@ pub(super) async fn answer(
         }
         return Ok(Some(with_path(path).map(|()| Body::Empty)));
     }
-    if parts.headers.get(QUESTION.0).is_none_or(|question| question != CHECK) {
+    let next = page_asked_for(&parts.headers);
+    if next.is_none() && parts.headers.get(QUESTION.0).is_none_or(|question| question != CHECK) {
         return Ok(None);
     }
     let Some(route) = proxied::route(node, proxy, parts)? else { return Ok(None) };
+    if next.is_some() {
+        if route.settings.bucket.is_none() {
+            return Ok(None);
+        }
+        authorize(node, &parts.headers, Act::List(parts.uri.path()))?;
+    }
     admission::identify_member(exchange, parts);
     let mut get = parts.clone();
     get.method = Method::GET;
     get.headers.remove(QUESTION.0);
-    let report = check(node, proxy, &proxied::request(exchange, route, get)).await;
+    let request = proxied::request(exchange, route, get);
+    let report = match next {
+        Some(next) => list(proxy, &request, &next).await?,
+        None => check(node, proxy, &request).await,
+    };
     let mut response = Response::new(Body::from(report));
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     Ok(Some(response))
@@ -59,6 +73,24 @@ pub(crate) async fn check(node: &NodeState, proxy: &Proxy, request: &Arc<ProxyRe
     let mut report = Box::pin(proxy.check(request)).await;
     report.members = node.cluster().map_or(0, |own| own.catalogue().members().len() as u64);
     serde_json::to_vec(&report).unwrap_or_default().into()
+}
+
+/// A [`BucketPage`](straightway_proxy::BucketPage) as JSON. `next` is empty for the first one.
+pub(crate) async fn list(
+    proxy: &Proxy,
+    request: &ProxyRequest,
+    next: &str,
+) -> Result<Bytes, Problem> {
+    let page =
+        Box::pin(proxy.list_bucket(request, Some(next).filter(|next| !next.is_empty()))).await;
+    let page = page.map_err(|error| proxied::problem(&error))?;
+    Ok(serde_json::to_vec(&page).unwrap_or_default().into())
+}
+
+/// Where the list of a bucket is to go on, if a request asks for one.
+pub(crate) fn page_asked_for(headers: &HeaderMap) -> Option<String> {
+    let next = headers.get(QUESTION.0)?.to_str().ok()?.strip_prefix(LIST_FROM)?;
+    Some(percent_decode_str(next).decode_utf8_lossy().into_owned())
 }
 
 /// The kind of mirror whose path a request asks for.

@@ -45,11 +45,18 @@ impl InProcess {
         let route =
             route.filter(|route| !route.settings.origins.is_empty()).ok_or_else(no_route)?;
         headers.insert(HOST, self.host.parse().map_err(|_| faulty("host"))?);
+        let next = warming::page_asked_for(&headers);
+        if next.is_some() && route.settings.bucket.is_none() {
+            return Ok(warming::with_path(None).map(|()| stream::empty().boxed()));
+        }
         let is_check = headers.remove(COMMAND).is_some();
         let method = if is_check { Method::GET } else { method };
         let is_https = self.node.url.starts_with("https:");
         let client = ClientInfo { is_https, token: self.token.clone(), ..ClientInfo::default() };
         let request = Arc::new(ProxyRequest::new(route, &self.host, method, uri, headers, client));
+        if let Some(next) = next {
+            return Ok(Response::new(warming::list(proxy, &request, &next).await?).map(once));
+        }
         if is_check {
             return Ok(Response::new(warming::check(&self.node, proxy, &request).await).map(once));
         }

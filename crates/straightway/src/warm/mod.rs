@@ -2,6 +2,7 @@
 //!
 //! It sends the requests of the real clients over a [`Transport`](transport::Transport): the command over HTTP, and the node to itself in process.
 //! [`Warming`] has the steps in their order.
+mod bucket;
 mod docker;
 mod error;
 mod huggingface;

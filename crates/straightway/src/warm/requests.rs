@@ -6,19 +6,22 @@ use http::header::{
     ACCEPT, AUTHORIZATION, AsHeaderName, CONTENT_LENGTH, ETAG, LOCATION, RETRY_AFTER, USER_AGENT,
 };
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use straightway_caching::{CACHE_STATUS, resolve_reference};
 use straightway_mirrors::Preset;
 use straightway_proxy::explain::{CHECK, CheckReport, CheckedResponse};
-use straightway_proxy::{FOR_ANY_HOST, Reason, WARMING};
+use straightway_proxy::{BucketPage, FOR_ANY_HOST, Reason, WARMING};
 
 use super::error::{WarmError, shown};
 use super::transport::{NodeReply, Transport};
 use crate::client::detail_of;
 use crate::http::command::COMMAND;
-use crate::http::warming::{MIRROR_PATH, WHERE_IS};
+use crate::http::warming::{LIST_FROM, MIRROR_PATH, WHERE_IS};
 
 /// Most bytes of a refusal or a report that are read.
 const MAX_MESSAGE_BYTES: usize = 64 << 10;
+/// Most bytes of a page of a bucket's objects that are read.
+const MAX_PAGE_BYTES: usize = 16 << 20;
 const MAX_REDIRECTS: usize = 10;
 /// How often a request is repeated that is above the node's limit for one client, and the longest wait before that.
 const MAX_REPEATS: usize = 60;
@@ -159,15 +162,38 @@ impl Requests<'_> {
         let reply = self.send(Method::OPTIONS, path, headers).await?;
         match reply.status() {
             StatusCode::NO_CONTENT => Ok(None),
-            StatusCode::OK => {
-                serde_json::from_slice(&message(reply).await).map(Some).map_err(|_| {
+            StatusCode::OK => serde_json::from_slice(&message(reply, MAX_MESSAGE_BYTES).await)
+                .map(Some)
+                .map_err(|_| {
                     WarmError::unusable(
                         path,
                         "cannot be checked; let OPTIONS requests reach the node",
                     )
-                })
-            }
+                }),
             _ => Err(refusal(path, reply).await),
+        }
+    }
+
+    /// One page of the objects below a path. `None`: it leads to no bucket, or the node is of an earlier version.
+    pub(super) async fn bucket_page(
+        self,
+        folder: &str,
+        next: Option<&str>,
+    ) -> Result<Option<BucketPage>, WarmError> {
+        let (next, mut headers) = (next.unwrap_or_default(), HeaderMap::new());
+        let question = format!("{LIST_FROM}{}", utf8_percent_encode(next, NON_ALPHANUMERIC));
+        if let Ok(question) = question.try_into() {
+            headers.insert(COMMAND, question);
+        }
+        let reply = self.send(Method::OPTIONS, folder, headers).await?;
+        match reply.status() {
+            StatusCode::NO_CONTENT => Ok(None),
+            StatusCode::OK => {
+                let page = serde_json::from_slice(&message(reply, MAX_PAGE_BYTES).await);
+                let why = "cannot be listed; let OPTIONS requests reach the node";
+                page.map(Some).map_err(|_| WarmError::unusable(folder, why))
+            }
+            _ => Err(refusal(folder, reply).await),
         }
     }
 
@@ -213,9 +239,9 @@ pub(super) fn text(headers: &HeaderMap, name: impl AsHeaderName) -> Option<&str>
 }
 
 /// The beginning of a short body.
-async fn message(reply: NodeReply) -> Vec<u8> {
+async fn message(reply: NodeReply, max_bytes: usize) -> Vec<u8> {
     let (mut body, mut bytes) = (reply.into_body(), Vec::new());
-    while bytes.len() < MAX_MESSAGE_BYTES
+    while bytes.len() < max_bytes
         && let Some(Ok(chunk)) = body.next().await
     {
         bytes.extend_from_slice(&chunk);
@@ -226,7 +252,8 @@ async fn message(reply: NodeReply) -> Vec<u8> {
 async fn refusal(path: &str, reply: NodeReply) -> WarmError {
     let status = reply.status();
     let of_hub = text(reply.headers(), "x-error-message").map(str::to_owned);
-    let of_body = detail_of(status, &String::from_utf8_lossy(&message(reply).await));
+    let of_body =
+        detail_of(status, &String::from_utf8_lossy(&message(reply, MAX_MESSAGE_BYTES).await));
     let advice = match status {
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
             "check the name, and the login: HF_TOKEN for a model, --login-file for an image, the mirror's credentials_file for either, --token-file for a private path of the node"

@@ -44,6 +44,14 @@ impl WarmTarget {
         }
     }
 
+    /// Its path, if that ends with a slash and so may stand for objects of a bucket.
+    pub(crate) fn folder(&self) -> Option<&str> {
+        match self {
+            Self::Path(path) if path.ends_with('/') && !path.contains('?') => Some(path),
+            _ => None,
+        }
+    }
+
     pub(crate) fn name(&self) -> Option<&ArtifactName> {
         match self {
             Self::Path(_) => None,

@@ -20,7 +20,7 @@ use super::room::CacheRooms;
 use super::summary::WarmSummary;
 use super::target::WarmTarget;
 use super::transport::Transport;
-use super::{docker, huggingface, npm, pypi};
+use super::{bucket, docker, huggingface, npm, pypi};
 use crate::keep::messages::KeepSummary;
 
 /// Most times that a file is fetched. One that a full cache has evicted returns as a proven one, and is then harder to evict.
@@ -212,6 +212,17 @@ impl<'a> Warming<'a> {
         mirrors: &HashMap<&'static str, String>,
     ) -> Result<(Option<ArtifactName>, Vec<Wanted>), WarmError> {
         let (requests, options) = (self.requests, self.options);
+        if let Some(folder) = target.folder() {
+            if let Some(objects) = bucket::list(requests, folder, &options.selection).await? {
+                return Ok((None, objects));
+            }
+            let has_name = self.targets.iter().any(|state| state.target.name().is_some());
+            if !options.selection.is_everything() && !has_name {
+                let why =
+                    "leads to no bucket, so --include and --exclude have nothing to choose from";
+                return Err(WarmError::unusable(folder, why));
+            }
+        }
         let (mut name, login) = match target {
             WarmTarget::Path(path) => {
                 return Ok((

@@ -7,6 +7,7 @@ mod activation;
 mod artifacts;
 mod behind_routes;
 mod bench_command;
+mod buckets;
 mod bundles;
 mod cache_file;
 mod cache_size;

@@ -26,7 +26,7 @@ pub(super) struct Warm {
     #[arg(
         value_name = "WHAT",
         required_unless_present = "file",
-        help = "A path or URL at the node, huggingface:ORG/MODEL[@REVISION], docker:IMAGE[:TAG|@DIGEST], ollama:MODEL[:TAG], pypi:PROJECT[@VERSION] or npm:PACKAGE[@VERSION]"
+        help = "A path or URL at the node, /FOLDER/ of a bucket, huggingface:ORG/MODEL[@REVISION], docker:IMAGE[:TAG|@DIGEST], ollama:MODEL[:TAG], pypi:PROJECT[@VERSION] or npm:PACKAGE[@VERSION]"
     )]
     targets: Vec<String>,
     /// File with one of those on each line; - for standard input
@@ -35,7 +35,7 @@ pub(super) struct Warm {
     /// Also protect it from eviction, for a time such as 30d or forever; 0 releases it. Needs the admin listener
     #[arg(long, value_name = "TIME|forever|0")]
     keep: Option<KeepTime>,
-    /// Only the files of models and Python releases that match this pattern, such as '*.safetensors'; repeatable
+    /// Only the files of models, Python releases and buckets that match this pattern, such as '*.safetensors'; repeatable
     #[arg(long, value_name = "GLOB")]
     include: Vec<FilePattern>,
     /// Not the files that match this pattern; repeatable
@@ -103,6 +103,7 @@ impl Warm {
         let has_model = targets.iter().any(|target| matches!(target, WarmTarget::Model(_)));
         let has_image = targets.iter().any(|target| matches!(target, WarmTarget::Image(_)));
         let has_release = targets.iter().any(|target| matches!(target, WarmTarget::PyPi(_)));
+        let has_folder = targets.iter().any(|target| target.folder().is_some());
         let selection =
             FileSelection { include: self.include.clone(), exclude: self.exclude.clone() };
         let key = if self.include.is_empty() { "--exclude" } else { "--include" };
@@ -110,8 +111,8 @@ impl Warm {
             let message = "--keep 0 releases a version with all its files; leave the patterns out";
             return Err(ConfigError::Value { key, message: message.into() });
         }
-        if !selection.is_everything() && !has_model && !has_release {
-            let message = "it chooses among the files of huggingface: and pypi: names, and there is none; quote a pattern, so that the shell leaves it alone";
+        if !selection.is_everything() && !has_model && !has_release && !has_folder {
+            let message = "it chooses among the files of huggingface: and pypi: names and of a bucket's /FOLDER/, and there is none; quote a pattern, so that the shell leaves it alone";
             return Err(ConfigError::Value { key, message: message.into() });
         }
         let folder = |path: &String| format!("/{}/", path.trim_matches('/')).replacen("//", "/", 1);

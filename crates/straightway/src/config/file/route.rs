@@ -1,4 +1,5 @@
 //! Reads the `[[route]]` tables of the configuration file.
+mod bucket;
 mod mirror;
 mod transport;
 
@@ -104,10 +105,10 @@ const KEYS: &[(&str, Reader)] = &[
     ("query", query),
     ("ignore_query", |route, value, found| route.query = QueryRule::Without(names(value, found))),
     ("unkeyed_query", unkeyed_query),
-    ("credentials_file", |route, value, found| {
-        assign(&mut route.credentials, value, found, transport::credentials);
-    }),
     // Read together, after all others.
+    ("credentials_file", |_, _, _| {}),
+    ("s3_region", |_, _, _| {}),
+    ("s3_addressing", |_, _, _| {}),
     ("ca_file", |_, _, _| {}),
     ("client_cert", |_, _, _| {}),
     ("client_key", |_, _, _| {}),
@@ -222,6 +223,10 @@ pub(super) fn read(
         }
     }
     note_kind(table, at, found);
+    if let Some(file) = table.get("credentials_file").filter(|_| !table.contains_key("s3_region")) {
+        assign(&mut route.credentials, file, found, transport::credentials);
+    }
+    bucket::check(&mut route, table, found);
     transport::tls(&mut route, table, found);
     mirror::check(&mut route, table, found);
     note_idle_keys(&route, table, found);

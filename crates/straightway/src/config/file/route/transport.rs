@@ -62,7 +62,8 @@ pub(super) fn tls(route: &mut RouteSettings, table: &DeTable<'_>, found: &mut Fi
     }
 }
 
-fn read<T>(
+/// The value of a key that takes a text. `None`: it is missing, or its fault is noted.
+pub(super) fn read<T>(
     table: &DeTable<'_>,
     key: &str,
     found: &mut Findings<'_>,

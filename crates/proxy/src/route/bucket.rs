@@ -1,0 +1,244 @@
+//! Routes to buckets: which requests the node signs, and how they are spelled.
+//!
+//! The node's key may allow far more than reading, and S3 takes the operation from the method, the path, the query and the fields. So all
+//! four are limited here.
+use std::fmt;
+
+use http::uri::PathAndQuery;
+use http::{HeaderMap, HeaderName, Uri};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
+use thiserror::Error;
+
+use super::settings::{BucketSettings, HostHeader, OriginAddress, QueryRule};
+use super::{Route, spelling};
+
+/// The bytes that Signature Version 4 escapes. A request in this spelling reads the same to every server, also with a plus sign.
+const IN_QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+const IN_PATH: &AsciiSet = &IN_QUERY.remove(b'/');
+/// The fields of a client that count, besides those that are meant for nodes.
+const KEPT_FIELDS: [&str; 12] = [
+    "accept-encoding",
+    "cache-control",
+    "host",
+    "if-match",
+    "if-modified-since",
+    "if-none-match",
+    "if-range",
+    "if-unmodified-since",
+    "pragma",
+    "range",
+    "user-agent",
+    "via",
+];
+
+/// Why a target is not that of an object below the route. The answer to it is 403.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum NoObject {
+    /// The path may mean the bucket, or an object outside the route.
+    #[error(
+        "this route only reads objects of a bucket; send the name of one, in UTF-8 and without empty or dot segments"
+    )]
+    Path,
+    /// The query may choose another operation.
+    #[error(
+        "this route only reads objects of a bucket; leave the query out, or name its parameters in query or ignore_query of the route"
+    )]
+    Query,
+}
+
+/// The request for one page of the objects in a folder (`ListObjectsV2`).
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct FolderQuery {
+    /// For the first origin.
+    pub(crate) target: PathAndQuery,
+    /// How the names of the objects begin.
+    pub(crate) prefix: String,
+}
+
+impl Route {
+    /// Why a client's `GET` of this target is refused. `None`: it is not, or the route leads to no bucket.
+    pub fn bucket_refusal(&self, uri: &Uri) -> Option<NoObject> {
+        self.settings.bucket.as_ref()?;
+        self.object_at(0, &self.target("", uri).path_and_query).err()
+    }
+
+    /// Whether each origin is one bucket or a part of one. If not, a client could choose among all that the key can read.
+    pub fn names_buckets(&self) -> bool {
+        let has_path = |index: usize| !self.places[index].base.trim_matches('/').is_empty();
+        (0..self.places.len()).all(|index| has_path(index) || self.is_virtual_host(index))
+    }
+
+    /// A target at the origin with this index as it is signed and sent, if it is that of an object below the route.
+    pub(crate) fn object_at(
+        &self,
+        index: usize,
+        target: &PathAndQuery,
+    ) -> Result<PathAndQuery, NoObject> {
+        self.below(index, target.path()).filter(|name| is_name(name)).ok_or(NoObject::Path)?;
+        let (mut sent, mut separator) = (respelled(target.path(), IN_PATH), "?");
+        for parameter in target.query().unwrap_or_default().split('&').filter(|one| !one.is_empty())
+        {
+            let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
+            let is_named = |own: &String| percent_decode_str(name).eq(own.bytes());
+            if !matches!(&self.settings.query, QueryRule::Only(names) if names.iter().any(is_named))
+            {
+                return Err(NoObject::Query);
+            }
+            sent.extend([separator, &respelled(name, IN_QUERY), "=", &respelled(value, IN_QUERY)]);
+            separator = "&";
+        }
+        sent.parse().map_err(|_| NoObject::Path)
+    }
+
+    /// As [`Self::object_at`], for the URL that a redirect leads to.
+    pub(crate) fn object_of_url(&self, url: &Uri) -> Option<PathAndQuery> {
+        self.settings.bucket.as_ref()?;
+        let (scheme, authority, target) = (url.scheme()?, url.authority()?, url.path_and_query()?);
+        let origins = self.settings.origins.iter().enumerate();
+        let mut named = origins.filter(|(_, origin)| origin.is_at(scheme, authority));
+        named.find_map(|(index, _)| self.object_at(index, target).ok())
+    }
+
+    /// The request for the objects below a client's path that ends with a slash. `next` is from the page before.
+    pub(crate) fn folder_query(
+        &self,
+        uri: &Uri,
+        next: Option<&str>,
+    ) -> Result<FolderQuery, NoObject> {
+        let target = self.target("", uri).path_and_query;
+        let is_folder =
+            |rest: &&str| rest.is_empty() || rest.strip_suffix('/').is_some_and(is_name);
+        self.below(0, target.path()).filter(is_folder).ok_or(NoObject::Path)?;
+        let path = target.path().strip_prefix('/').ok_or(NoObject::Path)?;
+        let parts = if self.is_virtual_host(0) { Some(("", path)) } else { path.split_once('/') };
+        let (bucket, prefix) = parts.ok_or(NoObject::Path)?;
+        let next = next.map(|next| {
+            format!("continuation-token={}&", percent_encode(next.as_bytes(), IN_QUERY))
+        });
+        let (bucket, next) = (respelled(bucket, IN_PATH), next.unwrap_or_default());
+        let target = format!("/{bucket}?{next}list-type=2&prefix={}", respelled(prefix, IN_QUERY));
+        let prefix = percent_decode_str(prefix).decode_utf8_lossy().into_owned();
+        Ok(FolderQuery { target: target.parse().map_err(|_| NoObject::Query)?, prefix })
+    }
+
+    /// What follows the path of an origin and its slash.
+    fn below<'a>(&self, index: usize, path: &'a str) -> Option<&'a str> {
+        path.strip_prefix(self.places.get(index)?.base.trim_end_matches('/'))?.strip_prefix('/')
+    }
+
+    /// Whether the host names the bucket, instead of the first segment of the path.
+    fn is_virtual_host(&self, index: usize) -> bool {
+        let host = match (&self.settings.host_header, self.settings.origins.get(index)) {
+            (HostHeader::Fixed(host), _) => host.to_str().unwrap_or_default(),
+            (_, Some(OriginAddress::Server { authority, .. })) => authority.host(),
+            _ => "",
+        };
+        let stated = self.settings.bucket.as_ref().and_then(|own| own.is_virtual_host);
+        stated.unwrap_or_else(|| is_bucket_of_aws(host))
+    }
+}
+
+/// Gives the path at the end of a key its one spelling, because clients differ in what they escape.
+pub(super) fn respell_from(key: &mut String, start: usize) {
+    if let Some(path) = key.get(start..).map(|path| respelled(path, IN_PATH)) {
+        key.replace_range(start.., &path);
+    }
+}
+
+/// The name of an object as a part of a path.
+pub(crate) fn path_of_name(name: &str) -> impl fmt::Display {
+    percent_encode(name.as_bytes(), IN_PATH)
+}
+
+impl BucketSettings {
+    /// Removes a client's fields that could change what the bucket does, and its credentials. All clients then ask alike, and share
+    /// the responses.
+    pub(crate) fn limit_fields(headers: &mut HeaderMap) {
+        let is_kept = |name: &str| KEPT_FIELDS.contains(&name) || name.starts_with("straightway-");
+        let others: Vec<HeaderName> =
+            headers.keys().filter(|name| !is_kept(name.as_str())).cloned().collect();
+        for name in others {
+            headers.remove(name);
+        }
+    }
+}
+
+fn respelled(text: &str, escaped: &'static AsciiSet) -> String {
+    percent_encode(&percent_decode_str(text).collect::<Vec<_>>(), escaped).to_string()
+}
+
+/// Whether every server takes this part of a path for the name of an object. Some merge slashes and resolve dots.
+fn is_name(path: &str) -> bool {
+    let is_plain =
+        |name: &str| !name.contains(char::is_control) && !name.split('/').any(str::is_empty);
+    percent_decode_str(path).decode_utf8().is_ok_and(|name| is_plain(&name))
+        && spelling::is_resolved(path)
+}
+
+/// Whether a host is like `BUCKET.s3.REGION.amazonaws.com`.
+fn is_bucket_of_aws(host: &str) -> bool {
+    let host = host.strip_suffix(".cn").unwrap_or(host).strip_suffix(".amazonaws.com");
+    // The endpoints of private networks have labels before `s3` in both styles.
+    host.filter(|host| host.rsplit('.').next() != Some("vpce")).is_some_and(|host| {
+        host.split('.').skip(1).any(|label| label == "s3" || label.starts_with("s3-"))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::route::RouteSettings;
+
+    fn route(path: &str, origin: &str) -> Route {
+        let mut settings = RouteSettings::new(vec![origin.parse().expect("an origin")]);
+        settings.bucket = Some(BucketSettings::new("r".into()));
+        (settings.path, settings.query) = (path.into(), QueryRule::Only(vec!["versionId".into()]));
+        Route::new(settings)
+    }
+
+    #[test]
+    fn only_objects_below_the_route_are_signed() {
+        let route = route("/m/", "http://store/b/p/");
+        for (url, sent) in [
+            ("http://store/b/p/a+b%20%c3%b6%2f%41%", Some("/b/p/a%2Bb%20%C3%B6/A%25")),
+            ("http://store/b/p/a?versionId=x+y;acl", Some("/b/p/a?versionId=x%2By%3Bacl")),
+            ("http://store/b/p/a?versionId=1&acl", None),
+            ("http://store/b/p/", None),
+            ("http://store/b/p", None),
+            ("http://store/b/private", None),
+            ("http://store/b/p//", None),
+            ("http://store/b/p/%2F", None),
+            ("http://store/b/p/a/%2e%2E/b", None),
+            ("http://store/b/p/..%5Cb", None),
+            ("http://store/b/p/%ff", None),
+            ("http://store/b/p/a%00", None),
+            ("https://store/b/p/a", None),
+            ("http://other/b/p/a", None),
+        ] {
+            let signed = route.object_of_url(&url.parse().expect("a URL"));
+            assert_eq!(signed.as_ref().map(PathAndQuery::as_str), sent, "{url}");
+        }
+    }
+
+    #[test]
+    fn a_list_is_asked_of_the_bucket_in_either_style() {
+        for (path, origin, folder, target) in [
+            ("/m/", "http://store/b/p/", "/m/x+y/", "/b?list-type=2&prefix=p%2Fx%2By%2F"),
+            ("", "http://store/b", "/", "/b?list-type=2&prefix="),
+            ("/b/", "https://s3.r.amazonaws.com", "/b/x/", "/b?list-type=2&prefix=x%2F"),
+            ("/m/", "https://b.s3.r.amazonaws.com/", "/m/x/", "/?list-type=2&prefix=x%2F"),
+        ] {
+            let route = route(path, origin);
+            let query = route.folder_query(&Uri::from_static(folder), None).expect(origin);
+            assert!(route.names_buckets(), "{origin}");
+            assert_eq!(query.target, target);
+        }
+        for folder in ["/m/x", "/m//", "/m/../", "/m/x/%2e%2e/"] {
+            let query =
+                route("/m/", "http://store/b/p/").folder_query(&Uri::from_static(folder), None);
+            assert_eq!(query, Err(NoObject::Path), "{folder}");
+        }
+        assert!(!route("/m/", "http://store/").names_buckets());
+    }
+}

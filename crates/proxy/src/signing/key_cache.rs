@@ -1,0 +1,174 @@
+//! [`KeyCache`]: the current key of one route, for all network threads.
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use reqsign_aws_v4::Credential;
+use reqsign_core::SigningCredential as _;
+use reqsign_core::time::Timestamp;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+
+/// How long the loading of a key may take, and so how long a request waits for one.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(10);
+/// Least time between the end of one attempt and the next one.
+const PAUSE: Duration = Duration::from_secs(2);
+/// How long a key without an end is used before its source is read again. Other programs replace the keys in profiles.
+const REREAD_AFTER: Duration = Duration::from_mins(1);
+/// A key is renewed after half of its time, and at least this long before its end.
+const RENEW_BEFORE: Duration = Duration::from_mins(5);
+/// A key that ends sooner is not used.
+const MIN_LIFE: Duration = Duration::from_secs(15);
+
+/// Keeps a key, and has one task at a time load the next one.
+#[derive(Debug, Default)]
+pub(crate) struct KeyCache(watch::Sender<KeyState>);
+
+#[derive(Debug, Default)]
+struct KeyState {
+    key: Option<Arc<Credential>>,
+    /// When the next attempt may begin. `None`: at once.
+    due: Option<Instant>,
+    is_loading: bool,
+    /// The last warning, which is not repeated.
+    warned: String,
+}
+
+impl KeyCache {
+    /// The key to sign with. `load` is called if a new one is due. A key that expires stays in use while it is renewed, and while that
+    /// fails. `None`: there is no key, and the log says why.
+    pub(crate) async fn current<F>(&self, load: impl FnOnce() -> F) -> Option<Arc<Credential>>
+    where
+        F: Future<Output = Result<Credential, String>> + Send + 'static,
+    {
+        let (now, mut changes) = (Instant::now(), self.0.subscribe());
+        let begins = self.0.send_if_modified(|state| {
+            let is_due = state.due.is_none_or(|due| due <= now);
+            if is_due {
+                (state.is_loading, state.due) = (true, Some(now + LOAD_TIMEOUT + PAUSE));
+            }
+            is_due
+        });
+        if begins {
+            // In a task, because the request that began it may be dropped while others wait.
+            let (state, loading) = (self.0.clone(), timeout(LOAD_TIMEOUT, load()));
+            tokio::spawn(async move {
+                let late = |_| format!("no key has come within {} s", LOAD_TIMEOUT.as_secs());
+                let loaded = loading.await.map_err(late).flatten();
+                state.send_modify(|state| state.finish(loaded));
+            });
+        }
+        // A key that states no end may have been replaced long ago, and its successor only takes the reading of a file.
+        let is_settled = |state: &KeyState| {
+            !state.is_loading || state.usable().is_some_and(|key| key.expires_in.is_some())
+        };
+        let state = timeout(LOAD_TIMEOUT + PAUSE, changes.wait_for(is_settled)).await.ok()?.ok()?;
+        state.usable().cloned()
+    }
+
+    /// Logs a problem with the key, unless it is the last one again.
+    pub(crate) fn warn(&self, problem: &str) {
+        self.0.send_modify(|state| state.warn(problem));
+    }
+}
+
+impl KeyState {
+    fn usable(&self) -> Option<&Arc<Credential>> {
+        self.key.as_ref().filter(|key| is_usable(key))
+    }
+
+    fn finish(&mut self, loaded: Result<Credential, String>) {
+        let mut wait = PAUSE;
+        match loaded {
+            Ok(key) if is_usable(&key) => {
+                wait = time_to_renewal(&key);
+                self.key = Some(Arc::new(key));
+                self.warned.clear();
+            }
+            Ok(_) => self.warn("the new key for a bucket is empty or has expired; check the clock"),
+            Err(why) => self.warn(&format!("the key for a bucket cannot be loaded: {why}")),
+        }
+        (self.is_loading, self.due) = (false, Some(Instant::now() + wait));
+    }
+
+    fn warn(&mut self, problem: &str) {
+        if self.warned != problem {
+            tracing::warn!("{problem}");
+            problem.clone_into(&mut self.warned);
+        }
+    }
+}
+
+fn is_usable(key: &Credential) -> bool {
+    key.is_valid_at(Timestamp::now().saturating_add(MIN_LIFE))
+}
+
+fn time_to_renewal(key: &Credential) -> Duration {
+    let Some(end) = key.expires_in else { return REREAD_AFTER };
+    let left = end.as_system_time().duration_since(SystemTime::now()).unwrap_or_default();
+    (left / 2).min(left.saturating_sub(RENEW_BEFORE)).max(PAUSE)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{Ready, pending, ready};
+
+    use tokio::task::yield_now;
+    use tokio::time::advance;
+
+    use super::*;
+
+    type Loaded = Result<Credential, String>;
+
+    fn key(id: &str, life: Option<Duration>) -> Ready<Loaded> {
+        ready(Ok(Credential {
+            access_key_id: id.into(),
+            secret_access_key: "secret".into(),
+            session_token: None,
+            expires_in: life.map(|life| Timestamp::now() + life),
+        }))
+    }
+
+    fn not_due() -> Ready<Loaded> {
+        panic!("no key is due")
+    }
+
+    fn id(key: Option<Arc<Credential>>) -> String {
+        key.map(|key| key.access_key_id.clone()).unwrap_or_default()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_key_stays_in_use_until_its_renewal_has_succeeded() {
+        let (cache, hour) = (KeyCache::default(), Some(Duration::from_hours(1)));
+        assert_eq!(id(cache.current(|| key("a", hour)).await), "a");
+        advance(Duration::from_mins(20)).await;
+        assert_eq!(id(cache.current(not_due).await), "a");
+        advance(Duration::from_mins(11)).await;
+        assert_eq!(id(cache.current(|| ready(Err("down".to_owned()))).await), "a");
+        yield_now().await;
+        assert_eq!(id(cache.current(not_due).await), "a");
+        advance(PAUSE).await;
+        assert_eq!(id(cache.current(|| key("b", hour)).await), "a");
+        yield_now().await;
+        assert_eq!(id(cache.current(not_due).await), "b");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_key_without_an_end_is_replaced_before_its_next_use() {
+        let cache = KeyCache::default();
+        assert_eq!(id(cache.current(|| key("a", None)).await), "a");
+        advance(REREAD_AFTER).await;
+        assert_eq!(id(cache.current(|| key("b", None)).await), "b");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_share_one_attempt_that_ends_even_if_the_source_is_silent() {
+        let cache = KeyCache::default();
+        let both = tokio::join!(biased; cache.current(pending::<Loaded>), cache.current(not_due));
+        assert!(both.0.is_none() && both.1.is_none());
+        assert!(cache.current(not_due).await.is_none());
+        advance(PAUSE).await;
+        assert!(cache.current(|| key("expired", Some(Duration::ZERO))).await.is_none());
+        advance(PAUSE).await;
+        assert_eq!(id(cache.current(|| key("a", None)).await), "a");
+    }
+}

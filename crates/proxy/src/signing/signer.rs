@@ -1,0 +1,70 @@
+//! [`RequestSignature`]: signs a request at the moment at which it is sent.
+use std::sync::{Arc, LazyLock};
+
+use http::header::HOST;
+use http::request::Parts;
+use http::{HeaderValue, Request, Uri};
+use reqsign_aws_v4::{Credential, EMPTY_STRING_SHA256, RequestSigner};
+use reqsign_core::crypto::CryptoProvider;
+use reqsign_core::{Context, Error, SignRequest as _};
+use ring::hmac;
+use sha2::{Digest as _, Sha256};
+
+/// What a request to a bucket is signed with.
+#[derive(Debug)]
+pub(crate) struct RequestSignature {
+    signer: RequestSigner,
+    key: Arc<Credential>,
+}
+
+impl RequestSignature {
+    pub(crate) fn new(region: &str, key: Arc<Credential>) -> Self {
+        Self { signer: RequestSigner::new("s3", region), key }
+    }
+
+    /// Adds the signature to a request without a body. It covers `Host` and the `x-amz-` fields, as S3 demands, and no field that a
+    /// proxy on the way may change.
+    pub(crate) async fn add_to(&self, head: &mut Parts) -> Result<(), Error> {
+        static CONTEXT: LazyLock<Context> = LazyLock::new(|| Context::new().with_crypto(Hashes));
+        let (mut signed, ()) = Request::new(()).into_parts();
+        let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
+        // The library wants a whole URL, but takes the host from the field.
+        signed.uri =
+            Uri::builder().scheme("https").authority("s3").path_and_query(target).build()?;
+        signed.method = head.method.clone();
+        for (name, value) in &head.headers {
+            if name == HOST || name.as_str().starts_with("x-amz-") {
+                signed.headers.insert(name, value.clone());
+            }
+        }
+        signed
+            .headers
+            .insert("x-amz-content-sha256", HeaderValue::from_static(EMPTY_STRING_SHA256));
+        self.signer.sign_request(&CONTEXT, &mut signed, Some(&*self.key), None).await?;
+        head.headers.extend(signed.headers);
+        Ok(())
+    }
+}
+
+/// The library brings no cryptography, so it gets what the program has already.
+#[derive(Debug)]
+struct Hashes;
+
+impl CryptoProvider for Hashes {
+    fn sha256(&self, input: &[u8]) -> Result<[u8; 32], Error> {
+        Ok(Sha256::digest(input).into())
+    }
+
+    fn hmac_sha256(&self, key: &[u8], input: &[u8]) -> Result<[u8; 32], Error> {
+        let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), input);
+        tag.as_ref().try_into().map_err(|_| Error::unexpected("an HMAC has the wrong length"))
+    }
+
+    fn sha1(&self, _: &[u8]) -> Result<[u8; 20], Error> {
+        Err(Error::unexpected("Signature Version 4 has no SHA-1"))
+    }
+
+    fn hmac_sha1(&self, _: &[u8], input: &[u8]) -> Result<[u8; 20], Error> {
+        self.sha1(input)
+    }
+}

@@ -1,0 +1,71 @@
+//! Where a key comes from if the route names no file: variables, a web identity, or a profile.
+//!
+//! The library's default chain is not used, because it also asks the metadata addresses of instances and containers, and runs programs.
+use reqsign_aws_v4::{
+    AssumeRoleWithWebIdentityCredentialProvider, Credential, EnvCredentialProvider,
+    ProfileCredentialProvider,
+};
+use reqsign_core::{Context, Error, FileRead, HttpSend, ProvideCredential as _, StaticEnv};
+use tokio::io::AsyncReadExt as _;
+
+/// Most bytes of a profile's or a token's file that are read.
+const MAX_FILE_BYTES: u64 = 1 << 20;
+/// Most characters of an error of the token service that are repeated.
+const MAX_MESSAGE_CHARS: usize = 300;
+
+/// The key of the first source that is set up, or a message for the log. `sts` sends the request for a web identity.
+pub(crate) async fn key_of_environment(
+    region: String,
+    sts: impl HttpSend,
+) -> Result<Credential, String> {
+    let context = Context::new().with_env(variables()).with_file_read(Files).with_http_send(sts);
+    let set_or = |name, otherwise| context.env_var(name).unwrap_or(otherwise);
+    let web_identity = AssumeRoleWithWebIdentityCredentialProvider::new()
+        .with_regional_sts_endpoint()
+        .with_region(set_or("AWS_REGION", region))
+        .with_role_session_name(set_or("AWS_ROLE_SESSION_NAME", "straightway".to_owned()));
+    // A source that fails ends the search, because the next one may have the key of another account.
+    let key = EnvCredentialProvider::new().provide_credential(&context).await;
+    if let Some(key) = key.map_err(|error| failure("the variables give", &error))? {
+        return Ok(key);
+    }
+    let key = web_identity.provide_credential(&context).await;
+    if let Some(key) = key.map_err(|error| failure("the web identity gives", &error))? {
+        return Ok(key);
+    }
+    let key = ProfileCredentialProvider::new().provide_credential(&context).await;
+    key.map_err(|error| failure("the profile gives", &error))?.ok_or_else(|| {
+        "no key is set up; give the route a credentials_file, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, AWS_ROLE_ARN and \
+         AWS_WEB_IDENTITY_TOKEN_FILE, or AWS_PROFILE"
+            .to_owned()
+    })
+}
+
+/// The library's own reader panics at a variable that is not UTF-8, and takes an empty one for a value.
+fn variables() -> StaticEnv {
+    let all = std::env::vars_os()
+        .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+    let envs = all.filter(|(name, value)| name.starts_with("AWS_") && !value.is_empty()).collect();
+    StaticEnv { home_dir: std::env::home_dir(), envs }
+}
+
+/// Of the causes, only those of [`Files`] and of the sender are named. That of a parser may quote a secret.
+fn failure(source_gives: &str, error: &Error) -> String {
+    let mut causes = std::iter::successors(std::error::Error::source(error), |one| one.source());
+    let cause = causes.find_map(|one| one.downcast_ref::<Error>());
+    let cause = cause.map(|cause| format!(": {cause}")).unwrap_or_default();
+    let said = format!("{error}{cause}").replace(char::is_control, " ");
+    format!("{source_gives} no key: {said:.MAX_MESSAGE_CHARS$}")
+}
+
+#[derive(Debug)]
+struct Files;
+
+impl FileRead for Files {
+    async fn file_read(&self, path: &str) -> Result<Vec<u8>, Error> {
+        let failed = |error: std::io::Error| Error::config_invalid(format!("{path}: {error}"));
+        let (file, mut bytes) = (tokio::fs::File::open(path).await.map_err(failed)?, Vec::new());
+        file.take(MAX_FILE_BYTES).read_to_end(&mut bytes).await.map_err(failed)?;
+        Ok(bytes)
+    }
+}

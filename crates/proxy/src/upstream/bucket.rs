@@ -1,0 +1,287 @@
+//! Requests to buckets: their key, their errors, and lists of their objects.
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HOST, USER_AGENT};
+use http::uri::PathAndQuery;
+use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri};
+use http_body_util::{BodyExt as _, Full, Limited};
+use reqsign_aws_v4::Credential;
+use reqsign_core::HttpSend;
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use super::body::BodySource;
+use super::pool::{PooledServer, ServerPool};
+use super::server::{Outgoing, ServerFailure};
+use super::tokens::OWN_AGENT;
+use super::upload::no_body;
+use super::{OriginBody, OriginClient, OriginError, fields};
+use crate::route::{
+    BucketKey, FolderQuery, OriginAddress, Reach, Route, RouteSettings, path_of_name,
+};
+use crate::signing::{RequestSignature, key_of_environment};
+
+/// Longest error of a bucket or answer of the token service, and how long it may take after its head.
+const MAX_MESSAGE_BYTES: usize = 64 << 10;
+const MESSAGE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Longest page of a list. It has up to 1,000 names of up to 1 KiB, which XML may make longer.
+const MAX_PAGE_BYTES: usize = 8 << 20;
+/// Has the code of an error in place of its body.
+const ERROR_CODE: HeaderName = HeaderName::from_static("x-amz-error-code");
+const MAX_CODE_BYTES: usize = 64;
+/// Errors that are about the node's key or settings, and say nothing about the object.
+const OF_THE_KEY: [&str; 7] = [
+    "AuthorizationHeaderMalformed",
+    "ExpiredToken",
+    "InvalidAccessKeyId",
+    "InvalidToken",
+    "RequestTimeTooSkewed",
+    "SignatureDoesNotMatch",
+    "TokenRefreshRequired",
+];
+
+/// Some of the objects below a path.
+#[derive(Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct BucketPage {
+    /// In the order of their names.
+    pub objects: Vec<BucketObject>,
+    /// What the request for the next page must name. `None`: this is the last one.
+    pub next: Option<String>,
+}
+
+/// An object of a bucket.
+#[derive(Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct BucketObject {
+    /// Its path at the node.
+    pub path: String,
+    /// Its length.
+    pub bytes: u64,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct ListBucketResult {
+    is_truncated: bool,
+    next_continuation_token: Option<String>,
+    #[serde(default)]
+    contents: Vec<ListedObject>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct ListedObject {
+    key: String,
+    size: u64,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct BucketError {
+    code: String,
+}
+
+/// Sends the requests for a web identity, with the route's proxy and its trusted certificates.
+#[derive(Debug)]
+struct TokenService {
+    pool: Arc<ServerPool>,
+    settings: RouteSettings,
+}
+
+impl OriginClient {
+    /// Signs and sends a request to the origin with this index, if it reads an object below the route.
+    pub(super) async fn ask_for_object(
+        &self,
+        outgoing: &mut Outgoing,
+        server: &Arc<PooledServer>,
+        (route, index): (&Route, usize),
+    ) -> Result<Response<BodySource>, ServerFailure> {
+        let refused = |why| ServerFailure { error: OriginError::Refused(why), is_final: true };
+        let head = &outgoing.head;
+        let only_reads = fields::only_reads(&head.method, &head.headers) && outgoing.is_repeatable;
+        let target = head.uri.path_and_query().filter(|_| only_reads);
+        let target = target.ok_or_else(|| refused("a bucket is only read".into()))?;
+        let target = route.object_at(index, target).map_err(|why| refused(why.into()))?;
+        self.ask_signed(outgoing, target, server, route).await
+    }
+
+    /// Signs and sends a request for `target`, which the route has made or checked.
+    pub(super) async fn ask_signed(
+        &self,
+        outgoing: &mut Outgoing,
+        target: PathAndQuery,
+        server: &Arc<PooledServer>,
+        route: &Route,
+    ) -> Result<Response<BodySource>, ServerFailure> {
+        outgoing.head.uri = target.into();
+        outgoing.signature = Some(Box::new(self.signature(route).await.ok_or_else(|| {
+            let why = "the node has no key for the bucket; its log says why";
+            ServerFailure { error: OriginError::Bucket(why.to_owned()), is_final: true }
+        })?));
+        let response = outgoing.ask(server, &route.settings).await?;
+        if response.status().as_u16() < 400 {
+            return Ok(response);
+        }
+        let (response, code) = without_body(response, server).await;
+        match code.filter(|code| OF_THE_KEY.contains(&code.as_str())) {
+            None => Ok(response),
+            Some(code) => {
+                let why = format!(
+                    "the bucket refuses the node's signature with {code}; check the key, s3_region and the clock"
+                );
+                route.bucket_key.warn(&format!("route {}: {why}", route.name()));
+                Err(ServerFailure::early(OriginError::Bucket(why)))
+            }
+        }
+    }
+
+    /// One page of the objects that `query` asks the first origin for. `folder` is the client's path that it was made from.
+    pub(crate) async fn list_bucket(
+        &self,
+        route: &Route,
+        folder: &Uri,
+        query: FolderQuery,
+    ) -> Result<BucketPage, OriginError> {
+        let settings = &route.settings;
+        let first = settings.origins.first().filter(|_| !settings.offline);
+        let Some(OriginAddress::Server { scheme, authority, .. }) = first else {
+            return Err(OriginError::Offline);
+        };
+        let mut request = Request::new(no_body());
+        let headers = request.headers_mut();
+        headers.extend([(HOST, route.target("", folder).host), (USER_AGENT, OWN_AGENT)]);
+        fields::change_request(&Method::GET, headers, settings);
+        let server = self.pool.server(scheme, authority, settings, Reach::Origin);
+        let (mut outgoing, began) = (Outgoing::new(request), Instant::now());
+        let response = self.ask_signed(&mut outgoing, query.target, &server, route).await;
+        let (head, body) = response.map_err(|failure| failure.error)?.into_parts();
+        server.counter.answered(head.status, began.elapsed());
+        let unusable = |what: String| {
+            OriginError::Bucket(format!(
+                "the bucket answers {what} when it is asked for a list; check s3_addressing, and that the key has s3:ListBucket"
+            ))
+        };
+        if head.status != StatusCode::OK {
+            let code = head.headers.get(ERROR_CODE).and_then(|code| code.to_str().ok());
+            return Err(unusable(format!("{} {}", head.status.as_u16(), code.unwrap_or("Error"))));
+        }
+        let bytes = read(body, &server, MAX_PAGE_BYTES, settings.response_timeout).await?;
+        page(&bytes, &query.prefix, folder.path()).ok_or_else(|| unusable("something else".into()))
+    }
+
+    async fn signature(&self, route: &Route) -> Option<RequestSignature> {
+        let bucket = route.settings.bucket.as_ref()?;
+        let key = if let Some(BucketKey { id, secret }) = &bucket.key {
+            let (access_key_id, secret_access_key) = (id.clone(), secret.clone());
+            Arc::new(Credential { access_key_id, secret_access_key, ..Credential::default() })
+        } else {
+            let load = || {
+                let sts =
+                    TokenService { pool: self.pool.clone(), settings: route.settings.clone() };
+                key_of_environment(bucket.region.clone(), sts)
+            };
+            route.bucket_key.current(load).await?
+        };
+        Some(RequestSignature::new(&bucket.region, key))
+    }
+}
+
+impl TokenService {
+    async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, OriginError> {
+        let (mut head, body) = request.into_parts();
+        let url = std::mem::take(&mut head.uri).into_parts();
+        let (Some(scheme), Some(authority)) = (url.scheme, url.authority) else {
+            return Err(OriginError::unreachable("its URL names no server"));
+        };
+        head.uri = url.path_and_query.map(Uri::from).unwrap_or_default();
+        head.headers.extend(HeaderValue::from_str(authority.as_str()).map(|host| (HOST, host)));
+        head.headers.insert(USER_AGENT, OWN_AGENT);
+        let body = Full::new(body).map_err(|never| match never {}).boxed_unsync();
+        let server = self.pool.server(&scheme, &authority, &self.settings, Reach::Named);
+        let mut outgoing = Outgoing::new(Request::from_parts(head, body));
+        let response = outgoing.ask(&server, &self.settings).await;
+        let (head, body) = response.map_err(|failure| failure.error)?.into_parts();
+        let body = read(body, &server, MAX_MESSAGE_BYTES, MESSAGE_TIMEOUT).await?;
+        Ok(Response::from_parts(head, body))
+    }
+}
+
+impl HttpSend for TokenService {
+    async fn http_send(&self, request: Request<Bytes>) -> reqsign_core::Result<Response<Bytes>> {
+        let url = request.uri().to_string();
+        self.send(request).await.map_err(|error| {
+            let cause = std::error::Error::source(&error).unwrap_or(&error);
+            reqsign_core::Error::unexpected(format!("{url}: {cause}"))
+        })
+    }
+}
+
+/// Replaces the body of an error by its code. S3 repeats the key's ID, the signature and the session token in it.
+async fn without_body(
+    response: Response<BodySource>,
+    server: &PooledServer,
+) -> (Response<BodySource>, Option<String>) {
+    let (mut head, body) = response.into_parts();
+    let body = read(body, server, MAX_MESSAGE_BYTES, MESSAGE_TIMEOUT).await.unwrap_or_default();
+    let is_word =
+        |code: &String| code.len() <= MAX_CODE_BYTES && code.chars().all(char::is_alphanumeric);
+    let error = quick_xml::de::from_reader::<_, BucketError>(&*body).ok();
+    let code = error.map(|error| error.code).filter(is_word);
+    let details = head.headers.keys().filter(|name| name.as_str().starts_with("x-amz-error-"));
+    for name in details.cloned().chain([CONTENT_TYPE, CONTENT_ENCODING]).collect::<Vec<_>>() {
+        head.headers.remove(name);
+    }
+    head.headers.remove(http::header::TRANSFER_ENCODING);
+    head.headers.insert(CONTENT_LENGTH, HeaderValue::from(0));
+    let value = code.as_deref().and_then(|code| HeaderValue::from_str(code).ok());
+    head.headers.extend(value.map(|value| (ERROR_CODE, value)));
+    (Response::from_parts(head, BodySource::Empty), code)
+}
+
+async fn read(
+    body: BodySource,
+    server: &PooledServer,
+    max_bytes: usize,
+    limit: Duration,
+) -> Result<Bytes, OriginError> {
+    let body = Limited::new(OriginBody::new(body, server.counter.clone()), max_bytes).collect();
+    let body = timeout(limit, body).await.map_err(|_| OriginError::TimedOut)?;
+    Ok(body.map_err(OriginError::Broken)?.to_bytes())
+}
+
+/// Reads a page, and puts `folder` in the place of `prefix`. `None`: it is no page, or does not say how the list goes on.
+fn page(xml: &[u8], prefix: &str, folder: &str) -> Option<BucketPage> {
+    let listed: ListBucketResult = quick_xml::de::from_reader(xml).ok()?;
+    let next = listed.next_continuation_token.filter(|next| !next.is_empty());
+    let next = if listed.is_truncated { Some(next?) } else { None };
+    let objects = listed.contents.iter().filter_map(|object| {
+        let name = path_of_name(object.key.strip_prefix(prefix)?);
+        Some(BucketObject { path: format!("{folder}{name}"), bytes: object.size })
+    });
+    Some(BucketPage { objects: objects.collect(), next })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_has_the_objects_below_its_prefix_and_says_how_it_goes_on() {
+        let xml = "<?xml version='1.0'?><ListBucketResult xmlns='http://s3.amazonaws.com/doc/2006-03-01/'>\
+            <Name>b</Name><IsTruncated>true</IsTruncated><NextContinuationToken>n+1</NextContinuationToken>\
+            <Contents><Key>p/a &amp; &#xF6;+ </Key><ETag>&quot;1&quot;</ETag><Size>7</Size></Contents>\
+            <Contents><Key>other</Key><Size>1</Size></Contents></ListBucketResult>";
+        let read = |xml: &str| page(xml.as_bytes(), "p/", "/m/");
+        let BucketPage { objects, next } = read(xml).expect("a page");
+        let objects: Vec<_> = objects.iter().map(|one| (&*one.path, one.bytes)).collect();
+        assert_eq!(
+            (objects, next.as_deref()),
+            (vec![("/m/a%20%26%20%C3%B6%2B%20", 7)], Some("n+1"))
+        );
+        assert!(read(&xml.replace("n+1", "")).is_none(), "a part would pass for the whole list");
+        assert!(read("<html><p>Welcome</p></html>").is_none());
+    }
+}

@@ -1,0 +1,46 @@
+//! The objects below a path of a bucket.
+use percent_encoding::percent_decode_str;
+use straightway_proxy::BucketObject;
+
+use super::error::WarmError;
+use super::listing::Wanted;
+use super::requests::{ClientRequest, Requests};
+use super::selection::FileSelection;
+
+/// Most objects below one path, and most pages of their list. A page may be empty.
+const MAX_OBJECTS: usize = 100_000;
+const MAX_PAGES: usize = 2_000;
+
+/// The selected objects below a path that ends with a slash. `None`: the path leads to no bucket.
+pub(super) async fn list(
+    requests: Requests<'_>,
+    folder: &str,
+    selection: &FileSelection,
+) -> Result<Option<Vec<Wanted>>, WarmError> {
+    let (mut objects, mut next) = (Vec::new(), None);
+    for _ in 0..MAX_PAGES {
+        let Some(page) = requests.bucket_page(folder, next.as_deref()).await? else {
+            let changed = WarmError::unusable(folder, "no longer leads to a bucket; warm it again");
+            return if next.is_none() { Ok(None) } else { Err(changed) };
+        };
+        objects.extend(page.objects.into_iter().filter_map(|object| {
+            let name = percent_decode_str(object.path.strip_prefix(folder)?).decode_utf8_lossy();
+            Some((name.into_owned(), object))
+        }));
+        next = page.next;
+        if objects.len() > MAX_OBJECTS {
+            break;
+        } else if next.is_none() {
+            let chosen = selection.choose(folder, objects, |(name, _)| name)?;
+            return Ok(Some(chosen.into_iter().map(|(_, object)| wanted(object)).collect()));
+        }
+    }
+    let why = format!(
+        "has more than {MAX_OBJECTS} objects, or {MAX_PAGES} pages of them; name the folders below it"
+    );
+    Err(WarmError::unusable(folder, why))
+}
+
+fn wanted(object: BucketObject) -> Wanted {
+    Wanted::file(ClientRequest::get(object.path, None), Some(object.bytes))
+}
