@@ -19,6 +19,8 @@ pub struct CacheBuilder {
     pub(crate) ttl: Duration,
     pub(crate) io: IoMode,
     pub(crate) format: bool,
+    /// Whether a sound cache is formatted too.
+    pub(crate) erase: bool,
     pub(crate) max_object: Option<u64>,
     pub(crate) average_object: Option<u64>,
     /// `None`: [`default_index_memory`], or as much as the objects of an existing cache need.
@@ -57,6 +59,7 @@ impl CacheBuilder {
             ttl: Duration::ZERO,
             io: IoMode::Auto,
             format: false,
+            erase: false,
             max_object: None,
             average_object: None,
             index_memory: None,

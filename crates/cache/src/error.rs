@@ -101,6 +101,13 @@ pub enum CacheError {
         /// The file.
         path: PathBuf,
     },
+    /// One of several disks has objects, and does not belong to the others. It was left untouched.
+    #[doc(hidden)]
+    #[error("{} has been used without the other disks, or is a copy of one; delete it, or pass --format to empty it", path.display())]
+    OtherCache {
+        /// The cache file.
+        path: PathBuf,
+    },
     /// The file was written by a newer version.
     #[error("{} has {found}, which this version does not know; use one that does, or --format to overwrite it", path.display())]
     NewerFormat {

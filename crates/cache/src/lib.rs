@@ -23,6 +23,7 @@ mod check;
 mod clock;
 mod config;
 mod device;
+mod disks;
 mod durable;
 mod engine;
 mod error;
@@ -66,6 +67,8 @@ pub use check::presence::Presence;
 pub use clock::{Clock, ManualClock, SystemClock};
 pub use config::CacheBuilder;
 pub use device::watch::{DiskWait, DiskWatch};
+#[doc(hidden)]
+pub use disks::{DiskReport, DiskWalk, Disks, MAX_DISKS, Rank};
 pub use error::CacheError;
 pub use evict::policy;
 #[doc(hidden)]
@@ -86,5 +89,7 @@ pub use scope::Purge;
 #[doc(hidden)]
 pub use state::keeps::KeepSummary;
 pub use stats::{CacheStats, ZeroCopyStats};
+#[doc(hidden)]
+pub use write::object::BodyBuffers;
 pub use write::object::{Expect, ObjectWriter, StoreOptions, Stored};
 pub use zero_copy::{FileRange, ReadPath, ZeroCopyConfig, ZeroCopyManager};

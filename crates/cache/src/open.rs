@@ -239,7 +239,7 @@ fn read_superblock(
     planned: &Layout,
     fresh: bool,
 ) -> Result<Option<(Superblock, bool)>, CacheError> {
-    if fresh {
+    if fresh || builder.erase {
         return Ok(None);
     }
     let path = || builder.path.clone();
@@ -379,12 +379,13 @@ fn format(
         average_object: builder.average_object.unwrap_or(0),
         layout,
         version: VERSION,
+        roster: Vec::new(),
     };
     write_superblock(file, &superblock, buffers).map_err(failed)?;
     Ok(superblock)
 }
 
-fn write_superblock(
+pub(crate) fn write_superblock(
     file: &dyn Device,
     superblock: &Superblock,
     buffers: &LargeBufferPool,

@@ -6,14 +6,11 @@ pub(crate) mod reload;
 mod slots;
 pub(crate) mod warm_jobs;
 
-use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use parking_lot::Mutex;
-use straightway_cache::Presence;
 use straightway_cluster::Cluster;
 
 use crate::access_log::AccessLogger;
@@ -38,7 +35,6 @@ use straightway_proxy::{OriginClient, Proxy, Routes};
 #[derive(Debug)]
 pub struct NodeState {
     pub(crate) storage: Storage,
-    cache_path: PathBuf,
     /// The URL of the data listener.
     pub(crate) url: String,
     cluster: Option<Cluster>,
@@ -71,8 +67,6 @@ pub struct NodeState {
     pub(crate) rates: Option<Box<Rates>>,
     shards: Box<[Shard]>,
     draining: AtomicBool,
-    /// The result of the last check that the cache file is in place.
-    cache_file: Mutex<Presence>,
     pub(crate) troubles: RecentTroubles,
     pub(crate) warm_jobs: warm_jobs::WarmJobs,
     /// The event loop of the first network thread, for the node's own requests. Its tasks end with that thread.
@@ -103,7 +97,6 @@ impl NodeState {
         let objects = Objects::new(&storage, cluster.as_ref(), default_ttl);
         let node = Self {
             storage,
-            cache_path: files.path,
             url,
             cluster,
             tokens: Tokens::new(&live.access),
@@ -125,7 +118,6 @@ impl NodeState {
             reloads,
             shards: (0..workers.max(1)).map(|_| Shard::default()).collect(),
             draining: AtomicBool::new(false),
-            cache_file: Mutex::new(Presence::InPlace),
             troubles: RecentTroubles::default(),
             warm_jobs: warm_jobs::WarmJobs::default(),
             first_thread: OnceLock::new(),
@@ -212,14 +204,9 @@ impl NodeState {
         self.slots.set_limit(limits.max_connections);
     }
 
-    /// The cache that the node serves from.
+    /// The cache that the node serves from. Of several disks it is the first one, which must then not be changed.
     pub fn cache(&self) -> &Disk {
         self.storage.first_disk()
-    }
-
-    /// The path of the cache file.
-    pub(crate) fn cache_path(&self) -> &Path {
-        &self.cache_path
     }
 
     /// The cluster that the node is a member of.
@@ -275,16 +262,6 @@ impl NodeState {
 
     pub(crate) fn start_draining(&self) {
         self.draining.store(true, Ordering::Relaxed);
-    }
-
-    /// The result of the last check that the cache file is in place.
-    pub(crate) fn cache_file(&self) -> Presence {
-        *self.cache_file.lock()
-    }
-
-    /// Notes where the cache file is now, and returns where it was before.
-    pub(crate) fn note_cache_file(&self, found: Presence) -> Presence {
-        std::mem::replace(&mut *self.cache_file.lock(), found)
     }
 
     /// A delimiter for a multipart body.

@@ -1,19 +1,22 @@
 //! [`Storage`]: where a node keeps bytes. No other module of the program knows how many caches that takes.
 use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use straightway_buffer::LargeBufferPool;
+use straightway_buffer::PoolStats;
 use straightway_cache::{
-    CacheBuilder, CacheError, CacheInfo, CacheStats, DiskWatch, Expect, FileRange, Keep,
-    MemoryStats, Object, ObjectIter, ObjectMeta, Observer, Presence, Purge, Purged, RawDiskCache,
-    ReadPath, SegmentInfo, Sending, StoreOptions, ZeroCopyManager, ZeroCopyStats,
+    CacheBuilder, CacheError, CacheInfo, CacheStats, DiskReport, DiskWalk, DiskWatch, Disks,
+    Expect, Keep, MemoryStats, Object, ObjectMeta, Observer, Presence, Purge, Purged, RawDiskCache,
+    ReadPath, SegmentInfo, Sending, StoreOptions, ZeroCopyConfig, ZeroCopyManager, ZeroCopyStats,
 };
+use straightway_cluster::node::weighted_rank;
 use straightway_proxy::{ResponseStore, TimedWriter};
 
 use crate::config::groups::{self, Settings};
+use crate::config::settings::DiskSettings;
 
 /// After the disk has not finished an operation for this long, the node is not ready, and changes of its own objects fail. Longer than
 /// the proxy's timeout, because these requests have no other way.
@@ -23,6 +26,8 @@ const LONG_UPLOAD_BYTES: u64 = 16 << 20;
 const LONG_UPLOAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// The name of the file in the data folder that records overdue purges of responses.
 const PURGE_MARKER: &str = "overdue-purges";
+/// That of the file that records which disks the node has run without.
+const DISKS: &str = "disks";
 /// That of the file with the soft purges.
 const SOFT_PURGES: &str = "soft-purges";
 /// The key of their copy in the cache file of a stopped node, so that a backup of that file has them. No client's key begins like it.
@@ -35,13 +40,23 @@ pub(crate) type Disk = RawDiskCache;
 
 /// The storage of a node. Clones share it.
 ///
-/// An operation on one key goes to the disk that [`Self::disk_of`] chooses. The other operations concern all disks. A node has one.
+/// An operation on one key goes to the disk that [`Disks`] chooses. The other operations concern all disks.
 /// Changes fail with [`CacheError::Stalled`] after [`STALL_TIMEOUT`].
 #[derive(Debug, Clone)]
 pub(crate) struct Storage {
-    disk: Disk,
+    disks: Disks,
     watch: DiskWatch,
     responses: ResponseStore,
+    opener: Arc<Opener>,
+}
+
+/// Opens each disk with the settings of the start.
+#[derive(Debug)]
+struct Opener {
+    files: groups::Storage,
+    is_member: bool,
+    zero_copy: ZeroCopyConfig,
+    observer: Arc<dyn Observer>,
 }
 
 /// The space for keeps.
@@ -52,60 +67,101 @@ pub(crate) struct KeepRoom {
     pub(crate) limit: u64,
 }
 
-/// Opening and closing.
-impl Storage {
-    /// A builder for the cache file that the settings name, with its block size.
-    pub(crate) fn builder(files: &groups::Storage) -> CacheBuilder {
-        Disk::builder(&files.path).block_size(files.block_size)
-    }
-
-    /// Opens the cache file, or creates it.
-    pub(crate) async fn open_file(
-        settings: &Settings,
-        observer: Arc<dyn Observer>,
-    ) -> Result<Self, CacheError> {
-        let Settings { storage: files, cluster, live, .. } = settings;
-        let mut builder = Self::builder(files)
+impl Opener {
+    /// `sizes` has the size for a disk that has none of its own.
+    fn builder(&self, disk: &DiskSettings, sizes: &groups::Storage) -> CacheBuilder {
+        let files = &self.files;
+        let mut builder = Disk::builder(&disk.path)
+            .block_size(files.block_size)
             // In a cluster the catalogue says when an object ends, the same for all members.
-            .ttl(if cluster.is_some() { Duration::ZERO } else { files.ttl })
+            .ttl(if self.is_member { Duration::ZERO } else { files.ttl })
             .io(files.io)
             .format(files.format)
             .verify_ahead(files.verify_ahead)
             .scrub_rate(files.scrub_rate)
-            .zero_copy(live.zero_copy)
-            .observer(observer);
+            .zero_copy(self.zero_copy)
+            .observer(self.observer.clone());
         if let Some(bytes) = files.index_memory {
             builder = builder.index_memory(bytes);
         }
-        if let Some(bytes) = files.size {
+        // Decimal units and fractions seldom give whole blocks.
+        let own_size = disk.size.map(|bytes| bytes - bytes % u64::from(files.block_size.max(1)));
+        if let Some(bytes) = own_size.or(sizes.size) {
             builder = builder.size(bytes);
         }
         if let Some(bytes) = files.max_object {
             builder = builder.max_object(bytes);
         }
-        let disk = builder.open().await?;
-        let marker = files.data_dir.join(PURGE_MARKER);
-        let responses =
-            ResponseStore::new(disk.clone()).with_default_limit(files.max_object.is_none());
-        let responses = responses.with_marker(marker).await;
+        builder
+    }
+}
+
+/// Opening and closing.
+impl Storage {
+    /// A builder for the first cache file that the settings name, with its block size.
+    pub(crate) fn builder(files: &groups::Storage) -> CacheBuilder {
+        Disk::builder(&files.path).block_size(files.block_size)
+    }
+
+    /// Opens the cache files, or creates them.
+    pub(crate) async fn open_files(
+        settings: &Settings,
+        observer: Arc<dyn Observer>,
+    ) -> Result<Self, CacheError> {
+        let Settings { storage: files, cluster, live, .. } = settings;
+        let (is_member, zero_copy) = (cluster.is_some(), live.zero_copy);
+        let opener = Arc::new(Opener { files: files.clone(), is_member, zero_copy, observer });
+        let builders = files.disks.iter().map(|disk| opener.builder(disk, files)).collect();
+        let (disks, is_same_first) =
+            Disks::open(builders, files.data_dir.join(DISKS), weighted_rank).await?;
+        let responses = ResponseStore::new(disks.clone()).with_limit(files.max_object);
+        let responses = responses.with_marker(files.data_dir.join(PURGE_MARKER)).await;
         let responses = responses.with_soft_purges(files.data_dir.join(SOFT_PURGES)).await;
-        let storage = Self { watch: disk.disk_watch(), disk, responses };
+        let storage = Self { watch: disks.watch().clone(), disks, responses, opener };
         storage.set_memory(live.memory);
         storage.take_soft_purges().await;
+        if !is_same_first && files.data_dir == files.path.with_extension("data") {
+            storage.replace_data_folder(files).await?;
+        }
         Ok(storage)
+    }
+
+    /// Begins to use the disks of `files` that are not in use, and forgets the absent ones that it does not name.
+    pub(crate) async fn add_disks(&self, files: &groups::Storage) -> Result<(), CacheError> {
+        for disk in &files.disks {
+            self.disks.add(self.opener.builder(disk, files)).await?;
+        }
+        self.disks.retain_absent(|path| files.disks.iter().any(|disk| disk.path == path));
+        Ok(())
+    }
+
+    /// Makes up for the purges in the data folder of the last run, which lay beside another first disk.
+    async fn replace_data_folder(&self, files: &groups::Storage) -> Result<(), CacheError> {
+        tracing::warn!(
+            "the default --data-dir has changed with the first disk, so all responses are stale; name one that outlasts the disks"
+        );
+        if let Err(error) = self.responses.purge_softly(&Purge::All).await {
+            tracing::debug!(%error, "the next start makes all responses stale again");
+        }
+        let marker = |disk: &DiskSettings| disk.path.with_extension("data").join(PURGE_MARKER);
+        if files.disks.iter().any(|disk| marker(disk).exists()) {
+            self.responses.purge_all().await?;
+        }
+        Ok(())
     }
 
     /// Applies the soft purges that the last stop has left in the cache file, and removes them there.
     async fn take_soft_purges(&self) {
-        let copy = match self.disk.contains(SOFT_PURGES_KEY).await {
+        let disk = self.disk_of(SOFT_PURGES_KEY);
+        let copy = match disk.contains(SOFT_PURGES_KEY).await {
             Ok(false) => return,
             // A copy that cannot be read makes all responses stale.
-            _ => self.disk.lookup(SOFT_PURGES_KEY).await.ok().flatten().unwrap_or_default(),
+            _ => disk.lookup(SOFT_PURGES_KEY).await.ok().flatten().unwrap_or_default(),
         };
         if let Err(error) = self.responses.import_soft_purges(&copy).await {
             tracing::warn!(%error, "a crash would undo the soft purges; check --data-dir");
         }
-        if let Err(error) = self.disk.discard(&[SOFT_PURGES_KEY.to_owned()]).await {
+        if let Err(error) = self.disks.discard(&[SOFT_PURGES_KEY.to_owned()]).await {
             tracing::debug!(%error, "the copy of the soft purges stays in the cache file");
         }
     }
@@ -115,7 +171,7 @@ impl Storage {
         let Some(copy) = self.responses.export_soft_purges() else { return Ok(()) };
         let options = StoreOptions { ttl: Some(SOFT_PURGES_TTL), ..StoreOptions::default() };
         let len = Some(copy.len() as u64);
-        let mut writer = self.disk.writer_up_to(u64::MAX, SOFT_PURGES_KEY, len, options).await?;
+        let mut writer = self.disks.writer_up_to(u64::MAX, SOFT_PURGES_KEY, len, options).await?;
         writer.write(&copy).await?;
         writer.finish(None).await.map(drop)
     }
@@ -123,20 +179,20 @@ impl Storage {
     /// Writes a last checkpoint and stops the background threads.
     pub(crate) async fn close(&self) -> Result<(), CacheError> {
         let is_settled =
-            self.watch.limit(STALL_TIMEOUT, || self.disk.settle_purges()).await.is_ok();
+            self.watch.limit(STALL_TIMEOUT, || self.disks.settle_purges()).await.is_ok();
         if let Err(error) = self.watch.limit(STALL_TIMEOUT, || self.leave_soft_purges()).await {
             tracing::warn!(%error, "the cache file lacks the soft purges; back up their file in --data-dir too");
         }
-        self.disk.close().await?;
+        self.disks.close().await?;
         if is_settled {
             self.responses.remove_marker().await;
         }
         Ok(())
     }
 
-    /// Sets the memory for the bodies of large objects. `None`: the default.
+    /// Sets the memory for the bodies of large objects, which the disks share. `None`: the default.
     pub(crate) fn set_memory(&self, bytes: Option<u64>) {
-        self.disk.set_memory(bytes.unwrap_or_else(|| self.disk.suggested_memory()));
+        self.disks.set_memory(bytes);
     }
 
     /// The responses of origins.
@@ -146,15 +202,20 @@ impl Storage {
 
     /// The disk that programs which embed a node are given.
     pub(crate) fn first_disk(&self) -> &Disk {
-        &self.disk
+        self.disks.first()
     }
 }
 
 /// Operations on one key.
 impl Storage {
     /// The disk that holds the object with a key.
-    fn disk_of(&self, _key: &str) -> &Disk {
-        &self.disk
+    fn disk_of(&self, key: &str) -> &Disk {
+        self.disks.disk_of(key)
+    }
+
+    /// Whether a key may have an object, or an upload that gives it one. Never waits for the disk.
+    pub(crate) fn may_hold(&self, key: &str) -> bool {
+        self.disks.may_hold(key)
     }
 
     /// Opens an object for reading. Counts a hit or a miss.
@@ -195,7 +256,7 @@ impl Storage {
         len: Option<u64>,
         options: StoreOptions,
     ) -> Result<TimedWriter, CacheError> {
-        let begin = || self.disk_of(key).writer(key, len, options);
+        let begin = || self.disks.writer_up_to(self.disks.max_object(), key, len, options);
         let writer = TimedWriter::begin(&self.watch, STALL_TIMEOUT, begin).await?;
         let is_long = len.is_none_or(|len| len > LONG_UPLOAD_BYTES);
         Ok(writer.with_timeout(if is_long { LONG_UPLOAD_TIMEOUT } else { STALL_TIMEOUT }))
@@ -208,13 +269,14 @@ impl Storage {
         attributes: Bytes,
         ttl: Option<Duration>,
     ) -> Result<(), CacheError> {
-        let renew = || self.disk_of(&object.meta().key).renew(object, attributes, ttl);
+        let renew =
+            || self.disks.renew_with_tags(object, attributes, ttl, object.meta().tags.clone());
         self.watch.limit(STALL_TIMEOUT, renew).await.map(drop)
     }
 
     /// Removes an object durably, if `expect` holds. `false`: there was none.
     pub(crate) async fn remove_if(&self, key: &str, expect: Expect) -> Result<bool, CacheError> {
-        self.watch.limit(STALL_TIMEOUT, || self.disk_of(key).remove_if(key, expect)).await
+        self.watch.limit(STALL_TIMEOUT, || self.disks.remove_if(key, expect)).await
     }
 }
 
@@ -222,12 +284,17 @@ impl Storage {
 impl Storage {
     /// Removes objects whose keys are no longer in use. A crash may bring them back.
     pub(crate) async fn discard(&self, keys: &[String]) -> Result<(), CacheError> {
-        self.watch.limit(STALL_TIMEOUT, || self.disk.discard(keys)).await
+        self.watch.limit(STALL_TIMEOUT, || self.disks.discard(keys)).await
+    }
+
+    /// Returns once the changes are visible that the disks have accepted so far.
+    pub(crate) async fn wait_for_changes(&self) -> Result<(), CacheError> {
+        self.watch.limit(STALL_TIMEOUT, || self.disks.wait_for_changes()).await
     }
 
     /// Purges objects durably, and counts them.
     pub(crate) async fn purge(&self, what: Purge) -> Result<Purged, CacheError> {
-        self.watch.limit(STALL_TIMEOUT, || self.disk.purge(what)).await
+        self.watch.limit(STALL_TIMEOUT, || self.disks.purge(what)).await
     }
 
     /// Visits the objects below some prefixes with the bytes that they take, as [`RawDiskCache::measure`]. Blocks.
@@ -237,22 +304,22 @@ impl Storage {
         needs_attributes: impl Fn(&str) -> bool,
         visit: impl FnMut(&str, u64, &[u8]),
     ) -> bool {
-        self.disk.measure(prefixes, needs_attributes, visit)
+        self.disks.measure(prefixes, needs_attributes, visit)
     }
 
     /// Walks over all objects.
-    pub(crate) fn walk(&self) -> ObjectIter {
-        self.disk.iter()
+    pub(crate) fn walk(&self) -> DiskWalk {
+        self.disks.walk()
     }
 
     /// Walks from `cursor` on over the objects whose keys begin with `prefix`. Others may be among them.
-    pub(crate) async fn walk_prefix(&self, prefix: &str, cursor: u64) -> ObjectIter {
-        self.disk.iter_prefix(prefix, cursor).await
+    pub(crate) async fn walk_prefix(&self, prefix: &str, cursor: u64) -> DiskWalk {
+        self.disks.walk_prefix(prefix, cursor).await
     }
 
     /// As [`Self::walk_prefix`], for the objects with a tag.
-    pub(crate) async fn walk_tag(&self, tag: &str, cursor: u64) -> ObjectIter {
-        self.disk.iter_tag(tag, cursor).await
+    pub(crate) async fn walk_tag(&self, tag: &str, cursor: u64) -> DiskWalk {
+        self.disks.walk_tag(tag, cursor).await
     }
 
     /// At most `at_most` keys that begin with `prefix` and come after `after`, in order. `None`: they are being collected after a crash.
@@ -262,43 +329,43 @@ impl Storage {
         after: Option<&str>,
         at_most: usize,
     ) -> Option<Vec<String>> {
-        self.disk.sorted_keys(prefix, after, at_most).await
+        self.disks.sorted_keys(prefix, after, at_most).await
     }
 }
 
 /// Keeps, as in [`RawDiskCache::keep`].
 impl Storage {
     pub(crate) async fn keep(&self, keep: Keep) -> Result<(), CacheError> {
-        self.watch.limit(STALL_TIMEOUT, || self.disk.keep(keep)).await
+        self.watch.limit(STALL_TIMEOUT, || self.disks.keep(keep)).await
     }
 
     pub(crate) async fn release(&self, name: &str) -> Result<bool, CacheError> {
-        self.watch.limit(STALL_TIMEOUT, || self.disk.release(name)).await
+        self.watch.limit(STALL_TIMEOUT, || self.disks.release(name)).await
     }
 
     pub(crate) async fn read_keep(&self, name: &str) -> Result<Option<Keep>, CacheError> {
-        self.disk.read_keep(name).await
+        self.disks.read_keep(name).await
     }
 
     pub(crate) fn keep_names(&self) -> Vec<String> {
-        self.disk.keeps().into_iter().map(|keep| keep.name).collect()
+        self.disks.keep_names()
     }
 
     pub(crate) fn keep_room(&self) -> KeepRoom {
-        KeepRoom { bytes: self.disk.kept_bytes(), limit: self.disk.keep_limit() }
+        KeepRoom { bytes: self.disks.kept_bytes(), limit: self.disks.keep_limit() }
     }
 }
 
 /// Sending. A mapped slice belongs to a disk by its address.
 impl Storage {
-    /// The range of a slice in the cache file, if it is mapped.
-    pub(crate) fn locate(&self, slice: &[u8]) -> Option<FileRange> {
-        self.disk.locate(slice)
+    /// Whether a slice lies in the mapping of a cache file.
+    pub(crate) fn is_mapped(&self, slice: &[u8]) -> bool {
+        self.disks.is_mapped(slice)
     }
 
     /// Whether a slice lies in a frame.
     pub(crate) fn is_in_frame(&self, slice: &[u8]) -> bool {
-        self.disk.is_in_frame(slice)
+        self.disks.is_in_frame(slice)
     }
 
     /// Sends slices to a socket without waiting for it or for the disk; may send less. Mapped bytes leave only verified. `object` is
@@ -310,83 +377,112 @@ impl Storage {
         slices: &[IoSlice<'_>],
         way: ReadPath,
     ) -> io::Result<Sending> {
-        self.disk.send_verified(object, socket, slices, way)
+        self.disks.send_verified(object, socket, slices, way)
     }
 
-    /// A verified copy of mapped bytes, which pins nothing. `object` is as for [`Self::send`].
+    /// A verified copy of the first bytes of a mapped slice, which pins nothing. `object` is as for [`Self::send`].
     pub(crate) fn copy_mapped(
         &self,
         object: Option<Object>,
-        range: FileRange,
+        slice: &[u8],
     ) -> impl Future<Output = Result<Bytes, CacheError>> + Send + use<> {
-        self.disk.copy_mapped(object, range)
+        self.disks.copy_mapped(object, slice)
     }
 
-    /// Whether stores wait because all space is pinned.
+    /// Whether stores wait because all space of a disk is pinned.
     pub(crate) fn is_short_of_space(&self) -> bool {
-        self.disk.is_short_of_space()
+        self.disks.each().any(Disk::is_short_of_space)
     }
 
-    /// Thresholds and choices of the zero-copy paths.
-    pub(crate) fn zero_copy(&self) -> &ZeroCopyManager {
-        self.disk.zero_copy()
+    /// Thresholds and choices of the zero-copy paths, on the disk of an object or on any.
+    pub(crate) fn zero_copy<'a>(&'a self, object: Option<&'a Object>) -> &'a ZeroCopyManager {
+        self.disks.zero_copy(object)
+    }
+
+    pub(crate) fn set_zero_copy(&self, config: ZeroCopyConfig) {
+        self.disks.set_zero_copy(config);
     }
 }
 
-/// State and statistics.
+/// State and statistics, of all disks together.
 impl Storage {
-    /// The properties of the cache file, as found when it was opened.
-    pub(crate) fn info(&self) -> &CacheInfo {
-        self.disk.info()
+    /// The properties of the cache files, as found when they were opened.
+    pub(crate) fn info(&self) -> CacheInfo {
+        self.disks.info()
     }
 
     /// Counters of the cache.
     pub(crate) fn stats(&self) -> CacheStats {
-        self.disk.stats()
+        self.disks.stats()
     }
 
     /// The state of the memory for the bodies of large objects.
     pub(crate) fn memory_stats(&self) -> MemoryStats {
-        self.disk.memory_stats()
+        self.disks.memory_stats()
     }
 
     /// Counters of the zero-copy paths.
-    pub(crate) async fn zero_copy_stats(&self) -> ZeroCopyStats {
-        self.disk.zero_copy_stats().await
+    pub(crate) fn zero_copy_stats(&self) -> ZeroCopyStats {
+        self.disks.zero_copy_stats()
     }
 
-    /// The pool of buffers that reads and writes go through.
-    pub(crate) fn buffers(&self) -> &LargeBufferPool {
-        self.disk.buffers()
+    /// The names and statistics of the pools of buffers. Those of further disks have the disk's position in their names.
+    pub(crate) fn pools(&self) -> Vec<(String, PoolStats)> {
+        let mut pools = Vec::new();
+        for (disk, number) in self.disks.each().zip(1..) {
+            let end = if number == 1 { String::new() } else { format!("-{number}") };
+            pools.push((format!("{}{end}", disk.buffers().name()), disk.buffers().stats()));
+            let long = disk.long_pools();
+            pools.extend(long.map(|pool| (format!("{}{end}", pool.name()), pool.stats())));
+        }
+        pools
     }
 
-    /// The pools of buffers for long bodies.
-    pub(crate) fn long_pools(&self) -> [&straightway_buffer::BufferPool; 2] {
-        self.disk.long_pools()
+    /// The properties of each disk in use, and the segments of its data area.
+    pub(crate) fn segments(&self) -> impl Iterator<Item = (&CacheInfo, Vec<SegmentInfo>)> {
+        self.disks.each().map(|disk| (disk.info(), disk.segments()))
     }
 
-    /// The segments of the data area.
-    pub(crate) fn segments(&self) -> Vec<SegmentInfo> {
-        self.disk.segments()
+    /// The state of each disk, also of those that are not in use.
+    pub(crate) fn reports(&self) -> Vec<DiskReport> {
+        self.disks.reports(STALL_TIMEOUT)
     }
 
-    /// Whether the disk has not finished an operation for [`STALL_TIMEOUT`].
+    /// As [`Disks::arrangement`].
+    pub(crate) fn arrangement(&self) -> u64 {
+        self.disks.arrangement()
+    }
+
+    /// As [`Disks::has_been_alone`].
+    pub(crate) fn has_been_alone(&self) -> bool {
+        self.disks.has_been_alone()
+    }
+
+    /// Whether a disk has not finished an operation for [`STALL_TIMEOUT`].
     pub(crate) fn is_stalled(&self) -> bool {
         self.watch.is_stalled(STALL_TIMEOUT)
     }
 
     /// Lets [`Self::is_stalled`] notice a frozen file system while no request writes to it.
     pub(crate) fn probe(&self) {
-        self.disk.probe_disk();
+        self.disks.each().for_each(Disk::probe_disk);
     }
 
-    /// The watch of the disk, for reads that have a deadline of their own.
+    /// Gives up disks that keep failing, as [`Disks::check`].
+    pub(crate) async fn check(&self) {
+        self.disks.check().await;
+    }
+
+    /// The watch of the disks, for reads that have a deadline of their own.
     pub(crate) fn watch(&self) -> &DiskWatch {
         &self.watch
     }
 
-    /// Whether the path still leads to the cache file.
-    pub(crate) async fn presence(&self) -> Result<Presence, CacheError> {
-        self.disk.presence().await
+    /// Checks whether the paths still lead to the cache files, as [`Disks::look_for_files`].
+    pub(crate) async fn look_for_files(
+        &self,
+        note: fn(&Path, Presence, Presence),
+    ) -> Result<(), CacheError> {
+        self.disks.look_for_files(note).await
     }
 }

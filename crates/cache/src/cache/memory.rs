@@ -46,8 +46,7 @@ impl RawDiskCache {
     /// A value for [`Self::set_memory`] that suits a server: the cache's size, up to half of the memory of the machine or of the
     /// process's cgroups. It is 0 for a cache of up to 1 GiB, and for one without direct I/O.
     pub fn suggested_memory(&self) -> u64 {
-        let usable = usable_memory().unwrap_or_else(|| memory_bytes() as u64);
-        default_setting(self.engine().disk.layout.size, self.info().direct, usable)
+        suggested_memory(self.engine().disk.layout.size, self.info().direct)
     }
 
     /// The state of the memory that [`Self::set_memory`] allows.
@@ -82,4 +81,9 @@ impl RawDiskCache {
     pub fn is_in_frame(&self, slice: &[u8]) -> bool {
         self.engine().disk.frames.contains(slice)
     }
+}
+
+/// As [`RawDiskCache::suggested_memory`], for files of `size` bytes together.
+pub(crate) fn suggested_memory(size: u64, is_direct: bool) -> u64 {
+    default_setting(size, is_direct, usable_memory().unwrap_or_else(|| memory_bytes() as u64))
 }

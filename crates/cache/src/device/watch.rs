@@ -48,6 +48,8 @@ struct Unfinished {
     began: BTreeMap<u64, Duration>,
     next: u64,
     clock: RunningClock,
+    /// The watches of several disks, if this one stands for them.
+    parts: Vec<DiskWatch>,
 }
 
 /// An operation of the disk, until this is dropped.
@@ -81,13 +83,22 @@ impl DiskWatch {
     /// The age of the oldest unfinished operation.
     pub(crate) fn oldest(&self) -> Option<Duration> {
         let mut unfinished = self.0.lock();
-        let began = *unfinished.began.first_key_value()?.1;
+        let Some((_, &began)) = unfinished.began.first_key_value() else {
+            return unfinished.parts.iter().filter_map(Self::oldest).max();
+        };
         Some(unfinished.clock.read().saturating_sub(began))
+    }
+
+    /// Makes a watch without operations of its own stand for those of these disks.
+    pub(crate) fn follow(&self, parts: Vec<Self>) {
+        self.0.lock().parts = parts;
     }
 
     /// Lets operations age while no caller waits for them. To be called four times a second.
     pub fn tick(&self) {
-        self.0.lock().clock.read();
+        let mut unfinished = self.0.lock();
+        unfinished.clock.read();
+        unfinished.parts.iter().for_each(Self::tick);
     }
 
     /// Whether an operation has been unfinished for `timeout`.

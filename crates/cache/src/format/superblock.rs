@@ -28,6 +28,8 @@ pub(crate) struct Superblock {
     pub(crate) layout: Layout,
     /// The version that was read. The newest version is always written.
     pub(crate) version: u32,
+    /// The list of the disks that this one belongs to. Empty: it has always been alone.
+    pub(crate) roster: Vec<u8>,
 }
 
 impl Superblock {
@@ -57,6 +59,8 @@ impl Superblock {
         for offset in self.layout.journal.into_iter().chain(self.layout.checkpoint) {
             w.u64(offset);
         }
+        w.u16(u16::try_from(self.roster.len()).unwrap_or(u16::MAX));
+        w.put(&self.roster);
         seal(&mut block);
         block
     }
@@ -101,7 +105,9 @@ impl Superblock {
             let reason = "does not hold the areas that the superblock names";
             return Err(FormatError::Field { what: "cache size", value: size, reason });
         }
-        Ok(Self { epoch, secret, created_ms, average_object, layout, version })
+        let roster_len = if version == 2 { 0 } else { r.u16()? };
+        let roster = r.take(roster_len.into())?.to_vec();
+        Ok(Self { epoch, secret, created_ms, average_object, layout, version, roster })
     }
 
     /// Whether a block claims to be a superblock, whatever its state.
@@ -126,6 +132,7 @@ mod tests {
             average_object: 0,
             layout,
             version: VERSION,
+            roster: vec![1, 2, 3],
         }
     }
 

@@ -70,33 +70,42 @@ impl ObjectIter {
     /// # Cancel safety
     /// Dropping the future loses nothing: the same object is returned by the next call.
     pub async fn next(&mut self) -> Option<Result<ObjectMeta, CacheError>> {
-        let now_ms = self.reads.catalog.clock.now_ms();
-        while let Some((hash, location)) = self.peek() {
-            if self.read_to < Some(hash) && unknown(&self.reads, location).is_some() {
-                self.read_ahead().await;
-                // The object may have been moved meanwhile.
-                continue;
-            }
-            let found = match pin(&self.reads, location) {
-                Some((version, _guard)) => match self.reads.catalog.descriptions.peek(version) {
-                    Some(description) => Ok(Some(description)),
-                    None => self.reads.load(version).await,
-                },
-                None => Ok(None),
-            };
-            self.pass(hash);
-            match found {
-                Ok(Some(description))
-                    if description.is_listed(now_ms)
-                        && !self.reads.catalog.rules.is_purged(&description) =>
-                {
-                    return Some(Ok(description.meta.clone()));
-                }
-                Ok(_) => {}
-                Err(error) => return Some(Err(error)),
+        while self.next_hash().is_some() {
+            if let (Some(found), _) = self.step().await {
+                return Some(found);
             }
         }
         None
+    }
+
+    /// The hash of the next entry.
+    pub(crate) fn next_hash(&mut self) -> Option<u64> {
+        self.peek().map(|(hash, _)| hash)
+    }
+
+    /// Looks at the next entry. Returns its object if lists show it, and whether the walk has moved on.
+    pub(crate) async fn step(&mut self) -> (Option<Result<ObjectMeta, CacheError>>, bool) {
+        let Some((hash, location)) = self.peek() else { return (None, false) };
+        if self.read_to < Some(hash) && unknown(&self.reads, location).is_some() {
+            self.read_ahead().await;
+            // The object may have been moved meanwhile.
+            return (None, false);
+        }
+        let found = match pin(&self.reads, location) {
+            Some((version, _guard)) => match self.reads.catalog.descriptions.peek(version) {
+                Some(description) => Ok(Some(description)),
+                None => self.reads.load(version).await,
+            },
+            None => Ok(None),
+        };
+        self.pass(hash);
+        let catalog = &self.reads.catalog;
+        let listed = found.map(|found| {
+            let shown = found
+                .filter(|it| it.is_listed(catalog.clock.now_ms()) && !catalog.rules.is_purged(it));
+            shown.map(|description| description.meta.clone())
+        });
+        (listed.transpose(), true)
     }
 
     /// The position of this walk, for [`crate::RawDiskCache::iter_from`].

@@ -71,6 +71,7 @@ impl World {
             average_object: 0,
             layout,
             version: VERSION,
+            roster: Vec::new(),
         };
         let mut medium = Medium::zeroed(size);
         let block = Arc::new(superblock.encode());

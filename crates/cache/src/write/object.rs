@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
-use straightway_buffer::{Reason, copy_counted};
+use straightway_buffer::{BufferError, BufferTier, Reason, copy_counted};
 
 use crate::durable::change::Current;
 use crate::error::CacheError;
@@ -19,6 +19,7 @@ use crate::format::units::{BLOCK, CHUNK_BYTES};
 use crate::frames::buffer::BodyBuffer;
 use crate::meta::{ObjectMeta, Version};
 use crate::read::follow::Following;
+use crate::state::disk::Disk;
 use crate::state::progress::Reporter;
 use crate::state::rules::Upload;
 use crate::write::parts::PartWriter;
@@ -85,6 +86,22 @@ pub struct ObjectWriter {
     /// The state that readers of the unfinished body share, if there are any.
     reporter: Option<Reporter>,
     shares_writes: bool,
+}
+
+/// The buffers that one disk writes without a copy, and keeps in its frames.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct BodyBuffers(Arc<Disk>);
+
+impl BodyBuffers {
+    /// The next buffer for a body that has `written` bytes, and of which `left` are missing if that is known.
+    pub fn next(&self, written: u64, left: Option<u64>) -> Result<BodyBuffer, BufferError> {
+        if let Some(long) = self.0.body_buffer(written, left)? {
+            return Ok(long);
+        }
+        let tier = left.and_then(|left| BufferTier::for_size(left.try_into().ok()?));
+        self.0.buffers.acquire_tier(tier.unwrap_or(BufferTier::Large)).map(BodyBuffer::from)
+    }
 }
 
 impl ObjectWriter {
@@ -223,6 +240,12 @@ impl ObjectWriter {
         }
         self.tail = Tail::Shared(chunk);
         Ok(())
+    }
+
+    /// The buffers that suit [`Self::write_shared`].
+    #[doc(hidden)]
+    pub fn buffers(&self) -> BodyBuffers {
+        BodyBuffers(self.writes.disk.clone())
     }
 
     /// Bytes written so far.

@@ -33,6 +33,8 @@ pub use objects::fetch::{Arriving, Fetched};
 pub use objects::put::PutOutcome;
 pub use objects::read::Consistency;
 pub use objects::unannounced::NewObject;
+#[doc(hidden)]
+pub use objects::weighted::weighted_rank;
 pub use observer::Observer;
 pub use report::metrics::{Metrics, PeerMetrics};
 pub use report::status::{LeaseStatus, MemberStatus, Status};

@@ -9,7 +9,7 @@ use bytes::{Buf as _, Bytes};
 use futures_util::FutureExt as _;
 use straightway_arrival::{Arrival, Publisher, Sink, Unfilled, Upstream, fill};
 use straightway_buffer::BufferError;
-use straightway_cache::{BodyBuffer, CacheError, Following};
+use straightway_cache::{BodyBuffer, BodyBuffers, CacheError, Following};
 use thiserror::Error;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::task::JoinHandle;
@@ -111,7 +111,7 @@ impl BodyWriter {
         if len.is_none() && !response.body.has_certain_end() {
             limit = limit.min(MAX_UNCERTAIN_BYTES);
         }
-        let transfer = Transfer::new(OriginStream::whole(self.fallback.clone(), response), len);
+        let transfer = Transfer::new(OriginStream::whole(self.fallback.clone(), response), &self);
         let mut run = boxed::in_place(|| self.run(transfer, limit, is_for_client));
         // A short body mostly comes with its head. If it is taken at once, the client gets both in one write.
         if !is_short || run.as_mut().now_or_never().is_none() {
@@ -126,7 +126,7 @@ impl BodyWriter {
         stream: OriginStream,
     ) -> (oneshot::Receiver<OriginStream>, JoinHandle<()>) {
         let (sender, rest) = oneshot::channel();
-        let transfer = Transfer { rest: Some(sender), ..Transfer::new(stream, self.shared.len) };
+        let transfer = Transfer { rest: Some(sender), ..Transfer::new(stream, &self) };
         (rest, tokio::spawn(boxed::in_place(|| self.run(transfer, u64::MAX, false))))
     }
 
@@ -252,13 +252,16 @@ struct Transfer {
     read: u64,
     /// The buffer that is partly filled.
     buffer: Option<BodyBuffer>,
+    /// Those of the disk that gets the body.
+    buffers: BodyBuffers,
     /// Takes the stream behind a slice.
     rest: Option<oneshot::Sender<OriginStream>>,
 }
 
 impl Transfer {
-    fn new(stream: OriginStream, left: Option<u64>) -> Self {
-        Self { stream: Some(stream), left, read: 0, buffer: None, rest: None }
+    fn new(stream: OriginStream, body: &BodyWriter) -> Self {
+        let (left, buffers) = (body.shared.len, body.writer.buffers());
+        Self { stream: Some(stream), left, read: 0, buffer: None, buffers, rest: None }
     }
 
     /// Reads into the current buffer or a new one.
@@ -271,9 +274,7 @@ impl Transfer {
         }
         let buffer = match &mut self.buffer {
             Some(buffer) => buffer,
-            none => none.insert(
-                stream.bodies.store.receive_buffer(self.read, self.left).map_err(no_buffer)?,
-            ),
+            none => none.insert(self.buffers.next(self.read, self.left).map_err(no_buffer)?),
         };
         let from = buffer.len();
         let most = usize::try_from(self.left.unwrap_or(u64::MAX)).unwrap_or(usize::MAX);

@@ -27,7 +27,7 @@ impl ResponseStore {
         let Some(object) = self.cache.open_expired(request.key()).await? else {
             return Ok(StoreLookup::default());
         };
-        Ok(match describe(&object) {
+        let found = match describe(&object) {
             Some(DecodedAttributes::Response(head, slices)) => {
                 let entry = request.fits(&head).then_some(StoredResponse { head, object, slices });
                 StoreLookup { entry, variants: None }
@@ -37,7 +37,11 @@ impl ResponseStore {
                 StoreLookup { entry, variants: Some((variants, object.known())) }
             }
             _ => StoreLookup::default(),
-        })
+        };
+        if let Some(entry) = &found.entry {
+            self.mend_head(entry);
+        }
+        Ok(found)
     }
 
     /// Whether a response that was found has been replaced or removed since.

@@ -17,7 +17,7 @@ impl ResponseStore {
 
     /// Has the disk begin to read what [`Self::inspect`] will need. Blocks.
     pub(crate) fn expect_inspection(&self, key: &str) {
-        self.cache.untimed().expect_inspection(key);
+        self.cache.untimed().disk_of(key).expect_inspection(key);
     }
 
     /// The response with a key, and its body if that has 1 to `max_len` bytes in one object. Blocks.
@@ -26,13 +26,13 @@ impl ResponseStore {
         key: &str,
         max_len: u64,
     ) -> Option<(StoredResponse, Option<Bytes>)> {
-        let (object, body) = self.cache.untimed().inspect(key, max_len)?;
+        let (object, body) = self.cache.untimed().disk_of(key).inspect(key, max_len)?;
         Some((StoredResponse::of(object)?, body))
     }
 
     /// Whether the index alone shows that a body of `len` bytes is stored whole.
     pub(crate) fn has_whole_body(&self, key: &str, len: u64) -> bool {
-        self.cache.untimed().longest_body(key) >= Some(len.max(MAX_HEAD_BYTES))
+        self.cache.untimed().disk_of(key).longest_body(key) >= Some(len.max(MAX_HEAD_BYTES))
     }
 
     /// The stored bytes of a body, and whether one of its slices was evicted lately.
@@ -40,7 +40,7 @@ impl ResponseStore {
         let Some(body) = entry.sliced() else { return (entry.len(), false) };
         (0..body.count().min(MAX_SLICES)).fold((0, false), |(stored, was_evicted), index| {
             let (key, bytes) = (body.key(index), body.bytes(index));
-            match self.cache.untimed().longest_body(&key) {
+            match self.cache.untimed().disk_of(&key).longest_body(&key) {
                 Some(_) => (stored + bytes.end - bytes.start, was_evicted),
                 None => (stored, was_evicted || self.was_evicted(&key)),
             }
@@ -49,7 +49,7 @@ impl ResponseStore {
 
     /// Whether the object of a key was evicted lately. A restart forgets that.
     pub(crate) fn was_evicted(&self, key: &str) -> bool {
-        self.cache.untimed().was_evicted(key)
+        self.cache.untimed().each().any(|disk| disk.was_evicted(key))
     }
 
     /// Whether the cache has evicted objects, or is so full that it may have before its start.

@@ -9,10 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use http::header::{ACCEPT_LANGUAGE, CONTENT_LANGUAGE, CONTENT_TYPE, HeaderMap, VARY};
-use straightway_buffer::BufferError;
-use straightway_cache::{
-    BodyBuffer, CacheError, DiskWatch, Known, Object, ObjectMeta, RawDiskCache, StoreOptions,
-};
+use straightway_cache::{CacheError, DiskWatch, Disks, Known, Object, ObjectMeta, StoreOptions};
 use straightway_caching::{Stored, Timestamp};
 use tokio::sync::Mutex;
 
@@ -50,8 +47,9 @@ pub struct ResponseStore {
     pub(super) refusal_times: Arc<RefusalTimes>,
     /// When the last successful flush began. Locked during a flush, so that the requests which wait meanwhile share the next one.
     pub(super) last_flush: Arc<Mutex<Option<Instant>>>,
-    max_object: u64,
-    /// Whether `max_object` is the cache's default, and no setting.
+    /// The setting that limits the length of objects. Several disks hold a longer body than each of them.
+    limit: Option<u64>,
+    /// Whether the limit is the cache's default, and no setting.
     has_default_limit: bool,
     /// One of them, chosen by the key, is held while a list of variants is read and changed.
     list_locks: Arc<[Mutex<()>]>,
@@ -59,9 +57,9 @@ pub struct ResponseStore {
 
 impl ResponseStore {
     /// The responses in `cache`. All users of one cache share one store, by cloning it.
-    pub fn new(cache: RawDiskCache) -> Self {
+    pub fn new(cache: impl Into<Disks>) -> Self {
         let list_locks = (0..LIST_LOCKS).map(|_| Mutex::new(())).collect();
-        let (max_object, cache) = (cache.info().max_object, TimedCache::new(cache));
+        let cache = TimedCache::new(cache.into());
         let (soft_purges, oversized) = (Arc::default(), Arc::default());
         Self {
             cache,
@@ -70,7 +68,7 @@ impl ResponseStore {
             oversized,
             refusal_times: Arc::default(),
             last_flush: Arc::default(),
-            max_object,
+            limit: None,
             has_default_limit: false,
             list_locks,
         }
@@ -80,6 +78,12 @@ impl ResponseStore {
     #[must_use]
     pub fn with_default_limit(self, has_default_limit: bool) -> Self {
         Self { has_default_limit, ..self }
+    }
+
+    /// Says which setting limits the length of objects, if any.
+    #[must_use]
+    pub fn with_limit(self, limit: Option<u64>) -> Self {
+        Self { limit, has_default_limit: limit.is_none(), ..self }
     }
 
     pub(crate) fn has_default_limit(&self) -> bool {
@@ -221,7 +225,10 @@ impl ResponseStore {
 
     /// The length of the largest object, unless its route has a limit of its own.
     pub(crate) fn max_object(&self) -> u64 {
-        self.max_object
+        match self.limit {
+            Some(limit) => limit.min(self.largest_possible()),
+            None => self.cache.untimed().max_object(),
+        }
     }
 
     /// The bytes that the cache has for objects.
@@ -245,8 +252,39 @@ impl ResponseStore {
         self.before_removal(&own_key).await;
         writer.set_attributes(attributes::of_response(head, Some(slices)))?;
         writer.finish(None).await?;
+        Box::pin(self.add_spares(request.key(), &own_key)).await;
         // Another response may have taken the key meanwhile, and the caller's bytes must not become a slice of that one.
         Ok(self.reopen(&own_key).await?.filter(|entry| entry.slices == Some(slices)))
+    }
+
+    /// Copies the head of a sliced body, and the list of variants that leads to it, to a second disk. Otherwise the loss of their disk
+    /// would cost the slices on all others.
+    async fn add_spares(&self, key: &str, own_key: &str) {
+        self.cache.add_spare(own_key).await;
+        if own_key != key {
+            self.cache.add_spare(key).await;
+        }
+    }
+
+    /// Makes up for a lost disk when a head is found. A spare that has taken its place is renewed, so that lists show it. A head without a
+    /// spare gets one.
+    pub(super) fn mend_head(&self, entry: &StoredResponse) {
+        if entry.slices.is_none() {
+            return;
+        }
+        let meta = entry.object.meta();
+        let is_spare = meta.expires_ms == Some(meta.stored_ms);
+        if is_spare || self.cache.untimed().lacks_spare(&meta.key) {
+            let (store, object) = (self.clone(), entry.object.clone());
+            tokio::spawn(async move {
+                // Read again, because the head of `entry` may have been widened for its request.
+                match StoredResponse::of(object) {
+                    Some(entry) if is_spare => store.renew(&entry, &entry.head).await,
+                    Some(entry) => store.cache.add_spare(&entry.object.meta().key).await,
+                    None => {}
+                }
+            });
+        }
     }
 
     /// The slices for a new response. No other one has their number, so the slices of a purged response never come back.
@@ -314,15 +352,6 @@ impl ResponseStore {
         self.cache.secret()
     }
 
-    /// The next buffer for a body of which `left` bytes are missing, if that is known. The cache writes it to the device without a copy.
-    pub(crate) fn receive_buffer(
-        &self,
-        read: u64,
-        left: Option<u64>,
-    ) -> Result<BodyBuffer, BufferError> {
-        self.cache.receive_buffer(read, left)
-    }
-
     /// Has responses stored at once that have arrived completely.
     pub(crate) fn hurry(&self) {
         self.cache.hurry();
@@ -330,7 +359,7 @@ impl ResponseStore {
 
     /// The length of the slices of new responses.
     pub(crate) fn slice_len(&self) -> u64 {
-        slice_len(self.max_object)
+        slice_len(self.cache.untimed().max_object())
     }
 
     /// The list of variants of a key, with this `Vary` field in it.
@@ -371,7 +400,12 @@ impl ResponseStore {
         let (object, attributes) = (&entry.object, attributes::of_response(head, entry.slices));
         let tags = tags(head).map(str::to_owned).collect();
         let key = &object.meta().key;
-        let Err(error) = self.cache.renew(object, attributes, Some(ttl(head)), tags).await else {
+        let renewed = self.cache.renew(object, attributes, Some(ttl(head)), tags).await;
+        if entry.slices.is_some() {
+            // Also after a failure, because the renewal that has won could not make one while this one was under way.
+            Box::pin(self.cache.add_spare(key)).await;
+        }
+        let Err(error) = renewed else {
             self.oversized.note_tags(key.split('#').next().unwrap_or(key), head);
             return;
         };

@@ -2,9 +2,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use straightway_buffer::{BufferError, BufferTier};
 use straightway_cache::{
-    BodyBuffer, CacheError, DiskWatch, Known, Object, ObjectWriter, Purge, RawDiskCache,
+    BodyBuffers, CacheError, DiskWatch, Disks, Known, Object, ObjectWriter, Purge, RawDiskCache,
     StoreOptions,
 };
 
@@ -16,20 +15,20 @@ pub const DISK_TIMEOUT: Duration = Duration::from_secs(2);
 /// A cache whose methods fail with [`CacheError::Stalled`] after [`DISK_TIMEOUT`].
 #[derive(Debug, Clone)]
 pub(super) struct TimedCache {
-    cache: RawDiskCache,
+    cache: Disks,
     pub(super) watch: DiskWatch,
     /// Whether lookups are counted, and keep their objects from being evicted.
     pub(super) counts: bool,
 }
 
-/// The methods are those of [`RawDiskCache`].
+/// The methods are those of [`Disks`] and [`RawDiskCache`].
 impl TimedCache {
-    pub(super) fn new(cache: RawDiskCache) -> Self {
-        Self { watch: cache.disk_watch(), cache, counts: true }
+    pub(super) fn new(cache: Disks) -> Self {
+        Self { watch: cache.watch().clone(), cache, counts: true }
     }
 
     /// For methods that never wait for the disk, and for threads that may block.
-    pub(super) fn untimed(&self) -> &RawDiskCache {
+    pub(super) fn untimed(&self) -> &Disks {
         &self.cache
     }
 
@@ -37,7 +36,11 @@ impl TimedCache {
         &'a self,
         key: &'a str,
     ) -> impl Future<Output = Result<Option<Object>, CacheError>> + 'a {
-        self.watch.limit(DISK_TIMEOUT, || self.cache.find_expired(key, self.counts))
+        self.watch.limit(DISK_TIMEOUT, || {
+            let disk =
+                if self.counts { self.cache.disk_to_read(key) } else { self.cache.disk_of(key) };
+            disk.find_expired(key, self.counts)
+        })
     }
 
     pub(super) async fn open_slice(
@@ -45,7 +48,7 @@ impl TimedCache {
         key: &str,
         whole_len: u64,
     ) -> Result<Option<Object>, CacheError> {
-        self.watch.limit(DISK_TIMEOUT, || self.cache.open_slice(key, whole_len)).await
+        self.watch.limit(DISK_TIMEOUT, || self.cache.disk_of(key).open_slice(key, whole_len)).await
     }
 
     pub(super) async fn writer(
@@ -73,6 +76,13 @@ impl TimedCache {
         self.watch.limit(DISK_TIMEOUT, renew).await.map(drop)
     }
 
+    /// A failure costs only the spare.
+    pub(super) async fn add_spare(&self, key: &str) {
+        if let Err(error) = self.watch.limit(DISK_TIMEOUT, || self.cache.add_spare(key)).await {
+            tracing::debug!(key, %error, "the head of a large body lies on one disk only");
+        }
+    }
+
     pub(super) async fn discard(&self, keys: &[String]) -> Result<(), CacheError> {
         self.watch.limit(DISK_TIMEOUT, || self.cache.discard(keys)).await
     }
@@ -91,7 +101,7 @@ impl TimedCache {
     pub(super) async fn discard_prefix(&self, prefix: &str) -> Result<u64, CacheError> {
         /// Objects that are removed at a time.
         const TOGETHER: usize = 64;
-        let begin = || async { Ok(self.cache.iter_prefix(prefix, 0).await) };
+        let begin = || async { Ok(self.cache.walk_prefix(prefix, 0).await) };
         let mut walk = self.watch.limit(DISK_TIMEOUT, begin).await?;
         let (mut keys, mut removed) = (Vec::new(), 0);
         while let Some(meta) =
@@ -137,11 +147,11 @@ impl TimedCache {
     }
 
     pub(super) async fn contains_expired(&self, key: &str) -> Result<bool, CacheError> {
-        self.watch.limit(DISK_TIMEOUT, || self.cache.contains_expired(key)).await
+        self.watch.limit(DISK_TIMEOUT, || self.cache.disk_of(key).contains_expired(key)).await
     }
 
     pub(super) fn favor(&self, key: &str) {
-        self.cache.favor(key);
+        self.cache.each().for_each(|disk| disk.favor(key));
     }
 
     /// The caller limits the wait, because a slow flush is no sign of a stalled disk.
@@ -150,7 +160,7 @@ impl TimedCache {
     }
 
     pub(super) fn is_kept(&self, key: &str) -> bool {
-        self.cache.kept_until(key).is_some()
+        self.cache.is_kept(key)
     }
 
     pub(super) fn kept_bytes(&self) -> u64 {
@@ -161,20 +171,8 @@ impl TimedCache {
         self.cache.secret()
     }
 
-    pub(super) fn receive_buffer(
-        &self,
-        read: u64,
-        left: Option<u64>,
-    ) -> Result<BodyBuffer, BufferError> {
-        if let Some(long) = self.cache.body_buffer(read, left)? {
-            return Ok(long);
-        }
-        let tier = left.and_then(|left| BufferTier::for_size(left.try_into().ok()?));
-        self.cache.buffers().acquire_tier(tier.unwrap_or(BufferTier::Large)).map(BodyBuffer::from)
-    }
-
     pub(super) fn capacity(&self) -> u64 {
-        self.cache.info().capacity
+        self.cache.capacity()
     }
 
     pub(super) fn used_bytes(&self) -> u64 {
@@ -187,7 +185,7 @@ impl TimedCache {
 
     /// The space that keeps claim. `None`: one of them covers this key.
     pub(super) fn kept_beside(&self, key: &str) -> Option<u64> {
-        self.cache.kept_until(key).is_none().then(|| self.cache.kept_bytes())
+        (!self.cache.is_kept(key)).then(|| self.cache.kept_bytes())
     }
 
     pub(super) fn largest_possible(&self) -> u64 {
@@ -195,7 +193,7 @@ impl TimedCache {
     }
 
     pub(super) fn hurry(&self) {
-        self.cache.hurry();
+        self.cache.each().for_each(RawDiskCache::hurry);
     }
 }
 
@@ -259,6 +257,10 @@ impl TimedWriter {
         digest: Option<[u8; 32]>,
     ) -> Result<straightway_cache::Stored, CacheError> {
         self.watch.limit(self.timeout, || self.writer.finish(digest)).await
+    }
+
+    pub(crate) fn buffers(&self) -> BodyBuffers {
+        self.writer.buffers()
     }
 
     pub(crate) fn keep_when_expired(&mut self) {

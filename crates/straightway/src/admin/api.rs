@@ -121,17 +121,15 @@ async fn route(
                 .await?,
         ),
         "/api/regions" => json(&regions::current(node)),
-        "/metrics" => render_metrics(node, request.headers()).await,
+        "/metrics" => render_metrics(node, request.headers()),
         "/health/live" => Ok(live()),
         "/health/ready" => ready(node),
-        "/api/stats" => statistics(node, request.headers()).await,
+        "/api/stats" => statistics(node, request.headers()),
         "/api/objects" => {
             json(&objects::list(node, request.uri().query().unwrap_or_default()).await?)
         }
         "/api/resolve" => json(&resolve::answer(node, request.uri().query().unwrap_or_default())?),
-        "/api/history" => {
-            json(&history.answer(node, request.uri().query().unwrap_or_default()).await?)
-        }
+        "/api/history" => json(&history.answer(node, request.uri().query().unwrap_or_default())?),
         "/api/config" => json(&settings::current(node)),
         other => match dashboard::file(other) {
             Some(file) if reads => Ok(file),
@@ -156,17 +154,16 @@ fn ready(node: &NodeState) -> Result<Response<Answer>, Problem> {
         let reason = "the node holds no serve lease: it must ask a majority for each request";
         return Err(Problem::busy(reason));
     }
-    match cache_watch::loss(node.cache_file()) {
+    // One of several disks costs only its share.
+    let disks = node.storage.reports();
+    match cache_watch::loss(cache_watch::presence(&disks)).filter(|_| disks.len() == 1) {
         Some(loss) => Err(Problem::busy(loss)),
         None => Ok(text(StatusCode::OK, "text/plain; charset=utf-8", "ready\n".into())),
     }
 }
 
-async fn render_metrics(
-    node: &NodeState,
-    headers: &HeaderMap,
-) -> Result<Response<Answer>, Problem> {
-    let rendered = metrics::render(Snapshot::take(node).await, headers);
+fn render_metrics(node: &NodeState, headers: &HeaderMap) -> Result<Response<Answer>, Problem> {
+    let rendered = metrics::render(Snapshot::take(node), headers);
     let (content_type, body) = rendered.map_err(|_| {
         Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "the metrics could not be written")
     })?;
@@ -174,9 +171,9 @@ async fn render_metrics(
 }
 
 /// The statistics in JSON. Clients that accept `application/rkyv` get those of the feed as one message.
-async fn statistics(node: &NodeState, headers: &HeaderMap) -> Result<Response<Answer>, Problem> {
+fn statistics(node: &NodeState, headers: &HeaderMap) -> Result<Response<Answer>, Problem> {
     let accept = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok());
-    let snapshot = Snapshot::take(node).await;
+    let snapshot = Snapshot::take(node);
     if node.feed.fallback().negotiate_accept(accept) == Encoding::Json {
         return json(&snapshot.to_json());
     }

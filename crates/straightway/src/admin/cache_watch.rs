@@ -1,10 +1,10 @@
 //! Detects that the cache file was deleted, replaced or truncated. The running node continues to use the open file, but loses all
-//! objects when it stops. Also logs when the disk stops answering.
+//! objects when it stops. Also logs when a disk stops answering, and has those given up that keep failing.
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use straightway_cache::Presence;
+use straightway_cache::{DiskReport, Presence};
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
@@ -22,12 +22,16 @@ pub(super) const STALLED: &str = "the disk of the cache file does not answer: re
 
 /// Checks that the disk answers until `stop` changes, and logs changes. A task of its own, because [`watch()`] waits for that disk.
 pub(super) async fn watch_disk(node: Arc<NodeState>, mut stop: watch::Receiver<bool>) {
-    let mut was_stalled = false;
+    let mut stalled = None;
     while timeout(DISK_PERIOD, stop.changed()).await.is_err() {
-        let (path, is_stalled) = (node.cache_path().display(), node.storage.is_stalled());
-        match (std::mem::replace(&mut was_stalled, is_stalled), is_stalled) {
-            (false, true) => tracing::error!(%path, "{STALLED}"),
-            (true, false) => tracing::info!(%path, "the disk of the cache file answers again"),
+        node.storage.check().await;
+        let disks = node.storage.reports();
+        let now = disks.iter().find(|disk| disk.is_stalled).map(|disk| disk.path.clone());
+        match (std::mem::replace(&mut stalled, now), &stalled) {
+            (None, Some(path)) => tracing::error!(path = %path.display(), "{STALLED}"),
+            (Some(path), None) if disks.iter().any(|it| it.path == path && it.fault.is_none()) => {
+                tracing::info!(path = %path.display(), "the disk of the cache file answers again");
+            }
             _ => node.storage.probe(),
         }
     }
@@ -43,11 +47,8 @@ pub(super) async fn watch(node: Arc<NodeState>, mut stop: watch::Receiver<bool>)
             _ = ticks.tick() => {}
             _ = stop.changed() => return,
         }
-        match node.storage.presence().await {
-            Ok(found) => {
-                unknown = false;
-                report(node.cache_path(), node.note_cache_file(found), found);
-            }
+        match node.storage.look_for_files(report).await {
+            Ok(()) => unknown = false,
             Err(error) if !unknown => {
                 unknown = true;
                 tracing::warn!(%error, "the node cannot tell whether its cache file is still there");
@@ -64,6 +65,12 @@ fn report(path: &Path, before: Presence, now: Presence) {
         (Some(_), None) => tracing::info!(%path, "the cache file is back in its place"),
         _ => {}
     }
+}
+
+/// The presence of the first cache file that is not in its place.
+pub(super) fn presence(disks: &[DiskReport]) -> Presence {
+    let mut all = disks.iter().map(|disk| disk.presence);
+    all.find(|found| *found != Presence::InPlace).unwrap_or(Presence::InPlace)
 }
 
 /// A message that says what happened and what to do. `None`: the file is in place.

@@ -2,7 +2,7 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use straightway_cache::Presence;
+use straightway_cache::{CacheStats, DiskReport};
 use straightway_cluster::Metrics;
 use straightway_proxy::{OriginFault, OriginStats, Outage};
 
@@ -55,9 +55,7 @@ pub(crate) struct Health {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Signs<'a> {
     pub(super) is_draining: bool,
-    pub(super) cache_path: &'a str,
-    pub(super) cache_file: Presence,
-    pub(super) is_stalled: bool,
+    pub(super) disks: &'a [DiskReport],
     pub(super) troubles: Troubles,
     pub(super) origins: &'a [OriginStats],
     pub(super) cluster: Option<&'a ClusterSigns>,
@@ -144,10 +142,30 @@ impl Health {
     }
 
     fn judge_cache(&mut self, signs: Signs<'_>) {
-        let path = signs.cache_path;
-        for text in signs.is_stalled.then_some(STALLED).into_iter().chain(loss(signs.cache_file)) {
-            self.add(Status::Failing, Kind::Disk, path, text);
+        // One of several disks costs only its share.
+        let of_loss = if signs.disks.len() > 1 { Status::Degraded } else { Status::Failing };
+        for disk in signs.disks {
+            let path = &disk.path.to_string_lossy();
+            if disk.is_stalled {
+                self.add(Status::Failing, Kind::Disk, path, STALLED);
+            }
+            if let Some(text) = loss(disk.presence) {
+                self.add(of_loss, Kind::Disk, path, text);
+            }
+            if let Some(why) = &disk.fault {
+                let text = format!(
+                    "the node goes on without the disk {path}, whose objects are lost ({why}); repair or replace it and restart \
+                     the node, or leave it out of --cache"
+                );
+                self.add(of_loss, Kind::Disk, path, &text);
+            }
         }
+        // The counters are those of all disks, so the reasons name the one that has had the most.
+        let worst = |count: fn(&CacheStats) -> u64| {
+            let worst =
+                signs.disks.iter().max_by_key(|disk| (count(&disk.stats), disk.fault.is_some()));
+            worst.map(|disk| disk.path.to_string_lossy()).unwrap_or_default()
+        };
         let Troubles { io_errors, damaged, index_evictions } = signs.troubles;
         let check = "check the device and the kernel's log";
         if io_errors > 0 {
@@ -157,12 +175,12 @@ impl Health {
                 format!("{io_errors} reads or writes")
             };
             let text = format!("{failed} of the cache file failed recently; {check}");
-            self.add(Status::Degraded, Kind::Disk, path, &text);
+            self.add(Status::Degraded, Kind::Disk, &worst(|it| it.io_errors), &text);
         }
         if damaged > 0 {
             let objects = counted(damaged, "damaged object");
             let text = format!("the node recently dropped {objects} from the cache file; {check}");
-            self.add(Status::Degraded, Kind::Disk, path, &text);
+            self.add(Status::Degraded, Kind::Disk, &worst(|it| it.checksum_failures), &text);
         }
         if index_evictions > 0 {
             let text = format!(
@@ -170,7 +188,7 @@ impl Health {
                  new, larger cache file",
                 counted(index_evictions, "object")
             );
-            self.add(Status::Degraded, Kind::Index, path, &text);
+            self.add(Status::Degraded, Kind::Index, &worst(|it| it.index_evictions), &text);
         }
     }
 
@@ -219,7 +237,17 @@ fn of_outage(origin: &str, Outage { fault, requests, age, is_mirrored, .. }: Out
 
 #[cfg(test)]
 mod tests {
+    use straightway_cache::Presence;
+
     use super::*;
+
+    fn disk(path: &str, change: fn(&mut DiskReport)) -> DiskReport {
+        let (presence, stats) = (Presence::InPlace, CacheStats::default());
+        let mut disk =
+            DiskReport { path: path.into(), fault: None, presence, is_stalled: false, stats };
+        change(&mut disk);
+        disk
+    }
 
     fn origin(stops_route: bool) -> [OriginStats; 2] {
         let (fault, age) = (OriginFault::Status, Duration::from_secs(9));
@@ -232,11 +260,13 @@ mod tests {
     #[test]
     fn each_sign_has_its_reason_and_the_worst_one_decides() {
         let none = Troubles::default();
+        let sound = [disk("file", |_| {})];
+        let stalled = [disk("file", |it| it.is_stalled = true)];
+        let missing = [disk("file", |it| it.presence = Presence::Missing)];
+        let several = [missing[0].clone(), disk("other", |it| it.fault = Some("gone".into()))];
         let well = Signs {
             is_draining: false,
-            cache_path: "file",
-            cache_file: Presence::InPlace,
-            is_stalled: false,
+            disks: &sound,
             troubles: none,
             origins: &[],
             cluster: None,
@@ -251,8 +281,9 @@ mod tests {
             (well, "ok"),
             (Signs { cluster: Some(&whole), ..well }, "ok"),
             (Signs { is_draining: true, ..well }, "failing draining="),
-            (Signs { is_stalled: true, ..well }, "failing disk=file"),
-            (Signs { cache_file: Presence::Missing, ..well }, "failing disk=file"),
+            (Signs { disks: &stalled, ..well }, "failing disk=file"),
+            (Signs { disks: &missing, ..well }, "failing disk=file"),
+            (Signs { disks: &several, ..well }, "degraded disk=file disk=other"),
             (Signs { troubles: Troubles { io_errors: 1, ..none }, ..well }, "degraded disk=file"),
             (Signs { troubles: Troubles { damaged: 1, ..none }, ..well }, "degraded disk=file"),
             (Signs { origins: &spared, ..well }, "degraded origin=http://a:80"),

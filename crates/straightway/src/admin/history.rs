@@ -113,16 +113,16 @@ pub(super) async fn run(
             _ = ticks.tick() => {}
             _ = stop.changed() => return,
         }
-        let moment = Moment::take(&node).await;
+        let moment = Moment::take(&node);
         history.0.lock().keep(moment);
     }
 }
 
 impl History {
     /// Answers a request with this query.
-    pub(super) async fn answer(&self, node: &NodeState, query: &str) -> Result<Answer, Problem> {
+    pub(super) fn answer(&self, node: &NodeState, query: &str) -> Result<Answer, Problem> {
         let range_s = range_s(query)?;
-        let moment = Moment::take(node).await;
+        let moment = Moment::take(node);
         Ok(self.0.lock().answer(range_s, &moment))
     }
 }
@@ -144,8 +144,8 @@ fn range_s(query: &str) -> Result<u64, Problem> {
 }
 
 impl Moment {
-    async fn take(node: &NodeState) -> Self {
-        let snapshot = Snapshot::take(node).await;
+    fn take(node: &NodeState) -> Self {
+        let snapshot = Snapshot::take(node);
         let figures = Figures::of(&snapshot);
         Self { at: Instant::now(), unix_ms: now_ms(), figures, record: snapshot.routes.into() }
     }

@@ -4,7 +4,7 @@ use straightway_cache::SegmentKind;
 
 use crate::state::NodeState;
 
-/// All regions; those that no segment names are free.
+/// All regions, one disk after the other; those that no segment names are free.
 #[derive(Debug, Serialize)]
 pub(super) struct Regions {
     #[serde(rename = "regions")]
@@ -21,22 +21,30 @@ struct Segment {
     kind: &'static str,
     live_bytes: u64,
     open: bool,
+    /// Only if the regions of its disk are smaller than the largest.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    region_size: Option<u64>,
 }
 
 /// The map at this moment.
 pub(super) fn current(node: &NodeState) -> Regions {
-    let info = node.storage.info();
-    let segments = node.storage.segments().into_iter().map(|segment| Segment {
-        first: segment.first_region,
-        regions: segment.regions,
-        kind: match segment.kind {
-            SegmentKind::SmallNew => "small_new",
-            SegmentKind::SmallKept => "small_kept",
-            SegmentKind::LargeNew => "large_new",
-            SegmentKind::LargeKept => "large_kept",
-        },
-        live_bytes: segment.live_bytes,
-        open: segment.open,
-    });
-    Regions { count: info.regions, size: info.region_size, segments: segments.collect() }
+    let size = node.storage.info().region_size;
+    let mut all = Regions { count: 0, size, segments: Vec::new() };
+    for (info, segments) in node.storage.segments() {
+        all.segments.extend(segments.into_iter().map(|segment| Segment {
+            first: all.count + segment.first_region,
+            regions: segment.regions,
+            kind: match segment.kind {
+                SegmentKind::SmallNew => "small_new",
+                SegmentKind::SmallKept => "small_kept",
+                SegmentKind::LargeNew => "large_new",
+                SegmentKind::LargeKept => "large_kept",
+            },
+            live_bytes: segment.live_bytes,
+            open: segment.open,
+            region_size: Some(info.region_size).filter(|own| *own != size),
+        }));
+        all.count += info.regions;
+    }
+    all
 }

@@ -34,7 +34,7 @@ struct Change {
 /// Answers GET.
 pub(super) fn current(node: &NodeState) -> Settings {
     let ZeroCopyConfig { mmap_threshold, enable_sendfile, adaptive } =
-        node.storage.zero_copy().config();
+        node.storage.zero_copy(None).config();
     Settings { mmap_threshold, enable_sendfile, adaptive }
 }
 
@@ -45,9 +45,9 @@ pub(super) async fn change(
 ) -> Result<Response<Answer>, Problem> {
     require_token(node, request.headers())?;
     let change: Change = read_json(request).await?;
-    let manager = node.storage.zero_copy();
+    let manager = node.storage.zero_copy(None);
     let old = manager.config();
-    manager.set_config(ZeroCopyConfig {
+    node.storage.set_zero_copy(ZeroCopyConfig {
         mmap_threshold: change.mmap_threshold.unwrap_or(old.mmap_threshold),
         enable_sendfile: change.enable_sendfile.unwrap_or(old.enable_sendfile),
         adaptive: change.adaptive.unwrap_or(old.adaptive),

@@ -3,11 +3,12 @@
 //! `/metrics`, `/api/stats` and the table in the documentation are generated from it, so they always agree.
 use serde_json::{Map, Value, json};
 use straightway_buffer::{CopyStats, PoolStats};
-use straightway_cache::{CacheInfo, CacheStats, MemoryStats, Presence, ZeroCopyStats};
+use straightway_cache::{CacheInfo, CacheStats, DiskReport, MemoryStats, Presence, ZeroCopyStats};
 use straightway_cluster::{Cluster, Metrics, PeerMetrics};
 use straightway_codec::optimizer::Plan;
 use straightway_codec::{SerializationOptimizer, TypeStats};
 
+use super::cache_watch::presence;
 use super::health::{ClusterSigns, Health, Signs};
 use crate::counters::HttpStats;
 use crate::feed::FeedStats;
@@ -196,6 +197,7 @@ pub const CLUSTER_REJECTED: &[Stat<u64>] = stats! {
 pub(crate) struct Snapshot {
     pub(crate) cache: CacheStats,
     pub(crate) cache_file: Presence,
+    disks: Vec<DiskReport>,
     pub(crate) keeps: KeepRoom,
     pub(crate) memory: MemoryStats,
     pub(crate) zero_copy: ZeroCopyStats,
@@ -215,22 +217,19 @@ pub(crate) struct Snapshot {
 }
 
 impl Snapshot {
-    pub(crate) async fn take(node: &NodeState) -> Self {
-        let (pool, [long, spare]) = (node.storage.buffers(), node.storage.long_pools());
+    pub(crate) fn take(node: &NodeState) -> Self {
+        let (disks, mut pools) = (node.storage.reports(), node.storage.pools());
+        pools.insert(1, ("feed".to_owned(), node.feed.forms().encoder.pool_stats()));
         let mut snapshot = Self {
             cache: node.storage.stats(),
-            cache_file: node.cache_file(),
+            cache_file: presence(&disks),
+            disks,
             keeps: node.storage.keep_room(),
             memory: node.storage.memory_stats(),
-            zero_copy: node.storage.zero_copy_stats().await,
-            pools: vec![
-                (pool.name().to_owned(), pool.stats()),
-                ("feed".to_owned(), node.feed.forms().encoder.pool_stats()),
-                (long.name().to_owned(), long.stats()),
-                (spare.name().to_owned(), spare.stats()),
-            ],
+            zero_copy: node.storage.zero_copy_stats(),
+            pools,
             copies: straightway_buffer::copied(),
-            info: node.storage.info().clone(),
+            info: node.storage.info(),
             url: node.url.clone(),
             http: node.http_stats(),
             routes: Routed::take(node),
@@ -242,9 +241,7 @@ impl Snapshot {
         };
         snapshot.health = Health::of(Signs {
             is_draining: node.is_draining(),
-            cache_path: &node.cache_path().to_string_lossy(),
-            cache_file: snapshot.cache_file,
-            is_stalled: node.storage.is_stalled(),
+            disks: &snapshot.disks,
             troubles: node.troubles.note(&snapshot.cache, node.uptime()),
             origins: &snapshot.routes.served.origins,
             cluster: snapshot.cluster.as_ref().map(ClusterSigns::from).as_ref(),
@@ -267,6 +264,9 @@ impl Snapshot {
         cache.extend(group(KEEPS, &self.keeps));
         cache.insert("evicted".into(), counts(&evicted(&self.cache)));
         document.insert("cache".into(), Value::Object(cache));
+        if self.disks.len() > 1 {
+            document.insert("disks".into(), self.disks.iter().map(disk).collect());
+        }
         document.insert("memory".into(), Value::Object(group(MEMORY, &self.memory)));
         document.insert("zero_copy".into(), Value::Object(group(ZERO_COPY, &self.zero_copy)));
         document.insert("pools".into(), Value::Object(pools.collect()));
@@ -285,6 +285,13 @@ impl Snapshot {
         document.insert("uptime_s".into(), self.uptime_s.into());
         Value::Object(document)
     }
+}
+
+fn disk(DiskReport { path, fault, stats, .. }: &DiskReport) -> Value {
+    let mut document = group(CACHE, stats);
+    document.insert("path".into(), path.to_string_lossy().into());
+    document.insert("in_use".into(), fault.is_none().into());
+    Value::Object(document)
 }
 
 fn encoding(optimizer: &SerializationOptimizer) -> Vec<(String, Encoded)> {

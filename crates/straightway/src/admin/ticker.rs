@@ -22,7 +22,7 @@ pub(super) async fn run(node: Arc<NodeState>, mut stop: watch::Receiver<bool>) {
             _ = stop.changed() => return,
         }
         if node.feed.has_listeners() {
-            node.feed.publish_stats(&stats(&node, &Snapshot::take(&node).await));
+            node.feed.publish_stats(&stats(&node, &Snapshot::take(&node)));
         }
     }
 }

@@ -1,5 +1,5 @@
-//! `fsck`: checks a cache file offline.
-use std::path::PathBuf;
+//! `fsck`: checks cache files offline.
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde_json::json;
@@ -14,25 +14,36 @@ use crate::config::units::human_bytes;
 /// Arguments of `fsck`.
 #[derive(Debug, Args)]
 pub(super) struct Fsck {
-    /// The cache file or block device
-    file: PathBuf,
+    /// The cache files or block devices
+    #[arg(required = true, value_name = "FILE")]
+    files: Vec<PathBuf>,
 }
 
 impl Fsck {
     pub(super) fn run(&self, global: &Global) -> Result<(), Failure> {
+        // A disk that cannot be read must not keep the others from being checked.
+        let outcomes: Vec<_> = self.files.iter().map(|file| Self::check(file, global)).collect();
+        let (damaged, unread): (Vec<_>, Vec<_>) = outcomes
+            .into_iter()
+            .filter_map(Result::err)
+            .partition(|failure| matches!(failure, Failure::Printed));
+        unread.into_iter().chain(damaged).next().map_or(Ok(()), Err)
+    }
+
+    fn check(file: &Path, global: &Global) -> Result<(), Failure> {
         let bar = Bar::new("checking", global.quiet);
-        let report = straightway_cache::fsck(&self.file, |progress| bar.done(progress.bytes));
+        let report = straightway_cache::fsck(file, |progress| bar.done(progress.bytes));
         bar.finish();
         let report = report?;
         if global.json {
-            print_json(&as_json(&report))?;
+            print_json(&as_json(file, &report))?;
         } else {
-            self.tell(&report, global.quiet)?;
+            Self::tell(file, &report, global.quiet)?;
         }
         if report.is_clean() { Ok(()) } else { Err(Failure::Printed) }
     }
 
-    fn tell(&self, report: &FsckReport, quiet: bool) -> std::io::Result<()> {
+    fn tell(file: &Path, report: &FsckReport, quiet: bool) -> std::io::Result<()> {
         for what in &report.metadata_damage {
             print_line(&format!("metadata: {what}"))?;
         }
@@ -50,7 +61,7 @@ impl Fsck {
         };
         print_line(&format!(
             "{}: {verdict}; {} of {}, {} of {} regions in use",
-            self.file.display(),
+            file.display(),
             crate::shown::counted(report.objects, "object"),
             human_bytes(report.bytes),
             report.regions_used,
@@ -59,10 +70,11 @@ impl Fsck {
     }
 }
 
-fn as_json(report: &FsckReport) -> serde_json::Value {
+fn as_json(file: &Path, report: &FsckReport) -> serde_json::Value {
     let damaged =
         report.damaged.iter().map(|d| json!({ "key": d.key, "offset": d.offset, "what": d.what }));
     json!({
+        "file": file.to_string_lossy(),
         "clean": report.is_clean(),
         "objects": report.objects,
         "bytes": report.bytes,

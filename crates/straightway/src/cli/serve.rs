@@ -246,6 +246,7 @@ fn announce(
     }
     let cache = &ready.cache;
     let file = match size {
+        _ if ready.disks > 1 => counted(ready.disks, "disk"),
         (_, 0) => "block device".to_owned(),
         (before, now) if before > 0 && before < now => {
             format!("{} file, grown from {}", human_bytes(now), human_bytes(before))

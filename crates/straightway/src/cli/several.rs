@@ -1,7 +1,7 @@
-//! Makes flags such as `--listen` repeatable. [`ServeOptions`] has one text for all values of each, separated by commas.
+//! Makes flags such as `--listen` repeatable. [`ServeOptions`] has one text for all values of each.
 use clap::{ArgAction, ArgMatches, Args, Command, Error, FromArgMatches};
 
-use crate::config::options::{JOINED, ServeOptions};
+use crate::config::options::{JOINED, ServeOptions, separator};
 
 /// The options as typed on the command line.
 #[derive(Debug)]
@@ -30,12 +30,12 @@ impl FromArgMatches for TypedOptions {
 
     fn from_arg_matches_mut(matches: &mut ArgMatches) -> Result<Self, Error> {
         // First, because reading the options removes them from `matches`.
-        let [listen, cluster_advertise, origins] = JOINED.map(|id| {
+        let [listen, cluster_advertise, origins, cache] = JOINED.map(|id| {
             let texts: Vec<String> = matches.get_many::<String>(id)?.cloned().collect();
-            Some(texts.join(","))
+            Some(texts.join(separator(id)))
         });
         let others = ServeOptions::from_arg_matches_mut(matches)?;
-        Ok(Self(ServeOptions { listen, origins, cluster_advertise, ..others }))
+        Ok(Self(ServeOptions { listen, cache, origins, cluster_advertise, ..others }))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), Error> {

@@ -143,6 +143,16 @@ fn summary(all: &Value) -> Vec<String> {
             counted(number("/cache/objects"), "object")
         ),
     );
+    for disk in all["disks"].as_array().into_iter().flatten() {
+        let [used, capacity] =
+            ["bytes", "capacity"].map(|name| human_bytes(disk[name].as_u64().unwrap_or(0)));
+        let state = if disk["in_use"] == true {
+            format!("{used} of {capacity}")
+        } else {
+            "not in use".into()
+        };
+        part("", format!("{}: {state}", disk["path"].as_str().unwrap_or("?")));
+    }
     let changes = ["stores", "evictions", "expired", "purged", "removes"]
         .map(|name| number(&format!("/cache/{name}")));
     let [stored, evicted, expired, purged, removed] = changes;

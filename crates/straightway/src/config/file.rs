@@ -257,7 +257,7 @@ fn read_option<T: DeserializeOwned>(
             .iter()
             .map(|one| text(one.get_ref()))
             .collect::<Option<Vec<_>>>()
-            .map(|texts| texts.join(",").into()),
+            .map(|texts| texts.join(options::separator(name)).into()),
         DeValue::Array(list) => list
             .iter()
             .map(|one| text(one.get_ref()).map(toml::Value::String))

@@ -12,9 +12,9 @@ use straightway_codec::OptimizerMode;
 use straightway_proxy::route::{NoProxy, OutgoingProxy, RouteTls};
 
 use super::settings::{
-    AccessLog, ClientLimits, ClusterSettings, KeptHeaders, MoreSettings, Network, NodeSettings,
-    PathPrefix, Protocol, ProxyPeers, RouteSettings, ServedHost, TlsPaths, TokenAccess,
-    TokenSettings,
+    AccessLog, ClientLimits, ClusterSettings, DiskSettings, KeptHeaders, MoreSettings, Network,
+    NodeSettings, PathPrefix, Protocol, ProxyPeers, RouteSettings, ServedHost, TlsPaths,
+    TokenAccess, TokenSettings,
 };
 use crate::feed::FeedLimits;
 
@@ -52,11 +52,13 @@ pub(crate) struct Requests {
     pub(crate) client_limits: ClientLimits,
 }
 
-/// The cache file and the data folder.
+/// The disks and the data folder.
 #[derive(Debug, Clone)]
 pub(crate) struct Storage {
-    /// The cache file or block device.
+    /// The first cache file or block device.
     pub(crate) path: PathBuf,
+    /// All of them.
+    pub(crate) disks: Vec<DiskSettings>,
     /// `None`: an existing cache keeps its size.
     pub(crate) size: Option<u64>,
     pub(crate) io: IoMode,
@@ -200,6 +202,7 @@ impl Settings {
             hosts,
             keep_headers,
             keep_size,
+            mut disks,
             memory,
             index_memory,
             catalogue_memory,
@@ -227,6 +230,9 @@ impl Settings {
         let tokens = own_token.into_iter().chain(tokens).collect();
         // Only `--allow-origin` takes `*` for all pages.
         let pages = origins.into_iter().filter(|page| page != "*").chain(allow_origins).collect();
+        if disks.is_empty() {
+            disks.push(DiskSettings { path: cache.clone(), size: None });
+        }
         Self {
             listeners: Listeners {
                 data: listen,
@@ -239,6 +245,7 @@ impl Settings {
             requests: Requests { hosts, keep_headers, trust_proxy, client_limits },
             storage: Storage {
                 path: cache,
+                disks,
                 size: (!keep_size).then_some(size),
                 io,
                 format,

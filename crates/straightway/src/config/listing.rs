@@ -2,6 +2,7 @@
 use clap::{Args as _, Command};
 use toml::{Table, Value};
 
+use super::disks::SEPARATOR;
 use super::options::{MoreOptions, ServeOptions};
 use super::settings::is_credential;
 
@@ -30,6 +31,9 @@ pub(crate) fn of(options: &ServeOptions, more: &MoreOptions) -> Result<String, t
                 format!(
                     "# It is set, but not shown. Write it here; the node does not start without it.\n{name} = \"...\""
                 )
+            }
+            (Some(Value::String(disks)), _) if name == "cache" && disks.contains(SEPARATOR) => {
+                entry(&name, disks.split(SEPARATOR).collect::<Vec<_>>().into())?
             }
             (Some(value), _) => entry(&name, value)?,
             (None, Some(value)) if !value.contains(' ') => format!("# {name} = {value:?}"),

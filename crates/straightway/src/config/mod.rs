@@ -12,6 +12,7 @@
 //!
 //! Options hold text, not values: `--print-config` shows it as typed, and a reload reads files that it names again. `file` reads the
 //! configuration file with its routes and reports its faults. `sources` merges all sources, at the start and for each reload.
+mod disks;
 pub(crate) mod encoding;
 pub(crate) mod file;
 pub(crate) mod groups;

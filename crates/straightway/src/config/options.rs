@@ -20,8 +20,13 @@ pub const DEFAULT_FILE: &str = "straightway.toml";
 /// Tables of the file. A reload applies them.
 const TABLES: [&str; 2] = ["route", "token"];
 
-/// Repeatable settings of [`ServeOptions`], whose fields hold one text with commas between the values.
-pub(crate) const JOINED: [&str; 3] = ["listen", "cluster_advertise", "origins"];
+/// Repeatable settings of [`ServeOptions`], whose fields hold one text with a [`separator`] between the values.
+pub(crate) const JOINED: [&str; 4] = ["listen", "cluster_advertise", "origins", "cache"];
+
+/// The text between the values of one of [`JOINED`].
+pub(crate) fn separator(key: &str) -> &'static str {
+    if key == "cache" { super::disks::SEPARATOR } else { "," }
+}
 
 /// The names of all settings in the file, those of its tables included.
 pub(super) fn keys() -> Vec<&'static str> {

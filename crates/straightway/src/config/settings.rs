@@ -17,6 +17,7 @@ mod tokens;
 
 pub(in crate::config) use clients::bandwidth;
 pub use clients::{ClientLimits, Network, ProxyPeers, RequestRate};
+pub(crate) use more::DiskSettings;
 pub(crate) use more::is_credential;
 pub use more::{KeptHeaders, MoreSettings};
 pub use secret::Secret;

@@ -1,6 +1,7 @@
 //! The sources of a node's settings, which can be read again while it runs.
 use std::path::PathBuf;
 
+use super::disks::disks;
 use super::file::{ConfigFile, Finding};
 use super::groups::Settings;
 use super::options::{ConfigError, MoreOptions, ServeOptions};
@@ -46,6 +47,7 @@ impl Sources {
         let node = options.settings()?;
         let mut more = more_options.settings()?;
         more.keep_size = options.size.is_none();
+        more.disks = options.cache.as_deref().and_then(|text| disks(text).ok()).unwrap_or_default();
         let settings = Settings::new(node, more);
         Ok(Loaded { settings, options, more_options, path, findings })
     }

@@ -442,12 +442,12 @@ impl Exchange {
         }
         let Some(way) = self.way() else { return };
         self.way.store(NO_WAY, Ordering::Relaxed);
-        drop(self.sending.lock().take());
+        let object = self.sending.lock().take();
         if way == ReadPath::Pread {
             return;
         }
         let len = self.body_len.load(Ordering::Relaxed);
-        let manager = self.node.storage.zero_copy();
+        let manager = self.node.storage.zero_copy(object.as_ref());
         manager.record(way, sent.min(len));
         let cost_ns = self.cost_ns.load(Ordering::Relaxed);
         // The cost of a part from the disk arose on another thread.

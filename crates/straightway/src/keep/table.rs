@@ -15,6 +15,8 @@ use crate::storage::Storage;
 
 /// Members keep their copies of responses up to this length, which they may make of every response. Only owners keep longer ones.
 const COPIED_BYTES: u64 = 16 << 10;
+/// The [`Storage::arrangement`] of a single disk. With any other one, a start gives each disk its share anew.
+const ONE_DISK: u64 = 1;
 
 /// The records by their names.
 #[derive(Debug)]
@@ -34,7 +36,7 @@ pub(super) struct HeldKeep {
     pub(super) record: Arc<KeepRecord>,
     /// `None`: it was made outside a cluster.
     pub(super) source: Option<RecordSource>,
-    /// A hash of its stems in the cache. `None`: the cache has refused some.
+    /// A hash of its stems in the cache, and of the disks that share them. `None`: the cache has refused some.
     stems: Option<u64>,
 }
 
@@ -61,7 +63,7 @@ impl KeepTable {
         for name in storage.keep_names() {
             let Ok(Some(keep)) = storage.read_keep(&name).await else { continue };
             if let Ok(KeepNote { record, source }) = serde_json::from_slice(&keep.note) {
-                let (record, stems) = (Arc::new(record), Some(hash(&keep.stems)));
+                let (record, stems) = (Arc::new(record), Some(hash(&keep.stems, ONE_DISK)));
                 held.insert(name, HeldKeep { record, source, stems });
             }
         }
@@ -97,9 +99,10 @@ impl KeepTable {
         let note = KeepNote { record: &*held.record, source: held.source.clone() };
         let (note, stems) = (serde_json::to_vec(&note).unwrap_or_default(), self.stems_of(&held));
         let mut keep = Keep { name: name.clone(), until_ms, stems, note: note.into() };
+        let disks = self.storage.arrangement();
         let result = self.storage.keep(keep.clone()).await;
         match &result {
-            Ok(()) => held.stems = Some(hash(&keep.stems)),
+            Ok(()) => held.stems = Some(hash(&keep.stems, disks)),
             Err(_) if self.cluster.is_none() => return result,
             Err(_) => {
                 let responses = self.storage.responses();
@@ -123,7 +126,7 @@ impl KeepTable {
 
     /// Whether the cache has exactly the stems of a keep that this node owns now.
     pub(super) fn is_placed(&self, held: &HeldKeep) -> bool {
-        held.stems == Some(hash(&self.stems_of(held)))
+        held.stems == Some(hash(&self.stems_of(held), self.storage.arrangement()))
     }
 
     /// The stems that this member still keeps for other owners, by owner.
@@ -171,7 +174,7 @@ fn is_kept_everywhere(bytes: u64, is_document: bool) -> bool {
     is_document || bytes <= COPIED_BYTES
 }
 
-fn hash(stems: &[KeepStem]) -> u64 {
+fn hash(stems: &[KeepStem], disks: u64) -> u64 {
     let stems: Vec<_> = stems.iter().map(|own| (&own.stem, own.bytes)).collect();
-    BuildHasherDefault::<DefaultHasher>::default().hash_one(stems)
+    BuildHasherDefault::<DefaultHasher>::default().hash_one((stems, disks))
 }

@@ -12,7 +12,7 @@ use super::error::NodeError;
 use super::names::{host_name, url};
 use crate::config::groups::Settings;
 use crate::config::settings::ClusterSettings;
-use crate::objects::cluster::{CacheStore, ClusterObserver, import, sweep};
+use crate::objects::cluster::{CacheStore, ClusterObserver, import, report_lost_disks, sweep};
 use crate::storage::Storage;
 
 /// Information about a running member of a cluster.
@@ -149,6 +149,7 @@ async fn member(
             .map_err(data_folder)?,
         reason = cluster.failed() => return Err(NodeError::Expelled { reason }),
     }
+    tokio::spawn(report_lost_disks(cluster.clone(), held.clone()));
     tokio::spawn(sweep(cluster.clone(), held, observer));
     let mut ticket = None;
     if ready && first {

@@ -10,8 +10,9 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 
 use super::checks::check_exposure;
-use crate::config::groups::{Listeners, Live};
+use crate::config::groups::{self, Listeners, Live, Settings};
 use crate::config::options;
+use crate::config::settings::DiskSettings;
 use crate::config::sources::Sources;
 use crate::server::tls::{Certificate, Renewed};
 use crate::state::NodeState;
@@ -27,6 +28,8 @@ pub(super) struct Reloader {
     reader: Arc<Reader>,
     /// The settings in force, as text. Those that need a restart are as they were at the start.
     text: toml::Table,
+    /// The disks that the node uses, or would if they worked.
+    disks: Vec<DiskSettings>,
 }
 
 /// Reads and checks settings. It may wait for files, so it runs on a thread of its own.
@@ -42,6 +45,7 @@ struct Reader {
 /// Settings that were read and checked, and are not in force yet.
 struct Checked {
     live: Live,
+    files: groups::Storage,
     text: toml::Table,
     renewed: Option<Renewed>,
     /// For connections to origins.
@@ -63,12 +67,12 @@ impl Reader {
             tracing::warn!("{}:{doubt}", loaded.path.display());
         }
         let text = loaded.text();
-        let live = loaded.settings.live;
+        let Settings { live, storage: files, .. } = loaded.settings;
         check_exposure(&self.listeners, &live.access)?;
         let paths = live.certificate.as_ref().filter(|_| self.certificate.is_some());
         let renewed = paths.map(Renewed::read).transpose()?;
         let tls = tls_config(&live.routing.routes, is_member && self.certificate.is_some())?;
-        Ok(Some(Checked { live, text, renewed, tls }))
+        Ok(Some(Checked { live, files, text, renewed, tls }))
     }
 }
 
@@ -77,10 +81,11 @@ impl Reloader {
         origin: Option<(Sources, toml::Table)>,
         certificate: Option<Arc<Certificate>>,
         listeners: Listeners,
+        disks: Vec<DiskSettings>,
     ) -> Self {
         let (sources, text) = origin.unzip();
         let reader = Arc::new(Reader { sources, certificate, listeners });
-        Self { reader, text: text.unwrap_or_default() }
+        Self { reader, text: text.unwrap_or_default(), disks }
     }
 
     /// Answers requests to reload, and looks for a renewed certificate now and then. Ends with the node.
@@ -125,17 +130,32 @@ impl Reloader {
         let read = read.map_err(|error| ReloadError::Refused(error.into()))?;
         // The node may have stopped meanwhile.
         let node = node.upgrade().ok_or(ReloadError::Busy)?;
-        match read.map_err(ReloadError::Refused)? {
-            Some(checked) => self.apply(&node, checked),
-            None => Ok(Reloaded::default()),
+        let Some(checked) = read.map_err(ReloadError::Refused)? else {
+            return Ok(Reloaded::default());
+        };
+        if self.only_adds_disks(&node, &checked.files) {
+            let added = node.storage.add_disks(&checked.files).await;
+            added.map_err(|error| ReloadError::Refused(error.into()))?;
+            self.disks.clone_from(&checked.files.disks);
         }
+        self.apply(&node, checked)
+    }
+
+    /// Whether the disks in use stay as they are, and the first one, beside which the data folder lies by default.
+    fn only_adds_disks(&self, node: &NodeState, files: &groups::Storage) -> bool {
+        let reports = node.storage.reports();
+        let is_absent = |disk: &DiskSettings| {
+            reports.iter().any(|report| report.path == disk.path && report.fault.is_some())
+        };
+        self.disks.first() == files.disks.first()
+            && self.disks.iter().all(|disk| files.disks.contains(disk) || is_absent(disk))
     }
 
     fn apply(&mut self, node: &NodeState, checked: Checked) -> Outcome {
         let changed = self.changed(&checked.text);
         let (pending, applied): (Vec<String>, Vec<String>) =
             changed.into_iter().partition(|name| self.needs_restart(name, node, &checked));
-        let Checked { live, text, renewed, tls } = checked;
+        let Checked { live, files: _, text, renewed, tls } = checked;
         // No `..` here: a new live setting must not compile until it is applied. The certificate was read into `renewed`.
         let Live { access, pages, routing, limits, certificate: _, zero_copy, memory, access_log } =
             live;
@@ -154,7 +174,7 @@ impl Reloader {
         }
         node.set_limits(limits);
         node.set_pages(pages);
-        node.storage.zero_copy().set_config(zero_copy);
+        node.storage.set_zero_copy(zero_copy);
         node.storage.set_memory(memory);
         for name in &applied {
             match text.get(name) {
@@ -180,6 +200,7 @@ impl Reloader {
             "tls_cert" | "tls_key" => {
                 checked.live.certificate.is_some() != self.reader.certificate.is_some()
             }
+            "cache" => !self.only_adds_disks(node, &checked.files),
             "origin" | "mirror" => lacks_purges(),
             // Routes without origins only say how the node's own objects are answered.
             "route" | "host_header" => lacks_purges() && checked.live.routing.has_origins(),

@@ -46,8 +46,10 @@ pub struct Ready {
     pub plain: Vec<SocketAddr>,
     /// Network threads.
     pub workers: usize,
-    /// Properties of the cache file and the system.
+    /// Properties of the cache file and the system. With several disks, sizes are sums.
     pub cache: CacheInfo,
+    /// The number of disks in use.
+    pub(crate) disks: usize,
     /// The memory for the bodies of large objects, at the start.
     pub memory: MemoryStats,
     /// The cluster that it is a member of.
@@ -154,7 +156,7 @@ impl Node {
         let (reloads, requests) = Reloads::new();
         let (data_now, plain_now) = (data_addresses.clone(), plain_addresses.clone());
         let bound = Listeners { data: data_now, plain: plain_now, ..listeners.clone() };
-        let reloader = Reloader::new(sources, certificate, bound);
+        let reloader = Reloader::new(sources, certificate, bound, files.disks.clone());
         let url = url(&data_addresses, is_encrypted);
         let keeps = Keeps::open(&storage, cluster.as_ref()).await;
         observer.answers_keeps(Arc::<Keeps>::downgrade(&keeps));
@@ -176,7 +178,8 @@ impl Node {
             tls: is_encrypted,
             plain: plain_addresses,
             workers,
-            cache: state.storage.info().clone(),
+            cache: state.storage.info(),
+            disks: state.storage.reports().iter().filter(|disk| disk.fault.is_none()).count(),
             memory: state.storage.memory_stats(),
             cluster: membership,
         };
@@ -228,7 +231,7 @@ async fn open_storage(
     settings: &Settings,
     observer: Arc<dyn Observer>,
 ) -> Result<Storage, NodeError> {
-    let opened = Storage::open_file(settings, observer).await;
+    let opened = Storage::open_files(settings, observer).await;
     opened.map_err(|source| NodeError::Cache { act: "opened", source })
 }
 

@@ -46,8 +46,8 @@ impl Backlog {
         let Some(slice) = slices.iter().find(|slice| !slice.is_empty()) else {
             return Poll::Ready(Ok(0));
         };
-        let copy = if let Some(range) = exchange.node().storage.locate(slice) {
-            let copying = self.copying.get_or_insert_with(|| Box::pin(exchange.copy_mapped(range)));
+        let copy = if exchange.node().storage.is_mapped(slice) {
+            let copying = self.copying.get_or_insert_with(|| Box::pin(exchange.copy_mapped(slice)));
             let copy = ready!(copying.as_mut().poll(cx));
             self.copying = None;
             copy.map_err(io::Error::other)?

@@ -5,7 +5,7 @@
 //! 1. hyper's bodies are buffers: there is no body that means "these bytes of that file" (hyper#140 was closed, #3026 is
 //!    open), so something below hyper has to turn a buffer back into a place in a file.
 //! 2. A slice that lies in the cache's mapping can be recognised by its address, in safe code: the cache answers
-//!    [`locate`](crate::storage::Storage::locate). A copy of the same bytes lies elsewhere and is not taken for it.
+//!    [`is_mapped`](crate::storage::Storage::is_mapped). A copy of the same bytes lies elsewhere and is not taken for it.
 //! 3. hyper hands slices over one by one only if [`Write::is_write_vectored`] says true; otherwise it copies the body
 //!    behind the head, in user code, out of the mapping. For the same reason the server must not switch `pipeline_flush`
 //!    on: it forces that copy. `flattened_bytes` counts what arrives copied, and a test expects 0.
@@ -252,7 +252,7 @@ impl<T: Transport> Socket<T> {
         let counters = self.exchange.counters();
         for slice in slices.iter().filter(|slice| slice.len() > LONGEST_FRAMING_BYTES) {
             let storage = &self.exchange.node().storage;
-            let mapped = storage.locate(slice).is_some();
+            let mapped = storage.is_mapped(slice);
             if mapped && self.exchange.is_encrypted() {
                 bump(&counters.mapped_bytes_refused, slice.len() as u64);
                 return Err(io::Error::other("mapped bytes must not be encrypted in place"));

@@ -2,7 +2,7 @@
 #![allow(clippy::expect_used, reason = "a test that cannot go on says so")]
 use std::time::{Duration, Instant};
 
-use crate::nodes::{Nodes, insist};
+use crate::nodes::{Nodes, Setup, insist};
 use crate::process::body_of;
 
 /// If a copy takes longer than this, a third one is started, which may arrive long after the PUT was answered.
@@ -82,6 +82,24 @@ fn objects_of_an_unreachable_member_are_copied_to_another() {
     let paths = put_some(&nodes);
     nodes.kill(2);
     have(&nodes, [0, 1], &paths);
+}
+
+#[test]
+fn objects_on_a_lost_disk_of_a_member_are_copied_again() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let disk = folder.path().join("second").display().to_string();
+    let setups = vec![Setup { args: vec!["--cache".into(), disk.clone()], ..Setup::default() }];
+    let mut nodes = Nodes::start_as(3, &["--repair-after", "20s"], setups);
+    let paths: Vec<_> = (0..30).map(|n| format!("/kept/{n}")).collect();
+    for path in &paths {
+        assert_eq!(nodes.client(0).put(path, path.as_bytes()).expect("an answer"), 201);
+    }
+    assert!(nodes.stats(0)["disks"][1]["objects"].as_u64() > Some(0));
+    nodes.kill(0);
+    std::fs::remove_file(&disk).expect("removed");
+    nodes.restart(0);
+    // Without a read, which would fetch the copy too.
+    nodes.wait_for("the copies are made anew", |nodes| nodes.stats(0)["cache"]["objects"] == 30);
 }
 
 #[test]

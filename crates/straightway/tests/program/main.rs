@@ -41,6 +41,7 @@ mod reload_command;
 mod routes;
 mod samples;
 mod settings;
+mod several_disks;
 #[path = "../support/mod.rs"]
 mod support;
 mod traffic;

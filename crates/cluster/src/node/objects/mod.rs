@@ -5,7 +5,8 @@
 //! missing ones, and `expire` removes objects whose lifetime is over. `attributes` are the bytes beside a body that the log does not carry.
 //! `room` evicts objects from a full catalogue. All of them reach the copies through `replicas`.
 //!
-//! `unlogged` is about things that members keep without agreeing on them, such as cached responses.
+//! `unlogged` is about things that members keep without agreeing on them, such as cached responses. `weighted` ranks places of
+//! different sizes by its hash.
 pub(crate) mod attributes;
 pub(crate) mod copying;
 pub(crate) mod expire;
@@ -18,3 +19,4 @@ pub(crate) mod replicas;
 pub(crate) mod room;
 pub(crate) mod unannounced;
 pub(crate) mod unlogged;
+pub(crate) mod weighted;

@@ -122,7 +122,7 @@ impl Unlogged {
     }
 }
 
-fn rank(key: &str, member: RaftId) -> u64 {
+pub(super) fn rank(key: &str, member: RaftId) -> u64 {
     // FNV-1a, then mixed: neighbouring numbers must rank independently of each other.
     let hash =
         key.bytes().chain(member.to_le_bytes()).fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {

@@ -25,9 +25,16 @@ function drawMap({ regions: all, region_size: size, segments }) {
     }
   };
   paint(0, all, "--line", 0.6);
-  for (const { first, regions: many, kind, live_bytes: live } of segments) {
-    paint(first, many, KINDS[kind], 0.25 + 0.75 * Math.min(1, live / (many * size)));
+  for (const { first, regions: many, kind, live_bytes: live, region_size: own = size } of segments) {
+    paint(first, many, KINDS[kind], 0.25 + 0.75 * Math.min(1, live / (many * own)));
   }
+}
+
+function showDisks(disks = []) {
+  const table = $("disks");
+  $("disks-card").hidden = disks.length === 0;
+  update(table.tBodies[0], disks.map(({ path, in_use: inUse, bytes: used, capacity, io_errors: errors }) =>
+    row(table, [path, inUse ? `${bytes(used)} of ${bytes(capacity)}` : "not in use", String(errors)])));
 }
 
 function showMemory({ setting, limit, resident, hit_bytes: hit, miss_bytes: missed }) {
@@ -82,7 +89,8 @@ export const internals = {
     regions.stop();
     showEvents(false);
   },
-  onStats({ memory, pools, zero_copy: sent }) {
+  onStats({ disks, memory, pools, zero_copy: sent }) {
+    showDisks(disks);
     showMemory(memory);
     showWays(sent);
     const table = $("pools");

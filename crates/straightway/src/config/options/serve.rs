@@ -8,6 +8,7 @@ use straightway_wire::Compression;
 
 use super::ConfigError;
 use super::declare::{Effect, Setting, Typed, options, read};
+use crate::config::disks::disks;
 use crate::config::settings::{AccessLog, ClusterSettings, NodeSettings, TlsPaths};
 use crate::config::units::{duration, size};
 use crate::config::values::{
@@ -24,9 +25,9 @@ options! {
         /// Address of the admin listener [default: 127.0.0.1:8081]
         #[arg(env = "STRAIGHTWAY_ADMIN", value_name = "ADDR")]
         admin: Option<String>, Restart => node.admin = listener(text)?,
-        /// Cache file or block device [default: ./straightway.cache]
+        /// Cache file or block device, also as FILE=SIZE; repeatable, for several disks [default: ./straightway.cache]
         #[arg(env = "STRAIGHTWAY_CACHE", value_name = "FILE")]
-        cache: Option<String>, Restart => node.cache = path(text),
+        cache: Option<String>, Restart => node.cache = disks(text)?.swap_remove(0).path,
         /// Size of the cache file; a larger size keeps the objects of an existing cache, up to a limit (about 640GiB for a file of 1GiB) [default: that of the file, 1GiB for a new one]
         #[arg(env = "STRAIGHTWAY_SIZE", value_name = "SIZE")]
         size: Option<String>, Restart => node.size = size(text)?,

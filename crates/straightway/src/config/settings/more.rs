@@ -1,5 +1,6 @@
 //! Settings that are newer than [`NodeSettings`](super::NodeSettings), whose fields are fixed.
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use http::HeaderName;
@@ -26,6 +27,8 @@ pub struct MoreSettings {
     /// Whether an existing cache keeps its size: [`NodeSettings::size`](super::NodeSettings::size) is then that of a new
     /// one.
     pub keep_size: bool,
+    /// All disks. Empty: only [`NodeSettings::cache`](super::NodeSettings::cache).
+    pub(crate) disks: Vec<DiskSettings>,
     /// Most memory for the bodies of large objects, in bytes; `None`: the default, which follows the cache's size and the system's memory.
     pub memory: Option<u64>,
     /// Most memory that the cache's index may take, in bytes; `None`: the default of the cache, which follows its size.
@@ -69,6 +72,14 @@ pub struct MoreSettings {
     /// The certificates that routes trust if they name none.
     #[doc(hidden)]
     pub origin_tls: Option<Arc<RouteTls>>,
+}
+
+/// A cache file or block device.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct DiskSettings {
+    pub(crate) path: PathBuf,
+    /// Its own size, in the place of `--size`.
+    pub(crate) size: Option<u64>,
 }
 
 /// Names of headers that may be kept with an object: none that carries a credential or belongs to one request.

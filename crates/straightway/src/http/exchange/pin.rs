@@ -8,7 +8,7 @@ use std::os::fd::BorrowedFd;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use straightway_cache::{CacheError, FileRange, Object, ReadPath, Sending};
+use straightway_cache::{CacheError, Object, ReadPath, Sending};
 
 use super::{Exchange, Phase};
 
@@ -48,9 +48,9 @@ impl Exchange {
     /// A verified copy of queued mapped bytes.
     pub(crate) fn copy_mapped(
         &self,
-        range: FileRange,
+        slice: &[u8],
     ) -> impl Future<Output = Result<Bytes, CacheError>> + Send + use<> {
-        self.node.storage.copy_mapped(self.sending.lock().clone(), range)
+        self.node.storage.copy_mapped(self.sending.lock().clone(), slice)
     }
 
     /// Whether the sender should keep copies of the queued bytes, and poll the body although the client takes nothing.

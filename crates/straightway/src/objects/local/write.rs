@@ -1,11 +1,9 @@
 //! Storing, removing and purging in this node's cache.
 use straightway_cache::{CacheError, Expect, Object, Purge, Purged, StoreOptions};
-use straightway_cluster::ObjectId;
 use straightway_proxy::TimedWriter;
 
 use super::read::Local;
 use crate::objects::fields::Fields;
-use crate::objects::names::object_key;
 use crate::objects::options::ObjectOptions;
 use crate::objects::{Condition, ObjectError};
 
@@ -103,10 +101,8 @@ impl Put<'_> {
     /// The error for an object whose version changed after the condition was evaluated. If another request changed it, this one fails. If
     /// the cache only moved it on disk during the upload, the request was valid and can be retried.
     async fn judge_again(&self) -> ObjectError {
-        // The competing change may share a write with this one, and is not visible until that write ends. Changes are applied in order, so
-        // an empty change that is submitted now completes after it.
-        let nothing = object_key(ObjectId { node: 0, serial: 0 });
-        if let Err(error) = self.local.storage.discard(&[nothing]).await {
+        // The competing change may share a write with this one, and is not visible until that write ends.
+        if let Err(error) = self.local.storage.wait_for_changes().await {
             return error.into();
         }
         match self.local.judge(self.key, self.condition).await {

@@ -1,0 +1,150 @@
+//! Operations on many keys, which concern all disks.
+use futures_util::future::{join, join_all};
+
+use super::purges::Purging;
+use super::set::{Disks, Slot, side_by_side};
+use super::walk::DiskWalk;
+use crate::cache::RawDiskCache;
+use crate::error::CacheError;
+use crate::purge::Purged;
+use crate::scope::Purge;
+
+impl Disks {
+    pub async fn purge(&self, what: Purge) -> Result<Purged, CacheError> {
+        let (mask, _purging) = self.begin_purge(&what);
+        let work: Vec<_> = self.among(mask).map(|slot| slot.cache.purge(what.clone())).collect();
+        let each = Box::pin(self.finish_purge(mask, work)).await?;
+        let objects = each.iter().map(|one| one.objects).sum();
+        Ok(Purged { objects, complete: each.iter().all(|one| one.complete) })
+    }
+
+    pub async fn start_purge(&self, what: Purge) -> Result<(), CacheError> {
+        let (mask, _purging) = self.begin_purge(&what);
+        let work: Vec<_> =
+            self.among(mask).map(|slot| slot.cache.start_purge(what.clone())).collect();
+        Box::pin(self.finish_purge(mask, work)).await.map(drop)
+    }
+
+    pub async fn settle_purges(&self) -> Result<(), CacheError> {
+        let work: Vec<_> = self.each().map(RawDiskCache::settle_purges).collect();
+        side_by_side(work).await.map(drop)
+    }
+
+    pub async fn discard(&self, keys: &[String]) -> Result<(), CacheError> {
+        if let Some(only) = self.only() {
+            return only.discard(keys).await;
+        }
+        let mut by_disk: Vec<(&Slot, Vec<String>)> =
+            self.active().map(|slot| (slot, Vec::new())).collect();
+        for key in keys {
+            let claimants = self.claimants(key);
+            if claimants.count_ones() > 1 {
+                Box::pin(self.remove_spare(key)).await?;
+            }
+            for (_, own) in by_disk.iter_mut().filter(|(slot, _)| slot.bit & claimants != 0) {
+                own.push(key.clone());
+            }
+        }
+        let work: Vec<_> = by_disk.iter().map(|(slot, own)| slot.cache.discard(own)).collect();
+        side_by_side(work).await.map(drop)
+    }
+
+    /// Returns once the changes are visible that the disks have accepted so far.
+    pub async fn wait_for_changes(&self) -> Result<(), CacheError> {
+        // Changes are applied in order, and no object has this key.
+        let nothing = ["\0nothing".to_owned()];
+        let work: Vec<_> = self.each().map(|disk| disk.discard(&nothing)).collect();
+        side_by_side(work).await.map(drop)
+    }
+
+    pub async fn flush(&self) -> Result<(), CacheError> {
+        let work: Vec<_> = self.each().map(RawDiskCache::flush).collect();
+        side_by_side(work).await.map(drop)
+    }
+
+    pub fn walk(&self) -> DiskWalk {
+        DiskWalk::new(self.each().map(RawDiskCache::iter).collect(), 0)
+    }
+
+    pub async fn walk_prefix(&self, prefix: &str, cursor: u64) -> DiskWalk {
+        let work: Vec<_> = self.each().map(|disk| disk.iter_prefix(prefix, cursor)).collect();
+        DiskWalk::new(join_all(work).await, cursor)
+    }
+
+    pub async fn walk_tag(&self, tag: &str, cursor: u64) -> DiskWalk {
+        let work: Vec<_> = self.each().map(|disk| disk.iter_tag(tag, cursor)).collect();
+        DiskWalk::new(join_all(work).await, cursor)
+    }
+
+    pub async fn sorted_keys(
+        &self,
+        prefix: &str,
+        after: Option<&str>,
+        at_most: usize,
+    ) -> Option<Vec<String>> {
+        let work: Vec<_> =
+            self.each().map(|disk| disk.sorted_keys(prefix, after, at_most)).collect();
+        let mut keys = Vec::new();
+        for own in join_all(work).await {
+            keys.append(&mut own?);
+        }
+        // This sort merges runs that are in order already.
+        keys.sort();
+        keys.dedup();
+        keys.truncate(at_most);
+        Some(keys)
+    }
+
+    pub fn each_key(&self, prefixes: &[String], mut visit: impl FnMut(&str)) -> bool {
+        self.active().all(|slot| {
+            slot.cache.each_key(prefixes, |key| {
+                if !self.is_spare(slot, key) {
+                    visit(key);
+                }
+            })
+        })
+    }
+
+    pub fn measure(
+        &self,
+        prefixes: &[String],
+        needs_attributes: impl Fn(&str) -> bool,
+        mut visit: impl FnMut(&str, u64, &[u8]),
+    ) -> bool {
+        self.active().all(|slot| {
+            slot.cache.measure(prefixes, &needs_attributes, |key, bytes, attributes| {
+                if !self.is_spare(slot, key) {
+                    visit(key, bytes, attributes);
+                }
+            })
+        })
+    }
+
+    fn is_spare(&self, slot: &Slot, key: &str) -> bool {
+        self.only().is_none() && self.home(key, self.holders(key) | slot.bit).bit != slot.bit
+    }
+
+    /// Chooses the disks for a purge. That of a key spares the others, so that it does not depend on them.
+    fn begin_purge(&self, what: &Purge) -> (u64, Purging<'_>) {
+        let _placing = self.0.placing.lock();
+        let mask = match what {
+            Purge::Key(key) => {
+                let claimants = self.claimants(key);
+                claimants | self.home(key, claimants).bit
+            }
+            _ => self.arrangement(),
+        };
+        let sources = self.among(mask).map(|slot| slot.source).collect();
+        (mask, self.0.purges.begin(what.clone(), sources))
+    }
+
+    async fn finish_purge<T, F: Future<Output = Result<T, CacheError>>>(
+        &self,
+        mask: u64,
+        work: Vec<F>,
+    ) -> Result<Vec<T>, CacheError> {
+        let others = self.flush_drops(self.arrangement() & !mask);
+        let (purged, flushed) = join(side_by_side(work), others).await;
+        flushed.and(purged)
+    }
+}

@@ -1,0 +1,76 @@
+//! Gives up a disk that fails or does not answer while the others work.
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::membership::describe;
+use super::set::{Disks, Slot};
+use crate::error::CacheError;
+
+/// A disk is given up after this many failed checks in a row. That costs its objects, so a hiccup must not be enough.
+pub(super) const MAX_FAILED_CHECKS: u32 = 30;
+/// A disk fails a check if an operation has been unfinished for this long.
+const STALL: Duration = Duration::from_secs(2);
+
+impl Disks {
+    /// Checks the disks, and gives up those that keep failing. To be called once a second.
+    pub async fn check(&self) {
+        let slots: Vec<&Slot> = self.active().collect();
+        if slots.len() < 2 {
+            return;
+        }
+        let work: Vec<_> = slots.iter().map(|slot| examine(slot)).collect();
+        let outcomes = join_all(work).await;
+        // If all fail, the cause is one that they share, such as a frozen file system.
+        let is_any_well = outcomes.iter().any(Result::is_ok);
+        let mut failed = Vec::new();
+        for (slot, outcome) in slots.into_iter().zip(outcomes) {
+            match outcome {
+                Err(error) if is_any_well => {
+                    if slot.failed_checks.fetch_add(1, Ordering::Relaxed) + 1 >= MAX_FAILED_CHECKS {
+                        failed.push((slot, error));
+                    }
+                }
+                _ => slot.failed_checks.store(0, Ordering::Relaxed),
+            }
+        }
+        if !failed.is_empty()
+            && let Err(error) = self.give_up(failed).await
+        {
+            tracing::warn!(%error, "a disk that fails stays in use, because another one cannot record that it has left");
+        }
+    }
+
+    async fn give_up(&self, failed: Vec<(&Slot, CacheError)>) -> Result<(), CacheError> {
+        let mut roster = self.0.roster.lock().await;
+        let mask = failed.iter().fold(0, |mask, (slot, _)| mask | slot.bit);
+        let others = self.arrangement() & !mask;
+        let next = roster.with_members(self.among(others).map(|slot| slot.id).collect());
+        self.record(others, &next).await?;
+        *roster = next;
+        self.leave(mask);
+        for (slot, error) in failed {
+            let why = match error {
+                CacheError::Stalled => "it has stopped answering".to_owned(),
+                error => describe(&error),
+            };
+            self.note_absent(slot.path().to_owned(), &why);
+        }
+        self.divide_memory();
+        Ok(())
+    }
+}
+
+/// Only a disk that has had trouble gets a write to do.
+async fn examine(slot: &Slot) -> Result<(), CacheError> {
+    let watch = slot.cache.disk_watch();
+    if watch.is_stalled(STALL) {
+        return Err(CacheError::Stalled);
+    }
+    let errors = slot.catalog().counters.io_errors.read();
+    if errors == slot.flushed_errors.load(Ordering::Relaxed) && !slot.has_unflushed_drops() {
+        return Ok(());
+    }
+    watch.limit(STALL, || slot.flush()).await
+}

@@ -1,0 +1,198 @@
+//! Changes of one key, and its spare.
+//!
+//! The *home* of a key is the disk that ranks highest among those that have it or an upload of it. All changes go there. A *spare* is a
+//! copy of an object without a body, on a disk of lower rank. It is removed durably before the key changes, so both always have the same
+//! version, also after a crash between the writes of two disks.
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::set::{Disks, Slot, side_by_side};
+use crate::durable::change::{Change, Current, Why};
+use crate::error::CacheError;
+use crate::meta::{ObjectMeta, Version};
+use crate::read::{Known, Object};
+use crate::state::rules::Upload;
+use crate::write::object::{Expect, ObjectWriter, StoreOptions};
+use crate::write::queue::Content;
+
+/// A change of a key that is about to begin. While it exists, the key keeps its home and gets no spare.
+struct Placed<'a> {
+    home: &'a Slot,
+    /// The other disks that have the key.
+    others: u64,
+    _upload: Upload,
+}
+
+impl Disks {
+    pub async fn writer_up_to(
+        &self,
+        limit: u64,
+        key: &str,
+        len: Option<u64>,
+        options: StoreOptions,
+    ) -> Result<ObjectWriter, CacheError> {
+        let Some(only) = self.only() else {
+            return Box::pin(self.writer_at_home(limit, key, len, options)).await;
+        };
+        let writer = only.writer_up_to(limit, key, len, options).await?;
+        // A second disk may have joined and got the key, before this upload was there to be seen.
+        if self.only().is_none() && self.place(key).others != 0 {
+            return Err(CacheError::NoSpace { len: len.unwrap_or(0) });
+        }
+        Ok(writer)
+    }
+
+    pub async fn renew_with_tags(
+        &self,
+        object: &Object,
+        attributes: Bytes,
+        ttl: Option<Duration>,
+        tags: Vec<String>,
+    ) -> Result<Version, CacheError> {
+        let key = &object.meta().key;
+        let placed = self.place(key);
+        let home = &placed.home.cache;
+        // A renewal that is bound to fail must not cost the spare.
+        if !placed.home.has_opened(object)
+            || placed.others != 0 && !home.is_current(&object.known())
+        {
+            return Err(CacheError::PreconditionFailed { key: key.clone() });
+        }
+        Box::pin(self.clear_others(key, &placed)).await?;
+        home.renew_with_tags(object, attributes, ttl, tags).await
+    }
+
+    pub async fn remove_if(&self, key: &str, expect: Expect) -> Result<bool, CacheError> {
+        let placed = self.place(key);
+        Box::pin(self.clear_others(key, &placed)).await?;
+        placed.home.cache.remove_if(key, expect).await
+    }
+
+    /// Gives the object of a key a spare, if it has no body. The spare takes over if the object's disk is lost. Lists leave it out until
+    /// it is renewed, because its lifetime is zero. Nothing happens while the key is being changed, or if no disk ranks lower.
+    pub async fn add_spare(&self, key: &str) -> Result<(), CacheError> {
+        if self.only().is_some() {
+            return Ok(());
+        }
+        let home = self.home(key, self.holders(key));
+        let found = home.cache.find_expired(key, false).await?;
+        let Some(object) = found.filter(Object::is_empty) else { return Ok(()) };
+        let Some((other, upload)) = self.begin_spare(home, &object) else { return Ok(()) };
+        let (meta, annex) = (object.meta(), object.description().annex.clone());
+        let content = Box::new(Content {
+            meta: ObjectMeta { expires_ms: Some(meta.stored_ms), ..meta.clone() },
+            annex,
+            hash: other.catalog().hash(key),
+            generation: upload.generation,
+            body: Bytes::new(),
+            part: None,
+            renews: false,
+        });
+        let packer = &other.cache.engine().writes.packer;
+        packer.store(content, Current::Is(None), upload, None, true).await.map(drop)
+    }
+
+    /// Whether a key lies on one disk, and another one could have its spare. Never waits for the disk.
+    pub fn lacks_spare(&self, key: &str) -> bool {
+        self.only().is_none() && {
+            let claimants = self.claimants(key);
+            claimants.is_power_of_two()
+                && self.next_in_rank(key, self.home(key, claimants)).is_some()
+        }
+    }
+
+    #[inline]
+    pub fn open_known(&self, known: &Known) -> Option<Object> {
+        match self.only() {
+            Some(only) => only.open_known(known),
+            None => self.slot_of(known)?.cache.open_known(known),
+        }
+    }
+
+    #[inline]
+    pub fn is_current(&self, known: &Known) -> bool {
+        match self.only() {
+            Some(only) => only.is_current(known),
+            None => self.slot_of(known).is_some_and(|slot| slot.cache.is_current(known)),
+        }
+    }
+
+    pub fn may_hold(&self, key: &str) -> bool {
+        match self.only() {
+            Some(only) => only.may_hold(key),
+            None => self.claimants(key) != 0,
+        }
+    }
+
+    /// Removes the spare of a key, if it has one.
+    pub(super) async fn remove_spare(&self, key: &str) -> Result<(), CacheError> {
+        self.clear_others(key, &self.place(key)).await
+    }
+
+    /// Flushes the disks of `mask` from which a crash could bring back an object that their indexes have lost.
+    pub(super) async fn flush_drops(&self, mask: u64) -> Result<(), CacheError> {
+        let work: Vec<_> =
+            self.among(mask).filter(|slot| slot.has_unflushed_drops()).map(Slot::flush).collect();
+        side_by_side(work).await.map(drop)
+    }
+
+    async fn writer_at_home(
+        &self,
+        limit: u64,
+        key: &str,
+        len: Option<u64>,
+        options: StoreOptions,
+    ) -> Result<ObjectWriter, CacheError> {
+        let placed = self.place(key);
+        self.clear_others(key, &placed).await?;
+        placed.home.cache.writer_up_to(limit, key, len, options).await
+    }
+
+    fn place(&self, key: &str) -> Placed<'_> {
+        let _placing = self.0.placing.lock();
+        let claimants = self.claimants(key);
+        let home = self.home(key, claimants);
+        let upload = home.catalog().rules.begin(home.catalog().hash(key));
+        Placed { home, others: claimants & !home.bit, _upload: upload }
+    }
+
+    /// Returns once no crash can bring the key back on another disk than its home.
+    async fn clear_others(&self, key: &str, placed: &Placed<'_>) -> Result<(), CacheError> {
+        let mut work = Vec::new();
+        for slot in self.among(placed.others) {
+            let hash = slot.catalog().hash(key);
+            slot.catalog().rules.purge_uploads(hash);
+            // Flushed, and not reported.
+            let change = Change::Remove { hash, current: Current::Any, why: Why::Overdue };
+            work.push(slot.cache.engine().committer.commit(change, None));
+        }
+        side_by_side(work).await?;
+        self.flush_drops(self.arrangement() & !placed.home.bit).await
+    }
+
+    fn begin_spare(&self, home: &Slot, object: &Object) -> Option<(&Slot, Upload)> {
+        let key = &object.meta().key;
+        let other = self.next_in_rank(key, home)?;
+        let _placing = self.0.placing.lock();
+        let is_changing = home.catalog().rules.has_upload(object.description().hash);
+        if is_changing || self.claimants(key) != home.bit {
+            return None;
+        }
+        // In this order: a purge that begins later covers the upload, and one that has ended has hidden the object.
+        let upload = other.catalog().rules.begin(other.catalog().hash(key));
+        let is_current =
+            !self.0.purges.is_covering(object.meta()) && home.cache.is_current(&object.known());
+        is_current.then_some((other, upload))
+    }
+
+    fn next_in_rank(&self, key: &str, home: &Slot) -> Option<&Slot> {
+        let rank = self.rank(key, home);
+        self.highest(key, self.active().filter(|slot| self.rank(key, slot) < rank))
+    }
+
+    /// Found by the index alone, because the rules of one disk must not judge the description of another.
+    fn slot_of(&self, known: &Known) -> Option<&Slot> {
+        self.active().find(|slot| slot.catalog().index.find(known.0.hash).is_some())
+    }
+}

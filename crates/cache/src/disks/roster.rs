@@ -1,0 +1,119 @@
+//! The roster: which disks belong together, and which have left. Each disk has a copy in its superblock.
+//!
+//! A disk that is emptied gets a new number, so a number that has left never belongs to the set again. Rosters therefore need no order:
+//! whatever any copy says has left, has left.
+use std::io::{self, IoSliceMut, Write as _};
+use std::path::Path;
+
+use crate::cache::RawDiskCache;
+use crate::error::CacheError;
+use crate::format::superblock::Superblock;
+use crate::format::{BLOCK_BYTES, FormatError, Reader};
+use crate::open::write_superblock;
+
+/// The latest disks that have left are remembered. An earlier one counts as a stranger, whose objects are not served either.
+const MAX_DEPARTED: usize = 400;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Roster {
+    /// The value of [`super::Disks::secret`].
+    pub(super) secret: [u8; 16],
+    /// The numbers of the disks in use, in their order.
+    pub(super) members: Vec<u64>,
+    /// The numbers of the disks that have missed changes, the latest one last.
+    pub(super) departed: Vec<u64>,
+}
+
+impl Roster {
+    /// Adds what another copy knows. Its members count as those of this one, so [`Self::with_members`] notices if they are missing.
+    pub(super) fn merge(&mut self, other: &Self) {
+        add_new(&mut self.members, &other.members);
+        add_new(&mut self.departed, &other.departed);
+    }
+
+    /// The next roster. All other members have left.
+    pub(super) fn with_members(&self, members: Vec<u64>) -> Self {
+        let mut departed = self.departed.clone();
+        add_new(&mut departed, self.members.iter().filter(|id| !members.contains(id)));
+        departed.drain(..departed.len().saturating_sub(MAX_DEPARTED));
+        Self { secret: self.secret, members, departed }
+    }
+
+    /// The copy on a disk. `None`: it has always been alone. Blocks.
+    pub(super) fn read(cache: &RawDiskCache) -> Result<Option<Self>, CacheError> {
+        let read = read_superblock(cache).and_then(|superblock| {
+            let bytes = Some(superblock.roster).filter(|bytes| !bytes.is_empty());
+            bytes.map(|bytes| Self::decode(&bytes).map_err(io::Error::other)).transpose()
+        });
+        read.map_err(|source| cache.io_error("reading the list of disks", source))
+    }
+
+    /// Replaces the copy on a disk durably. Blocks.
+    pub(super) fn write(&self, cache: &RawDiskCache) -> Result<(), CacheError> {
+        let disk = &cache.engine().disk;
+        let written = read_superblock(cache).and_then(|superblock| {
+            let superblock = Superblock { roster: self.encode(), ..superblock };
+            write_superblock(&*disk.device, &superblock, &disk.buffers)
+        });
+        written.map_err(|source| cache.io_error("writing the list of disks", source))
+    }
+
+    /// The copy in a file of its own, which has no secret. Blocks.
+    pub(super) fn read_file(path: &Path) -> Option<Self> {
+        Self::decode(&std::fs::read(path).ok()?).ok()
+    }
+
+    /// Replaces that file. Makes its folder and none above, because that may be a mount point without its disk. Blocks.
+    pub(super) fn write_file(&self, path: &Path) -> io::Result<()> {
+        let path = std::path::absolute(path)?;
+        let (folder, new) = (path.parent().unwrap_or(&path), path.with_extension("new"));
+        if !folder.exists() {
+            std::fs::create_dir(folder)?;
+        }
+        let mut file = std::fs::File::create(&new)?;
+        file.write_all(&Self { secret: [0; 16], ..self.clone() }.encode())?;
+        file.sync_all()?;
+        std::fs::rename(&new, &path)?;
+        path.ancestors().skip(1).take(2).try_for_each(|it| std::fs::File::open(it)?.sync_all())
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let mut bytes = self.secret.to_vec();
+        for list in [&self.members, &self.departed] {
+            bytes.extend(u16::try_from(list.len()).unwrap_or(u16::MAX).to_le_bytes());
+            bytes.extend(list.iter().flat_map(|id| id.to_le_bytes()));
+        }
+        bytes
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, FormatError> {
+        let mut r = Reader::new(bytes, "the list of disks");
+        let secret = r.array()?;
+        let mut list = || -> Result<Vec<u64>, FormatError> {
+            let len = r.u16()?;
+            (0..len).map(|_| r.u64()).collect()
+        };
+        Ok(Self { secret, members: list()?, departed: list()? })
+    }
+}
+
+fn add_new<'a>(list: &mut Vec<u64>, ids: impl IntoIterator<Item = &'a u64>) {
+    for id in ids {
+        if !list.contains(id) {
+            list.push(*id);
+        }
+    }
+}
+
+/// The first copy is written first, so it is the newer one.
+fn read_superblock(cache: &RawDiskCache) -> io::Result<Superblock> {
+    let disk = &cache.engine().disk;
+    let read = |offset: u64| {
+        let mut buffer = disk.buffers.acquire(BLOCK_BYTES).map_err(io::Error::other)?;
+        buffer.set_len(BLOCK_BYTES).map_err(io::Error::other)?;
+        disk.device.read_direct(&mut [IoSliceMut::new(&mut buffer[..])], offset)?;
+        let block = buffer.first_chunk().ok_or(io::ErrorKind::UnexpectedEof)?;
+        Superblock::decode(block).map_err(io::Error::other)
+    };
+    read(0).or_else(|_| read(BLOCK_BYTES as u64))
+}

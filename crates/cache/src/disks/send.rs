@@ -1,0 +1,87 @@
+//! Sends slices of several disks. A slice belongs to a disk by its address.
+use std::io::{self, IoSlice};
+use std::os::fd::BorrowedFd;
+
+use bytes::Bytes;
+
+use super::set::{Disks, Slot};
+use crate::cache::send::Sending;
+use crate::error::CacheError;
+use crate::read::Object;
+use crate::zero_copy::{ReadPath, ZeroCopyConfig, ZeroCopyManager};
+
+impl Disks {
+    /// Whether a slice lies in the mapping of a disk.
+    #[inline]
+    pub fn is_mapped(&self, slice: &[u8]) -> bool {
+        match self.only() {
+            Some(only) => only.locate(slice).is_some(),
+            None => self.opened().any(|slot| slot.cache.locate(slice).is_some()),
+        }
+    }
+
+    #[inline]
+    pub fn is_in_frame(&self, slice: &[u8]) -> bool {
+        match self.only() {
+            Some(only) => only.is_in_frame(slice),
+            None => self.opened().any(|slot| slot.cache.is_in_frame(slice)),
+        }
+    }
+
+    #[inline]
+    pub fn send_verified(
+        &self,
+        object: Option<&Object>,
+        socket: BorrowedFd<'_>,
+        slices: &[IoSlice<'_>],
+        way: ReadPath,
+    ) -> io::Result<Sending> {
+        if let Some(only) = self.only() {
+            return only.send_verified(object, socket, slices, way);
+        }
+        let all = slices.iter().enumerate();
+        let mut stored = all.filter_map(|(at, slice)| Some((at, self.slot_with(slice)?)));
+        let Some((_, slot)) = stored.next() else {
+            return self.first().send_verified(None, socket, slices, way);
+        };
+        // A disk would take the mapped bytes of another one for plain memory, and send them unverified.
+        let end = stored.find(|(_, other)| other.bit != slot.bit).map_or(slices.len(), |it| it.0);
+        let object = object.filter(|object| slot.has_opened(object));
+        slot.cache.send_verified(object, socket, &slices[..end], way)
+    }
+
+    /// A verified copy of a mapped slice, or of its first part. `object` is as for [`Self::send_verified`].
+    pub fn copy_mapped(
+        &self,
+        object: Option<Object>,
+        slice: &[u8],
+    ) -> impl Future<Output = Result<Bytes, CacheError>> + Send + use<> {
+        let found = self.opened().find_map(|slot| Some((slot, slot.cache.locate(slice)?)));
+        let copying = found.map(|(slot, range)| {
+            slot.cache.copy_mapped(object.filter(|object| slot.has_opened(object)), range)
+        });
+        async move { copying.ok_or(CacheError::Closed)?.await }
+    }
+
+    /// The manager that chooses the way for an object, and so has to learn its cost. All have the same settings.
+    #[inline]
+    pub fn zero_copy<'a>(&'a self, object: Option<&'a Object>) -> &'a ZeroCopyManager {
+        match object {
+            Some(object) => &object.reads().zero_copy,
+            None => self.first().zero_copy(),
+        }
+    }
+
+    /// Changes the settings of the zero-copy paths of all disks.
+    pub fn set_zero_copy(&self, config: ZeroCopyConfig) {
+        for slot in self.opened() {
+            slot.cache.zero_copy().set_config(config);
+        }
+    }
+
+    fn slot_with(&self, slice: &[u8]) -> Option<&Slot> {
+        let has =
+            |slot: &&Slot| slot.cache.is_in_frame(slice) || slot.cache.locate(slice).is_some();
+        self.opened().find(has)
+    }
+}

@@ -1,0 +1,308 @@
+//! The disks of a set, and which of them has a key.
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+
+use super::purges::Purges;
+use super::roster::Roster;
+use crate::cache::RawDiskCache;
+use crate::check::presence::Presence;
+use crate::device::watch::DiskWatch;
+use crate::error::CacheError;
+use crate::read::Object;
+use crate::state::catalog::Catalog;
+
+/// Limit on the disks that a set opens while it exists.
+#[doc(hidden)]
+pub const MAX_DISKS: usize = 64;
+
+/// The rank of a disk for a key, from the disk's number and its weight. The highest one gets the key.
+#[doc(hidden)]
+pub type Rank = fn(&str, u64, u64) -> f64;
+
+/// One or more caches that act as one. Clones share them. Methods without documentation of their own are those of [`RawDiskCache`].
+#[doc(hidden)]
+#[derive(Debug, Clone)]
+pub struct Disks(pub(super) Arc<Shared>);
+
+#[derive(Debug)]
+pub(super) struct Shared {
+    first: Slot,
+    /// A slot is never emptied, because a socket may still hold slices of a disk that has left.
+    further: Box<[OnceLock<Slot>]>,
+    is_several: AtomicBool,
+    /// The bits of the disks in use.
+    active: AtomicU64,
+    rank: Rank,
+    /// Held from the choice of a key's disk until an upload there shows that choice to others.
+    pub(super) placing: Mutex<()>,
+    pub(super) purges: Arc<Purges>,
+    pub(super) watch: DiskWatch,
+    pub(super) secret: [u8; 16],
+    /// Locked while a disk joins or leaves.
+    pub(super) roster: tokio::sync::Mutex<Roster>,
+    /// Held while a keep is changed on one disk after the other.
+    pub(super) keeping: tokio::sync::Mutex<()>,
+    /// A further file with the roster.
+    pub(super) witness: Option<PathBuf>,
+    /// The disks that could not be opened or were given up, with the reasons.
+    pub(super) absent: Mutex<Vec<(PathBuf, String)>>,
+    /// The setting for all disks together. `None`: the default.
+    pub(super) memory: Mutex<Option<u64>>,
+}
+
+/// An open disk.
+#[derive(Debug)]
+pub(super) struct Slot {
+    pub(super) cache: RawDiskCache,
+    /// Drawn when the disk is formatted.
+    pub(super) id: u64,
+    /// Its bit in masks of disks.
+    pub(super) bit: u64,
+    /// How [`Purges`] knows it.
+    pub(super) source: u64,
+    /// Held by a write of the roster, which may outlast its caller.
+    pub(super) recording: Arc<tokio::sync::Mutex<()>>,
+    /// The values of [`Self::drops`] and of the count of I/O errors at the last flush that the set has asked for.
+    pub(super) flushed_drops: AtomicU64,
+    pub(super) flushed_errors: AtomicU64,
+    /// The checks in a row that it has failed.
+    pub(super) failed_checks: AtomicU32,
+    pub(super) presence: Mutex<Presence>,
+}
+
+impl From<RawDiskCache> for Disks {
+    fn from(cache: RawDiskCache) -> Self {
+        let roster = Roster { secret: cache.secret(), ..Roster::default() };
+        Self::new(Slot::new(cache, 0), roster, Arc::default(), None, |_, _, _| 0.0)
+    }
+}
+
+impl Disks {
+    /// The first disk that was opened. It may have been given up since.
+    pub fn first(&self) -> &RawDiskCache {
+        &self.0.first.cache
+    }
+
+    /// The disk that has the object of a key. Without an object, it is any disk.
+    #[inline]
+    pub fn disk_of(&self, key: &str) -> &RawDiskCache {
+        match self.only() {
+            Some(only) => only,
+            None => &self.home(key, self.holders(key)).cache,
+        }
+    }
+
+    /// As [`Self::disk_of`], and marks the key's spare as used, which no reader opens.
+    #[inline]
+    pub fn disk_to_read(&self, key: &str) -> &RawDiskCache {
+        if let Some(only) = self.only() {
+            return only;
+        }
+        let holders = self.holders(key);
+        let home = self.home(key, holders);
+        for catalog in self.among(holders & !home.bit).map(Slot::catalog) {
+            let hash = catalog.hash(key);
+            if let Some(location) = catalog.index.find(hash) {
+                catalog.index.touch(hash, location);
+            }
+        }
+        &home.cache
+    }
+
+    /// The disks in use.
+    pub fn each(&self) -> impl Iterator<Item = &RawDiskCache> {
+        self.active().map(|slot| &slot.cache)
+    }
+
+    /// A number that changes when a disk joins or leaves. It is 1 for a set that has only ever had one disk.
+    pub fn arrangement(&self) -> u64 {
+        self.0.active.load(Ordering::SeqCst)
+    }
+
+    /// Whether the set has one disk, and knows of no other one that it has had.
+    pub fn has_been_alone(&self) -> bool {
+        self.only().is_some() && self.0.roster.try_lock().is_ok_and(|it| it.departed.is_empty())
+    }
+
+    /// The unfinished operations of all disks in use.
+    pub fn watch(&self) -> &DiskWatch {
+        &self.0.watch
+    }
+
+    /// Random bytes that stay the same as long as any of the disks keeps its objects.
+    pub fn secret(&self) -> [u8; 16] {
+        self.0.secret
+    }
+
+    pub(super) fn new(
+        first: Slot,
+        roster: Roster,
+        purges: Arc<Purges>,
+        witness: Option<PathBuf>,
+        rank: Rank,
+    ) -> Self {
+        let disks = Self(Arc::new(Shared {
+            active: first.bit.into(),
+            first,
+            further: (1..MAX_DISKS).map(|_| OnceLock::new()).collect(),
+            is_several: false.into(),
+            rank,
+            placing: Mutex::default(),
+            purges,
+            watch: DiskWatch::default(),
+            secret: roster.secret,
+            roster: roster.into(),
+            keeping: tokio::sync::Mutex::default(),
+            witness,
+            absent: Mutex::default(),
+            memory: Mutex::new(Some(0)),
+        }));
+        disks.watch_active();
+        disks
+    }
+
+    /// Begins to use a disk. Callers take turns, and have checked that there is room.
+    pub(super) fn join(&self, mut slot: Slot) {
+        let number = self.opened().count();
+        let Some(place) = self.0.further.get(number - 1) else { return };
+        slot.bit = 1 << number;
+        let bit = place.get_or_init(|| slot).bit;
+        self.0.is_several.store(true, Ordering::SeqCst);
+        self.0.active.fetch_or(bit, Ordering::SeqCst);
+        self.watch_active();
+    }
+
+    /// Ends the use of some disks, and not of all.
+    pub(super) fn leave(&self, mask: u64) {
+        self.0.active.fetch_and(!mask, Ordering::SeqCst);
+        self.watch_active();
+    }
+
+    fn watch_active(&self) {
+        self.0.watch.follow(self.each().map(RawDiskCache::disk_watch).collect());
+    }
+
+    /// The disk of a set that has never had another one.
+    #[inline]
+    pub(super) fn only(&self) -> Option<&RawDiskCache> {
+        if self.0.is_several.load(Ordering::SeqCst) { None } else { Some(&self.0.first.cache) }
+    }
+
+    /// All disks, also those that have left.
+    pub(super) fn opened(&self) -> impl Iterator<Item = &Slot> {
+        std::iter::once(&self.0.first).chain(self.0.further.iter().map_while(OnceLock::get))
+    }
+
+    pub(super) fn among(&self, mask: u64) -> impl Iterator<Item = &Slot> {
+        self.opened().filter(move |slot| slot.bit & mask != 0)
+    }
+
+    pub(super) fn active(&self) -> impl Iterator<Item = &Slot> {
+        self.among(self.arrangement())
+    }
+
+    /// The disks whose indexes have a key.
+    pub(super) fn holders(&self, key: &str) -> u64 {
+        self.mask(|catalog| catalog.index.find(catalog.hash(key)).is_some())
+    }
+
+    /// The disks that have a key, or an upload of it.
+    pub(super) fn claimants(&self, key: &str) -> u64 {
+        self.mask(|catalog| catalog.may_hold(catalog.hash(key)))
+    }
+
+    fn mask(&self, test: impl Fn(&Catalog) -> bool) -> u64 {
+        self.active().filter(|slot| test(slot.catalog())).fold(0, |mask, slot| mask | slot.bit)
+    }
+
+    /// The disk that ranks highest for a key among `holders`, or among all if there are none.
+    pub(super) fn home(&self, key: &str, holders: u64) -> &Slot {
+        let mask = if holders == 0 { self.arrangement() } else { holders };
+        let mut slots = self.among(mask);
+        let home = if mask.is_power_of_two() { slots.next() } else { self.highest(key, slots) };
+        home.unwrap_or(&self.0.first)
+    }
+
+    pub(super) fn highest<'a>(
+        &self,
+        key: &str,
+        slots: impl Iterator<Item = &'a Slot>,
+    ) -> Option<&'a Slot> {
+        let ranked = slots.map(|slot| (self.rank(key, slot), slot));
+        ranked.max_by(|one, other| one.0.total_cmp(&other.0)).map(|(_, slot)| slot)
+    }
+
+    pub(super) fn rank(&self, key: &str, slot: &Slot) -> f64 {
+        (self.0.rank)(key, slot.id, slot.capacity())
+    }
+}
+
+impl Slot {
+    pub(super) fn new(cache: RawDiskCache, source: u64) -> Self {
+        Self {
+            // No key holds a NUL, so this hash tells nothing about those of keys.
+            id: cache.engine().catalog.hash("\0disk"),
+            cache,
+            bit: 1,
+            source,
+            recording: Arc::default(),
+            flushed_drops: 0.into(),
+            flushed_errors: 0.into(),
+            failed_checks: 0.into(),
+            presence: Mutex::new(Presence::InPlace),
+        }
+    }
+
+    pub(super) fn catalog(&self) -> &Catalog {
+        &self.cache.engine().catalog
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.cache.engine().disk.path
+    }
+
+    pub(super) fn capacity(&self) -> u64 {
+        self.cache.info().capacity
+    }
+
+    /// This disk's part of an amount, if the disks have `capacity` together.
+    pub(super) fn share(&self, amount: u64, capacity: u64) -> u64 {
+        let share = u128::from(amount) * u128::from(self.capacity()) / u128::from(capacity.max(1));
+        u64::try_from(share).unwrap_or(amount)
+    }
+
+    /// Whether an object was opened on this disk.
+    pub(super) fn has_opened(&self, object: &Object) -> bool {
+        Arc::ptr_eq(object.reads(), &self.cache.engine().reads)
+    }
+
+    /// Grows when an object leaves the index before the journal says so: a damaged one, or one for which the index has no room.
+    pub(super) fn drops(&self) -> u64 {
+        let counters = &self.catalog().counters;
+        counters.checksum_failures.read() + counters.index_evictions.read()
+    }
+
+    /// Makes all changes of the index durable.
+    pub(super) async fn flush(&self) -> Result<(), CacheError> {
+        let (drops, errors) = (self.drops(), self.catalog().counters.io_errors.read());
+        self.cache.sync().await?;
+        self.flushed_drops.fetch_max(drops, Ordering::Relaxed);
+        self.flushed_errors.fetch_max(errors, Ordering::Relaxed);
+        Ok(())
+    }
+
+    pub(super) fn has_unflushed_drops(&self) -> bool {
+        self.drops() != self.flushed_drops.load(Ordering::Relaxed)
+    }
+}
+
+/// Does the work of several disks side by side, and all of it even if some fails.
+pub(super) async fn side_by_side<T, F: Future<Output = Result<T, CacheError>>>(
+    work: Vec<F>,
+) -> Result<Vec<T>, CacheError> {
+    join_all(work).await.into_iter().collect()
+}

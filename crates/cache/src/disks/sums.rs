@@ -1,0 +1,170 @@
+//! Sizes, statistics and memory of all disks together, and the state of each.
+use std::path::PathBuf;
+use std::time::Duration;
+
+use super::set::{Disks, Slot};
+use crate::cache::RawDiskCache;
+use crate::cache::memory::{MemoryStats, suggested_memory};
+use crate::check::presence::Presence;
+use crate::error::CacheError;
+use crate::info::CacheInfo;
+use crate::stats::{CacheStats, ZeroCopyStats};
+
+/// The state of one disk.
+#[doc(hidden)]
+#[derive(Debug, Clone)]
+pub struct DiskReport {
+    /// Its file or block device.
+    pub path: PathBuf,
+    /// Why it is not in use. Its statistics are then zero.
+    pub fault: Option<String>,
+    /// The result of the last [`Disks::look_for_files`].
+    pub presence: Presence,
+    /// Whether an operation has been unfinished for the time that was asked for.
+    pub is_stalled: bool,
+    /// Its own statistics.
+    pub stats: CacheStats,
+}
+
+/// Adds the named fields of one struct to those of another.
+macro_rules! add {
+    ($sum:ident, $one:ident: $($field:ident),*) => { $($sum.$field += $one.$field;)* };
+}
+
+impl Disks {
+    /// The bytes that the disks have for objects.
+    pub fn capacity(&self) -> u64 {
+        self.sum(|disk| disk.info().capacity)
+    }
+
+    /// The limit on an object. It is that of the smallest disk, because any disk may get the object.
+    pub fn max_object(&self) -> u64 {
+        match self.only() {
+            Some(only) => only.info().max_object,
+            None => self.each().map(|disk| disk.info().max_object).min().unwrap_or(0),
+        }
+    }
+
+    /// The limit on a body that lies in many objects.
+    pub fn largest_possible(&self) -> u64 {
+        self.sum(RawDiskCache::largest_possible)
+    }
+
+    pub fn bytes_hit_within(&self, time: Duration) -> u64 {
+        self.sum(|disk| disk.bytes_hit_within(time))
+    }
+
+    /// Sizes are sums, and a property holds if it does for all disks.
+    pub fn info(&self) -> CacheInfo {
+        let all = self.each().map(|disk| disk.info().clone()).reduce(|mut sum, one| {
+            add!(sum, one: capacity, regions, index_slots, index_bytes, index_limit, recovered_objects);
+            sum.direct &= one.direct;
+            sum.mapped &= one.mapped;
+            sum.sendfile &= one.sendfile;
+            sum.region_size = sum.region_size.max(one.region_size);
+            sum.max_object = sum.max_object.min(one.max_object);
+            sum.recovery_us = sum.recovery_us.max(one.recovery_us);
+            sum
+        });
+        all.unwrap_or_else(|| self.first().info().clone())
+    }
+
+    /// The counters include those of disks that have left, so that they never fall.
+    pub fn stats(&self) -> CacheStats {
+        let active = self.arrangement();
+        self.opened().fold(CacheStats::default(), |mut sum, slot| {
+            let one = slot.cache.stats();
+            if slot.bit & active != 0 {
+                add!(sum, one: objects, bytes, capacity);
+            }
+            add!(sum, one: hits, misses, stores, removes, purged, evictions, index_evictions, expired, reinsertions);
+            add!(sum, one: checksum_failures, io_errors, no_space, checkpoints, journal_flushes, scrubbed_bytes);
+            sum
+        })
+    }
+
+    pub fn zero_copy_stats(&self) -> ZeroCopyStats {
+        self.opened().fold(ZeroCopyStats::default(), |mut sum, slot| {
+            let one = slot.cache.zero_copy_stats_now();
+            add!(sum, one: mmap_reads, mmap_bytes, sendfile_transfers, sendfile_bytes, mmap_skipped, writev_transfers);
+            add!(sum, one: writev_bytes, pread_reads, pread_bytes, bytes_copied, bytes_served, cold_reads, pins_held);
+            sum
+        })
+    }
+
+    pub fn memory_stats(&self) -> MemoryStats {
+        self.opened().fold(MemoryStats::default(), |mut sum, slot| {
+            let one = slot.cache.memory_stats();
+            add!(sum, one: setting, limit, resident, lent, bytes_from_memory, bytes_from_disk);
+            sum
+        })
+    }
+
+    /// Divides the memory among the disks by their sizes, now and whenever one joins or leaves. `None`: the default for their sum.
+    pub fn set_memory(&self, bytes: Option<u64>) {
+        *self.0.memory.lock() = bytes;
+        self.divide_memory();
+    }
+
+    /// The disks in use, and then the others. `stall` is for [`DiskReport::is_stalled`].
+    pub fn reports(&self, stall: Duration) -> Vec<DiskReport> {
+        let in_use = self.active().map(|slot| DiskReport {
+            path: slot.path().to_owned(),
+            fault: None,
+            presence: *slot.presence.lock(),
+            is_stalled: slot.cache.disk_watch().is_stalled(stall),
+            stats: slot.cache.stats(),
+        });
+        let absent = self.0.absent.lock().clone();
+        let absent = absent.into_iter().map(|(path, fault)| DiskReport {
+            path,
+            fault: Some(fault),
+            presence: Presence::InPlace,
+            is_stalled: false,
+            stats: CacheStats::default(),
+        });
+        in_use.chain(absent).collect()
+    }
+
+    /// Checks [`RawDiskCache::presence`] of each disk, and calls `note` with its path, the last result and the new one.
+    pub async fn look_for_files(
+        &self,
+        note: fn(&std::path::Path, Presence, Presence),
+    ) -> Result<(), CacheError> {
+        let (slots, mut outcome): (Vec<&Slot>, _) = (self.active().collect(), Ok(()));
+        for slot in slots {
+            match slot.cache.presence().await {
+                Ok(now) => {
+                    let before = std::mem::replace(&mut *slot.presence.lock(), now);
+                    note(slot.path(), before, now);
+                }
+                Err(error) => outcome = Err(error),
+            }
+        }
+        outcome
+    }
+
+    pub(super) fn divide_memory(&self) {
+        let setting = self.0.memory.lock();
+        let mut left = setting.unwrap_or_else(|| {
+            let size = self.sum(|disk| disk.engine().disk.layout.size);
+            suggested_memory(size, self.each().all(|disk| disk.info().direct))
+        });
+        let (active, mut capacity) = (self.arrangement(), self.capacity());
+        for slot in self.among(!active) {
+            slot.cache.set_memory(0);
+        }
+        for slot in self.among(active) {
+            let share = slot.share(left, capacity).min(left);
+            slot.cache.set_memory(share);
+            (left, capacity) = (left - share, capacity.saturating_sub(slot.capacity()));
+        }
+    }
+
+    pub(super) fn sum(&self, of: impl Fn(&RawDiskCache) -> u64) -> u64 {
+        match self.only() {
+            Some(only) => of(only),
+            None => self.each().map(of).sum(),
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! One walk over the objects of several disks.
+use crate::error::CacheError;
+use crate::list::iter::ObjectIter;
+use crate::meta::ObjectMeta;
+
+/// As [`ObjectIter`]. The disks take turns in the order of their hashes, so one cursor holds for all, also after one has joined or left.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct DiskWalk {
+    walks: Vec<ObjectIter>,
+    cursor: u64,
+}
+
+impl DiskWalk {
+    pub(super) fn new(walks: Vec<ObjectIter>, cursor: u64) -> Self {
+        Self { walks, cursor }
+    }
+
+    /// As [`ObjectIter::next`].
+    pub async fn next(&mut self) -> Option<Result<ObjectMeta, CacheError>> {
+        loop {
+            let Some(first) = self.lowest() else {
+                self.cursor = self.walks.first().map_or(self.cursor, ObjectIter::cursor);
+                return None;
+            };
+            let walk = &mut self.walks[first];
+            let (found, has_passed) = walk.step().await;
+            if has_passed {
+                self.cursor = walk.cursor();
+            }
+            if found.is_some() {
+                return found;
+            }
+        }
+    }
+
+    /// As [`ObjectIter::cursor`].
+    pub fn cursor(&self) -> u64 {
+        self.cursor
+    }
+
+    /// The walk whose next entry has the lowest hash.
+    fn lowest(&mut self) -> Option<usize> {
+        let next = self.walks.iter_mut().enumerate();
+        next.filter_map(|(at, walk)| Some((walk.next_hash()?, at))).min().map(|(_, at)| at)
+    }
+}

@@ -1,0 +1,29 @@
+//! The rendezvous hash of the members, for places of different sizes.
+use super::unlogged::rank;
+
+/// The rank of a place for a key. Each place ranks highest for a share of all keys that is proportional to its weight. Places of equal
+/// weight are in the order of the members' own ranks.
+#[doc(hidden)]
+pub fn weighted_rank(key: &str, place: u64, weight: u64) -> f64 {
+    // Strictly between 0 and 1.
+    let uniform = ((rank(key, place) >> 12) as f64 + 0.5) / (1_u64 << 52) as f64;
+    weight as f64 / -uniform.ln()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn places_get_keys_in_proportion_to_their_weights() {
+        let mut counts = [0_u64; 3];
+        for key in (0..7000).map(|index| format!("http://a/b#0123456789abcdef.{index:x}")) {
+            let rank = |at: &usize| weighted_rank(&key, *at as u64, 1 << at);
+            let highest = (0..3).max_by(|one, other| rank(one).total_cmp(&rank(other)));
+            counts[highest.expect("a place")] += 1;
+        }
+        for (count, expected) in counts.into_iter().zip([1000, 2000, 4000]) {
+            assert!(count.abs_diff(expected) < expected / 10, "{counts:?}");
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! The values of `--cache`: one disk each.
+use std::path::Path;
+
+use super::settings::DiskSettings;
+use super::units::size;
+use super::values::path;
+
+/// Separates the disks in the one text of the setting. A comma may be part of a path.
+pub(super) const SEPARATOR: &str = "\n";
+
+/// Reads lines of `FILE` or `FILE=SIZE`. Returns at least one disk.
+pub(super) fn disks(text: &str) -> Result<Vec<DiskSettings>, String> {
+    let mut all: Vec<DiskSettings> = Vec::new();
+    for disk in text.split(SEPARATOR).filter(|line| !line.trim().is_empty()).map(disk) {
+        if all.iter().any(|other| is_same(&other.path, &disk.path)) {
+            return Err(format!("{} is named twice; name each disk once", disk.path.display()));
+        }
+        all.push(disk);
+    }
+    if all.is_empty() || Path::new(text).exists() {
+        all = vec![DiskSettings { path: path(text), size: None }];
+    }
+    Ok(all)
+}
+
+/// A size needs its unit, and a file that has the whole text as its name is meant as that.
+fn disk(line: &str) -> DiskSettings {
+    let whole = path(line);
+    let sized = line.rsplit_once('=').filter(|(file, bytes)| {
+        !file.is_empty() && bytes.contains(char::is_alphabetic) && !whole.exists()
+    });
+    match sized.and_then(|(file, bytes)| Some((path(file), size(bytes).ok()?))) {
+        Some((path, size)) => DiskSettings { path, size: Some(size) },
+        None => DiskSettings { path: whole, size: None },
+    }
+}
+
+fn is_same(one: &Path, other: &Path) -> bool {
+    let [one, other] = [one, other].map(|path| {
+        let resolved = path.canonicalize().or_else(|_| std::path::absolute(path));
+        resolved.unwrap_or_else(|_| path.to_owned())
+    });
+    one == other
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_line_is_a_disk_with_or_without_a_size() {
+        let read = disks("a,b\nc=2MiB\r\nd=1\ne=f\n").expect("disks");
+        let read: Vec<_> = read.iter().map(|disk| (disk.path.to_str(), disk.size)).collect();
+        let expected = [("a,b", None), ("c", Some(2 << 20)), ("d=1", None), ("e=f", None)];
+        assert_eq!(read, expected.map(|(path, size)| (Some(path), size)));
+        assert!(disks("a\n./a=1GiB").is_err_and(|why| why.contains("twice")));
+    }
+}

@@ -1,0 +1,48 @@
+//! Reports the copies that this member has lost with a disk, so that the cluster makes new ones before a reader misses them.
+use std::time::Duration;
+
+use straightway_cluster::Cluster;
+use tokio::time::sleep;
+
+use crate::objects::names::object_key;
+use crate::storage::Storage;
+
+/// Time between two looks at the disks, and the limit on a wait for the other members.
+const PERIOD: Duration = Duration::from_secs(2);
+/// Entries that are checked without a pause. At this rate the queue of reports does not overflow.
+const AT_ONCE: usize = 256;
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// Checks the copies at the start and after each change of the disks, until the node stops.
+pub(crate) async fn run(cluster: Cluster, storage: Storage) {
+    // A node that has always had one disk is not checked.
+    let mut checked = Some(storage.arrangement()).filter(|_| storage.has_been_alone());
+    loop {
+        let now = Some(storage.arrangement());
+        if checked != now && cluster.ready(PERIOD).await {
+            report(&cluster, &storage).await;
+            checked = now;
+        }
+        sleep(PERIOD).await;
+    }
+}
+
+async fn report(cluster: &Cluster, storage: &Storage) {
+    let (mut after, mut lost) = (None, 0_u64);
+    loop {
+        let page = cluster.catalogue().list("", after.as_deref(), AT_ONCE);
+        for entry in page.iter().filter(|entry| entry.holders.contains(&cluster.id())) {
+            if !storage.may_hold(&object_key(entry.object)) {
+                // Unlike an evicted copy, a damaged one is made again.
+                cluster.damaged(entry.object);
+                lost += 1;
+            }
+        }
+        let Some(last) = page.get(AT_ONCE - 1) else { break };
+        after = Some(last.key.clone());
+        sleep(PAUSE).await;
+    }
+    if lost > 0 {
+        tracing::warn!(objects = lost, "copies were lost with a disk; the cluster makes new ones");
+    }
+}

@@ -1,0 +1,207 @@
+//! A node with several `--cache`: disks are added, vanish and return.
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+
+use serde_json::Value;
+use straightway_testing::origin::{Origin, Reply};
+use straightway_testing::{random_bytes, wait_until};
+
+use crate::process::{Client, Node, body_of};
+
+const OBJECTS: u64 = 48;
+/// Few enough for one disk, because any disk may get all of them.
+const SLICES: u64 = 5;
+
+/// Each disk lies in a folder of its own, which stands for its mount point.
+struct Site(tempfile::TempDir);
+
+impl Site {
+    fn new() -> Self {
+        let site = Self(tempfile::tempdir().unwrap());
+        for name in ["a", "b", "c"] {
+            fs::create_dir(site.path(name)).unwrap();
+        }
+        site
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    fn disk(&self, name: char) -> String {
+        self.path(&format!("{name}/cache")).to_str().unwrap().to_owned()
+    }
+
+    /// Each letter names a disk.
+    fn start(&self, names: &str, more: &[&str]) -> Node {
+        let disks: Vec<String> = names.chars().map(|name| self.disk(name)).collect();
+        let mut flags = vec!["--size", "64MiB"];
+        flags.extend(disks[1..].iter().flat_map(|disk| ["--cache", disk]));
+        flags.extend(more);
+        Node::start(disks[0].as_ref(), &flags)
+    }
+
+    fn rename(&self, from: &str, to: &str) {
+        fs::rename(self.path(from), self.path(to)).unwrap();
+    }
+}
+
+fn admin(node: &Node, method: &str, path: &str, body: Option<&str>) -> (u16, Value) {
+    let (mut admin, json) =
+        (Client::connect(node.admin).unwrap(), [("content-type", "application/json")]);
+    let answer = admin.request(method, path, &json, body.map(str::as_bytes)).unwrap();
+    (answer.status, serde_json::from_slice(&answer.body).unwrap_or_default())
+}
+
+/// Some bodies are copied, and others are sent from the mapping.
+fn body(path: &str, version: u64, number: u64) -> Vec<u8> {
+    body_of(path, version, if number.is_multiple_of(4) { 300_000 } else { 100 })
+}
+
+fn put_all(node: &Node, folder: &str, version: u64) {
+    let mut client = node.client();
+    for number in 0..OBJECTS {
+        let path = format!("/{folder}/{number}");
+        assert!(matches!(client.put(&path, &body(&path, version, number)).unwrap(), 201 | 204));
+    }
+}
+
+/// The objects that are there. All must have this version.
+fn count(node: &Node, folder: &str, version: u64) -> u64 {
+    let (mut client, mut count) = (node.client(), 0);
+    for number in 0..OBJECTS {
+        let path = format!("/{folder}/{number}");
+        let answer = client.get(&path).unwrap();
+        assert!(answer.status == 404 || answer.body == body(&path, version, number), "{path}");
+        count += u64::from(answer.status == 200);
+    }
+    count
+}
+
+/// A statistic of each disk in use.
+fn of_each(node: &Node, name: &str) -> Vec<u64> {
+    let stats = node.stats();
+    let disks = stats["disks"].as_array().unwrap().iter().filter(|disk| disk["in_use"] == true);
+    disks.map(|disk| disk[name].as_u64().unwrap()).collect()
+}
+
+#[test]
+fn a_disk_that_vanishes_costs_its_share_and_brings_back_nothing_that_was_purged_or_replaced() {
+    for gone in ["a", "b"] {
+        let site = Site::new();
+        let node = site.start("abc", &[]);
+        for folder in ["purged", "replaced", "deleted", "left"] {
+            put_all(&node, folder, 1);
+        }
+        let mut shares = of_each(&node, "objects");
+        shares.remove(usize::from(gone == "b"));
+        node.kill();
+        site.rename(gone, "away");
+
+        let node = site.start("abc", &[]);
+        let health = &node.stats()["health"];
+        assert_eq!(health["status"], "degraded", "{health}");
+        assert_eq!(health["reasons"][0]["subject"], site.disk(gone.chars().next().unwrap()));
+        assert_eq!(admin(&node, "GET", "/health/ready", None).0, 200);
+        assert_eq!(of_each(&node, "objects"), shares);
+        let left = count(&node, "left", 1);
+        assert!((1..OBJECTS).contains(&left), "{left}");
+        assert_eq!(admin(&node, "POST", "/api/purge", Some(r#"{"prefix":"purged/"}"#)).0, 200);
+        put_all(&node, "replaced", 2);
+        for number in 0..OBJECTS {
+            node.client().delete(&format!("/deleted/{number}")).unwrap();
+        }
+        node.kill();
+        // The node may have made its data folder there.
+        drop(fs::remove_dir_all(site.path(gone)));
+        site.rename("away", gone);
+
+        let node = site.start("abc", &[]);
+        assert_eq!(node.stats()["health"]["status"], "ok");
+        let found = [("purged", 1), ("deleted", 1), ("replaced", 2), ("left", 1)];
+        assert_eq!(found.map(|(name, version)| count(&node, name, version)), [0, 0, OBJECTS, left]);
+    }
+}
+
+#[test]
+fn a_reload_adds_a_larger_disk_and_lists_du_purges_and_fsck_cover_all() {
+    let site = Site::new();
+    let (file, [a, b, c]) = (site.path("node.toml"), ['a', 'b', 'c'].map(|name| site.disk(name)));
+    fs::write(&file, format!("size = \"32MiB\"\ncache = {a:?}")).unwrap();
+    let program = || Command::new(env!("CARGO_BIN_EXE_straightway"));
+    let mut serve = program();
+    serve
+        .args(["serve", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--config"])
+        .arg(&file);
+    let node = Node::spawn(serve).unwrap();
+    put_all(&node, "old", 1);
+    let reload = |disks: &[&str]| {
+        fs::write(&file, format!("size = \"32MiB\"\ncache = {disks:?}")).unwrap();
+        admin(&node, "POST", "/api/config", None)
+    };
+    assert_eq!(reload(&[&a, &format!("{b}=128MiB")]).1["changed"][0], "cache");
+    assert_eq!(reload(&[&a, &c]).1["needs_restart"][0], "cache");
+    assert_eq!(reload(&[&a, &format!("{b}=128MiB"), &format!("{c}/no/folder")]).0, 409);
+    assert_eq!(count(&node, "old", 1), OBJECTS);
+    put_all(&node, "old", 2);
+    put_all(&node, "new", 1);
+    let [on_a, on_b] = of_each(&node, "objects")[..] else { panic!("two disks") };
+    assert!(on_a + on_b == 2 * OBJECTS && on_b > OBJECTS / 2, "{on_a} and {on_b}");
+    assert_eq!([count(&node, "old", 2), count(&node, "new", 1)], [OBJECTS; 2]);
+
+    let (mut listed, mut cursor) = (0, Value::from(0));
+    while !cursor.is_null() {
+        let path = format!("/api/objects?prefix=new/&limit=7&cursor={cursor}");
+        let (_, page) = admin(&node, "GET", &path, None);
+        listed += page["objects"].as_array().unwrap().len() as u64;
+        cursor = page["cursor"].clone();
+    }
+    assert_eq!(listed, OBJECTS);
+    assert_eq!(admin(&node, "GET", "/api/du?prefix=new/", None).1["objects"], OBJECTS);
+    let (_, purged) = admin(&node, "POST", "/api/purge", Some(r#"{"prefix":"new/"}"#));
+    assert_eq!((&purged["purged"], count(&node, "new", 1)), (&OBJECTS.into(), 0), "{purged}");
+    node.kill();
+    let checked = program().args(["fsck", &a, &b]).output().unwrap();
+    assert_eq!(String::from_utf8_lossy(&checked.stdout).matches(": clean").count(), 2);
+}
+
+#[test]
+fn a_large_body_loses_only_the_slices_of_a_lost_disk() {
+    let whole = random_bytes(1, (SLICES as usize) << 23);
+    let (origin, served) = (Origin::start(), bytes::Bytes::from(whole.clone()));
+    origin.otherwise(move |asked| {
+        let reply = Reply::ranged(asked.field("range"), served.len(), |part| served.slice(part));
+        reply.with("etag: \"1\"").with("cache-control: max-age=3600").with("accept-ranges: bytes")
+    });
+    let url = origin.url();
+    let pull = |node: &Node| {
+        let before = origin.count(|_| true);
+        assert!(node.client().get("/model").unwrap().body == whole);
+        (origin.count(|_| true) - before) as u64
+    };
+    let listed = |node: &Node| {
+        admin(node, "GET", "/api/objects", None).1["objects"].as_array().unwrap().len()
+    };
+    let start = |site: &Site| {
+        site.start("abc", &["--origin", &url, "--data-dir", site.path("data").to_str().unwrap()])
+    };
+    let filled = Site::new();
+    let node = start(&filled);
+    pull(&node);
+    let is_whole = || node.stats()["cache"]["objects"] == SLICES + 2;
+    wait_until("all slices, the head and its spare", is_whole);
+    assert_eq!((pull(&node), listed(&node)), (0, 1));
+    let bytes = of_each(&node, "bytes");
+    node.kill();
+    // Each disk in turn, so that the one with the head is among them.
+    for (lost, bytes) in "abc".chars().zip(bytes) {
+        let site = Site::new();
+        for name in "abc".chars().filter(|name| *name != lost) {
+            fs::copy(filled.disk(name), site.disk(name)).unwrap();
+        }
+        let node = start(&site);
+        assert!(pull(&node) <= bytes >> 23, "{lost} had {bytes} bytes");
+        wait_until("the head to be listed", || listed(&node) == 1);
+    }
+}
