@@ -14,7 +14,9 @@ use straightway_testing::{PATIENCE, Process, holds_within, quiet_port};
 use super::cgroup::MemoryLimit;
 use super::report::lock;
 
-const CACHE: &str = "straightway.cache";
+/// The disks of a node. Those named in [`WITH_TWO_DISKS`] divide the same size between both.
+const DISKS: [&str; 2] = ["straightway.cache", "second.cache"];
+const WITH_TWO_DISKS: [&str; 2] = ["single", "member2"];
 
 /// Killed when dropped.
 #[derive(Debug)]
@@ -70,7 +72,9 @@ impl Node {
                 .arg(limit.members())
                 .arg(&self.program);
         }
-        command.args(["serve", "--cache", CACHE, "--size", "128MiB", "--workers", "2"]);
+        let size = format!("--size={}MiB", 128 / self.disks().len());
+        command.args(["serve", &size, "--workers", "2"]);
+        command.args(self.disks().iter().map(|disk| format!("--cache={disk}")));
         command.args([format!("--listen={}", self.data), format!("--admin={}", self.admin)]);
         let log = File::options().create(true).append(true).open(self.folder.join("log"))?;
         command.args(&self.flags).current_dir(&self.folder).env_clear();
@@ -154,7 +158,8 @@ impl Node {
 
     pub(super) fn fsck(&self) -> io::Result<Output> {
         Command::new(&self.program)
-            .args(["fsck", CACHE])
+            .arg("fsck")
+            .args(self.disks())
             .current_dir(&self.folder)
             .env_clear()
             .output()
@@ -163,6 +168,10 @@ impl Node {
     /// The output of all its processes.
     pub(super) fn log(&self) -> String {
         String::from_utf8_lossy(&fs::read(self.folder.join("log")).unwrap_or_default()).into_owned()
+    }
+
+    fn disks(&self) -> &'static [&'static str] {
+        if WITH_TWO_DISKS.contains(&self.name) { &DISKS } else { &DISKS[..1] }
     }
 
     fn failure(&self, what: &str) -> io::Error {
