@@ -138,6 +138,8 @@ pub(crate) struct SpaceMap {
 
 /// A segment that is extended in place never grows past this many regions, so that pins and evictions stay small.
 const MAX_EXTENDED_REGIONS: u32 = 4;
+/// A segment is extended only to save more than this part of it. A longer one frees more than is needed, and mixes more hot and cold objects.
+const WORTH_EXTENDING_PART: u64 = 16;
 
 impl SpaceMap {
     pub(crate) fn new(regions: u32, region_size: u64, data_offset: u64) -> Self {
@@ -504,7 +506,8 @@ impl SpaceMap {
         let leader = self.open[kind as usize]?;
         let segment = self.segments.get(&leader)?;
         let end = self.segment_end(segment);
-        if segment.cursor >= end {
+        let bytes = u64::from(segment.regions) * self.region_size;
+        if end.saturating_sub(segment.cursor) <= bytes / WORTH_EXTENDING_PART {
             return None;
         }
         let needed = segment.cursor.next_multiple_of(align).checked_add(len)?.checked_sub(end)?;

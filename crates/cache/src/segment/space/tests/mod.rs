@@ -31,6 +31,14 @@ fn an_open_segment_grows_over_free_neighbours_instead_of_wasting_its_end() {
 }
 
 #[test]
+fn a_segment_that_is_nearly_full_is_not_extended() {
+    let mut map = map(8);
+    let (first, _) = map.reserve(Kind::SmallProbation, REGION - 4096, 64, 0).expect("room");
+    let (_, opened) = map.reserve(Kind::SmallProbation, 8192, 64, 0).expect("room");
+    assert_eq!(opened.map(|o| (o.regions, o.sealed)), Some((1, Some(first.leader))));
+}
+
+#[test]
 fn nothing_is_given_where_no_run_is_long_enough() {
     let mut map = map(4);
     assert!(map.reserve(Kind::LargeProbation, 5 * REGION, 4096, 0).is_none());
