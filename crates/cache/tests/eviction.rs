@@ -112,6 +112,33 @@ async fn objects_that_were_used_long_ago_give_way_to_new_ones() {
     assert!(late_hits >= 35, "{late_hits} of 50");
 }
 
+/// Asks for objects in turn, stores the missing ones, and counts the hits.
+async fn pull(cache: &RawDiskCache, name: &str, keys: Range<usize>) -> usize {
+    let mut hits = 0;
+    for key in keys {
+        if used(cache, name, key..key + 1).await == 1 {
+            hits += 1;
+        } else {
+            store(cache, name, key..key + 1).await;
+        }
+    }
+    hits
+}
+
+#[tokio::test]
+async fn a_loop_that_is_larger_than_the_cache_has_hits_and_gives_way_to_the_next_one() {
+    const KEYS: usize = SIZE / OBJECT * 9 / 8;
+    let scratch = Scratch::new();
+    let cache = scratch.cache(SIZE).await;
+    for name in ["first", "second"] {
+        let mut hits = Vec::new();
+        for _ in 0..5 {
+            hits.push(pull(&cache, name, 0..KEYS).await);
+        }
+        assert!(hits[3] + hits[4] >= 2 * KEYS * 35 / 100, "{name}: {hits:?} of {KEYS}");
+    }
+}
+
 /// The eviction of one object leaves holes between the parts of the others.
 #[tokio::test]
 async fn unused_objects_are_not_copied() {

@@ -1,6 +1,8 @@
 //! The order in which segments are freed. It is kept up to date segment by segment, so a choice never looks at all.
 use std::collections::{BTreeSet, HashMap};
 
+use crate::state::ghosts::Queues;
+
 /// A closed segment, as the order sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Standing {
@@ -99,6 +101,15 @@ impl Order {
         let (first, second) = if main_first { (main, probation) } else { (probation, main) };
         first.iter().chain(second).find_map(idle).map(Choice::Oldest)
     }
+
+    pub(super) fn queues(&self) -> Queues {
+        let ([probation, main], [on_probation, in_main]) = (&self.queues, self.queue_bytes);
+        Queues {
+            youngest: probation.last().max(main.last()).map_or(0, |(age, _)| *age),
+            oldest_in_main: main.first().map(|(age, _)| *age),
+            probation_percent: on_probation * 100 / (on_probation + in_main).max(1),
+        }
+    }
 }
 
 impl Standing {
@@ -157,6 +168,8 @@ mod tests {
         assert_eq!(order.choose(wish(30), |_| true), Some(Choice::Oldest(14)));
         assert_eq!(order.choose(wish(31), |_| true), Some(Choice::Oldest(0)));
         assert_eq!(order.choose(wish(31), |leader| leader > 15), Some(Choice::Oldest(16)));
+        let queues = Queues { youngest: 19, oldest_in_main: Some(0), probation_percent: 30 };
+        assert_eq!(order.queues(), queues);
     }
 
     #[test]

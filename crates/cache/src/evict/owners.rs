@@ -36,6 +36,12 @@ pub(super) struct Loser {
 }
 
 impl Loser {
+    /// Whether all its parts have marks of use.
+    pub(super) fn is_used(&self) -> bool {
+        let mut parts = self.extents.iter().filter(|(_, at)| at.role() == Role::Part);
+        parts.all(|(_, at)| at.freq() > 0)
+    }
+
     /// The removal of the record, which must precede those of the parts.
     pub(super) fn removal(&self) -> Change {
         let current = Current::Is(Some(self.record.location()));

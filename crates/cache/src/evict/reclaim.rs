@@ -22,6 +22,7 @@ use crate::meta::Version;
 use crate::observe::Removal;
 use crate::segment::reserve::{Work, low_water};
 use crate::segment::space::Segment;
+use crate::state::ghosts::Evicted;
 
 /// After emptying segments for this long without space for a writer, overdue pins are revoked.
 const IN_VAIN: Duration = Duration::from_secs(1);
@@ -280,10 +281,9 @@ impl<'a> Reclaimer<'a> {
     fn empty(&mut self, mut turns: Vec<Turn<'_>>, for_index: bool) -> bool {
         let eviction = self.eviction;
         turns.retain(|turn| self.evacuate(turn));
-        let losers = turns.iter().flat_map(|turn| {
-            turn.losers().into_iter().map(|loser| (loser, turn.segment.kind.is_main()))
-        });
-        let losers: Vec<(Loser, bool)> = losers.collect();
+        let losers =
+            turns.iter().flat_map(|turn| turn.losers().into_iter().map(|it| (it, &turn.segment)));
+        let losers: Vec<(Loser, &Segment)> = losers.collect();
         let mut changes: Vec<Change> = losers.iter().map(|(loser, _)| loser.removal()).collect();
         changes.extend(losers.iter().flat_map(|(loser, _)| loser.removals_of_parts()));
         let first_free = changes.len();
@@ -295,8 +295,8 @@ impl<'a> Reclaimer<'a> {
         }
         let changes = changes.into_iter().map(|change| (change, None)).collect();
         let applied = eviction.committer.commit_together(changes);
-        for ((loser, from_main), _) in losers.iter().zip(&applied).filter(|(_, is)| **is) {
-            eviction.catalog.ghosts.add(loser.record.hash, loser.record.meta.len, *from_main);
+        for ((loser, segment), _) in losers.into_iter().zip(&applied).filter(|(_, is)| **is) {
+            self.leave_ghost(loser.record.hash, loser.record.meta.len, loser.is_used(), segment);
             eviction.catalog.counters.index_evictions.add(u64::from(for_index));
             self.survey.note_evicted(&loser.extents);
         }
@@ -354,12 +354,17 @@ impl<'a> Reclaimer<'a> {
         let catalog = &self.eviction.catalog;
         catalog.counters.evictions.add(1);
         catalog.counters.index_evictions.add(u64::from(for_index));
-        catalog.ghosts.add(hash, location.size_units() * UNIT_BYTES, segment.kind.is_main());
+        self.leave_ghost(hash, location.size_units() * UNIT_BYTES, location.freq() > 0, segment);
         let version = Version { unit: location.unit(), seq: segment.seq };
         if let Some(description) = catalog.descriptions.find(version) {
             catalog.descriptions.remove(version);
             catalog.observer.removed(&description.meta.key, Removal::Evicted);
         }
+    }
+
+    fn leave_ghost(&self, hash: u64, bytes: u64, is_used: bool, segment: &Segment) {
+        let (from_main, unused_since) = (segment.kind.is_main(), (!is_used).then_some(segment.age));
+        self.eviction.catalog.ghosts.add(Evicted { hash, bytes, from_main, unused_since });
     }
 
     /// Frees the emptied segments that have no readers any more.

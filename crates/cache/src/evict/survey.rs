@@ -111,6 +111,7 @@ impl<'a> Survey<'a> {
 
     fn choose_closed(&mut self, wish: Wish) -> Option<Choice> {
         self.catch_up();
+        self.catalog.ghosts.follow(self.order.queues());
         let segments = &self.catalog.segments;
         self.order.choose(wish, |leader| {
             !segments.pins.is_pinned(leader) && !segments.pins.is_draining(leader)

@@ -1,7 +1,8 @@
 //! Ghosts: the keys of recently evicted objects.
 //!
-//! A key that is stored again while it has a ghost was evicted too early. Its object skips probation. If it returns
-//! very soon, a little more space for the queue that evicted it would have made it a hit, so that queue grows, as in ARC.
+//! A key that is stored again while it has a ghost was evicted too early. Its object skips probation if it was used later than the
+//! objects that it would push out of main, as in LIRS. So a loop that is larger than the cache leaves a part of itself in main. If the
+//! key returns very soon, a little more space for the queue that evicted it would have made it a hit, so that queue grows, as in ARC.
 use parking_lot::Mutex;
 
 /// The ghosts, and the share of probation that follows from those that returned.
@@ -12,6 +13,27 @@ pub(crate) struct Ghosts {
     state: Mutex<State>,
 }
 
+/// An object that leaves a ghost.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Evicted {
+    pub(crate) hash: u64,
+    pub(crate) bytes: u64,
+    pub(crate) from_main: bool,
+    /// The age of its segment, since which it was not used. `None`: it has marks of use.
+    pub(crate) unused_since: Option<u64>,
+}
+
+/// The two queues, as the reclaimer saw them last. Ages are those of segments, so a smaller one is older.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Queues {
+    /// The age of the youngest segment.
+    pub(crate) youngest: u64,
+    /// `None`: main is empty.
+    pub(crate) oldest_in_main: Option<u64>,
+    /// The share of the used space that probation has.
+    pub(crate) probation_percent: u64,
+}
+
 #[derive(Debug)]
 struct State {
     /// Each hash has one slot, and a new ghost replaces the one that is there. Zero is no ghost.
@@ -20,43 +42,64 @@ struct State {
     evicted: [u64; 2],
     /// Bytes of the data area that probation should have.
     probation: u64,
+    queues: Queues,
 }
 
-/// A ghost lasts until its queue has evicted as many bytes as the cache holds. That time has this many ticks.
-const LIFE_TICKS: u64 = 64;
+/// The clock of a queue ticks this often while it evicts as many bytes as the cache holds.
+const TICKS_PER_CACHE: u64 = 64;
+/// A ghost lasts this many ticks.
+const LIFE_TICKS: u64 = 4 * TICKS_PER_CACHE;
 /// A key that returns within this many ticks moves the share of probation.
-const SOON_TICKS: u64 = LIFE_TICKS / 4;
+const SOON_TICKS: u64 = TICKS_PER_CACHE / 4;
 /// The share of probation starts at the lower of these percentages, and stays between them.
-const PROBATION_PERCENT: (u64, u64) = (10, 70);
-/// One object moves the share by at most this fraction of the cache.
-const LARGEST_STEP: u64 = 50;
+const PROBATION_PERCENT: (u64, u64) = (10, 90);
+/// One object moves the share by this many times its size. Few keys return, so smaller steps would take many turnovers of the cache ...
+const STEP_FACTOR: u64 = 8;
+/// ... and by at most this fraction of the cache.
+const LARGEST_STEP: u64 = 25;
+/// Main has room while probation is this many percent above its share. Many bodies may begin before the queues show the first one.
+const ROOM_PERCENT: u64 = 10;
 /// One slot of eight bytes for this many entries of the index.
 const ENTRIES_PER_SLOT: u64 = 8;
 
-/// A slot: | upper bits of the hash 33 | tick 24 | logarithm of the size 6 | from main 1 |
-const TAG_SHIFT: u32 = 31;
+/// A slot: | upper bits of the hash 23 | age at the last use 22 | tick 12 | logarithm of the size 6 | from main 1 |
+///
+/// The age and the tick wrap, which at worst puts an object into the wrong queue.
+const TAG_SHIFT: u32 = 41;
+const AGE_SHIFT: u32 = 19;
+const AGE_MASK: u64 = (1 << (TAG_SHIFT - AGE_SHIFT)) - 1;
 const TICK_SHIFT: u32 = 7;
-const TICK_MASK: u64 = (1 << (TAG_SHIFT - TICK_SHIFT)) - 1;
+const TICK_MASK: u64 = (1 << (AGE_SHIFT - TICK_SHIFT)) - 1;
 
 impl Ghosts {
     pub(crate) fn new(capacity: u64, max_entries: u64) -> Self {
         let slots = usize::try_from(max_entries / ENTRIES_PER_SLOT).unwrap_or(0).max(1024);
         let probation = capacity / 100 * PROBATION_PERCENT.0;
         // Zeroed memory becomes resident only when objects are evicted.
-        let state = State { slots: vec![0; slots], evicted: [0; 2], probation };
+        let state =
+            State { slots: vec![0; slots], evicted: [0; 2], probation, queues: Queues::default() };
         Self { capacity, state: Mutex::new(state) }
     }
 
-    /// Remembers an evicted object of `bytes` bytes.
-    pub(crate) fn add(&self, hash: u64, bytes: u64, from_main: bool) {
+    /// Remembers an evicted object.
+    pub(crate) fn add(&self, Evicted { hash, bytes, from_main, unused_since }: Evicted) {
         let mut state = self.state.lock();
         let evicted = &mut state.evicted[usize::from(from_main)];
         *evicted = evicted.wrapping_add(bytes);
         let tick = self.tick(*evicted) & TICK_MASK;
+        let youngest = state.queues.youngest;
+        let used = unused_since.map_or(youngest, |age| age.min(youngest)) & AGE_MASK;
         // Rounded to the nearest power of two, and never zero.
         let size = u64::from((bytes + bytes / 2).max(2).ilog2());
+        let times = used << AGE_SHIFT | tick << TICK_SHIFT;
         *state.slot(hash) =
-            hash >> TAG_SHIFT << TAG_SHIFT | tick << TICK_SHIFT | size << 1 | u64::from(from_main);
+            hash >> TAG_SHIFT << TAG_SHIFT | times | size << 1 | u64::from(from_main);
+    }
+
+    /// Notes the queues with which returning keys compete.
+    pub(crate) fn follow(&self, queues: Queues) {
+        let known = &mut self.state.lock().queues;
+        *known = Queues { youngest: known.youngest.max(queues.youngest), ..queues };
     }
 
     /// Whether a key has a ghost, however old.
@@ -65,7 +108,7 @@ impl Ghosts {
         ghost != 0 && ghost >> TAG_SHIFT == hash >> TAG_SHIFT
     }
 
-    /// Removes the ghost of a key that is stored again. `false`: it has none.
+    /// Removes the ghost of a key that is stored again. Returns whether its object belongs in main.
     pub(crate) fn take(&self, hash: u64) -> bool {
         let mut state = self.state.lock();
         let slot = state.slot(hash);
@@ -75,9 +118,14 @@ impl Ghosts {
         let ghost = std::mem::take(slot);
         let from_main = ghost & 1 == 1;
         let now = self.tick(state.evicted[usize::from(from_main)]);
-        let age = now.wrapping_sub(ghost >> TICK_SHIFT) & TICK_MASK;
-        if age < SOON_TICKS {
-            let step = (1 << (ghost >> 1 & 63)).min(self.capacity / LARGEST_STEP);
+        let ticks = now.wrapping_sub(ghost >> TICK_SHIFT) & TICK_MASK;
+        let Queues { youngest, oldest_in_main, probation_percent } = state.queues;
+        let used = youngest.saturating_sub(youngest.wrapping_sub(ghost >> AGE_SHIFT) & AGE_MASK);
+        let beats_main = oldest_in_main.is_some_and(|oldest| used >= oldest);
+        // Probation grows at the cost of the oldest objects of main. That gains nothing if the key was used before them.
+        if ticks < SOON_TICKS && (from_main || beats_main) {
+            let bytes = 1u64 << (ghost >> 1 & 63);
+            let step = bytes.saturating_mul(STEP_FACTOR).min(self.capacity / LARGEST_STEP);
             // Main loses objects that have proved themselves, so its ghosts count twice.
             let moved = if from_main {
                 state.probation.saturating_sub(2 * step)
@@ -88,16 +136,23 @@ impl Ghosts {
             state.probation =
                 moved.clamp(percent * PROBATION_PERCENT.0, percent * PROBATION_PERCENT.1);
         }
-        age < LIFE_TICKS
+        let has_room = oldest_in_main.is_none()
+            || probation_percent > self.percent(state.probation) + ROOM_PERCENT;
+        // Main made its room by evicting this key. In a loop, the key would push out the next one, and that one the next.
+        ticks < LIFE_TICKS && (beats_main || has_room && !from_main)
     }
 
     /// The percentage of the used space that probation should have.
     pub(crate) fn probation_percent(&self) -> u64 {
-        self.state.lock().probation / (self.capacity / 100).max(1)
+        self.percent(self.state.lock().probation)
+    }
+
+    fn percent(&self, bytes: u64) -> u64 {
+        bytes / (self.capacity / 100).max(1)
     }
 
     fn tick(&self, evicted: u64) -> u64 {
-        evicted / (self.capacity / LIFE_TICKS).max(1)
+        evicted / (self.capacity / TICKS_PER_CACHE).max(1)
     }
 }
 
@@ -115,13 +170,24 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     fn hash(key: u64) -> u64 {
-        key << 40 | key
+        key << 44 | key
+    }
+
+    fn evicted(key: u64, unused_since: Option<u64>) -> Evicted {
+        Evicted { hash: hash(key), bytes: MIB, from_main: false, unused_since }
+    }
+
+    /// Main has all of its share.
+    fn full(oldest_in_main: u64) -> Queues {
+        let youngest = oldest_in_main + 100;
+        Queues { youngest, oldest_in_main: Some(oldest_in_main), probation_percent: 10 }
     }
 
     #[test]
-    fn a_ghost_returns_once_and_only_within_a_cache_of_evictions() {
+    fn a_ghost_returns_once_and_only_within_four_caches_of_evictions() {
         let ghosts = Ghosts::new(100 * MIB, 0);
-        (0..150).for_each(|key| ghosts.add(hash(key), MIB, false));
+        ghosts.follow(full(0));
+        (0..450).for_each(|key| ghosts.add(evicted(key, None)));
         assert!(!ghosts.take(hash(40)), "too old");
         assert!(!ghosts.take(hash(60) ^ 1 << 63), "another key");
         assert!(ghosts.take(hash(60)) && !ghosts.take(hash(60)));
@@ -129,14 +195,36 @@ mod tests {
     }
 
     #[test]
+    fn a_key_takes_space_from_main_only_if_it_was_used_after_the_oldest_objects_there() {
+        // The second age wraps in a slot.
+        for oldest in [50, 3 * (AGE_MASK + 1)] {
+            let outcome = |queues, object: Evicted| {
+                let ghosts = Ghosts::new(100 * MIB, 0);
+                ghosts.follow(queues);
+                ghosts.add(object);
+                (ghosts.take(object.hash), ghosts.probation_percent())
+            };
+            let (earlier, later) = (evicted(1, Some(oldest - 1)), evicted(1, Some(oldest + 1)));
+            assert_eq!(outcome(full(oldest), earlier), (false, 10));
+            assert_eq!(outcome(full(oldest), later), (true, 14));
+            assert_eq!(outcome(full(oldest), evicted(1, None)), (true, 14));
+            let with_room = Queues { probation_percent: 50, ..full(oldest) };
+            assert_eq!(outcome(with_room, earlier), (true, 10));
+            assert_eq!(outcome(Queues { oldest_in_main: None, ..with_room }, earlier), (true, 10));
+            assert_eq!(outcome(with_room, Evicted { from_main: true, ..earlier }), (false, 10));
+        }
+    }
+
+    #[test]
     fn the_queue_whose_ghosts_return_soon_grows_within_limits() {
         let ghosts = Ghosts::new(100 * MIB, 0);
+        ghosts.follow(full(0));
         for (from_main, times, percent) in
-            [(false, 20, 30), (true, 5, 20), (false, 99, 70), (true, 99, 10)]
+            [(false, 20, 30), (true, 5, 20), (false, 99, 90), (true, 99, 10)]
         {
             for key in 0..times {
-                ghosts.add(hash(key), MIB, from_main);
-                assert!(ghosts.take(hash(key)));
+                ghosts.add(Evicted { bytes: MIB / STEP_FACTOR, from_main, ..evicted(key, None) });
+                ghosts.take(hash(key));
             }
             assert_eq!(ghosts.probation_percent(), percent);
         }
