@@ -15,6 +15,8 @@ pub struct CacheBuilder {
     pub(crate) path: PathBuf,
     /// `None`: the size of the existing file, or [`DEFAULT_SIZE`] for a new one.
     pub(crate) size: Option<u64>,
+    /// Percent of the free space, if `size` is `None`.
+    pub(crate) size_share: Option<u8>,
     pub(crate) block_size: u32,
     pub(crate) ttl: Duration,
     pub(crate) io: IoMode,
@@ -55,6 +57,7 @@ impl CacheBuilder {
         Self {
             path: path.to_path_buf(),
             size: None,
+            size_share: None,
             block_size: 4096,
             ttl: Duration::ZERO,
             io: IoMode::Auto,
@@ -79,6 +82,15 @@ impl CacheBuilder {
     #[must_use]
     pub fn size(mut self, bytes: u64) -> Self {
         self.size = Some(bytes);
+        self
+    }
+
+    /// In the place of [`Self::size`]: `percent` of a block device, or of the file system's free space, to which the file's own
+    /// blocks count. An existing cache grows to that size as far as it can, and is never refused or erased for its size.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn size_share(mut self, percent: u8) -> Self {
+        self.size_share = Some(percent.min(100));
         self
     }
 

@@ -9,6 +9,7 @@ use straightway_buffer::{BufferPool, LargeBufferPool, PoolConfig};
 use crate::check::presence::Place;
 use crate::config::{CacheBuilder, DEFAULT_SIZE};
 use crate::device::file::{self, Access};
+use crate::device::share::{share_of_space, whole_steps};
 use crate::device::{CacheFile, Device};
 use crate::durable::checkpoint;
 use crate::durable::queue::Committer;
@@ -80,7 +81,8 @@ pub(crate) fn open(
         Some(found) => found,
         None => format(&file, planned, &builder, &buffers)?,
     };
-    if let Some(size) = builder.size.filter(|size| *size > superblock.layout.size) {
+    let share = || builder.size_share.map(|_| reachable(size, &superblock.layout, &builder));
+    if let Some(size) = builder.size.or_else(share).filter(|size| *size > superblock.layout.size) {
         grow(&mut file, &mut superblock, size, &builder, &buffers)?;
     }
     let hazard = probe(&mut file, &buffers, superblock.layout.probe, portable);
@@ -218,7 +220,12 @@ fn usual_size(builder: &CacheBuilder) -> u64 {
 
 /// The size and layout that a new cache would have.
 pub(crate) fn plan(builder: &CacheBuilder) -> Result<(u64, Layout), CacheError> {
-    let size = builder.size.unwrap_or_else(|| usual_size(builder));
+    let size = match (builder.size, builder.size_share) {
+        (Some(size), _) => size,
+        (None, Some(percent)) => share_of_space(&builder.path, percent)
+            .map_err(failed(builder, "measuring the free space for the cache file"))?,
+        (None, None) => usual_size(builder),
+    };
     let layout = Layout::plan(size, builder.block_size, builder.average_object);
     Ok((size, layout.map_err(|error| geometry(&error))?))
 }
@@ -318,6 +325,15 @@ fn matching(found: Superblock, builder: &CacheBuilder) -> Result<Superblock, Cac
         return differs("block size", u64::from(builder.block_size), u64::from(layout.block_size));
     }
     Ok(found)
+}
+
+/// As much of a share of the free space as an existing cache can grow to.
+fn reachable(share: u64, layout: &Layout, builder: &CacheBuilder) -> u64 {
+    let limit = whole_steps(layout.max_size());
+    if share > limit {
+        tracing::warn!(path = %builder.path.display(), limit, "the cache file cannot grow to its share of the free space; name a second file with --cache for the rest");
+    }
+    share.min(limit)
 }
 
 /// Enlarges a cache by free regions at its end. After a crash, the file may be longer than its superblock says, which
