@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use iroh::endpoint::{
     AfterHandshakeOutcome, ConnectOptions, Connection, ConnectionError, EndpointHooks, IdleTimeout,
-    QuicTransportConfig, Side, VarInt, presets,
+    QuicTransportConfig, Side, TransportErrorCode, VarInt, presets,
 };
 use iroh::{Endpoint, EndpointAddr, PublicKey, RelayMode, SecretKey};
 use straightway_wire::raft::Lane;
@@ -147,6 +147,8 @@ pub(crate) struct NotDialled {
     pub(crate) closed: Option<Closed>,
     /// No node answered at the address; it may not have started yet.
     pub(crate) silent: bool,
+    /// The peer has dropped the handshake, as it does beyond its limits on new connections.
+    pub(crate) busy: bool,
     pub(crate) reason: String,
 }
 
@@ -158,7 +160,9 @@ impl NotDialled {
             None => error.to_string(),
         };
         let silent = matches!(error, ConnectionError::TimedOut | ConnectionError::Reset);
-        Self { closed, silent, reason }
+        let busy = matches!(error, ConnectionError::ConnectionClosed(close)
+            if [TransportErrorCode::CONNECTION_REFUSED, TransportErrorCode::APPLICATION_ERROR].contains(&close.error_code));
+        Self { closed, silent, busy, reason }
     }
 
     /// Why the peer refused the connection, if it did.
@@ -169,11 +173,11 @@ impl NotDialled {
     }
 
     fn silent(reason: String) -> Self {
-        Self { closed: None, silent: true, reason }
+        Self { closed: None, silent: true, busy: false, reason }
     }
 
     pub(crate) fn other(reason: impl Into<String>) -> Self {
-        Self { closed: None, silent: false, reason: reason.into() }
+        Self { closed: None, silent: false, busy: false, reason: reason.into() }
     }
 }
 

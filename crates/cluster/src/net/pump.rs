@@ -127,7 +127,8 @@ pub(crate) async fn run(shared: Arc<NetworkState>, peer: Arc<Peer>, lane: Lane) 
 }
 
 impl Lost {
-    const RESTARTED: NotDialled = NotDialled { closed: None, silent: false, reason: String::new() };
+    const RESTARTED: NotDialled =
+        NotDialled { closed: None, silent: false, busy: false, reason: String::new() };
 }
 
 /// A connection on `lane`, and the stream on which the hello was sent.

@@ -8,7 +8,7 @@ use straightway_cluster::net::{
     join,
 };
 use straightway_cluster::{ClusterError, ClusterId, NodeKey, StorageId};
-use straightway_testing::quiet_port;
+use straightway_testing::{quiet_port, until};
 
 use crate::support::{CLUSTER, Node, Start, loopback, soon};
 
@@ -159,13 +159,15 @@ async fn a_member_that_is_not_there_yet_is_asked_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn join_attempts_are_rate_limited() {
+async fn join_attempts_are_rate_limited_and_the_node_asks_again() {
     let few = Rate { per_second: 0.001, burst: 1.0 };
     let limits = NetLimits { joins_each: few, ..Start::new(1).limits };
     let node = Start { limits, ..Start::new(1) }.start().await;
     let ticket = ticket(&node);
     assert!(reason(ask(&ticket, &joiner()).await).contains("knows no such ticket"));
-    let second = ask(&ticket, &joiner()).await;
-    assert!(matches!(second, Err(ClusterError::Unreachable { .. })), "{second:?}");
-    assert_eq!(node.network.stats().refused(Refusal::RateLimited), 1);
+    let (second, refused) = (joiner(), || node.network.stats().refused(Refusal::RateLimited));
+    tokio::select! {
+        ended = ask(&ticket, &second) => panic!("it gave up: {ended:?}"),
+        () = until("it has asked again", || refused() > 1) => {}
+    }
 }

@@ -20,11 +20,14 @@ use crate::net::ticket::{JoinRole, Ticket};
 /// How long a node keeps asking while no member answers or the cluster has no leader: members may have been started together with
 /// this node, or may be electing a leader. A round that has begun is finished.
 const INSIST: Duration = Duration::from_secs(10);
+/// The same while a member is busy with other nodes that join: a whole fleet may have been started at once.
+const QUEUE: Duration = Duration::from_mins(1);
 /// Not more often than a member lets one address ask ([`NetLimits::joins_each`]).
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// Joins a cluster: asks each member that the ticket names, until one admits this node. While one cannot be reached, or the cluster has no
-/// leader, they are asked again for ten seconds. `bind` is the address to dial from; its port should be 0.
+/// leader, they are asked again for ten seconds, and for a minute while they are busy with other nodes.
+/// `bind` is the address to dial from; its port should be 0.
 ///
 /// # Errors
 /// [`ClusterError::Invalid`] for a ticket that is not to be used any more, [`ClusterError::Refused`] with the cluster's reason,
@@ -42,7 +45,8 @@ pub async fn join(
     })?;
     let limits = NetLimits::default();
     let endpoint = endpoint::bind_client(bind, secret, &limits).await?;
-    let deadline = Instant::now() + INSIST;
+    let began = Instant::now();
+    let mut insist = Duration::ZERO;
     let mut last =
         ClusterError::Unreachable { peer: 0, reason: "the ticket names no members".into() };
     loop {
@@ -55,7 +59,8 @@ pub async fn join(
                 }
                 Err(not_joined) => not_joined,
             };
-        if !again || Instant::now() >= deadline {
+        insist = insist.max(again);
+        if again.is_zero() || began.elapsed() >= insist {
             goodbye(&endpoint).await;
             return Err(error);
         }
@@ -67,21 +72,26 @@ pub async fn join(
 
 /// Why no member of a ticket let this node in.
 struct NotJoined {
-    /// Whether trying again soon may succeed.
-    again: bool,
+    /// For how long trying again may succeed.
+    again: Duration,
     error: ClusterError,
 }
 
 impl From<ClusterError> for NotJoined {
     fn from(error: ClusterError) -> Self {
-        Self { again: false, error }
+        Self { again: Duration::ZERO, error }
     }
 }
 
 impl From<NotDialled> for NotJoined {
-    fn from(NotDialled { silent, reason, .. }: NotDialled) -> Self {
+    fn from(NotDialled { silent, busy, reason, .. }: NotDialled) -> Self {
         // A member that refuses would refuse again; one that is silent may still start.
-        Self { again: silent, error: ClusterError::Unreachable { peer: 0, reason } }
+        let again = match (busy, silent) {
+            (true, _) => QUEUE,
+            (false, true) => INSIST,
+            (false, false) => Duration::ZERO,
+        };
+        Self { again, error: ClusterError::Unreachable { peer: 0, reason } }
     }
 }
 
@@ -95,27 +105,29 @@ async fn ask_all(
     mut last: ClusterError,
 ) -> Result<Answered, NotJoined> {
     let key = node_key(secret.public());
-    let mut again = false;
+    let mut again = Duration::ZERO;
     for member in &ticket.members {
         let asked = ask(endpoint, member.key, &member.addresses, ticket, me, key, limits);
         let waited = AGREEING + limits.hello * 2;
         let not_joined = match timeout(waited, asked).await {
             Ok(Ok(Answer::Joined(answered))) => return Ok(answered),
             Ok(Ok(Answer::Refused(refusal))) => {
-                let again = matches!(refusal, JoinRefusal::NotNow(_));
+                let again =
+                    if matches!(refusal, JoinRefusal::NotNow(_)) { INSIST } else { Duration::ZERO };
                 let error = ClusterError::Refused { reason: refusal.to_string() };
                 // Another member may know the ticket already, or reach the leader.
-                if !again && refusal != JoinRefusal::Unknown {
+                if again.is_zero() && refusal != JoinRefusal::Unknown {
                     return Err(NotJoined { again, error });
                 }
                 NotJoined { again, error }
             }
             Ok(Err(not_joined)) => not_joined,
-            Err(_) => {
-                NotJoined { again: true, error: ClusterError::Timeout { what: "joining", waited } }
-            }
+            Err(_) => NotJoined {
+                again: INSIST,
+                error: ClusterError::Timeout { what: "joining", waited },
+            },
         };
-        again |= not_joined.again;
+        again = again.max(not_joined.again);
         // A member's reason is more useful than the silence of another one.
         let says = |error: &ClusterError| matches!(error, ClusterError::Refused { .. });
         if says(&not_joined.error) || !says(&last) {
