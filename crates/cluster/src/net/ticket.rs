@@ -1,4 +1,4 @@
-//! Join tickets: a text that admits one node to a cluster.
+//! Join tickets: a text that admits nodes to a cluster.
 //!
 //! `swjoin1` and then, in lower-case base32 without padding: the cluster, its members' addresses, the joiner's role, the expiry time, a
 //! secret, and a checksum over all of that. The secret never crosses the wire (see [`mod@crate::net::join`]).
@@ -59,7 +59,7 @@ impl TicketSecret {
         TicketId::of(&self.verifier())
     }
 
-    /// The value with which the catalogue checks a joiner's proof. A node that knows it can join once, so only members have it. The
+    /// The value with which the catalogue checks a joiner's proof. A node that knows it can join, so only members have it. The
     /// ticket's text cannot be made from it.
     pub fn verifier(&self) -> [u8; 32] {
         blake3::derive_key("straightway join ticket 1: verifier", &self.0)

@@ -104,8 +104,9 @@ impl Cluster {
 
 /// Members.
 impl Cluster {
-    /// Issues a ticket, valid for `lifetime`. It admits one node. The exception is a new cluster: one ticket can be used until the cluster
-    /// has three members. A node that joins as a voter is a learner until it has caught up and the number of voters would be odd.
+    /// Issues a ticket, valid for `lifetime`. It admits 255 learners or one voter. In a new cluster, a voter's ticket can be used until
+    /// the cluster has three members. A node that joins as a voter is a learner until it has caught up and the number of voters would be
+    /// odd.
     pub async fn ticket(&self, lifetime: Duration, role: JoinRole) -> Result<Ticket, ClusterError> {
         self.0.admission.ticket(lifetime, role).await
     }

@@ -33,7 +33,8 @@ pub struct ClusterConfig {
     pub http: String,
     /// Copies that a put makes of each object: at most one for each voter, and at least a majority of them.
     pub copies: usize,
-    /// After this time without an answer, a member counts as lost, and its copies are made elsewhere. Zero: never.
+    /// After this time without an answer, a member counts as lost, and its copies are made elsewhere. If it joined as a
+    /// learner, it is removed. Zero: never.
     pub repair_after: Duration,
     /// Number of durably applied entries at which the log is cut. A member that was away for longer needs a snapshot.
     pub log_entries: u64,

@@ -157,3 +157,22 @@ async fn a_change_under_way_ends_with_its_node() {
     let later = first.remove("film", Condition::Any).await;
     assert!(matches!(later, Err(ClusterError::Stopped { .. })), "{later:?}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_put_of_a_learner_is_copied_to_a_voter() {
+    let mut nodes = three().await;
+    let voters: Vec<_> = nodes.iter().map(|node| node.cluster.id()).collect();
+    let ticket = nodes[0].cluster.ticket(PATIENCE, JoinRole::Learner).await.expect("a ticket");
+    for _ in 0..4 {
+        nodes.push(start(Start::Join(Box::new(ticket.clone()))).await);
+    }
+    for learner in &nodes[3..] {
+        until("all answer", || {
+            learner.cluster.status().members.iter().filter(|one| one.healthy).count() == nodes.len()
+        })
+        .await;
+        put(learner, "key", 1000).await.expect("stored");
+        let holders = &entry(learner, "key").await.holders;
+        assert!(holders.iter().any(|id| voters.contains(id)), "{holders:?}");
+    }
+}

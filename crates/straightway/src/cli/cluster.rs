@@ -38,7 +38,7 @@ enum Action {
         /// Time for which the ticket is valid, at most 24h
         #[arg(long, default_value = "15m", value_name = "DURATION")]
         lifetime: String,
-        /// Let the node keep copies and serve, but never vote
+        /// Admit up to 255 nodes that keep copies and serve, but never vote
         #[arg(long)]
         learner: bool,
     },

@@ -15,6 +15,7 @@ mod health;
 mod history;
 mod import;
 mod keeps;
+mod learners;
 mod linearize;
 mod lists;
 mod load;

@@ -31,6 +31,7 @@ use crate::node::lifecycle::tasks::{introduce, receive, refresh_mesh, tell_leade
 use crate::node::membership::admit::{Admission, Gatekeeper};
 use crate::node::membership::change::{Membership, promote};
 use crate::node::membership::removed::RemovalWatch;
+use crate::node::membership::silent::remove_silent_learners;
 use crate::node::objects::attributes::{Attributes, OfSender};
 use crate::node::objects::expire;
 use crate::node::objects::fetch::Fetches;
@@ -376,6 +377,7 @@ fn spawn_tasks(node: &Node, repair_after: Duration) {
     tokio::spawn(lease_renewal::ask(leader(), node.lease.clone()));
     tokio::spawn(lease_renewal::report(leader(), node.lease.clone()));
     tokio::spawn(promote(Arc::downgrade(&node.membership)));
+    tokio::spawn(remove_silent_learners(Arc::downgrade(&node.membership), repair_after));
     tokio::spawn(expire::run(leader()));
     tokio::spawn(repair::run(Arc::downgrade(&node.repairer), repair_after));
     tokio::spawn(refresh_mesh(Arc::downgrade(&node.peers)));

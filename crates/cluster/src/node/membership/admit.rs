@@ -20,6 +20,8 @@ use crate::store::BoxFuture;
 const PATIENCE: Duration = Duration::from_secs(10);
 /// Members that a cluster should have at least.
 const FORMING: usize = 3;
+/// Learners that one ticket admits: as many as the log can count.
+const LEARNERS: u8 = u8::MAX;
 /// Members named in a ticket.
 const NAMED: usize = 3;
 
@@ -68,15 +70,19 @@ impl Admission {
             expires_ms: now.saturating_add(lifetime_ms),
             role,
         };
+        let (role, uses) = match role {
+            JoinRole::Learner => (Role::Learner, LEARNERS),
+            JoinRole::Voter => {
+                let missing = u8::try_from(FORMING.saturating_sub(members.len())).unwrap_or(0);
+                (Role::Voter, missing.max(1))
+            }
+        };
         let op = Op::TicketIssued(TicketIssued {
             hash: ticket.secret.verifier(),
             now_ms: now,
             expires_ms: ticket.expires_ms,
-            uses: u8::try_from(FORMING.saturating_sub(members.len())).unwrap_or(0).max(1),
-            role: match role {
-                JoinRole::Voter => Role::Voter,
-                JoinRole::Learner => Role::Learner,
-            },
+            uses,
+            role,
         });
         match self.leader.change(op).await?.outcome {
             Outcome::Done => Ok(ticket),

@@ -30,7 +30,7 @@ pub(crate) struct Copying {
     under_way: JoinSet<(RaftId, Result<(), ClusterError>)>,
     /// Members to which a copy is being sent.
     asked: BTreeSet<RaftId>,
-    /// Members that were not asked yet, the nearest first.
+    /// Members that were not asked yet, the next one first.
     others: VecDeque<RaftId>,
     holders: Vec<RaftId>,
     failures: Failures,
@@ -54,7 +54,7 @@ impl Copying {
         late: &Arc<Semaphore>,
     ) -> Self {
         let peers = &replicas.peers;
-        let others = VecDeque::from(peers.by_distance());
+        let others = VecDeque::from(peers.for_copies());
         let mut copying = Self {
             replicas: replicas.clone(),
             object,
@@ -94,7 +94,7 @@ impl Copying {
         // Some have evicted the object or were removed.
         self.holders = holders.to_vec();
         self.failures = Failures::default();
-        let mut others = self.replicas.peers.by_distance();
+        let mut others = self.replicas.peers.for_copies();
         others.retain(|id| !self.holders.contains(id) && !self.asked.contains(id));
         self.others = others.into();
         while self.holders.len() + self.under_way.len() < needed && !self.others.is_empty() {
@@ -170,7 +170,7 @@ impl Copying {
         self.failures.count(copied)
     }
 
-    /// Begins a copy to the nearest of the others, if there is one.
+    /// Begins a copy to the next of the others, if there is one.
     fn begin_one(&mut self) {
         if let Some(peer) = self.others.pop_front() {
             self.asked.insert(peer);

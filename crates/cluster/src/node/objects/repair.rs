@@ -6,6 +6,7 @@
 //! One member repairs each object: the holder with the lowest number that answers. It copies one object at a time, no faster than [`RATE`],
 //! to members that every node would choose alike. After a failure it tries again when the members or their reachability change. Otherwise
 //! it waits, at first [`AGAIN`], then twice as long after each failure, up to the time after which a member counts as lost.
+use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Bound;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -326,7 +327,7 @@ impl Repairer {
                 return Mended::Failed;
             }
         }
-        targets.sort_unstable_by_key(|id| std::cmp::Reverse(weight(object, *id)));
+        targets.sort_unstable_by_key(|id| (peers.is_learner(*id), Reverse(weight(object, *id))));
         self.copy_to_some(&targets, &entry, missing).await
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::catalogue::{Catalogue, Member, ObjectEntry};
+use crate::catalogue::{Catalogue, Member, ObjectEntry, Role};
 use crate::error::ClusterError;
 use crate::ids::RaftId;
 use crate::net::{Identity, MemberAddress, Network};
@@ -40,6 +40,18 @@ impl Peers {
         let members = self.catalogue.members().into_iter().map(|member| member.id);
         let others: Vec<_> = members.filter(|id| *id != self.id).collect();
         self.mesh.nearest(&others)
+    }
+
+    /// The other members in the order in which they get copies: as [`Self::by_distance`], but learners behind the voters that answer.
+    pub(crate) fn for_copies(&self) -> Vec<RaftId> {
+        let mut others = self.by_distance();
+        others.sort_by_key(|id| (!self.mesh.answers(*id), self.is_learner(*id)));
+        others
+    }
+
+    /// Whether a member joined as a learner. It may be removed without an operator, so it should not have the only copies.
+    pub(crate) fn is_learner(&self, id: RaftId) -> bool {
+        self.catalogue.member(id).is_some_and(|member| member.role == Role::Learner)
     }
 
     /// The other members that may have the bytes of `entry`, the nearest first.

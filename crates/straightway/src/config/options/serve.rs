@@ -134,7 +134,7 @@ options! {
         /// Members that keep a copy of each object, never fewer than a majority [default: 3]
         #[arg(env = "STRAIGHTWAY_COPIES", value_name = "N")]
         copies: Option<String>, Restart => if let Some(cluster) = &mut node.cluster { cluster.copies = count(text)? },
-        /// Recreate the copies of a member on others when it has not answered for this long; 0: never [default: 10m]
+        /// When a member has not answered for this long, recreate its copies on others, and remove it if it joined as a learner; 0: never [default: 10m]
         #[arg(env = "STRAIGHTWAY_REPAIR_AFTER", value_name = "DURATION")]
         repair_after: Option<String>, Restart => if let Some(cluster) = &mut node.cluster { cluster.repair_after = duration(text)? },
         /// Compress log entries that are sent to members with the same setting: no, zstd or lz4 [default: no]

@@ -1,0 +1,80 @@
+//! The leader removes learners that have stopped answering, so that a fleet whose machines come and go needs no operator.
+use std::collections::HashMap;
+use std::sync::Weak;
+use std::time::Duration;
+
+use crate::catalogue::Role;
+use crate::ids::RaftId;
+use crate::node::membership::change::Membership;
+
+/// Interval between two checks. Shorter than an election timeout, after which Raft forgets who has answered.
+const LOOK: Duration = Duration::from_millis(250);
+
+/// Removes the learners that this node, as the leader, has not heard for `patience`. Zero: never.
+pub(crate) async fn remove_silent_learners(membership: Weak<Membership>, patience: Duration) {
+    if patience.is_zero() {
+        return;
+    }
+    let mut silences = Silences::default();
+    loop {
+        tokio::time::sleep(LOOK).await;
+        let Some(membership) = membership.upgrade() else { return };
+        // One at a time, because another learner may answer during a removal.
+        let Some(member) = silences.look(&silent_learners(&membership), patience) else { continue };
+        match membership.remove(member).await {
+            Ok(()) => tracing::warn!(
+                member,
+                "removed a learner that has not answered for --repair-after; to bring it back, empty its data directory and let it join again"
+            ),
+            Err(error) => tracing::warn!(member, %error, "a silent learner could not be removed"),
+        }
+    }
+}
+
+/// The members that never vote, and answer neither heartbeats nor Raft. None unless this node leads.
+fn silent_learners(membership: &Membership) -> Vec<RaftId> {
+    let leader = &membership.leader;
+    if !leader.is_self() {
+        return Vec::new();
+    }
+    let detail = leader.progress.detail();
+    let is_heard = |id: RaftId| {
+        leader.peers.mesh.answers(id)
+            || detail.members.iter().any(|(member, _, active)| *member == id && *active)
+    };
+    let members = leader.peers.catalogue.members();
+    let learners = members.iter().filter(|member| member.role == Role::Learner);
+    let ids = learners.map(|member| member.id);
+    ids.filter(|id| !detail.conf_state.voters.contains(id) && !is_heard(*id)).collect()
+}
+
+/// For how long each learner has been silent. Counts checks and not the clock, so the time in which the leader itself was stopped does
+/// not count.
+#[derive(Debug, Default)]
+struct Silences(HashMap<RaftId, Duration>);
+
+impl Silences {
+    /// Records one check. Returns a learner that has been silent for `patience`, whose time then begins again.
+    fn look(&mut self, silent: &[RaftId], patience: Duration) -> Option<RaftId> {
+        self.0.retain(|id, _| silent.contains(id));
+        for id in silent {
+            *self.0.entry(*id).or_default() += LOOK;
+        }
+        let due = silent.iter().find(|id| self.0.get(id).is_some_and(|time| *time >= patience))?;
+        self.0.remove(due);
+        Some(*due)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_answer_begins_the_time_again() {
+        let mut silences = Silences::default();
+        let looks: [&[RaftId]; 6] = [&[4, 5], &[4, 5], &[5], &[4], &[4], &[4]];
+        let due = looks.map(|silent| silences.look(silent, LOOK * 3));
+        assert_eq!(due, [None, None, Some(5), None, None, Some(4)]);
+    }
+}
