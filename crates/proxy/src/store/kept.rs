@@ -3,6 +3,7 @@ use http::header::LINK;
 use serde::{Deserialize, Serialize};
 use straightway_mirrors::HubRequest;
 
+use super::inspect::is_slice_key;
 use super::responses::ResponseStore;
 use super::stored_response::StoredResponse;
 use crate::request::mirrored::{DIGEST, LENGTH, parsed};
@@ -67,7 +68,9 @@ impl ResponseStore {
         let store = self.uncounted();
         let forms = store.cache.try_sorted_keys(&format!("{stem}#"), MAX_FORMS).await?;
         let mut content = StemContent::default();
-        for key in [stem].into_iter().chain(forms.iter().map(String::as_str)) {
+        // A slice has a head too, and would count as a whole body.
+        let forms = forms.iter().map(String::as_str).filter(|key| !is_slice_key(key));
+        for key in [stem].into_iter().chain(forms) {
             let entry = store.reopen(key).await.ok()?;
             if let Some(entry) = entry.filter(|entry| entry.head.status().as_u16() < 400) {
                 content = content.merged(self.content_in(&entry));
