@@ -52,6 +52,16 @@ impl RelayHeat {
         self.warm(key, complete_len.map_or(0.0, share), len);
     }
 
+    /// Whether a copy of a body would push out so many responses of this member that only a herd is worth it.
+    pub(crate) fn is_large(&self, len: u64) -> bool {
+        len > self.period_bytes
+    }
+
+    /// Takes back the request for a [large](Self::is_large) body, whose transfer has ended.
+    pub(crate) fn note_end(&self, key: &str) {
+        self.warm(key, -1.0, 0);
+    }
+
     /// Adds to the heat of a key and to the relayed bytes. Returns the former heat.
     fn warm(&self, key: &str, more: f64, bytes: u64) -> f64 {
         let hash = self.hasher.hash_one(key);
@@ -62,7 +72,7 @@ impl RelayHeat {
             current.clear();
             *relayed_bytes = 0;
         }
-        current.insert(hash, heat + more);
+        current.insert(hash, (heat + more).max(0.0));
         *relayed_bytes = relayed_bytes.saturating_add(bytes);
         heat
     }
@@ -89,6 +99,17 @@ mod tests {
             let heat = RelayHeat::new(800 * MIB);
             assert_eq!([(); 4].map(|()| is_hot(&heat, "a", len)), [false, false, true, true]);
         }
+    }
+
+    #[test]
+    fn a_large_body_is_hot_only_while_it_is_relayed() {
+        let heat = RelayHeat::new(800 * MIB);
+        assert!(heat.is_large(200 * MIB) && !heat.is_large(100 * MIB));
+        for _ in 0..4 {
+            assert!(!is_hot(&heat, "a", 200 * MIB));
+            heat.note_end("a");
+        }
+        assert_eq!([(); 3].map(|()| is_hot(&heat, "a", 200 * MIB)), [false, false, true]);
     }
 
     #[test]

@@ -4,18 +4,29 @@
 //! responses are stored once in a cluster, and its capacity grows with its members. Small and [hot](crate::cache::heat) responses are copied.
 use std::sync::Arc;
 
+use futures_util::StreamExt as _;
 use http::header::CONTENT_RANGE;
 use http::{Extensions, Method};
 use http_body::Body as _;
 use straightway_caching::{ContentRange, Forward};
 
+use crate::body::delivery::stream::Delivery;
 use crate::cache::fetch::{OriginFetch, OwnerRole};
 use crate::cache::plan::FetchPlan;
-use crate::cache::response::ProxyResponse;
+use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
 use crate::request::ProxyRequest;
 use crate::upstream::no_body;
+
+/// Counts towards the heat of a large body while that is relayed.
+struct LargeRelay(Arc<HttpCache>, Arc<ProxyRequest>);
+
+impl Drop for LargeRelay {
+    fn drop(&mut self) {
+        self.0.heat.note_end(self.1.key());
+    }
+}
 
 impl HttpCache {
     /// Counts a request for a response that is not stored here, and returns whether to relay it.
@@ -42,7 +53,8 @@ impl HttpCache {
             request.to_origin(request.method.clone(), request.forwarded(), no_body());
         *outgoing.extensions_mut() = extensions.clone();
         let response = self.bodies.origins.send_to_owner(request, &outgoing).await?;
-        if let Some(len) = response.body.size_hint().exact() {
+        let len = response.body.size_hint().exact();
+        if let Some(len) = len {
             let range = response.head.headers.get(CONTENT_RANGE);
             let range = range.and_then(|range| ContentRange::parse(range.as_bytes()));
             self.heat.note_response(request.key(), len, range.map(|range| range.complete_len()));
@@ -50,6 +62,19 @@ impl HttpCache {
         let mut fetch = OriginFetch::new(self, request, FetchPlan::AS_SENT, None, why, purges);
         fetch.extensions = std::mem::take(outgoing.extensions_mut());
         fetch.owner = OwnerRole::Relays;
-        Some(fetch.answer_with(response).await)
+        let is_large = request.range().is_none() && len.is_some_and(|len| self.heat.is_large(len));
+        let relay = is_large.then(|| LargeRelay(self.clone(), request.clone()));
+        Some(fetch.answer_with(response).await.map(|response| match (response.body, relay) {
+            (ProxyBody::Stream(body), Some(relay)) => {
+                let body = body.inspect(move |_| {
+                    let _held = &relay;
+                });
+                ProxyResponse {
+                    body: ProxyBody::Stream(Delivery::of_stream(body, len)),
+                    ..response
+                }
+            }
+            (body, _) => ProxyResponse { body, ..response },
+        }))
     }
 }
