@@ -39,7 +39,7 @@ pub use mirror::bundle::import::{ImportReport, ImportedArtifact};
 pub use mirror::bundle::site::BundleOperator;
 pub use mirror::lfs::ReadOnlyClient;
 pub use origin::membership::Membership;
-pub use origin::peers::FROM_MEMBER;
+pub use origin::peers::{FROM_MEMBER, STRIPE_QUESTION};
 pub use proxy::Proxy;
 pub use reason::Reason;
 pub use reason::served::Served;

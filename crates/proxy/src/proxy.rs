@@ -36,9 +36,10 @@ use crate::mirror::steps::StepSource;
 use crate::mirror::visit::answer_without_origin;
 use crate::mirror::xet::service::{XetService, xet_request};
 use crate::origin::membership::Membership;
-use crate::origin::peers::Peers;
+use crate::origin::peers::{Peers, StripeOffer};
 use crate::origin::service::OriginService;
 use crate::request::ProxyRequest;
+use crate::request::stripe::OPTIONAL;
 use crate::route::{Route, RouteSettings, Routes};
 use crate::store::responses::ResponseStore;
 use crate::upstream::counters::OriginStats;
@@ -104,7 +105,7 @@ impl Proxy {
         request: &Arc<ProxyRequest>,
         extensions: impl FnOnce() -> Extensions,
     ) -> Result<ProxyResponse, ProxyError> {
-        match request.preset() {
+        let answer = match request.preset() {
             Some(preset) => {
                 let answer = match xet_request(&request.route, &request.method, &request.uri) {
                     Some(asked) => Box::pin(self.xet.answer(request, asked)),
@@ -113,6 +114,14 @@ impl Proxy {
                 answer.await
             }
             None => self.cache.get(request, extensions).await,
+        };
+        match answer {
+            Err(ProxyError::NotStored)
+                if request.client.is_member && request.headers.contains_key(OPTIONAL) =>
+            {
+                Ok(ProxyResponse::without_content(request))
+            }
+            answer => answer,
         }
     }
 
@@ -236,6 +245,14 @@ impl Proxy {
     /// The header for a response to another member of the cluster. Must be called before the response is looked up.
     pub fn applied(&self) -> Option<(HeaderName, HeaderValue)> {
         self.bodies().origins.members.as_ref().map(Peers::applied)
+    }
+
+    /// The answer to another member's [`STRIPE_QUESTION`](crate::STRIPE_QUESTION).
+    pub fn stripe_offer(&self) -> Vec<u8> {
+        let store = &self.bodies().store;
+        let offer =
+            StripeOffer { slice_len: store.slice_len(), room_bytes: store.largest_possible() };
+        serde_json::to_vec(&offer).unwrap_or_default()
     }
 
     /// Returns once the responses whose bytes have arrived are stored. The caller limits the wait.

@@ -259,6 +259,12 @@ impl Cluster {
         self.0.unlogged.keeper(key)
     }
 
+    /// The other members that answer, in the order in which they would become responsible for `key`.
+    #[doc(hidden)]
+    pub fn ranking(&self, key: &str) -> Vec<Arc<Member>> {
+        self.0.unlogged.ranking(key)
+    }
+
     /// Whether another member may keep something under `key` that is not in the log ([`crate::Observer::keeps`]). A member that does not
     /// answer in time may. Nothing is written for this question, so it costs one round trip.
     pub async fn others_may_keep(&self, key: &str) -> bool {

@@ -17,9 +17,10 @@ use crate::body::service::BodyService;
 use crate::origin::response::OriginResponse;
 use crate::origin::service::Via;
 use crate::ranges::range_field;
-use crate::request::mirrored::DIGEST;
+use crate::request::mirrored::{DIGEST, WITNESS};
 use crate::request::{CONDITIONS, ProxyRequest};
 use crate::shared::collapse::hints::UrlHint;
+use crate::store::stored_response::SlicedBody;
 use crate::upstream::{OriginBody, OriginError, no_body};
 
 /// Most times that a body is resumed at the same offset.
@@ -179,6 +180,19 @@ impl Fallback {
         self.ask(self.fields(Way::Rest, wanted), via).await
     }
 
+    /// These bytes, if the member that has owned the response before this one still has them.
+    pub(crate) async fn take_over(&self, wanted: &Range<u64>) -> Option<OriginResponse> {
+        let asked = self.bodies.origins.ask_former_owners(&self.request, false, || {
+            self.request.to_origin(Method::GET, self.fields(Way::Rest, wanted), no_body())
+        });
+        asked.await.filter(|response| {
+            response.head.status == StatusCode::PARTIAL_CONTENT
+                && self.bytes_in(response).as_ref() == Some(wanted)
+                && self.has_witness_in(&response.head.headers)
+                && response.may_extend(&self.request, &self.head)
+        })
+    }
+
     async fn ask(&self, fields: HeaderMap, via: Via) -> Result<OriginResponse, OriginError> {
         // The request may have been a POST.
         self.bodies
@@ -220,17 +234,25 @@ impl Fallback {
 
     /// The bytes of this version that a response carries. `None`: it is of another version, or an error.
     pub(crate) fn bytes_in(&self, response: &OriginResponse) -> Option<Range<u64>> {
-        let (own, new) = (self.head.headers(), &response.head.headers);
-        let is_part = response.head.status == StatusCode::PARTIAL_CONTENT;
+        let OriginResponse { head, body, .. } = response;
+        self.bytes_in_message(head.status, &head.headers, body.size_hint().exact())
+    }
+
+    /// As [`Self::bytes_in`], for a message with a body of `own_len` bytes.
+    pub(crate) fn bytes_in_message(
+        &self,
+        status: StatusCode,
+        new: &HeaderMap,
+        own_len: Option<u64>,
+    ) -> Option<Range<u64>> {
+        let (own, is_part) = (self.head.headers(), status == StatusCode::PARTIAL_CONTENT);
         let (bytes, len) = if is_part && self.head.status() == StatusCode::OK {
             let range = ContentRange::parse(new.get(CONTENT_RANGE)?.as_bytes())?;
             let bytes = range.bytes();
-            let is_as_long =
-                response.body.size_hint().exact().is_none_or(|len| len == bytes.end - bytes.start);
+            let is_as_long = own_len.is_none_or(|len| len == bytes.end - bytes.start);
             is_as_long.then_some((bytes, Some(range.complete_len())))?
         } else {
-            (response.head.status == self.head.status())
-                .then(|| (0..u64::MAX, response.body.size_hint().exact()))?
+            (status == self.head.status()).then_some((0..u64::MAX, own_len))?
         };
         let is_equal = |name| own.get(&name) == new.get(&name);
         // The response to `If-Range` may leave out fields that the client has already (RFC 9110 §15.3.7).
@@ -253,8 +275,21 @@ impl Fallback {
         let is_same = (has_digest
             || is_equal(ETAG) && (self.has_strong_tag() || is_equal(LAST_MODIFIED)))
             && (is_left_out || is_equal(CONTENT_ENCODING))
-            && is_as_long;
+            && is_as_long
+            && (!self.request.stripe.is_slice() || self.has_witness_in(new));
         is_same.then_some(bytes)
+    }
+
+    /// Whether bytes that another member has stored may continue this body. A name without proof of its digest opens only a head with
+    /// its own [`WITNESS`], and must not reach the slices behind another head through that one.
+    pub(crate) fn has_witness_in(&self, fields: &HeaderMap) -> bool {
+        self.head.headers().get(WITNESS) == fields.get(WITNESS)
+    }
+
+    /// Whether stored slices are of this version.
+    pub(crate) fn is_version_of(&self, body: &SlicedBody) -> bool {
+        self.bytes_in_message(body.head.status(), body.head.headers(), Some(body.len)).is_some()
+            && self.has_witness_in(body.head.headers())
     }
 
     /// For a response that has passed [`Self::bytes_in`], which compares the validators.

@@ -78,6 +78,12 @@ impl BodyService {
         }
     }
 
+    /// The limit that the operator has set for the bodies of a route.
+    pub(crate) fn own_limit(&self, route: &Route) -> Option<u64> {
+        let of_node = || (!self.store.has_default_limit()).then(|| self.store.max_object());
+        route.settings.max_object.or_else(of_node)
+    }
+
     /// Warns of a response of at least `len` bytes, if it is the size of the cache that keeps it from being stored.
     pub(crate) fn note_too_large(&self, request: &ProxyRequest, len: u64, limit: u64) {
         if len > limit && request.route.settings.max_object.is_none_or(|own| len <= own) {
@@ -108,7 +114,7 @@ impl BodyService {
     }
 
     /// Keeps clients that may have got wrong bytes of a body from completing them with a range.
-    pub(super) fn note_wrong_bytes(&self, request: &ProxyRequest) {
+    pub(crate) fn note_wrong_bytes(&self, request: &ProxyRequest) {
         for name in request.names_of_body() {
             self.hints.note(&name, UrlHint::WrongDigest);
         }

@@ -4,8 +4,10 @@
 //! is passed on. If a change to the request has made it useless for the client, the request is repeated as the client sent it.
 mod excess;
 mod refused;
+mod send;
 mod sliced;
 mod step;
+mod striped;
 
 use std::sync::Arc;
 
@@ -24,7 +26,6 @@ use crate::cache::response::{CacheResult, ProxyResponse};
 use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
 use crate::origin::response::OriginResponse;
-use crate::origin::service::Via;
 use crate::origin::verdict::{AnswerVerdict, may_be_about_signature};
 use crate::reason::Reason;
 use crate::reason::served::Served;
@@ -34,7 +35,7 @@ use crate::shared::collapse::in_flight::{CollapseRole, FetchState, LeaderGuard};
 use crate::shared::sharing::{CachedResponse, Grant};
 use crate::store::responses::now;
 use crate::store::stored_response::StoredResponse;
-use crate::upstream::{OriginError, no_body};
+use crate::upstream::OriginError;
 
 /// A request to the origin.
 pub(crate) struct OriginFetch {
@@ -59,6 +60,8 @@ pub(crate) struct OriginFetch {
     /// Whether the client has waited for another one in vain.
     pub(crate) has_waited: bool,
     pub(crate) owner: OwnerRole,
+    /// Whether the last response is that of a former owner.
+    has_taken_over: bool,
 }
 
 /// The part of the member that owns the response, if that is another one.
@@ -96,6 +99,7 @@ impl OriginFetch {
             extensions: Extensions::new(),
             has_waited: false,
             owner: OwnerRole::Supplies,
+            has_taken_over: false,
         }
     }
 
@@ -119,15 +123,7 @@ impl OriginFetch {
     /// Asks the origin until its response is of use. Each repeat has fewer changes, so there are only a few.
     async fn obtain(&mut self) -> Result<ObtainedResponse, ProxyError> {
         loop {
-            let mut fields = self.request.forwarded();
-            self.plan.apply(&mut fields, &self.request, self.stale.as_ref());
-            let mut outgoing =
-                self.request.to_origin(self.request.method.clone(), fields, no_body());
-            *outgoing.extensions_mut() = self.extensions.clone();
-            let is_shared = self.guard.is_some() || self.request.method == Method::HEAD;
-            let via =
-                if is_shared && self.owner != OwnerRole::Failed { Via::Owner } else { Via::Origin };
-            let answer = self.cache.bodies.origins.send(&self.request, outgoing, via).await;
+            let answer = self.send().await;
             let head = answer.as_ref().map(|own| (own.head.status, &own.head.extensions));
             self.verdict = AnswerVerdict::of(&self.request, head);
             if let (Ok(OriginResponse { head, .. }), Some(stale)) = (&answer, &self.stale)
@@ -139,6 +135,7 @@ impl OriginFetch {
                 self.cache.invalidate_stale(&self.request).await;
             }
             let step = match answer {
+                Ok(response) if response.stripes.is_some() => Box::pin(self.store(response)).await,
                 Ok(response) => self.examine(response).await,
                 Err(error) => self.failed(error)?,
             };
@@ -173,7 +170,7 @@ impl OriginFetch {
         self.guard = None;
         match obtained {
             ObtainedResponse::Cached(grant, result, _first_bytes) => {
-                match respond(&self.cache.bodies, &self.request, &grant, result).await {
+                match respond(&self.cache, &self.request, &grant, result).await {
                     Ok(response) => Ok(response),
                     Err(_) => {
                         Box::pin(self.cache.pass(&self.request, self.why, self.extensions.clone()))
@@ -287,6 +284,9 @@ impl OriginFetch {
 
     /// Stores a new response, if that is allowed and possible.
     async fn store(&mut self, response: OriginResponse) -> FetchStep {
+        if let Some(stripes) = response.stripes {
+            return Box::pin(self.adopt(response, stripes)).await;
+        }
         let (request, status) = (self.request.clone(), response.head.status);
         // The rules must see whether the range was asked for with `If-Range`.
         let sliced: Option<HeaderMap> = self.plan.slices().then(|| {
@@ -305,13 +305,23 @@ impl OriginFetch {
                 response.times.received,
             )
         };
+        if let Ok(Storable::Whole(head) | Storable::Part(head, _)) = &storable
+            && let Some(stripes) = self.stripes_for(head, &response)
+            && let message = (status, response.head.headers.clone())
+            && let Some(step) = Box::pin(self.stripe(head.clone(), stripes, message)).await
+        {
+            return step;
+        }
         let (part, len) = response.extent();
         // A copy of a personal response would outlast a refusal that only the owner has seen.
         let is_left_to_owner = self.owner == OwnerRole::Relays
             && status.is_success()
             && len.is_none_or(|len| len > SMALL_BYTES)
             || response.owner.is_some() && request.is_personal();
-        let excess = self.excess(len, storable.is_ok(), is_left_to_owner);
+        // The owner of a striped response has admitted it for all members.
+        let is_admitted = request.stripe.is_slice() && part.is_some();
+        let excess =
+            if is_admitted { None } else { self.excess(len, storable.is_ok(), is_left_to_owner) };
         let is_too_long = excess.is_some();
         let (response, obstacle) = match storable {
             Ok(Storable::Whole(head) | Storable::Part(head, _))

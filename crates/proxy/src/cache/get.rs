@@ -26,6 +26,7 @@ use crate::shared::background::DetachableFuture;
 use crate::shared::collapse::in_flight::{CollapseRole, FetchState, InFlight, LeaderGuard};
 use crate::shared::sharing::{CachedResponse, Grant};
 use crate::store::responses::now;
+use crate::store::stored_response::StoredResponse;
 use crate::upstream::OriginError;
 
 /// How long a client waits for the heads of other clients' responses. A long poll looks like a slow origin until then.
@@ -68,13 +69,22 @@ impl HttpCache {
         if !request.route.settings.cache {
             return Box::pin(self.pass(request, Forward::Bypass, extensions())).await;
         }
+        if request.stripe.is_call() {
+            return Ok(Box::pin(self.answer_call(request)).await);
+        }
         let mut found = self.look_up(request, true).await;
+        // Only the owner knows whether a keep needs all slices there.
+        found.response.take_if(|found| {
+            found.entry().is_some_and(StoredResponse::is_striped)
+                && request.is_warming()
+                && self.should_relay(request)
+        });
         let mut decision = self.decide(request, &found);
         if let LookupDecision::Serve(grant, result) = &decision {
             if result.served == Served::Hit {
                 hot::note(self, request, found.variants.as_ref(), grant);
             }
-            if let Ok(response) = respond(&self.bodies, request, grant, *result).await {
+            if let Ok(response) = respond(self, request, grant, *result).await {
                 return Ok(response);
             }
             // A slice may have shown that the origin has another version, which can be stored.
@@ -353,7 +363,7 @@ impl Miss {
     }
 
     async fn serve(&mut self, grant: &Grant, result: CacheResult) -> Answer {
-        match respond(&self.cache.bodies, &self.request, grant, result).await {
+        match respond(&self.cache, &self.request, grant, result).await {
             Ok(response) => Ok(response),
             Err(_) => {
                 self.cache

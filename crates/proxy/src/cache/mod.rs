@@ -12,3 +12,4 @@ mod relay;
 mod respond;
 pub(crate) mod response;
 pub(crate) mod service;
+mod stripes;

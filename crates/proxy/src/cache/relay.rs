@@ -17,7 +17,6 @@ use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
 use crate::request::ProxyRequest;
-use crate::upstream::no_body;
 
 /// Counts towards the heat of a large body while that is relayed.
 struct LargeRelay(Arc<HttpCache>, Arc<ProxyRequest>);
@@ -37,6 +36,8 @@ impl HttpCache {
         self.bodies.origins.has_other_owner(request)
             && request.method == Method::GET
             && !is_multipart
+            // The reader of a striped body has decided that already.
+            && !request.stripe.is_slice()
             && (request.is_warming() || !self.heat.note_request(request.key(), range.is_none()))
     }
 
@@ -49,10 +50,9 @@ impl HttpCache {
         extensions: &Extensions,
     ) -> Option<Result<ProxyResponse, ProxyError>> {
         self.bodies.origins.members_for(request)?;
-        let mut outgoing =
-            request.to_origin(request.method.clone(), request.forwarded(), no_body());
+        let mut outgoing = request.as_outgoing();
         *outgoing.extensions_mut() = extensions.clone();
-        let response = self.bodies.origins.send_to_owner(request, &outgoing).await?;
+        let response = self.bodies.origins.send_to_owner(request, &outgoing, true).await?;
         let len = response.body.size_hint().exact();
         if let Some(len) = len {
             let range = response.head.headers.get(CONTENT_RANGE);

@@ -9,12 +9,14 @@ use straightway_caching::{Answer, CacheStatus, Forward};
 use crate::body::delivery::reader::DeliveryReader;
 use crate::body::delivery::stream::Delivery;
 use crate::body::fill::reader::SliceSource;
-use crate::body::service::BodyService;
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse, StoredBody};
+use crate::cache::service::HttpCache;
+use crate::cache::stripes::reader::StripeReader;
 use crate::ranges::{MultipartFraming, content_range};
 use crate::reason::Reason;
 use crate::reason::served::Served;
 use crate::request::ProxyRequest;
+use crate::request::stripe::{STRIPED, StripeRole, Stripes};
 use crate::shared::sharing::{CachedBody, Grant};
 use crate::store::responses::now;
 
@@ -24,25 +26,24 @@ pub(crate) struct UnusableResponse;
 
 /// The response to one request, while it is put together.
 struct Responder<'a> {
-    bodies: &'a Arc<BodyService>,
+    cache: &'a Arc<HttpCache>,
     request: &'a Arc<ProxyRequest>,
     grant: &'a Grant,
     fields: HeaderMap,
     result: CacheResult,
+    /// Set if the bytes come from several members.
+    stripes: Option<Stripes>,
 }
 
 /// Answers a request from a response that it may have.
 pub(crate) async fn respond(
-    bodies: &Arc<BodyService>,
+    cache: &Arc<HttpCache>,
     request: &Arc<ProxyRequest>,
     grant: &Grant,
     result: CacheResult,
 ) -> Result<ProxyResponse, UnusableResponse> {
     let (head, now) = (grant.head(), now());
-    let len = match grant.body() {
-        CachedBody::Stored(entry) => Some(entry.len()),
-        CachedBody::Arriving(body) => body.len,
-    };
+    let (len, stripes) = (grant.body().len(), stripes_of(cache, request, grant, result));
     // The origin has judged the conditions of a POST, which must not be sent again.
     let is_read = matches!(request.method, Method::GET | Method::HEAD);
     let answer = if is_read {
@@ -50,13 +51,20 @@ pub(crate) async fn respond(
     } else {
         Answer::Whole
     };
+    // Another member applies its client's range itself.
+    let for_member = stripes.filter(|_| request.stripe == StripeRole::TakesHead);
+    let answer = match answer {
+        Answer::Forward | Answer::NotModified => answer,
+        _ if for_member.is_some() => Answer::Whole,
+        _ => answer,
+    };
     let mut fields = match answer {
         Answer::NotModified => head.not_modified_headers_at(now),
         Answer::Unsatisfiable if len.is_some() => HeaderMap::new(),
         _ => head.headers_at(now),
     };
     grant.personalize(&mut fields, request, result.served == Served::Miss);
-    let mut to = Responder { bodies, request, grant, fields, result };
+    let mut to = Responder { cache, request, grant, fields, result, stripes };
     let (status, body) = match (answer, len) {
         (Answer::Forward, _) => return Err(UnusableResponse),
         (Answer::NotModified, _) => (StatusCode::NOT_MODIFIED, ProxyBody::Empty),
@@ -83,6 +91,12 @@ pub(crate) async fn respond(
             }
             (head.status(), ProxyBody::Empty)
         }
+        _ if for_member.is_some() => {
+            to.fields.insert(CONTENT_LENGTH, 0.into());
+            to.fields
+                .insert(STRIPED, for_member.and_then(Stripes::to_value).ok_or(UnusableResponse)?);
+            (head.status(), ProxyBody::Empty)
+        }
         _ => {
             // The server writes the length of the body.
             to.fields.remove(CONTENT_LENGTH);
@@ -95,12 +109,34 @@ pub(crate) async fn respond(
     Ok(ProxyResponse::new(request, response, body, to.result))
 }
 
+/// How the body is striped, unless this member sends it from its own slices.
+fn stripes_of(
+    cache: &HttpCache,
+    request: &ProxyRequest,
+    grant: &Grant,
+    result: CacheResult,
+) -> Option<Stripes> {
+    match grant.body() {
+        CachedBody::Striped(stripes) => Some(*stripes),
+        CachedBody::Stored(entry) if !request.stripe.is_slice() => {
+            let body = cache.striped_body(request, entry)?;
+            // Another member reads from all, so that a member with a copy of each slice does not send more than its share.
+            (request.stripe == StripeRole::TakesHead || !cache.bodies.store.has_each_slice(&body))
+                .then(|| Stripes { is_new: result.served == Served::Miss, ..body.stripes() })
+        }
+        _ => None,
+    }
+}
+
 impl Responder<'_> {
     async fn body(&mut self, start: u64, end: Option<u64>) -> Result<ProxyBody, UnusableResponse> {
+        if let Some((stripes, end)) = self.stripes.zip(end) {
+            return Ok(ProxyBody::Stream(self.open_stripes(stripes, start..end).await?));
+        }
         if let (CachedBody::Stored(entry), Some(end)) = (self.grant.body(), end)
             && entry.slices.is_none()
         {
-            let (bodies, request) = (self.bodies.clone(), self.request.clone());
+            let (bodies, request) = (self.cache.bodies.clone(), self.request.clone());
             return Ok(ProxyBody::Stored(StoredBody {
                 object: entry.object.clone(),
                 range: start..end,
@@ -146,18 +182,44 @@ impl Responder<'_> {
             let before = framing.before(&range);
             total += before.len() as u64 + range.end - range.start;
             // Until the origin has been asked, a missing slice of any part may turn out to be of another version.
-            let reader = if parts.is_empty() || self.result.served.is_from_cache() {
-                self.open(range).await?
-            } else {
-                self.reader(self.grant.body().clone(), range)
+            let is_opened = parts.is_empty() || self.result.served.is_from_cache();
+            let part = match self.stripes {
+                Some(stripes) if parts.is_empty() => self.open_stripes(stripes, range).await?,
+                Some(stripes) => {
+                    let body = (self.grant.head(), stripes);
+                    Box::new(StripeReader::new(self.cache, self.request, body, range))
+                        .into_delivery()
+                }
+                None if is_opened => Delivery::new(self.open(range).await?, None),
+                None => Delivery::new(self.reader(self.grant.body().clone(), range), None),
             };
-            parts.push((before, reader));
+            parts.push((before, part));
         }
         Ok(ProxyBody::Stream(Delivery::multipart(parts, end, total)))
     }
 
     fn reader(&self, body: CachedBody, range: Range<u64>) -> DeliveryReader {
-        DeliveryReader::new(self.bodies, self.request, self.grant.head().clone(), body, range)
+        DeliveryReader::new(
+            &self.cache.bodies,
+            self.request,
+            self.grant.head().clone(),
+            body,
+            range,
+        )
+    }
+
+    /// As [`Self::open`], for a striped body. Like a relayed one it is no hit here, because only the owners of its slices know that.
+    async fn open_stripes(
+        &mut self,
+        stripes: Stripes,
+        range: Range<u64>,
+    ) -> Result<Delivery, UnusableResponse> {
+        let opened = self.cache.read_stripes(self.request, (self.grant.head(), stripes), range);
+        if self.result.served == Served::Hit {
+            let status = CacheStatus::forwarded(Forward::UriMiss);
+            self.result = CacheResult::new(status, Served::Miss, Reason::OtherMember);
+        }
+        opened.await.ok_or(UnusableResponse)
     }
 
     /// A reader that has found its first bytes. Until the head is sent, the client can get another response in place of a cut one.

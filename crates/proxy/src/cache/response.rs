@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use http::header::{Entry, LOCATION};
-use http::{Method, Response, Version};
+use http::{Method, Response, StatusCode, Version};
 use http_body::Body as _;
 use straightway_cache::Object;
 use straightway_caching::{CACHE_STATUS, CacheStatus, Forward, Stored, Timestamp};
@@ -123,6 +123,14 @@ impl ProxyResponse {
         Self { head, body, result }
     }
 
+    /// The answer to another member that this one has nothing to send.
+    pub(crate) fn without_content(request: &ProxyRequest) -> Self {
+        let mut head = Response::new(());
+        *head.status_mut() = StatusCode::NO_CONTENT;
+        let result = CacheResult::bypass(Forward::Bypass, Reason::OwnAnswer);
+        Self::new(request, head, ProxyBody::Empty, result)
+    }
+
     /// Says that a hit was only one step of an answer that came about in another way.
     pub(crate) fn restate(&mut self, served: Served, reason: Reason) {
         self.result = CacheResult::new(self.result.status, served, reason);
@@ -140,7 +148,7 @@ impl ProxyResponse {
         response: OriginResponse,
         result: CacheResult,
     ) -> Self {
-        let OriginResponse { mut head, body, times, owner } = response;
+        let OriginResponse { mut head, body, times, owner, .. } = response;
         // With the version of an older origin, the end of the connection would end a body of unknown length, whole or not.
         head.version = Version::HTTP_11;
         let body = if request.method == Method::HEAD || body.is_end_stream() {

@@ -19,9 +19,10 @@ use crate::cache::response::ProxyResponse;
 use crate::error::ProxyError;
 use crate::mirror::service::MirrorService;
 use crate::mirror::steps::{DryRun, StepSource};
-use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorStep, parsed};
+use crate::request::{ProxyRequest, WARMING};
 use crate::shared::sharing::CachedResponse;
+use crate::store::stored_response::StoredResponse;
 
 /// The value of the field of [`QUESTION`](super::QUESTION) with which an `OPTIONS` asks for a [`CheckReport`].
 pub const CHECK: &str = "check";
@@ -160,10 +161,13 @@ impl StoredVisit {
             }
             let found = cache.look_up_in(&store, request, true).await.response;
             if let Some(entry) = found.as_ref().and_then(CachedResponse::entry) {
-                if let Some(slices) = entry.slices {
+                // The members wait for the slices of a striped body themselves.
+                if let Some(slices) =
+                    entry.slices.filter(|_| cache.striped_body(request, entry).is_none())
+                {
                     is_under_way |= bodies.fills.find(slices.number).await.is_some();
                 }
-                if store.favor_whole(entry).await {
+                if store.favor_whole(entry).await || self.is_on_members(request, entry).await {
                     // It may hold the list of variants.
                     store.favor(request.key());
                     let etag = parsed(entry.head.headers(), &ETAG);
@@ -177,6 +181,19 @@ impl StoredVisit {
             store.hurry();
             sleep(RETRY).await;
         }
+    }
+
+    /// Whether the members have all slices of a striped body together. That does not do for a kept one.
+    async fn is_on_members(&self, request: &ProxyRequest, entry: &StoredResponse) -> bool {
+        let cache = &self.mirrors.cache;
+        let is_kept_by_owner =
+            self.is_kept.load(Relaxed) && cache.bodies.origins.has_other_owner(request);
+        let Some(body) = cache.striped_body(request, entry).filter(|_| !is_kept_by_owner) else {
+            return false;
+        };
+        let mut warming = request.derived(Method::GET, request.headers.clone());
+        warming.headers.insert(WARMING, HeaderValue::from_static("1"));
+        cache.survey(&warming, &body.head, body.stripes()).await.is_whole()
     }
 }
 

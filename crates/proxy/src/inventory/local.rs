@@ -167,6 +167,9 @@ impl LocalCache {
         });
         let is_name = key.rsplit('#').next().is_some_and(|form| form.starts_with("name"));
         let len = if is_name { parsed(fields, &LENGTH) } else { Some(entry.len()) };
-        Probed { is_found: true, len, stored_bytes, was_evicted: lacks_evicted || is_orphan, head }
+        let striped = entry.sliced().filter(|body| body.slices.is_striped);
+        let slices = striped.map(|body| Box::new(store.held_slices(&body)));
+        let was_evicted = lacks_evicted || is_orphan;
+        Probed { is_found: true, len, stored_bytes, was_evicted, head, slices }
     }
 }

@@ -3,6 +3,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::mirror::pulls::PullCount;
+use crate::store::held::HeldSlices;
 
 /// The caches of a node or of its cluster.
 pub trait Caches {
@@ -93,6 +94,9 @@ pub(super) struct Probed {
     pub(super) was_evicted: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) head: Option<Box<ProbedHead>>,
+    /// Set for a striped body, of which other members have further slices.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) slices: Option<Box<HeldSlices>>,
 }
 
 /// The fields that the inventory reads.
@@ -123,11 +127,25 @@ impl Probed {
         self.is_found && self.len == Some(self.stored_bytes)
     }
 
-    /// The better of two findings for one file.
+    /// The better of two findings for one file, with the slices of both.
     pub(super) fn or(self, other: Self) -> Self {
         let rank = |one: &Self| (one.is_whole(), one.is_found, one.stored_bytes, one.stored_ms());
         let was_evicted = self.was_evicted || other.was_evicted;
-        Self { was_evicted, ..if rank(&other) > rank(&self) { other } else { self } }
+        // A newer version of a striped body may have few slices on each member.
+        let is_better = if self.slices.is_some()
+            && other.slices.is_some()
+            && self.stored_ms() != other.stored_ms()
+        {
+            other.stored_ms() > self.stored_ms()
+        } else {
+            rank(&other) > rank(&self)
+        };
+        let (mut best, rest) = if is_better { (other, self) } else { (self, other) };
+        if let Some((own, further)) = best.slices.as_mut().zip(rest.slices) {
+            own.add(&further);
+            best.stored_bytes = own.bytes();
+        }
+        Self { was_evicted, ..best }
     }
 
     pub(super) fn stored_ms(&self) -> u64 {

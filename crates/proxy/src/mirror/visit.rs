@@ -161,7 +161,9 @@ impl<'a> Visit<'a> {
         let mut fields = self.selection(&step);
         fields.extend(only(&self.client.headers, &["cache-control"]));
         let mirrored = Mirrored { step, ..self.own.clone() };
-        self.get(&self.request_with(mirrored, fields)).await
+        let mut request = self.step_request(mirrored, fields);
+        request.stripe = self.client.stripe;
+        self.get(&Arc::new(request)).await
     }
 
     async fn run(&self) -> Answer {
@@ -398,11 +400,15 @@ impl<'a> Visit<'a> {
     }
 
     pub(super) fn request_with(&self, mirrored: Mirrored, fields: HeaderMap) -> Arc<ProxyRequest> {
+        Arc::new(self.step_request(mirrored, fields))
+    }
+
+    fn step_request(&self, mirrored: Mirrored, fields: HeaderMap) -> ProxyRequest {
         // A name is stored as the response to a `GET`.
         let is_name = matches!(mirrored.step, MirrorStep::Name);
         let method = if is_name { Method::GET } else { self.client.method.clone() };
         let at = self.client.original.path_and_query.clone();
-        Arc::new(keys::request(self.mirrors, self.client, at, mirrored, method, fields))
+        keys::request(self.mirrors, self.client, at, mirrored, method, fields)
     }
 
     /// The client's range and conditions, as far as they apply to a step.

@@ -2,6 +2,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use straightway_cluster::catalogue::{Member, Scope};
 use straightway_cluster::{Cluster, ClusterError};
@@ -19,6 +20,19 @@ pub trait Membership: std::fmt::Debug + Send + Sync {
     /// The other members that answer.
     fn others(&self) -> Vec<Arc<Member>> {
         Vec::new()
+    }
+    /// See [`Cluster::ranking`].
+    fn ranking(&self, _key: &str) -> Vec<Arc<Member>> {
+        Vec::new()
+    }
+    /// See [`Cluster::ask`]. `None`: the member does not answer, or does not know the question.
+    fn ask(
+        &self,
+        _member: u64,
+        _question: Bytes,
+        _timeout: Duration,
+    ) -> BoxFuture<'_, Option<Bytes>> {
+        Box::pin(std::future::ready(None))
     }
     /// The text by which another member recognises this one. `None`: they are not connected.
     fn proof_for(&self, member: u64) -> Option<String>;
@@ -53,6 +67,14 @@ impl Membership for Cluster {
         let members = self.status().members.into_iter();
         let others = members.filter(|member| member.healthy && member.id != self.id());
         others.filter_map(|member| self.catalogue().member(member.id)).collect()
+    }
+
+    fn ranking(&self, key: &str) -> Vec<Arc<Member>> {
+        Self::ranking(self, key)
+    }
+
+    fn ask(&self, member: u64, question: Bytes, timeout: Duration) -> BoxFuture<'_, Option<Bytes>> {
+        Box::pin(async move { Self::ask(self, member, question, timeout).await.ok() })
     }
 
     fn proof_for(&self, member: u64) -> Option<String> {

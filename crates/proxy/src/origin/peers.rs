@@ -7,17 +7,23 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
+use futures_util::future::join_all;
 use http::uri::{Authority, Scheme};
-use http::{HeaderMap, HeaderName, HeaderValue, Uri};
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Uri};
+use serde::{Deserialize, Serialize};
 use straightway_cluster::ClusterError;
 use straightway_cluster::catalogue::{Member, Scope};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
 use super::membership::Membership;
+use crate::bounded_table::BoundedTable;
 use crate::redact::redacted;
+use crate::request::stripe::OPTIONAL;
 use crate::route::Route;
 use crate::route::{OriginAddress, RouteSettings};
+use crate::upstream::{OriginBody, OriginClient, RequestBody};
 
 /// Marks a request of another member, which is not sent to a third one. The value proves that the sender is a member.
 pub const FROM_MEMBER: HeaderName = HeaderName::from_static("straightway-member");
@@ -30,6 +36,10 @@ const OWNER_CHECK: Duration = Duration::from_millis(500);
 /// How long a member without a serve lease waits for confirmation by a majority.
 const MAJORITY_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// How long the first requests to a member wait for the cluster's connection to it, and how often they look.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(2);
+const CONNECTION_CHECK: Duration = Duration::from_millis(20);
+
 /// How long a client waits until the others have removed a response. Longer than the serve lease of a member that is cut off.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Most removals that continue after their requests were answered, each of one key. The cluster itself limits how many are
@@ -38,6 +48,27 @@ const MAX_REMOVALS: usize = 16 * 1024;
 /// Pause between two attempts to remove a response.
 const REMOVAL_PAUSE: Duration = Duration::from_secs(5);
 
+/// The question whether a member takes slices of striped bodies. Earlier versions refuse it, because it is no JSON.
+pub const STRIPE_QUESTION: &[u8] = b"stripes";
+/// How long a member may take to answer it. The origin's response is left unread meanwhile.
+const OFFER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Most members that are asked for a response that one of them may have owned.
+const MAX_FORMER_OWNERS: usize = 3;
+/// After this many misses in a row that no former owner has had, the responses have moved or the members have not changed.
+const MAX_ASKED_IN_VAIN: u64 = 256;
+/// One of this many misses is still asked for then, because the others stand in for a member that is cut off without its knowledge.
+const ASKED_ONE_IN: u64 = 64;
+
+/// The answer to [`STRIPE_QUESTION`], in JSON.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct StripeOffer {
+    /// The length of the member's slices.
+    pub(crate) slice_len: u64,
+    /// The most bytes that its share of one body may take.
+    pub(crate) room_bytes: u64,
+}
+
 /// The cluster, as far as responses of origins are concerned.
 #[derive(Debug)]
 pub(crate) struct Peers {
@@ -45,13 +76,18 @@ pub(crate) struct Peers {
     /// The last purge that was applied here.
     purged: AtomicU64,
     removals: Arc<Semaphore>,
+    /// Misses since a former owner last had a response.
+    misses_in_vain: AtomicU64,
+    /// The members for whose connection no request waits any more.
+    met: BoundedTable<(), 1024>,
 }
 
 impl Peers {
     pub(crate) fn new(cluster: Arc<dyn Membership>) -> Self {
         let purged = AtomicU64::new(cluster.applied());
         let removals = Arc::new(Semaphore::new(MAX_REMOVALS));
-        Self { cluster, purged, removals }
+        let (misses_in_vain, met) = Default::default();
+        Self { cluster, purged, removals, misses_in_vain, met }
     }
 
     /// Whether this member has applied all purges that were answered. If not, a stored response must be validated.
@@ -74,6 +110,42 @@ impl Peers {
         self.cluster.others().iter().filter_map(|member| way_to(member, route)).collect()
     }
 
+    /// The members that may have owned a key before this one, the latest first. Empty if it is not worth asking them.
+    pub(crate) fn former_owners(&self, key: &str, route: &RouteSettings) -> Vec<(u64, Route)> {
+        let misses = self.misses_in_vain.fetch_add(1, Ordering::Relaxed);
+        if misses >= MAX_ASKED_IN_VAIN && !misses.is_multiple_of(ASKED_ONE_IN) {
+            return Vec::new();
+        }
+        // A member was never the owner if one that has joined before it ranks higher.
+        let mut earliest = u64::MAX;
+        let mut members = self.cluster.ranking(key);
+        members.retain(|member| {
+            earliest = earliest.min(member.joined);
+            earliest == member.joined
+        });
+        members.iter().take(MAX_FORMER_OWNERS).filter_map(|member| way_to(member, route)).collect()
+    }
+
+    /// Notes that a former owner has had a response, so that it is asked for further ones.
+    pub(crate) fn note_taken_over(&self) {
+        self.misses_in_vain.store(0, Ordering::Relaxed);
+    }
+
+    /// The number of members that answer, and the least room that another one has for its share of a body. `None`: this member is
+    /// alone, or one of them does not take slices of this length.
+    pub(crate) async fn room(&self, slice_len: u64) -> Option<(u64, u64)> {
+        let (others, question) = (self.cluster.others(), Bytes::from_static(STRIPE_QUESTION));
+        let asked =
+            others.iter().map(|own| self.cluster.ask(own.id, question.clone(), OFFER_TIMEOUT));
+        let room = |answer: Option<Bytes>| {
+            let offer: StripeOffer = serde_json::from_slice(&answer?).ok()?;
+            (offer.slice_len == slice_len).then_some(offer.room_bytes)
+        };
+        // `None` is the least.
+        let least = join_all(asked).await.into_iter().map(room).min()??;
+        Some((others.len() as u64 + 1, least))
+    }
+
     /// The name of the member that owns the responses with this key; `None`: this one does.
     pub(crate) fn owner_name(&self, key: &str) -> Option<String> {
         self.cluster.keeper(key).map(|owner| owner.name.clone())
@@ -92,6 +164,19 @@ impl Peers {
             if self.cluster.keeper(key).is_none_or(|now| now.id != owner) {
                 return;
             }
+        }
+    }
+
+    /// Waits for the first connection to a member. Its heartbeats may come earlier, and [`Self::mark`] would then have no proof.
+    pub(crate) async fn meet(&self, member: u64) {
+        if self.met.get(member).is_none() {
+            let connected = async {
+                while self.cluster.proof_for(member).is_none() {
+                    sleep(CONNECTION_CHECK).await;
+                }
+            };
+            drop(Box::pin(timeout(CONNECTION_TIMEOUT, connected)).await);
+            self.met.insert(member, ());
         }
     }
 
@@ -154,6 +239,21 @@ impl Peers {
         let applied = applied.and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
         applied.is_none_or(|applied| applied < self.purged.load(Ordering::Acquire))
     }
+}
+
+/// Sends a request with `only-if-cached` to a member. `None`: it has no such response, or one that may have been purged.
+pub(crate) async fn ask_stored(
+    members: &Peers,
+    client: &OriginClient,
+    (member, way): &(u64, Route),
+    mut outgoing: Request<RequestBody>,
+) -> Option<Response<OriginBody>> {
+    members.meet(*member).await;
+    members.mark(*member, outgoing.headers_mut());
+    outgoing.headers_mut().insert(OPTIONAL, HeaderValue::from_static("1"));
+    let mut response = client.to_members().send(way, outgoing).await.ok()?;
+    let is_found = response.status().as_u16() < 400 && response.status() != StatusCode::NO_CONTENT;
+    (is_found && !members.may_be_purged(response.headers_mut())).then_some(response)
 }
 
 /// Purges a key, however long it takes until there is a leader.

@@ -1,5 +1,5 @@
 //! [`OriginResponse`]: a response of an origin or of another member, as the layers above get it.
-use http::header::CONTENT_RANGE;
+use http::header::{CONTENT_LENGTH, CONTENT_RANGE};
 use http::{StatusCode, response};
 use http_body::Body as _;
 use straightway_caching::{ContentRange, Stored, Times, Timestamp, remove_hop_by_hop};
@@ -7,6 +7,7 @@ use straightway_caching::{ContentRange, Stored, Times, Timestamp, remove_hop_by_
 use super::verdict::AnswerVerdict;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::VERIFIED;
+use crate::request::stripe::{STRIPED, Stripes};
 use crate::store::responses::now;
 use crate::upstream::{OriginBody, SignedIn};
 
@@ -22,6 +23,8 @@ pub(crate) struct OriginResponse {
     pub(crate) times: Times,
     /// The member that it came through.
     pub(crate) owner: Option<u64>,
+    /// Set if a member has sent only the head, because the body is striped.
+    pub(crate) stripes: Option<Stripes>,
 }
 
 impl OriginResponse {
@@ -42,7 +45,12 @@ impl OriginResponse {
             request.own_fields.take_rate_limits(&mut head.headers);
         }
         request.own_fields.note_cookies(&head.headers);
-        Self { head, body, times: Times::new(requested, now()), owner }
+        let stripes = head.headers.remove(STRIPED).filter(|_| owner.is_some());
+        let stripes = stripes.as_ref().and_then(Stripes::parse);
+        if let Some(stripes) = stripes {
+            head.headers.insert(CONTENT_LENGTH, stripes.len.into());
+        }
+        Self { head, body, times: Times::new(requested, now()), owner, stripes }
     }
 
     /// Whether it came over a connection that the origin has signed in, so that it is for one client whatever it says.

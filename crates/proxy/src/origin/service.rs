@@ -8,10 +8,11 @@ use http_body::Body as _;
 use tokio::time::timeout;
 
 use super::membership::Membership;
-use super::peers::Peers;
+use super::peers::{Peers, ask_stored};
 use super::response::OriginResponse;
 use crate::request::ProxyRequest;
-use crate::route::RouteSettings;
+use crate::request::stripe::{STRIPE, StripeRole};
+use crate::route::{Route, RouteSettings};
 use crate::store::responses::now;
 use crate::upstream::counters::OriginStats;
 use crate::upstream::{
@@ -21,8 +22,10 @@ use crate::upstream::{
 
 /// Asks another member for a stored response of any age.
 const ANY_STORED: HeaderValue = HeaderValue::from_static("only-if-cached, max-stale=2147483647");
+/// The same for a fresh one.
+const FRESH_STORED: HeaderValue = HeaderValue::from_static("only-if-cached");
 /// How long it may take to answer that.
-const STORED_TIMEOUT: Duration = Duration::from_secs(5);
+const STORED_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The lowest layer of the proxy. It knows no cache.
 #[derive(Debug)]
@@ -38,6 +41,8 @@ pub(crate) struct OriginService {
 pub(crate) enum Via {
     /// To the member of the cluster that owns the response, if that is another one.
     Owner,
+    /// Likewise, and that member sends only the head of a striped body.
+    OwnerOfHead,
     Origin,
 }
 
@@ -67,9 +72,10 @@ impl OriginService {
         outgoing: Request<RequestBody>,
         via: Via,
     ) -> Result<OriginResponse, OriginError> {
-        if via == Via::Owner
+        if via != Via::Origin
             && self.members.is_some()
-            && let Some(response) = Box::pin(self.send_to_owner(request, &outgoing)).await
+            && let Some(response) =
+                Box::pin(self.send_to_owner(request, &outgoing, via == Via::OwnerOfHead)).await
         {
             return Ok(response);
         }
@@ -119,14 +125,18 @@ impl OriginService {
         Ok(response)
     }
 
-    /// Sends a copy of `outgoing` to the member that owns the response. `None`: this node has to ask the origin.
+    /// Sends a copy of `outgoing` to the member that owns the response. `None`: this node has to ask the origin. `takes_head`: the
+    /// caller reads a striped body by itself.
     pub(crate) fn send_to_owner<'a>(
         &'a self,
         request: &'a ProxyRequest,
         outgoing: &Request<RequestBody>,
+        takes_head: bool,
     ) -> impl Future<Output = Option<OriginResponse>> + use<'a> {
         // Copied here, because a future that holds a reference to a body could not be sent to another thread.
-        let asked = self.members_for(request).map(|members| (members, request.to_member(outgoing)));
+        let asked = self
+            .members_for(request)
+            .map(|members| (members, to_member(request, outgoing, takes_head)));
         async move {
             let ((members, outgoing), requested) = (asked?, now());
             let (response, owner) =
@@ -143,25 +153,60 @@ impl OriginService {
     ) -> impl Future<Output = Option<OriginResponse>> + use<'a> {
         let members = self.members_for(request);
         let others = members.into_iter().flat_map(|own| own.others(&request.route.settings));
-        let asked: Vec<_> = others.map(|other| (other, request.to_member(outgoing))).collect();
+        let asked = others.map(|other| (other, request.to_member(outgoing))).collect();
+        self.first_stored(request, asked, ANY_STORED)
+    }
+
+    /// The fresh response of a member that has owned it before this one joined or returned. `outgoing` makes the request for the origin.
+    pub(crate) fn ask_former_owners<'a, F: Fn() -> Request<RequestBody>>(
+        &'a self,
+        request: &'a ProxyRequest,
+        takes_head: bool,
+        outgoing: F,
+    ) -> impl Future<Output = Option<OriginResponse>> + use<'a, F> {
+        // A copy of a personal response would outlast a refusal that only this member has seen.
+        let members = self.members.as_ref().filter(|members| {
+            !request.is_personal()
+                && !request.signs_in()
+                && !members.has_other_owner(&request.owner_key())
+        });
+        let former =
+            members.map(|own| own.former_owners(&request.owner_key(), &request.route.settings));
+        let asked = |member| (member, to_member(request, &outgoing(), takes_head));
+        let asked = former.into_iter().flatten().map(asked).collect();
         async move {
-            let (members, client) = (members?, self.client_for(request).to_members());
-            for ((member, way), mut outgoing) in asked {
-                members.mark(member, outgoing.headers_mut());
-                outgoing.headers_mut().insert(CACHE_CONTROL, ANY_STORED);
-                let requested = now();
-                if let Ok(Ok(mut response)) =
-                    timeout(STORED_TIMEOUT, client.send(&way, outgoing)).await
-                    && response.status().as_u16() < 400
-                    && !members.may_be_purged(response.headers_mut())
-                {
-                    let response = OriginResponse::new(request, response, requested, Some(member));
-                    // The transfer must not end because that member is not the owner.
-                    return Some(OriginResponse { owner: None, ..response });
-                }
-            }
-            None
+            let response = self.first_stored(request, asked, FRESH_STORED).await?;
+            members?.note_taken_over();
+            Some(response)
         }
+    }
+
+    /// The slice of a striped body, if the member that owns the whole response is another one and has it.
+    pub(crate) async fn ask_owner_of_head(&self, request: &ProxyRequest) -> Option<OriginResponse> {
+        let owner =
+            self.members_for(request)?.owner(request.placement(), &request.route.settings)?;
+        let asked = vec![(owner, request.to_member(&request.as_outgoing()))];
+        self.first_stored(request, asked, ANY_STORED).await
+    }
+
+    /// Asks one member after the other for a stored response.
+    async fn first_stored(
+        &self,
+        request: &ProxyRequest,
+        asked: Vec<((u64, Route), Request<RequestBody>)>,
+        directive: HeaderValue,
+    ) -> Option<OriginResponse> {
+        let (members, client) = (self.members.as_ref()?, self.client_for(request));
+        for (member, mut outgoing) in asked {
+            outgoing.headers_mut().insert(CACHE_CONTROL, directive.clone());
+            let (requested, answer) = (now(), ask_stored(members, client, &member, outgoing));
+            if let Ok(Some(response)) = timeout(STORED_TIMEOUT, answer).await {
+                let response = OriginResponse::new(request, response, requested, Some(member.0));
+                // The transfer must not end because that member is not the owner.
+                return Some(OriginResponse { owner: None, ..response });
+            }
+        }
+        None
     }
 
     /// The cluster, if this request may go to another member of it.
@@ -171,7 +216,7 @@ impl OriginService {
 
     /// Whether this request would go to another member first.
     pub(crate) fn has_other_owner(&self, request: &ProxyRequest) -> bool {
-        self.members_for(request).is_some_and(|own| own.has_other_owner(request.placement()))
+        self.members_for(request).is_some_and(|own| own.has_other_owner(&request.owner_key()))
     }
 
     /// The number of network threads.
@@ -193,7 +238,7 @@ impl OriginService {
         let replaced = async {
             match self.members.as_ref().zip(owner) {
                 Some((members, owner)) => {
-                    Box::pin(members.owner_replaced(request.placement(), owner)).await;
+                    Box::pin(members.owner_replaced(&request.owner_key(), owner)).await;
                 }
                 None => std::future::pending().await,
             }
@@ -206,6 +251,18 @@ impl OriginService {
     }
 }
 
+fn to_member(
+    request: &ProxyRequest,
+    outgoing: &Request<RequestBody>,
+    takes_head: bool,
+) -> Request<RequestBody> {
+    let mut copy = request.to_member(outgoing);
+    if takes_head && !request.stripe.is_slice() {
+        copy.headers_mut().extend(StripeRole::TakesHead.to_value().map(|role| (STRIPE, role)));
+    }
+    copy
+}
+
 /// The response of the member that owns it, and that member's number. `None`: this node has to ask the origin.
 async fn ask_owner(
     members: &Peers,
@@ -213,8 +270,9 @@ async fn ask_owner(
     request: &ProxyRequest,
     mut outgoing: Request<RequestBody>,
 ) -> Option<(http::Response<OriginBody>, u64)> {
-    let key = request.placement();
+    let key = &*request.owner_key();
     let (owner, way) = members.owner(key, &request.route.settings)?;
+    members.meet(owner).await;
     members.mark(owner, outgoing.headers_mut());
     let client = client.to_members();
     let sent = tokio::select! {

@@ -19,7 +19,8 @@ pub(crate) const VERIFIED: HeaderName = HeaderName::from_static("straightway-ver
 pub(crate) const WITNESS: HeaderName = HeaderName::from_static("straightway-witness");
 /// On a name whose body was not stored when it was made: each field of the last name whose body was, as `NAME:VALUE`.
 pub(crate) const FORMER: HeaderName = HeaderName::from_static("straightway-former");
-/// In a request for a range: its bytes are compared with those of a verified download, so an earlier wrong digest does not matter.
+/// In a request for a range: its bytes are compared with those of a verified download, or are a slice for a member that checks its own
+/// client. So an earlier wrong digest does not matter.
 pub(crate) const COMPARED: HeaderName = HeaderName::from_static("straightway-compared");
 /// In a request to another member: the [`MirrorStep`].
 const STEP: HeaderName = HeaderName::from_static("straightway-step");

@@ -2,6 +2,7 @@
 pub(crate) mod listed;
 pub(crate) mod mirrored;
 mod own_fields;
+pub(crate) mod stripe;
 
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -20,8 +21,9 @@ use straightway_caching::{
 use straightway_mirrors::{Hasher, Preset};
 
 use crate::redact::redacted;
-use crate::request::mirrored::{MirrorStep, Mirrored};
+use crate::request::mirrored::{COMPARED, MirrorStep, Mirrored};
 use crate::request::own_fields::OwnFields;
+use crate::request::stripe::{OPTIONAL, STRIPE, StripeRole};
 use crate::route::{BucketSettings, OriginAddress, Route, Target, has_host_characters};
 use crate::upstream::{
     ForwardedFor, LastRedirect, OriginBody, OriginError, RequestBody, fields, no_body, signs_in,
@@ -67,6 +69,8 @@ pub struct ProxyRequest {
     pub(crate) own_fields: OwnFields,
     /// Set if a mirror makes the request on behalf of a client.
     pub(crate) mirrored: Option<Box<Mirrored>>,
+    /// Only a member can give it one.
+    pub(crate) stripe: StripeRole,
     /// `None`: the servers of the route are asked.
     origin: Option<Arc<dyn Origin>>,
     /// Where the origin has redirected it to.
@@ -135,6 +139,7 @@ impl ProxyRequest {
         if route.settings.immutable && !is_signed && fields::only_reads(&method, &headers) {
             fields::remove_directives(&mut headers);
         }
+        let stripe = client.is_member.then(|| StripeRole::parse(&headers.remove(STRIPE)?));
         let original = OriginalTarget {
             path_and_query: uri.path_and_query().cloned().unwrap_or(PathAndQuery::from_static("/")),
             host: HeaderValue::from_str(host).unwrap_or(HeaderValue::from_static("")),
@@ -156,6 +161,7 @@ impl ProxyRequest {
             is_signed,
             own_fields: OwnFields::default(),
             mirrored: None,
+            stripe: stripe.flatten().unwrap_or_default(),
             origin: None,
             redirect: LastRedirect::default(),
             upstream: OnceLock::new(),
@@ -223,6 +229,7 @@ impl ProxyRequest {
             is_signed: false,
             own_fields: OwnFields::default(),
             mirrored: self.mirrored.clone(),
+            stripe: StripeRole::None,
             origin: self.origin.clone(),
             redirect: LastRedirect::default(),
             upstream: OnceLock::new(),
@@ -235,6 +242,7 @@ impl ProxyRequest {
             |request: &Self| request.mirrored.as_ref().and_then(|own| own.credentials.clone());
         self.target.path_and_query == other.target.path_and_query
             && credentials(self) == credentials(other)
+            && self.stripe == other.stripe
             && self.head().has_same_credentials(&other.head())
     }
 
@@ -294,6 +302,14 @@ impl ProxyRequest {
         match &self.mirrored {
             Some(own) if self.key().starts_with(&own.located.target.key) => &own.located.target.key,
             _ => self.key(),
+        }
+    }
+
+    /// As [`Self::placement`], but each slice of a striped body has an owner of its own.
+    pub(crate) fn owner_key(&self) -> Cow<'_, str> {
+        match self.stripe {
+            StripeRole::Slice { index, .. } => format!("{}#{index:x}", self.placement()).into(),
+            _ => self.placement().into(),
         }
     }
 
@@ -475,6 +491,11 @@ impl ProxyRequest {
         request
     }
 
+    /// The request for the origin, unchanged and without a body.
+    pub(crate) fn as_outgoing(&self) -> Request<RequestBody> {
+        self.to_origin(self.method.clone(), self.forwarded(), no_body())
+    }
+
     /// The same request for another member of the cluster.
     pub(crate) fn to_member(&self, request: &Request<RequestBody>) -> Request<RequestBody> {
         let mut copy =
@@ -482,9 +503,20 @@ impl ProxyRequest {
         *copy.uri_mut() = Uri::from(self.original.path_and_query.clone());
         *copy.extensions_mut() = request.extensions().clone();
         copy.headers_mut().insert(HOST, self.original.host.clone());
+        // A client may have sent fields with these names.
+        for name in [STRIPE, OPTIONAL] {
+            copy.headers_mut().remove(name);
+        }
+        if let Some(role) = self.stripe.to_value().filter(|_| self.stripe != StripeRole::TakesHead)
+        {
+            copy.headers_mut().insert(STRIPE, role);
+        }
         if let Some(mirrored) = &self.mirrored {
             self.tell_of_client(copy.headers_mut());
             mirrored.tell_member(copy.headers_mut());
+            if self.stripe.is_slice() {
+                copy.headers_mut().insert(COMPARED, HeaderValue::from_static("1"));
+            }
         }
         if let Some(token) = &self.client.token {
             copy.headers_mut().insert(AUTHORIZATION, token.clone());

@@ -5,6 +5,7 @@ use http::header::{AGE, CONTENT_LENGTH, CONTENT_RANGE, HeaderMap, SET_COOKIE};
 use straightway_caching::{Failure, Occasion, Stored, Timestamp};
 
 use crate::request::ProxyRequest;
+use crate::request::stripe::Stripes;
 use crate::shared::transfer::shared_body::SharedBody;
 use crate::store::responses::now;
 use crate::store::stored_response::StoredResponse;
@@ -21,6 +22,19 @@ pub(crate) struct CachedResponse {
 pub(crate) enum CachedBody {
     Stored(StoredResponse),
     Arriving(Arc<SharedBody>),
+    /// On the members of the cluster, and this one has not even stored the head.
+    Striped(Stripes),
+}
+
+impl CachedBody {
+    /// The length in bytes, if it is known.
+    pub(crate) fn len(&self) -> Option<u64> {
+        match self {
+            Self::Stored(entry) => Some(entry.len()),
+            Self::Arriving(body) => body.len,
+            Self::Striped(stripes) => Some(stripes.len),
+        }
+    }
 }
 
 impl From<StoredResponse> for CachedResponse {
@@ -42,6 +56,11 @@ impl AsRef<Stored> for CachedResponse {
 }
 
 impl CachedResponse {
+    /// A striped body whose head another member has sent.
+    pub(crate) fn striped(head: Stored, stripes: Stripes) -> Self {
+        Self { head: Arc::new(head), body: CachedBody::Striped(stripes) }
+    }
+
     /// The same body with another head.
     pub(crate) fn with_head(self, head: Stored) -> Self {
         Self { head: Arc::new(head), ..self }
@@ -51,13 +70,13 @@ impl CachedResponse {
     pub(crate) fn entry(&self) -> Option<&StoredResponse> {
         match &self.body {
             CachedBody::Stored(entry) => Some(entry),
-            CachedBody::Arriving(_) => None,
+            CachedBody::Arriving(_) | CachedBody::Striped(_) => None,
         }
     }
 
     /// Whether the body is on its way.
     pub(crate) fn is_arriving(&self) -> bool {
-        self.entry().is_none()
+        matches!(self.body, CachedBody::Arriving(_))
     }
 }
 

@@ -17,6 +17,8 @@ pub(crate) const ALIAS: u8 = 0xc3;
 /// First byte of the attributes of a response whose body lies in slices. The number and the length of the slices follow, then the
 /// head.
 const SLICES: u8 = 0xc4;
+/// As [`SLICES`], for a body whose slices are spread over the members of a cluster.
+const STRIPES: u8 = 0xc5;
 /// Heads that a network thread remembers; a power of two.
 const SLOTS: usize = 1024;
 
@@ -27,6 +29,8 @@ pub(crate) struct Slices {
     pub(crate) number: u64,
     /// Length of each but the last.
     pub(crate) len: u64,
+    /// Whether each belongs on the member of a cluster that ranks highest for it.
+    pub(crate) is_striped: bool,
 }
 
 impl Slices {
@@ -55,7 +59,7 @@ thread_local! {
 
 /// Whether an object with these attributes is a response of an origin, or belongs to one.
 pub fn is_response(attributes: &[u8]) -> bool {
-    matches!(attributes.first(), Some(&(RESPONSE | VARIANTS | ALIAS | SLICES)))
+    matches!(attributes.first(), Some(&(RESPONSE | VARIANTS | ALIAS | SLICES | STRIPES)))
 }
 
 /// Reads the attributes of an object. `None`: it is no response of an origin.
@@ -81,9 +85,10 @@ pub(crate) fn describe(object: &Object) -> Option<DecodedAttributes> {
 pub(crate) fn decode(mut bytes: Bytes) -> Option<DecodedAttributes> {
     Some(match bytes.try_get_u8().ok()? {
         RESPONSE => DecodedAttributes::Response(Arc::new(Stored::from_bytes(bytes)?), None),
-        SLICES => {
+        kind @ (SLICES | STRIPES) => {
             let (number, len) = (bytes.try_get_u64_le().ok()?, bytes.try_get_u64_le().ok()?);
-            let slices = Some(Slices { number, len }).filter(|slices| slices.len > 0);
+            let slices = Some(Slices { number, len, is_striped: kind == STRIPES })
+                .filter(|slices| slices.len > 0);
             DecodedAttributes::Response(Arc::new(Stored::from_bytes(bytes)?), Some(slices?))
         }
         VARIANTS => DecodedAttributes::Variants(Arc::new(VariantList::from_bytes(bytes)?)),
@@ -95,8 +100,8 @@ pub(crate) fn decode(mut bytes: Bytes) -> Option<DecodedAttributes> {
 pub(crate) fn of_response(head: &Stored, slices: Option<Slices>) -> Bytes {
     let head = head.to_bytes();
     let mut bytes = Vec::with_capacity(1 + slices.map_or(0, |_| 16) + head.len());
-    bytes.push(if slices.is_some() { SLICES } else { RESPONSE });
-    if let Some(Slices { number, len }) = slices {
+    bytes.push(slices.map_or(RESPONSE, |own| if own.is_striped { STRIPES } else { SLICES }));
+    if let Some(Slices { number, len, .. }) = slices {
         bytes.put_u64_le(number);
         bytes.put_u64_le(len);
     }

@@ -43,7 +43,7 @@ impl<'a> ResponseUpload<'a> {
     ) -> Result<Self, CacheError> {
         let head = Arc::new(head);
         let (sliced, writer) = if len > 2 * store.slice_len() && head.has_safe_validator() {
-            let (head_key, slices) = (request.key().into(), store.new_slices());
+            let (head_key, slices) = (request.key().into(), store.new_slices(false));
             let slices = slices.ok_or(CacheError::Closed)?;
             (Some(SlicedBody { head_key, head: head.clone(), slices, len }), None)
         } else {

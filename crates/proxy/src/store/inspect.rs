@@ -2,12 +2,12 @@
 use bytes::Bytes;
 
 use super::responses::ResponseStore;
-use super::stored_response::StoredResponse;
+use super::stored_response::{SlicedBody, StoredResponse};
 
 /// The head of a sliced body takes less space than this, so an object that is larger has a body of its own.
 const MAX_HEAD_BYTES: u64 = 4096;
 /// Most slices that are looked for: 8 TiB at their usual length. An origin may state any length.
-const MAX_SLICES: u64 = 1 << 20;
+pub(super) const MAX_SLICES: u64 = 1 << 20;
 
 impl ResponseStore {
     /// Visits the keys with these beginnings. `false`: the disk has failed. Blocks.
@@ -33,6 +33,12 @@ impl ResponseStore {
     /// Whether the index alone shows that a body of `len` bytes is stored whole.
     pub(crate) fn has_whole_body(&self, key: &str, len: u64) -> bool {
         self.cache.untimed().disk_of(key).longest_body(key) >= Some(len.max(MAX_HEAD_BYTES))
+    }
+
+    /// Whether the index has a slice.
+    pub(super) fn has_slice(&self, body: &SlicedBody, index: u64) -> bool {
+        let key = body.key(index);
+        self.cache.untimed().disk_of(&key).longest_body(&key).is_some()
     }
 
     /// The stored bytes of a body, and whether one of its slices was evicted lately.

@@ -31,6 +31,9 @@ pub enum StoredPart {
 pub struct StemContent {
     /// The most that one of them has.
     pub part: StoredPart,
+    /// Whether one of them has its slices on several members.
+    #[serde(default)]
+    pub is_striped: bool,
     /// The length of the longest body, which need not be stored.
     pub bytes: u64,
     /// When the origin was asked for the newest one. The other fields are of that response.
@@ -48,8 +51,9 @@ impl StemContent {
     #[must_use]
     pub fn merged(self, other: Self) -> Self {
         let (part, bytes) = (self.part.max(other.part), self.bytes.max(other.bytes));
+        let is_striped = self.is_striped || other.is_striped;
         let newest = if other.requested_ms > self.requested_ms { other } else { self };
-        Self { part, bytes, ..newest }
+        Self { part, is_striped, bytes, ..newest }
     }
 }
 
@@ -91,6 +95,7 @@ impl ResponseStore {
         };
         StemContent {
             part,
+            is_striped: entry.is_striped(),
             bytes: parsed(fields, &LENGTH).filter(|_| is_name).unwrap_or(entry.len()),
             requested_ms: entry.head.times().requested.unix_ms(),
             digest: parsed(fields, &DIGEST),

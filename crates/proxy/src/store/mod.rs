@@ -3,6 +3,7 @@ mod admission;
 pub(crate) mod attributes;
 pub(crate) mod complete;
 pub(crate) mod find;
+pub(crate) mod held;
 pub(crate) mod in_cache;
 pub(crate) mod inspect;
 pub(crate) mod kept;

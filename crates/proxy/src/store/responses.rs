@@ -288,8 +288,8 @@ impl ResponseStore {
     }
 
     /// The slices for a new response. No other one has their number, so the slices of a purged response never come back.
-    pub(crate) fn new_slices(&self) -> Option<Slices> {
-        Some(Slices { number: random().ok()?, len: self.slice_len() })
+    pub(crate) fn new_slices(&self, is_striped: bool) -> Option<Slices> {
+        Some(Slices { number: random().ok()?, len: self.slice_len(), is_striped })
     }
 
     /// Begins to store a slice. Lists do not show it.

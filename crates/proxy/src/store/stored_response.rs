@@ -6,6 +6,7 @@ use http::header::CONTENT_LENGTH;
 use straightway_cache::Object;
 use straightway_caching::Stored;
 
+use crate::request::stripe::Stripes;
 use crate::store::attributes::{DecodedAttributes, Slices, describe};
 use crate::store::tags::tags;
 
@@ -38,6 +39,11 @@ impl StoredResponse {
     /// Whether purges find it by exactly the tags of a head.
     pub(crate) fn has_tags_of(&self, head: &Stored) -> bool {
         tags(head).eq(self.object.meta().tags.iter().map(String::as_str))
+    }
+
+    /// Whether its slices are spread over the members of a cluster.
+    pub(crate) fn is_striped(&self) -> bool {
+        self.slices.is_some_and(|slices| slices.is_striped)
     }
 
     /// The body, if it lies in slices.
@@ -78,6 +84,11 @@ impl SlicedBody {
         format!("{}#{:016x}.{index:x}", self.head_key, self.slices.number)
     }
 
+    /// How it is cut.
+    pub(crate) fn stripes(&self) -> Stripes {
+        Stripes { len: self.len, slice_len: self.slices.len, is_new: false }
+    }
+
     /// The bytes of a slice.
     pub(crate) fn bytes(&self, index: u64) -> Range<u64> {
         self.slices.range(index, self.len)
@@ -104,7 +115,7 @@ mod tests {
         for (max_object, len) in [(u64::MAX, 8 << 20), (5 << 20, 4 << 20), (4096, 4096), (0, 1)] {
             assert_eq!(slice_len(max_object), len);
         }
-        let slices = Slices { number: 0, len: 10 };
+        let slices = Slices { number: 0, len: 10, is_striped: false };
         assert_eq!([0, 2, 3].map(|index| slices.range(index, 25)), [0..10, 20..25, 25..25]);
     }
 }

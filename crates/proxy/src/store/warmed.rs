@@ -1,8 +1,10 @@
 //! What `warm` needs of the store: whether all of a body is there, that it stays for a while, and that it is on the medium.
 use std::time::Instant;
 
+use super::held::HeldSlices;
+use super::inspect::MAX_SLICES;
 use super::responses::ResponseStore;
-use super::stored_response::StoredResponse;
+use super::stored_response::{SlicedBody, StoredResponse};
 
 impl ResponseStore {
     /// Has eviction take other objects before the one with this key.
@@ -29,6 +31,14 @@ impl ResponseStore {
             is_whole = is_whole && self.cache.contains_expired(&key).await.unwrap_or(false);
         }
         is_whole
+    }
+
+    /// Favors the head of a striped body, and these of its slices.
+    pub(crate) fn favor_slices(&self, body: &SlicedBody, held: &HeldSlices) {
+        self.favor(&body.head_key);
+        for index in (0..body.count().min(MAX_SLICES)).filter(|index| held.has(*index)) {
+            self.favor(&body.key(index));
+        }
     }
 
     /// Returns whether the responses that are stored now are on the medium.

@@ -55,7 +55,7 @@ pub(super) async fn export(
         let bundle = proxy.export(&operator, sources).await.map_err(|error| problem(&error))?;
         Ok::<_, Problem>((bundle, left_out, missing_members))
     };
-    let (bundle, left_out, missing_members) = with_pulse(&head, preparing).await?;
+    let (bundle, left_out, missing_members) = Box::pin(with_pulse(&head, preparing)).await?;
     let (artifacts, bytes) = (bundle.artifacts(), bundle.archive_len());
     let (sender, mut receiver) = mpsc::channel(4);
     tokio::spawn(async move {

@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use straightway_cache::{CacheError, Keep, KeepStem};
 use straightway_proxy::Proxy;
-use straightway_proxy::keep::StemContent;
+use straightway_proxy::keep::{StemContent, StoredPart};
 use tokio::time::timeout;
 
 use super::agreed::AgreedKeeps;
@@ -113,6 +113,10 @@ impl KeepMembers {
                 for (known, own) in merged.iter_mut().zip(answer.contents) {
                     *known = std::mem::take(known).merged(own);
                 }
+            }
+            // The owner of a keep collects the slices from the other members.
+            for content in merged.iter_mut().filter(|content| content.is_striped) {
+                content.part = StoredPart::Body;
             }
             all.extend(merged);
         }

@@ -47,8 +47,8 @@ impl CacheRooms {
     /// Fails if one file of `len` bytes is too large. `limit` is that of its route on the node that was asked.
     pub(super) fn hold_file(&self, path: &str, len: u64, limit: u64) -> Result<(), WarmError> {
         let own = self.caches.get(&None).map_or(0, |own| own.bytes);
-        // Without a setting, the limit is that of the member that gets the file.
-        let limit = if limit < own { limit } else { self.largest() };
+        // Without a setting, the slices of a file may take all members.
+        let limit = if limit < own { limit } else { self.bytes() };
         if self.caches.is_empty() || len <= limit {
             return Ok(());
         }

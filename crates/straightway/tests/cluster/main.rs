@@ -37,6 +37,7 @@ mod repair;
 #[path = "../proxy/origins/mod.rs"]
 mod scripted;
 mod soft_purges;
+mod stripes;
 #[path = "../support/mod.rs"]
 mod support;
 mod upgrade;

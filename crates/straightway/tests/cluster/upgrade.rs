@@ -5,6 +5,7 @@
 #![allow(clippy::expect_used, reason = "a test that cannot go on says so")]
 use crate::nodes::{Nodes, Setup, insist};
 use crate::process::body_of;
+use crate::stripes::{Files, LEN, stored_bytes};
 
 /// Starts the old program in place of the one that the tests are built with.
 pub(crate) fn old_version(program: &str) -> Setup {
@@ -60,5 +61,30 @@ fn members_are_upgraded_one_by_one() {
             let path = format!("/step{}-from{other}", step - 1);
             assert_eq!(nodes.get(other, &path, &[]).status, 404, "{path}");
         }
+    }
+}
+
+#[test]
+fn large_bodies_are_striped_once_the_last_member_is_upgraded() {
+    let Ok(program) = std::env::var("STRAIGHTWAY_OLD_BINARY") else {
+        println!("SKIP cluster upgrade: STRAIGHTWAY_OLD_BINARY names no earlier version");
+        return;
+    };
+    let files = Files::start();
+    let mut nodes = files.nodes(vec![old_version(&program); 3]);
+    for at in 0..3 {
+        nodes.signal(at, "TERM");
+        nodes.nodes[at].take().expect("it runs").child.wait().expect("it ends");
+        nodes.setups[at] = Setup::default();
+        nodes.restart(at);
+        nodes.wait_until_all_hear_each_other();
+        nodes.wait_for("all are ready", |nodes| (0..3).all(|at| nodes.ready(at) == Some(200)));
+        let (path, before) = (format!("/step{at}"), stored_bytes(&nodes));
+        (0..3).for_each(|member| files.assert_served(&nodes, member, &path));
+        nodes.wait_for("it is stored where it belongs", |nodes| {
+            let grown = stored_bytes(nodes).into_iter().zip(&before);
+            grown.filter(|(now, before)| *now > *before + LEN / 16).count() == [1, 1, 3][at]
+        });
+        (0..at).for_each(|step| files.assert_served(&nodes, at, &format!("/step{step}")));
     }
 }

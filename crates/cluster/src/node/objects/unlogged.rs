@@ -1,5 +1,6 @@
 //! Data that members keep outside the log: which member is responsible for a key, whether others have anything
 //! under it, and the program's own questions about it.
+use std::cmp::Reverse;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -47,6 +48,15 @@ impl Unlogged {
         let reachable = members.filter(|member| member.id == *id || mesh.answers(member.id));
         let keeper = reachable.max_by_key(|member| (rank(key, member.id), member.id))?;
         (keeper.id != *id).then_some(keeper)
+    }
+
+    /// See [`crate::Cluster::ranking`].
+    pub(crate) fn ranking(&self, key: &str) -> Vec<Arc<Member>> {
+        let Peers { id, catalogue, mesh, .. } = &*self.peers;
+        let mut others = catalogue.members();
+        others.retain(|member| member.id != *id && mesh.answers(member.id));
+        others.sort_by_cached_key(|member| Reverse((rank(key, member.id), member.id)));
+        others
     }
 
     /// Whether another member may keep something under `key`. A member that does not answer in time may.

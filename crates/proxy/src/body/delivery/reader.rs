@@ -90,15 +90,12 @@ impl DeliveryReader {
         body: CachedBody,
         range: Range<u64>,
     ) -> Self {
-        let len = match &body {
-            CachedBody::Stored(entry) => Some(entry.len()),
-            CachedBody::Arriving(body) => body.len,
-        };
+        let len = body.len();
         let fallback = Fallback::new(bodies, request, head, len);
         let has_digest = range == (0..len.unwrap_or(u64::MAX)) && fallback.hasher().is_some();
         let sliced = match &body {
             CachedBody::Stored(entry) => entry.sliced(),
-            CachedBody::Arriving(_) => None,
+            CachedBody::Arriving(_) | CachedBody::Striped(_) => None,
         };
         let slices =
             sliced.map(|sliced| Box::new(SliceReader::new(bodies, request, sliced, &range)));
@@ -253,7 +250,7 @@ impl DeliveryReader {
             (Some(slices), _) => slices.open(self.progress.rest.start).await?,
             (None, Some(CachedBody::Arriving(body))) => (OpenSlice::Arriving(body.clone()), 0),
             (None, Some(CachedBody::Stored(entry))) => (OpenSlice::Stored(entry.object.clone()), 0),
-            (None, None) => return None,
+            (None, None | Some(CachedBody::Striped(_))) => return None,
         };
         self.read_ahead = 0;
         self.source = match slice {

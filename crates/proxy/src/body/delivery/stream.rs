@@ -42,10 +42,9 @@ impl Delivery {
     }
 
     /// Several ranges, each after its framing. `len` counts all bytes.
-    pub(crate) fn multipart(parts: Vec<(Bytes, DeliveryReader)>, end: Bytes, len: u64) -> Self {
+    pub(crate) fn multipart(parts: Vec<(Bytes, Self)>, end: Bytes, len: u64) -> Self {
         let framing = |bytes| stream::iter([Ok(bytes)]);
-        let parts = stream::iter(parts)
-            .flat_map(move |(before, reader)| framing(before).chain(read(reader)));
+        let parts = stream::iter(parts).flat_map(move |(before, part)| framing(before).chain(part));
         Self { bytes: Box::pin(parts.chain(framing(end))), len: Some(len) }
     }
 

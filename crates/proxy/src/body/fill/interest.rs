@@ -90,8 +90,10 @@ impl Enrolment {
         is_whole: bool,
     ) -> Self {
         let is_transient = || {
-            body.len > bodies.max_object(request, Some(body.len))
-                || is_whole && !has_room_for_rest(&bodies.store, request, body)
+            // The owner of a striped response has admitted it for all members.
+            !(body.slices.is_striped && bodies.origins.members.is_some())
+                && (body.len > bodies.max_object(request, Some(body.len))
+                    || is_whole && !has_room_for_rest(&bodies.store, request, body))
         };
         Self::with(bodies, request, body, slices, is_whole, is_transient, |_| ()).0
     }

@@ -1,4 +1,5 @@
 //! One reader's way through the slices of a body. It joins the fill only if a slice is missing or unverified, so a hit needs none.
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
@@ -11,9 +12,11 @@ use super::digest;
 use super::interest::Enrolment;
 use crate::body::service::BodyService;
 use crate::request::ProxyRequest;
+use crate::request::stripe::StripeRole;
 use crate::shared::transfer::fill_table::{DigestCheck, FillState, SliceFill};
 use crate::shared::transfer::schedule::SliceState;
 use crate::shared::transfer::shared_body::SharedBody;
+use crate::store::responses::ResponseStore;
 use crate::store::stored_response::SlicedBody;
 
 /// Times that a slice may disappear before it is read.
@@ -168,7 +171,8 @@ impl SliceReader {
     async fn pin_ahead(&mut self) -> bool {
         let unpinned = self.rest.clone().take(MAX_AHEAD).skip(self.pinned.len());
         for index in unpinned.take(PINNED_AT_ONCE) {
-            match self.bodies.store.pin_slice(&self.body, index).await {
+            let pinned = self.store().pin_slice(&self.body, index).await;
+            match pinned {
                 Some(object) => self.pinned.push_back(object),
                 None => return true,
             }
@@ -199,6 +203,14 @@ impl SliceReader {
         (!are_ranges_useless && !self.bodies.store.is_stalled()).then_some(())
     }
 
+    /// The store, in which a slice that was fetched ahead for another member's reader is no hit for that reader.
+    fn store(&self) -> Cow<'_, ResponseStore> {
+        match self.request.stripe {
+            StripeRole::Slice { is_use: false, .. } => Cow::Owned(self.bodies.store.uncounted()),
+            _ => Cow::Borrowed(&self.bodies.store),
+        }
+    }
+
     fn enrol(&mut self) -> &mut Enrolment {
         let Self { bodies, request, body, rest, is_whole, .. } = self;
         self.enrolment
@@ -224,7 +236,7 @@ impl SliceReader {
                 self.bodies.store.is_sound(&object).await.then_some(object)
             }
             None if self.enrolment.is_some() => None,
-            _ => self.bodies.store.open_slice(&self.body, index).await,
+            _ => self.store().open_slice(&self.body, index).await,
         };
         // A slice that was fetched again since the check is not covered by it.
         if self.trusts_head
@@ -291,7 +303,7 @@ impl SliceReader {
                 Err(SliceState::Failed) => return None,
                 Err(state) => state,
             };
-            if let Some(object) = self.bodies.store.open_slice(&self.body, index).await {
+            if let Some(object) = self.store().open_slice(&self.body, index).await {
                 return Some(OpenSlice::Stored(object));
             }
         }

@@ -123,6 +123,9 @@ impl SliceJob {
     async fn ask(&self, index: u64) -> Result<OriginResponse, SliceFailure> {
         let (body, fallback) = (&self.fill.body, self.fallback());
         let wanted = body.bytes(index);
+        if let Some(response) = Box::pin(fallback.take_over(&wanted)).await {
+            return Ok(response);
+        }
         let response =
             fallback.ask_for(&wanted, Via::Owner).await.map_err(|_| SliceFailure::Unavailable)?;
         let (status, bytes) = (response.head.status, fallback.bytes_in(&response));

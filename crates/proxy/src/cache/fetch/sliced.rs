@@ -76,9 +76,8 @@ impl OriginFetch {
         excess: Option<Reason>,
     ) -> Result<FetchStep, Box<OriginResponse>> {
         let cache = &self.cache.clone();
-        let Some((mark, slices)) =
-            self.claim(&head).map(LeaderGuard::mark).zip(cache.bodies.store.new_slices())
-        else {
+        let slices = cache.bodies.store.new_slices(self.request.stripe.is_slice());
+        let Some((mark, slices)) = self.claim(&head).map(LeaderGuard::mark).zip(slices) else {
             return Err(Box::new(response));
         };
         let _announced = cache.bodies.fills.announce(slices.number);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, future, stream};
-use http::header::{ACCEPT, CONTENT_LENGTH};
+use http::header::{ACCEPT, CACHE_CONTROL, CONTENT_LENGTH};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, Limited, StreamBody};
@@ -26,11 +26,11 @@ use crate::mirror::{fields, keys};
 use crate::reason::Reason;
 use crate::reason::too_large::size_to_hold;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{DIGEST, LENGTH, MirrorStep, Mirrored, parsed};
+use crate::request::mirrored::{BodyName, DIGEST, LENGTH, MirrorStep, Mirrored, parsed};
 use crate::route::Routed;
 use crate::store::complete::ResponseUpload;
 use crate::store::responses::now;
-use crate::store::stored_response::StoredResponse;
+use crate::store::stored_response::{SlicedBody, StoredResponse};
 use crate::upstream::fields::change_response;
 use crate::upstream::{FOREVER, OriginClient, RequestBody, no_body};
 
@@ -261,7 +261,7 @@ async fn run(
             let Some(entry) = entry.filter(|own| is_like(own, file.as_ref())) else {
                 return Ok(None);
             };
-            return Ok(store.has_all_of(&entry).await.then(done));
+            return Ok(is_complete(mirrors, request, &entry).await.then(done));
         }
         HolderCall::Read => {
             store.reopen(request.key()).await.ok().flatten().filter(|own| is_like(own, None))
@@ -270,7 +270,43 @@ async fn run(
             any_form(mirrors, request, file.as_ref(), *skip).await
         }
     };
-    Ok(found.map(|entry| (entry.len(), store.bytes_of(entry).map(Ok).boxed())))
+    let Some(entry) = found else { return Ok(None) };
+    let Some((request, body)) = striped(mirrors, request, &entry) else {
+        return Ok(Some((entry.len(), store.bytes_of(entry).map(Ok).boxed())));
+    };
+    let opened = mirrors.cache.read_stripes(&request, (&body.head, body.stripes()), 0..body.len);
+    let until_error = |bytes: Delivery| bytes.scan((), |(), next| future::ready(next.ok().map(Ok)));
+    Ok(opened.await.map(|bytes| (body.len, until_error(bytes).boxed())))
+}
+
+/// Whether this member has all of a body, or the members have all slices of a striped one.
+async fn is_complete(
+    mirrors: &MirrorService,
+    request: &ProxyRequest,
+    entry: &StoredResponse,
+) -> bool {
+    match striped(mirrors, request, entry) {
+        Some((request, body)) => {
+            mirrors.cache.survey(&request, &body.head, body.stripes()).await.is_whole()
+        }
+        None => mirrors.cache.bodies.store.uncounted().has_all_of(entry).await,
+    }
+}
+
+/// A striped body that was found for the URL of `request`, and the request by which the members find their slices of it.
+fn striped(
+    mirrors: &MirrorService,
+    request: &ProxyRequest,
+    entry: &StoredResponse,
+) -> Option<(Arc<ProxyRequest>, SlicedBody)> {
+    let body = mirrors.cache.striped_body(request, entry)?;
+    let mut own = request.derived(Method::GET, request.headers.clone());
+    own.headers.insert(CACHE_CONTROL, HeaderValue::from_static("only-if-cached"));
+    if body.head_key.contains("#body-") {
+        own.mirrored.as_mut()?.step = MirrorStep::Body(BodyName::of(body.head.headers())?);
+        own.target.key = body.head_key.to_string();
+    }
+    (own.key() == &*body.head_key).then(|| (Arc::new(own), body))
 }
 
 fn is_like(entry: &StoredResponse, file: Option<&WantedFile>) -> bool {
@@ -309,7 +345,7 @@ async fn any_form(
     for key in keys {
         if let Ok(Some(entry)) = store.reopen(&key).await
             && is_like(&entry, file)
-            && store.has_all_of(&entry).await
+            && is_complete(mirrors, request, &entry).await
         {
             let Some(fewer) = skip.checked_sub(1) else { return Some(entry) };
             skip = fewer;

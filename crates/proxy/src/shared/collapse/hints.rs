@@ -17,6 +17,8 @@ pub(crate) enum UrlHint {
     ErrorForPass { with_credentials: bool },
     /// Ranges go to the origin as the client sent them.
     KeepRange,
+    /// The origin has sent a range of another version, so the next body stays on one member, which keeps its first response.
+    NoStripes,
     /// The origin fails on the conditions that revalidate a response.
     NoConditions,
     /// The origin refuses a `HEAD`, and answers a `GET`.

@@ -18,7 +18,7 @@ use crate::objects::CacheEvents;
 use crate::objects::names::{KEEP_PREFIX, object_of_key};
 use crate::storage::Storage;
 use crate::validators::etag;
-use straightway_proxy::{Proxy, ResponseStore};
+use straightway_proxy::{Proxy, ResponseStore, STRIPE_QUESTION};
 
 /// Most batches of removed objects in the queue.
 const FORGET_QUEUE: usize = 1024;
@@ -215,6 +215,9 @@ impl Observer for ClusterObserver {
                     keeps.zip(self.answering.get()).ok_or("it is starting")?;
                 let answer = runtime.spawn(keeps.answer(question.to_vec())).await;
                 return answer.map_err(|_| "it is being stopped")?;
+            }
+            if question == STRIPE_QUESTION {
+                return Ok(self.origins.get().ok_or("it has no routes")?.stripe_offer().into());
             }
             let question = serde_json::from_slice(question)
                 .map_err(|_| "it does not know the question; upgrade it")?;

@@ -1,0 +1,49 @@
+//! Chooses where the request of a fetch goes: to the owner of the response, to a former owner, or to the origin.
+use http::header::{CACHE_CONTROL, PRAGMA};
+use http::{Method, Request};
+
+use super::{OriginFetch, OwnerRole};
+use crate::origin::response::OriginResponse;
+use crate::origin::service::Via;
+use crate::upstream::{OriginError, RequestBody, no_body};
+
+impl OriginFetch {
+    /// Sends the request as the plan says.
+    pub(super) async fn send(&mut self) -> Result<OriginResponse, OriginError> {
+        let (origins, request) = (&self.cache.bodies.origins, &self.request);
+        self.has_taken_over = false;
+        if origins.members.is_some() && self.may_take_over() {
+            let asked = Box::pin(origins.ask_former_owners(request, true, || self.outgoing()));
+            let former = asked.await;
+            if let Some(response) = former {
+                self.has_taken_over = true;
+                return Ok(response);
+            }
+        }
+        let is_shared = self.guard.is_some() || request.method == Method::HEAD;
+        // A member fetches its head for a slice by itself, because the owner of that slice may be waiting for one from this member.
+        let is_for_owner =
+            is_shared && self.owner != OwnerRole::Failed && !request.stripe.is_slice();
+        let via = if is_for_owner { Via::OwnerOfHead } else { Via::Origin };
+        origins.send(request, self.outgoing(), via).await
+    }
+
+    /// Whether a response that another member has stored would do. Not if this member or the client may know better.
+    fn may_take_over(&self) -> bool {
+        let request = &self.request;
+        let has_directive =
+            [CACHE_CONTROL, PRAGMA].iter().any(|own| request.headers.contains_key(own));
+        self.guard.is_some()
+            && self.stale.is_none()
+            && (!has_directive || request.stripe.is_slice() && !request.directives().no_cache)
+            && self.cache.bodies.refusals.last(request).is_none()
+    }
+
+    fn outgoing(&self) -> Request<RequestBody> {
+        let mut fields = self.request.forwarded();
+        self.plan.apply(&mut fields, &self.request, self.stale.as_ref());
+        let mut outgoing = self.request.to_origin(self.request.method.clone(), fields, no_body());
+        *outgoing.extensions_mut() = self.extensions.clone();
+        outgoing
+    }
+}

@@ -1,0 +1,148 @@
+//! Decides whether the slices of a new body are spread over the members, and stores the head of such a body.
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use http::StatusCode;
+use http_body_util::BodyExt as _;
+use straightway_caching::{Storable, Stored};
+use tokio::time::timeout;
+
+use super::step::FetchStep;
+use super::{OriginFetch, OwnerRole};
+use crate::body::fallback::Fallback;
+use crate::cache::response::CacheResult;
+use crate::origin::response::OriginResponse;
+use crate::origin::service::Via;
+use crate::reason::Reason;
+use crate::reason::served::Served;
+use crate::request::stripe::Stripes;
+use crate::shared::collapse::hints::UrlHint;
+use crate::shared::collapse::in_flight::{FetchState, LeaderGuard};
+use crate::shared::sharing::{CachedResponse, Grant};
+use crate::store::attributes::Slices;
+use crate::store::stored_response::StoredResponse;
+
+/// A body is striped if it is longer than this many slices. A shorter one is not worth the further requests.
+const MAX_UNSTRIPED_SLICES: u64 = 4;
+/// Ranges that have to be of the same version first. They use a connection each, so they may reach several servers.
+const PROBES: u64 = 3;
+/// How long the first response is left unread for them.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+
+impl OriginFetch {
+    /// How a response that may be stored would be striped. `None`: it stays with this member, whatever the others and the origin say.
+    pub(super) fn stripes_for(&self, head: &Stored, response: &OriginResponse) -> Option<Stripes> {
+        let (request, bodies) = (&self.request, &self.cache.bodies);
+        bodies.origins.members.as_ref()?;
+        let (len, slice_len) = (response.extent().1?, bodies.store.slice_len());
+        if len <= MAX_UNSTRIPED_SLICES * slice_len {
+            return None;
+        }
+        // Only a reader of the whole body checks the digest of a striped one, whereas one owner also checks what ranges have completed.
+        let is_checked = request.hasher(head.headers(), Some(len)).is_none_or(|hasher| {
+            hasher.is_binding()
+                && (request.wants_whole() || len > bodies.max_object(request, Some(len)))
+        });
+        let is_from_origin = response.owner.is_none() && !self.has_taken_over;
+        let is_for_all = !request.is_personal() && !request.may_expire() && !head.is_never_fresh();
+        let is_allowed = bodies.own_limit(&request.route).is_none_or(|limit| len <= limit)
+            && bodies.fills.connections_for(request) > 1
+            && !bodies.hints.has(request.key(), UrlHint::NoStripes)
+            && !bodies.store.is_kept(request.key());
+        (is_checked
+            && is_from_origin
+            && is_for_all
+            && is_allowed
+            && self.guard.is_some()
+            && !request.stripe.is_slice()
+            && self.is_sliced(head, response, false))
+        .then_some(Stripes { len, slice_len, is_new: true })
+    }
+
+    /// Stores only the head, if all members take slices and the origin sends them. `None`: the response has to be read.
+    pub(super) async fn stripe(
+        &mut self,
+        head: Stored,
+        stripes: Stripes,
+        (status, fields): (StatusCode, http::HeaderMap),
+    ) -> Option<FetchStep> {
+        let (bodies, request) = (self.cache.bodies.clone(), self.request.clone());
+        let (members, room) = bodies.origins.members.as_ref()?.room(stripes.slice_len).await?;
+        let share = stripes.len.div_ceil(members);
+        if share > room.min(bodies.store.largest_possible())
+            || !bodies.store.admits(&request, share, 0)
+        {
+            return None;
+        }
+        let fallback = Fallback::new(&bodies, &request, Arc::new(head), Some(stripes.len));
+        let probes = (1..=PROBES).map(|index| has_range(&fallback, index * stripes.slice_len));
+        if timeout(PROBE_TIMEOUT, join_all(probes)).await.ok()?.contains(&false) {
+            return None;
+        }
+        let entry = self.store_striped_head(&fallback.head, stripes).await?;
+        let (status, reason) =
+            (self.status(status), Reason::of_fetched(&request, self.why, &entry.head));
+        self.publish(FetchState::Stored(entry.clone().into(), status));
+        let result = CacheResult::new(status.stored(), Served::Miss, reason);
+        Some(FetchStep::cached(Grant::caused(entry.into(), fields), result, None))
+    }
+
+    /// Takes the head that another member has sent in place of a striped body.
+    pub(super) async fn adopt(&mut self, response: OriginResponse, stripes: Stripes) -> FetchStep {
+        let (request, times) = (self.request.clone(), response.times);
+        let (policy, status) = (request.policy(), self.status(response.head.status));
+        let storable = policy.store(
+            &request.as_get(),
+            &(&response.head).into(),
+            times.requested,
+            times.received,
+        );
+        let fields = response.head.headers;
+        // Without the lead, it might replace a head that a request for a slice has just stored.
+        let entry = match storable {
+            Ok(Storable::Whole(head))
+                if self.guard.is_some() && self.owner != OwnerRole::Relays =>
+            {
+                self.store_striped_head(&head, stripes).await
+            }
+            _ => None,
+        };
+        let response = if let Some(entry) = entry {
+            self.publish(FetchState::Stored(entry.clone().into(), status));
+            entry.into()
+        } else {
+            let head =
+                Stored::restore(policy, StatusCode::OK, fields.clone(), request.sent(), times);
+            CachedResponse::striped(head, stripes)
+        };
+        let result = CacheResult::new(status, Served::Miss, Reason::OtherMember);
+        FetchStep::cached(Grant::caused(response, fields), result, None)
+    }
+
+    async fn store_striped_head(
+        &mut self,
+        head: &Stored,
+        stripes: Stripes,
+    ) -> Option<StoredResponse> {
+        let bodies = self.cache.bodies.clone();
+        let mark = self.claim(head).map(LeaderGuard::mark)?;
+        let slices = Slices { len: stripes.slice_len, ..bodies.store.new_slices(true)? };
+        let stored = bodies.store.store_head(&self.request, head, slices, || mark.is_purged());
+        let entry = stored.await.ok()??;
+        self.replace_stale(&entry.object.meta().key).await;
+        bodies.refusals.forget(&self.request);
+        Some(entry)
+    }
+}
+
+/// Whether the origin sends the byte at this offset by itself, as a part of the same version that may be stored.
+async fn has_range(fallback: &Fallback, at: u64) -> bool {
+    let wanted = at..at + 1;
+    let Ok(response) = fallback.ask_for(&wanted, Via::Origin).await else { return false };
+    let is_part = response.head.status == StatusCode::PARTIAL_CONTENT
+        && fallback.bytes_in(&response) == Some(wanted)
+        && fallback.has_witness_in(&response.head.headers)
+        && response.may_extend(&fallback.request, &fallback.head);
+    is_part && response.body.collect().await.is_ok()
+}

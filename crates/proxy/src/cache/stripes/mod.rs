@@ -1,0 +1,14 @@
+//! Striped bodies: the slices of a large body lie on all members of a cluster, each on the one that ranks highest for it.
+//!
+//! The owner of the response decides that (`cache/fetch/striped.rs`), and then sends other members only the head. The client's member
+//! asks the owner of each slice for that range, with the client's fields. To that owner it is a range like any other: it judges the
+//! request by the rules of sharing, stores a head of its own, and fetches the slice from the origin. So no member depends on the head of
+//! another one, and a purge, which removes all heads, needs nothing new.
+//!
+//! ```text
+//!   reader --> source --> the owner of a slice: cache/get.rs --> body/fill
+//!      +-----> calls  --> all members: which slices they have; remove them
+//! ```
+mod calls;
+pub(super) mod reader;
+mod source;

@@ -1,0 +1,243 @@
+//! [`StripeReader`]: one client's way through a range of a striped body.
+//!
+//! It reads one slice after the other and stores none, while the owners of the next ones fetch them side by side. No member has all
+//! bytes, so each reader of the whole body hashes them itself.
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::{StreamExt as _, stream};
+use straightway_caching::Stored;
+use straightway_mirrors::Hasher;
+use tokio::task::JoinHandle;
+
+use super::source::{SliceRefusal, StripeSource};
+use crate::body::delivery::stream::Delivery;
+use crate::body::fallback::{Fallback, OnOutage};
+use crate::body::origin_stream::OriginStream;
+use crate::body::progress::BodyProgress;
+use crate::cache::service::HttpCache;
+use crate::error::ProxyError;
+use crate::request::ProxyRequest;
+use crate::request::stripe::{StripeRole, Stripes};
+
+/// Most slices that are fetched ahead of a reader.
+const MAX_AHEAD: usize = 32;
+/// Times that a slice may break off at the same offset.
+const MAX_BREAKS: u32 = 2;
+
+/// Reads a range of one version of a striped body.
+pub(in crate::cache) struct StripeReader {
+    source: Arc<StripeSource>,
+    /// The bytes that are still to be read.
+    rest: Range<u64>,
+    /// The bytes from the first of `rest` on, up to the end of their slice or further.
+    open: Option<Delivery>,
+    /// Since the last byte.
+    breaks: u32,
+    /// The slices that are being fetched ahead, in order. Each task ends with the first byte of its slice.
+    ahead: VecDeque<(u64, JoinHandle<Result<bool, SliceRefusal>>)>,
+    /// The slices before this one need no such task any more.
+    asked_until: u64,
+    /// Most slices in `ahead`.
+    window: usize,
+    /// Has hashed all bytes so far. `None`: no digest is promised for the range.
+    hasher: Option<Box<Hasher>>,
+    /// Whether the origin may send what the members lack.
+    may_ask_origin: bool,
+}
+
+/// A reader that goes on without its client, so that a new body is completed and verified.
+struct CompletingReader(Option<Box<StripeReader>>);
+
+impl HttpCache {
+    /// A range of a striped body, for a request that may have the response with this head. `None`: its first bytes cannot be had, or
+    /// the request wants only stored ones and some are missing.
+    pub(crate) fn read_stripes(
+        self: &Arc<Self>,
+        request: &Arc<ProxyRequest>,
+        (head, stripes): (&Arc<Stored>, Stripes),
+        range: Range<u64>,
+    ) -> BoxFuture<'static, Option<Delivery>> {
+        let mut reader = Box::new(StripeReader::new(self, request, (head, stripes), range));
+        Box::pin(async move {
+            let (source, mut indices) = (reader.source.clone(), reader.indices());
+            if !reader.may_ask_origin && indices.end - indices.start > 1 {
+                let Fallback { request, head, .. } = &source.fallback;
+                let held = source.cache.survey(request, head, stripes).await;
+                indices.all(|index| held.has(index)).then_some(())?;
+            }
+            // Before any other slice is requested, which might take the last connection that the origin allows.
+            reader.open = Some(reader.open_slice().await.ok()?);
+            Some(reader.into_delivery())
+        })
+    }
+}
+
+impl StripeReader {
+    pub(in crate::cache) fn new(
+        cache: &Arc<HttpCache>,
+        request: &Arc<ProxyRequest>,
+        (head, stripes): (&Arc<Stored>, Stripes),
+        range: Range<u64>,
+    ) -> Self {
+        let fallback = Fallback::new(&cache.bodies, request, head.clone(), Some(stripes.len));
+        let hasher = fallback.hasher().filter(|_| range == (0..stripes.len));
+        let may_ask_origin = !request.directives().only_if_cached;
+        let is_read_only =
+            !may_ask_origin || request.is_signed || request.signs_in() || !request.may_store(head);
+        let connections = cache.bodies.fills.connections_for(request).saturating_sub(1);
+        let takes_mapped = request.client.takes_mapped && hasher.is_none();
+        let source =
+            StripeSource { cache: cache.clone(), fallback, stripes, is_read_only, takes_mapped };
+        Self {
+            source: Arc::new(source),
+            rest: range,
+            open: None,
+            breaks: 0,
+            ahead: VecDeque::new(),
+            asked_until: 0,
+            window: if is_read_only { 0 } else { connections.min(MAX_AHEAD) },
+            hasher,
+            may_ask_origin,
+        }
+    }
+
+    pub(in crate::cache) fn into_delivery(self: Box<Self>) -> Delivery {
+        let (len, stripes) = (self.rest.end - self.rest.start, self.source.stripes);
+        let completes = stripes.is_new && len == stripes.len;
+        let (own, completing) = if completes { (None, Some(self)) } else { (Some(self), None) };
+        let state = (own, CompletingReader(completing));
+        let bytes = stream::try_unfold(state, |(mut own, mut completing)| async move {
+            let Some(reader) = own.as_mut().or(completing.0.as_mut()) else { return Ok(None) };
+            let next = reader.next().await;
+            if !matches!(next, Ok(Some(_))) {
+                completing.0 = None;
+            }
+            Ok(next?.map(|bytes| (bytes, (own, completing))))
+        });
+        Delivery::of_stream(bytes, Some(len))
+    }
+
+    /// The slices that are still to be read.
+    fn indices(&self) -> Range<u64> {
+        let len = self.source.stripes.slice_len;
+        self.rest.start / len..self.rest.end.div_ceil(len)
+    }
+
+    /// The next bytes, or `None` at the end. The last ones come only if the body has its digest.
+    async fn next(&mut self) -> Result<Option<Bytes>, ProxyError> {
+        while !self.rest.is_empty() {
+            let Some(open) = &mut self.open else {
+                self.open = Some(Box::pin(self.open_any()).await?);
+                continue;
+            };
+            match open.next().await {
+                Some(Ok(bytes)) => return self.accept(bytes).await.map(Some),
+                Some(Err(error)) if self.breaks >= MAX_BREAKS => return Err(error),
+                None if self.breaks >= MAX_BREAKS => return Err(ProxyError::NotStored),
+                // The end of a slice counts too, and the first byte of the next one resets the count.
+                _ => (self.open, self.breaks) = (None, self.breaks + 1),
+            }
+        }
+        Ok(None)
+    }
+
+    async fn accept(&mut self, bytes: Bytes) -> Result<Bytes, ProxyError> {
+        self.rest.start += bytes.len() as u64;
+        self.breaks = 0;
+        if let Some(hasher) = &mut self.hasher {
+            hasher.update(&bytes);
+        }
+        let Fallback { bodies, request, .. } = &self.source.fallback;
+        let hasher = self.hasher.take_if(|_| self.rest.is_empty());
+        if let Some(Err(error)) = hasher.map(|hasher| bodies.verify(request, &hasher)) {
+            remove_everywhere(&self.source, StripeRole::WrongDigest).await;
+            return Err(error.into());
+        }
+        Ok(bytes)
+    }
+
+    /// The next bytes from a member, or else from the origin.
+    async fn open_any(&mut self) -> Result<Delivery, ProxyError> {
+        let refusal = match self.open_slice().await {
+            Ok(slice) => return Ok(slice),
+            Err(_) if !self.may_ask_origin => return Err(ProxyError::NotStored),
+            Err(refusal) => refusal,
+        };
+        // The members may send the next slice again, unless the version is gone or this request fetches none.
+        let is_final = refusal == SliceRefusal::Outdated || self.source.is_read_only;
+        let bytes = if is_final { self.rest.clone() } else { self.in_slice() };
+        let (fallback, progress) = (self.source.fallback.clone(), BodyProgress::new(bytes));
+        let stream = OriginStream::taking_over(fallback, progress, None, OnOutage::Wait).await?;
+        Ok(Delivery::passing(stream, None))
+    }
+
+    async fn open_slice(&mut self) -> Result<Delivery, SliceRefusal> {
+        let (index, mut is_use) = (self.indices().start, true);
+        if let Some((_, task)) = self.ahead.pop_front_if(|(ahead, _)| *ahead == index) {
+            match task.await {
+                Ok(Ok(was_stored)) => is_use = was_stored,
+                // The origin may have too many requests.
+                Ok(Err(SliceRefusal::Unavailable)) => self.window -= self.window / 2,
+                _ => {}
+            }
+        }
+        let opened = self.source.open(&self.in_slice(), is_use).await;
+        match opened.as_ref().err().copied() {
+            None => self.fetch_ahead(),
+            Some(SliceRefusal::Outdated) if !self.source.is_read_only => {
+                remove_everywhere(&self.source, StripeRole::Outdated).await;
+            }
+            Some(_) => self.window /= 2,
+        }
+        opened
+    }
+
+    /// The bytes that are still to be read in the current slice.
+    fn in_slice(&self) -> Range<u64> {
+        let end = (self.indices().start + 1).saturating_mul(self.source.stripes.slice_len);
+        self.rest.start..end.min(self.rest.end)
+    }
+
+    fn fetch_ahead(&mut self) {
+        let indices = self.indices();
+        let next = self.asked_until.max(indices.start + 1)..indices.end;
+        for index in next.take(self.window.saturating_sub(self.ahead.len())) {
+            let task = tokio::spawn(Box::pin(self.source.clone().fetch_ahead(index)));
+            self.ahead.push_back((index, task));
+            self.asked_until = index + 1;
+        }
+    }
+}
+
+/// Has all members remove their slices. That goes on if the client leaves, and ends before it can ask again.
+async fn remove_everywhere(source: &Arc<StripeSource>, why: StripeRole) {
+    let source = source.clone();
+    let removal = tokio::spawn(async move {
+        let Fallback { request, head, .. } = &source.fallback;
+        source.cache.call_all(request, head, why).await;
+    });
+    drop(removal.await);
+}
+
+impl Drop for StripeReader {
+    fn drop(&mut self) {
+        self.ahead.iter().for_each(|(_, task)| task.abort());
+    }
+}
+
+impl Drop for CompletingReader {
+    fn drop(&mut self) {
+        let Some(mut reader) = self.0.take().filter(|own| !own.rest.is_empty()) else { return };
+        // Bytes that no member stores are of use to no client.
+        (reader.open, reader.may_ask_origin) = (None, false);
+        reader.source.cache.bodies.background.clone().spawn(async move {
+            while let Ok(Some(_)) = reader.next().await {
+                tokio::task::coop::consume_budget().await;
+            }
+        });
+    }
+}

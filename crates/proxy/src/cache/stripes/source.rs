@@ -1,0 +1,183 @@
+//! [`StripeSource`]: gets the bytes of one slice of a striped body, from this member or from the one that owns the slice.
+use std::ops::Range;
+use std::sync::Arc;
+
+use http::header::{ACCEPT_ENCODING, CACHE_CONTROL, IF_RANGE, PRAGMA, RANGE, VIA};
+use http::{Extensions, HeaderMap, HeaderValue, Method, StatusCode};
+use straightway_caching::{CACHE_STATUS, CacheStatus, Forward, Stored};
+
+use crate::body::delivery::stream::Delivery;
+use crate::body::fallback::Fallback;
+use crate::cache::response::{CacheResult, ProxyResponse};
+use crate::cache::service::HttpCache;
+use crate::origin::response::OriginResponse;
+use crate::ranges::range_field;
+use crate::reason::Reason;
+use crate::reason::served::Served;
+use crate::request::stripe::{StripeRole, Stripes};
+use crate::request::{CONDITIONS, ProxyRequest};
+
+/// The age of a slice does not matter, because it is compared with a head that may answer the client.
+const ANY_AGE: HeaderValue = HeaderValue::from_static("max-stale=2147483647");
+pub(super) const ANY_STORED: HeaderValue =
+    HeaderValue::from_static("only-if-cached, max-stale=2147483647");
+const VALIDATED: HeaderValue = HeaderValue::from_static("no-cache");
+
+/// One version of a striped body, as one client may read it.
+pub(super) struct StripeSource {
+    pub(super) cache: Arc<HttpCache>,
+    /// Has the client's request and the head.
+    pub(super) fallback: Fallback,
+    pub(super) stripes: Stripes,
+    /// Whether the request must not cause a slice to be fetched.
+    pub(super) is_read_only: bool,
+    /// Whether the bytes are only sent, and no code reads them.
+    pub(super) takes_mapped: bool,
+}
+
+/// Why no member has sent a slice.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum SliceRefusal {
+    /// The origin has another version, or none.
+    Outdated,
+    /// The origin or a member has failed, or has refused this request.
+    Unavailable,
+}
+
+impl StripeSource {
+    /// Has the owner of a slice begin to fetch it, by a request for its first byte. Returns whether it was stored already.
+    pub(super) async fn fetch_ahead(self: Arc<Self>, index: u64) -> Result<bool, SliceRefusal> {
+        let start = index * self.stripes.slice_len;
+        let bytes = start..start + 1;
+        let response = self.ask(self.request(&bytes, false, ANY_AGE), false).await;
+        let was_stored = response.as_ref().is_some_and(|own| own.result.served.is_from_cache());
+        let mut body = self.examine(response, &bytes)?;
+        // A connection is only kept after the end of its response.
+        while let Some(Ok(_)) = futures_util::StreamExt::next(&mut body).await {}
+        Ok(was_stored)
+    }
+
+    /// These bytes of one slice. `is_use`: the slice was not fetched for this reader.
+    pub(super) async fn open(
+        &self,
+        bytes: &Range<u64>,
+        is_use: bool,
+    ) -> Result<Delivery, SliceRefusal> {
+        let request =
+            self.request(bytes, is_use, if self.is_read_only { ANY_STORED } else { ANY_AGE });
+        let is_hot = self.is_hot(&request, bytes);
+        let mut opened = self.examine(self.ask(request, is_hot).await, bytes);
+        // The owner of the slice may still have an earlier version.
+        if matches!(opened, Err(SliceRefusal::Outdated)) && !self.is_read_only {
+            let request = self.request(bytes, is_use, VALIDATED);
+            opened = self.examine(self.ask(request, false).await, bytes);
+        }
+        let Err(refusal) = opened else { return opened };
+        // The owner of a kept response has all of it.
+        let request = self.request(bytes, is_use, ANY_STORED);
+        let response = self.cache.bodies.origins.ask_owner_of_head(&request).await;
+        let response = response.map(|response| self.relayed(&request, response));
+        self.examine(response, bytes).map_err(|_| refusal)
+    }
+
+    fn request(
+        &self,
+        bytes: &Range<u64>,
+        is_use: bool,
+        directive: HeaderValue,
+    ) -> Arc<ProxyRequest> {
+        let Fallback { request, head, .. } = &self.fallback;
+        let mut fields = fields_for(request, head);
+        fields.extend([(RANGE, range_field(bytes)), (CACHE_CONTROL, directive)]);
+        let mut own = request.derived(Method::GET, fields);
+        own.stripe = StripeRole::Slice { index: bytes.start / self.stripes.slice_len, is_use };
+        (own.client.is_member, own.client.takes_mapped) = (false, self.takes_mapped);
+        Arc::new(own)
+    }
+
+    /// Counts a read of a slice, and returns whether the slice is worth a copy on this member.
+    fn is_hot(&self, request: &ProxyRequest, bytes: &Range<u64>) -> bool {
+        if request.is_warming() || !self.cache.bodies.origins.has_other_owner(request) {
+            return false;
+        }
+        let (heat, key, len) = (&self.cache.heat, request.owner_key(), bytes.end - bytes.start);
+        let is_hot = heat.note_request(&key, false);
+        heat.note_response(&key, len, Some(self.stripes.slice_len));
+        is_hot && !self.is_read_only
+    }
+
+    async fn ask(&self, request: Arc<ProxyRequest>, is_hot: bool) -> Option<ProxyResponse> {
+        let origins = &self.cache.bodies.origins;
+        if origins.has_other_owner(&request) && !self.is_read_here(&request, is_hot).await {
+            let asked = origins.send_to_owner(&request, &request.as_outgoing(), false);
+            if let Some(response) = asked.await {
+                return Some(self.relayed(&request, response));
+            }
+        }
+        // This member also stands in for an owner that has failed.
+        self.cache.get(&request, Extensions::new).await.ok()
+    }
+
+    /// Whether this member has a copy of another member's slice, or makes one. That needs a head: members that fetched theirs from each
+    /// other would wait for each other.
+    async fn is_read_here(&self, request: &ProxyRequest, is_hot: bool) -> bool {
+        let StripeRole::Slice { index, .. } = request.stripe else { return false };
+        let store = self.cache.bodies.store.uncounted();
+        let found = self.cache.look_up_in(&store, request, false).await.response;
+        found.and_then(|found| found.entry()?.sliced()).is_some_and(|body| {
+            self.fallback.is_version_of(&body) && (is_hot || store.may_hold(&body.key(index)))
+        })
+    }
+
+    fn relayed(&self, request: &Arc<ProxyRequest>, response: OriginResponse) -> ProxyResponse {
+        let of_owner = response.head.headers.get_all(CACHE_STATUS).iter().next_back();
+        let is_hit =
+            of_owner.and_then(|own| own.to_str().ok()).is_some_and(|own| own.contains("; hit"));
+        let served = if is_hit { Served::Hit } else { Served::Miss };
+        let status = CacheStatus::forwarded(Forward::UriMiss);
+        let result = CacheResult::new(status, served, Reason::OtherMember);
+        ProxyResponse::passed(&self.cache.bodies, request, response, result)
+    }
+
+    /// The body of a response, if it has exactly these bytes of this version.
+    fn examine(
+        &self,
+        response: Option<ProxyResponse>,
+        bytes: &Range<u64>,
+    ) -> Result<Delivery, SliceRefusal> {
+        let ProxyResponse { head, body, .. } = response.ok_or(SliceRefusal::Unavailable)?;
+        let (status, fields, body) = (head.status(), head.headers(), body.into_delivery());
+        self.fallback.request.own_fields.note_cookies(fields);
+        let len = body.as_ref().and_then(Delivery::content_length);
+        match self.fallback.bytes_in_message(status, fields, len) {
+            Some(sent) if self.fallback.has_witness_in(fields) => body
+                .filter(|_| status == StatusCode::PARTIAL_CONTENT && sent == *bytes)
+                .ok_or(SliceRefusal::Unavailable),
+            // A body that names share has no other version, so this may be the login page of one reader.
+            None if status == StatusCode::OK && self.fallback.request.is_for_shared_body() => {
+                Err(SliceRefusal::Unavailable)
+            }
+            _ if matches!(status.as_u16(), 200 | 206 | 404 | 409 | 410 | 416) => {
+                Err(SliceRefusal::Outdated)
+            }
+            _ => Err(SliceRefusal::Unavailable),
+        }
+    }
+}
+
+/// The fields of a client, without its range, conditions and directives, which were applied to `head`.
+pub(super) fn fields_for(request: &ProxyRequest, head: &Stored) -> HeaderMap {
+    let mut fields = request.headers.clone();
+    for name in CONDITIONS.iter().chain(&[RANGE, IF_RANGE, CACHE_CONTROL, PRAGMA]) {
+        fields.remove(name);
+    }
+    // The member that has asked may own a slice, and would take its own name for a loop.
+    if request.client.is_member {
+        fields.remove(VIA);
+    }
+    // The client may share a coding that the origin chose from another list.
+    if let Some(codings) = head.selecting().remove(ACCEPT_ENCODING) {
+        fields.insert(ACCEPT_ENCODING, codings);
+    }
+    fields
+}

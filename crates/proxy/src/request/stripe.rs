@@ -1,0 +1,114 @@
+//! What members say to each other about a *striped* body, whose slices are spread over them.
+use http::{HeaderName, HeaderValue};
+
+/// In a request of a member: its [`StripeRole`].
+pub(crate) const STRIPE: HeaderName = HeaderName::from_static("straightway-stripe");
+/// In a response to a member: the [`Stripes`]. The response has the fields of the whole body, and none of its bytes.
+pub(crate) const STRIPED: HeaderName = HeaderName::from_static("straightway-striped");
+/// In a request of a member with `only-if-cached`: a miss is the usual case, so it is answered 204 and counts as no error.
+pub(crate) const OPTIONAL: HeaderName = HeaderName::from_static("straightway-optional");
+
+/// The part that a request has in the reading of a striped body.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum StripeRole {
+    /// It wants the bytes, wherever they lie.
+    #[default]
+    None,
+    /// Its member reads a striped body by itself, and needs only the head.
+    TakesHead,
+    /// It wants bytes of one slice. `is_use`: finding the slice counts as a use when objects are evicted.
+    Slice { index: u64, is_use: bool },
+    /// It asks which slices the member has.
+    Survey,
+    /// It has the member remove its slices, because the body does not have its digest.
+    WrongDigest,
+    /// Likewise, because the origin sends another version or none.
+    Outdated,
+}
+
+/// How a striped body is cut.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Stripes {
+    /// Length of the whole body in bytes.
+    pub(crate) len: u64,
+    /// Length of each slice but the last. Never 0.
+    pub(crate) slice_len: u64,
+    /// Whether this request has caused the body to be stored, so that it is completed even if the client leaves.
+    pub(crate) is_new: bool,
+}
+
+impl StripeRole {
+    pub(crate) fn parse(value: &HeaderValue) -> Option<Self> {
+        Some(match value.to_str().ok()? {
+            "head" => Self::TakesHead,
+            "survey" => Self::Survey,
+            "wrong-digest" => Self::WrongDigest,
+            "outdated" => Self::Outdated,
+            other => match other.split_once('=')? {
+                (kind @ ("use" | "fill"), index) => {
+                    Self::Slice { index: index.parse().ok()?, is_use: kind == "use" }
+                }
+                _ => return None,
+            },
+        })
+    }
+
+    pub(crate) fn to_value(self) -> Option<HeaderValue> {
+        Some(HeaderValue::from_static(match self {
+            Self::None => return None,
+            Self::Slice { index, is_use } => {
+                return format!("{}={index}", if is_use { "use" } else { "fill" }).try_into().ok();
+            }
+            Self::TakesHead => "head",
+            Self::Survey => "survey",
+            Self::WrongDigest => "wrong-digest",
+            Self::Outdated => "outdated",
+        }))
+    }
+
+    pub(crate) fn is_slice(self) -> bool {
+        matches!(self, Self::Slice { .. })
+    }
+
+    /// Whether it is about a member's slices, and wants none of their bytes.
+    pub(crate) fn is_call(self) -> bool {
+        matches!(self, Self::Survey | Self::WrongDigest | Self::Outdated)
+    }
+}
+
+impl Stripes {
+    pub(crate) fn parse(value: &HeaderValue) -> Option<Self> {
+        let mut words = value.to_str().ok()?.split(' ');
+        let (len, slice_len) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+        (slice_len > 0).then(|| Self { len, slice_len, is_new: words.next() == Some("new") })
+    }
+
+    pub(crate) fn to_value(self) -> Option<HeaderValue> {
+        let new = if self.is_new { " new" } else { "" };
+        format!("{} {}{new}", self.len, self.slice_len).try_into().ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn members_read_what_they_write() {
+        for role in [
+            StripeRole::TakesHead,
+            StripeRole::Slice { index: 7, is_use: true },
+            StripeRole::Slice { index: 0, is_use: false },
+            StripeRole::Survey,
+            StripeRole::WrongDigest,
+            StripeRole::Outdated,
+        ] {
+            assert_eq!(StripeRole::parse(&role.to_value().unwrap()), Some(role));
+        }
+        for is_new in [true, false] {
+            let stripes = Stripes { len: 100, slice_len: 8, is_new };
+            assert_eq!(Stripes::parse(&stripes.to_value().unwrap()), Some(stripes));
+        }
+        assert_eq!(Stripes::parse(&HeaderValue::from_static("100 0")), None);
+    }
+}

@@ -1,0 +1,99 @@
+//! [`HeldSlices`]: which slices of a striped body one member has, or several have together.
+use http::header::{ETAG, LAST_MODIFIED};
+use serde::{Deserialize, Serialize};
+use straightway_caching::Stored;
+
+use super::inspect::MAX_SLICES;
+use super::responses::ResponseStore;
+use super::stored_response::SlicedBody;
+use crate::request::mirrored::{DIGEST, parsed};
+use crate::request::stripe::Stripes;
+
+/// A set of slices of one version of a body. Members send it to each other as JSON.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct HeldSlices {
+    version: Option<String>,
+    len: u64,
+    slice_len: u64,
+    /// One bit for each slice, from the lowest bit of the first word on.
+    bits: Vec<u64>,
+}
+
+impl HeldSlices {
+    /// The empty set.
+    pub(crate) fn none(head: &Stored, stripes: Stripes) -> Self {
+        let version =
+            [DIGEST, ETAG, LAST_MODIFIED].iter().find_map(|name| parsed(head.headers(), name));
+        Self { version, len: stripes.len, slice_len: stripes.slice_len, bits: Vec::new() }
+    }
+
+    /// Adds the slices of another set, if they belong to the same version.
+    pub(crate) fn add(&mut self, other: &Self) {
+        if (&self.version, self.len, self.slice_len) == (&other.version, other.len, other.slice_len)
+        {
+            self.bits.resize(self.bits.len().max(other.bits.len()), 0);
+            self.bits.iter_mut().zip(&other.bits).for_each(|(own, other)| *own |= other);
+        }
+    }
+
+    pub(crate) fn has(&self, index: u64) -> bool {
+        let word = usize::try_from(index / 64).ok().and_then(|at| self.bits.get(at));
+        word.is_some_and(|word| word & (1 << (index % 64)) != 0)
+    }
+
+    /// The number of slices in the set.
+    pub(crate) fn count(&self) -> u64 {
+        self.bits.iter().map(|word| u64::from(word.count_ones())).sum()
+    }
+
+    /// The bytes of the slices in the set.
+    pub(crate) fn bytes(&self) -> u64 {
+        let Some(last) = self.len.checked_div(self.slice_len) else { return 0 };
+        let shorter_by =
+            if self.has(last) { self.slice_len - self.len % self.slice_len } else { 0 };
+        self.count().saturating_mul(self.slice_len).saturating_sub(shorter_by)
+    }
+
+    pub(crate) fn is_whole(&self) -> bool {
+        self.bytes() == self.len
+    }
+}
+
+impl ResponseStore {
+    /// The slices of a body that are stored here. Only the index is asked.
+    pub(crate) fn held_slices(&self, body: &SlicedBody) -> HeldSlices {
+        let count = body.count().min(MAX_SLICES);
+        let word = |first: u64| {
+            let held = (first..count.min(first + 64)).filter(|index| self.has_slice(body, *index));
+            held.fold(0_u64, |word, index| word | (1 << (index % 64)))
+        };
+        let bits = (0..count).step_by(64).map(word).collect();
+        HeldSlices { bits, ..HeldSlices::none(&body.head, body.stripes()) }
+    }
+
+    /// Whether no slice of a body is missing here. Only the index is asked.
+    pub(crate) fn has_each_slice(&self, body: &SlicedBody) -> bool {
+        (0..body.count()).all(|index| self.has_slice(body, index))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn held(version: &str, len: u64, bits: &[u64]) -> HeldSlices {
+        HeldSlices { version: Some(version.to_owned()), len, slice_len: 10, bits: bits.to_vec() }
+    }
+
+    #[test]
+    fn only_slices_of_one_version_complete_each_other() {
+        for len in [645, 650] {
+            let mut all = held("a", len, &[u64::MAX - 1]);
+            all.add(&held("a", len, &[2, 1]));
+            all.add(&held("b", len, &[1]));
+            assert_eq!((all.count(), all.bytes(), all.is_whole()), (64, len - 10, false));
+            all.add(&held("a", len, &[1]));
+            assert!(all.is_whole());
+        }
+    }
+}
