@@ -9,7 +9,7 @@ use straightway_buffer::{BufferPool, LargeBufferPool, PoolConfig};
 use crate::check::presence::Place;
 use crate::config::{CacheBuilder, DEFAULT_SIZE};
 use crate::device::file::{self, Access};
-use crate::device::share::{share_of_space, whole_steps};
+use crate::device::size::{beyond_limit, reachable, share_of_space};
 use crate::device::{CacheFile, Device};
 use crate::durable::checkpoint;
 use crate::durable::queue::Committer;
@@ -81,7 +81,7 @@ pub(crate) fn open(
         Some(found) => found,
         None => format(&file, planned, &builder, &buffers)?,
     };
-    let share = || builder.size_share.map(|_| reachable(size, &superblock.layout, &builder));
+    let share = || builder.size_share.map(|_| reachable(size, &superblock.layout, &builder.path));
     if let Some(size) = builder.size.or_else(share).filter(|size| *size > superblock.layout.size) {
         grow(&mut file, &mut superblock, size, &builder, &buffers)?;
     }
@@ -327,15 +327,6 @@ fn matching(found: Superblock, builder: &CacheBuilder) -> Result<Superblock, Cac
     Ok(found)
 }
 
-/// As much of a share of the free space as an existing cache can grow to.
-fn reachable(share: u64, layout: &Layout, builder: &CacheBuilder) -> u64 {
-    let limit = whole_steps(layout.max_size());
-    if share > limit {
-        tracing::warn!(path = %builder.path.display(), limit, "the cache file cannot grow to its share of the free space; name a second file with --cache for the rest");
-    }
-    share.min(limit)
-}
-
 /// Enlarges a cache by free regions at its end. After a crash, the file may be longer than its superblock says, which
 /// is harmless.
 fn grow(
@@ -347,13 +338,7 @@ fn grow(
 ) -> Result<(), CacheError> {
     let limit = superblock.layout.max_size();
     if size > limit {
-        let limit = match limit >> 30 {
-            0 => format!("{}MiB", limit >> 20),
-            _ => format!("{}GiB", limit >> 30),
-        };
-        let reason = format!(
-            "this file can grow to at most {limit}; give that size, or delete the file to begin with an empty cache of any size"
-        );
+        let reason = beyond_limit(&builder.path, size, limit);
         return Err(CacheError::Geometry { what: "cache size", value: size, reason });
     }
     let layout = superblock.layout.grown(size).map_err(|error| geometry(&error))?;

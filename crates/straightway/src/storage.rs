@@ -88,6 +88,8 @@ impl Opener {
         let own_size = disk.size.map(|bytes| bytes - bytes % u64::from(files.block_size.max(1)));
         if let Some(bytes) = own_size.or(sizes.size) {
             builder = builder.size(bytes);
+        } else if let Some(percent) = sizes.size_share {
+            builder = builder.size_share(percent);
         }
         if let Some(bytes) = files.max_object {
             builder = builder.max_object(bytes);

@@ -4,7 +4,7 @@ pub(crate) mod faulty;
 pub(crate) mod file;
 mod now;
 mod send;
-pub(crate) mod share;
+pub(crate) mod size;
 pub(crate) mod verified;
 pub(crate) mod watch;
 mod writers;

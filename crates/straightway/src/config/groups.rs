@@ -61,6 +61,8 @@ pub(crate) struct Storage {
     pub(crate) disks: Vec<DiskSettings>,
     /// `None`: an existing cache keeps its size.
     pub(crate) size: Option<u64>,
+    /// Percent of the free space, in the place of `size`.
+    pub(crate) size_share: Option<u8>,
     pub(crate) io: IoMode,
     pub(crate) format: bool,
     pub(crate) block_size: u32,
@@ -202,6 +204,7 @@ impl Settings {
             hosts,
             keep_headers,
             keep_size,
+            size_share,
             mut disks,
             memory,
             index_memory,
@@ -247,6 +250,7 @@ impl Settings {
                 path: cache,
                 disks,
                 size: (!keep_size).then_some(size),
+                size_share,
                 io,
                 format,
                 block_size,

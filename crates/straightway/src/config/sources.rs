@@ -5,6 +5,7 @@ use super::disks::disks;
 use super::file::{ConfigFile, Finding};
 use super::groups::Settings;
 use super::options::{ConfigError, MoreOptions, ServeOptions};
+use super::units::percent;
 
 /// Flags and variables as typed, and the configuration file.
 #[derive(Debug, Clone, Default)]
@@ -46,7 +47,8 @@ impl Sources {
             (self.options.clone().over(options), self.more.clone().over(more));
         let node = options.settings()?;
         let mut more = more_options.settings()?;
-        more.keep_size = options.size.is_none();
+        more.size_share = options.size.as_deref().and_then(|text| percent(text).ok()?);
+        more.keep_size = options.size.is_none() || more.size_share.is_some();
         more.disks = options.cache.as_deref().and_then(|text| disks(text).ok()).unwrap_or_default();
         let settings = Settings::new(node, more);
         Ok(Loaded { settings, options, more_options, path, findings })

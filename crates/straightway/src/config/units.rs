@@ -30,6 +30,15 @@ pub fn size(text: &str) -> Result<u64, String> {
     })
 }
 
+/// Reads a share such as `80%`, in percent. `None`: the text has no percent sign.
+pub(crate) fn percent(text: &str) -> Result<Option<u8>, String> {
+    let Some(number) = clean(text).strip_suffix('%') else { return Ok(None) };
+    let percent = number.trim().parse().ok().filter(|percent| (1..=99).contains(percent));
+    percent
+        .map(Some)
+        .ok_or_else(|| format!("{text:?} is not a share; write a whole number from 1% to 99%"))
+}
+
 fn byte_factor(unit: &str) -> Option<u64> {
     let unit = unit.to_ascii_lowercase();
     let power = match unit.chars().next() {

@@ -21,9 +21,39 @@ fn a_cache_keeps_its_size_grows_with_its_objects_and_never_shrinks() {
     assert!(Node::try_start(&cache, &["--size", "64MiB"]).is_err(), "a smaller size is refused");
     let mut too_large = Node::command(&cache, &["--size", "15TiB"]);
     let said = too_large.stderr(std::process::Stdio::piped()).output().expect("it ends").stderr;
-    assert!(String::from_utf8_lossy(&said).contains("can grow to at most 10GiB"), "{said:?}");
+    let said = String::from_utf8_lossy(&said);
+    let (_, rest) = said.split_once("can grow to at most ").expect(&said);
+    let most = rest.split('.').next().expect("a size");
+    let advice = format!("--cache {0}={most} --cache {0}.2=15350GiB", cache.display());
+    assert!(said.contains(&advice), "{said}");
     let node = Node::start(&cache, &[]);
     assert_eq!(node.client().get("/a").expect("an answer").body, b"first");
+}
+
+#[test]
+fn a_share_of_the_free_space_grows_a_cache_and_never_erases_it() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let system = rustix::fs::statvfs(dir.path()).expect("the file system");
+    let hundredth = system.f_bavail * system.f_frsize / 100;
+    if !(16 << 20..4 << 30).contains(&hundredth) {
+        return eprintln!("SKIP: a hundredth of the free space is {hundredth} bytes");
+    }
+    let cache = dir.path().join("cache");
+    let len = || std::fs::metadata(&cache).expect("the file").len();
+    let node = Node::start(&cache, &["--size", "1%"]);
+    assert_eq!(node.client().put("/a", b"first").expect("an answer"), 201);
+    drop(node);
+    let first = len();
+    // Other tests use the same file system.
+    assert!((hundredth / 2..hundredth * 2).contains(&first), "{first} of {hundredth}");
+    for share in ["2 %", "1%"] {
+        let node = Node::start(&cache, &["--size", share, "--format"]);
+        assert_eq!(node.client().get("/a").expect("an answer").body, b"first");
+        assert!(len() > first, "{share}");
+    }
+    for share in ["0%", "100%", "1.5%", "%"] {
+        assert!(Node::try_start(&cache, &["--size", share]).is_err(), "{share}");
+    }
 }
 
 #[test]

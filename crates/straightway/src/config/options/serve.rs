@@ -10,7 +10,7 @@ use super::ConfigError;
 use super::declare::{Effect, Setting, Typed, options, read};
 use crate::config::disks::disks;
 use crate::config::settings::{AccessLog, ClusterSettings, NodeSettings, TlsPaths};
-use crate::config::units::{duration, size};
+use crate::config::units::{duration, percent, size};
 use crate::config::values::{
     address, choice, choice_or_switch, count, listener, path, size_of, token, yes_or_no,
 };
@@ -28,9 +28,9 @@ options! {
         /// Cache file or block device, also as FILE=SIZE; repeatable, for several disks [default: ./straightway.cache]
         #[arg(env = "STRAIGHTWAY_CACHE", value_name = "FILE")]
         cache: Option<String>, Restart => node.cache = disks(text)?.swap_remove(0).path,
-        /// Size of the cache file; a larger size keeps the objects of an existing cache, up to a limit (about 640GiB for a file of 1GiB) [default: that of the file, 1GiB for a new one]
+        /// Size of each cache file, or a share of the free space such as 80%; a larger size keeps the objects of an existing cache [default: that of the file, 1GiB for a new one]
         #[arg(env = "STRAIGHTWAY_SIZE", value_name = "SIZE")]
-        size: Option<String>, Restart => node.size = size(text)?,
+        size: Option<String>, Restart => if percent(text)?.is_none() { node.size = size(text)? },
         /// Alignment of large objects, a power of two from 512 to 1MiB [default: 4KiB]
         #[arg(env = "STRAIGHTWAY_BLOCK_SIZE", value_name = "SIZE")]
         block_size: Option<String>, Restart => node.block_size = size_of(text)?,

@@ -27,6 +27,8 @@ pub struct MoreSettings {
     /// Whether an existing cache keeps its size: [`NodeSettings::size`](super::NodeSettings::size) is then that of a new
     /// one.
     pub keep_size: bool,
+    /// With [`Self::keep_size`]: the percent of the free space that a disk without a size takes.
+    pub(crate) size_share: Option<u8>,
     /// All disks. Empty: only [`NodeSettings::cache`](super::NodeSettings::cache).
     pub(crate) disks: Vec<DiskSettings>,
     /// Most memory for the bodies of large objects, in bytes; `None`: the default, which follows the cache's size and the system's memory.

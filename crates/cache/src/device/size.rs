@@ -1,9 +1,10 @@
-//! The size of a cache as a share of the space that it could have.
+//! The size of a cache: a share of the free space, and the limit to its growth.
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use crate::device::file::block_device_len;
+use crate::format::layout::Layout;
 use crate::format::location::MAX_FILE_BYTES;
 
 /// A multiple of every block size.
@@ -19,8 +20,28 @@ pub(crate) fn share_of_space(path: &Path, percent: u8) -> io::Result<u64> {
     Ok(whole_steps((space / 100).saturating_mul(u64::from(percent)).min(MAX_FILE_BYTES)))
 }
 
+/// As much of a share of the free space as an existing cache can grow to.
+pub(crate) fn reachable(share: u64, layout: &Layout, path: &Path) -> u64 {
+    let limit = whole_steps(layout.max_size());
+    if share > limit {
+        let reason = beyond_limit(path, share, limit);
+        tracing::warn!("the cache stays below its share of the free space: {reason}");
+    }
+    share.min(limit)
+}
+
+/// What to do about a `size` above the `limit` of the file at `path`.
+pub(crate) fn beyond_limit(path: &Path, size: u64, limit: u64) -> String {
+    let (most, path) = (limit >> 20, path.display());
+    let rest = (size - (most << 20)).div_ceil(1 << 30);
+    format!(
+        "this file can grow to at most {most}MiB. To keep its objects, put the rest into a second file: \
+         --cache {path}={most}MiB --cache {path}.2={rest}GiB"
+    )
+}
+
 /// The largest size up to `bytes` that fits every block size.
-pub(crate) fn whole_steps(bytes: u64) -> u64 {
+fn whole_steps(bytes: u64) -> u64 {
     bytes - bytes % STEP
 }
 
