@@ -127,6 +127,9 @@ impl ProxyResponse {
     pub(crate) fn without_content(request: &ProxyRequest) -> Self {
         let mut head = Response::new(());
         *head.status_mut() = StatusCode::NO_CONTENT;
+        // A member of an earlier version would take it for the origin's response.
+        head.headers_mut()
+            .insert(http::header::CACHE_CONTROL, http::HeaderValue::from_static("no-store"));
         let result = CacheResult::bypass(Forward::Bypass, Reason::OwnAnswer);
         Self::new(request, head, ProxyBody::Empty, result)
     }

@@ -128,6 +128,7 @@ impl ProxyRequest {
         mut headers: HeaderMap,
         client: ClientInfo,
     ) -> Self {
+        let stripe = client.is_member.then(|| StripeRole::parse(&headers.remove(STRIPE)?));
         let target = route.target(host, &uri);
         if route.settings.bucket.is_some() {
             BucketSettings::limit_fields(&mut headers);
@@ -139,7 +140,6 @@ impl ProxyRequest {
         if route.settings.immutable && !is_signed && fields::only_reads(&method, &headers) {
             fields::remove_directives(&mut headers);
         }
-        let stripe = client.is_member.then(|| StripeRole::parse(&headers.remove(STRIPE)?));
         let original = OriginalTarget {
             path_and_query: uri.path_and_query().cloned().unwrap_or(PathAndQuery::from_static("/")),
             host: HeaderValue::from_str(host).unwrap_or(HeaderValue::from_static("")),

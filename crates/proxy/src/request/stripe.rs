@@ -1,8 +1,9 @@
 //! What members say to each other about a *striped* body, whose slices are spread over them.
 use http::{HeaderName, HeaderValue};
 
-/// In a request of a member: its [`StripeRole`].
-pub(crate) const STRIPE: HeaderName = HeaderName::from_static("straightway-stripe");
+/// In a request of a member: its [`StripeRole`]. Earlier versions also remove a client's field with such a name, and would pass on
+/// any other one as their own.
+pub(crate) const STRIPE: HeaderName = HeaderName::from_static("x-forwarded-stripe");
 /// In a response to a member: the [`Stripes`]. The response has the fields of the whole body, and none of its bytes.
 pub(crate) const STRIPED: HeaderName = HeaderName::from_static("straightway-striped");
 /// In a request of a member with `only-if-cached`: a miss is the usual case, so it is answered 204 and counts as no error.

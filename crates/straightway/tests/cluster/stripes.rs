@@ -136,7 +136,7 @@ fn each_member_serves_a_body_of_which_each_has_a_share() {
         assert_eq!(nodes.get(at, path, &[("if-none-match", "\"1\"")]).status, 304);
         assert_eq!(nodes.get(at, path, &[("range", "bytes=9000000-")]).status, 416);
         // The fields of members mean nothing from a client.
-        let fields = [ONLY_IF_CACHED, ("straightway-stripe", "wrong-digest")];
+        let fields = [ONLY_IF_CACHED, ("x-forwarded-stripe", "wrong-digest")];
         assert!(nodes.get(at, path, &fields).body == whole);
         let told = json_of(&nodes, at, &["explain", path]);
         assert_eq!(told["reason"], "other-member", "{told}");
@@ -309,7 +309,7 @@ fn no_member_gives_a_slice_of_a_private_file_to_strangers() {
     let downloads = service.downloads().len();
     for at in 0..3 {
         assert!(nodes.get(at, &path, &[("authorization", BOB)]).body == whole);
-        let as_member = [("straightway-step", "body"), ("straightway-stripe", "use=0")];
+        let as_member = [("straightway-step", "body"), ("x-forwarded-stripe", "use=0")];
         for fields in [&[][..], &[("authorization", EVE)], &as_member] {
             let fields = [fields, &[("range", "bytes=0-65535")]].concat();
             assert_eq!(nodes.get(at, &path, &fields).status, 401, "at {at}: {fields:?}");
