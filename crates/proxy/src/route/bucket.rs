@@ -77,8 +77,8 @@ impl Route {
     ) -> Result<PathAndQuery, NoObject> {
         self.below(index, target.path()).filter(|name| is_name(name)).ok_or(NoObject::Path)?;
         let (mut sent, mut separator) = (respelled(target.path(), IN_PATH), "?");
-        for parameter in target.query().unwrap_or_default().split('&').filter(|one| !one.is_empty())
-        {
+        // An empty parameter counts too, because it would give the object a further key.
+        for parameter in target.query().into_iter().flat_map(|query| query.split('&')) {
             let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
             let is_named = |own: &String| percent_decode_str(name).eq(own.bytes());
             if !matches!(&self.settings.query, QueryRule::Only(names) if names.iter().any(is_named))

@@ -25,10 +25,16 @@ pub(crate) async fn key_of_environment(
         .with_region(set_or("AWS_REGION", region))
         .with_role_session_name(set_or("AWS_ROLE_SESSION_NAME", "straightway".to_owned()));
     // A source that fails ends the search, because the next one may have the key of another account.
+    let both_or_neither = |one: &str, other: &str| {
+        let is_whole = context.env_var(one).is_some() == context.env_var(other).is_some();
+        if is_whole { Ok(()) } else { Err(format!("{one} and {other} need each other; set both")) }
+    };
+    both_or_neither("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")?;
     let key = EnvCredentialProvider::new().provide_credential(&context).await;
     if let Some(key) = key.map_err(|error| failure("the variables give", &error))? {
         return Ok(key);
     }
+    both_or_neither("AWS_ROLE_ARN", "AWS_WEB_IDENTITY_TOKEN_FILE")?;
     let key = web_identity.provide_credential(&context).await;
     if let Some(key) = key.map_err(|error| failure("the web identity gives", &error))? {
         return Ok(key);

@@ -363,9 +363,9 @@ pub(crate) fn doubt(routes: &[&RouteSettings], name: impl Fn(usize) -> String) -
         ));
     }
     let first = earlier.iter().position(|earlier| earlier.mixes_with(last))?;
-    let advice = if [last, &earlier[first]]
-        .iter()
-        .all(|route| route.host_header == super::settings::HostHeader::Client)
+    let pair = [last, &earlier[first]];
+    let advice = if pair.iter().any(|route| route.bucket.is_some())
+        || pair.iter().all(|route| route.host_header == super::settings::HostHeader::Client)
     {
         "send one of them to another path of the origin"
     } else {

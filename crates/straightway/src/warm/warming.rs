@@ -216,8 +216,11 @@ impl<'a> Warming<'a> {
             if let Some(objects) = bucket::list(requests, folder, &options.selection).await? {
                 return Ok((None, objects));
             }
-            let has_name = self.targets.iter().any(|state| state.target.name().is_some());
-            if !options.selection.is_everything() && !has_name {
+            let has_files = self
+                .targets
+                .iter()
+                .any(|state| matches!(state.target, WarmTarget::Model(_) | WarmTarget::PyPi(_)));
+            if !options.selection.is_everything() && !has_files {
                 let why =
                     "leads to no bucket, so --include and --exclude have nothing to choose from";
                 return Err(WarmError::unusable(folder, why));
