@@ -36,8 +36,11 @@ impl Disks {
         }
         let mut by_disk: Vec<(&Slot, Vec<String>)> =
             self.active().map(|slot| (slot, Vec::new())).collect();
+        // A later purge looks for a key only where it would be placed, so its removal elsewhere must survive a crash.
+        let mut elsewhere = 0;
         for key in keys {
             let claimants = self.claimants(key);
+            elsewhere |= self.home(key, claimants).bit & !self.home(key, 0).bit;
             if claimants.count_ones() > 1 {
                 Box::pin(self.remove_spare(key)).await?;
             }
@@ -46,7 +49,8 @@ impl Disks {
             }
         }
         let work: Vec<_> = by_disk.iter().map(|(slot, own)| slot.cache.discard(own)).collect();
-        side_by_side(work).await.map(drop)
+        side_by_side(work).await?;
+        side_by_side(self.among(elsewhere).map(Slot::flush).collect()).await.map(drop)
     }
 
     /// Returns once the changes are visible that the disks have accepted so far.

@@ -65,7 +65,9 @@ impl Disks {
 /// Only a disk that has had trouble gets a write to do.
 async fn examine(slot: &Slot) -> Result<(), CacheError> {
     let watch = slot.cache.disk_watch();
-    if watch.is_stalled(STALL) {
+    // One operation must stay unfinished through all checks. A disk that is only slow finishes each of them.
+    let failed = Duration::from_secs(slot.failed_checks.load(Ordering::Relaxed).into());
+    if watch.is_stalled(STALL + failed) {
         return Err(CacheError::Stalled);
     }
     let errors = slot.catalog().counters.io_errors.read();

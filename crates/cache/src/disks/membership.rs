@@ -44,9 +44,19 @@ impl Disks {
         check_count(builders.len())?;
         let (purges, is_several) = (Arc::<Purges>::default(), builders.len() > 1);
         let paths: Vec<PathBuf> = builders.iter().map(|builder| builder.path.clone()).collect();
+        // Files on one file system would each take their share of the same free space.
+        let is_in_turn = builders.iter().any(|builder| builder.size_share.is_some());
         let work: Vec<_> = builders.into_iter().map(|it| open(it, &purges, is_several)).collect();
+        let mut results = Vec::new();
+        if is_in_turn {
+            for one in work {
+                results.push(one.await);
+            }
+        } else {
+            results = join_all(work).await;
+        }
         let (mut found, mut faults) = (Vec::new(), Faults::new());
-        for (path, opened) in paths.iter().zip(join_all(work).await) {
+        for (path, opened) in paths.iter().zip(results) {
             match opened {
                 Ok(one) => found.push(one),
                 Err(error) if is_failure(path, &error) => faults.push((path.clone(), error)),
@@ -58,8 +68,9 @@ impl Disks {
             known.merge(roster);
         }
         let witnessed = tokio::task::spawn_blocking(move || Roster::read_file(&path)).await;
-        known.merge(&witnessed.ok().flatten().unwrap_or_default());
-        let (unusable, anchor) = judge(&found, &known)?;
+        let witnessed = witnessed.ok().flatten().unwrap_or_default();
+        known.merge(&witnessed);
+        let (unusable, anchor) = judge(&found, &known, &witnessed)?;
         let mut first_before = None;
         if let Some(anchor) = anchor.map(|at| &found[at]) {
             let own = anchor.roster.as_ref();
@@ -234,7 +245,13 @@ async fn open(
 /// Whether an error is the fault of the disk. Other ones stop the start, because going on would cost the objects of a sound disk.
 fn is_failure(path: &Path, error: &CacheError) -> bool {
     match error {
-        CacheError::Io { source, .. } => source.kind() != io::ErrorKind::PermissionDenied,
+        CacheError::Io { source, .. } => {
+            use io::ErrorKind::{OutOfMemory, PermissionDenied, WouldBlock};
+            use rustix::io::Errno;
+            // These are limits of the process.
+            !matches!(source.kind(), PermissionDenied | WouldBlock | OutOfMemory)
+                && !matches!(Errno::from_io_error(source), Some(Errno::MFILE | Errno::NFILE))
+        }
         CacheError::Damaged { .. } => true,
         // The mount point of a missing disk lies on a smaller one.
         CacheError::DiskFull { .. } => !path.exists(),
@@ -250,10 +267,21 @@ pub(super) fn describe(error: &CacheError) -> String {
     }
 }
 
-/// For each disk whether it must be emptied, and the first disk whose objects stay.
-fn judge(found: &[Found], known: &Roster) -> Result<(Vec<bool>, Option<usize>), CacheError> {
+/// For each disk whether it must be emptied, and a disk whose objects stay: one that the witness knows, or else one of the largest set.
+fn judge(
+    found: &[Found],
+    known: &Roster,
+    witnessed: &Roster,
+) -> Result<(Vec<bool>, Option<usize>), CacheError> {
     let has_left = |one: &Found| known.departed.contains(&one.slot.id);
-    let anchor = found.iter().position(|one| one.has_content() && !has_left(one));
+    let anchor = (0..found.len())
+        .filter(|at| found[*at].has_content() && !has_left(&found[*at]))
+        .min_by_key(|at| {
+            let (one, others) =
+                (&found[*at], found.iter().enumerate().filter(|(other, _)| other != at));
+            let related = others.filter(|(_, other)| one.knows(other)).count();
+            (!witnessed.members.contains(&one.slot.id), std::cmp::Reverse(related))
+        });
     let mut unusable = Vec::new();
     for (at, one) in found.iter().enumerate() {
         let is_copy = found[..at].iter().any(|other| other.slot.id == one.slot.id);

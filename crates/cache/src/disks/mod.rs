@@ -16,7 +16,8 @@ mod roster;
 mod send;
 mod set;
 mod sums;
-#[cfg(all(test, not(loom)))]
+#[cfg(test)]
+#[cfg(not(loom))]
 mod tests;
 mod walk;
 

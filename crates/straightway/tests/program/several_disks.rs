@@ -168,7 +168,7 @@ fn a_reload_adds_a_larger_disk_and_lists_du_purges_and_fsck_cover_all() {
 
 #[test]
 fn a_large_body_loses_only_the_slices_of_a_lost_disk() {
-    let whole = random_bytes(1, (SLICES as usize) << 23);
+    let whole = random_bytes(1, usize::try_from(SLICES << 23).expect("small"));
     let (origin, served) = (Origin::start(), bytes::Bytes::from(whole.clone()));
     origin.otherwise(move |asked| {
         let reply = Reply::ranged(asked.field("range"), served.len(), |part| served.slice(part));

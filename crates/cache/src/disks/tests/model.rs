@@ -24,7 +24,7 @@ async fn no_older_version_returns_and_only_faults_cost_objects() {
 
 async fn run(seed: u64) {
     let (mut random, mut latest) = (Random::new(seed), Latest::new());
-    let mut below = |limit: usize| random.below(limit as u64) as usize;
+    let mut below = |limit: usize| usize::try_from(random.below(limit as u64)).expect("small");
     let keys: Vec<String> = (0..12).map(|at| format!("{}/{at}", at % 3)).collect();
     let dir = tempfile::tempdir().expect("a folder");
     let mut disks = open(dir.path(), "a").await;
