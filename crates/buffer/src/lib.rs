@@ -52,6 +52,7 @@ mod stack;
 mod stats;
 mod store;
 mod sync;
+mod sys;
 mod tiered;
 #[cfg(not(loom))]
 mod waiting;

@@ -4,6 +4,7 @@ use std::ops::{Deref, DerefMut};
 use bytes::Bytes;
 
 use crate::error::BufferError;
+use crate::sys;
 
 /// Which pages a [`MappedBuffer`] asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -54,7 +55,6 @@ pub struct MappedBuffer {
 
 #[derive(Debug)]
 enum Memory {
-    #[cfg(unix)]
     Mapped(memmap2::MmapMut),
     Heap(Vec<u8>),
 }
@@ -81,32 +81,18 @@ impl MappedBuffer {
         Ok(Self { memory: Memory::Heap(memory), backing: Backing::Heap, len })
     }
 
-    #[cfg(unix)]
     fn mapped(len: usize, pages: HugePages) -> Option<Self> {
-        let map = |options: &memmap2::MmapOptions| options.map_anon().ok();
         let found = |map, backing| Some(Self { memory: Memory::Mapped(map), backing, len });
-        #[cfg(target_os = "linux")]
-        if pages == HugePages::Explicit {
-            const HUGE_PAGE_BITS: u8 = 21;
-            let rounded = len.checked_next_multiple_of(1 << HUGE_PAGE_BITS)?;
-            let mut options = memmap2::MmapOptions::new();
-            if let Some(memory) = map(options.len(rounded).huge(Some(HUGE_PAGE_BITS))) {
-                return found(memory, Backing::ExplicitHugePages);
-            }
+        if pages == HugePages::Explicit
+            && let Some(memory) = sys::map_huge_pages(len)
+        {
+            return found(memory, Backing::ExplicitHugePages);
         }
-        let memory = map(memmap2::MmapOptions::new().len(len))?;
-        #[cfg(target_os = "linux")]
-        if pages != HugePages::No && memory.advise(memmap2::Advice::HugePage).is_ok() {
+        let memory = memmap2::MmapMut::map_anon(len).ok()?;
+        if pages != HugePages::No && sys::advise_huge_pages(&memory) {
             return found(memory, Backing::TransparentHugePages);
         }
-        #[cfg(not(target_os = "linux"))]
-        let _ = pages;
         found(memory, Backing::Mapping)
-    }
-
-    #[cfg(not(unix))]
-    fn mapped(_len: usize, _pages: HugePages) -> Option<Self> {
-        None
     }
 
     /// The kind of memory behind the buffer.
@@ -135,7 +121,6 @@ impl Deref for MappedBuffer {
 
     fn deref(&self) -> &[u8] {
         match &self.memory {
-            #[cfg(unix)]
             Memory::Mapped(memory) => &memory[..self.len],
             Memory::Heap(memory) => memory,
         }
@@ -145,7 +130,6 @@ impl Deref for MappedBuffer {
 impl DerefMut for MappedBuffer {
     fn deref_mut(&mut self) -> &mut [u8] {
         match &mut self.memory {
-            #[cfg(unix)]
             Memory::Mapped(memory) => &mut memory[..self.len],
             Memory::Heap(memory) => memory,
         }
@@ -172,7 +156,7 @@ mod tests {
                 memory.prefault();
                 memory.fill(7);
                 let backing = memory.backing();
-                assert_eq!(backing == Backing::Heap, len == 0 || cfg!(not(unix)), "{backing:?}");
+                assert_eq!(backing == Backing::Heap, len == 0, "{backing:?}");
                 assert!(memory.freeze().iter().all(|byte| *byte == 7));
             }
         }

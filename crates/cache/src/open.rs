@@ -441,15 +441,9 @@ fn start_engine(
     }
 }
 
-#[cfg(target_os = "linux")]
 fn start_uring(file: &Arc<CacheFile>) -> io::Result<Arc<dyn IoEngine>> {
     crate::io::uring::UringEngine::start(file.clone())
         .map(|engine| Arc::new(engine) as Arc<dyn IoEngine>)
-}
-
-#[cfg(not(target_os = "linux"))]
-fn start_uring(_file: &Arc<CacheFile>) -> io::Result<Arc<dyn IoEngine>> {
-    Err(io::ErrorKind::Unsupported.into())
 }
 
 fn pin_words(map: &SpaceMap, regions: u32) -> PinTable {

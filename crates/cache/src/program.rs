@@ -39,9 +39,7 @@ pub fn lock_program() -> io::Result<usize> {
 /// Nothing has changed if the system refuses.
 #[doc(hidden)]
 pub fn limit_huge_pages() -> io::Result<()> {
-    #[cfg(target_os = "linux")]
-    crate::sys::huge_pages::only_where_advised()?;
-    Ok(())
+    crate::sys::huge_pages::only_where_advised()
 }
 
 /// The addresses of the program's code and constants and of its libraries, from the text of `/proc/self/maps`.

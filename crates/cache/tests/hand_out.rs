@@ -1,5 +1,7 @@
 //! The cost of handing out an object: a number of heap allocations that does not grow with its size, and no heap memory
 //! for the body.
+// Other systems verify a body for each reader.
+#![cfg(all(target_os = "linux", not(straightway_fallback)))]
 #![allow(clippy::expect_used, reason = "a test that cannot go on says so")]
 mod support;
 

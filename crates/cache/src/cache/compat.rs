@@ -2,22 +2,21 @@
 //!
 //! Programs written to these names keep working. The cache itself does not need them: [`RawDiskCache::open`] returns an
 //! [`Object`], which does all of this and more.
-use std::io::{self, IoSlice, PipeReader, PipeWriter};
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::io::{self, IoSlice};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use rustix::event::{PollFd, PollFlags, poll};
-use rustix::fs::OFlags;
+use rustix::fd::{AsFd, BorrowedFd, OwnedFd};
 use rustix::net::sockopt::{self, Timeout};
 use straightway_buffer::Reason;
 use tokio::task::JoinHandle;
 
 use crate::cache::RawDiskCache;
-use crate::cache::send::{PART_BYTES, is_passing, send_part, send_slices};
+use crate::cache::send::{PART_BYTES, is_passing, send_part};
 use crate::error::CacheError;
 use crate::read::Object;
 use crate::stats::ZeroCopyStats;
+use crate::sys::socket::{Canceller, Waiter, is_blocking, send_slices};
 use crate::zero_copy::ReadPath;
 
 /// Bytes that are copied at a time where there is no mapping: the largest pooled buffer.
@@ -30,7 +29,7 @@ const SENDING: &str = "sending an object";
 impl RawDiskCache {
     /// The object's bytes as a slice of the mapping, pinned until the last clone of it is dropped. An object below
     /// [`mmap_threshold`](crate::ZeroCopyConfig::mmap_threshold), or any object where there is no mapping, is read into
-    /// a buffer instead.
+    /// a buffer instead. So is a long body whose parts cannot be [mapped side by side](Object::bytes).
     ///
     /// The bytes are verified and in memory when they are returned. If the system drops their pages later, reading the slice gets what
     /// the disk has then.
@@ -53,7 +52,8 @@ impl RawDiskCache {
 
     /// Sends the object's bytes to a socket; `None` when there is no such object. The socket may be blocking or not: it is
     /// written to on a thread that may block. Dropping the future ends the transfer. A blocking socket has a send timeout of
-    /// 20 ms while a call sends to it, so for that long after the future is dropped too.
+    /// 20 ms while a call sends to it, so for that long after the future is dropped too. On other systems than Linux, a send of
+    /// up to 64 KiB to a blocking socket is finished first.
     pub async fn sendfile_to_socket(
         &self,
         key: &str,
@@ -85,16 +85,16 @@ async fn send_object(
     socket: BorrowedFd<'_>,
 ) -> Result<u64, CacheError> {
     let failed = |source| cache.io_error(SENDING, source);
-    let (cancelled, caller) = io::pipe().map_err(failed)?;
-    let flags = rustix::fs::fcntl_getfl(socket).map_err(|error| failed(error.into()))?;
+    let (waiter, caller) = Waiter::new().map_err(failed)?;
+    let is_blocking = is_blocking(socket).map_err(failed)?;
     let transfer = Transfer {
         cache: cache.clone(),
         object: object.clone(),
         // A duplicate: the caller may close its descriptor whenever it likes.
         socket: socket.try_clone_to_owned().map_err(failed)?,
-        cancelled,
+        waiter,
         way: way_of(cache),
-        is_blocking: !flags.contains(OFlags::NONBLOCK),
+        is_blocking,
     };
     let job = tokio::task::spawn_blocking(move || transfer.run());
     let mut running = Running { job, _caller: caller };
@@ -113,8 +113,8 @@ fn way_of(cache: &RawDiskCache) -> ReadPath {
 /// The caller's end of a transfer. Dropping it cancels the transfer.
 struct Running {
     job: JoinHandle<Result<u64, CacheError>>,
-    /// Closing it wakes the thread.
-    _caller: PipeWriter,
+    /// Dropping it wakes the thread.
+    _caller: Canceller,
 }
 
 impl Drop for Running {
@@ -129,8 +129,7 @@ struct Transfer {
     cache: RawDiskCache,
     object: Object,
     socket: OwnedFd,
-    /// Reports a hang-up when the caller has dropped its end.
-    cancelled: PipeReader,
+    waiter: Waiter,
     way: ReadPath,
     is_blocking: bool,
 }
@@ -141,7 +140,7 @@ impl Transfer {
         // After each read from the disk the loop begins anew, because the caller may have given up meanwhile.
         let (mut sent, mut copy, mut has_read) = (0, Bytes::new(), false);
         while sent < self.object.len() {
-            if !self.wait_for_room().map_err(failed)? {
+            if !self.waiter.wait_for_room(self.socket.as_fd()).map_err(failed)? {
                 // Cancelled: this result is never read.
                 return Err(CacheError::Closed);
             }
@@ -197,22 +196,10 @@ impl Transfer {
         sockopt::set_socket_timeout(socket, Timeout::Send, timeout)?;
         sent
     }
-
-    /// Waits until the socket takes bytes; `false`: the transfer was cancelled.
-    fn wait_for_room(&self) -> io::Result<bool> {
-        let mut ends = [
-            PollFd::new(&self.socket, PollFlags::OUT),
-            PollFd::new(&self.cancelled, PollFlags::empty()),
-        ];
-        match poll(&mut ends, None) {
-            Ok(_) | Err(rustix::io::Errno::INTR) => Ok(ends[1].revents().is_empty()),
-            Err(error) => Err(error.into()),
-        }
-    }
 }
 
 #[cfg(test)]
-#[cfg(all(target_os = "linux", not(miri), not(loom)))]
+#[cfg(all(target_os = "linux", not(straightway_fallback), not(miri), not(loom)))]
 mod tests {
     use std::io::Read;
     use std::os::unix::net::UnixStream;

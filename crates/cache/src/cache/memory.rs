@@ -3,7 +3,7 @@ use crate::cache::RawDiskCache;
 use crate::frames::buffer::BodyBuffer;
 use crate::memory::default_setting;
 use crate::memory::system::{group_limit, usable_memory};
-use crate::sys::residency::memory_bytes;
+use crate::sys::memory::memory_bytes;
 
 /// The memory for long bodies, in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -99,7 +99,7 @@ pub(crate) fn suggested_memory(size: u64) -> u64 {
 }
 
 #[cfg(test)]
-#[cfg(all(target_os = "linux", not(miri), not(loom)))]
+#[cfg(all(target_os = "linux", not(straightway_fallback), not(miri), not(loom)))]
 mod tests {
     use super::*;
 

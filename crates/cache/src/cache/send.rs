@@ -1,17 +1,17 @@
 //! Sends parts of the cache file to sockets.
 use std::io::{self, IoSlice};
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rustix::net::{SendAncillaryBuffer, SendFlags};
+use rustix::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use crate::cache::RawDiskCache;
 use crate::error::CacheError;
 use crate::io::stall;
 use crate::read::Object;
 use crate::read::ReadSide;
+use crate::sys::socket::send_slices;
 use crate::zero_copy::{FileRange, ReadPath, ZeroCopyManager};
 
 /// Limit on the bytes of the file that one call sends. Callers check before each call that they are in memory.
@@ -138,7 +138,7 @@ impl RawDiskCache {
     /// them. They are never read in user space.
     ///
     /// If [`Self::next_part`] is not in memory, this waits for the disk and sends bytes that are not verified. So check
-    /// [`Object::is_in_memory`] first.
+    /// [`Object::is_in_memory`] first. On other systems than Linux, it may also wait for a blocking socket.
     ///
     /// # Errors
     /// [`io::ErrorKind::WouldBlock`] when the socket is full, and the system's error when the connection is broken.
@@ -329,22 +329,6 @@ impl FromDisk {
         }
     }
 }
-
-/// Sends slices as one message. `more`: others follow at once, so that the system does not send a short packet.
-pub(crate) fn send_slices(
-    socket: BorrowedFd<'_>,
-    slices: &[IoSlice<'_>],
-    more: bool,
-) -> io::Result<usize> {
-    let flags = SendFlags::NOSIGNAL | SendFlags::DONTWAIT;
-    let flags = if more { flags | FLAG_MORE } else { flags };
-    Ok(rustix::net::sendmsg(socket, slices, &mut SendAncillaryBuffer::default(), flags)?)
-}
-
-#[cfg(target_os = "linux")]
-const FLAG_MORE: SendFlags = SendFlags::MORE;
-#[cfg(not(target_os = "linux"))]
-const FLAG_MORE: SendFlags = SendFlags::empty();
 
 pub(crate) fn is_passing(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted)

@@ -1,12 +1,12 @@
 //! Checks whether the path of an open cache still leads to its file. A deleted file can be read and written until it is
 //! closed, so there is no other sign that all objects will be lost at the next start.
-use std::fs::Metadata;
 use std::io;
-use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::device::{CacheFile, Device};
+use crate::sys::file::identity_and_len;
+use crate::sys::identity::Identity;
 
 /// Whether the file of an open cache is still at its path, as it was when the cache was opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,14 +34,6 @@ pub(crate) struct Place {
     shortest: AtomicU64,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Identity {
-    /// Device and inode. The inode number is not given to another file while this one is open.
-    File(u64, u64),
-    /// Device number, because the node in `/dev` may be created again for the same device.
-    BlockDevice(u64),
-}
-
 impl Place {
     /// The path and identity of an open file. The identity comes from the open file, because the path may lead to
     /// another one by now.
@@ -51,7 +43,7 @@ impl Place {
         let found = file.metadata()?;
         // The metadata of a block device gives no length.
         let len = if found.is_file() { file.len() } else { 0 };
-        let identity = Identity::of(&found);
+        let identity = file.identity()?;
         Ok(Self { path, identity, len, shortest: AtomicU64::new(len) })
     }
 
@@ -65,32 +57,22 @@ impl Place {
     /// Looks at the path. Blocks for one system call.
     pub(crate) fn look(&self) -> io::Result<Presence> {
         use io::ErrorKind::{NotADirectory, NotFound};
-        let found = match std::fs::metadata(&self.path) {
+        let (identity, len) = match identity_and_len(&self.path) {
             Ok(found) => found,
             Err(error) if matches!(error.kind(), NotFound | NotADirectory) => {
                 return Ok(Presence::Missing);
             }
             Err(error) => return Err(error),
         };
-        if self.identity != Identity::of(&found) {
+        if self.identity != identity {
             return Ok(Presence::Replaced);
         }
-        let shortest = self.shortest.fetch_min(found.len(), Ordering::Relaxed).min(found.len());
+        let shortest = self.shortest.fetch_min(len, Ordering::Relaxed).min(len);
         Ok(if shortest < self.len {
             Presence::Truncated { len: shortest }
         } else {
             Presence::InPlace
         })
-    }
-}
-
-impl Identity {
-    fn of(found: &Metadata) -> Self {
-        if found.file_type().is_block_device() {
-            Self::BlockDevice(found.rdev())
-        } else {
-            Self::File(found.dev(), found.ino())
-        }
     }
 }
 

@@ -1,27 +1,26 @@
 //! A cache file or block device: one descriptor for reading through the page cache, one for writing past it.
-use std::fs::{File, Metadata, OpenOptions};
+use std::fs::{File, Metadata, TryLockError};
 use std::io::{self, IoSlice, IoSliceMut};
 use std::ops::Range;
-use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::fs::{FileExt, FileTypeExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-#[cfg(target_os = "linux")]
-use rustix::fs::OFlags;
-use rustix::fs::{Advice, FallocateFlags, FlockOperation};
+use rustix::fd::BorrowedFd;
 
 use crate::device::now::ReadNow;
-use crate::device::send;
 use crate::device::verified::VerifiedPages;
 use crate::device::watch::DiskWatch;
 use crate::error::CacheError;
 use crate::format::units::FOLIO_BYTES;
+use crate::sys::file::{self, FileExt, allocate, length};
+use crate::sys::identity::Identity;
 use crate::sys::joined::Joined;
 use crate::sys::mapping::{MappedSlice, Mapping};
-use crate::sys::page_map::table_span;
+use crate::sys::page_map::{self, table_span};
+use crate::sys::ring::Descriptors;
+use crate::sys::{page_cache, send};
 use crate::zero_copy::FileRange;
 
 /// A fixed number of persistent bytes. Calls block. Short reads and writes are errors.
@@ -109,8 +108,8 @@ impl CacheFile {
             let path = path.to_path_buf();
             move |source: io::Error| CacheError::Io { what, path, source }
         };
-        let mut options = OpenOptions::new();
-        options.read(true).write(true).mode(0o600);
+        let mut options = file::private_options();
+        options.read(true).write(true);
         let (buffered, created) = match options.open(path) {
             Ok(file) => (file, false),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -137,10 +136,10 @@ impl CacheFile {
             let reason = format!("the device has only {len} bytes");
             return Err(CacheError::Geometry { what: "cache size", value: size, reason });
         }
-        let direct = if access.portable { None } else { open_direct(path) };
+        let direct = if access.portable { None } else { page_cache::open_direct(path) };
         if !access.portable {
             // The cache reads windows of a known size, so the kernel's read-ahead only costs memory.
-            let _advice = rustix::fs::fadvise(&buffered, 0, None, Advice::Random);
+            page_cache::stop_read_ahead(&buffered);
         }
         let file = Self {
             buffered,
@@ -196,6 +195,10 @@ impl CacheFile {
         self.buffered.metadata()
     }
 
+    pub(crate) fn identity(&self) -> io::Result<Identity> {
+        file::identity(&self.buffered)
+    }
+
     /// Writes no bytes. That changes nothing, but blocks like any write while the file system is frozen.
     pub(crate) fn write_nothing(&self) {
         let _watched = self.watch.begin();
@@ -209,6 +212,7 @@ impl CacheFile {
         let mapping = Arc::new(Mapping::new(&self.buffered, len)?);
         match VerifiedPages::new(&self.buffered, mapping.clone()) {
             Ok(verified) => self.verified = Some(verified),
+            Err(_) if !page_map::IS_EXPECTED => {}
             Err(error) => tracing::warn!(
                 %error,
                 "/proc/self/pagemap cannot be used, so objects are copied and verified for each response"
@@ -229,7 +233,7 @@ impl CacheFile {
 
     /// Whether the file has no disk behind it.
     pub(crate) fn is_in_tmpfs(&self) -> bool {
-        super::now::is_memory(&self.buffered)
+        page_cache::is_memory(&self.buffered)
     }
 
     /// Writes through the page cache from now on.
@@ -259,11 +263,8 @@ impl CacheFile {
     }
 
     /// The descriptors, for a backend that passes them to the kernel.
-    #[cfg(target_os = "linux")]
-    pub(crate) fn descriptors(&self) -> crate::sys::ring::Descriptors {
-        use std::os::fd::AsRawFd;
-        let write = self.direct.as_ref().unwrap_or(&self.buffered).as_raw_fd();
-        crate::sys::ring::Descriptors { read: self.buffered.as_raw_fd(), write }
+    pub(crate) fn descriptors(&self) -> Descriptors {
+        Descriptors::of(&self.buffered, self.direct.as_ref().unwrap_or(&self.buffered))
     }
 
     /// Whether a range is in memory, verified or not. Also true if the file is not mapped, or the system cannot tell.
@@ -306,12 +307,7 @@ impl CacheFile {
 
     /// Tells the system that a range will be read soon, so that it reads all of it at once and not piece by piece.
     pub(crate) fn will_need(&self, offset: u64, len: u64) {
-        let _advice = rustix::fs::fadvise(
-            &self.buffered,
-            offset,
-            std::num::NonZeroU64::new(len),
-            Advice::WillNeed,
-        );
+        page_cache::will_need(&self.buffered, offset, len);
     }
 
     /// Brings `wanted` into memory by reading the whole folio at `start`, which contains it. Blocks. Returns whether that worked.
@@ -359,7 +355,7 @@ impl CacheFile {
         socket: BorrowedFd<'_>,
         range: FileRange,
     ) -> io::Result<usize> {
-        match send::sendfile(socket, self.buffered.as_fd(), range)? {
+        match send::sendfile(socket, &self.buffered, range)? {
             0 if range.len > 0 => {
                 Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the cache file was truncated"))
             }
@@ -392,7 +388,7 @@ impl Device for CacheFile {
         let _watched = self.watch.begin();
         let file = self.direct.as_ref().unwrap_or(&self.buffered);
         while !buffers.is_empty() {
-            let read = rustix::io::retry_on_intr(|| rustix::io::preadv(file, buffers, offset))?;
+            let read = file::read_vectored_at(file, buffers, offset)?;
             if read == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
@@ -411,7 +407,7 @@ impl Device for CacheFile {
         let _watched = self.watch.begin();
         let file = self.direct.as_ref().unwrap_or(&self.buffered);
         let total: usize = buffers.iter().map(|buffer| buffer.len()).sum();
-        let written = rustix::io::pwritev(file, buffers, offset)?;
+        let written = file::write_vectored_at(file, buffers, offset)?;
         if written == total {
             return Ok(());
         }
@@ -427,6 +423,7 @@ impl Device for CacheFile {
 
     fn sync(&self) -> io::Result<()> {
         let _watched = self.watch.begin();
+        // std calls `F_FULLFSYNC` on macOS and `FlushFileBuffers` on Windows, which empty the cache of the drive too.
         self.direct.as_ref().unwrap_or(&self.buffered).sync_data()
     }
 
@@ -440,30 +437,21 @@ impl Device for CacheFile {
 fn lock(file: &File, path: &Path) -> Result<(), CacheError> {
     let deadline = Instant::now() + LOCK_WAIT;
     loop {
-        match rustix::fs::flock(file, FlockOperation::NonBlockingLockExclusive) {
+        match file::try_lock(file) {
             Ok(()) => return Ok(()),
             // `flock` has no time limit of its own.
-            Err(rustix::io::Errno::WOULDBLOCK) if Instant::now() < deadline => {
+            Err(TryLockError::WouldBlock) if Instant::now() < deadline => {
                 std::thread::sleep(LOCK_WAIT / 300);
             }
-            Err(rustix::io::Errno::WOULDBLOCK) => {
+            Err(TryLockError::WouldBlock) => {
                 return Err(CacheError::InUse { path: path.to_path_buf() });
             }
-            Err(error) => {
-                let (path, source) = (path.to_path_buf(), error.into());
+            Err(TryLockError::Error(source)) => {
+                let path = path.to_path_buf();
                 return Err(CacheError::Io { what: "locking the cache file", path, source });
             }
         }
     }
-}
-
-/// Length in bytes, and whether this is a block device (whose end is found by seeking, its metadata says zero).
-fn length(file: &File) -> io::Result<(u64, bool)> {
-    let metadata = file.metadata()?;
-    if !metadata.file_type().is_block_device() {
-        return Ok((metadata.len(), false));
-    }
-    Ok((rustix::fs::seek(file, rustix::fs::SeekFrom::End(0))?, true))
 }
 
 /// The length of a block device; `None` for anything else.
@@ -483,15 +471,6 @@ fn preallocate(file: &File, path: &Path, size: u64, created: bool) -> Result<(),
     Err(refused(path, size, "preallocating the cache file", source))
 }
 
-/// Allocates the blocks from `from` to `size`.
-fn allocate(file: &File, from: u64, size: u64) -> io::Result<()> {
-    match rustix::fs::fallocate(file, FallocateFlags::empty(), from, size - from) {
-        // A file system without fallocate: a sparse file may run out of space later, and says so then.
-        Err(rustix::io::Errno::OPNOTSUPP) => file.set_len(size),
-        other => other.map_err(io::Error::from),
-    }
-}
-
 fn refused(path: &Path, size: u64, what: &'static str, source: io::Error) -> CacheError {
     let path = path.to_path_buf();
     match source.kind() {
@@ -500,15 +479,4 @@ fn refused(path: &Path, size: u64, what: &'static str, source: io::Error) -> Cac
         }
         _ => CacheError::Io { what, path, source },
     }
-}
-
-#[cfg(target_os = "linux")]
-fn open_direct(path: &Path) -> Option<File> {
-    let flags = i32::try_from(OFlags::DIRECT.bits()).ok()?;
-    OpenOptions::new().read(true).write(true).custom_flags(flags).open(path).ok()
-}
-
-#[cfg(not(target_os = "linux"))]
-fn open_direct(_path: &Path) -> Option<File> {
-    None
 }

@@ -3,7 +3,6 @@
 pub(crate) mod faulty;
 pub(crate) mod file;
 mod now;
-mod send;
 pub(crate) mod size;
 pub(crate) mod verified;
 pub(crate) mod watch;

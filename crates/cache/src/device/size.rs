@@ -1,11 +1,11 @@
 //! The size of a cache: a share of the free space, and the limit to its growth.
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use crate::device::file::block_device_len;
 use crate::format::layout::Layout;
 use crate::format::location::MAX_FILE_BYTES;
+use crate::sys::file::{allocated_bytes, free_bytes};
 
 /// A multiple of every block size.
 const STEP: u64 = 1 << 20;
@@ -47,14 +47,28 @@ fn whole_steps(bytes: u64) -> u64 {
 
 fn free_space_with(path: &Path) -> io::Result<u64> {
     let (place, own) = match std::fs::metadata(path) {
-        // `blocks` counts in 512 bytes on every file system.
-        Ok(file) => (path, file.blocks().saturating_mul(512).min(file.len())),
+        Ok(file) => (path, allocated_bytes(&file)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
             (folder.unwrap_or(Path::new(".")), 0)
         }
         Err(error) => return Err(error),
     };
-    let system = rustix::fs::statvfs(place)?;
-    Ok(system.f_bavail.saturating_mul(system.f_frsize).saturating_add(own))
+    Ok(free_bytes(place)?.saturating_add(own))
+}
+
+#[cfg(test)]
+#[cfg(not(miri))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn free_space_is_found_for_a_file_and_for_its_folder_alone() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let path = dir.path().join("cache");
+        assert!(free_space_with(&path).expect("measured") > 0);
+        std::fs::write(&path, [1; 4096]).expect("written");
+        assert!(free_space_with(&path).expect("measured") > 0);
+        assert!(free_space_with(&dir.path().join("missing/cache")).is_err());
+    }
 }

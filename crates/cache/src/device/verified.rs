@@ -20,8 +20,8 @@ use parking_lot::{Mutex, RwLock};
 
 use crate::device::writers::OtherWriters;
 use crate::sys::mapping::Mapping;
+use crate::sys::memory::{memory_bytes, page_bytes};
 use crate::sys::page_map::{PageMap, table_span};
-use crate::sys::residency::{memory_bytes, page_bytes};
 
 /// Bytes for each bit. Extents begin at multiples of it.
 const BIT_BYTES: usize = 64;
@@ -267,7 +267,7 @@ impl VerifiedPages {
 }
 
 #[cfg(test)]
-#[cfg(all(target_os = "linux", not(miri)))]
+#[cfg(all(target_os = "linux", not(straightway_fallback), not(miri)))]
 mod tests {
     use super::*;
 

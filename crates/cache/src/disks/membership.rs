@@ -293,10 +293,9 @@ fn is_failure(path: &Path, error: &CacheError) -> bool {
     match error {
         CacheError::Io { source, .. } => {
             use io::ErrorKind::{OutOfMemory, PermissionDenied, WouldBlock};
-            use rustix::io::Errno;
             // These are limits of the process.
             !matches!(source.kind(), PermissionDenied | WouldBlock | OutOfMemory)
-                && !matches!(Errno::from_io_error(source), Some(Errno::MFILE | Errno::NFILE))
+                && !crate::sys::file::is_out_of_descriptors(source)
         }
         CacheError::Damaged { .. } => true,
         // The mount point of a missing disk lies on a smaller one.

@@ -83,7 +83,7 @@ impl Roster {
         file.write_all(&Self { secret: [0; 16], ..self.clone() }.encode())?;
         file.sync_all()?;
         std::fs::rename(&new, &path)?;
-        path.ancestors().skip(1).take(2).try_for_each(|it| std::fs::File::open(it)?.sync_all())
+        path.ancestors().skip(1).take(2).try_for_each(crate::sys::file::sync_folder)
     }
 
     fn encode(&self) -> Vec<u8> {

@@ -1,8 +1,8 @@
 //! Sends slices of several disks. A mapped slice belongs to a disk by its address, and any disk can send a frame.
 use std::io::{self, IoSlice};
-use std::os::fd::BorrowedFd;
 
 use bytes::Bytes;
+use rustix::fd::BorrowedFd;
 
 use super::set::{Disks, Slot};
 use crate::cache::send::Sending;

@@ -128,7 +128,6 @@ impl Frames {
     /// The arena, with addresses for later limits too if the system has that many.
     fn reserve(&self, wanted: usize) -> Option<&Arc<Arena>> {
         let arena = self.arena.get_or_init(|| {
-            #[cfg(target_os = "linux")]
             crate::sys::huge_pages::allow_advised(FRAME_BYTES);
             let most = frames_in(self.most_bytes);
             let arena = Arena::new(most).or_else(|_| Arena::new(wanted.min(most)));

@@ -6,7 +6,7 @@ use straightway_buffer::{BufferError, BufferPool, LargeBufferPool, PoolConfig};
 use super::Frames;
 use crate::format::units::LONG_BUFFER_BYTES;
 use crate::memory::system::usable_memory;
-use crate::sys::residency::memory_bytes;
+use crate::sys::memory::memory_bytes;
 
 /// Long buffers in huge pages that are kept for the next bodies: 12 MiB.
 pub(crate) const KEPT_LONG_BUFFERS: usize = 48;

@@ -1,9 +1,24 @@
 //! Frames on their way to a socket: by reference where a test at the start has shown that to be safe.
-use std::io::{self, IoSlice};
+use std::cell::Cell;
+use std::io::{self, IoSlice, Read as _};
 use std::ops::Range;
-use std::os::fd::BorrowedFd;
+use std::time::{Duration, Instant};
+
+use rustix::fd::{AsFd as _, BorrowedFd};
 
 use super::Frames;
+use crate::io::probe::socket_pair;
+use crate::sys::arena::Arena;
+use crate::sys::splice::SplicePipe;
+
+const PROBE_BYTES: usize = 16 * 1024;
+/// The time for which a thread copies after the system has refused it a pipe.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+thread_local! {
+    static PIPE: Cell<Option<SplicePipe>> = const { Cell::new(None) };
+    static REFUSED: Cell<Option<Instant>> = const { Cell::new(None) };
+}
 
 impl Frames {
     /// The first run of slices that lie in frames, if they can be sent by reference.
@@ -20,18 +35,18 @@ impl Frames {
         socket: BorrowedFd<'_>,
         run: &[IoSlice<'_>],
     ) -> Option<io::Result<usize>> {
-        system::splice(self.arena()?, socket, run)
+        splice(self.arena()?, socket, run)
     }
 
     /// Whether this thread can send frames by reference.
     pub(crate) fn can_splice(&self) -> bool {
-        self.is_splice_safe() && system::has_pipe()
+        self.is_splice_safe() && has_pipe()
     }
 
     /// Whether bytes in a socket's queue keep their value when their frame is used again. They would belong to another object then.
     pub(crate) fn is_splice_safe(&self) -> bool {
         *self.is_splice_safe.get_or_init(|| {
-            let outcome = system::reuse_queued_frame();
+            let outcome = reuse_queued_frame();
             if !matches!(outcome, Ok(true)) {
                 tracing::info!(
                     ?outcome,
@@ -43,92 +58,44 @@ impl Frames {
     }
 }
 
-#[cfg(target_os = "linux")]
-mod system {
-    use std::cell::Cell;
-    use std::io::{self, IoSlice, Read as _};
-    use std::os::fd::{AsFd as _, BorrowedFd};
-    use std::time::{Duration, Instant};
-
-    use crate::io::probe::socket_pair;
-    use crate::sys::arena::Arena;
-    use crate::sys::splice::SplicePipe;
-
-    const PROBE_BYTES: usize = 16 * 1024;
-    /// The time for which a thread copies after the system has refused it a pipe.
-    const RETRY_PAUSE: Duration = Duration::from_secs(1);
-
-    thread_local! {
-        static PIPE: Cell<Option<SplicePipe>> = const { Cell::new(None) };
-        static REFUSED: Cell<Option<Instant>> = const { Cell::new(None) };
-    }
-
-    pub(super) fn has_pipe() -> bool {
-        take_pipe().map(|pipe| PIPE.set(Some(pipe))).is_some()
-    }
-
-    fn take_pipe() -> Option<SplicePipe> {
-        PIPE.take().or_else(|| {
-            if REFUSED.get().is_some_and(|at| at.elapsed() < RETRY_PAUSE) {
-                return None;
-            }
-            let refused = |error: &io::Error| {
-                if REFUSED.replace(Some(Instant::now())).is_none() {
-                    tracing::info!(%error, "a thread gets no large pipe, so it copies frames into sockets; check fs.pipe-user-pages-soft");
-                }
-            };
-            SplicePipe::new().and_then(SplicePipe::enlarged).inspect_err(refused).ok()
-        })
-    }
-
-    pub(super) fn splice(
-        arena: &Arena,
-        socket: BorrowedFd<'_>,
-        run: &[IoSlice<'_>],
-    ) -> Option<io::Result<usize>> {
-        let (sent, pipe) = take_pipe()?.send(arena, socket, run)?;
-        PIPE.set(pipe);
-        Some(sent)
-    }
-
-    /// Sends a frame, fills it anew, and only then reads the socket. Returns whether that gives the old bytes.
-    pub(super) fn reuse_queued_frame() -> io::Result<bool> {
-        let (arena, (sender, mut receiver)) = (Arena::new(1)?, socket_pair()?);
-        let filled = |byte| {
-            let mut space = arena.take(1)?.cut(PROBE_BYTES)?;
-            space.unfilled().fill(byte);
-            space.advance(PROBE_BYTES);
-            Some(space.filled())
-        };
-        let old = filled(0xa5).ok_or(io::ErrorKind::OutOfMemory)?;
-        let spliced =
-            SplicePipe::new()?.send(&arena, sender.as_fd(), &[IoSlice::new(old.as_ref())]);
-        let mut received = vec![0; spliced.ok_or(io::ErrorKind::Unsupported)?.0?];
-        drop(old);
-        let _new = filled(0x5a).ok_or(io::ErrorKind::OutOfMemory)?;
-        receiver.read_exact(&mut received)?;
-        Ok(!received.is_empty() && received.iter().all(|byte| *byte == 0xa5))
-    }
+fn has_pipe() -> bool {
+    take_pipe().map(|pipe| PIPE.set(Some(pipe))).is_some()
 }
 
-#[cfg(not(target_os = "linux"))]
-mod system {
-    use super::{BorrowedFd, IoSlice, io};
-    use crate::sys::arena::Arena;
+fn take_pipe() -> Option<SplicePipe> {
+    PIPE.take().or_else(|| {
+        if REFUSED.get().is_some_and(|at| at.elapsed() < RETRY_PAUSE) {
+            return None;
+        }
+        let refused = |error: &io::Error| {
+            if REFUSED.replace(Some(Instant::now())).is_none() {
+                tracing::info!(%error, "a thread gets no large pipe, so it copies frames into sockets; check fs.pipe-user-pages-soft");
+            }
+        };
+        SplicePipe::new().and_then(SplicePipe::enlarged).inspect_err(refused).ok()
+    })
+}
 
-    pub(super) fn has_pipe() -> bool {
-        false
-    }
+fn splice(arena: &Arena, socket: BorrowedFd<'_>, run: &[IoSlice<'_>]) -> Option<io::Result<usize>> {
+    let (sent, pipe) = take_pipe()?.send(arena, socket, run)?;
+    PIPE.set(pipe);
+    Some(sent)
+}
 
-    pub(super) fn splice(
-        _: &Arena,
-        _: BorrowedFd<'_>,
-        _: &[IoSlice<'_>],
-    ) -> Option<io::Result<usize>> {
-        None
-    }
-
-    pub(super) fn reuse_queued_frame() -> io::Result<bool> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
+/// Sends a frame, fills it anew, and only then reads the socket. Returns whether that gives the old bytes.
+fn reuse_queued_frame() -> io::Result<bool> {
+    let (arena, (sender, mut receiver)) = (Arena::new(1)?, socket_pair()?);
+    let filled = |byte| {
+        let mut space = arena.take(1)?.cut(PROBE_BYTES)?;
+        space.unfilled().fill(byte);
+        space.advance(PROBE_BYTES);
+        Some(space.filled())
+    };
+    let old = filled(0xa5).ok_or(io::ErrorKind::OutOfMemory)?;
+    let spliced = SplicePipe::new()?.send(&arena, sender.as_fd(), &[IoSlice::new(old.as_ref())]);
+    let mut received = vec![0; spliced.ok_or(io::ErrorKind::Unsupported)?.0?];
+    drop(old);
+    let _new = filled(0x5a).ok_or(io::ErrorKind::OutOfMemory)?;
+    receiver.read_exact(&mut received)?;
+    Ok(!received.is_empty() && received.iter().all(|byte| *byte == 0xa5))
 }

@@ -13,7 +13,6 @@ pub(crate) mod pool;
 pub(crate) mod probe;
 pub(crate) mod stall;
 pub(crate) mod standard;
-#[cfg(target_os = "linux")]
 pub(crate) mod uring;
 
 /// Which I/O backend to use.

@@ -1,9 +1,9 @@
 //! Tests at the start which operations are safe on the cache file.
 use std::io::{self, Read};
 use std::net::{TcpListener, TcpStream};
-use std::os::fd::AsFd;
 use std::time::Duration;
 
+use rustix::fd::AsFd;
 use straightway_buffer::PooledBuffer;
 
 use crate::device::{CacheFile, Device};

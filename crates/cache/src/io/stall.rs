@@ -42,7 +42,7 @@ pub(crate) fn forget() {
     Seen::now(tick_ms());
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(all(test, target_os = "linux", not(straightway_fallback)))]
 mod tests {
     use straightway_testing::wait_until;
 

@@ -4,7 +4,6 @@
 //! while it waits for completions. Buffers belong to the operation until its completion is seen.
 use std::collections::HashMap;
 use std::io;
-use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
@@ -15,12 +14,12 @@ use straightway_buffer::PooledBuffer;
 use crate::device::CacheFile;
 use crate::device::watch::Watched;
 use crate::io::{Completion, Done, IoEngine, Keep};
-use crate::sys::ring::{Operation, Ring};
+use crate::sys::ring::{EventFd, Operation, Ring};
 
 /// The backend.
 pub(crate) struct UringEngine {
     requests: Option<Sender<Request>>,
-    wake: Arc<OwnedFd>,
+    wake: Arc<EventFd>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -45,7 +44,7 @@ const MAX_WAITING: usize = 64 * 1024;
 impl UringEngine {
     /// Starts the ring's thread, or says why the kernel refuses.
     pub(crate) fn start(device: Arc<CacheFile>) -> io::Result<Self> {
-        let wake = Arc::new(rustix::event::eventfd(0, rustix::event::EventfdFlags::CLOEXEC)?);
+        let wake = Arc::new(EventFd::new()?);
         let mut ring = Ring::new(DEPTH)?;
         ring.probe()?;
         let (requests, receiver) = crossbeam_channel::bounded(MAX_WAITING);
@@ -64,7 +63,7 @@ impl UringEngine {
             requests.try_send(Request { operation, done, watched: None }).is_ok()
         });
         if queued {
-            wake(&self.wake);
+            self.wake.signal();
         }
     }
 }
@@ -93,7 +92,7 @@ impl IoEngine for UringEngine {
 impl Drop for UringEngine {
     fn drop(&mut self) {
         self.requests = None;
-        wake(&self.wake);
+        self.wake.signal();
         if let Some(thread) =
             self.thread.take().filter(|thread| thread.thread().id() != std::thread::current().id())
         {
@@ -102,25 +101,20 @@ impl Drop for UringEngine {
     }
 }
 
-fn wake(eventfd: &OwnedFd) {
-    // The write fails only if the counter has its maximum, and then the thread is awake anyway.
-    let _full = rustix::io::write(eventfd, &1u64.to_ne_bytes());
-}
-
 const WAKE: u64 = 0;
 /// Pause after the kernel has refused to wait for completions.
 const RETRY_PAUSE: std::time::Duration = std::time::Duration::from_millis(10);
 
 /// The ring's thread. Submits requests while there is room, waits for completions, and answers the callers. Ends when
 /// the channel is closed and no operation is under way.
-fn drive(mut ring: Ring, file: &CacheFile, requests: &Receiver<Request>, eventfd: &OwnedFd) {
+fn drive(mut ring: Ring, file: &CacheFile, requests: &Receiver<Request>, eventfd: &EventFd) {
     let mut under_way: HashMap<u64, Request> = HashMap::new();
     let mut next_id = WAKE + 1;
     let mut open = true;
     let mut waker_armed = false;
     while open || !under_way.is_empty() {
         if open && !waker_armed {
-            waker_armed = ring.read_wake(eventfd.as_raw_fd(), WAKE).is_ok();
+            waker_armed = ring.read_wake(eventfd, WAKE).is_ok();
         }
         while under_way.len() < DEPTH as usize - 2 {
             match requests.try_recv() {

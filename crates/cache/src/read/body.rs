@@ -20,7 +20,8 @@ impl Object {
     /// from memory, both wait for the disk and get bytes that are not verified. So check [`Self::is_in_memory`] first.
     ///
     /// A body of more than about 1 MiB lies in parts. The first call maps them side by side, with a system call for
-    /// each. [`Self::slice`] is cheaper for a range of the body.
+    /// each. [`Self::slice`] is cheaper for a range of the body. On Windows, and where parts do not begin at a page, the
+    /// result for such a body is `None`.
     pub fn bytes(&self) -> Option<Bytes> {
         self.lend();
         if let Some(divided) = self.divided() {

@@ -47,7 +47,7 @@ impl ReadSide {
 }
 
 #[cfg(test)]
-#[cfg(all(target_os = "linux", not(miri), not(loom)))]
+#[cfg(all(target_os = "linux", not(straightway_fallback), not(miri), not(loom)))]
 mod tests {
     use std::time::Instant;
 

@@ -167,7 +167,7 @@ mod tests {
     use super::*;
     use crate::{RawDiskCache, ZeroCopyConfig};
 
-    #[cfg(target_os = "linux")]
+    #[cfg(all(target_os = "linux", not(straightway_fallback)))]
     #[tokio::test]
     async fn a_small_object_is_copied_for_encryption_only_until_it_is_hot() {
         let dir = tempfile::tempdir().expect("a folder");

@@ -86,12 +86,7 @@ impl Arena {
         let mut options = MmapOptions::new();
         let map = options.len(len.ok_or(io::ErrorKind::OutOfMemory)?).no_reserve_swap().map_anon();
         let map = MmapRaw::from(map?);
-        #[cfg(all(target_os = "linux", not(miri)))]
-        for advice in [super::huge_pages::advice_for(FRAME_BYTES), memmap2::Advice::DontDump] {
-            if let Err(error) = map.advise(advice) {
-                tracing::debug!(%error, ?advice, "the system refuses an advice for frames");
-            }
-        }
+        super::huge_pages::advise_frames(&map, FRAME_BYTES);
         let address = map.as_ptr().addr();
         let without_pages = (0..frames).rev().collect();
         Ok(Arc::new(Self {
@@ -166,9 +161,9 @@ impl Arena {
     /// Parts a slot that the caller has taken from its pages, so that sockets which refer to them keep their bytes. `false`: the
     /// system refuses, and the slot must never be used again.
     fn release(&self, index: usize) -> bool {
-        let (advice, offset) = (memmap2::UncheckedAdvice::DontNeed, self.offset_of(index));
-        // SAFETY: madvise(2): the bytes of the range become zeros. The slot has no frame, so nothing refers to them.
-        let released = unsafe { self.map.unchecked_advise_range(advice, offset, FRAME_BYTES) };
+        // SAFETY: the slot lies in the mapping and has no frame, so nothing refers to it. `take` populates it before its next use.
+        let released =
+            unsafe { super::memory::discard(&self.map, self.offset_of(index), FRAME_BYTES) };
         if let Err(error) = &released {
             tracing::warn!(%error, "a frame cannot get new pages, and is no longer used");
         }
@@ -204,7 +199,7 @@ impl Arena {
     }
 
     /// Notes that a socket may refer to the pages of a slice after it was dropped. `false`: it lies in no frame.
-    #[cfg(target_os = "linux")]
+    #[cfg(all(target_os = "linux", not(straightway_fallback)))]
     pub(super) fn note_spliced(&self, slice: &[u8]) -> bool {
         // The slice holds its frame, whose return through `free` publishes this.
         self.locate(slice).map(|(slot, _)| slot.is_spliced.store(true, Ordering::Relaxed)).is_some()
@@ -375,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    #[cfg(target_os = "linux")]
+    #[cfg(all(target_os = "linux", not(straightway_fallback)))]
     fn only_a_frame_that_was_spliced_is_cleared() {
         let arena = Arena::new(1).expect("addresses");
         for (is_spliced, found) in [(false, 7), (true, 0), (false, 7)] {

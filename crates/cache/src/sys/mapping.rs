@@ -1,23 +1,17 @@
 //! One read-only mapping of the whole file for the life of the process: nothing is mapped or unmapped per request.
 use std::fs::File;
-use std::io::{self, IoSlice, Write};
+use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-use memmap2::{Advice, Mmap, MmapOptions};
-use rustix::mm::{MapFlags, ProtFlags};
-
-use super::page_map::table_span;
-use super::residency::{self, page_bytes};
-
-/// Pages that one write to a pipe touches.
-const TOUCHED_AT_ONCE: usize = 512;
+use memmap2::{Mmap, MmapOptions};
 
 /// The mapped file.
 #[derive(Debug)]
 pub(crate) struct Mapping {
-    map: Mmap,
-    advice: Advice,
+    pub(super) map: Mmap,
+    #[cfg(all(target_os = "linux", not(straightway_fallback)))]
+    pub(super) advice: memmap2::Advice,
 }
 
 /// Part of a mapping, which it keeps mapped.
@@ -39,34 +33,11 @@ impl Mapping {
         // away. The operator must not let other programs truncate the file, as documented. The node itself never reads through the map in
         // user code.
         let map = unsafe { MmapOptions::new().len(len).map(file)? };
-        Ok(Self { map, advice: Advice::Normal })
-    }
-
-    /// As [`Self::new`], but a missing page is read alone. Since Linux 6.3, pages do not count as used by being in this mapping.
-    pub(crate) fn without_read_ahead(file: &File, len: usize) -> io::Result<Self> {
-        let Self { map, .. } = Self::new(file, len)?;
-        map.advise(Advice::Random)?;
-        Ok(Self { map, advice: Advice::Random })
-    }
-
-    /// Reads the huge page of a file that begins at `offset` into the page cache, as one folio. Blocks.
-    ///
-    /// Linux 5.18 and later do that if the file system has large folios, a huge page is free, and none of the bytes is in memory yet.
-    /// Otherwise they read small pages. Older ones read the first page alone, or fail.
-    #[cfg(target_os = "linux")]
-    pub(crate) fn read_folio(file: &File, offset: u64) -> io::Result<()> {
-        // SAFETY: as in `new`. No slice of this mapping is made.
-        let map = unsafe { MmapOptions::new().offset(offset).len(table_span()).map(file)? };
-        // Without this, the next huge page is read too.
-        map.advise(Advice::Random)?;
-        map.advise(Advice::HugePage)?;
-        map.advise_range(Advice::PopulateRead, 0, 1)
-    }
-
-    /// Not implemented for this system.
-    #[cfg(not(target_os = "linux"))]
-    pub(crate) fn read_folio(_file: &File, _offset: u64) -> io::Result<()> {
-        Err(io::ErrorKind::Unsupported.into())
+        Ok(Self {
+            map,
+            #[cfg(all(target_os = "linux", not(straightway_fallback)))]
+            advice: memmap2::Advice::Normal,
+        })
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -82,73 +53,11 @@ impl Mapping {
         self.map.get(range.clone())
     }
 
-    /// Frees the page tables that a range touches, by mapping their part of `file` anew. `file` is the mapped file.
-    pub(crate) fn release_tables(&self, file: &File, range: &Range<usize>) -> io::Result<()> {
-        let (span, address) = (table_span(), self.address());
-        let start = ((address + range.start) / span * span).saturating_sub(address);
-        let end = ((address + range.end).next_multiple_of(span) - address).min(self.len());
-        let old = self.map.get(start..end).ok_or(io::ErrorKind::InvalidInput)?;
-        let (at, flags) = (old.as_ptr().cast_mut().cast(), MapFlags::SHARED | MapFlags::FIXED);
-        // SAFETY: mmap(2): MAP_FIXED replaces the pages in one step, and they all lie in this mapping. They get the same bytes of the same
-        // file with the same protection, so no holder of a slice sees a change.
-        let mapped =
-            unsafe { rustix::mm::mmap(at, old.len(), ProtFlags::READ, flags, file, start as u64) };
-        if mapped.is_err() && self.is_resident(start, old.len()).is_none() {
-            // Older kernels may unmap the range and then fail. Other memory could take the hole, and would be sent to clients.
-            tracing::error!(
-                "a part of the cache file could not be mapped again; restart with more memory"
-            );
-            std::process::abort();
-        }
-        mapped?;
-        // With equal advice, the system merges the new part with the rest of the mapping.
-        self.map.advise_range(self.advice, start, old.len())
-    }
-
     /// The offset of a slice in the mapping, computed from its address.
     pub(crate) fn locate(&self, slice: &[u8]) -> Option<usize> {
         let start = self.map.as_ptr() as usize;
         let offset = (slice.as_ptr() as usize).checked_sub(start)?;
         (offset.checked_add(slice.len())? <= self.map.len()).then_some(offset)
-    }
-
-    /// Whether a range is in memory; `None`: it lies outside, or the system does not say.
-    pub(crate) fn is_resident(&self, start: usize, len: usize) -> Option<bool> {
-        residency::is_resident(self.map.get(start..start.checked_add(len)?)?)
-    }
-
-    /// Waits until a range is in memory and maps its pages. Blocks. Pages that cannot be read stay unmapped.
-    pub(crate) fn populate(&self, start: usize, len: usize) {
-        #[cfg(target_os = "linux")]
-        match self.map.advise_range(Advice::PopulateRead, start, len) {
-            // Before Linux 5.14.
-            Err(error) if error.kind() == io::ErrorKind::InvalidInput => {}
-            _ => return,
-        }
-        if let Err(error) = self.touch(start, len) {
-            tracing::debug!(%error, "pages could not be mapped ahead");
-        }
-    }
-
-    /// Has the system read a byte of each page. Unlike a read in user code, that cannot cause a SIGBUS.
-    fn touch(&self, start: usize, len: usize) -> io::Result<()> {
-        let pages = (start / page_bytes() * page_bytes()..start + len).step_by(page_bytes());
-        let bytes: Vec<_> =
-            pages.filter_map(|at| self.map.get(at..=at)).map(IoSlice::new).collect();
-        for some in bytes.chunks(TOUCHED_AT_ONCE) {
-            let (_reader, mut writer) = io::pipe()?;
-            if writer.write_vectored(some)? < some.len() {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-        }
-        Ok(())
-    }
-
-    /// Lets the pages of a range count as not used yet.
-    pub(crate) fn forget_use(&self, start: usize, len: usize) {
-        if let Some(range) = start.checked_add(len).and_then(|end| self.map.get(start..end)) {
-            residency::forget_use(range);
-        }
     }
 
     pub(crate) fn slice(self: &Arc<Self>, start: usize, len: usize) -> Option<MappedSlice> {
@@ -163,66 +72,5 @@ impl Mapping {
 impl AsRef<[u8]> for MappedSlice {
     fn as_ref(&self) -> &[u8] {
         &self.mapping.map[self.start..self.start + self.len]
-    }
-}
-
-#[cfg(test)]
-#[cfg(all(target_os = "linux", not(miri)))]
-mod tests {
-    use std::fs;
-
-    use rustix::thread::{CpuSet, sched_getcpu, sched_setaffinity};
-    use straightway_testing::wait_until;
-
-    use super::*;
-
-    /// KiB of the mapping that the system considers used.
-    fn used_kib(mapping: &Mapping) -> Option<u64> {
-        let start = format!("{:x}-", mapping.map.as_ptr() as usize);
-        let all = fs::read_to_string("/proc/self/smaps").ok()?;
-        let mut of_it = all.lines().skip_while(|line| !line.starts_with(&start));
-        let field = of_it.find_map(|line| line.strip_prefix("Referenced:"))?;
-        field.trim().strip_suffix(" kB")?.parse().ok()
-    }
-
-    #[test]
-    fn pages_are_mapped_without_the_call_of_newer_systems_too() {
-        let Ok(page_map) = crate::sys::page_map::PageMap::open() else {
-            return println!("SKIP: this system does not show its page tables");
-        };
-        let (file, len) = (tempfile::tempfile().expect("a file"), 3 << 20);
-        file.set_len(len as u64).expect("a length");
-        let mapping = Mapping::without_read_ahead(&file, len).expect("mapped");
-        mapping.touch(100, len - 100).expect("touched");
-        page_map.scan(&mapping.map, |_, present| assert!(present)).expect("scanned");
-    }
-
-    #[test]
-    fn pages_that_were_brought_into_memory_do_not_count_as_used() {
-        // `MADV_COLD` skips new pages that still wait in the list of another processor.
-        let mut this_processor = CpuSet::new();
-        this_processor.set(sched_getcpu());
-        sched_setaffinity(None, &this_processor).expect("pinned");
-        // Memory stands for a disk here if /tmp is a tmpfs, and `MADV_COLD` works there too.
-        let mut file = tempfile::tempfile().expect("a file");
-        let len = 64 * 1024;
-        // Page by page, because one write makes one large folio, which `MADV_COLD` skips if it is mapped across a 2 MiB boundary.
-        for page in vec![7; len].chunks(4096) {
-            io::Write::write_all(&mut file, page).expect("written");
-        }
-        let mapping = Mapping::new(&file, len).expect("mapped");
-        mapping.populate(0, len);
-        if used_kib(&mapping) != Some(64) {
-            println!(
-                "SKIP: this system does not say which pages were used, or cannot map them ahead"
-            );
-            return;
-        }
-        // It also skips pages that the kernel has locked for a moment.
-        wait_until("no page counts as used", || {
-            mapping.forget_use(0, len);
-            used_kib(&mapping) == Some(0)
-        });
-        assert_eq!(mapping.is_resident(0, len), Some(true));
     }
 }

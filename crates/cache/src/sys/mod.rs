@@ -1,21 +1,33 @@
-//! All unsafe code of the crate: the mapping, and the system calls and instructions that no safe crate wraps.
+//! All unsafe code of the crate, and all code that differs between systems.
+//!
+//! `unix` and `windows` have the same modules for files, sockets and memory. `linux` has the calls that only Linux offers, and `fallback`
+//! replaces them elsewhere. `--cfg straightway_fallback` chooses `fallback` on Linux too, so that its tests can run there.
 pub(crate) mod arena;
-pub(crate) mod ballast;
 #[cfg(target_arch = "x86_64")]
 pub(crate) mod crc;
-#[cfg(target_os = "linux")]
-pub(crate) mod huge_pages;
-#[cfg(unix)]
-pub(crate) mod joined;
+#[cfg(any(not(target_os = "linux"), straightway_fallback))]
+mod fallback;
+pub(crate) mod identity;
+#[cfg(all(target_os = "linux", not(straightway_fallback)))]
+mod linux;
 pub(crate) mod mapping;
-pub(crate) mod page_map;
-pub(crate) mod residency;
-#[cfg(target_os = "linux")]
-pub(crate) mod ring;
-#[cfg(target_os = "linux")]
-pub(crate) mod schedule;
-#[cfg(any(target_os = "macos", target_os = "freebsd"))]
-pub(crate) mod sendfile;
-#[cfg(target_os = "linux")]
+#[cfg(all(target_os = "linux", not(straightway_fallback)))]
 pub(crate) mod splice;
+#[cfg(unix)]
+mod unix;
+#[cfg(windows)]
+mod windows;
 pub(crate) mod zeroed;
+
+#[cfg(any(not(target_os = "linux"), straightway_fallback))]
+pub(crate) use fallback::{
+    ballast, huge_pages, page_cache, page_map, residency, ring, schedule, send, splice,
+};
+#[cfg(all(target_os = "linux", not(straightway_fallback)))]
+pub(crate) use linux::{
+    ballast, huge_pages, page_cache, page_map, residency, ring, schedule, send,
+};
+#[cfg(unix)]
+pub(crate) use unix::{file, joined, memory, socket};
+#[cfg(windows)]
+pub(crate) use windows::{file, joined, memory, socket};

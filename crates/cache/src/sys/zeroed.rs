@@ -1,7 +1,7 @@
 //! Memory that reads as zeros and becomes resident only when it is written.
 use std::ops::Deref;
 
-use memmap2::{Advice, MmapMut, MmapOptions};
+use memmap2::{MmapMut, MmapOptions};
 
 use crate::sync::AtomicU64;
 
@@ -21,9 +21,8 @@ impl ZeroedWords {
             let layout = std::alloc::Layout::array::<AtomicU64>(words);
             std::alloc::handle_alloc_error(layout.unwrap_or(std::alloc::Layout::new::<u64>()));
         };
-        // A huge page would make 2 MiB resident at the first write. Kernels without huge pages refuse the advice.
-        #[cfg(target_os = "linux")]
-        let _refused = memory.advise(Advice::NoHugePage);
+        // A huge page would make 2 MiB resident at the first write.
+        super::huge_pages::avoid(&memory);
         Self { memory }
     }
 }

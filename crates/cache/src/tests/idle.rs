@@ -1,7 +1,8 @@
 //! Waits until the threads of a cache sleep. This only makes runs repeat; no check relies on it.
 use std::fs::File;
-use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
+
+use crate::sys::file::FileExt;
 
 /// Looks at the threads after which the driver goes on anyway.
 const MAX_LOOKS: usize = 2000;
@@ -44,6 +45,6 @@ fn threads() -> Vec<PathBuf> {
 fn is_running(stat: &File) -> bool {
     // The state follows the thread's id and its name, which is in parentheses.
     let mut start = [0; 40];
-    stat.read_at(&mut start, 0).is_ok()
+    stat.read_exact_at(&mut start, 0).is_ok()
         && start.windows(3).any(|three| three == b") R" || three == b") D")
 }

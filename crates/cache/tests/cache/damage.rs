@@ -1,6 +1,6 @@
 //! Damage: flipped bits anywhere, and a truncated file. A damaged object is a miss, and all others are served.
 use std::fs::OpenOptions;
-use std::os::unix::fs::FileExt;
+use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::Path;
 
 use straightway_cache::{CacheError, RawDiskCache};
@@ -23,11 +23,11 @@ async fn fill(scratch: &Scratch) {
 }
 
 fn flip(path: &Path, offset: u64, bit: u8) {
-    let file = OpenOptions::new().read(true).write(true).open(path).expect("opened");
+    let mut file = OpenOptions::new().read(true).write(true).open(path).expect("opened");
     let mut byte = [0];
-    file.read_exact_at(&mut byte, offset).expect("read");
+    file.seek(SeekFrom::Start(offset)).and_then(|_| file.read_exact(&mut byte)).expect("read");
     byte[0] ^= 1 << bit;
-    file.write_all_at(&byte, offset).expect("written");
+    file.seek(SeekFrom::Start(offset)).and_then(|_| file.write_all(&byte)).expect("written");
 }
 
 /// The number of objects that are served correctly, and of those that are missing. A wrong one fails the test.

@@ -1,5 +1,5 @@
 //! Long bodies in frames: what reaches readers and sockets, what is read from the disk, and how much memory it takes.
-#![cfg(all(target_os = "linux", not(miri), not(loom)))]
+#![cfg(all(target_os = "linux", not(straightway_fallback), not(miri), not(loom)))]
 use std::io::{ErrorKind, IoSlice, Read as _};
 use std::net::{TcpListener, TcpStream};
 use std::ops::Range;

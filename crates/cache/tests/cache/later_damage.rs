@@ -1,6 +1,6 @@
 //! The disk damages an object after its first read. No way of reading returns the damaged bytes, whatever brings their page back into
 //! memory.
-#![cfg(target_os = "linux")]
+#![cfg(all(target_os = "linux", not(straightway_fallback)))]
 use std::fs::File;
 use std::io::{IoSlice, Read};
 use std::os::fd::AsFd;

@@ -3,6 +3,8 @@
 mod copies;
 mod damage;
 mod discard;
+mod dropped_pages;
+mod every_system;
 mod eviction;
 mod in_frames;
 mod later_damage;

@@ -240,6 +240,7 @@ async fn a_restart_brings_back_objects_and_their_descriptions() {
 }
 
 /// The lock of a killed process outlives it for a moment.
+#[cfg(target_os = "linux")]
 #[tokio::test]
 async fn a_start_waits_for_a_lock_that_is_about_to_end() {
     let scratch = Scratch::new();

@@ -1,9 +1,9 @@
 //! Bytes that are being sent do not change, even if their key is overwritten or removed, all segments are reused, or
 //! the bytes are still in a socket's queue.
 use std::io::Read;
-use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
+use rustix::fd::AsFd;
 use straightway_cache::{CacheError, FileRange, RawDiskCache};
 
 use crate::support::{
@@ -41,7 +41,8 @@ async fn a_slice_that_is_held_keeps_its_bytes_while_eviction_laps_the_cache() {
     cache.remove("held").await.expect("removed");
     assert!(tail == body(1, 2 * MIB + 5).slice(2 * MIB..), "a part of a slice pins the whole");
     assert!(packed == body(2, 500));
-    only_pinned(&cache, 2).await;
+    // Windows copies a body of several parts.
+    only_pinned(&cache, if cfg!(windows) { 1 } else { 2 }).await;
     drop((tail, packed));
     nothing_is_pinned(&cache).await;
     assert!(lap(&cache, 3).await > 100, "the space is used again");

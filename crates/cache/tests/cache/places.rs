@@ -1,5 +1,6 @@
 //! Places for the file: a full disk, a file system in memory (where rewriting changes bytes that are queued on
 //! sockets), a block device, and each of the I/O backends.
+#![cfg(target_os = "linux")]
 use std::io::{ErrorKind, Read};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,7 @@
 //! The published zero-copy behaviour: thresholds, counters, equality with the regular lookup, and no copy at any size.
 use std::io::Read;
-use std::os::fd::AsFd;
 
+use rustix::fd::AsFd;
 use straightway_cache::{IoMode, RawDiskCache, ZeroCopyConfig};
 
 use crate::support::{KIB, MIB, Scratch, body, only_pinned, socket_pair};

@@ -1,6 +1,7 @@
 //! Helpers of the cache's tests: a cache in a scratch folder, and bodies whose bytes depend on seed and offset.
 #![allow(unreachable_pub, reason = "a module of each test binary")]
 #![allow(dead_code, reason = "each test binary uses its own part of this module")]
+use std::io::Read;
 use std::net::{TcpListener, TcpStream};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -81,4 +82,12 @@ pub fn socket_pair() -> (TcpStream, TcpStream) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let client = TcpStream::connect(listener.local_addr().expect("an address")).expect("connected");
     (client, listener.accept().expect("accepted").0)
+}
+
+/// All bytes that arrive until the peer closes the connection.
+pub fn to_the_end(mut socket: TcpStream) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    socket.set_read_timeout(Some(PATIENCE)).expect("the limit is set");
+    socket.read_to_end(&mut bytes).expect("read to the end");
+    bytes
 }

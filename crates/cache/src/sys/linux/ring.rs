@@ -1,6 +1,7 @@
 //! The io_uring itself: submission and completion queues, and the addresses that the kernel is given.
+use std::fs::File;
 use std::io;
-use std::os::fd::RawFd;
+use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 
 use bytes::Bytes;
 use io_uring::{IoUring, Probe, opcode, squeue, types};
@@ -36,8 +37,28 @@ unsafe impl Send for Operation {}
 /// The descriptors of a cache file.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Descriptors {
-    pub(crate) read: RawFd,
-    pub(crate) write: RawFd,
+    read: RawFd,
+    write: RawFd,
+}
+
+impl Descriptors {
+    pub(crate) fn of(read: &File, write: &File) -> Self {
+        Self { read: read.as_raw_fd(), write: write.as_raw_fd() }
+    }
+}
+
+/// Wakes the thread that waits for a ring.
+pub(crate) struct EventFd(OwnedFd);
+
+impl EventFd {
+    pub(crate) fn new() -> io::Result<Self> {
+        Ok(Self(rustix::event::eventfd(0, rustix::event::EventfdFlags::CLOEXEC)?))
+    }
+
+    pub(crate) fn signal(&self) {
+        // The write fails only if the counter has its maximum, and then the thread is awake anyway.
+        let _full = rustix::io::write(&self.0, &1u64.to_ne_bytes());
+    }
 }
 
 impl Operation {
@@ -140,10 +161,11 @@ impl Ring {
     }
 
     /// Asks for a completion when the eventfd is written to.
-    pub(crate) fn read_wake(&mut self, eventfd: RawFd, id: u64) -> io::Result<()> {
-        let entry = opcode::Read::new(types::Fd(eventfd), self.counter.as_mut_ptr(), 8)
-            .build()
-            .user_data(id);
+    pub(crate) fn read_wake(&mut self, eventfd: &EventFd, id: u64) -> io::Result<()> {
+        let entry =
+            opcode::Read::new(types::Fd(eventfd.0.as_raw_fd()), self.counter.as_mut_ptr(), 8)
+                .build()
+                .user_data(id);
         self.submit(&entry)?;
         self.waking = true;
         Ok(())

@@ -1,9 +1,13 @@
 //! Asks Linux which pages of this process have an entry in its page tables (`/proc/self/pagemap`).
 use std::fs::File;
 use std::io;
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 
-use super::residency::page_bytes;
+use crate::sys::memory::page_bytes;
+
+/// Whether the lack of a page map is worth a warning.
+pub(crate) const IS_EXPECTED: bool = true;
 
 /// Bytes of an entry, in the page map and in a page table.
 const ENTRY_BYTES: usize = 8;
@@ -13,13 +17,10 @@ const PAGES_AT_ONCE: usize = 320;
 /// Bit 63 of an entry: "page present".
 const PRESENT: u64 = 1 << 63;
 
-#[cfg(target_os = "linux")]
 const PAGEMAP_SCAN: libc::Ioctl = libc::_IOWR::<ScanRequest>(b'f' as u32, 16);
-#[cfg(target_os = "linux")]
 const PAGE_IS_PRESENT: u64 = 1 << 3;
 
 /// `struct pm_scan_arg` of `linux/fs.h`.
-#[cfg(target_os = "linux")]
 #[derive(Default)]
 #[repr(C)]
 struct ScanRequest {
@@ -48,7 +49,7 @@ thread_local! {
 pub(crate) struct PageMap(File);
 
 impl PageMap {
-    /// Fails on other systems, without `/proc`, and in a process that is not dumpable.
+    /// Fails without `/proc`, and in a process that is not dumpable.
     pub(crate) fn open() -> io::Result<Self> {
         #[cfg(test)]
         if IS_MISSING.get() {
@@ -57,38 +58,27 @@ impl PageMap {
         File::open("/proc/self/pagemap").map(Self)
     }
 
-    /// Whether all pages that a slice touches have an entry, by one cheap call. `None`: Linux is older than 6.7, or this is
-    /// another system. Does not read the slice.
+    /// Whether all pages that a slice touches have an entry, by one cheap call. `None`: Linux is older than 6.7.
+    /// Does not read the slice.
     pub(crate) fn has_all(&self, mapped: &[u8]) -> Option<bool> {
-        #[cfg(target_os = "linux")]
-        {
-            use std::os::fd::AsRawFd;
-
-            let (page, start) = (page_bytes() as u64, mapped.as_ptr() as u64);
-            // A `page_region`: start, end, categories.
-            let mut first_absent = [0_u64; 3];
-            let mut request = ScanRequest {
-                size: size_of::<ScanRequest>() as u64,
-                start: start / page * page,
-                end: (start + mapped.len() as u64).next_multiple_of(page),
-                vec: first_absent.as_mut_ptr() as u64,
-                vec_len: 1,
-                max_pages: 1,
-                category_inverted: PAGE_IS_PRESENT,
-                category_mask: PAGE_IS_PRESENT,
-                ..ScanRequest::default()
-            };
-            // SAFETY: PAGEMAP_SCAN(2const): the call reads and writes the request, and writes at most `vec_len` regions to `vec`.
-            // Both outlive it. Without flags it changes no page.
-            let regions =
-                unsafe { libc::ioctl(self.0.as_raw_fd(), PAGEMAP_SCAN, &raw mut request) };
-            (regions >= 0).then_some(regions == 0)
-        }
-        #[cfg(not(target_os = "linux"))]
-        {
-            let _ = mapped;
-            None
-        }
+        let (page, start) = (page_bytes() as u64, mapped.as_ptr() as u64);
+        // A `page_region`: start, end, categories.
+        let mut first_absent = [0_u64; 3];
+        let mut request = ScanRequest {
+            size: size_of::<ScanRequest>() as u64,
+            start: start / page * page,
+            end: (start + mapped.len() as u64).next_multiple_of(page),
+            vec: first_absent.as_mut_ptr() as u64,
+            vec_len: 1,
+            max_pages: 1,
+            category_inverted: PAGE_IS_PRESENT,
+            category_mask: PAGE_IS_PRESENT,
+            ..ScanRequest::default()
+        };
+        // SAFETY: PAGEMAP_SCAN(2const): the call reads and writes the request, and writes at most `vec_len` regions to `vec`.
+        // Both outlive it. Without flags it changes no page.
+        let regions = unsafe { libc::ioctl(self.0.as_raw_fd(), PAGEMAP_SCAN, &raw mut request) };
+        (regions >= 0).then_some(regions == 0)
     }
 
     /// Calls `found` with the address of each page that a slice touches, and whether the page has an entry. Does not read
@@ -114,7 +104,7 @@ pub(crate) fn table_span() -> usize {
     page_bytes() / ENTRY_BYTES * page_bytes()
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
 mod tests {
     use super::*;
 

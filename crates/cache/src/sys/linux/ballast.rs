@@ -3,7 +3,7 @@ use std::io;
 
 use memmap2::{MmapOptions, MmapRaw};
 
-use super::residency::page_bytes;
+use crate::sys::memory::page_bytes;
 
 /// The size of a huge page.
 const PIECE_BYTES: usize = 2 << 20;
@@ -25,7 +25,6 @@ impl Ballast {
         let len = bytes.next_multiple_of(PIECE_BYTES);
         let mapping = MmapRaw::from(MmapOptions::new().len(len + PIECE_BYTES).map_anon()?);
         // Small pages work too, but are slower.
-        #[cfg(target_os = "linux")]
         let _refused = mapping.advise(super::huge_pages::advice_for(PIECE_BYTES));
         let start = mapping.as_ptr().addr().wrapping_neg() % PIECE_BYTES;
         Ok(Self { mapping, start, len, states: vec![0; len / page_bytes()].into() })

@@ -3,7 +3,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, io};
 
-use memmap2::Advice;
+use memmap2::{Advice, MmapMut, MmapRaw};
 
 use super::page_map::table_span;
 
@@ -32,6 +32,23 @@ pub(crate) fn only_where_advised() -> io::Result<()> {
 /// 512 MiB on arm64 with pages of 64 KiB.
 pub(super) fn advice_for(piece_bytes: usize) -> Advice {
     if table_span() <= piece_bytes { Advice::HugePage } else { Advice::NoHugePage }
+}
+
+/// Asks for huge pages for the memory of frames, and keeps it out of core dumps.
+pub(crate) fn advise_frames(map: &MmapRaw, frame_bytes: usize) {
+    if cfg!(miri) {
+        return;
+    }
+    for advice in [advice_for(frame_bytes), Advice::DontDump] {
+        if let Err(error) = map.advise(advice) {
+            tracing::debug!(%error, ?advice, "the system refuses an advice for frames");
+        }
+    }
+}
+
+/// Keeps a mapping out of huge pages. Kernels without huge pages refuse the advice.
+pub(crate) fn avoid(map: &MmapMut) {
+    let _refused = map.advise(Advice::NoHugePage);
 }
 
 /// Lifts the ban of [`only_where_advised`] for the sake of frames, which cost 512 page faults each without huge pages. The heap gets them too.

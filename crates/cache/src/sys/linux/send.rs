@@ -2,19 +2,14 @@
 //!
 //! Linux sends by reference: if a page of the page cache changes, bytes that are still in the socket's queue change
 //! too. Space is therefore rewritten only with `O_DIRECT`, and `io/probe.rs` tests at the start that this keeps the
-//! queued bytes. At most 0x7ffff000 bytes go in one call. FreeBSD and macOS have calls of the same name with other
-//! arguments, **untested**: see `sys/sendfile.rs`.
+//! queued bytes. At most 0x7ffff000 bytes go in one call.
+use std::fs::File;
 use std::io;
 use std::os::fd::BorrowedFd;
 
 use crate::zero_copy::FileRange;
 
-#[cfg(target_os = "linux")]
-pub(super) fn sendfile(
-    socket: BorrowedFd<'_>,
-    file: BorrowedFd<'_>,
-    range: FileRange,
-) -> io::Result<usize> {
+pub(crate) fn sendfile(socket: BorrowedFd<'_>, file: &File, range: FileRange) -> io::Result<usize> {
     let mut offset = range.offset;
     let len = usize::try_from(range.len).unwrap_or(usize::MAX).min(0x7fff_f000);
     loop {
@@ -23,16 +18,4 @@ pub(super) fn sendfile(
             other => return other.map_err(io::Error::from),
         }
     }
-}
-
-#[cfg(any(target_os = "macos", target_os = "freebsd"))]
-pub(super) use crate::sys::sendfile::sendfile;
-
-#[cfg(not(any(target_os = "linux", target_os = "macos", target_os = "freebsd")))]
-pub(super) fn sendfile(
-    _socket: BorrowedFd<'_>,
-    _file: BorrowedFd<'_>,
-    _range: FileRange,
-) -> io::Result<usize> {
-    Err(io::ErrorKind::Unsupported.into())
 }

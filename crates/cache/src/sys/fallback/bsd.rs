@@ -3,17 +3,18 @@
 //!
 //! Both send from an offset, take a length, and report the number of sent bytes through a pointer, even when the call fails with EAGAIN.
 //! That number is then the result, and "would block" is returned only if it is zero.
+use std::fs::File;
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
 
 use crate::zero_copy::FileRange;
 
 /// Sends part of a file to a socket; may send less than asked.
-pub(crate) fn sendfile(
-    socket: BorrowedFd<'_>,
-    file: BorrowedFd<'_>,
-    range: FileRange,
-) -> io::Result<usize> {
+pub(crate) fn sendfile(socket: BorrowedFd<'_>, file: &File, range: FileRange) -> io::Result<usize> {
+    // A length of 0 would mean the rest of the file.
+    if range.len == 0 {
+        return Ok(0);
+    }
     let offset = libc::off_t::try_from(range.offset).map_err(io::Error::other)?;
     let (result, sent) = call(socket, file, offset, range.len)?;
     let sent = usize::try_from(sent).map_err(io::Error::other)?;
@@ -23,7 +24,7 @@ pub(crate) fn sendfile(
 #[cfg(target_os = "macos")]
 fn call(
     socket: BorrowedFd<'_>,
-    file: BorrowedFd<'_>,
+    file: &File,
     offset: libc::off_t,
     len: u64,
 ) -> io::Result<(libc::c_int, libc::off_t)> {
@@ -46,7 +47,7 @@ fn call(
 #[cfg(target_os = "freebsd")]
 fn call(
     socket: BorrowedFd<'_>,
-    file: BorrowedFd<'_>,
+    file: &File,
     offset: libc::off_t,
     len: u64,
 ) -> io::Result<(libc::c_int, libc::off_t)> {

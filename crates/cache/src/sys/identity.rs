@@ -1,0 +1,10 @@
+//! [`Identity`] tells files apart, whatever their paths are.
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Identity {
+    /// Device and inode. The inode number is not given to another file while this one is open.
+    File(u64, u64),
+    /// Device number, because the node in `/dev` may be created again for the same device.
+    #[cfg_attr(windows, allow(dead_code, reason = "a cache is always a file there"))]
+    BlockDevice(u64),
+}

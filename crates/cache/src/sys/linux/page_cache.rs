@@ -1,0 +1,70 @@
+//! A file and the page cache: bypassing it, reading only from it, advice, and other writers.
+use std::fs::{File, OpenOptions};
+use std::io;
+use std::num::NonZeroU64;
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+use rustix::fs::inotify::{CreateFlags, WatchFlags, add_watch, init};
+use rustix::fs::{Advice, OFlags, fadvise};
+use rustix::io::{Errno, ReadWriteFlags, preadv2};
+
+/// Opens a file with `O_DIRECT`, if its file system allows that.
+pub(crate) fn open_direct(path: &Path) -> Option<File> {
+    let flags = i32::try_from(OFlags::DIRECT.bits()).ok()?;
+    OpenOptions::new().read(true).write(true).custom_flags(flags).open(path).ok()
+}
+
+/// Turns the kernel's read-ahead off for this descriptor.
+pub(crate) fn stop_read_ahead(file: &File) {
+    let _advice = fadvise(file, 0, None, Advice::Random);
+}
+
+/// Starts to read a range into the page cache.
+pub(crate) fn will_need(file: &File, offset: u64, len: u64) {
+    let _advice = fadvise(file, offset, NonZeroU64::new(len), Advice::WillNeed);
+}
+
+/// Reads only bytes that are in the page cache.
+pub(crate) fn read_without_waiting(
+    file: &File,
+    buffer: &mut [u8],
+    offset: u64,
+) -> io::Result<usize> {
+    let mut buffers = [io::IoSliceMut::new(buffer)];
+    loop {
+        match preadv2(file, &mut buffers, offset, ReadWriteFlags::NOWAIT) {
+            Err(Errno::INTR) => {}
+            Err(Errno::OPNOTSUPP | Errno::NOSYS) => return Err(io::ErrorKind::Unsupported.into()),
+            other => return other.map_err(io::Error::from),
+        }
+    }
+}
+
+/// Whether the file lies on tmpfs.
+pub(crate) fn is_memory(file: &File) -> bool {
+    // TMPFS_MAGIC of statfs(2), whose type differs between architectures.
+    rustix::fs::fstatfs(file).is_ok_and(|found| found.f_type == 0x0102_1994)
+        // The name of a block device lies on tmpfs too.
+        && file.metadata().is_ok_and(|found| found.is_file())
+}
+
+/// An event for each writer that closes a file.
+#[derive(Debug)]
+pub(crate) struct CloseEvents(OwnedFd);
+
+impl CloseEvents {
+    pub(crate) fn watch(file: &File) -> Option<Self> {
+        let path = format!("/proc/self/fd/{}", file.as_raw_fd());
+        let watched = init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK).and_then(|events| {
+            add_watch(&events, path, WatchFlags::CLOSE_WRITE).map(|_| Self(events))
+        });
+        watched.inspect_err(|error| tracing::debug!(%error, "other writers go unnoticed")).ok()
+    }
+
+    /// Whether there were any since the last call.
+    pub(crate) fn take(&self) -> bool {
+        rustix::io::read(&self.0, &mut [0; 1024]).is_ok()
+    }
+}

@@ -1,0 +1,121 @@
+//! Files: positioned I/O, locks, space and identity.
+use std::fs::{File, Metadata, OpenOptions, TryLockError};
+use std::io::{self, IoSlice, IoSliceMut};
+pub(crate) use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
+use std::path::Path;
+
+use rustix::io::Errno;
+
+use crate::sys::identity::Identity;
+
+/// Options that create a file for its owner alone.
+pub(crate) fn private_options() -> OpenOptions {
+    let mut options = OpenOptions::new();
+    options.mode(0o600);
+    options
+}
+
+/// Locks a file against other caches until it is closed. Other programs can still read it.
+pub(crate) fn try_lock(file: &File) -> Result<(), TryLockError> {
+    file.try_lock()
+}
+
+/// Reads into buffers one behind the other; may read less.
+pub(crate) fn read_vectored_at(
+    file: &File,
+    buffers: &mut [IoSliceMut<'_>],
+    offset: u64,
+) -> io::Result<usize> {
+    Ok(rustix::io::retry_on_intr(|| rustix::io::preadv(file, buffers, offset))?)
+}
+
+/// Writes buffers one behind the other; may write less.
+pub(crate) fn write_vectored_at(
+    file: &File,
+    buffers: &[IoSlice<'_>],
+    offset: u64,
+) -> io::Result<usize> {
+    Ok(rustix::io::pwritev(file, buffers, offset)?)
+}
+
+/// Makes the names in a folder durable.
+pub(crate) fn sync_folder(path: &Path) -> io::Result<()> {
+    File::open(path)?.sync_all()
+}
+
+/// Length in bytes, and whether this is a block device (whose end is found by seeking, its metadata says zero).
+pub(crate) fn length(file: &File) -> io::Result<(u64, bool)> {
+    let metadata = file.metadata()?;
+    if !metadata.file_type().is_block_device() {
+        return Ok((metadata.len(), false));
+    }
+    Ok((rustix::fs::seek(file, rustix::fs::SeekFrom::End(0))?, true))
+}
+
+/// Allocates the blocks from `from` to `size`.
+#[cfg(not(target_os = "macos"))]
+pub(crate) fn allocate(file: &File, from: u64, size: u64) -> io::Result<()> {
+    match rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), from, size - from) {
+        // A file system without fallocate: a sparse file may run out of space later, and says so then.
+        Err(Errno::OPNOTSUPP) => file.set_len(size),
+        other => other.map_err(io::Error::from),
+    }
+}
+
+/// Allocates the blocks from `from`, the end of the file, to `size`. rustix would allocate `size` more bytes here.
+#[cfg(target_os = "macos")]
+pub(crate) fn allocate(file: &File, from: u64, size: u64) -> io::Result<()> {
+    use std::os::fd::AsRawFd;
+
+    let mut request = libc::fstore_t {
+        fst_flags: libc::F_ALLOCATEALL,
+        fst_posmode: libc::F_PEOFPOSMODE,
+        fst_offset: 0,
+        fst_length: (size - from).try_into().map_err(io::Error::other)?,
+        fst_bytesalloc: 0,
+    };
+    // SAFETY: fcntl(2): F_PREALLOCATE reads and writes one `fstore_t` at the pointer.
+    if unsafe { libc::fcntl(file.as_raw_fd(), libc::F_PREALLOCATE, &raw mut request) } == -1 {
+        let error = io::Error::last_os_error();
+        if !matches!(Errno::from_io_error(&error), Some(Errno::NOTSUP | Errno::OPNOTSUPP)) {
+            return Err(error);
+        }
+    }
+    file.set_len(size)
+}
+
+/// The bytes of a file that have blocks.
+pub(crate) fn allocated_bytes(file: &Metadata) -> u64 {
+    // `blocks` counts in 512 bytes on every file system.
+    file.blocks().saturating_mul(512).min(file.len())
+}
+
+/// The space that this user may still take on the file system of a file or folder.
+pub(crate) fn free_bytes(path: &Path) -> io::Result<u64> {
+    let system = rustix::fs::statvfs(path)?;
+    Ok(system.f_bavail.saturating_mul(system.f_frsize))
+}
+
+/// Whether an error means that too many files are open.
+pub(crate) fn is_out_of_descriptors(error: &io::Error) -> bool {
+    matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
+}
+
+pub(crate) fn identity(file: &File) -> io::Result<Identity> {
+    Ok(identity_in(&file.metadata()?))
+}
+
+/// The file to which a path leads now.
+pub(crate) fn identity_and_len(path: &Path) -> io::Result<(Identity, u64)> {
+    let found = std::fs::metadata(path)?;
+    Ok((identity_in(&found), found.len()))
+}
+
+fn identity_in(found: &Metadata) -> Identity {
+    if found.file_type().is_block_device() {
+        Identity::BlockDevice(found.rdev())
+    } else {
+        Identity::File(found.dev(), found.ino())
+    }
+}

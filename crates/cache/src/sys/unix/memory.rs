@@ -1,0 +1,31 @@
+//! The size of the memory, and giving pages back.
+use std::io;
+use std::sync::OnceLock;
+
+use memmap2::{MmapRaw, UncheckedAdvice};
+
+/// Bytes in a page of memory.
+pub(crate) fn page_bytes() -> usize {
+    static PAGE: OnceLock<usize> = OnceLock::new();
+    *PAGE.get_or_init(|| configured(libc::_SC_PAGESIZE).unwrap_or(4096))
+}
+
+/// Bytes of the machine's memory.
+pub(crate) fn memory_bytes() -> usize {
+    configured(libc::_SC_PHYS_PAGES).map_or(1 << 30, |pages| pages.saturating_mul(page_bytes()))
+}
+
+fn configured(name: libc::c_int) -> Option<usize> {
+    // SAFETY: sysconf(3) takes any number; one that it does not know gives -1.
+    let value = unsafe { libc::sysconf(name) };
+    usize::try_from(value).ok().filter(|value| *value > 0)
+}
+
+/// Gives the pages of a range of an anonymous mapping back to the system.
+///
+/// # Safety
+/// The range lies in the mapping, and nothing refers to it. Each of its pages is written before it is read again.
+pub(crate) unsafe fn discard(map: &MmapRaw, offset: usize, len: usize) -> io::Result<()> {
+    // SAFETY: madvise(2): the bytes of the range may become zeros, and the caller does not rely on them.
+    unsafe { map.unchecked_advise_range(UncheckedAdvice::DontNeed, offset, len) }
+}

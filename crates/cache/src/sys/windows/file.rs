@@ -1,0 +1,153 @@
+//! Files: positioned I/O, locks, space and identity.
+use std::fs::{File, Metadata, OpenOptions, TryLockError};
+use std::io::{self, IoSlice, IoSliceMut, Read, Write};
+use std::os::windows::ffi::OsStrExt;
+use std::os::windows::fs::{FileExt as _, OpenOptionsExt};
+use std::os::windows::io::AsRawHandle;
+use std::path::Path;
+use std::ptr::null_mut;
+
+use windows_sys::Win32::Foundation::{ERROR_LOCK_VIOLATION, ERROR_TOO_MANY_OPEN_FILES};
+use windows_sys::Win32::Storage::FileSystem::{
+    BY_HANDLE_FILE_INFORMATION, FILE_FLAG_BACKUP_SEMANTICS, GetDiskFreeSpaceExW,
+    GetFileInformationByHandle, LockFile,
+};
+
+use crate::sys::identity::Identity;
+
+/// The methods of std's trait for Unix. Here they also move the file's cursor, which the cache does not use.
+pub(crate) trait FileExt {
+    fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
+    fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<usize>;
+    fn write_all_at(&self, buffer: &[u8], offset: u64) -> io::Result<()>;
+}
+
+impl FileExt for File {
+    fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        Cursor { file: self, offset }.read_exact(buffer)
+    }
+
+    fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<usize> {
+        self.seek_write(buffer, offset)
+    }
+
+    fn write_all_at(&self, buffer: &[u8], offset: u64) -> io::Result<()> {
+        Cursor { file: self, offset }.write_all(buffer)
+    }
+}
+
+/// A new file inherits the rights of its folder.
+pub(crate) fn private_options() -> OpenOptions {
+    OpenOptions::new()
+}
+
+/// Locks one byte beyond the end of any file. std would lock all bytes, and Windows lets no other handle read locked bytes.
+pub(crate) fn try_lock(file: &File) -> Result<(), TryLockError> {
+    // SAFETY: LockFile takes an open handle, and the low and high halves of an offset and of a length.
+    check(unsafe { LockFile(file.as_raw_handle(), 0, 1 << 30, 1, 0) }).map_err(|error| {
+        if has_code(&error, ERROR_LOCK_VIOLATION) {
+            TryLockError::WouldBlock
+        } else {
+            TryLockError::Error(error)
+        }
+    })
+}
+
+pub(crate) fn read_vectored_at(
+    file: &File,
+    buffers: &mut [IoSliceMut<'_>],
+    offset: u64,
+) -> io::Result<usize> {
+    Cursor { file, offset }.read_vectored(buffers)
+}
+
+pub(crate) fn write_vectored_at(
+    file: &File,
+    buffers: &[IoSlice<'_>],
+    offset: u64,
+) -> io::Result<usize> {
+    let mut cursor = Cursor { file, offset };
+    buffers.iter().map(|buffer| cursor.write_all(buffer).map(|()| buffer.len())).sum()
+}
+
+pub(crate) fn sync_folder(path: &Path) -> io::Result<()> {
+    match File::options().write(true).custom_flags(FILE_FLAG_BACKUP_SEMANTICS).open(path) {
+        // A flush needs the right to write, which users lack for folders such as the root of a drive.
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
+        folder => folder?.sync_all(),
+    }
+}
+
+pub(crate) fn length(file: &File) -> io::Result<(u64, bool)> {
+    Ok((file.metadata()?.len(), false))
+}
+
+/// A file is not sparse unless it asks for that, so its length is allocated.
+pub(crate) fn allocate(file: &File, _from: u64, size: u64) -> io::Result<()> {
+    file.set_len(size)
+}
+
+pub(crate) fn allocated_bytes(file: &Metadata) -> u64 {
+    file.len()
+}
+
+pub(crate) fn free_bytes(path: &Path) -> io::Result<u64> {
+    let mut folder = path.canonicalize()?;
+    if folder.is_file() {
+        folder.pop();
+    }
+    // The name of a network share must end with a backslash.
+    let name: Vec<u16> = folder.join("").as_os_str().encode_wide().chain([0]).collect();
+    let mut free = 0;
+    // SAFETY: GetDiskFreeSpaceExW reads the name up to its zero, and writes a number to each pointer that is not null.
+    check(unsafe { GetDiskFreeSpaceExW(name.as_ptr(), &raw mut free, null_mut(), null_mut()) })?;
+    Ok(free)
+}
+
+pub(crate) fn is_out_of_descriptors(error: &io::Error) -> bool {
+    has_code(error, ERROR_TOO_MANY_OPEN_FILES)
+}
+
+pub(crate) fn identity(file: &File) -> io::Result<Identity> {
+    let mut found = BY_HANDLE_FILE_INFORMATION::default();
+    // SAFETY: GetFileInformationByHandle takes an open handle, and fills the structure.
+    check(unsafe { GetFileInformationByHandle(file.as_raw_handle(), &raw mut found) })?;
+    let index = u64::from(found.nFileIndexHigh) << 32 | u64::from(found.nFileIndexLow);
+    Ok(Identity::File(found.dwVolumeSerialNumber.into(), index))
+}
+
+pub(crate) fn identity_and_len(path: &Path) -> io::Result<(Identity, u64)> {
+    let file =
+        File::options().access_mode(0).custom_flags(FILE_FLAG_BACKUP_SEMANTICS).open(path)?;
+    Ok((identity(&file)?, file.metadata()?.len()))
+}
+
+/// A position in a file that other threads do not move.
+struct Cursor<'a> {
+    file: &'a File,
+    offset: u64,
+}
+
+impl Read for Cursor<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.file.seek_read(buffer, self.offset).inspect(|len| self.offset += *len as u64)
+    }
+}
+
+impl Write for Cursor<'_> {
+    fn write(&mut self, buffer: &[u8]) -> io::Result<usize> {
+        self.file.seek_write(buffer, self.offset).inspect(|len| self.offset += *len as u64)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+fn check(result: windows_sys::core::BOOL) -> io::Result<()> {
+    if result == 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+}
+
+fn has_code(error: &io::Error, code: u32) -> bool {
+    error.raw_os_error() == Some(code.cast_signed())
+}

@@ -1,0 +1,34 @@
+//! Parts are not mapped side by side, because ordinary views of a file begin at multiples of 64 KiB, and parts do not.
+use std::convert::Infallible;
+use std::fs::File;
+use std::io;
+
+use crate::zero_copy::FileRange;
+
+/// Cannot be made, so callers take a body part by part, or copy it.
+#[derive(Debug)]
+pub(crate) struct Joined(Infallible);
+
+impl Joined {
+    pub(crate) fn new(_: &File, _: &[FileRange]) -> io::Result<Self> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    pub(crate) fn address(&self) -> usize {
+        match self.0 {}
+    }
+
+    pub(crate) fn parts(&self) -> usize {
+        match self.0 {}
+    }
+
+    pub(crate) fn place(&self, _at: usize) -> Option<FileRange> {
+        match self.0 {}
+    }
+}
+
+impl AsRef<[u8]> for Joined {
+    fn as_ref(&self) -> &[u8] {
+        match self.0 {}
+    }
+}
