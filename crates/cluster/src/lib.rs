@@ -19,6 +19,7 @@ pub mod mesh;
 pub mod net;
 pub mod node;
 pub mod store;
+mod sys;
 pub mod transfer;
 
 #[doc(hidden)]

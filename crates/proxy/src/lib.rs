@@ -28,6 +28,7 @@ pub mod route;
 mod shared;
 mod signing;
 mod store;
+mod sys;
 mod upstream;
 pub mod usage;
 

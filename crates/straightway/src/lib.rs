@@ -32,6 +32,7 @@ pub mod server;
 mod shown;
 pub mod state;
 mod storage;
+mod sys;
 mod top;
 mod validators;
 mod warm;

@@ -8,6 +8,7 @@ use rustix::fs::{FallocateFlags, FlockOperation};
 use rustix::io::Errno;
 
 use crate::error::ClusterError;
+use crate::sys::{drop_cached_pages, zero_past_cache};
 
 /// A folder.
 pub(super) trait Volume: Send + Sync + Debug {
@@ -92,47 +93,6 @@ pub(super) fn zero(file: &dyn SegmentFile, from: u64, to: u64) -> io::Result<()>
     Ok(())
 }
 
-/// Writes zeros to a whole file past the page cache. Then nothing has to be flushed or dropped, and no batch waits for a flush of them.
-/// `false`: the file system does not support this.
-#[cfg(target_os = "linux")]
-fn zero_past_cache(path: &Path, len: u64) -> io::Result<bool> {
-    use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
-
-    const STEP: usize = 1 << 20;
-    /// Direct writes must be aligned to a page.
-    #[repr(align(4096))]
-    struct Block([u8; STEP]);
-    static BLOCK: Block = Block([0; STEP]);
-
-    let refused = |error: &io::Error| {
-        let not_known = [Errno::INVAL, Errno::OPNOTSUPP, Errno::NOSYS];
-        error.raw_os_error().is_some_and(|code| not_known.map(Errno::raw_os_error).contains(&code))
-    };
-    let direct = i32::try_from(rustix::fs::OFlags::DIRECT.bits()).unwrap_or(0);
-    let file = match OpenOptions::new().write(true).custom_flags(direct).open(path) {
-        Ok(file) => file,
-        Err(error) if refused(&error) => return Ok(false),
-        Err(error) => return Err(error),
-    };
-    let mut at = 0;
-    while at < len {
-        let step = usize::try_from(len - at).unwrap_or(STEP).min(STEP);
-        match file.write_at(&BLOCK.0[..step], at) {
-            Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-            Ok(written) => at += written as u64,
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) if refused(&error) => return Ok(false),
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(true)
-}
-
-#[cfg(not(target_os = "linux"))]
-fn zero_past_cache(_path: &Path, _len: u64) -> io::Result<bool> {
-    Ok(false)
-}
-
 /// A folder of the file system, locked against other processes.
 #[derive(Debug)]
 pub(super) struct Folder {
@@ -198,7 +158,8 @@ impl Volume for Folder {
             OpenOptions::new().read(true).write(true).create(true).truncate(true).open(path)?;
         // Fails at once if there is no room. On file systems without this call, writing the zeros below fails.
         match rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, len) {
-            Ok(()) | Err(Errno::OPNOTSUPP | Errno::NOSYS) => {}
+            Ok(()) => {}
+            Err(error) if [Errno::OPNOTSUPP, Errno::NOTSUP, Errno::NOSYS].contains(&error) => {}
             Err(error) => return Err(error.into()),
         }
         let file = OnDisk(file);
@@ -241,8 +202,6 @@ impl SegmentFile for OnDisk {
     }
 
     fn forget(&self) {
-        // This is advice to the system, so a failure does no harm.
-        #[cfg(target_os = "linux")]
-        let _ = rustix::fs::fadvise(&self.0, 0, None, rustix::fs::Advice::DontNeed);
+        drop_cached_pages(&self.0);
     }
 }

@@ -11,7 +11,6 @@ mod mtu;
 mod pacer;
 mod portable;
 mod receive;
-mod received;
 mod send;
 
 pub use mtu::never_fragment;
@@ -32,7 +31,6 @@ pub enum Offload {
 }
 
 /// Waits until a socket can be written to (or read from), with a timeout. `None` waits for ever.
-#[cfg(unix)]
 fn wait_for(
     socket: &std::net::UdpSocket,
     write: bool,

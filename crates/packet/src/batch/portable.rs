@@ -4,7 +4,7 @@ use std::net::{SocketAddr, UdpSocket};
 
 use straightway_buffer::PooledBuffer;
 
-use super::received::Received;
+use crate::sys::message::Incoming;
 
 /// Sends packets until the socket is full. Returns the number of sent packets and of calls.
 pub(super) fn send<'a, P: AsRef<[u8]> + 'a>(
@@ -26,7 +26,7 @@ pub(super) fn send<'a, P: AsRef<[u8]> + 'a>(
 pub(super) fn receive(
     socket: &UdpSocket,
     buffers: &mut [PooledBuffer],
-    into: &mut Vec<Received>,
+    into: &mut Vec<Incoming>,
 ) -> io::Result<u64> {
     for (n, buffer) in buffers.iter_mut().enumerate() {
         match socket.recv_from(buffer.as_mut_capacity()) {
@@ -34,7 +34,7 @@ pub(super) fn receive(
                 // The standard library does not report truncation. But buffers are longer than the longest expected
                 // datagram, so a full one was truncated.
                 let truncated = len == buffer.capacity();
-                into.push(Received {
+                into.push(Incoming {
                     from: Some(from),
                     len,
                     truncated,

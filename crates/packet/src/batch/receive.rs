@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use straightway_buffer::{BufferPool, PoolConfig, PooledBuffer, SharedPacket};
 
-use super::received::Received;
 use super::{Offload, portable, wait_for};
 use crate::error::PacketError;
-#[cfg(target_os = "linux")]
+use crate::sys::message::Incoming;
 use crate::sys::mmsg::ReceiveMany;
+use crate::sys::udp::{HAS_BATCHES, enlarge, join_received};
 
 /// Settings of a [`BatchReceiver`].
 #[derive(Debug, Clone)]
@@ -44,12 +44,11 @@ pub struct BatchReceiver {
     pool: BufferPool,
     buffer_len: usize,
     buffers: Vec<PooledBuffer>,
-    received: Vec<Received>,
+    received: Vec<Incoming>,
     /// Whether the kernel may join several datagrams in one message.
     joined: bool,
     stats: ReceiveStats,
     /// `None`: one datagram by one call.
-    #[cfg(target_os = "linux")]
     many: Option<ReceiveMany>,
 }
 
@@ -99,7 +98,7 @@ impl BatchReceiver {
             enlarge(&socket, bytes);
         }
         let joined = join_received(&socket, options.offload == Offload::Auto);
-        let portable = options.offload == Offload::Portable || cfg!(not(target_os = "linux"));
+        let portable = options.offload == Offload::Portable || !HAS_BATCHES;
         // With one more byte, a truncated datagram differs from one of the expected length.
         let mtu = options.mtu.max(1).saturating_add(usize::from(portable));
         let buffer_len = if joined { 64 << 10 } else { mtu };
@@ -117,7 +116,6 @@ impl BatchReceiver {
             received: Vec::with_capacity(batch),
             joined,
             stats: ReceiveStats::default(),
-            #[cfg(target_os = "linux")]
             many: (!portable).then(|| ReceiveMany::new(batch)),
         })
     }
@@ -239,7 +237,6 @@ impl BatchReceiver {
     }
 
     fn call(&mut self) -> io::Result<()> {
-        #[cfg(target_os = "linux")]
         if let Some(many) = &mut self.many {
             use std::os::fd::AsFd;
             many.receive(self.socket.as_fd(), &mut self.buffers, &mut self.received)?;
@@ -252,19 +249,19 @@ impl BatchReceiver {
 }
 
 /// Number of datagrams in a message; 0 without a sender.
-fn count(message: &Received) -> usize {
+fn count(message: &Incoming) -> usize {
     let several = message.segment.map_or(1, |segment| message.len.div_ceil(segment));
     if message.from.is_some() { several } else { 0 }
 }
 
 /// Whether a message may contain several datagrams of unknown lengths.
-fn inseparable(message: &Received) -> bool {
+fn inseparable(message: &Incoming) -> bool {
     message.control_truncated && message.segment.is_none()
 }
 
 /// Sender, place and state of each datagram of a message.
 fn pieces(
-    message: &Received,
+    message: &Incoming,
 ) -> impl Iterator<Item = (SocketAddr, std::ops::Range<usize>, bool)> + use<> {
     let (len, count, truncated) = (message.len, count(message), message.truncated);
     let step = message.segment.unwrap_or(len);
@@ -274,37 +271,6 @@ fn pieces(
             (from, n * step..len.min((n + 1) * step), truncated && n + 1 == count)
         })
     })
-}
-
-/// Enlarges the receive buffer of a socket, as far as the system allows.
-#[cfg(unix)]
-fn enlarge(socket: &UdpSocket, bytes: usize) {
-    use crate::sys::sockopt::set_int;
-    use std::os::fd::AsFd;
-    let (fd, bytes) = (socket.as_fd(), i32::try_from(bytes).unwrap_or(i32::MAX));
-    // Try to exceed the system's limit, then to reach it. Neither has to succeed.
-    #[cfg(target_os = "linux")]
-    if set_int(fd, libc::SOL_SOCKET, libc::SO_RCVBUFFORCE, bytes).is_ok() {
-        return;
-    }
-    let _limited = set_int(fd, libc::SOL_SOCKET, libc::SO_RCVBUF, bytes);
-}
-
-/// Switches the joining of datagrams on or off, because an earlier receiver of the socket may have set it otherwise, and
-/// asks for the number of dropped datagrams. Returns whether datagrams may be joined.
-#[cfg(target_os = "linux")]
-fn join_received(socket: &UdpSocket, join: bool) -> bool {
-    use crate::sys::sockopt::{SOL_UDP, UDP_GRO, set_int};
-    use std::os::fd::AsFd;
-    let fd = socket.as_fd();
-    // This is only for statistics. If it fails, the count stays 0.
-    let _counted = set_int(fd, libc::SOL_SOCKET, libc::SO_RXQ_OVFL, 1);
-    set_int(fd, SOL_UDP, UDP_GRO, join.into()).is_ok() && join
-}
-
-#[cfg(not(target_os = "linux"))]
-fn join_received(_socket: &UdpSocket, _join: bool) -> bool {
-    false
 }
 
 fn failed(source: io::Error) -> PacketError {
@@ -319,7 +285,7 @@ mod tests {
     fn datagrams_of_unknown_lengths_are_dropped_and_counted() {
         let socket = || Arc::new(UdpSocket::bind("127.0.0.1:0").expect("a socket"));
         let from = socket().local_addr().ok();
-        let known = Received {
+        let known = Incoming {
             from,
             len: 250,
             truncated: false,
@@ -327,8 +293,8 @@ mod tests {
             control_truncated: true,
             dropped: None,
         };
-        let unknown = Received { segment: None, ..known };
-        let whole = Received { control_truncated: false, ..unknown };
+        let unknown = Incoming { segment: None, ..known };
+        let whole = Incoming { control_truncated: false, ..unknown };
         for (offload, datagrams, inseparable) in [
             (Offload::Auto, vec![100, 100, 50, 250], 1),
             (Offload::NoSegmentation, vec![100, 100, 50, 250, 250], 0),

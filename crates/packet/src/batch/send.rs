@@ -10,8 +10,9 @@ use bytes::Bytes;
 use super::group::{Group, next_group};
 use super::{Offload, portable, wait_for};
 use crate::error::PacketError;
-#[cfg(target_os = "linux")]
-use crate::sys::mmsg::{Outgoing, SendMany};
+use crate::sys::message::Outgoing;
+use crate::sys::mmsg::SendMany;
+use crate::sys::udp::HAS_BATCHES;
 
 /// Settings of a [`BatchSender`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,7 +67,6 @@ pub struct BatchSender<P = Bytes> {
     /// Destinations whose route refuses joined packets of this length or longer.
     apart: Vec<(IpAddr, usize)>,
     stats: SendStats,
-    #[cfg(target_os = "linux")]
     many: SendMany,
 }
 
@@ -134,7 +134,6 @@ impl<P: AsRef<[u8]>> BatchSender<P> {
             refused: Vec::new(),
             apart: Vec::new(),
             stats: SendStats::default(),
-            #[cfg(target_os = "linux")]
             many: SendMany::new(MAX_MESSAGES, options.queue),
             options,
         })
@@ -241,7 +240,7 @@ impl<P: AsRef<[u8]>> BatchSender<P> {
         let mut at = 0;
         while at < packets.len() && self.groups.len() < MAX_MESSAGES {
             let join = self.options.offload == Offload::Auto
-                && cfg!(target_os = "linux")
+                && HAS_BATCHES
                 && !self.goes_apart(&to[at], packets[at].as_ref().len());
             let packet = |n: usize| (to[n], packets[n].as_ref().len());
             let group = next_group(at, packets.len(), packet, join);
@@ -256,8 +255,7 @@ impl<P: AsRef<[u8]>> BatchSender<P> {
 
     /// Returns the number of accepted messages, or the error of the first one.
     fn call(&mut self) -> io::Result<usize> {
-        #[cfg(target_os = "linux")]
-        if self.options.offload != Offload::Portable {
+        if HAS_BATCHES && self.options.offload != Offload::Portable {
             use std::os::fd::AsFd;
             self.stats.calls += 1;
             let (to, packets) = (self.to.as_slices().0, self.packets.as_slices().0);

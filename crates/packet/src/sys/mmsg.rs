@@ -1,6 +1,5 @@
 //! Many datagrams by one call: sendmmsg(2), recvmmsg(2), with segmentation by the kernel (`UDP_SEGMENT`, `UDP_GRO`).
 use std::io;
-use std::net::SocketAddr;
 use std::os::fd::{AsRawFd, BorrowedFd};
 use std::ptr;
 
@@ -8,6 +7,7 @@ use straightway_buffer::PooledBuffer;
 
 use super::address::RawAddress;
 use super::check;
+use super::message::{Incoming, Outgoing};
 use super::sockopt::{SOL_UDP, UDP_GRO, UDP_SEGMENT};
 
 /// Room for the control messages of one datagram, aligned as the kernel wants them.
@@ -23,14 +23,6 @@ const CMSG_HEADER: usize = size_of::<libc::cmsghdr>();
 /// Offsets of level and type in that header. They follow a pointer-sized length.
 const CMSG_LEVEL: usize = size_of::<usize>();
 const CMSG_TYPE: usize = CMSG_LEVEL + 4;
-
-/// One message to be sent: some packets, which the kernel takes apart again if `segment` says how.
-pub(crate) struct Outgoing<'a, P> {
-    pub(crate) to: &'a SocketAddr,
-    pub(crate) packets: &'a [P],
-    /// Length of each packet but the last.
-    pub(crate) segment: Option<u16>,
-}
 
 /// The structures that sendmmsg reads. Kept from call to call, so that sending allocates nothing; the pointers in them
 /// mean something during a call only.
@@ -130,22 +122,6 @@ fn segment_control(segment: Option<u16>) -> Control<SEGMENT_SPACE> {
 fn empty_header() -> libc::mmsghdr {
     // SAFETY: the structure holds integers and pointers only, for which zeros are values.
     unsafe { std::mem::zeroed() }
-}
-
-/// Source, length and flags of one received message.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Incoming {
-    /// `None`: not an IP address.
-    pub(crate) from: Option<SocketAddr>,
-    pub(crate) len: usize,
-    /// It was longer than the buffer.
-    pub(crate) truncated: bool,
-    /// Length of each of its datagrams but the last, if the kernel put several together.
-    pub(crate) segment: Option<usize>,
-    /// There was no room for all control messages, so `segment` and `dropped` may be missing.
-    pub(crate) control_truncated: bool,
-    /// Datagrams that the socket has dropped since it was made, if the kernel said so.
-    pub(crate) dropped: Option<u32>,
 }
 
 /// The structures that recvmmsg writes; kept from call to call.

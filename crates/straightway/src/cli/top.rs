@@ -114,7 +114,6 @@ fn frame(ranking: &Ranking, by: &str, height: usize) -> String {
 }
 
 fn terminal_lines() -> usize {
-    #[cfg(unix)]
     if let Ok(size) = rustix::termios::tcgetwinsize(io::stdout())
         && size.ws_row > 0
     {

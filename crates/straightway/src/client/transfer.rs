@@ -1,5 +1,6 @@
 //! Uploads and downloads of whole bodies. They are hashed during the transfer and verified at the end, and interrupted downloads
 //! resume.
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -241,18 +242,12 @@ async fn open_alone(path: &Path) -> std::io::Result<File> {
     loop {
         let mut options = OpenOptions::new();
         let file = options.read(true).write(true).create(true).truncate(false).open(path).await?;
-        #[cfg(unix)]
-        {
-            use std::os::unix::fs::MetadataExt;
-            rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive)?;
-            // The process that held the lock may have renamed the file before it released it. Then the name belongs to another
-            // file.
-            let named = tokio::fs::metadata(path).await.map(|named| named.ino()).ok();
-            if named != Some(file.metadata().await?.ino()) {
-                continue;
-            }
+        rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive)?;
+        // The process that held the lock may have renamed the file before it released it. Then the name belongs to another file.
+        let named = tokio::fs::metadata(path).await.map(|named| named.ino()).ok();
+        if named == Some(file.metadata().await?.ino()) {
+            return Ok(file);
         }
-        return Ok(file);
     }
 }
 

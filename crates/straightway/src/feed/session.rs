@@ -343,12 +343,5 @@ impl Hub {
 /// retransmit for a quarter of an hour to one that is gone.
 fn bound_kernel(stream: &StdTcpStream, limits: &FeedLimits) -> io::Result<()> {
     rustix::net::sockopt::set_socket_send_buffer_size(stream, SEND_BUFFER_BYTES)?;
-    #[cfg(target_os = "linux")]
-    {
-        let patience = limits.heartbeat.saturating_add(limits.pong_timeout).as_millis();
-        // A longer time than the kernel accepts becomes its maximum.
-        let patience = i32::try_from(patience).unwrap_or(i32::MAX).cast_unsigned();
-        rustix::net::sockopt::set_tcp_user_timeout(stream, patience)?;
-    }
-    Ok(())
+    crate::sys::set_user_timeout(stream, limits.heartbeat.saturating_add(limits.pong_timeout))
 }

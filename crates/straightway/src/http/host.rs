@@ -85,23 +85,13 @@ fn is_of_this_machine(address: IpAddr) -> bool {
 
 /// Whether binding failed for another reason than the address, such as too many open files.
 fn says_nothing(error: &io::Error) -> bool {
-    #[cfg(unix)]
-    let missing = {
-        use rustix::io::Errno;
-        let scarce = [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::NOMEM];
-        Errno::from_io_error(error).is_some_and(|errno| scarce.contains(&errno))
-    };
-    #[cfg(not(unix))]
-    let missing = error.kind() == io::ErrorKind::OutOfMemory;
-    missing
+    use rustix::io::Errno;
+    let scarce = [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::NOMEM];
+    Errno::from_io_error(error).is_some_and(|errno| scarce.contains(&errno))
 }
 
 fn machine_name() -> String {
-    #[cfg(unix)]
-    let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    #[cfg(not(unix))]
-    let name = String::new();
-    name
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
 #[cfg(test)]

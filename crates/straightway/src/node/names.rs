@@ -9,9 +9,5 @@ pub(super) fn url(data: &[SocketAddr], tls: bool) -> String {
 
 /// The name of a node whose settings have none: that of the machine.
 pub(crate) fn host_name() -> String {
-    #[cfg(unix)]
-    let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    #[cfg(not(unix))]
-    let name = "node".to_owned();
-    name
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
 }

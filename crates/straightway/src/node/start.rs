@@ -246,12 +246,7 @@ async fn open_keeps(
 
 /// Raises the soft limit on open files to the hard one, because each connection and subscriber needs a socket.
 fn allow_many_sockets() {
-    #[cfg(unix)]
-    {
-        use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-        let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
-        if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
-            tracing::debug!(%error, "the limit of open files could not be raised");
-        }
+    if let Err(error) = crate::sys::raise_open_files() {
+        tracing::debug!(%error, "the limit of open files could not be raised");
     }
 }

@@ -37,11 +37,8 @@ impl Ack {
     #[cold]
     pub(super) fn hurry(&mut self, tcp: &TcpStream) {
         *self = Self::Quick;
-        #[cfg(any(target_os = "linux", target_os = "android"))]
-        if let Err(error) = tcp.set_quickack(true) {
+        if let Err(error) = crate::sys::acknowledge_now(tcp) {
             tracing::debug!(%error, "an acknowledgement stays delayed");
         }
-        #[cfg(not(any(target_os = "linux", target_os = "android")))]
-        let _ = tcp;
     }
 }

@@ -30,11 +30,8 @@ impl Cork {
         if std::mem::replace(&mut self.0, is_on) == is_on {
             return;
         }
-        #[cfg(any(target_os = "linux", target_os = "android"))]
-        if let Err(error) = rustix::net::sockopt::set_tcp_cork(tcp, is_on) {
+        if let Err(error) = crate::sys::set_cork(tcp, is_on) {
             tracing::debug!(%error, "TCP_CORK could not be set");
         }
-        #[cfg(not(any(target_os = "linux", target_os = "android")))]
-        let _ = tcp;
     }
 }

@@ -143,11 +143,7 @@ impl<T: Transport> Socket<T> {
     #[cold]
     fn has_client_left(&self) -> bool {
         let tcp = self.io.inner().tcp();
-        #[cfg(any(target_os = "linux", target_os = "android"))]
-        let closed_half = PollFlags::RDHUP;
-        #[cfg(not(any(target_os = "linux", target_os = "android")))]
-        let closed_half = PollFlags::HUP;
-        let mut socket = [PollFd::new(tcp, closed_half)];
+        let mut socket = [PollFd::new(tcp, crate::sys::CLOSED_HALF)];
         if poll(&mut socket, Some(&Timespec::default())) != Ok(1) {
             return false;
         }

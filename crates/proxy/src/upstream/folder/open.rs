@@ -67,10 +67,7 @@ fn relative(path: &str) -> Option<PathBuf> {
 /// Whether an error means that there is no such file, or none that may be read.
 fn means_missing(error: &io::Error) -> bool {
     use io::ErrorKind as Kind;
-    #[cfg(unix)]
     let is_circle = error.raw_os_error() == Some(rustix::io::Errno::LOOP.raw_os_error());
-    #[cfg(not(unix))]
-    let is_circle = false;
     is_circle
         || matches!(
             error.kind(),
@@ -84,25 +81,8 @@ fn means_missing(error: &io::Error) -> bool {
 }
 
 /// Opens a file by its path without symbolic links. If one has been put into the path meanwhile, there is no file.
-#[cfg(target_os = "linux")]
 fn open_below(folder: &Path, inside: &Path) -> io::Result<File> {
-    use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
-    use rustix::io::Errno;
-
-    // Opening a pipe must not wait for its writer.
-    let flags = OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NONBLOCK | OFlags::NOCTTY;
-    let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
-    match openat2(File::open(folder)?, inside, flags, Mode::empty(), resolve) {
-        Ok(file) => Ok(file.into()),
-        // An old kernel, or a sandbox that does not know the call.
-        Err(Errno::NOSYS | Errno::PERM) => open_checked(folder, inside),
-        Err(error) => Err(error.into()),
-    }
-}
-
-#[cfg(not(target_os = "linux"))]
-fn open_below(folder: &Path, inside: &Path) -> io::Result<File> {
-    open_checked(folder, inside)
+    crate::sys::open_beneath(folder, inside)?.map_or_else(|| open_checked(folder, inside), Ok)
 }
 
 /// As [`open_below`], where the system cannot check the path while it opens the file: the path is looked up again afterwards.

@@ -1,0 +1,66 @@
+//! The code that differs between systems.
+use std::fs::File;
+use std::io;
+use std::path::Path;
+
+use rustix::time::ClockId;
+
+/// This clock includes the time in which the machine sleeps, because a lease must expire meanwhile.
+#[cfg(any(target_os = "linux", target_os = "android"))]
+pub(crate) const BOOT_CLOCK: ClockId = ClockId::Boottime;
+/// Elsewhere the monotonic clock counts sleep (macOS), or a machine that sleeps is no server.
+#[cfg(not(any(target_os = "linux", target_os = "android")))]
+pub(crate) const BOOT_CLOCK: ClockId = ClockId::Monotonic;
+
+/// Writes zeros to a whole file past the page cache. Then nothing has to be flushed or dropped, and no batch waits for a flush of them.
+/// `false`: the file system does not support this.
+#[cfg(target_os = "linux")]
+pub(crate) fn zero_past_cache(path: &Path, len: u64) -> io::Result<bool> {
+    use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+
+    use rustix::io::Errno;
+
+    const STEP: usize = 1 << 20;
+    /// Direct writes must be aligned to a page.
+    #[repr(align(4096))]
+    struct Block([u8; STEP]);
+    static BLOCK: Block = Block([0; STEP]);
+
+    let refused = |error: &io::Error| {
+        let not_known = [Errno::INVAL, Errno::OPNOTSUPP, Errno::NOSYS];
+        error.raw_os_error().is_some_and(|code| not_known.map(Errno::raw_os_error).contains(&code))
+    };
+    let direct = i32::try_from(rustix::fs::OFlags::DIRECT.bits()).unwrap_or(0);
+    let file = match File::options().write(true).custom_flags(direct).open(path) {
+        Ok(file) => file,
+        Err(error) if refused(&error) => return Ok(false),
+        Err(error) => return Err(error),
+    };
+    let mut at = 0;
+    while at < len {
+        let step = usize::try_from(len - at).unwrap_or(STEP).min(STEP);
+        match file.write_at(&BLOCK.0[..step], at) {
+            Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+            Ok(written) => at += written as u64,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) if refused(&error) => return Ok(false),
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(true)
+}
+
+#[cfg(not(target_os = "linux"))]
+#[expect(clippy::unnecessary_wraps, reason = "the signature is that for Linux")]
+pub(crate) fn zero_past_cache(_path: &Path, _len: u64) -> io::Result<bool> {
+    Ok(false)
+}
+
+/// Drops a file from the page cache. This is advice to the system, so a failure does no harm.
+#[cfg(target_os = "linux")]
+pub(crate) fn drop_cached_pages(file: &File) {
+    let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed);
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn drop_cached_pages(_: &File) {}

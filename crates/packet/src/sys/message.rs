@@ -1,0 +1,27 @@
+//! The messages of a batch.
+use std::net::SocketAddr;
+
+/// One message to be sent: some packets, which the kernel takes apart again if `segment` says how.
+#[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "only Linux sends batches"))]
+pub(crate) struct Outgoing<'a, P> {
+    pub(crate) to: &'a SocketAddr,
+    pub(crate) packets: &'a [P],
+    /// Length of each packet but the last.
+    pub(crate) segment: Option<u16>,
+}
+
+/// Source, length and flags of one received message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Incoming {
+    /// `None`: not an IP address.
+    pub(crate) from: Option<SocketAddr>,
+    pub(crate) len: usize,
+    /// It was longer than the buffer.
+    pub(crate) truncated: bool,
+    /// Length of each of its datagrams but the last, if the kernel put several together.
+    pub(crate) segment: Option<usize>,
+    /// There was no room for all control messages, so `segment` and `dropped` may be missing.
+    pub(crate) control_truncated: bool,
+    /// Datagrams that the socket has dropped since it was made, if the kernel said so.
+    pub(crate) dropped: Option<u32>,
+}

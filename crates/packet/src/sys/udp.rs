@@ -1,0 +1,60 @@
+//! The options of UDP sockets that differ between systems.
+use std::net::UdpSocket;
+use std::os::fd::AsFd;
+
+use super::sockopt::set_int;
+use crate::error::PacketError;
+
+/// Whether one call can send or receive many datagrams.
+pub(crate) const HAS_BATCHES: bool = cfg!(target_os = "linux");
+
+/// Enlarges the receive buffer of a socket, as far as the system allows.
+pub(crate) fn enlarge(socket: &UdpSocket, bytes: usize) {
+    let (fd, bytes) = (socket.as_fd(), i32::try_from(bytes).unwrap_or(i32::MAX));
+    // Try to exceed the system's limit, then to reach it. Neither has to succeed.
+    #[cfg(target_os = "linux")]
+    if set_int(fd, libc::SOL_SOCKET, libc::SO_RCVBUFFORCE, bytes).is_ok() {
+        return;
+    }
+    let _limited = set_int(fd, libc::SOL_SOCKET, libc::SO_RCVBUF, bytes);
+}
+
+/// Switches the joining of datagrams on or off, because an earlier receiver of the socket may have set it otherwise, and
+/// asks for the number of dropped datagrams. Returns whether datagrams may be joined.
+#[cfg(target_os = "linux")]
+pub(crate) fn join_received(socket: &UdpSocket, join: bool) -> bool {
+    use super::sockopt::{SOL_UDP, UDP_GRO};
+    let fd = socket.as_fd();
+    // This is only for statistics. If it fails, the count stays 0.
+    let _counted = set_int(fd, libc::SOL_SOCKET, libc::SO_RXQ_OVFL, 1);
+    set_int(fd, SOL_UDP, UDP_GRO, join.into()).is_ok() && join
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn join_received(_socket: &UdpSocket, _join: bool) -> bool {
+    false
+}
+
+/// Lets a socket send datagrams of any length, but never as fragments.
+#[cfg(target_os = "linux")]
+pub(crate) fn never_fragment(socket: &UdpSocket) -> Result<(), PacketError> {
+    let failed = |source| PacketError::Io {
+        operation: "setting up a socket to probe failed".to_owned(),
+        source,
+    };
+    let v6 = socket.local_addr().map_err(failed)?.is_ipv6();
+    let (level, name, value) = if v6 {
+        (libc::IPPROTO_IPV6, libc::IPV6_MTU_DISCOVER, libc::IPV6_PMTUDISC_PROBE)
+    } else {
+        (libc::IPPROTO_IP, libc::IP_MTU_DISCOVER, libc::IP_PMTUDISC_PROBE)
+    };
+    set_int(socket.as_fd(), level, name, value).map_err(failed)
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn never_fragment(_socket: &UdpSocket) -> Result<(), PacketError> {
+    Err(PacketError::Unsupported {
+        what: "probing for the path MTU",
+        instead: "take the interface's MTU",
+    })
+}

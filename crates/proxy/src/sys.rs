@@ -1,0 +1,27 @@
+//! The code that differs between systems.
+use std::fs::File;
+use std::io;
+use std::path::Path;
+
+/// Opens a file below a folder, and follows no symbolic link. `None`: the system cannot check that.
+#[cfg(target_os = "linux")]
+pub(crate) fn open_beneath(folder: &Path, inside: &Path) -> io::Result<Option<File>> {
+    use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
+    use rustix::io::Errno;
+
+    // Opening a pipe must not wait for its writer.
+    let flags = OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NONBLOCK | OFlags::NOCTTY;
+    let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
+    match openat2(File::open(folder)?, inside, flags, Mode::empty(), resolve) {
+        Ok(file) => Ok(Some(file.into())),
+        // An old kernel, or a sandbox that does not know the call.
+        Err(Errno::NOSYS | Errno::PERM) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+#[expect(clippy::unnecessary_wraps, reason = "the signature is that for Linux")]
+pub(crate) fn open_beneath(_folder: &Path, _inside: &Path) -> io::Result<Option<File>> {
+    Ok(None)
+}

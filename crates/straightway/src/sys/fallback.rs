@@ -1,0 +1,31 @@
+//! Replaces `linux` on other systems, where sockets keep their defaults.
+#![allow(clippy::unnecessary_wraps, reason = "the signatures are those of `linux`")]
+use std::io;
+use std::time::Duration;
+
+use rustix::event::PollFlags;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tokio::net::TcpStream;
+
+pub(crate) const CLOSED_HALF: PollFlags = PollFlags::HUP;
+
+/// The soft limit on open files that macOS accepts where it refuses an unlimited one. Its default is 256.
+const OPEN_MAX: u64 = 10_240;
+
+pub(crate) fn acknowledge_now(_: &TcpStream) -> io::Result<()> {
+    Ok(())
+}
+
+pub(crate) fn set_cork(_: &TcpStream, _is_on: bool) -> io::Result<()> {
+    Ok(())
+}
+
+pub(crate) fn set_user_timeout(_: &std::net::TcpStream, _: Duration) -> io::Result<()> {
+    Ok(())
+}
+
+pub(crate) fn raise_open_files() -> io::Result<()> {
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    let set = |current| setrlimit(Resource::Nofile, Rlimit { current, maximum });
+    Ok(set(maximum).or_else(|_| set(current.map(|files| files.max(OPEN_MAX))))?)
+}
