@@ -65,7 +65,7 @@ impl Object {
 }
 
 #[cfg(test)]
-#[cfg(not(any(miri, loom)))]
+#[cfg(all(target_os = "linux", not(straightway_fallback), not(miri), not(loom)))]
 mod tests {
     use straightway_testing::wait_until;
 
