@@ -3,6 +3,7 @@ mod autobahn;
 mod deadline;
 mod output;
 mod package;
+mod portable;
 mod proxy;
 mod quick;
 mod tally;
@@ -75,6 +76,7 @@ const STEPS: &[Step] = &[
     step("autobahn", Some(Level::All), 45, |tally, level| autobahn(tally, level == Level::Slow)),
     step("miri", Some(Level::All), 60, |tally, _| miri(tally)),
     step("fuzz", Some(Level::All), 30, |tally, _| fuzz(tally, "fuzz/Cargo.toml", FUZZ)),
+    step("portable", Some(Level::All), 45, |tally, _| portable::portable(tally)),
     step("deny", Some(Level::All), 10, |tally, _| deny(tally)),
     step("clients", Some(Level::Slow), 90, |tally, _| proxy::clients(tally)),
     // Each of these builds the node a second time.

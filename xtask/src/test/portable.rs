@@ -1,0 +1,96 @@
+//! Other systems: clippy for macOS and Windows, and the cache's tests on Linux without the calls that only Linux has.
+use std::path::Path;
+use std::process::Command;
+
+use super::Tally;
+use super::proxy::succeeds;
+
+/// The folder for the tools and the builds.
+const PLACE: &str = "target/portable";
+const MACOS: &str = "aarch64-apple-darwin";
+const WINDOWS: &str = "x86_64-pc-windows-msvc";
+/// The version that is taken from conda-forge. Its standard libraries fit only its own compiler.
+const RUST: &str = "1.96";
+/// zig has the headers of macOS, which the C code of dependencies needs.
+const FROM_PYPI: [&str; 2] = ["cargo-zigbuild==0.24.0", "ziglang==0.15.2"];
+
+/// Skips the C code of mimalloc, which needs headers that only Apple's SDK has.
+const WITHOUT_MIMALLOC: &str = "--config=target.aarch64-apple-darwin.mimalloc.rustc-link-lib=[]";
+
+const CACHE: &str = "--package=straightway-cache";
+const NO_WARNINGS: [&str; 3] = ["--", "-D", "warnings"];
+
+pub(super) fn portable(tally: &mut Tally) {
+    test_fallback(tally);
+    let place = std::env::current_dir().unwrap_or_default().join(PLACE);
+    let (rust, python) = (place.join(format!("rust-{RUST}")), place.join("python"));
+    if !has_targets(&rust) && !super::is_installed("micromamba") {
+        let skip =
+            "SKIP micromamba is not installed, so nothing was compiled for macOS and Windows";
+        tally.skips.insert(skip.to_owned());
+        return;
+    }
+    super::install(tally, "portable", &[("pip3", "python3-pip", "installs zig")]);
+    if !install_rust(&rust) || !install_zig(&python) {
+        return tally.note("portable tools", false);
+    }
+    let path = std::env::var("PATH").unwrap_or_default();
+    let path = format!("{}/bin:{}/bin:{path}", rust.display(), python.display());
+    let clippy = |program, target, options: &[&str]| {
+        println!("{program} clippy --target {target} {}", options.join(" "));
+        let mut command = crate::build_command(program);
+        command.args(["clippy", "--locked", "--target", target]).args(options).args(NO_WARNINGS);
+        command.env("PATH", &path).env("CARGO", rust.join("bin/cargo"));
+        // The objects are never linked, so optimising them would only take time.
+        command.env("TARGET_CFLAGS", "-O0");
+        succeeds(command.env("CARGO_TARGET_DIR", place.join("cross")))
+    };
+    let libraries = ["--package=straightway-buffer", CACHE];
+    tally.note("Windows", clippy("cargo", WINDOWS, &libraries));
+    tally.note(
+        "macOS",
+        clippy("cargo-zigbuild", MACOS, &["--package=straightway", WITHOUT_MIMALLOC]),
+    );
+}
+
+fn test_fallback(tally: &mut Tally) {
+    let folder = format!("{PLACE}/fallback");
+    let environment = [("RUSTFLAGS", "--cfg straightway_fallback"), ("CARGO_TARGET_DIR", &folder)];
+    // Without the output of passing tests, because those of `sendfile` and io_uring are meant to skip here.
+    tally.tests(
+        "fallback",
+        &["test", CACHE, "--lib", "--test=cache", "--no-fail-fast"],
+        &environment,
+    );
+}
+
+fn has_targets(rust: &Path) -> bool {
+    [MACOS, WINDOWS].iter().all(|target| rust.join("lib/rustlib").join(target).exists())
+}
+
+fn install_rust(folder: &Path) -> bool {
+    if has_targets(folder) {
+        return true;
+    }
+    let packages =
+        [format!("rust={RUST}"), format!("rust-std-{MACOS}"), format!("rust-std-{WINDOWS}")];
+    println!("installing {} in {} by micromamba", packages.join(" "), folder.display());
+    let create = ["create", "-y", "-q", "-c", "conda-forge", "-p"];
+    succeeds(Command::new("micromamba").args(create).arg(folder).args(packages))
+}
+
+fn install_zig(folder: &Path) -> bool {
+    if folder.join("bin/cargo-zigbuild").exists() {
+        return true;
+    }
+    println!("installing {} in {} by pip3", FROM_PYPI.join(" "), folder.display());
+    // Without a pip of its own, because that would need the package python3-venv.
+    succeeds(Command::new("python3").args(["-m", "venv", "--without-pip"]).arg(folder))
+        && succeeds(
+            Command::new("pip3")
+                .arg("--python")
+                .arg(folder)
+                .args(["install", "-q"])
+                .args(FROM_PYPI),
+        )
+}
