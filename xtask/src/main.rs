@@ -1,6 +1,7 @@
-//! Commands for developers: `cargo xtask test|tidy|stress|soak|ratchet|bench`.
+//! Commands for developers: `cargo xtask test|tidy|stress|soak|ratchet|bench|dist`.
 #![forbid(unsafe_code)]
 mod digest;
+mod dist;
 mod ratchet;
 mod soak;
 mod stress;
@@ -80,6 +81,8 @@ enum Task {
     Soak(soak::Options),
     /// Count the instructions and system calls of several kinds of requests, and compare them with the baseline
     Ratchet(ratchet::Options),
+    /// Build an archive, a wheel and a Debian package for Linux with glibc 2.17 or later (packaging/README.md)
+    Dist(dist::Options),
     /// Run the benchmarks, each beside other programs or libraries
     Bench {
         /// The benchmark to run
@@ -149,6 +152,7 @@ fn main() -> ExitCode {
         }
         Task::Soak(options) => soak::run(&options).failures.is_empty(),
         Task::Ratchet(options) => matches!(test::count_requests(options), ratchet::Outcome::Passed),
+        Task::Dist(options) => dist::run(&options),
         Task::Bench { what, arguments } => bench(what, &arguments),
     };
     if good { ExitCode::SUCCESS } else { ExitCode::FAILURE }

@@ -1,0 +1,159 @@
+//! Lays out the files of each package. tar, wheel and cargo-deb pack them.
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use super::program::{OLD_GLIBC_MINOR, Program};
+use super::tools::{self, Result, Tools, run};
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// Holds the files until they are packed.
+const STAGE: &str = "target/dist-stage";
+/// Where the Debian assets in the program's manifest expect the manual pages and the completions.
+const GENERATED: &str = "target/package";
+/// Each shell with the path of its completions below `share`.
+const COMPLETIONS: [(&str, &str); 3] = [
+    ("bash", "bash-completion/completions/straightway"),
+    ("fish", "fish/vendor_completions.d/straightway.fish"),
+    ("zsh", "zsh/site-functions/_straightway"),
+];
+const LICENSES: [&str; 2] = ["LICENSE-APACHE", "LICENSE-MIT"];
+/// They keep their paths in the archive, so that the links between them work.
+const DOCUMENTS: [&str; 7] = [
+    "README.md",
+    "CHANGELOG.md",
+    "SECURITY.md",
+    "docs",
+    "packaging/README.md",
+    "packaging/straightway.toml",
+    "packaging/systemd",
+];
+
+/// Replaces the content of `output` with the three packages.
+pub(super) fn make(tools: &Tools, program: &Program, output: &Path) -> Result<()> {
+    empty(Path::new(STAGE))?;
+    empty(output)?;
+    generate_help(program)?;
+    archive(program, output)?;
+    wheel(tools, program, output)?;
+    debian(tools, program, output)?;
+    Ok(fs::remove_dir_all(STAGE)?)
+}
+
+/// Has the program write its manual pages and completions.
+fn generate_help(program: &Program) -> Result<()> {
+    let pages = Path::new(GENERATED).join("man");
+    empty(&pages)?;
+    run(program.command().arg("man").arg(pages))?;
+    for (shell, _) in COMPLETIONS {
+        let script = tools::output(program.command().args(["completions", shell]))?;
+        fs::write(Path::new(GENERATED).join(shell), script)?;
+    }
+    Ok(())
+}
+
+fn copy_help(share: &Path) -> Result<()> {
+    copy(Path::new(GENERATED).join("man"), &share.join("man/man1"))?;
+    for (shell, path) in COMPLETIONS {
+        copy(Path::new(GENERATED).join(shell), &share.join(path))?;
+    }
+    Ok(())
+}
+
+/// The archive has the layout of a prefix such as `/usr/local`, so unpacking it there installs it.
+fn archive(program: &Program, output: &Path) -> Result<()> {
+    let name = format!("straightway-{VERSION}-{}", program.target.triple());
+    let top = Path::new(STAGE).join(&name);
+    copy(&program.path, &top.join("bin/straightway"))?;
+    copy_help(&top.join("share"))?;
+    for path in LICENSES.into_iter().chain(DOCUMENTS) {
+        copy(path, &top.join("share/doc/straightway").join(path))?;
+    }
+    let mut tar = Command::new("tar");
+    // Unpacked by root, the files would otherwise get the user and the umask of the build.
+    tar.args(["--owner=0", "--group=0", "--numeric-owner", "--mode=u=rwX,go=rX", "--sort=name"]);
+    run(tar.arg("-czf").arg(output.join(format!("{name}.tar.gz"))).args(["-C", STAGE, &name]))
+}
+
+/// The wheel has no Python code. Installers put the files of `scripts` on the `PATH`.
+fn wheel(tools: &Tools, program: &Program, output: &Path) -> Result<()> {
+    let top = Path::new(STAGE).join("wheel");
+    // A hyphen separates the parts of a wheel's name, so 1.0.0-rc.1 becomes 1.0.0rc.1.
+    let version = VERSION.replace('-', "");
+    let data = top.join(format!("straightway-{version}.data"));
+    copy(&program.path, &data.join("scripts/straightway"))?;
+    copy_help(&data.join("data/share"))?;
+    let info = top.join(format!("straightway-{version}.dist-info"));
+    for license in LICENSES {
+        copy(license, &info.join("licenses").join(license))?;
+    }
+    let metadata = format!(
+        "Metadata-Version: 2.4\nName: straightway\nVersion: {version}\nSummary: An HTTP cache for large objects\n\
+         License-Expression: {}\n{}Description-Content-Type: text/markdown\n\n{}",
+        env!("CARGO_PKG_LICENSE"),
+        LICENSES.map(|name| format!("License-File: {name}\n")).concat(),
+        fs::read_to_string("README.md")?,
+    );
+    fs::write(info.join("METADATA"), metadata)?;
+    let tags = wheel_tags(program.glibc_minor, program.target.architecture());
+    let head = "Wheel-Version: 1.0\nGenerator: xtask\nRoot-Is-Purelib: false";
+    fs::write(info.join("WHEEL"), format!("{head}\n{tags}"))?;
+    run(tools.command("wheel").args(["pack", "--dest-dir"]).arg(output).arg(top))
+}
+
+fn wheel_tags(glibc_minor: u32, architecture: &str) -> String {
+    let line = |platform: &str| format!("Tag: py3-none-{platform}_{architecture}\n");
+    match glibc_minor {
+        // pip before 20.3 knows only the second name.
+        ..=17 => ["manylinux_2_17", "manylinux2014"].map(line).concat(),
+        minor => line(&format!("manylinux_2_{minor}")),
+    }
+}
+
+fn debian(tools: &Tools, program: &Program, output: &Path) -> Result<()> {
+    let triple = program.target.triple();
+    // cargo-deb takes the program from a target directory. Its own one keeps cargo's files unchanged.
+    let top = std::path::absolute(STAGE)?.join("debian");
+    copy(&program.path, &top.join(&triple).join("release/straightway"))?;
+    let mut command = tools.command("cargo-deb");
+    command.args(["--no-build", "--no-strip", "--package", "straightway", "--target", &triple]);
+    if program.glibc_minor <= OLD_GLIBC_MINOR {
+        command.args(["--variant", "old-glibc"]);
+    }
+    run(command.env("CARGO_TARGET_DIR", top).arg("--output").arg(output))
+}
+
+/// Creates a directory, or deletes its content.
+fn empty(directory: &Path) -> Result<()> {
+    let removed = if directory.exists() { fs::remove_dir_all(directory) } else { Ok(()) };
+    let made = removed.and_then(|()| fs::create_dir_all(directory));
+    made.map_err(|error| format!("{} cannot be emptied: {error}", directory.display()).into())
+}
+
+/// Copies a file or a directory to a path that does not exist yet.
+fn copy(from: impl AsRef<Path>, to: &Path) -> Result<()> {
+    to.parent().map(fs::create_dir_all).transpose()?;
+    run(Command::new("cp").arg("-RL").arg(from.as_ref()).arg(to))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wheel_promises_no_older_glibc_than_its_program_needs() {
+        assert_eq!(wheel_tags(34, "x86_64"), "Tag: py3-none-manylinux_2_34_x86_64\n");
+        assert_eq!(
+            wheel_tags(17, "aarch64"),
+            "Tag: py3-none-manylinux_2_17_aarch64\nTag: py3-none-manylinux2014_aarch64\n"
+        );
+    }
+
+    #[test]
+    fn the_packed_documents_exist() {
+        let top = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        for path in LICENSES.into_iter().chain(DOCUMENTS) {
+            assert!(top.join(path).exists(), "{path}");
+        }
+    }
+}
