@@ -36,6 +36,12 @@ export function missingFrom({ missing_members: missing = [] }) {
   return missing.length ? `Responses on ${missing.map(({ name }) => name).join(", ")} are left out, for lack of an answer.` : "";
 }
 
+// Whether the node asks no origin, by its statistics.
+export function isOffline({ routes }) {
+  const all = Object.values(routes.by_route);
+  return all.length > 0 && all.every(({ offline }) => offline);
+}
+
 // The URL of the data listener. If the node listens on all addresses, the one of this page is one of them.
 export function dataUrl({ info }) {
   const url = new URL(info.url);

@@ -22,7 +22,7 @@ function item({ kind, origin, setting }) {
   const line = element("code", "command", element("span", "kind", before), copied, element("span", "kind", after));
   const copier = button("Copy", "", () => copy(copied, text));
   copier.setAttribute("aria-label", `Copy the setting for ${kind}`);
-  return element("li", "", element("p", "", element("b", "", kind), element("span", "note", ` mirror of ${origin}`)), line, copier);
+  return element("li", "", element("p", "", element("b", "", kind), element("span", "note when-online", ` mirror of ${origin}`)), line, copier);
 }
 
 // Pages that are served by plain HTTP from another machine have no `navigator.clipboard`.

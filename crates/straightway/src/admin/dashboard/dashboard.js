@@ -3,7 +3,7 @@
 // A view has `enter(place)`, which is also called when only its parameters change, and `leave()`. With `onStats(stats)` it gets the
 // node's statistics while it is shown.
 import { aim, follow, here } from "./address.js";
-import { ask, onToken, refusal, token } from "./api.js";
+import { ask, isOffline, onToken, refusal, token } from "./api.js";
 import { artifacts } from "./artifacts.js";
 import { $, say } from "./dom.js";
 import { logEvent } from "./events.js";
@@ -49,6 +49,7 @@ const watch = new Poll(PAUSE_MS, async (signal) => {
   document.body.classList.toggle("routed", stats.routes.configured > 0);
   document.body.classList.toggle("mirroring", Object.values(stats.routes.by_route).some(({ kind }) => kind === "mirror"));
   document.body.classList.toggle("clustered", Boolean(stats.cluster));
+  document.body.classList.toggle("offline", isOffline(stats));
   $("tab-cluster").hidden = !stats.cluster;
   showVerdict(stats);
   VIEWS[shown].onStats?.(stats);

@@ -1,6 +1,6 @@
-// The tiles of the overview, the space of the cache, and the first steps for an empty cache.
-import { dataUrl } from "./api.js";
-import { $, say } from "./dom.js";
+// The tiles of the overview, the space of the cache and its disks, and the first steps for an empty cache.
+import { dataUrl, isOffline } from "./api.js";
+import { $, badge, breakable, element, meter, row, say, update } from "./dom.js";
 import { bytes, count, micros, number, percent, rate } from "./format.js";
 import { RESULTS, hitRatio, share, sum } from "./results.js";
 
@@ -44,9 +44,29 @@ export function showSpace({ total }, { cache }, objects, period) {
   say($("evicted-more"), `${number(cache.evictions)} since the start`);
 }
 
+// The statistics list disks only if there are several.
+export function showDisks({ disks = [], health }) {
+  const table = $("disks");
+  $("disks-card").hidden = disks.length === 0;
+  update(table.tBodies[0], disks.map(({ path, in_use: inUse, bytes: stored, capacity, io_errors: errors }) => {
+    if (!inUse) return row(table, [breakable(path), badge("not in use", "failing"), "", "", number(errors)]);
+    const hasTrouble = health.reasons.some(({ subject }) => subject === path);
+    const used = Math.min(stored, capacity);
+    const part = share(used, capacity);
+    return row(table, [
+      breakable(path),
+      hasTrouble ? badge("needs attention", "degraded") : badge("in use", "ok"),
+      element("span", "filled", meter(part), `${Math.round(part)} %`),
+      `${bytes(used)} of ${bytes(capacity)}`,
+      number(errors),
+    ]);
+  }));
+}
+
 export function showFirstSteps(stats, routed) {
   const routes = Object.entries(stats.routes.by_route);
-  $("first").hidden = stats.cache.objects > 0 || stats.cluster?.objects > 0 || routes.some(([, { requests }]) => sum(requests) > 0);
+  // These steps need an origin.
+  $("first").hidden = isOffline(stats) || stats.cache.objects > 0 || stats.cluster?.objects > 0 || routes.some(([, { requests }]) => sum(requests) > 0);
   const { href } = dataUrl(stats);
   if (!routed) {
     say($("first-why"), "The cache is empty, and the node has no routes. Store a file:");

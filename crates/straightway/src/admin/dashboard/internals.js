@@ -30,13 +30,6 @@ function drawMap({ regions: all, region_size: size, segments }) {
   }
 }
 
-function showDisks(disks = []) {
-  const table = $("disks");
-  $("disks-card").hidden = disks.length === 0;
-  update(table.tBodies[0], disks.map(({ path, in_use: inUse, bytes: used, capacity, io_errors: errors }) =>
-    row(table, [path, inUse ? `${bytes(used)} of ${bytes(capacity)}` : "not in use", String(errors)])));
-}
-
 function showMemory({ setting, limit, resident, hit_bytes: hit, miss_bytes: missed }) {
   const lowered = bytes(limit) === bytes(setting) ? "" : ` (${bytes(setting)} are allowed)`;
   say($("memory-used"), setting ? `${bytes(resident)} of ${bytes(limit)} in use${lowered}` : "None. They pass through the page cache.");
@@ -89,8 +82,7 @@ export const internals = {
     regions.stop();
     showEvents(false);
   },
-  onStats({ disks, memory, pools, zero_copy: sent }) {
-    showDisks(disks);
+  onStats({ memory, pools, zero_copy: sent }) {
     showMemory(memory);
     showWays(sent);
     const table = $("pools");

@@ -4,7 +4,7 @@ import { ask } from "./api.js";
 import { showCharts } from "./charts.js";
 import { showMirrors } from "./connect.js";
 import { $, choose } from "./dom.js";
-import { showFirstSteps, showSpace, showTiles } from "./figures.js";
+import { showDisks, showFirstSteps, showSpace, showTiles } from "./figures.js";
 import { loadHottest, showHottestError } from "./hottest.js";
 import { Poll } from "./poll.js";
 import { showReasons } from "./reasons.js";
@@ -29,6 +29,7 @@ function draw() {
   showFirstSteps(stats, routed);
   showTiles(history, routed, range.textContent);
   showSpace(history, stats, routed ? countedObjects() : stats.cache.objects, range.textContent);
+  showDisks(stats);
   showCharts(history, routed);
   if (!routed) return;
   showMirrors(stats);

@@ -35,7 +35,7 @@ const MEANINGS = {
   "superseded": "a purge or another request came in between",
   "cannot-store": "the cache lacked space or memory, or its disk failed",
   "unusable": "the stored response could not answer this request",
-  "origin-error": "the origin failed",
+  "origin-error": "the origin failed, or the node is offline",
 };
 
 // `routes`: the counts of each route.

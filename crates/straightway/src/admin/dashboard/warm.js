@@ -71,21 +71,28 @@ export function actions(one) {
   // Only layers of the image are stored, and they name no version.
   if (!one.revision) return element("span", "actions", removal);
   const warming = one.complete || one.offline ? [] : [action("Warm", "", () => warm([one.versioned_name]))];
-  return element("span", "actions", ...warming, one.kept ? action("Release…", "", confirmRelease) : action("Keep…", "", confirmKeep), removal);
+  const keeping = one.kept ? [action("Release…", "", confirmRelease)] : canKeep(one) ? [action("Keep…", "", confirmKeep)] : [];
+  return element("span", "actions", ...warming, ...keeping, removal);
 }
+
+// The job that keeps a version requests all its files, so offline it fails unless they are stored. Even a complete package may lack
+// some, such as the wheels of other platforms.
+const canKeep = (one) => !one.offline || (one.complete && !one.omitted_files && !/^(npm|pypi):/.test(one.name));
 
 function confirmKeep(one) {
   const sentences = [
-    "The node fetches what is missing, and does not evict it.",
+    one.offline ? "The node does not evict it." : "The node fetches what is missing, and does not evict it.",
+    one.omitted_files && "The files that were left out are fetched too.",
     one.name.startsWith("pypi:") && "That includes the wheels of this release for all platforms.",
     one.platforms.length && "Only the node's own platform is kept; the command warm can keep others.",
-    one.pointers.length && "If its branch or tag has moved, the newer version is kept too.",
+    !one.offline && one.pointers.length && "If its branch or tag has moved, the newer version is kept too.",
   ];
   confirm("Keep", one, sentences.filter(Boolean).join(" "), () => warm(namesOf(one), $("act-time").value));
 }
 
 function confirmRelease(one) {
-  confirm("Release", one, "It stays in the cache, and may be evicted like everything else.", async () => {
+  const risk = one.offline ? " Only an import brings it back then." : "";
+  confirm("Release", one, `It stays in the cache, and may be evicted like everything else.${risk}`, async () => {
     const { keeps } = await ask(withQuery("/api/keeps", { name: one.versioned_name }), { method: "DELETE" });
     tell(keeps.length ? "Released." : "It has no keep of its own. Its files are kept under another name.");
   });
