@@ -17,6 +17,7 @@ pub(in crate::admin) struct NamedRoute {
     id: RouteId,
     pub(in crate::admin) name: Arc<str>,
     is_mirror: bool,
+    is_offline: bool,
     /// As the statistics of origins name them.
     origins: Vec<String>,
     pub(in crate::admin) counts: RouteCounts,
@@ -57,7 +58,8 @@ pub(in crate::admin) fn named(routes: &Routes, served: &ServedStats) -> Vec<Name
         if at == named.len() {
             let is_mirror = route.settings.mirror.is_some() && id != RouteId::OTHER;
             let name = routes.name_of(id);
-            named.push(NamedRoute { id, name, is_mirror, origins: Vec::new(), counts });
+            let is_offline = route.settings.offline;
+            named.push(NamedRoute { id, name, is_mirror, is_offline, origins: Vec::new(), counts });
         }
         for origin in &route.settings.origins {
             let origin = origin.name_in_statistics();
@@ -72,7 +74,8 @@ pub(in crate::admin) fn named(routes: &Routes, served: &ServedStats) -> Vec<Name
 impl NamedRoute {
     pub(super) fn to_json(&self) -> Value {
         let kind = if self.is_mirror { "mirror" } else { "route" };
-        let mut document = json!({ "kind": kind, "origins": self.origins });
+        let mut document =
+            json!({ "kind": kind, "offline": self.is_offline, "origins": self.origins });
         for Family { stats, read, .. } in FAMILIES {
             for stat in stats {
                 document[stat.name] = counts(&read(&self.counts));
