@@ -15,7 +15,7 @@ use http::{Extensions, HeaderMap, HeaderName, HeaderValue, Uri};
 use straightway_cache::{Object, Purge};
 use straightway_caching::Forward;
 use straightway_mirrors::GitPost;
-use straightway_mirrors::bundle::ImportMode;
+use straightway_mirrors::bundle::BundleKind;
 
 use crate::body::service::BodyService;
 use crate::cache::hot::HotHit;
@@ -23,21 +23,19 @@ use crate::cache::response::{ProxyResponse, StoredBody};
 use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
 use crate::explain::{CheckReport, RequestExplainer, RequestFinding, check};
-use crate::inventory::LocalCache;
-use crate::mirror::bundle::error::{TransferError, TransferStream};
-use crate::mirror::bundle::export::{self, BundleExport, ExportSource};
-use crate::mirror::bundle::holder::{BUNDLE_CALL, answer_member};
-use crate::mirror::bundle::import::{self, ImportReport};
-use crate::mirror::bundle::site::BundleOperator;
 use crate::mirror::lfs::{self, ReadOnlyClient};
 use crate::mirror::query::is_query;
 use crate::mirror::service::MirrorService;
 use crate::mirror::steps::StepSource;
+use crate::mirror::transfer::{
+    BUNDLE_CALL, BundleOperator, MirrorSite, ResponseHolders, TransferError, answer_member,
+};
 use crate::mirror::visit::answer_without_origin;
 use crate::mirror::xet::service::{XetService, xet_request};
 use crate::origin::membership::Membership;
 use crate::origin::peers::{Peers, StripeOffer};
 use crate::origin::service::OriginService;
+use crate::probe::LocalCache;
 use crate::request::ProxyRequest;
 use crate::request::stripe::OPTIONAL;
 use crate::route::{Route, RouteSettings, Routes};
@@ -176,23 +174,18 @@ impl Proxy {
         self.cache.forward(self.routes.load_full(), request, body, extensions).await
     }
 
-    /// Verifies and stores a bundle. Returns once all of it would survive a crash of the process.
-    pub async fn import(
-        &self,
-        operator: &BundleOperator,
-        mode: ImportMode,
-        bundle: TransferStream<'_>,
-    ) -> Result<ImportReport, TransferError> {
-        import::import((&self.mirrors, &self.routes.load_full()), operator, mode, bundle).await
+    /// The way to the stored files for one import or export.
+    pub fn holders(&self) -> ResponseHolders {
+        ResponseHolders::new(&self.mirrors)
     }
 
-    /// Prepares a bundle of stored artifacts.
-    pub async fn export(
+    /// The mirror that the operator names, or else the first one of a kind that the operator's requests would reach.
+    pub fn site(
         &self,
         operator: &BundleOperator,
-        artifacts: Vec<ExportSource>,
-    ) -> Result<BundleExport, TransferError> {
-        export::prepare((&self.mirrors, &self.routes.load_full()), operator, artifacts).await
+        kind: BundleKind,
+    ) -> Result<MirrorSite, TransferError> {
+        MirrorSite::find((&self.mirrors, &self.routes.load_full()), operator, kind)
     }
 
     /// What this `GET` would get now.
@@ -227,7 +220,7 @@ impl Proxy {
         Ok(page)
     }
 
-    /// This node's part of the [inventory](crate::inventory).
+    /// This node's part of the inventory.
     pub fn local_cache(&self) -> LocalCache {
         LocalCache { mirrors: self.mirrors.clone(), routes: self.routes.load_full() }
     }

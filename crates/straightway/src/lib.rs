@@ -21,7 +21,6 @@ pub mod config;
 pub mod counters;
 pub mod feed;
 pub mod http;
-mod keep;
 mod mirror_list;
 pub mod node;
 mod objects;

@@ -11,6 +11,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
+use client_lists::ClientLists;
+use straightway_artifacts::keep::Keeps;
 use straightway_cluster::Cluster;
 
 use crate::access_log::AccessLogger;
@@ -19,12 +21,11 @@ use crate::config::groups::{Limits, Listeners, Requests, Routing, Settings};
 use crate::config::settings::{MoreSettings, NodeSettings, RouteSettings};
 use crate::counters::{HttpStats, ServedStats, Shard};
 use crate::feed::Feed;
-use crate::keep::Keeps;
 use crate::objects::Objects;
 use crate::objects::cluster::ProxyView;
 use crate::rates::Rates;
 use crate::storage::{Disk, Storage};
-use client_lists::ClientLists;
+
 pub(crate) use protocols::{Manner, Protocols};
 use recent::RecentTroubles;
 pub(crate) use recent::Troubles;

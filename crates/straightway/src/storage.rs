@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
+use straightway_artifacts::keep::KeepStorage;
 use straightway_buffer::PoolStats;
 use straightway_cache::{
     CacheBuilder, CacheError, CacheInfo, CacheStats, DiskPolicy, DiskReport, DiskWalk, DiskWatch,
@@ -351,21 +352,10 @@ impl Storage {
 
 /// Keeps, as in [`RawDiskCache::keep`].
 impl Storage {
-    pub(crate) async fn keep(&self, keep: Keep) -> Result<(), CacheError> {
-        self.watch.limit(STALL_TIMEOUT, || self.disks.keep(keep)).await
-    }
-
-    /// As [`Disks::amend`].
-    pub(crate) async fn amend(&self, keep: Keep) -> Result<(), CacheError> {
-        self.watch.limit(STALL_TIMEOUT, || self.disks.amend(keep)).await
-    }
-
-    pub(crate) async fn release(&self, name: &str) -> Result<bool, CacheError> {
-        self.watch.limit(STALL_TIMEOUT, || self.disks.release(name)).await
-    }
-
-    pub(crate) async fn read_keep(&self, name: &str) -> Result<Option<Keep>, CacheError> {
-        self.disks.read_keep(name).await
+    /// The disks, for the table of keeps.
+    pub(crate) fn for_keeps(&self) -> KeepStorage {
+        let (disks, watch) = (self.disks.clone(), self.watch.clone());
+        KeepStorage { disks, watch, timeout: STALL_TIMEOUT, responses: self.responses().clone() }
     }
 
     pub(crate) fn keep_names(&self) -> Vec<String> {
@@ -465,14 +455,14 @@ impl Storage {
         self.disks.reports(STALL_TIMEOUT)
     }
 
-    /// As [`Disks::arrangement`].
-    pub(crate) fn arrangement(&self) -> u64 {
-        self.disks.arrangement()
-    }
-
     /// As [`Disks::has_been_alone`].
     pub(crate) fn has_been_alone(&self) -> bool {
         self.disks.has_been_alone()
+    }
+
+    /// As [`Disks::arrangement`].
+    pub(crate) fn arrangement(&self) -> u64 {
+        self.disks.arrangement()
     }
 
     /// Whether a disk has not finished an operation for [`STALL_TIMEOUT`].

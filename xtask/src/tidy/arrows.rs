@@ -30,11 +30,23 @@ const ARROWS: &[(&str, &[&str])] = &[
             "straightway-mirrors",
         ],
     ),
+    (
+        "straightway-artifacts",
+        &[
+            "straightway-buffer",
+            "straightway-cache",
+            "straightway-caching",
+            "straightway-cluster",
+            "straightway-mirrors",
+            "straightway-proxy",
+        ],
+    ),
     (TESTING, &[]),
     (
         "straightway",
         &[
             "straightway-arrival",
+            "straightway-artifacts",
             "straightway-buffer",
             "straightway-cache",
             "straightway-caching",

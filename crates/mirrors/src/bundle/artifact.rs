@@ -240,6 +240,11 @@ impl BundledArtifact {
     }
 }
 
+/// The name of a file as a part of a path. Its slashes stay.
+pub fn encoded_path(name: &str) -> String {
+    utf8_percent_encode(name, IN_PATH).to_string()
+}
+
 /// A text as one segment of a path.
 pub(super) fn segment(text: &str) -> String {
     utf8_percent_encode(text, IN_SEGMENT).to_string()

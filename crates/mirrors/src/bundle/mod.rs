@@ -15,7 +15,7 @@ mod reader;
 mod writer;
 
 pub use archive::{END_OF_ARCHIVE, EntryName, EntryReader, EntryStep, first_block, padding};
-pub use artifact::{BundleBlob, BundleKind, BundledArtifact, BundledFile};
+pub use artifact::{BundleBlob, BundleKind, BundledArtifact, BundledFile, encoded_path};
 pub use error::BundleError;
 pub use layout::{BundleContents, ImageParts, ImportMode, MAX_DOCUMENT_BYTES, check_marker};
 pub use reader::{BundleReader, BundleStep};

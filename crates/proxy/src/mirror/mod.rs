@@ -17,7 +17,6 @@
 //! next outage needs, and `visit/fallback.rs` answers from them. They are read under the client's own keys (`reader.rs`), so they open
 //! nothing that the client could not ask for.
 mod ask;
-pub(crate) mod bundle;
 mod document;
 mod fields;
 mod former;
@@ -38,6 +37,7 @@ mod send;
 mod served;
 pub(crate) mod service;
 pub(crate) mod steps;
+pub mod transfer;
 mod versions;
 pub(crate) mod visit;
 pub(crate) mod xet;

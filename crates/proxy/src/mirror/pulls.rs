@@ -50,7 +50,7 @@ pub(crate) struct PullTable {
 
 impl PullCount {
     /// Adds the pulls through another member, or under another name.
-    pub(crate) fn add(&mut self, other: &Self) {
+    pub fn add(&mut self, other: &Self) {
         let count = self.count.saturating_add(other.count);
         if other.last_ms > self.last_ms {
             self.clone_from(other);

@@ -292,7 +292,7 @@ impl ProxyRequest {
     }
 
     /// Whether a mirror asks for a body that several names may share.
-    pub(crate) fn is_for_shared_body(&self) -> bool {
+    pub fn is_for_shared_body(&self) -> bool {
         self.mirrored.as_ref().is_some_and(|own| matches!(own.step, MirrorStep::Body(_)))
     }
 

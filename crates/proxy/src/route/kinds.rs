@@ -38,7 +38,7 @@ impl Route {
     }
 
     /// How the URLs of its origin begin.
-    pub(crate) fn root(&self) -> Option<String> {
+    pub fn root(&self) -> Option<String> {
         Some(format!("{}{}", self.key_start, self.places.first()?.base))
     }
 }

@@ -23,7 +23,7 @@ mod query;
 pub mod reading;
 mod refusals;
 mod settings;
-pub(crate) mod spelling;
+pub mod spelling;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -42,6 +42,7 @@ use sha2::{Digest as _, Sha256};
 use thiserror::Error;
 
 use crate::signing::KeyCache;
+
 pub(crate) use allow::{Reach, is_public};
 pub use bucket::NoObject;
 pub(crate) use bucket::{FolderQuery, path_of_name};
@@ -51,7 +52,7 @@ pub(crate) use mirror::{Located, Routed};
 pub use name_rules::{NamePattern, NameRules};
 use names::Names;
 pub use names::RouteId;
-pub(crate) use owners::{Owner, Owners, place_of};
+pub use owners::{Owner, Owners, place_of};
 pub use pattern::PathPattern;
 pub use protocol::Protocol;
 pub use settings::{

@@ -14,7 +14,7 @@ const MAX_SERVERS: usize = 4096;
 
 /// Finds the routes of keys.
 #[derive(Debug)]
-pub(crate) struct Owners<'a> {
+pub struct Owners<'a> {
     routes: &'a Routes,
     /// The places of the routes, each with a host that it is for. Those with the narrowest part of an origin come first.
     candidates: Vec<(usize, String)>,
@@ -26,18 +26,20 @@ pub(crate) struct Owners<'a> {
 
 /// The route of a key.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Owner<'a> {
+pub struct Owner<'a> {
     /// Its place among the routes.
-    pub(crate) place: usize,
-    pub(crate) route: &'a Route,
+    pub place: usize,
+    /// The route itself.
+    pub route: &'a Route,
     /// The bytes of the key that stand for the route's path, and for the server if that is not the origin.
-    pub(crate) base: usize,
+    pub base: usize,
     /// Whether the key names another server than the origin.
-    pub(crate) is_elsewhere: bool,
+    pub is_elsewhere: bool,
 }
 
 impl<'a> Owners<'a> {
-    pub(crate) fn new(routes: &'a Routes) -> Self {
+    /// For the keys of these routes.
+    pub fn new(routes: &'a Routes) -> Self {
         let host = |route: &Route| route.settings.host.as_ref().map(ToString::to_string);
         let hosts = routes.all.iter().map(|route| host(route).unwrap_or_default());
         let mut candidates: Vec<_> = hosts.enumerate().collect();
@@ -49,7 +51,7 @@ impl<'a> Owners<'a> {
     }
 
     /// The route of a key. `url` is the key up to its first `#`. `None`: no present route has the key.
-    pub(crate) fn of(&mut self, key: &str, url: &str) -> Option<Owner<'a>> {
+    pub fn of(&mut self, key: &str, url: &str) -> Option<Owner<'a>> {
         let all = &self.routes.all;
         for (place, own_host) in &self.candidates {
             let route = &*all[*place];
@@ -165,7 +167,7 @@ impl Route {
 }
 
 /// The place of a URL whose first `base` bytes stand for a mirror's path, or for another server.
-pub(crate) fn place_of(url: &str, base: usize, is_elsewhere: bool) -> Place {
+pub fn place_of(url: &str, base: usize, is_elsewhere: bool) -> Place {
     let (root, target) = url.split_at_checked(base).unwrap_or_default();
     let (path, query) =
         target.split_once('?').map_or((target, None), |(path, query)| (path, Some(query)));

@@ -35,7 +35,7 @@ impl Route {
     }
 
     /// The length above which files are offered by Xet. `None`: the route mirrors no model hub.
-    pub(crate) fn xet_from(&self) -> Option<u64> {
+    pub fn xet_from(&self) -> Option<u64> {
         let mirror = self.settings.mirror.as_ref().filter(|mirror| mirror.preset.is_hub())?;
         Some(mirror.xet_from.unwrap_or(XET_FROM))
     }

@@ -5,7 +5,7 @@ use percent_encoding::{percent_decode_str, percent_encode_byte};
 
 /// The path without `.` segments and needless escapes. An escaped slash, backslash or semicolon stays, because servers tell it from
 /// the plain one.
-pub(crate) fn path(typed: &str) -> Cow<'_, str> {
+pub fn path(typed: &str) -> Cow<'_, str> {
     if is_simple(typed) {
         return typed.into();
     }

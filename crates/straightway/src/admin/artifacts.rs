@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use http::{HeaderMap, Method, Request, Response};
 use hyper::body::Incoming;
+use straightway_artifacts::inventory::Artifact;
 use straightway_mirrors::ArtifactName;
-use straightway_proxy::inventory::Artifact;
 use straightway_proxy::usage::{
     RouteUsage, UsageAmount, UsageKind, UsageLabel, UsageReport, UsageRow,
 };

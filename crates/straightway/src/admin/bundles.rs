@@ -12,9 +12,13 @@ use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::{Frame, Incoming};
 use serde::Serialize;
+use straightway_artifacts::bundle::{self, ImportReport, ImportedArtifact};
+use straightway_artifacts::keep::messages::{KeepError, KeepRequest, WantedFile, WantedKeep};
+use straightway_artifacts::warm::KeepTime;
 use straightway_mirrors::ArtifactName;
 use straightway_mirrors::bundle::{BundleError, ImportMode};
-use straightway_proxy::{BundleOperator, ImportReport, ImportedArtifact, Proxy, TransferError};
+use straightway_proxy::Proxy;
+use straightway_proxy::transfer::{BundleOperator, TransferError};
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use tokio::time::timeout;
 
@@ -28,9 +32,8 @@ use crate::artifacts::stock::OfflineStock;
 use crate::auth::Act;
 use crate::http::authorize::authorize;
 use crate::http::problem::Problem;
-use crate::keep::messages::{KeepError, KeepRequest, WantedFile, WantedKeep};
 use crate::state::NodeState;
-use crate::warm::KeepTime;
+use crate::warm::keep_time;
 
 /// How long an import waits for its next bytes.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(5);
@@ -69,7 +72,8 @@ pub(super) async fn export(
     }
     let preparing = async {
         let ExportChoice { sources, left_out, missing_members } = choose(node, &wanted).await?;
-        let bundle = proxy.export(&operator, sources).await.map_err(|error| problem(&error))?;
+        let bundle =
+            bundle::prepare(proxy, &operator, sources).await.map_err(|error| problem(&error))?;
         Ok::<_, Problem>((bundle, left_out, missing_members))
     };
     let (bundle, left_out, missing_members) = Box::pin(with_pulse(&head, preparing)).await?;
@@ -120,7 +124,7 @@ async fn store(
             ("route", value) => operator.route = Some(value),
             ("blobs", value) if value == "true" => mode = ImportMode::Blobs,
             ("blobs", _) => return Err(bad("blobs takes only true")),
-            ("keep", value) => keep = Some(value.parse::<KeepTime>().map_err(bad)?),
+            ("keep", value) => keep = Some(keep_time(&value).map_err(bad)?),
             (name, _) => return Err(unknown(name, "host, route, keep and blobs")),
         }
     }
@@ -138,7 +142,7 @@ async fn store(
     });
     let is_offline = proxy.routes.load().iter().any(|route| route.settings.offline);
     let before = if is_offline { OfflineStock::take(node).await } else { None };
-    let stored = match proxy.import(&operator, mode, bundle.boxed()).await {
+    let stored = match bundle::import(proxy, &operator, mode, bundle.boxed()).await {
         Ok(report) => {
             tracing::info!(artifacts = report.artifacts.len(), bytes = report.bytes, "import");
             keep_imported(node, &report, keep).await.map(|()| report)

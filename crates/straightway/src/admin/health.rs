@@ -2,13 +2,13 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use straightway_artifacts::keep::messages::KeepLoss;
 use straightway_cache::{CacheStats, DiskReport};
 use straightway_cluster::Metrics;
 use straightway_proxy::{OriginFault, OriginStats, Outage};
 
 use super::cache_watch::{STALLED, loss};
 use crate::config::units::human_duration;
-use crate::keep::messages::KeepLoss;
 use crate::shown::counted;
 use crate::state::Troubles;
 

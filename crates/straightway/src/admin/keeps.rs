@@ -3,6 +3,7 @@ use std::sync::Arc;
 
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
+use straightway_artifacts::keep::messages::KeepError;
 use tokio::sync::Semaphore;
 
 use super::messages::{Answer, json, read_json_up_to};
@@ -10,7 +11,7 @@ use super::query::{bad, parameters, unknown};
 use crate::auth::Act;
 use crate::http::authorize::authorize;
 use crate::http::problem::Problem;
-use crate::keep::messages::KeepError;
+use crate::objects::ObjectError;
 use crate::state::NodeState;
 
 /// Largest body in bytes, which is enough for about 150,000 paths.
@@ -57,7 +58,9 @@ impl From<KeepError> for Problem {
         match error {
             KeepError::Invalid(why) => bad(why),
             KeepError::NoRoom(why) => Self::new(StatusCode::INSUFFICIENT_STORAGE, why),
-            KeepError::Failed(error) => error.into(),
+            KeepError::Cache(error) => ObjectError::from(error).into(),
+            KeepError::Cluster(error) => ObjectError::from(error).into(),
+            KeepError::Busy(why) => Self::busy(why),
         }
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! `/metrics`, `/api/stats` and the table in the documentation are generated from it, so they always agree.
 use serde_json::{Map, Value, json};
+use straightway_artifacts::keep::messages::KeepLoss;
 use straightway_buffer::{CopyStats, PoolStats};
 use straightway_cache::{CacheInfo, CacheStats, DiskReport, MemoryStats, Presence, ZeroCopyStats};
 use straightway_cluster::{Cluster, Metrics, PeerMetrics};
@@ -12,7 +13,6 @@ use super::cache_watch::presence;
 use super::health::{ClusterSigns, Health, Signs};
 use crate::counters::HttpStats;
 use crate::feed::FeedStats;
-use crate::keep::messages::KeepLoss;
 use crate::state::NodeState;
 use crate::storage::KeepRoom;
 

@@ -8,6 +8,9 @@ use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 use hyper::body::Incoming;
 use parking_lot::Mutex;
 use serde::Deserialize;
+use straightway_artifacts::warm::{
+    KeepTime, WarmError, WarmObserver, WarmOptions, WarmTarget, Warming,
+};
 
 use super::messages::{Answer, json, read_json};
 use super::query::bad;
@@ -19,7 +22,7 @@ use crate::http::problem::Problem;
 use crate::http::warming::mirror_path;
 use crate::state::NodeState;
 use crate::state::warm_jobs::{JobState, WarmJob};
-use crate::warm::{InProcess, KeepTime, WarmError, WarmObserver, WarmOptions, WarmTarget, Warming};
+use crate::warm::{InProcess, keep_time};
 
 /// Files that one job fetches at a time.
 const FILES_AT_A_TIME: usize = 4;
@@ -55,7 +58,7 @@ async fn start(
     let token = request.headers().get(AUTHORIZATION).filter(|_| node.tokens.guard_reads()).cloned();
     let usual = usual_host(node, request.headers());
     let WarmRequest { names, host, keep } = read_json(request).await?;
-    let keep = keep.as_deref().map(str::parse::<KeepTime>).transpose();
+    let keep = keep.as_deref().map(keep_time).transpose();
     let keep = keep.map_err(|why| bad(format!("keep is faulty; {why}")))?;
     if host.as_ref().is_some_and(|host| host.contains('@') || host.parse::<Authority>().is_err()) {
         return Err(bad("host is no host; give a name, and a port if needed"));
@@ -86,7 +89,8 @@ async fn run(
 ) {
     let _turn = own.node.warm_jobs.turns.acquire().await;
     let options = WarmOptions { jobs: FILES_AT_A_TIME, ..WarmOptions::default() };
-    let mut warming = Warming::new(&own, targets, &options, &*job);
+    let progress = JobProgress(&job);
+    let mut warming = Warming::new(&own, targets, &options, &progress);
     let result = match keep {
         // The transport notices a stop of the node.
         Some(time) => warming.run_keeping(&own.node.keeps, time, std::future::pending()).await,
@@ -122,19 +126,22 @@ fn host_of_mirror(node: &NodeState, usual: &str, target: &WarmTarget) -> Option<
     hosts.find(|host| mirror_path(proxy, host, kind).is_some())
 }
 
-impl WarmObserver for Mutex<WarmJob> {
+/// Writes the progress of a warming into its job.
+struct JobProgress<'a>(&'a Mutex<WarmJob>);
+
+impl WarmObserver for JobProgress<'_> {
     fn begin(&self, _files: usize, bytes: Option<u64>) {
-        let mut job = self.lock();
+        let mut job = self.0.lock();
         job.bytes = bytes.map(|bytes| bytes.saturating_add(job.done_bytes));
     }
 
     fn advance(&self, bytes: u64) {
-        self.lock().done_bytes += bytes;
+        self.0.lock().done_bytes += bytes;
     }
 
     fn fail(&self, error: &WarmError) {
         let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
-        let mut job = self.lock();
+        let mut job = self.0.lock();
         job.error = Some(match job.error.take() {
             Some(earlier) if earlier.len() >= MAX_ERROR_BYTES => earlier,
             Some(earlier) => format!("{earlier}\n{error}{cause}"),

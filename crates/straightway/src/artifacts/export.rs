@@ -3,10 +3,10 @@ use std::collections::BTreeSet;
 
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
+use straightway_artifacts::bundle::{ExportSource, SourceFile};
+use straightway_artifacts::inventory::{Artifact, ArtifactDocument, ArtifactFile};
 use straightway_mirrors::ArtifactName;
 use straightway_mirrors::bundle::{BundleKind, BundledArtifact};
-use straightway_proxy::inventory::{Artifact, ArtifactDocument, ArtifactFile};
-use straightway_proxy::{ExportSource, SourceFile};
 
 use super::lookup::{find, nothing_matches, required_name};
 use super::row::cause_of;

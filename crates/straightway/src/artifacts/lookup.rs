@@ -2,8 +2,9 @@
 use std::time::Duration;
 
 use http::StatusCode;
+use straightway_artifacts::inventory::{Artifact, Caches as _, Inventory};
 use straightway_mirrors::{ArtifactName, NameError};
-use straightway_proxy::inventory::{Artifact, Inventory, InventoryError};
+use straightway_proxy::probe::InventoryError;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
@@ -115,7 +116,7 @@ pub(crate) async fn with_inventory<T: Send + 'static>(
             let keeps = |name: &ArtifactName| kept.near(name);
             match members {
                 Some(members) => {
-                    Ok((work(Inventory::new(&own, &members, &keeps))?, members.into_missing()))
+                    Ok((work(Inventory::new(&own, &members, &keeps))?, members.missing()))
                 }
                 None => Ok((work(Inventory::new(&own, &own, &keeps))?, Vec::new())),
             }

@@ -2,11 +2,11 @@
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
+use straightway_artifacts::inventory::{Artifact, ArtifactFile, MissingReason};
+use straightway_artifacts::keep::KeptVersions;
 use straightway_cache::Keep;
 use straightway_mirrors::ArtifactName;
-use straightway_proxy::inventory::{Artifact, ArtifactFile, MissingReason};
 
-use crate::keep::KeptVersions;
 use crate::objects::MissingMember;
 
 /// The answer of `/api/artifacts`.

@@ -1,5 +1,4 @@
 //! Sizes and durations as people write and read them.
-use std::fmt::Write as _;
 use std::time::Duration;
 
 /// Reads a size in bytes: `4096`, `64KiB`, `16 MiB`, `1.5GiB`. `1G` is the same as `1GiB`, and `1GB` is 10^9 bytes.
@@ -144,24 +143,7 @@ fn scaled(number: &str, factor: u64) -> Option<u64> {
 /// assert_eq!(human_bytes(999), "999 B");
 /// ```
 pub fn human_bytes(bytes: u64) -> String {
-    let mut value = bytes as f64;
-    let mut unit = "B";
-    for next in ["KiB", "MiB", "GiB", "TiB", "PiB"] {
-        if value < 1024.0 {
-            break;
-        }
-        value /= 1024.0;
-        unit = next;
-    }
-    let decimals = match value {
-        _ if unit == "B" || value >= 100.0 => 0,
-        _ if value >= 10.0 => 1,
-        _ => 2,
-    };
-    let mut text = String::new();
-    // Writing to a string does not fail.
-    let _infallible = write!(text, "{value:.decimals$} {unit}");
-    text
+    straightway_artifacts::human_bytes(bytes)
 }
 
 /// Writes a duration in its largest unit, rounded down: `45 s`, `10 min`, `2 h`, `3 d`. [`duration`] reads all of them.

@@ -7,9 +7,10 @@ use http::request::Parts;
 use http::{HeaderValue, Method, Response, StatusCode, Uri};
 use percent_encoding::percent_decode_str;
 use straightway_cache::Purge;
+use straightway_proxy::Proxy;
 use straightway_proxy::explain::QUESTION;
 use straightway_proxy::route::Resolved;
-use straightway_proxy::{BUNDLE_CALL, Proxy};
+use straightway_proxy::transfer::BUNDLE_CALL;
 
 use super::authorize::{authorize, authorize_purge};
 use super::body::Body;

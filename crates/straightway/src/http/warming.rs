@@ -6,6 +6,7 @@ use http::header::CACHE_CONTROL;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use percent_encoding::percent_decode_str;
+use straightway_artifacts::warm::{LIST_FROM, MIRROR_PATH, WHERE_IS};
 use straightway_mirrors::{Preset, named};
 use straightway_proxy::explain::{CHECK, QUESTION};
 use straightway_proxy::{Proxy, ProxyRequest, Route};
@@ -17,13 +18,6 @@ use super::problem::Problem;
 use super::{admission, proxied};
 use crate::auth::Act;
 use crate::state::NodeState;
-
-/// How the question for the path of a mirror begins. The kind follows.
-pub(crate) const WHERE_IS: &str = "mirror=";
-/// The field of its answer.
-pub(crate) const MIRROR_PATH: &str = "straightway-mirror";
-/// How the question for the objects below a path of a bucket begins. What the page before has named follows, percent-encoded.
-pub(crate) const LIST_FROM: &str = "objects=";
 
 /// Answers the `OPTIONS` of a command. `None`: it has none of these questions, or the node has nothing to say.
 pub(super) async fn answer(

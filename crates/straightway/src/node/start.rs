@@ -3,8 +3,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::thread::available_parallelism;
 
+use straightway_artifacts::keep::{self, Keeps};
 use straightway_cache::{CacheInfo, MemoryStats, Observer};
 use straightway_cluster::{Cluster, Start};
+use straightway_proxy::tls_config;
 use tokio::task::JoinHandle;
 
 use super::checks::check_exposure;
@@ -20,9 +22,10 @@ use crate::config::groups::{Listeners, Settings};
 use crate::config::settings::{MoreSettings, NodeSettings};
 use crate::config::sources::Sources;
 use crate::feed::{Feed, FeedError};
-use crate::keep::{self, Keeps};
 use crate::objects::CacheEvents;
-use crate::objects::cluster::{ClusterObserver, check_keeps, check_new, warn_of_member};
+use crate::objects::cluster::{
+    ArtifactsView, ClusterObserver, check_keeps, check_new, warn_of_member,
+};
 use crate::server::DataServer;
 use crate::server::inherited::Inherited;
 use crate::server::listen::Listener;
@@ -30,7 +33,6 @@ use crate::server::tls::{Certificate, Renewed};
 use crate::state::reload::Reloads;
 use crate::state::{NodeState, Parts};
 use crate::storage::Storage;
-use straightway_proxy::tls_config;
 
 /// Information about a running node.
 #[derive(Debug, Clone)]
@@ -241,7 +243,10 @@ async fn open_keeps(
     if let Some(cluster) = cluster {
         check_keeps(cluster, storage, &settings.storage).await.map_err(NodeError::Cluster)?;
     }
-    Keeps::open(storage, cluster).await.map_err(|source| NodeError::Cache { act: "purged", source })
+    let access = Arc::new(ArtifactsView { storage: storage.clone(), cluster: cluster.cloned() });
+    Keeps::open(&storage.for_keeps(), access, cluster)
+        .await
+        .map_err(|source| NodeError::Cache { act: "purged", source })
 }
 
 /// Raises the soft limit on open files to the hard one, because each connection and subscriber needs a socket.

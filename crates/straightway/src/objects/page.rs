@@ -1,5 +1,7 @@
 //! A list of objects, page by page.
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+
+pub(crate) use straightway_artifacts::inventory::MissingMember;
 use straightway_cache::ObjectMeta;
 
 /// One page of a list.
@@ -11,14 +13,6 @@ pub(crate) struct Page {
     pub(crate) cursor: Option<Cursor>,
     /// The members whose responses are left out.
     pub(crate) missing: Vec<MissingMember>,
-}
-
-/// A member of the cluster whose answer is missing, as clients are shown it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct MissingMember {
-    pub(crate) id: u64,
-    pub(crate) name: String,
-    pub(crate) reason: String,
 }
 
 /// The start of a page. The client gets it as JSON, and sends it back with the next request.

@@ -6,10 +6,10 @@ use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
 use http::header::HOST;
 use http::{Extensions, HeaderMap, HeaderValue, Method, Response, StatusCode, Uri};
+use straightway_artifacts::warm::{NodeReply, Transport, WarmError, shown};
 use straightway_proxy::{ClientInfo, ProxyRequest, ProxyResponse};
 
-use super::error::{WarmError, shown};
-use super::transport::{NodeReply, Transport};
+use crate::client::detail_of;
 use crate::http::command::COMMAND;
 use crate::http::problem::Problem;
 use crate::http::{proxied, warming};
@@ -92,6 +92,10 @@ impl Transport for InProcess {
             let answer = self.answer(method, path, headers).await;
             Ok(answer.unwrap_or_else(|problem| problem.into_response().map(once)))
         })
+    }
+
+    fn detail_of(&self, status: StatusCode, body: &str) -> String {
+        detail_of(status, body)
     }
 
     fn url_of(&self, path: &str) -> Option<Uri> {

@@ -1,6 +1,6 @@
 //! Explains a name by its first missing file, or by its largest one.
+use straightway_artifacts::inventory::{Artifact, MissingReason};
 use straightway_mirrors::ArtifactName;
-use straightway_proxy::inventory::{Artifact, MissingReason};
 
 use crate::artifacts::lookup::{find, nothing_matches};
 use crate::artifacts::row::{KeptState, cause_of};

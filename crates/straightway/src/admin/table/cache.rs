@@ -1,8 +1,8 @@
 //! Statistics of the cache and of the ways out of it.
+use straightway_artifacts::keep::messages::KeepLoss;
 use straightway_cache::{CacheStats, MemoryStats, Presence, ZeroCopyManager, ZeroCopyStats};
 
 use super::stat::{Kind, Stat};
-use crate::keep::messages::KeepLoss;
 use crate::storage::KeepRoom;
 
 /// Statistics of the cache: group `cache`.

@@ -16,6 +16,7 @@ use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Frame;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
+use straightway_artifacts::warm::KeepTime;
 use straightway_mirrors::bundle::ImportMode;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
@@ -28,7 +29,6 @@ use super::output::{Bar, harmless, print_json, print_line};
 use super::typed_path::typed_path;
 use crate::client::{Progress as _, authority_of};
 use crate::config::units::human_bytes;
-use crate::warm::KeepTime;
 
 /// Longest answer of the node.
 const MAX_REPORT_BYTES: usize = 64 << 20;
@@ -115,7 +115,7 @@ impl Import {
 
 /// Checks the text, which the node reads again.
 fn keep_time(text: &str) -> Result<String, String> {
-    match text.parse() {
+    match crate::warm::keep_time(text) {
         Ok(KeepTime::Millis(_) | KeepTime::Forever) => Ok(text.to_owned()),
         _ => Err("write a time with its unit, such as 12h or 30d, or forever".to_owned()),
     }

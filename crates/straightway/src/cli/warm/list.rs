@@ -3,11 +3,12 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-use crate::client::Client;
+use straightway_artifacts::warm::WarmTarget;
+
 use crate::config::encoding;
 use crate::config::options::ConfigError;
 use crate::config::units::clean;
-use crate::warm::WarmTarget;
+use crate::warm::Remote;
 
 /// Longest file that is read.
 const MAX_FILE_BYTES: u64 = 64 << 20;
@@ -16,7 +17,7 @@ const MAX_FILE_BYTES: u64 = 64 << 20;
 pub(super) fn targets(
     typed: &[String],
     file: Option<&Path>,
-    client: &Client,
+    client: &Remote,
 ) -> Result<Vec<WarmTarget>, ConfigError> {
     let mut targets = Vec::new();
     for text in typed {

@@ -6,6 +6,10 @@ use std::path::PathBuf;
 
 use clap::Args;
 use parking_lot::Mutex;
+use straightway_artifacts::warm::{
+    FilePattern, FileSelection, KeepTime, Platform, WarmError, WarmObserver, WarmOptions,
+    WarmTarget, Warming, encoded,
+};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::failure::Failure;
@@ -15,10 +19,7 @@ use super::output::{Bar, harmless, print_error, print_json, print_line};
 use super::typed_path::typed_path;
 use crate::config::options::ConfigError;
 use crate::shown::harmless_json;
-use crate::warm::{
-    FilePattern, FileSelection, KeepTime, Platform, WarmError, WarmObserver, WarmOptions,
-    WarmTarget, Warming, encoded,
-};
+use crate::warm::{Remote, keep_time};
 
 /// Arguments of `warm`.
 #[derive(Debug, Args)]
@@ -33,7 +34,7 @@ pub(super) struct Warm {
     #[arg(long, short, value_name = "FILE", value_parser = typed_path())]
     file: Option<PathBuf>,
     /// Also protect it from eviction, for a time such as 30d or forever; 0 releases it. Needs the admin listener
-    #[arg(long, value_name = "TIME|forever|0")]
+    #[arg(long, value_name = "TIME|forever|0", value_parser = keep_time)]
     keep: Option<KeepTime>,
     /// Only the files of models, Python releases and buckets that match this pattern, such as '*.safetensors'; repeatable
     #[arg(long, value_name = "GLOB")]
@@ -71,11 +72,13 @@ struct Terminal<'a> {
 
 impl Warm {
     pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
-        let client = listeners::data_to_read(global, self.token_file.as_ref())?;
+        let client = Remote(listeners::data_to_read(global, self.token_file.as_ref())?);
         let targets = list::targets(&self.targets, self.file.as_deref(), &client)?;
         let options = self.options(&targets)?;
         let keeping = match self.keep {
-            Some(time) => Some((listeners::admin(global, self.token_file.as_ref()).await?, time)),
+            Some(time) => {
+                Some((Remote(listeners::admin(global, self.token_file.as_ref()).await?), time))
+            }
             None => None,
         };
         let terminal = Terminal { global, bar: Bar::new("listing", global.quiet).into() };

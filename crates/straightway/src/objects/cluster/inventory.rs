@@ -1,10 +1,11 @@
-//! [`MemberCaches`]: the caches of all members, for the proxy's inventory.
+//! [`MemberCaches`]: the caches of all members, for the inventory.
 use std::cell::RefCell;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use straightway_artifacts::inventory::Caches;
 use straightway_cluster::Cluster;
-use straightway_proxy::inventory::{CacheAnswer, CacheQuestion, Caches, InventoryError};
+use straightway_proxy::probe::{CacheAnswer, CacheQuestion, InventoryError};
 use tokio::runtime::Handle;
 
 use super::long_answers::ask_at_length;
@@ -24,16 +25,11 @@ impl MemberCaches {
     pub(crate) fn new(cluster: Cluster, runtime: Handle) -> Self {
         Self { cluster, runtime, missing: RefCell::default() }
     }
-
-    /// The members that have left a question unanswered.
-    pub(crate) fn into_missing(self) -> Vec<MissingMember> {
-        self.missing.into_inner()
-    }
 }
 
 impl Caches for MemberCaches {
-    fn lacks_member(&self) -> bool {
-        !self.missing.borrow().is_empty()
+    fn missing(&self) -> Vec<MissingMember> {
+        self.missing.borrow().clone()
     }
 
     fn ask(&self, question: &CacheQuestion) -> Result<Vec<CacheAnswer>, InventoryError> {

@@ -6,6 +6,7 @@
 //! `sweep.rs` deletes bytes that no key refers to, once the member that began their `PUT` confirms that it gave up. Responses of
 //! origins are not in the catalogue, so lists and counts ask each member for them (`questions.rs`).
 mod answers;
+mod artifacts_view;
 mod attributes;
 mod count;
 mod description;
@@ -28,13 +29,13 @@ mod sweep;
 pub(crate) mod usage;
 mod write;
 
+pub(crate) use artifacts_view::ArtifactsView;
 pub(crate) use description::Description;
 pub(crate) use former::{check_keeps, check_new, warn_of_member};
 pub(crate) use import::{is_due as is_import_due, run as import};
-pub(crate) use local_copy::open as open_copy;
 pub(crate) use lost_disks::run as report_lost_disks;
 pub(crate) use member::Member;
-pub(crate) use observe::{ClusterObserver, KEEP_QUESTION, KeepAnswers};
+pub(crate) use observe::ClusterObserver;
 pub(crate) use proxy_view::ProxyView;
 pub(crate) use remote::Remote;
 pub(crate) use store::CacheStore;

@@ -4,10 +4,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
+use straightway_artifacts::keep::{KEEP_QUESTION, Keeps};
 use straightway_cache::{ObjectMeta, Observer as CacheObserver, Purge, Removal};
 use straightway_cluster::catalogue::{Entry, Event, Scope as Purged};
 use straightway_cluster::{BoxFuture, Cluster, ObjectId, ObjectStore, Observer, RaftId};
 use straightway_codec::event::{EventRef, Kind, Scope};
+use straightway_proxy::{MissedPurges, Proxy, ResponseStore, STRIPE_QUESTION};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
@@ -19,19 +21,9 @@ use crate::objects::CacheEvents;
 use crate::objects::names::{KEEP_PREFIX, object_of_key};
 use crate::storage::Storage;
 use crate::validators::etag;
-use straightway_proxy::{MissedPurges, Proxy, ResponseStore, STRIPE_QUESTION};
 
 /// Most batches of removed objects in the queue.
 const FORGET_QUEUE: usize = 1024;
-
-/// How a member's question about keeps begins. Earlier versions refuse it, because it is no JSON.
-pub(crate) const KEEP_QUESTION: &[u8] = b"keep ";
-
-/// Answers those questions.
-pub(crate) trait KeepAnswers: Send + Sync {
-    /// `question` is what follows [`KEEP_QUESTION`].
-    fn answer(self: Arc<Self>, question: Vec<u8>) -> BoxFuture<'static, Result<Bytes, String>>;
-}
 
 /// Observes both the cluster and the cache.
 #[derive(Debug)]
@@ -45,7 +37,7 @@ pub(crate) struct ClusterObserver {
     origins: OnceLock<Arc<Proxy>>,
     /// The cache, and the runtime that answers questions about it. That of the cluster must stay free for its connections.
     answering: OnceLock<(Storage, Handle)>,
-    keeps: OnceLock<Weak<dyn KeepAnswers>>,
+    keeps: OnceLock<Weak<Keeps>>,
     emptied: Notify,
     /// Set during the first start of a member, whose first snapshot hides nothing that was meant for its cache.
     pub(crate) is_new: AtomicBool,
@@ -95,7 +87,7 @@ impl ClusterObserver {
     }
 
     /// Called once the keeps are read.
-    pub(crate) fn answers_keeps(&self, keeps: Weak<dyn KeepAnswers>) {
+    pub(crate) fn answers_keeps(&self, keeps: Weak<Keeps>) {
         let _ = self.keeps.set(keeps);
     }
 

@@ -9,9 +9,10 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use straightway_cluster::catalogue::Member;
 use straightway_cluster::{Cluster, ClusterError};
-use straightway_proxy::inventory::CacheQuestion;
+use straightway_proxy::probe::CacheQuestion;
 
 use crate::objects::count::Covered;
+
 pub(crate) use crate::objects::page::MissingMember;
 
 /// A question for a member. Its answer must fit into [`straightway_cluster::net::MAX_CALL_BYTES`].

@@ -1,0 +1,142 @@
+//! [`Artifact`]: one stored version of a model, an image or a package.
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use straightway_mirrors::{ArtifactName, Digest};
+use straightway_proxy::probe::{PullCount, StoredKey};
+use straightway_proxy::route::Route;
+
+/// Fewest digits by which a commit can be named, as in git.
+const MIN_COMMIT_DIGITS: usize = 7;
+
+/// One stored version. An image with several tags is one artifact for each.
+#[derive(Debug, Clone)]
+pub struct Artifact {
+    /// Only that of an image has a version: its tag, or else its digest.
+    pub name: ArtifactName,
+    /// The mirror that has it.
+    pub route: Arc<Route>,
+    /// The commit, the digest of the manifest, or the version of a package. `None`: the node has only layers of the image.
+    pub revision: Option<String>,
+    /// The branches and tags that lead to it.
+    pub pointers: Vec<String>,
+    /// The platforms of an image with several, as far as their manifests are stored.
+    pub platforms: Vec<String>,
+    /// Whether the list, the manifests or the index page are stored. Otherwise `files` has only those that the node has names for.
+    pub is_listed: bool,
+    /// Whether a list, a manifest, an index page, a branch or a tag is missing although it is kept.
+    pub has_lost_lists: bool,
+    /// In the order of their names. Those of an image are its layers and configurations.
+    pub files: Vec<ArtifactFile>,
+    /// The stored lists, descriptions, manifests and index pages. A manifest stands before those that it refers to.
+    pub documents: Vec<ArtifactDocument>,
+    /// The pulls by clients.
+    pub pulls: PullCount,
+    /// The keys of its names and documents, of the bodies that lie beside them, and of what it needs from other versions.
+    pub(super) keys: Vec<String>,
+    /// The URLs of its keep that no cache has a response for. One that is away may have some.
+    pub(super) absent: Vec<StoredKey>,
+    /// The keys of the blobs that its keep names.
+    pub(super) kept_blobs: Vec<String>,
+}
+
+/// A file of an artifact.
+#[derive(Debug, Clone)]
+pub struct ArtifactFile {
+    /// Its path in the repository, or the digest of a layer.
+    pub name: String,
+    /// A path below the mirror's that leads to it. If its body lies beside a name, it is the path of that name.
+    pub path: String,
+    /// Its length in bytes.
+    pub len: Option<u64>,
+    /// The digest that the service states.
+    pub digest: Option<Digest>,
+    /// The bytes that a client would get without the service.
+    pub stored_bytes: u64,
+    /// `None`: it is stored whole.
+    pub missing: Option<MissingReason>,
+    /// Whether the keep of its version covers it.
+    pub is_kept: bool,
+    /// The key of its body. That of a blob is known even if it is not stored.
+    pub body_key: Option<String>,
+    /// Whether the repository has a name for it.
+    pub(super) is_named: bool,
+    /// Whether a cache has its body, with or without a name.
+    pub(super) has_body: bool,
+}
+
+/// A stored document that describes an artifact.
+#[derive(Debug, Clone)]
+pub struct ArtifactDocument {
+    /// Its path and query below the mirror's.
+    pub path: String,
+    /// The key of its bytes, for [`Inventory::document`](super::Inventory::document).
+    pub key: String,
+}
+
+/// Why a file is not stored whole.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MissingReason {
+    /// No client has fetched all of it, or that is so long ago that the node has no trace of it.
+    NeverFetched,
+    /// It has made room for other objects.
+    Evicted,
+    /// It is longer than the largest object.
+    TooLarge,
+    /// It is kept, and was damaged or lies on a disk or member that is away.
+    Lost,
+}
+
+impl Artifact {
+    /// The name of this version alone.
+    pub fn versioned_name(&self) -> ArtifactName {
+        ArtifactName { version: self.revision.clone(), ..self.name.clone() }
+    }
+
+    /// Whether a name with this version, or with none, stands for it.
+    pub fn has_version(&self, version: Option<&str>) -> bool {
+        let Some(version) = version else { return true };
+        let is_short = self.name.kind.is_hub() && version.len() >= MIN_COMMIT_DIGITS;
+        let fits = |own: &str| own == version || is_short && own.starts_with(version);
+        self.revision.as_deref().is_some_and(fits) || self.pointers.iter().any(|own| own == version)
+    }
+
+    /// Whether clients get it if they name no version.
+    pub fn is_default(&self) -> bool {
+        self.name.kind.default_version().is_some_and(|default| self.has_version(Some(default)))
+    }
+
+    /// Whether a client can pull it without the service.
+    pub fn is_complete(&self) -> bool {
+        self.is_listed
+            && !self.has_lost_lists
+            && self.files.iter().all(|file| file.missing.is_none())
+    }
+
+    /// The number of its kept files that are missing.
+    pub fn lost_files(&self) -> usize {
+        self.files.iter().filter(|file| file.missing == Some(MissingReason::Lost)).count()
+    }
+
+    /// The length of all its files. `None`: that is not known.
+    pub fn bytes(&self) -> Option<u64> {
+        let mut lens = self.files.iter().map(|file| file.len);
+        lens.try_fold(0_u64, |sum, len| Some(sum.saturating_add(len?))).filter(|_| self.is_listed)
+    }
+
+    /// The key of each of its stored objects, with the bytes of a file if that is its body.
+    pub fn objects(&self) -> impl Iterator<Item = (&str, u64)> {
+        let files = self
+            .files
+            .iter()
+            .filter_map(|file| Some((file.body_key.as_deref()?, file.stored_bytes)));
+        let others = self.keys.iter().chain(self.documents.iter().map(|own| &own.key));
+        files.filter(|(_, bytes)| *bytes > 0).chain(others.map(|key| (key.as_str(), 0)))
+    }
+
+    /// The stored bytes of all its files.
+    pub fn stored_bytes(&self) -> u64 {
+        self.files.iter().fold(0, |sum, file| sum.saturating_add(file.stored_bytes))
+    }
+}

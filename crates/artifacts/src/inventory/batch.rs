@@ -1,0 +1,76 @@
+//! [`ProbeBatch`]: gathers the probes of many repositories, so that a member or a disk is asked once for all of them.
+use std::cell::RefCell;
+use std::pin::pin;
+
+use futures_util::FutureExt as _;
+use futures_util::future::join_all;
+use straightway_proxy::probe::{CacheAnswer, CacheQuestion, InventoryError, Probe, Probed};
+use tokio::sync::oneshot;
+
+use super::caches::Caches;
+
+/// Limit on the [weight](Probe::weight) of a question. A call to a member has 64 KiB.
+const MAX_QUESTION_WEIGHT: usize = 40 << 10;
+
+type Waiting = (Vec<Probe>, oneshot::Sender<Vec<Probed>>);
+
+/// The probes that wait for their turn.
+#[derive(Default)]
+pub(super) struct ProbeBatch(RefCell<Vec<Waiting>>);
+
+impl ProbeBatch {
+    /// The finding of each probe. Only for a task of [`Self::run`].
+    pub(super) async fn probe(&self, probes: impl IntoIterator<Item = Probe>) -> Vec<Probed> {
+        let (probes, (sender, findings)) =
+            (probes.into_iter().collect::<Vec<_>>(), oneshot::channel());
+        if probes.is_empty() {
+            return Vec::new();
+        }
+        self.0.borrow_mut().push((probes, sender));
+        findings.await.unwrap_or_default()
+    }
+
+    /// Runs tasks that wait for nothing but probes. Blocks.
+    pub(super) fn run<T>(
+        &self,
+        caches: &dyn Caches,
+        tasks: impl IntoIterator<Item = impl Future<Output = T>>,
+    ) -> Result<Vec<T>, InventoryError> {
+        let mut all = pin!(tokio::task::unconstrained(join_all(tasks)));
+        loop {
+            if let Some(results) = all.as_mut().now_or_never() {
+                return Ok(results);
+            }
+            let (probes, senders): (Vec<_>, Vec<_>) = self.0.take().into_iter().unzip();
+            let counts: Vec<_> = probes.iter().map(Vec::len).collect();
+            let mut findings = ask(caches, &probes.concat())?.into_iter();
+            for (sender, count) in senders.into_iter().zip(counts) {
+                drop(sender.send(findings.by_ref().take(count).collect()));
+            }
+        }
+    }
+}
+
+/// The best finding of all caches for each probe.
+pub(super) fn ask(caches: &dyn Caches, probes: &[Probe]) -> Result<Vec<Probed>, InventoryError> {
+    let mut findings = Vec::with_capacity(probes.len());
+    while let Some(rest) = probes.get(findings.len()..).filter(|rest| !rest.is_empty()) {
+        let mut weight = 0;
+        let fitting = rest.iter().take_while(|probe| {
+            let has_room = weight < MAX_QUESTION_WEIGHT;
+            weight += probe.weight();
+            has_room
+        });
+        let asked: Vec<_> = fitting.cloned().collect();
+        let count = asked.len();
+        let answers = caches.ask(&CacheQuestion::Probes(asked))?.into_iter();
+        let lists = answers.filter_map(|answer| match answer {
+            CacheAnswer::Probes(list) if (1..=count).contains(&list.len()) => Some(list),
+            _ => None,
+        });
+        let best =
+            lists.reduce(|one, other| one.into_iter().zip(other).map(|(a, b)| a.or(b)).collect());
+        findings.extend(best.ok_or(InventoryError::Unreadable)?);
+    }
+    Ok(findings)
+}

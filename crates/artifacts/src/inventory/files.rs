@@ -1,0 +1,119 @@
+//! Finds out how much of each file is stored.
+use straightway_mirrors::{Algorithm, Digest, Preset};
+use straightway_proxy::probe::{Probe, Probed, StoredKey};
+
+use super::artifact::{ArtifactFile, MissingReason};
+use super::batch::ProbeBatch;
+use super::repository::StoredRepository;
+
+/// Most names of one file beside which its body is looked for.
+const MAX_PLACES: usize = 32;
+
+/// A file whose body has to be looked for.
+pub(super) struct WantedFile<'a> {
+    pub(super) name: String,
+    /// Below the mirror's.
+    pub(super) path: String,
+    pub(super) content: FileContent,
+    /// How the URLs of its service begin.
+    pub(super) root: &'a str,
+    /// Whether a name opens it.
+    pub(super) is_named: bool,
+    /// The names beside which its body may lie.
+    pub(super) places: Vec<&'a StoredKey>,
+    /// A response that has the file without a name.
+    pub(super) whole: Option<(&'a StoredKey, Probed)>,
+}
+
+/// What a list, a manifest or a name says about the bytes of a file.
+#[derive(Debug, Clone, Default)]
+pub(super) struct FileContent {
+    pub(super) len: Option<u64>,
+    pub(super) digest: Option<Digest>,
+    /// Only if it is not made from the digest.
+    pub(super) etag: Option<String>,
+}
+
+impl FileContent {
+    pub(super) fn of(probed: &Probed) -> Self {
+        let head = probed.head.as_deref();
+        let digest = head.and_then(|head| head.digest.as_ref()?.parse().ok());
+        Self { len: probed.len, digest, etag: head.and_then(|head| head.etag.clone()) }
+    }
+
+    /// The key of the body, if the service shares it among its repositories.
+    pub(super) fn blob_key(&self, preset: &dyn Preset, root: &str) -> Option<String> {
+        let digest = self.digest.as_ref().filter(|own| own.algorithm() == Algorithm::Sha256)?;
+        preset.has_blobs().then(|| format!("{root}#{digest}"))
+    }
+}
+
+impl WantedFile<'_> {
+    fn probes(&self, blob_key: Option<&String>) -> Vec<Probe> {
+        let FileContent { len, digest, etag } = &self.content;
+        let body = |stem: &str, etag| Probe::Body {
+            stem: stem.to_owned(),
+            etag,
+            len: *len,
+            is_named: self.is_named,
+        };
+        if let Some(key) = blob_key {
+            return vec![body(key, None)];
+        }
+        let etag = etag.clone().or_else(|| Some(format!("\"{}\"", digest.as_ref()?.hex())));
+        let places = self.places.iter().take(if etag.is_some() { MAX_PLACES } else { 0 });
+        places.map(|name| body(name.stem(), etag.clone())).collect()
+    }
+}
+
+/// The state of each file.
+pub(super) async fn measure(
+    repository: &StoredRepository,
+    batch: &ProbeBatch,
+    wanted: Vec<WantedFile<'_>>,
+) -> Vec<ArtifactFile> {
+    let (mut probes, mut asked) = (Vec::new(), Vec::with_capacity(wanted.len()));
+    for file in wanted {
+        let blob_key = file.content.blob_key(repository.preset, file.root);
+        let own = file.probes(blob_key.as_ref());
+        asked.push((file, blob_key, own.len()));
+        probes.extend(own);
+    }
+    let mut findings = batch.probe(probes).await.into_iter();
+    let measured = |(file, blob_key, count): (WantedFile<'_>, Option<String>, usize)| {
+        let (mut path, mut body_key, mut best) = (file.path, blob_key.clone(), Probed::default());
+        let is_named = file.is_named || file.whole.is_some();
+        let places =
+            file.places.iter().filter(|_| blob_key.is_none()).map(|own| Some(*own)).chain([None]);
+        let beside = findings.by_ref().take(count).zip(places);
+        for (probed, place) in beside.chain(file.whole.map(|(key, probed)| (probed, Some(key)))) {
+            if let Some(place) = place.filter(|_| probed.is_found && !best.is_whole()) {
+                (path, body_key) = (repository.path_of(place), Some(place.key.clone()));
+            }
+            best = best.or(probed);
+        }
+        let len = file.content.len.or(best.len);
+        let missing = match () {
+            () if is_named && best.is_whole() => None,
+            () if len > Some(repository.max_len) => Some(MissingReason::TooLarge),
+            () if best.was_evicted && !best.is_whole() => Some(MissingReason::Evicted),
+            () => Some(MissingReason::NeverFetched),
+        };
+        let stored_bytes = if is_named { best.stored_bytes } else { 0 };
+        let (name, digest) = (file.name, file.content.digest);
+        let has_body = best.is_found;
+        ArtifactFile {
+            name,
+            path,
+            len,
+            digest,
+            stored_bytes,
+            missing,
+            is_kept: false,
+            body_key,
+            is_named,
+            has_body,
+        }
+    };
+    asked.into_iter().map(measured).collect()
+}

@@ -1,0 +1,200 @@
+//! The versions of an image: one for each tag, and one for each other manifest that no index refers to.
+use std::collections::{BTreeMap, BTreeSet};
+
+use data_encoding::HEXLOWER;
+use sha2::{Digest as _, Sha256};
+use straightway_mirrors::{ImageManifest, ImagePart};
+use straightway_proxy::probe::{KeyForm, Probe, Probed, StoredKey};
+
+use super::artifact::{Artifact, ArtifactDocument};
+use super::batch::ProbeBatch;
+use super::files::{FileContent, WantedFile, measure};
+use super::repository::StoredRepository;
+
+/// The keys of an image, sorted out.
+#[derive(Default)]
+struct ImageKeys<'a> {
+    /// By the digest of the layer.
+    blobs: BTreeMap<String, Vec<&'a StoredKey>>,
+    /// Those of manifests, by tag or digest.
+    references: BTreeMap<String, Vec<&'a StoredKey>>,
+    /// The digest of each tag.
+    tags: BTreeMap<String, String>,
+    /// The manifests that have a name, by their digests.
+    manifests: BTreeMap<String, NamedManifest>,
+}
+
+struct NamedManifest {
+    document: ArtifactDocument,
+    /// `None`: its body is not stored.
+    parsed: Option<ImageManifest>,
+}
+
+pub(super) async fn versions(repository: &StoredRepository, batch: &ProbeBatch) -> Vec<Artifact> {
+    let mut keys = ImageKeys::default();
+    for (key, subject) in repository.subjects() {
+        match (subject.version, subject.file) {
+            (Some(reference), _) => keys.references.entry(reference).or_default().push(key),
+            (_, Some(digest)) => keys.blobs.entry(digest).or_default().push(key),
+            _ => {}
+        }
+    }
+    keys.read_manifests(repository, batch).await;
+    let parsed = keys.manifests.values().filter_map(|manifest| manifest.parsed.as_ref());
+    let parts = parsed.flat_map(|index| index.manifests.iter().flatten()).map(|part| &part.digest);
+    let reached: BTreeSet<_> = parts.chain(keys.tags.values()).collect();
+    let untagged = keys.manifests.keys().filter(|digest| !reached.contains(digest));
+    let roots = keys.tags.iter().map(|(tag, digest)| (Some(tag), digest));
+    let mut versions = Vec::new();
+    for (tag, digest) in roots.chain(untagged.map(|digest| (None, digest))) {
+        versions.push(keys.version(repository, batch, tag, digest).await);
+    }
+    if versions.is_empty() {
+        versions.extend(keys.loose_layers(repository, batch).await);
+    }
+    versions
+}
+
+impl ImageKeys<'_> {
+    async fn read_manifests(&mut self, repository: &StoredRepository, batch: &ProbeBatch) {
+        let keys = self
+            .references
+            .iter()
+            .flat_map(|(reference, keys)| keys.iter().map(move |key| (reference, *key)));
+        let keys: Vec<_> = keys.collect();
+        let findings =
+            batch.probe(keys.iter().map(|(_, key)| Probe::Document(key.key.clone()))).await;
+        let mut found: Vec<_> =
+            keys.into_iter().zip(findings).filter(|(_, probed)| probed.is_found).collect();
+        // The newest word on a tag counts.
+        found.sort_by_key(|(_, probed)| probed.stored_ms());
+        for ((reference, key), probed) in found {
+            let content = FileContent::of(&probed);
+            // A registry that states no digest has its manifests stored beside their names.
+            let of_text =
+                || Some(format!("sha256:{}", HEXLOWER.encode(&Sha256::digest(probed.text()?))));
+            let Some(digest) = content.digest.as_ref().map(ToString::to_string).or_else(of_text)
+            else {
+                continue;
+            };
+            if !reference.contains(':') {
+                self.tags.insert(reference.clone(), digest.clone());
+            }
+            let (mut document, parsed) = (repository.document(key), manifest_in(&probed));
+            if let Some(blob_key) =
+                content.blob_key(repository.preset, key.root()).filter(|_| parsed.is_none())
+            {
+                document.key = blob_key;
+            }
+            if self.manifests.get(&digest).is_none_or(|known| known.parsed.is_none()) {
+                self.manifests.insert(digest, NamedManifest { document, parsed });
+            }
+        }
+        let unread: Vec<_> =
+            self.manifests.values_mut().filter(|own| own.parsed.is_none()).collect();
+        let findings =
+            batch.probe(unread.iter().map(|own| Probe::Document(own.document.key.clone()))).await;
+        for (manifest, probed) in unread.into_iter().zip(findings) {
+            manifest.parsed = manifest_in(&probed);
+        }
+    }
+
+    /// Of an index, only the platforms count whose manifests a client has asked for.
+    async fn version(
+        &self,
+        repository: &StoredRepository,
+        batch: &ProbeBatch,
+        tag: Option<&String>,
+        digest: &String,
+    ) -> Artifact {
+        let mut artifact = repository.artifact(Some(digest.clone()));
+        artifact.name.version = Some(tag.unwrap_or(digest).clone());
+        artifact.pointers.extend(tag.cloned());
+        if let Some(pulls) = tag.and_then(|tag| repository.pulls.get(tag)) {
+            artifact.pulls.add(pulls);
+        }
+        let keys_of = |reference: &String| self.references.get(reference).into_iter().flatten();
+        artifact.keys.extend(tag.into_iter().flat_map(keys_of).map(|key| key.key.clone()));
+        let (mut pending, mut seen, mut layers) = (vec![digest], BTreeSet::new(), BTreeMap::new());
+        artifact.is_listed = true;
+        while let Some(digest) = pending.pop() {
+            let Some(NamedManifest { document, parsed }) =
+                self.manifests.get(digest).filter(|_| seen.insert(digest))
+            else {
+                continue;
+            };
+            artifact.keys.extend(keys_of(digest).map(|key| key.key.clone()));
+            artifact.documents.push(document.clone());
+            let Some(manifest) = parsed else {
+                artifact.is_listed = false;
+                continue;
+            };
+            layers.extend(manifest.blobs().map(|blob| (&blob.digest, blob.size)));
+            let Some(parts) = &manifest.manifests else { continue };
+            let pulled: Vec<&ImagePart> =
+                parts.iter().filter(|part| self.manifests.contains_key(&part.digest)).collect();
+            let images = || pulled.iter().filter(|part| part.attested().is_none());
+            artifact.is_listed &= images().next().is_some();
+            artifact
+                .platforms
+                .extend(images().filter_map(|part| Some(part.platform.as_ref()?.to_string())));
+            pending.extend(pulled.iter().rev().map(|part| &part.digest));
+        }
+        self.add_layers(repository, batch, &mut artifact, layers).await;
+        artifact
+    }
+
+    /// The layers of an image whose manifests are gone, so that they can be seen and removed.
+    async fn loose_layers(
+        &self,
+        repository: &StoredRepository,
+        batch: &ProbeBatch,
+    ) -> Option<Artifact> {
+        let mut artifact = repository.artifact(None);
+        let layers = self.blobs.keys().map(|digest| (digest, None)).collect();
+        self.add_layers(repository, batch, &mut artifact, layers).await;
+        artifact.files.retain(|file| file.stored_bytes > 0);
+        (!artifact.files.is_empty()).then_some(artifact)
+    }
+
+    async fn add_layers(
+        &self,
+        repository: &StoredRepository,
+        batch: &ProbeBatch,
+        artifact: &mut Artifact,
+        layers: BTreeMap<&String, Option<u64>>,
+    ) {
+        let Some(sample) = repository.keys.first() else { return };
+        let folder = repository.preset.repository(sample.target()).unwrap_or_default();
+        let keys_of = |digest: &String| self.blobs.get(digest).into_iter().flatten().copied();
+        // A registry that proves nothing about a layer leaves it under its URL.
+        let wholes: Vec<_> = layers
+            .keys()
+            .flat_map(|digest| keys_of(digest))
+            .filter(|key| key.form() == KeyForm::Whole)
+            .collect();
+        let findings = batch.probe(wholes.iter().map(|key| Probe::Head(key.key.clone()))).await;
+        let mut wholes: BTreeMap<_, _> =
+            wholes.into_iter().zip(findings).filter(|(_, own)| own.is_found).collect();
+        let wanted = layers.into_iter().map(|(digest, len)| {
+            artifact.keys.extend(keys_of(digest).map(|key| key.key.clone()));
+            let places: Vec<_> =
+                keys_of(digest).filter(|key| key.form() == KeyForm::Name).collect();
+            WantedFile {
+                name: digest.clone(),
+                path: repository.path_beside(sample, &format!("{folder}blobs/{digest}")),
+                content: FileContent { len, digest: digest.parse().ok(), etag: None },
+                root: sample.root(),
+                is_named: !places.is_empty(),
+                places,
+                whole: keys_of(digest).find_map(|key| wholes.remove_entry(key)),
+            }
+        });
+        let wanted = wanted.collect();
+        artifact.files = measure(repository, batch, wanted).await;
+    }
+}
+
+fn manifest_in(probed: &Probed) -> Option<ImageManifest> {
+    serde_json::from_str(probed.text()?).ok().filter(ImageManifest::is_known)
+}

@@ -1,0 +1,122 @@
+//! [`KeptVersion`]: what a keep says about an artifact. It is known even while the lists and names are on a disk or member that is away.
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use straightway_mirrors::{ArtifactName, Preset, Subject};
+use straightway_proxy::probe::StoredKey;
+use straightway_proxy::route::{Owners, Route, Routes, place_of};
+
+/// Finds at least the keeps of the repositories that a name selects.
+pub type KeepFinder<'a> = &'a dyn Fn(&ArtifactName) -> Vec<KeptVersion>;
+
+/// The keep of one version.
+#[derive(Debug)]
+pub struct KeptVersion {
+    /// With its commit, digest or version.
+    pub name: ArtifactName,
+    /// Its files and documents.
+    pub responses: Vec<KeptResponse>,
+}
+
+/// One path of a keep.
+#[derive(Debug)]
+pub struct KeptResponse {
+    /// The URL with which its keys begin.
+    pub stem: String,
+    /// At the node.
+    pub path: String,
+    /// The key of its body, if that lies under its digest.
+    pub blob: Option<String>,
+    /// The length of its body.
+    pub bytes: u64,
+    /// Whether it was there when the keep was made. Only then can it be lost.
+    pub was_stored: bool,
+}
+
+/// The part of a keep that lies in one repository of one mirror.
+pub(super) struct RepositoryKeep {
+    pub(super) route: Arc<Route>,
+    /// As [`Subject::repository`].
+    pub(super) repository: String,
+    /// The same as it was typed.
+    pub(super) spelled: String,
+    pub(super) version: String,
+    pub(super) places: Vec<KeptPlace>,
+}
+
+/// A path of a keep, with what it stands for.
+pub(super) struct KeptPlace {
+    pub(super) response: KeptResponse,
+    pub(super) subject: Subject,
+    /// Its stem. The base is 0 if no route leads to its origin any more.
+    pub(super) key: StoredKey,
+}
+
+impl KeptVersion {
+    /// Sorts its paths by their mirrors.
+    pub(super) fn split(self, routes: &Routes, owners: &mut Owners<'_>) -> Vec<RepositoryKeep> {
+        let (name, mut parts) = (self.name, BTreeMap::<_, Vec<_>>::new());
+        let mirrors =
+            || routes.iter().enumerate().filter(|(_, own)| own.preset() == Some(name.kind));
+        for response in self.responses {
+            let KeptResponse { stem, path, .. } = &response;
+            let mut key = StoredKey { key: stem.clone(), base: 0, is_elsewhere: false };
+            let owner = owners.of(&format!("{stem}#name"), stem);
+            let (at, place) = if let Some(owner) = owner {
+                (key.base, key.is_elsewhere) = (owner.base, owner.is_elsewhere);
+                (owner.place, place_of(stem, owner.base, owner.is_elsewhere))
+            } else if let Some((at, route)) =
+                mirrors().find(|(_, own)| path.starts_with(&own.settings.path))
+            {
+                (at, place_of(path, route.settings.path.len(), false))
+            } else {
+                continue;
+            };
+            if let Some(subject) =
+                name.kind.subject(&place).filter(|own| name.selects(&own.repository))
+            {
+                let places = parts.entry((at, subject.repository.clone())).or_default();
+                places.push(KeptPlace { response, subject, key });
+            }
+        }
+        let part = |((at, repository), places)| {
+            let route = mirrors().find(|(own, _)| *own == at)?.1.clone();
+            let version = name.version.as_deref().or(name.kind.default_version())?.to_owned();
+            Some(RepositoryKeep {
+                route,
+                repository,
+                spelled: name.repository.clone(),
+                version,
+                places,
+            })
+        };
+        parts.into_iter().filter_map(part).collect()
+    }
+}
+
+impl RepositoryKeep {
+    /// The paths that can be lost.
+    pub(super) fn stored(&self) -> impl Iterator<Item = &KeptPlace> {
+        self.places.iter().filter(|own| own.response.was_stored)
+    }
+
+    /// The branches and tags by which it was kept. They may have moved since.
+    pub(super) fn pointers(&self, preset: &dyn Preset) -> BTreeSet<&str> {
+        let versioned = self.stored().filter(|own| own.subject.version.is_some());
+        versioned.filter_map(|own| pointer_in(preset, &own.subject)).collect()
+    }
+}
+
+/// The branch or tag that a path depends on.
+pub(super) fn pointer_in<'a>(preset: &dyn Preset, subject: &'a Subject) -> Option<&'a str> {
+    let version = subject.version.as_deref();
+    if preset.is_hub() {
+        version.or(preset.default_version()).filter(|own| !is_commit(own))
+    } else {
+        version.filter(|own| preset.has_blobs() && !own.contains(':'))
+    }
+}
+
+pub(super) fn is_commit(revision: &str) -> bool {
+    revision.len() == 40 && revision.bytes().all(|byte| byte.is_ascii_hexdigit())
+}

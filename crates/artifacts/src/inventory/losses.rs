@@ -1,0 +1,175 @@
+//! Compares the stored versions of a repository with its keeps, and adds the versions, files and tags that are lost.
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use straightway_proxy::probe::{KeyForm, StoredKey};
+
+use super::artifact::{Artifact, MissingReason};
+use super::batch::ProbeBatch;
+use super::files::{FileContent, WantedFile, measure};
+use super::kept::{KeptPlace, RepositoryKeep, pointer_in};
+use super::repository::StoredRepository;
+
+struct LossSearch<'a> {
+    repository: &'a StoredRepository,
+    /// The stored keys by their URLs.
+    keys: HashMap<&'a str, Vec<&'a StoredKey>>,
+    is_image: bool,
+}
+
+/// `targets` says where the branches of a model point, also if nothing of that commit is stored.
+pub(super) async fn add(
+    repository: &StoredRepository,
+    batch: &ProbeBatch,
+    versions: &mut Vec<Artifact>,
+    targets: &BTreeMap<String, String>,
+) {
+    if repository.keeps.is_empty() {
+        return;
+    }
+    let is_image = repository.preset.has_blobs() && !repository.preset.is_hub();
+    let mut search = LossSearch { repository, keys: HashMap::new(), is_image };
+    for key in &repository.keys {
+        search.keys.entry(key.url()).or_default().push(key);
+    }
+    for keep in &repository.keeps {
+        search.add_version(keep, versions);
+        for pointer in keep.pointers(repository.preset) {
+            search.add_pointer(keep, pointer, targets.get(pointer), versions);
+        }
+        for artifact in versions.iter_mut().filter(|own| is_of(keep, own)) {
+            let unlisted = measure(repository, batch, search.unlisted_files(keep, artifact)).await;
+            // The manifest of one platform may be lost while those of the others are there.
+            artifact.is_listed &= !is_image || unlisted.is_empty();
+            artifact.files.extend(unlisted);
+            artifact.files.sort_by(|one, other| one.name.cmp(&other.name));
+            search.mark(keep, artifact);
+        }
+    }
+}
+
+impl LossSearch<'_> {
+    /// Whether a path has a name or a response. A body alone answers no client.
+    fn has(&self, place: &KeptPlace) -> bool {
+        self.keys_of(place).iter().any(|key| key.form() != KeyForm::Body)
+    }
+
+    fn keys_of(&self, place: &KeptPlace) -> &[&StoredKey] {
+        self.keys.get(place.key.url()).map(Vec::as_slice).unwrap_or_default()
+    }
+
+    fn add_version(&self, keep: &RepositoryKeep, versions: &mut Vec<Artifact>) {
+        // A version can be whole without a row of its own, as one platform of a stored index is.
+        if versions.iter().any(|own| is_of(keep, own)) || keep.stored().all(|own| self.has(own)) {
+            return;
+        }
+        let mut artifact = self.repository.artifact(Some(keep.version.clone()));
+        if self.is_image {
+            artifact.name.version = Some(keep.version.clone());
+        } else {
+            artifact.name.repository.clone_from(&keep.spelled);
+        }
+        // It takes the place of the row for layers without a manifest.
+        versions.retain(|own| own.revision.is_some());
+        versions.push(artifact);
+    }
+
+    /// Gives a version a branch or tag by which it was kept, unless that may have moved to another one.
+    fn add_pointer(
+        &self,
+        keep: &RepositoryKeep,
+        pointer: &str,
+        target: Option<&String>,
+        versions: &mut Vec<Artifact>,
+    ) {
+        let StoredRepository { keeps, preset, .. } = self.repository;
+        let has_moved = target.is_some_and(|own| *own != keep.version);
+        if has_moved || versions.iter().any(|own| own.has_version(Some(pointer))) {
+            return;
+        }
+        let Some(mut at) = versions.iter().position(|own| is_of(keep, own)) else { return };
+        let mut places =
+            keep.stored().filter(|own| pointer_in(*preset, &own.subject) == Some(pointer));
+        let is_lost = target.is_none() && places.any(|own| !self.has(own));
+        let is_rival = |other: &Artifact| {
+            let mut kept = keeps.iter().flat_map(|own| &own.places);
+            other.pointers.is_empty() && !kept.any(|own| own.subject.version == other.revision)
+        };
+        let is_only = keeps.iter().filter(|own| own.pointers(*preset).contains(pointer)).count()
+            == 1
+            && !versions.iter().any(is_rival);
+        if target.is_some() || is_lost && is_only {
+            // An image has a row for each tag.
+            if self.is_image && !versions[at].pointers.is_empty() {
+                versions.push(Artifact { pointers: Vec::new(), ..versions[at].clone() });
+                at = versions.len() - 1;
+            }
+            versions[at].name.version = self.is_image.then(|| pointer.to_owned());
+            versions[at].pointers.push(pointer.to_owned());
+        }
+        versions[at].has_lost_lists |= is_lost;
+    }
+
+    /// The kept files that no stored list or name has brought into an artifact.
+    fn unlisted_files<'a>(
+        &self,
+        keep: &'a RepositoryKeep,
+        artifact: &Artifact,
+    ) -> Vec<WantedFile<'a>> {
+        let mut known: HashSet<_> = artifact.files.iter().map(|file| &file.name).collect();
+        // Except for a layer, a path that has a response and no file is a redirect, or that of a branch which has moved.
+        let places = keep.stored().filter(|own| self.is_image || !self.has(own));
+        let wanted = |place: &'a KeptPlace| {
+            let name = place.subject.file.as_ref().filter(|name| known.insert(*name))?;
+            let (own, base) = (&place.response, &self.repository.route.settings.path);
+            let (root, digest) =
+                own.blob.as_ref().and_then(|key| key.split_once('#')).unwrap_or_default();
+            let path = own.path.strip_prefix(base).filter(|_| place.key.base == 0);
+            Some(WantedFile {
+                name: name.clone(),
+                path: path.map_or_else(|| self.repository.path_of(&place.key), str::to_owned),
+                content: FileContent {
+                    len: Some(own.bytes),
+                    digest: digest.parse().ok(),
+                    etag: None,
+                },
+                root,
+                is_named: self.has(place),
+                places: Vec::new(),
+                whole: None,
+            })
+        };
+        places.filter_map(wanted).collect()
+    }
+
+    /// Notes which files of an artifact are kept and lost, and gives it the keys that its keep names.
+    fn mark(&self, keep: &RepositoryKeep, artifact: &mut Artifact) {
+        for place in &keep.places {
+            let (KeptPlace { response, subject, key }, files) = (place, &mut artifact.files);
+            let is_absent = response.was_stored && !self.has(place);
+            match subject.file.as_ref().map(|name| files.binary_search_by(|own| own.name.cmp(name)))
+            {
+                Some(Ok(at)) => {
+                    files[at].is_kept = true;
+                    if response.was_stored {
+                        files[at].missing = files[at].missing.and(Some(MissingReason::Lost));
+                    }
+                }
+                Some(Err(_)) => {}
+                // The name of a manifest may outlast its body.
+                None => {
+                    let may_be_lost = is_absent || self.is_image && response.was_stored;
+                    artifact.has_lost_lists |= may_be_lost && !artifact.is_listed;
+                }
+            }
+            if artifact.has_version(pointer_in(self.repository.preset, subject)) {
+                artifact.keys.extend(self.keys_of(place).iter().map(|own| own.key.clone()));
+                artifact.absent.extend(is_absent.then(|| key.clone()));
+                artifact.kept_blobs.extend(response.blob.clone());
+            }
+        }
+    }
+}
+
+fn is_of(keep: &RepositoryKeep, artifact: &Artifact) -> bool {
+    artifact.has_version(Some(&keep.version))
+}

@@ -1,0 +1,300 @@
+//! The versions of a repository at a hub: one for each commit that a list or a name speaks of.
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+
+use http::header::LINK;
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
+use straightway_mirrors::{HubRepository, HubRequest, ListedFile};
+use straightway_proxy::probe::{KeyForm, Probe, Probed, StoredKey};
+use straightway_proxy::route::spelling;
+
+use super::artifact::{Artifact, ArtifactFile};
+use super::batch::ProbeBatch;
+use super::files::{FileContent, WantedFile, measure};
+use super::kept::is_commit;
+use super::repository::StoredRepository;
+
+/// The bytes of a file's name that [`spelling::path`] would misread.
+const DELIMITERS: &AsciiSet = &CONTROLS.add(b'%').add(b';').add(b'\\');
+
+/// A name of a file, or its body, in one revision.
+struct FileKey<'a> {
+    key: &'a StoredKey,
+    /// As the client has named it.
+    revision: String,
+    /// `None`: it opens nothing, or another name of the file stands for it.
+    commit: Option<String>,
+    content: FileContent,
+}
+
+/// The stored pages of the list of one commit.
+#[derive(Default)]
+struct CommitList<'a> {
+    pages: Vec<&'a StoredKey>,
+    files: BTreeMap<String, FileContent>,
+    cursors: BTreeSet<String>,
+    next_cursors: BTreeSet<String>,
+}
+
+/// The keys of a repository, sorted out.
+#[derive(Default)]
+struct ModelKeys<'a> {
+    /// By the path of the file.
+    files: BTreeMap<String, Vec<FileKey<'a>>>,
+    /// Each with the revision that it is about.
+    documents: Vec<(&'a StoredKey, String)>,
+    lists: BTreeMap<String, CommitList<'a>>,
+    /// The newest word on where each branch or tag points: its time, and the commit.
+    pointers: BTreeMap<String, (u64, String)>,
+}
+
+/// Also returns the commit of each branch and tag.
+pub(super) async fn versions(
+    repository: &StoredRepository,
+    batch: &ProbeBatch,
+) -> (Vec<Artifact>, BTreeMap<String, String>) {
+    let mut keys = ModelKeys::default();
+    for (key, subject) in repository.subjects() {
+        let revision = subject.version.unwrap_or_else(|| HubRequest::MAIN.to_owned());
+        match subject.file {
+            Some(file) => {
+                let own = FileKey { key, revision, commit: None, content: FileContent::default() };
+                keys.files.entry(file).or_default().push(own);
+            }
+            None if key.form() == KeyForm::Whole => keys.documents.push((key, revision)),
+            None => {}
+        }
+    }
+    keys.read_lists(repository, batch).await;
+    keys.read_names(batch).await;
+    let named = keys.files.values().flatten().filter_map(|name| name.commit.as_ref());
+    let commits: BTreeSet<String> = named.chain(keys.lists.keys()).cloned().collect();
+    let lacks_kept = repository.keeps.iter().any(|keep| !commits.contains(&keep.version));
+    if commits.len() > 1 || lacks_kept || keys.pointers.is_empty() {
+        keys.read_descriptions(batch).await;
+    }
+    let mut versions = Vec::new();
+    for commit in commits {
+        let Some((mut artifact, wanted)) = keys.version(repository, &commit) else { continue };
+        artifact.files = measure(repository, batch, wanted).await;
+        let needed = artifact.files.iter().flat_map(|file| keys.needed_for(&commit, file));
+        artifact.keys.extend(needed.map(|key| key.key.clone()));
+        versions.push(artifact);
+    }
+    let targets = keys.pointers.into_iter().map(|(pointer, (_, commit))| (pointer, commit));
+    (without_remains(repository, versions), targets.collect())
+}
+
+/// Leaves out the commits of which nothing is stored but what a listed one needs, as after their removal.
+fn without_remains(repository: &StoredRepository, versions: Vec<Artifact>) -> Vec<Artifact> {
+    let is_kept =
+        |own: &Artifact| repository.keeps.iter().any(|keep| own.has_version(Some(&keep.version)));
+    let (mut named, mut others): (Vec<_>, Vec<_>) = versions
+        .into_iter()
+        .partition(|own| own.is_listed || !own.pointers.is_empty() || is_kept(own));
+    if !others.is_empty() {
+        let needed: HashSet<_> = named.iter().flat_map(|own| &own.keys).collect();
+        others.retain(|own| !own.keys.iter().all(|key| needed.contains(key)));
+    }
+    named.extend(others);
+    named
+}
+
+impl<'a> ModelKeys<'a> {
+    async fn read_lists(&mut self, repository: &StoredRepository, batch: &ProbeBatch) {
+        let pages: Vec<_> =
+            self.documents.iter().filter(|(key, commit)| is_page_of_list(key, commit)).collect();
+        let findings =
+            batch.probe(pages.iter().map(|(key, _)| Probe::Document(key.key.clone()))).await;
+        for ((key, commit), probed) in pages.into_iter().zip(findings) {
+            let Some(Ok(files)) = probed.text().map(|page| ListedFile::all_in(page.as_bytes()))
+            else {
+                continue;
+            };
+            let list = self.lists.entry(commit.clone()).or_default();
+            for ListedFile { path, len, digest } in files {
+                let known = list.files.entry(path).or_default();
+                *known = FileContent {
+                    len: Some(len),
+                    digest: digest.or(known.digest.take()),
+                    etag: None,
+                };
+            }
+            list.pages.push(key);
+            list.cursors.insert(cursor_in(key.target()));
+            let link = probed.head.and_then(|head| head.link?.try_into().ok());
+            let fields = link.map(|link| (LINK, link)).into_iter().collect();
+            let next = HubRepository::named(&repository.name).next_page(commit, &fields);
+            list.next_cursors.extend(next.map(|path| cursor_in(&path)));
+        }
+    }
+
+    /// The path of most names tells their commit, and its list their digest. Only the other heads are read.
+    async fn read_names(&mut self, batch: &ProbeBatch) {
+        let (mut unread, mut branches) = (Vec::new(), HashSet::new());
+        for (file, keys) in &mut self.files {
+            let mut is_known = false;
+            for name in keys.iter_mut().filter(|own| own.key.form() == KeyForm::Name) {
+                let listed = self.lists.get(&name.revision).and_then(|list| list.files.get(file));
+                if let Some(content) = listed.filter(|content| content.digest.is_some()) {
+                    (name.commit, name.content, is_known) =
+                        (Some(name.revision.clone()), content.clone(), true);
+                }
+            }
+            for name in keys
+                .iter_mut()
+                .filter(|own| own.key.form() == KeyForm::Name && own.commit.is_none())
+            {
+                // One name of each branch says where that points.
+                let is_first =
+                    !branches.contains(&name.revision) && branches.insert(name.revision.clone());
+                if is_first || !is_known || self.lists.len() > 1 {
+                    unread.push(name);
+                }
+            }
+        }
+        let findings =
+            batch.probe(unread.iter().map(|name| Probe::Head(name.key.key.clone()))).await;
+        for (name, probed) in unread.into_iter().zip(findings).filter(|(_, probed)| probed.is_found)
+        {
+            let stated = probed.head.as_ref().and_then(|head| head.commit.clone());
+            // A service that names no commits has one version for each branch.
+            let commit = stated.unwrap_or_else(|| name.revision.clone());
+            point(&mut self.pointers, &name.revision, &probed, &commit);
+            (name.commit, name.content) = (Some(commit), FileContent::of(&probed));
+        }
+    }
+
+    async fn read_descriptions(&mut self, batch: &ProbeBatch) {
+        let is_description = |(key, revision): &&(&StoredKey, String)| {
+            !is_commit(revision) && !key.target().contains("/tree")
+        };
+        let documents: Vec<_> = self.documents.iter().filter(is_description).collect();
+        let findings =
+            batch.probe(documents.iter().map(|(key, _)| Probe::Document(key.key.clone()))).await;
+        for ((_, revision), probed) in documents.into_iter().zip(findings) {
+            let found =
+                probed.text().and_then(|text| HubRepository::commit_in(text.as_bytes(), revision));
+            if let Some((commit, _)) = found {
+                point(&mut self.pointers, revision, &probed, &commit);
+            }
+        }
+    }
+
+    /// The body of a file, the names beside it, and those that open it if its commit has none. Those of an unchanged file lie in another revision.
+    fn needed_for(&self, commit: &str, file: &ArtifactFile) -> impl Iterator<Item = &'a StoredKey> {
+        let keys = self.files.get(&file.name).map_or(&[][..], Vec::as_slice);
+        let stem = file.body_key.as_ref().and_then(|key| Some(key.rsplit_once('#')?.0));
+        let has_name = keys.iter().any(|own| own.commit.as_deref() == Some(commit));
+        let is_needed = move |own: &&FileKey<'_>| {
+            let is_borrowed = own.revision != commit && Some(own.key.stem()) == stem;
+            let is_same = file.digest.is_some() && own.content.digest == file.digest;
+            match own.key.form() {
+                KeyForm::Body => is_borrowed,
+                // A mirror looks for a body only in revisions that have names.
+                _ if is_borrowed => is_same || own.commit.is_none(),
+                _ => is_same && !has_name,
+            }
+        };
+        keys.iter().filter(is_needed).map(|own| own.key)
+    }
+
+    /// One version, and the files whose bodies are still to be looked for.
+    fn version(
+        &self,
+        repository: &StoredRepository,
+        commit: &str,
+    ) -> Option<(Artifact, Vec<WantedFile<'a>>)> {
+        let list = self.lists.get(commit);
+        let is_in_commit = |name: &&FileKey<'_>| name.commit.as_deref() == Some(commit);
+        let mut contents: BTreeMap<&String, &FileContent> =
+            list.iter().flat_map(|list| &list.files).collect();
+        for (file, names) in &self.files {
+            contents.extend(names.iter().find(is_in_commit).map(|name| (file, &name.content)));
+        }
+        let named = || self.files.values().flatten().find(is_in_commit).map(|name| name.key);
+        let sample = named().or(list.and_then(|list| list.pages.first().copied()))?;
+        let mut artifact = repository.artifact(Some(commit.to_owned()));
+        artifact.name.repository = spelled_name(repository, sample);
+        let pointers = self.pointers.iter().filter(|(_, (_, target))| *target == commit);
+        artifact.pointers = pointers.map(|(pointer, _)| pointer.clone()).collect();
+        let is_own =
+            |revision: &String| *revision == commit || artifact.pointers.contains(revision);
+        let folder = format!("{}/resolve/{commit}/", artifact.name.repository);
+        let wanted = |(file, content): (&String, &FileContent)| {
+            let keys = self.files.get(file).map_or(&[][..], Vec::as_slice);
+            let opens = |name: &FileKey<'_>| {
+                is_in_commit(&name)
+                    || content.digest.is_some() && name.content.digest == content.digest
+            };
+            let encoded = utf8_percent_encode(file, DELIMITERS).to_string();
+            let target = format!("{folder}{}", spelling::path(&encoded));
+            let has_body = keys.iter().any(|own| own.key.form() == KeyForm::Body);
+            let mut places: Vec<_> =
+                keys.iter().filter(|own| own.key.form() == KeyForm::Body || !has_body).collect();
+            // The first whole body counts, and a version that has its own needs none of another.
+            places.sort_by_key(|own| !is_own(&own.revision));
+            WantedFile {
+                name: file.clone(),
+                path: repository.path_beside(sample, &target),
+                content: content.clone(),
+                root: sample.root(),
+                is_named: keys.iter().any(opens),
+                places: places.into_iter().map(|own| own.key).collect(),
+                whole: None,
+            }
+        };
+        let wanted = contents.into_iter().map(wanted).collect();
+        artifact.is_listed = list.is_some_and(|list| {
+            list.cursors.contains("") && list.next_cursors.is_subset(&list.cursors)
+        });
+        for (key, _) in self.documents.iter().filter(|(_, revision)| is_own(revision)) {
+            artifact.documents.push(repository.document(key));
+            artifact.keys.push(key.key.clone());
+        }
+        let is_own = |own: &&FileKey<'_>| {
+            own.commit.as_ref().map_or_else(|| is_own(&own.revision), |of| *of == commit)
+        };
+        artifact
+            .keys
+            .extend(self.files.values().flatten().filter(is_own).map(|own| own.key.key.clone()));
+        Some((artifact, wanted))
+    }
+}
+
+/// Notes where a branch or a tag points, unless a newer response has said so.
+fn point(
+    pointers: &mut BTreeMap<String, (u64, String)>,
+    revision: &str,
+    probed: &Probed,
+    commit: &str,
+) {
+    if !is_commit(revision) {
+        let known = pointers.entry(revision.to_owned()).or_default();
+        if known.0 <= probed.stored_ms() {
+            *known = (probed.stored_ms(), commit.to_owned());
+        }
+    }
+}
+
+/// The name of a repository in the case that a key has.
+fn spelled_name(repository: &StoredRepository, key: &StoredKey) -> String {
+    let path = key.target();
+    let path = path.strip_prefix("api/models/").or(path.strip_prefix("api/")).unwrap_or(path);
+    let name = path.get(..repository.name.len());
+    name.filter(|name| name.eq_ignore_ascii_case(&repository.name))
+        .unwrap_or(&repository.name)
+        .to_owned()
+}
+
+fn is_page_of_list(key: &StoredKey, commit: &str) -> bool {
+    let (path, query) = key.target().split_once('?').unwrap_or_default();
+    is_commit(commit)
+        && path.strip_suffix(commit).is_some_and(|path| path.ends_with("/tree/"))
+        && query.split('&').any(|one| one.eq_ignore_ascii_case("recursive=true"))
+}
+
+/// Empty for the first page.
+fn cursor_in(target: &str) -> String {
+    let cursor = target.split(['?', '&']).find_map(|one| one.strip_prefix("cursor="));
+    percent_decode_str(cursor.unwrap_or_default()).decode_utf8_lossy().into_owned()
+}

@@ -1,0 +1,76 @@
+//! The versions of a package: one for each that has a stored file. No client needs all files of a version, so only those count.
+use std::collections::BTreeMap;
+
+use straightway_proxy::probe::{KeyForm, Probe, Probed, StoredKey};
+
+use super::artifact::Artifact;
+use super::batch::ProbeBatch;
+use super::files::{FileContent, WantedFile, measure};
+use super::repository::StoredRepository;
+
+type FoundKeys<'a> = Vec<(&'a StoredKey, Probed)>;
+
+pub(super) async fn versions(repository: &StoredRepository, batch: &ProbeBatch) -> Vec<Artifact> {
+    let keys: Vec<_> = repository.subjects().collect();
+    let findings = batch.probe(keys.iter().map(|(key, _)| Probe::Head(key.key.clone()))).await;
+    let mut files: BTreeMap<String, BTreeMap<String, FoundKeys<'_>>> = BTreeMap::new();
+    let mut documents: BTreeMap<Option<String>, Vec<&StoredKey>> = BTreeMap::new();
+    for ((key, subject), probed) in keys.into_iter().zip(findings).filter(|(_, own)| own.is_found) {
+        match (subject.version, subject.file) {
+            (Some(version), Some(file)) => {
+                files.entry(version).or_default().entry(file).or_default().push((key, probed));
+            }
+            (version, _) => documents.entry(version).or_default().push(key),
+        }
+    }
+    let mut versions = Vec::new();
+    for (version, files) in files {
+        let mut artifact = repository.artifact(Some(version.clone()));
+        let pages = documents.get(&None).into_iter().flatten();
+        artifact.is_listed = pages.clone().next().is_some() || !repository.preset.has_index_pages();
+        for key in pages.chain(documents.get(&Some(version)).into_iter().flatten()) {
+            artifact.keys.push(key.key.clone());
+            artifact
+                .documents
+                .extend((key.form() != KeyForm::Name).then(|| repository.document(key)));
+        }
+        artifact.keys.extend(files.values().flatten().map(|(key, _)| key.key.clone()));
+        let wanted =
+            files.into_iter().filter_map(|(name, keys)| wanted(repository, name, keys)).collect();
+        artifact.files = measure(repository, batch, wanted).await;
+        versions.push(artifact);
+    }
+    versions
+}
+
+fn wanted<'a>(
+    repository: &StoredRepository,
+    name: String,
+    keys: FoundKeys<'a>,
+) -> Option<WantedFile<'a>> {
+    let (wholes, others): (Vec<_>, Vec<_>) =
+        keys.into_iter().partition(|(key, _)| key.form() == KeyForm::Whole);
+    let names = || others.iter().filter(|(key, _)| key.form() == KeyForm::Name);
+    let whole = wholes.into_iter().max_by_key(|(_, probed)| probed.stored_bytes);
+    let (key, probed) = whole
+        .as_ref()
+        .or(names().max_by_key(|(_, probed)| probed.stored_ms()))
+        .or(others.first())?;
+    let (key, content): (&'a StoredKey, _) = (key, FileContent::of(probed));
+    let is_named = names().next().is_some();
+    let has_body = others.iter().any(|(key, _)| key.form() == KeyForm::Body);
+    let places = others
+        .iter()
+        .map(|(key, _)| *key)
+        .filter(|key| key.form() == KeyForm::Body || !has_body)
+        .collect();
+    Some(WantedFile {
+        name,
+        path: repository.path_of(key),
+        content,
+        root: key.root(),
+        is_named,
+        places,
+        whole,
+    })
+}

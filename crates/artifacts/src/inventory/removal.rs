@@ -1,0 +1,191 @@
+//! [`RemovalPlan`]: the purges that remove artifacts, and leave what others share with them.
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+
+use straightway_cache::Purge;
+use straightway_mirrors::ArtifactName;
+use straightway_proxy::probe::{InventoryError, KeyForm, StoredKey};
+
+use super::artifact::{Artifact, ArtifactFile};
+use super::files::FileContent;
+use super::kept::pointer_in;
+use super::repository::StoredRepository;
+use super::service::Inventory;
+
+/// What has to be purged.
+#[derive(Debug, Default)]
+pub struct RemovalPlan {
+    /// The artifacts that go.
+    pub artifacts: Vec<Artifact>,
+    /// Their names and documents, and the bodies that lie beside those.
+    pub names: Vec<Purge>,
+    /// The number of objects that these purges cover.
+    pub objects: usize,
+    /// The keys of their blobs that no other stored name has. Another keep may still name some.
+    pub blobs: BTreeSet<String>,
+    /// The versions that were kept by the named branch or tag, if that leads to no artifact now.
+    pub candidates: Vec<String>,
+}
+
+struct RemovalPlanner<'a> {
+    name: &'a ArtifactName,
+    /// A member that is away may have other versions, and other names for the blobs. So the blobs stay, and with them the documents by
+    /// which a repeated removal finds them.
+    lacks_member: bool,
+    plan: RemovalPlan,
+    /// The blobs that other names have.
+    shared: HashSet<String>,
+    /// The purges that one for their folder can replace.
+    folders: BTreeMap<String, Vec<Purge>>,
+}
+
+impl Inventory<'_> {
+    /// Plans the removal of all that a name selects. It reads the lists of all repositories of that kind, because any may share a blob.
+    ///
+    /// # Errors
+    /// A cache cannot be read.
+    pub fn plan_removal(
+        &self,
+        name: &ArtifactName,
+        is_soft: bool,
+    ) -> Result<RemovalPlan, InventoryError> {
+        let scope = if name.kind.has_blobs() { ArtifactName::all(name.kind) } else { name.clone() };
+        let plan_with = |lacks_member| {
+            let (plan, shared, folders) = Default::default();
+            let mut planner = RemovalPlanner { name, lacks_member, plan, shared, folders };
+            self.each_repository(&scope, |repository, versions| planner.add(repository, versions))?;
+            let RemovalPlanner { mut plan, shared, mut folders, .. } = planner;
+            folders.retain(|_, keys| !keys.is_empty());
+            plan.names.extend(folders.into_keys().map(Purge::Prefix));
+            plan.blobs.retain(|key| !is_soft && !lacks_member && !shared.contains(key));
+            Ok(plan)
+        };
+        // A member can fail at any question, so only the end shows whether the plan holds.
+        let plan = plan_with(false)?;
+        if !self.caches.missing().is_empty() && !is_soft { plan_with(true) } else { Ok(plan) }
+    }
+}
+
+impl RemovalPlanner<'_> {
+    fn add(&mut self, repository: &StoredRepository, versions: Vec<Artifact>) {
+        let (is_selected, version) =
+            (self.name.selects(&repository.name), self.name.version.as_deref());
+        let (going, staying): (Vec<_>, Vec<_>) =
+            versions.into_iter().partition(|own| is_selected && own.has_version(version));
+        let is_last = staying.is_empty() && !going.is_empty() && !self.lacks_member;
+        let is_whole = is_selected && (version.is_none() || is_last);
+        if let Some(pointer) = version.filter(|_| is_selected && going.is_empty()) {
+            let keeps = repository
+                .keeps
+                .iter()
+                .filter(|own| own.pointers(repository.preset).contains(pointer));
+            self.plan.candidates.extend(keeps.map(|own| own.version.clone()));
+        }
+        let mut keys: HashSet<_> = going.iter().flat_map(|own| &own.keys).collect();
+        let mut absent: BTreeMap<_, _> =
+            going.iter().flat_map(|own| &own.absent).map(|key| (key.url(), key)).collect();
+        for key in staying.iter().flat_map(|own| &own.keys) {
+            keys.remove(key);
+            absent.remove(key.split('#').next().unwrap_or(key));
+        }
+        for key in staying.iter().flat_map(|own| &own.absent) {
+            absent.remove(key.url());
+            self.spare(key);
+        }
+        for key in &repository.keys {
+            let blob = blob_in_path(repository, key);
+            if !is_whole && !keys.contains(&key.key) {
+                self.shared.extend(blob);
+                self.spare(key);
+            } else if let Some(purges) = self.purges_for(repository, key, is_whole) {
+                purges.push(Purge::Key(key.key.clone()));
+                self.plan.blobs.extend(blob);
+                self.plan.objects += 1;
+            }
+        }
+        // The layers of an image are shared under one URL.
+        let needed: HashSet<_> =
+            staying.iter().flat_map(|own| &own.files).map(|own| &own.path).collect();
+        absent.retain(|_, key| !needed.contains(&repository.path_of(key)));
+        // All names of a listed version may lie on the absent member. One of them brings the purge of their folder.
+        let samples = going.iter().filter(|_| is_whole && self.lacks_member);
+        let samples: Vec<_> = samples.filter_map(|own| url_of_a_file(repository, own)).collect();
+        for key in absent.into_values().chain(&samples) {
+            if let Some(purges) = self.purges_for(repository, key, is_whole) {
+                purges
+                    .extend([Purge::Key(key.key.clone()), Purge::Prefix(format!("{}#", key.key))]);
+            }
+        }
+        // A branch that has moved leaves blobs behind, to which only the list of their commit leads.
+        let freed =
+            going.iter().flat_map(|own| blobs_of(own, |file| file.is_named || file.has_body));
+        self.plan.blobs.extend(freed);
+        self.shared.extend(staying.iter().flat_map(|own| blobs_of(own, |file| file.is_named)));
+        self.plan.artifacts.extend(going);
+    }
+
+    /// Keeps the purge of a folder from covering a key. The image `app/blobs` lies in a folder of `app`, and is visited after it.
+    fn spare(&mut self, key: &StoredKey) {
+        let folder = self.folders.range_mut::<String, _>(..=&key.key).next_back();
+        if let Some((_, own)) = folder.filter(|(own, _)| key.key.starts_with(*own)) {
+            self.plan.names.append(own);
+        }
+    }
+
+    /// Where the purge of a key belongs. `None`: the key stays until the removal is repeated.
+    fn purges_for(
+        &mut self,
+        repository: &StoredRepository,
+        key: &StoredKey,
+        is_whole: bool,
+    ) -> Option<&mut Vec<Purge>> {
+        let preset = repository.preset;
+        if self.lacks_member
+            && preset.has_blobs()
+            && let Some(document) = preset.subject(&key.place()).filter(|own| own.file.is_none())
+        {
+            let is_needless = is_whole && pointer_in(preset, &document).is_some();
+            return is_needless.then_some(&mut self.plan.names);
+        }
+        Some(match folder_of(repository, key).filter(|_| is_whole) {
+            Some(folder) => self.folders.entry(folder).or_default(),
+            None => &mut self.plan.names,
+        })
+    }
+}
+
+fn url_of_a_file(repository: &StoredRepository, artifact: &Artifact) -> Option<StoredKey> {
+    let sample = repository.keys.iter().find(|key| !key.is_elsewhere)?;
+    Some(StoredKey { key: format!("{}{}", sample.root(), artifact.files.first()?.path), ..*sample })
+}
+
+/// The keys of the blobs of an artifact's manifests and keep, and of those of its files that count.
+fn blobs_of(
+    artifact: &Artifact,
+    counts: fn(&ArtifactFile) -> bool,
+) -> impl Iterator<Item = String> {
+    let files = artifact
+        .files
+        .iter()
+        .filter(move |file| counts(file))
+        .filter_map(|file| file.body_key.as_ref());
+    let manifests = artifact.documents.iter().map(|document| &document.key);
+    files
+        .chain(manifests)
+        .chain(&artifact.kept_blobs)
+        .filter(|key| key.contains("#sha256:"))
+        .cloned()
+}
+
+/// The blob of a name whose path has the digest, such as a layer or an object of Git LFS. No list or manifest may speak of it.
+fn blob_in_path(repository: &StoredRepository, key: &StoredKey) -> Option<String> {
+    let may_have = key.form() == KeyForm::Name && !key.target().contains("/resolve/");
+    let digest = may_have.then(|| repository.preset.classify(&key.place().path, ""))??.digest;
+    FileContent { digest, ..FileContent::default() }.blob_key(repository.preset, key.root())
+}
+
+/// The beginning of a key that only its repository has, such as `ROOT/ORG/MODEL/resolve/`. Its purge also reaches members that are away.
+fn folder_of(repository: &StoredRepository, key: &StoredKey) -> Option<String> {
+    let name = repository.preset.repository(key.target())?;
+    let (action, _) = key.target().strip_prefix(name)?.split_once('/')?;
+    Some(format!("{}{name}{action}/", key.root()))
+}

@@ -1,0 +1,72 @@
+//! [`StoredRepository`]: the keys of one model, image or package in all caches, and what they stand for.
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use straightway_mirrors::{ArtifactName, Preset, Subject};
+use straightway_proxy::probe::{PullCount, StoredKey};
+use straightway_proxy::route::{Route, place_of};
+
+use super::artifact::{Artifact, ArtifactDocument};
+use super::kept::RepositoryKeep;
+
+/// One repository of one mirror.
+pub(super) struct StoredRepository {
+    pub(super) route: Arc<Route>,
+    pub(super) preset: &'static dyn Preset,
+    /// As [`Subject::repository`].
+    pub(super) name: String,
+    /// In their order.
+    pub(super) keys: Vec<StoredKey>,
+    pub(super) keeps: Vec<RepositoryKeep>,
+    /// By version.
+    pub(super) pulls: HashMap<String, PullCount>,
+    /// The length of the largest file that the mirror stores.
+    pub(super) max_len: u64,
+}
+
+impl StoredRepository {
+    /// Each key with its subject.
+    pub(super) fn subjects(&self) -> impl Iterator<Item = (&StoredKey, Subject)> {
+        self.keys.iter().filter_map(|key| Some((key, self.preset.subject(&key.place())?)))
+    }
+
+    /// A version that has no files yet.
+    pub(super) fn artifact(&self, revision: Option<String>) -> Artifact {
+        let pulls = revision.as_ref().and_then(|revision| self.pulls.get(revision));
+        Artifact {
+            name: ArtifactName {
+                kind: self.preset,
+                repository: self.name.clone(),
+                version: None,
+                is_beginning: false,
+            },
+            route: self.route.clone(),
+            pulls: pulls.cloned().unwrap_or_default(),
+            revision,
+            pointers: Vec::new(),
+            platforms: Vec::new(),
+            is_listed: false,
+            has_lost_lists: false,
+            files: Vec::new(),
+            documents: Vec::new(),
+            keys: Vec::new(),
+            absent: Vec::new(),
+            kept_blobs: Vec::new(),
+        }
+    }
+
+    /// The path and query of a key below the mirror's path.
+    pub(super) fn path_of(&self, key: &StoredKey) -> String {
+        self.path_beside(key, key.target())
+    }
+
+    /// The path below the mirror's for a target on the server of a key.
+    pub(super) fn path_beside(&self, key: &StoredKey, target: &str) -> String {
+        let host = place_of(key.root(), key.base, key.is_elsewhere).host;
+        host.map_or_else(|| target.to_owned(), |host| self.preset.path_on(&host, target))
+    }
+
+    pub(super) fn document(&self, key: &StoredKey) -> ArtifactDocument {
+        ArtifactDocument { path: self.path_of(key), key: key.key.clone() }
+    }
+}

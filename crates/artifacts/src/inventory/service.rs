@@ -1,0 +1,184 @@
+//! [`Inventory`]: gathers the keys of all caches, and has the artifacts of each repository derived from them.
+use std::collections::{BTreeMap, HashMap};
+
+use straightway_mirrors::{ArtifactName, Preset};
+use straightway_proxy::probe::{
+    CacheAnswer, CacheQuestion, HeldKeys, InventoryError, KeyForm, LocalCache, Probe, PullCount,
+    StoredKey, address_of,
+};
+use straightway_proxy::route::Owners;
+
+use super::artifact::Artifact;
+use super::batch::{ProbeBatch, ask};
+use super::caches::Caches;
+use super::files::FileContent;
+use super::kept::KeepFinder;
+use super::repository::StoredRepository;
+use super::{images, losses, models, packages};
+
+/// Repositories whose lists are in memory at a time.
+const TOGETHER: usize = 128;
+
+/// The artifacts in the caches of a node or a cluster. All its methods block, and count no object as used.
+#[derive(Clone, Copy)]
+pub struct Inventory<'a> {
+    own: &'a LocalCache,
+    pub(super) caches: &'a dyn Caches,
+    keeps: KeepFinder<'a>,
+}
+
+/// The file that a name stands for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FileState {
+    /// Its length in bytes.
+    pub len: u64,
+    /// How many of them are stored.
+    pub stored_bytes: u64,
+}
+
+impl<'a> Inventory<'a> {
+    /// `caches` includes the `own` one.
+    pub fn new(own: &'a LocalCache, caches: &'a dyn Caches, keeps: KeepFinder<'a>) -> Self {
+        Self { own, caches, keeps }
+    }
+
+    /// The kinds of the node's mirrors, each once.
+    pub fn kinds(&self) -> Vec<&'static dyn Preset> {
+        self.own.routes().kinds()
+    }
+
+    /// Visits the artifacts that a name selects, in the order of their names. The default version of a repository comes last.
+    ///
+    /// # Errors
+    /// A cache cannot be read, or has too many keys below the name.
+    pub fn each(
+        &self,
+        name: &ArtifactName,
+        mut visit: impl FnMut(Artifact),
+    ) -> Result<(), InventoryError> {
+        self.each_repository(name, |_, versions| {
+            versions
+                .into_iter()
+                .filter(|own| own.has_version(name.version.as_deref()))
+                .for_each(&mut visit);
+        })
+    }
+
+    /// The text of a stored document of up to 8 MiB.
+    ///
+    /// # Errors
+    /// A cache cannot be read.
+    pub fn document(&self, key: &str) -> Result<Option<String>, InventoryError> {
+        let found = ask(self.caches, &[Probe::Document(key.to_owned())])?.pop();
+        Ok(found.and_then(|probed| probed.head?.text))
+    }
+
+    /// For each key, the file that it stands for if it is the name of one.
+    ///
+    /// # Errors
+    /// A cache cannot be read.
+    pub fn files_behind(&self, keys: &[String]) -> Result<Vec<Option<FileState>>, InventoryError> {
+        let (mut owners, batch) = (Owners::new(self.own.routes()), ProbeBatch::default());
+        let names = keys.iter().map(|key| {
+            let owner = owners.of(key, key.split('#').next()?)?;
+            let name =
+                StoredKey { key: key.clone(), base: owner.base, is_elsewhere: owner.is_elsewhere };
+            Some((owner.route.preset()?, name)).filter(|(_, name)| name.form() == KeyForm::Name)
+        });
+        let file = async |name: Option<(&dyn Preset, StoredKey)>| {
+            let (preset, name) = name?;
+            let content =
+                FileContent::of(&batch.probe([Probe::Head(name.key.clone())]).await.pop()?);
+            let (len, blob_key) = (content.len?, content.blob_key(preset, name.root()));
+            let body = |stem: &str, etag| Probe::Body {
+                stem: stem.to_owned(),
+                etag,
+                len: Some(len),
+                is_named: true,
+            };
+            let probes = match &blob_key {
+                Some(key) => vec![body(key, None)],
+                None => vec![body(name.stem(), content.etag), body(name.stem(), None)],
+            };
+            let stored_bytes =
+                batch.probe(probes).await.iter().map(|own| own.stored_bytes).max()?;
+            Some(FileState { len, stored_bytes })
+        };
+        batch.run(self.caches, names.map(&file))
+    }
+
+    /// Visits the repositories that a name selects, each with all its versions.
+    pub(super) fn each_repository(
+        &self,
+        name: &ArtifactName,
+        mut visit: impl FnMut(&StoredRepository, Vec<Artifact>),
+    ) -> Result<(), InventoryError> {
+        let (mut repositories, batch) =
+            (self.repositories(name)?.into_iter(), ProbeBatch::default());
+        loop {
+            let some: Vec<_> = repositories.by_ref().take(TOGETHER).collect();
+            if some.is_empty() {
+                return Ok(());
+            }
+            let found = batch.run(self.caches, some.iter().map(|one| versions(one, &batch)))?;
+            some.iter().zip(found).for_each(|(repository, versions)| visit(repository, versions));
+        }
+    }
+
+    fn repositories(&self, name: &ArtifactName) -> Result<Vec<StoredRepository>, InventoryError> {
+        let (kind, repository) = (name.kind.about().name.to_owned(), name.repository.clone());
+        let question = CacheQuestion::Keys { kind, repository, is_beginning: name.is_beginning };
+        let mut keys: BTreeMap<_, (Vec<StoredKey>, Vec<_>)> = BTreeMap::new();
+        let mut counts: HashMap<String, HashMap<String, PullCount>> = HashMap::new();
+        for answer in self.caches.ask(&question)? {
+            let CacheAnswer::Keys { repositories, pulls } = answer else { continue };
+            for HeldKeys { route, repository, keys: own } in repositories {
+                keys.entry((repository, route)).or_default().0.extend(own);
+            }
+            for (repository, version, count) in pulls {
+                counts.entry(repository).or_default().entry(version).or_default().add(&count);
+            }
+        }
+        let mut owners = Owners::new(self.own.routes());
+        let keeps = (self.keeps)(name)
+            .into_iter()
+            .flat_map(|own| own.split(self.own.routes(), &mut owners));
+        for keep in keeps.filter(|own| name.selects(&own.repository)) {
+            keys.entry((keep.repository.clone(), address_of(&keep.route)))
+                .or_default()
+                .1
+                .push(keep);
+        }
+        let routes: HashMap<_, _> =
+            self.own.routes().iter().map(|route| (address_of(route), route)).collect();
+        let repositories =
+            keys.into_iter().filter_map(|((repository, route), (mut keys, keeps))| {
+                let route = (*routes.get(&route)?).clone();
+                keys.sort_unstable();
+                keys.dedup();
+                Some(StoredRepository {
+                    max_len: self.own.max_len(&route),
+                    route,
+                    preset: name.kind,
+                    pulls: counts.get(&repository).cloned().unwrap_or_default(),
+                    name: repository,
+                    keys,
+                    keeps,
+                })
+            });
+        Ok(repositories.collect())
+    }
+}
+
+async fn versions(repository: &StoredRepository, batch: &ProbeBatch) -> Vec<Artifact> {
+    let (mut versions, targets) = if repository.preset.is_hub() {
+        models::versions(repository, batch).await
+    } else if repository.preset.has_blobs() {
+        (images::versions(repository, batch).await, BTreeMap::new())
+    } else {
+        (packages::versions(repository, batch).await, BTreeMap::new())
+    };
+    losses::add(repository, batch, &mut versions, &targets).await;
+    versions.sort_by_key(Artifact::is_default);
+    versions
+}

@@ -1,0 +1,108 @@
+//! The requests and answers of `/api/keeps`, which are also those of [`Keeps`](super::Keeps) inside the node.
+use serde::{Deserialize, Serialize};
+use straightway_cache::CacheError;
+use straightway_cluster::ClusterError;
+use thiserror::Error;
+
+/// The body of `POST /api/keeps`. Its keeps are all made or all refused. The answer is a [`KeepList`] of them.
+///
+/// Send it before the files are fetched, so that a refusal comes first and nothing is evicted meanwhile. Send it again when they are stored:
+/// the node then reads the digests and lengths that were left out, and from then on fetches a file again that gets lost.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct KeepRequest {
+    /// The `Host` with which the files are fetched from the node. Routes for one host need it, and so do documents with links.
+    #[serde(default)]
+    pub host: String,
+    /// What is to be kept.
+    pub keeps: Vec<WantedKeep>,
+}
+
+/// One version of a model, image or package, or one path. If it is kept already, the files are added and the time is replaced.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct WantedKeep {
+    /// `huggingface:org/m@COMMIT`, `docker:team/app@sha256:HEX`, or the path.
+    pub name: String,
+    /// The name as it was typed, such as `docker:team/app:3`. It releases the keep too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub typed_name: Option<String>,
+    /// For how long from now. Give either this or `forever`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keep_ms: Option<u64>,
+    /// Whether it has no end.
+    #[serde(default)]
+    pub forever: bool,
+    /// All paths that clients need: files by commit or digest and by branch or tag, descriptions, lists, manifests and index pages.
+    pub files: Vec<WantedFile>,
+}
+
+/// A path at the node.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct WantedFile {
+    /// With its query, and percent-encoded as in a request.
+    pub path: String,
+    /// `sha256:HEX`, for a file that a hub or registry stores under its digest. Others are ignored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub digest: Option<String>,
+    /// The length of its body.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bytes: Option<u64>,
+}
+
+/// The answer of `/api/keeps`: to `GET` all keeps, to `POST` those that were made, to `DELETE ?name=` those that were released, which may
+/// be none.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct KeepList {
+    /// By name.
+    pub keeps: Vec<KeepSummary>,
+}
+
+/// One keep.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct KeepSummary {
+    /// As in the request.
+    pub name: String,
+    /// The names by which it was kept.
+    pub typed_names: Vec<String>,
+    /// `None`: forever.
+    pub kept_until_ms: Option<u64>,
+    /// The number of its paths.
+    pub paths: usize,
+    /// Those of its files.
+    pub bytes: u64,
+}
+
+/// What a keep lacks.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct KeepLoss {
+    /// That of the keep.
+    pub name: String,
+    /// The number of missing files.
+    pub files: u64,
+    /// Those of the missing files.
+    pub bytes: u64,
+    /// Whether no route leads to some of its files. They count in `files`, although they may be stored.
+    pub is_unrouted: bool,
+}
+
+/// Why nothing was kept or released.
+#[derive(Debug, Error)]
+pub enum KeepError {
+    /// Status 400.
+    #[error("{0}")]
+    Invalid(String),
+    /// Status 507. The message names the `--size` that would do.
+    #[error("{0}")]
+    NoRoom(String),
+    /// The cache of this node has failed.
+    #[error(transparent)]
+    Cache(#[from] CacheError),
+    /// The members cannot do it now.
+    #[error(transparent)]
+    Cluster(#[from] ClusterError),
+    /// Status 503.
+    #[error("{0}")]
+    Busy(&'static str),
+}

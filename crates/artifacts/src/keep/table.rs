@@ -1,0 +1,226 @@
+//! [`KeepTable`]: the keeps of this node. Each is a keep of the cache, whose note is its record.
+use std::collections::{BTreeMap, HashSet};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::sync::Arc;
+
+use parking_lot::RwLock;
+use serde::{Deserialize, Serialize};
+use straightway_cache::{CacheError, Keep, KeepStem};
+use straightway_cluster::Cluster;
+use straightway_proxy::ResponseStore;
+use straightway_proxy::clock::now_ms;
+use tokio::sync::watch;
+
+use super::record::KeepRecord;
+use super::storage::{KeepStorage, MemberAccess};
+
+/// Members keep their copies of responses up to this length, which they may make of every response. Only owners keep longer ones.
+const COPIED_BYTES: u64 = 16 << 10;
+/// The arrangement of a single disk. With any other one, a start charges each disk anew.
+const ONE_DISK: u64 = 1;
+
+/// The records by their names.
+#[derive(Debug)]
+pub(super) struct KeepTable {
+    pub(super) storage: KeepStorage,
+    pub(super) access: Arc<dyn MemberAccess>,
+    pub(super) cluster: Option<Cluster>,
+    held: RwLock<BTreeMap<String, HeldKeep>>,
+    /// The stems that this member has owned, and whose responses their present owners have by now. It keeps the others meanwhile.
+    pub(super) handed_over: RwLock<HashSet<String>>,
+    /// Notified after each change.
+    pub(super) changed: watch::Sender<()>,
+}
+
+/// A record on this node.
+#[derive(Debug, Clone)]
+pub(super) struct HeldKeep {
+    pub(super) record: Arc<KeepRecord>,
+    /// `None`: it was made outside a cluster.
+    pub(super) source: Option<RecordSource>,
+    /// A hash of its stems in the cache, and of the disks that share them. `None`: the cache has refused some.
+    stems: Option<u64>,
+}
+
+/// The note of a keep in the cache, in JSON.
+#[derive(Serialize, Deserialize)]
+pub(super) struct KeepNote<R> {
+    pub(super) record: R,
+    source: Option<RecordSource>,
+    /// The cluster that has the source. Another one knows nothing of the keep, which must not pass for its removal.
+    cluster: Option<String>,
+}
+
+impl KeepNote<KeepRecord> {
+    pub(super) fn of(keep: &Keep) -> Option<Self> {
+        serde_json::from_slice(&keep.note).ok()
+    }
+}
+
+/// The object of the cluster that a record was read from.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct RecordSource {
+    /// The key of this member's copy, which is kept too.
+    pub(super) key: String,
+    pub(super) bytes: u64,
+    pub(super) digest: [u8; 32],
+}
+
+impl KeepTable {
+    /// Reads the records in the cache.
+    pub(super) async fn load(
+        storage: KeepStorage,
+        access: Arc<dyn MemberAccess>,
+        cluster: Option<Cluster>,
+    ) -> Self {
+        let mut held = BTreeMap::new();
+        for name in storage.disks.keep_names() {
+            let Ok(Some(keep)) = storage.disks.read_keep(&name).await else { continue };
+            if let Some(note) = KeepNote::of(&keep) {
+                let own = id_of(cluster.as_ref());
+                let is_foreign = own.is_some() && note.cluster.is_some() && note.cluster != own;
+                // No hash fits a note that lacks its cluster, so it is written again.
+                let disks = if own.is_some() && note.cluster != own { 0 } else { ONE_DISK };
+                let (record, source) = (Arc::new(note.record), note.source.filter(|_| !is_foreign));
+                let stems = Some(hash(&keep.stems, disks));
+                held.insert(name, HeldKeep { record, source, stems });
+            }
+        }
+        let (handed_over, changed) = Default::default();
+        Self { storage, access, cluster, held: RwLock::new(held), handed_over, changed }
+    }
+
+    /// The keeps that have not ended, by name.
+    pub(super) fn all(&self) -> Vec<HeldKeep> {
+        let (now_ms, mut held) = (now_ms(), self.held.write());
+        held.retain(|_, own| own.record.until_ms > now_ms);
+        held.values().cloned().collect()
+    }
+
+    /// Returns once there is a keep.
+    pub(super) async fn any(&self) {
+        let mut changed = self.changed.subscribe();
+        while self.all().is_empty() {
+            drop(changed.changed().await);
+        }
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<HeldKeep> {
+        self.held.read().get(name).filter(|own| own.record.until_ms > now_ms()).cloned()
+    }
+
+    /// The member that fetches and keeps the responses under a stem. `None`: this node.
+    pub(super) fn owner(&self, stem: &str) -> Option<u64> {
+        Some(self.cluster.as_ref()?.keeper(stem)?.id)
+    }
+
+    /// Puts a record in force, in place of the one of its name. A member holds it even if its cache refuses, and then protects the
+    /// stems that it has protected before.
+    pub(super) async fn put(
+        &self,
+        record: Arc<KeepRecord>,
+        source: Option<RecordSource>,
+    ) -> Result<(), CacheError> {
+        let mut held = HeldKeep { record, source, stems: None };
+        let (name, until_ms) = (held.record.name.clone(), held.record.until_ms);
+        let cluster = id_of(self.cluster.as_ref());
+        let note = KeepNote { record: &*held.record, source: held.source.clone(), cluster };
+        let (note, stems) = (serde_json::to_vec(&note).unwrap_or_default(), self.stems_of(&held));
+        let mut keep = Keep { name: name.clone(), until_ms, stems, note: note.into() };
+        let disks = self.storage.disks.arrangement();
+        let result = if self.asks_for_more(&held.record, &keep.stems) {
+            self.storage.keep(keep.clone()).await
+        } else {
+            self.storage.amend(keep.clone()).await
+        };
+        match &result {
+            Ok(()) => held.stems = Some(hash(&keep.stems, disks)),
+            Err(_) if self.cluster.is_none() => return result,
+            Err(_) => {
+                let responses = &self.storage.responses;
+                keep.stems.retain(|own| own.bytes <= COPIED_BYTES || responses.is_kept(&own.stem));
+                if let Err(error) = self.storage.keep(keep).await {
+                    tracing::debug!(name, %error, "the record of a keep is only in memory");
+                }
+            }
+        }
+        self.held.write().insert(name, held);
+        self.changed.send_replace(());
+        result
+    }
+
+    pub(super) async fn remove(&self, name: &str) -> Result<(), CacheError> {
+        self.storage.release(name).await?;
+        self.held.write().remove(name);
+        self.changed.send_replace(());
+        Ok(())
+    }
+
+    /// Whether the cache has exactly the stems of a keep that this node owns now.
+    pub(super) fn is_placed(&self, held: &HeldKeep) -> bool {
+        held.stems == Some(hash(&self.stems_of(held), self.storage.disks.arrangement()))
+    }
+
+    /// The stems that this member still keeps for other owners, by owner.
+    pub(super) fn kept_for_others(&self) -> BTreeMap<u64, Vec<String>> {
+        let mut all = BTreeMap::<_, Vec<_>>::new();
+        for held in self.all() {
+            for (stem, bytes, is_document) in held.record.stems() {
+                if let Some(owner) = self.owner(stem)
+                    && !is_kept_everywhere(bytes, is_document)
+                    && self.storage.responses.is_kept(stem)
+                {
+                    all.entry(owner).or_default().push(stem.to_owned());
+                }
+            }
+        }
+        all
+    }
+
+    /// Whether a record needs space that the cache has not granted to the one that it replaces.
+    fn asks_for_more(&self, record: &KeepRecord, stems: &[KeepStem]) -> bool {
+        let is_new = |own: &KeepStem| {
+            ResponseStore::is_response_key(&own.stem) && !self.storage.responses.is_kept(&own.stem)
+        };
+        let granted = self.get(&record.name).filter(|held| !held.is_refused());
+        granted.is_none_or(|held| held.record.summary().bytes < record.summary().bytes)
+            || stems.iter().any(is_new)
+    }
+
+    fn stems_of(&self, held: &HeldKeep) -> Vec<KeepStem> {
+        let (responses, handed_over) = (&self.storage.responses, self.handed_over.read());
+        let of_paths = held.record.stems().filter_map(|(stem, bytes, is_document)| {
+            let bytes = match self.owner(stem) {
+                None => bytes,
+                Some(_) if is_kept_everywhere(bytes, is_document) => 0,
+                Some(_) if responses.is_kept(stem) && !handed_over.contains(stem) => bytes,
+                Some(_) => return None,
+            };
+            Some(KeepStem { stem: stem.to_owned(), bytes })
+        });
+        let source =
+            held.source.iter().map(|own| KeepStem { stem: own.key.clone(), bytes: own.bytes });
+        of_paths.chain(source).collect()
+    }
+}
+
+impl HeldKeep {
+    /// Whether the cache has refused some of its stems.
+    pub(super) fn is_refused(&self) -> bool {
+        self.stems.is_none()
+    }
+}
+
+/// The member that a client asks judges a withdrawal by the stems of documents and names, whichever member owns them.
+fn is_kept_everywhere(bytes: u64, is_document: bool) -> bool {
+    is_document || bytes <= COPIED_BYTES
+}
+
+fn id_of(cluster: Option<&Cluster>) -> Option<String> {
+    cluster?.catalogue().cluster().map(|id| id.to_string())
+}
+
+fn hash(stems: &[KeepStem], disks: u64) -> u64 {
+    let stems: Vec<_> = stems.iter().map(|own| (&own.stem, own.bytes)).collect();
+    BuildHasherDefault::<DefaultHasher>::default().hash_one((stems, disks))
+}

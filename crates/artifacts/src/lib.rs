@@ -1,0 +1,12 @@
+#![doc = include_str!("../README.md")]
+#![forbid(unsafe_code)]
+// An incremental build proves in one go that the deeply nested future of a request is `Send`.
+#![recursion_limit = "256"]
+
+pub mod bundle;
+pub mod inventory;
+pub mod keep;
+mod units;
+pub mod warm;
+
+pub use units::human_bytes;

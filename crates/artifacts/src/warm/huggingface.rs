@@ -1,0 +1,108 @@
+//! The requests with which `hf download` gets a repository of the Hugging Face hub.
+use http::header::LINK;
+use http::{HeaderMap, Method};
+use serde::Deserialize;
+use straightway_mirrors::bundle::encoded_path;
+use straightway_mirrors::{Algorithm, ArtifactName, Digest, HubRepository, HubRequest};
+
+use super::error::WarmError;
+use super::listing::{Lister, Wanted};
+use super::requests::ClientRequest;
+
+/// Most pages of a list of files. The hub puts 1,000 entries on each.
+const MAX_PAGES: usize = 1000;
+/// Most files of a repository.
+const MAX_FILES: usize = 1_000_000;
+
+#[derive(Deserialize)]
+struct Info {
+    sha: String,
+}
+
+#[derive(Deserialize)]
+struct Entry {
+    #[serde(rename = "type")]
+    kind: String,
+    path: String,
+    size: Option<u64>,
+    lfs: Option<LargeFile>,
+}
+
+#[derive(Deserialize)]
+struct LargeFile {
+    oid: Option<String>,
+}
+
+/// Lists the selected files of a model, a dataset or a space. Returns its commit.
+pub(super) async fn list(
+    lister: &mut Lister<'_>,
+    name: &ArtifactName,
+) -> Result<String, WarmError> {
+    let (repository, mirror) = (HubRepository::named(&name.repository), lister.mirror);
+    let revision = name.version.as_deref().unwrap_or(HubRequest::MAIN);
+    let revision = encoded_path(revision).replace('/', "%2F");
+    let commit = commit(lister, &format!("{mirror}{}", repository.api_path()), &revision).await?;
+    let entries = entries(lister, format!("{mirror}{}", repository.list_path(&commit))).await?;
+    let files = repository.files_path();
+    for entry in lister.options.selection.choose(&name.to_string(), entries, |own| &own.path)? {
+        let at = |revision: &str| {
+            lister.get(format!("{mirror}{files}{revision}/{}", encoded_path(&entry.path)))
+        };
+        // A large file is stored once under its SHA-256, so a second path needs only a name.
+        let method = if entry.lfs.is_some() { Method::HEAD } else { Method::GET };
+        let digest = entry.lfs.as_ref().and_then(|large| large.oid.as_ref());
+        let digest = digest.and_then(|oid| Digest::from_hex(Algorithm::Sha256, oid));
+        let file = Wanted {
+            alias: (commit != revision).then(|| ClientRequest { method, ..at(&revision) }),
+            digest: digest.map(|digest| digest.to_string()),
+            ..Wanted::file(at(&commit), entry.size)
+        };
+        lister.wanted.push(file);
+    }
+    Ok(commit)
+}
+
+/// The commit of a revision. Also asks for its description under the other paths that clients use.
+async fn commit(lister: &mut Lister<'_>, api: &str, revision: &str) -> Result<String, WarmError> {
+    let info = lister.document(lister.get(format!("{api}/revision/{revision}"))).await?;
+    let commit = info.json::<Info>()?.sha;
+    if commit.len() != 40 || !commit.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return Err(WarmError::unusable(&info.path, "names no commit"));
+    }
+    let by_commit = (commit != revision).then(|| format!("{api}/revision/{commit}"));
+    let by_default = (revision == HubRequest::MAIN).then(|| api.to_owned());
+    for path in by_commit.into_iter().chain(by_default) {
+        match lister.document(lister.get(path)).await {
+            Err(error) if !error.is_absent() => return Err(error),
+            _ => {}
+        }
+    }
+    Ok(commit)
+}
+
+/// The files on all pages of a list.
+async fn entries(lister: &mut Lister<'_>, mut page: String) -> Result<Vec<Entry>, WarmError> {
+    let mut files = Vec::new();
+    for _ in 0..MAX_PAGES {
+        let listed = lister.document(lister.get(page.clone())).await?;
+        files.extend(listed.json::<Vec<Entry>>()?.into_iter().filter(|entry| entry.kind == "file"));
+        let Some(link) = next_link(&listed.headers) else { return Ok(files) };
+        if files.len() > MAX_FILES {
+            break;
+        }
+        // The login goes with it, so it must not lead to another route.
+        let next = lister.requests.follow(&page, link);
+        page = next
+            .filter(|next| next.starts_with(&format!("{}api/", lister.mirror)))
+            .ok_or_else(|| WarmError::unusable(&page, "has its next page outside the mirror"))?;
+    }
+    Err(WarmError::unusable(&page, "lists too many files; warm those that you need by path"))
+}
+
+/// The target of `Link: <URL>; rel="next"`.
+fn next_link(headers: &HeaderMap) -> Option<&str> {
+    let lines = headers.get_all(LINK).iter().filter_map(|line| line.to_str().ok());
+    let mut links = lines.flat_map(|line| line.split('<')).filter_map(|link| link.split_once('>'));
+    let is_next = |part: &str| matches!(part.trim(), "rel=\"next\"" | "rel=next");
+    links.find(|(_, rest)| rest.split([';', ',']).any(is_next)).map(|(target, _)| target)
+}

@@ -1,0 +1,110 @@
+//! [`Lister`]: reads the documents of one target, and notes what its clients need.
+use http::{HeaderMap, HeaderValue};
+use serde::de::DeserializeOwned;
+
+use super::error::WarmError;
+use super::platform::Platform;
+use super::requests::{ClientRequest, Receipt, Requests};
+use super::selection::FileSelection;
+
+/// Longest list or manifest.
+const MAX_DOCUMENT_BYTES: usize = 64 << 20;
+
+/// What is the same for all targets.
+#[derive(Debug, Default)]
+pub struct WarmOptions {
+    /// The platforms of images. Empty: Linux on this machine's architecture.
+    pub platforms: Vec<Platform>,
+    /// The files of models, releases and buckets.
+    pub selection: FileSelection,
+    /// In place of the path that the node names. It ends with a slash.
+    pub huggingface_path: Option<String>,
+    /// The `Authorization` for models.
+    pub hub_login: Option<HeaderValue>,
+    /// The `Authorization` for images.
+    pub registry_login: Option<HeaderValue>,
+    /// Requests at a time.
+    pub jobs: usize,
+}
+
+/// A response that the node is to store.
+#[derive(Debug, Clone)]
+pub(super) struct Wanted {
+    pub(super) request: ClientRequest,
+    /// The request that makes the same file available under a second path.
+    pub(super) alias: Option<ClientRequest>,
+    /// `false`: it is a document that describes files, which no count includes.
+    pub(super) is_file: bool,
+    pub(super) len: Option<u64>,
+    /// `sha256:HEX`, if the node stores the file once for all paths with this digest.
+    pub(super) digest: Option<String>,
+    /// Those of the request and the alias. Empty until both are received.
+    pub(super) receipts: Vec<Receipt>,
+}
+
+/// A list or a manifest.
+pub(super) struct Document {
+    /// Its path after redirects, which its links are relative to.
+    pub(super) path: String,
+    pub(super) headers: HeaderMap,
+    pub(super) bytes: Vec<u8>,
+}
+
+/// The requests for one target at its mirror.
+pub(super) struct Lister<'a> {
+    pub(super) requests: Requests<'a>,
+    pub(super) options: &'a WarmOptions,
+    /// The path of the mirror, which ends with a slash.
+    pub(super) mirror: &'a str,
+    pub(super) login: Option<&'a HeaderValue>,
+    pub(super) wanted: Vec<Wanted>,
+}
+
+impl Wanted {
+    pub(super) fn file(request: ClientRequest, len: Option<u64>) -> Self {
+        Self { request, alias: None, is_file: true, len, digest: None, receipts: Vec::new() }
+    }
+}
+
+impl Document {
+    pub(super) fn json<T: DeserializeOwned>(&self) -> Result<T, WarmError> {
+        serde_json::from_slice(&self.bytes).map_err(|error| {
+            let why = format!("is not the expected JSON ({error}); has the node a mirror there?");
+            WarmError::unusable(&self.path, why)
+        })
+    }
+}
+
+impl Lister<'_> {
+    /// A `GET` with the login.
+    pub(super) fn get(&self, path: String) -> ClientRequest {
+        ClientRequest::get(path, self.login)
+    }
+
+    /// Receives a document, which is wanted from then on.
+    pub(super) async fn document(&mut self, request: ClientRequest) -> Result<Document, WarmError> {
+        let mut bytes = Vec::new();
+        let keep = |chunk: &[u8]| {
+            if bytes.len() + chunk.len() > MAX_DOCUMENT_BYTES {
+                let why = format!("is longer than {} MiB", MAX_DOCUMENT_BYTES >> 20);
+                return Err(WarmError::unusable(&request.path, why));
+            }
+            bytes.extend_from_slice(chunk);
+            Ok(())
+        };
+        let (receipt, headers) = self.requests.open(&request).await?.read(keep).await?;
+        let (path, len) = (receipt.request.path.clone(), Some(receipt.bytes));
+        let receipts = vec![receipt];
+        self.wanted.push(Wanted { is_file: false, receipts, ..Wanted::file(request, len) });
+        Ok(Document { path, headers, bytes })
+    }
+
+    /// The path of a file that a document links to.
+    pub(super) fn linked(&self, document: &Document, link: &str) -> Result<String, WarmError> {
+        let path = self.requests.follow(&document.path, link);
+        path.filter(|path| path.starts_with(self.mirror)).ok_or_else(|| {
+            let why = "links to files that the mirror does not serve; add their host to allow_hosts in its route";
+            WarmError::unusable(&document.path, why)
+        })
+    }
+}

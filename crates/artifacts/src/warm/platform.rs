@@ -1,0 +1,106 @@
+//! [`Platform`]: which manifests of an image are warmed.
+use std::collections::{BTreeSet, HashSet};
+use std::str::FromStr;
+
+use straightway_mirrors::{ImagePart, ImagePlatform};
+
+/// A value of `--platform`. An empty `os` stands for all platforms.
+#[derive(Debug, Clone, Default)]
+pub struct Platform(ImagePlatform);
+
+impl FromStr for Platform {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let text = text.trim().to_ascii_lowercase();
+        match text.split('/').collect::<Vec<_>>()[..] {
+            ["all"] => Ok(Self::default()),
+            [os, architecture, ref variant @ ..]
+                if variant.len() <= 1 && text.split('/').all(is_word) =>
+            {
+                Ok(Self::new(os, architecture, variant.first().copied()))
+            }
+            _ => Err("write OS/ARCH or OS/ARCH/VARIANT, such as linux/arm64, or all".into()),
+        }
+    }
+}
+
+impl Platform {
+    /// Also takes the names that Rust and `uname` have for architectures.
+    fn new(os: &str, architecture: &str, variant: Option<&str>) -> Self {
+        let architecture = match architecture {
+            "x86_64" => "amd64",
+            "x86" => "386",
+            "aarch64" => "arm64",
+            "powerpc64" => "ppc64le",
+            "loongarch64" => "loong64",
+            same => same,
+        };
+        let (os, architecture) = (os.into(), architecture.into());
+        Self(ImagePlatform { os, architecture, variant: variant.map(Into::into) })
+    }
+
+    pub(super) fn of_this_machine() -> Self {
+        Self::new("linux", std::env::consts::ARCH, None)
+    }
+
+    /// Whether this choice includes the platform of a manifest. A manifest without a variant runs on all.
+    fn includes(&self, offered: &ImagePlatform) -> bool {
+        let Self(own) = self;
+        let variants = own.variant.as_ref().zip(offered.variant.as_ref());
+        own.os.is_empty()
+            || (&own.os, &own.architecture) == (&offered.os, &offered.architecture)
+                && variants.is_none_or(|(wanted, offered)| wanted == offered)
+    }
+}
+
+/// The digests of the manifests for these platforms, and of their attestations, which docker pulls too.
+pub(super) fn choose(listed: &[ImagePart], platforms: &[Platform]) -> Result<Vec<String>, String> {
+    let fits = |one: &ImagePart, wanted: &Platform| {
+        one.platform.as_ref().is_none_or(|offered| wanted.includes(offered))
+    };
+    if let Some(Platform(lacked)) =
+        platforms.iter().find(|wanted| !listed.iter().any(|one| fits(one, wanted)))
+    {
+        let offered = listed.iter().filter_map(|one| one.platform.as_ref());
+        let offered: BTreeSet<_> =
+            offered.filter(|one| one.os != "unknown").map(ToString::to_string).collect();
+        let offered = Vec::from_iter(offered).join(", ");
+        return Err(format!("has no image for {lacked}; give --platform one of: {offered}"));
+    }
+    let images = listed.iter().filter(|one| platforms.iter().any(|wanted| fits(one, wanted)));
+    let images: HashSet<_> = images.map(|one| &*one.digest).collect();
+    let chosen = listed.iter().filter(|one| {
+        images.contains(&*one.digest) || one.attested().is_some_and(|image| images.contains(image))
+    });
+    Ok(chosen.map(|one| one.digest.clone()).collect())
+}
+
+fn is_word(text: &str) -> bool {
+    text.starts_with(|first: char| first.is_ascii_alphanumeric() || first == '_')
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_platform_brings_its_manifests_and_their_attestations() {
+        let listed: Vec<ImagePart> = serde_json::from_value(serde_json::json!([
+            { "digest": "a", "platform": { "os": "linux", "architecture": "amd64" } },
+            { "digest": "6", "platform": { "os": "linux", "architecture": "arm", "variant": "v6" } },
+            { "digest": "7", "platform": { "os": "linux", "architecture": "arm", "variant": "v7" } },
+            { "digest": "t", "platform": { "os": "unknown" }, "annotations": { "vnd.docker.reference.digest": "a" } },
+        ]))
+        .expect("descriptors");
+        let chosen = |text: &str| Ok::<_, String>(choose(&listed, &[text.parse()?])?.concat());
+        for (platform, expected) in
+            [("linux/x86_64", "at"), ("linux/arm", "67"), ("linux/arm/v7", "7"), ("all", "a67t")]
+        {
+            assert_eq!(chosen(platform).as_deref(), Ok(expected));
+        }
+        let refusal = chosen("linux/s390x").expect_err("not offered");
+        assert!(refusal.ends_with("linux/amd64, linux/arm/v6, linux/arm/v7"), "{refusal}");
+    }
+}

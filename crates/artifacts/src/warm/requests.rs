@@ -1,0 +1,318 @@
+//! The requests of `warm`, and what their answers say about the cache.
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use http::header::{
+    ACCEPT, AUTHORIZATION, AsHeaderName, CONTENT_LENGTH, ETAG, LOCATION, RETRY_AFTER, USER_AGENT,
+};
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use straightway_caching::{CACHE_STATUS, resolve_reference};
+use straightway_mirrors::Preset;
+use straightway_proxy::explain::{CHECK, CheckReport, CheckedResponse, QUESTION};
+use straightway_proxy::extent::is_part;
+use straightway_proxy::{BucketPage, FOR_ANY_HOST, Reason, WARMING};
+
+use super::error::{WarmError, shown};
+use super::transport::{LIST_FROM, MIRROR_PATH, NodeReply, Transport, WHERE_IS};
+
+/// Most bytes of a refusal or a report that are read.
+const MAX_MESSAGE_BYTES: usize = 64 << 10;
+/// Most bytes of a page of a bucket's objects that are read.
+const MAX_PAGE_BYTES: usize = 16 << 20;
+const MAX_REDIRECTS: usize = 10;
+/// How often a request is repeated that is above the node's limit for one client, and the longest wait before that.
+const MAX_REPEATS: usize = 60;
+const MAX_PAUSE_S: u64 = 10;
+const AGENT: &str = concat!("straightway/", env!("CARGO_PKG_VERSION"));
+
+/// A request as a real client would send it.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(super) struct ClientRequest {
+    pub(super) method: Method,
+    /// With its query.
+    pub(super) path: String,
+    pub(super) accept: Option<&'static str>,
+    pub(super) login: Option<HeaderValue>,
+    /// Whether a document that names the node is to be stored in a form for all its names.
+    pub(super) is_for_any_host: bool,
+}
+
+/// What a request has done to the cache, by its `Cache-Status`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Present,
+    Fetched,
+    NotStored(Option<Reason>),
+}
+
+/// A response that was received whole.
+#[derive(Debug, Clone)]
+pub(super) struct Receipt {
+    /// The request after its redirects.
+    pub(super) request: ClientRequest,
+    pub(super) outcome: Outcome,
+    /// The length of the body that was received.
+    pub(super) bytes: u64,
+    etag: Option<String>,
+}
+
+/// A successful response, whose body is yet to be read.
+pub(super) struct Opened {
+    request: ClientRequest,
+    reply: NodeReply,
+}
+
+/// Asks one node.
+#[derive(Clone, Copy)]
+pub(super) struct Requests<'a>(pub(super) &'a dyn Transport);
+
+impl ClientRequest {
+    pub(super) fn get(path: String, login: Option<&HeaderValue>) -> Self {
+        Self {
+            method: Method::GET,
+            path,
+            accept: None,
+            login: login.cloned(),
+            is_for_any_host: false,
+        }
+    }
+
+    fn headers(&self) -> HeaderMap {
+        let mut headers = HeaderMap::from_iter([(USER_AGENT, HeaderValue::from_static(AGENT))]);
+        let warming = if self.is_for_any_host { FOR_ANY_HOST } else { "?1" };
+        headers.insert(WARMING, HeaderValue::from_static(warming));
+        headers.extend(self.accept.map(|accept| (ACCEPT, HeaderValue::from_static(accept))));
+        headers.extend(self.login.clone().map(|login| (AUTHORIZATION, login)));
+        headers
+    }
+}
+
+impl Receipt {
+    /// Whether the node has said that it has the response, or is storing it.
+    pub(super) fn claims_store(&self) -> bool {
+        !matches!(self.outcome, Outcome::NotStored(_))
+    }
+
+    /// Whether a stored response is this one, and not an earlier version that it has failed to replace.
+    pub(super) fn is_of(&self, stored: &CheckedResponse) -> bool {
+        match self.etag.as_ref().zip(stored.etag.as_ref()) {
+            Some((own, other)) => own == other,
+            None if !self.claims_store() => {
+                self.request.method == Method::HEAD || stored.len == Some(self.bytes)
+            }
+            None => true,
+        }
+    }
+}
+
+impl Opened {
+    /// The length of the body, if it is stated.
+    pub(super) fn len(&self) -> Option<u64> {
+        text(self.reply.headers(), CONTENT_LENGTH)?.parse().ok()
+    }
+
+    /// Gives the body to `take`. Also returns the headers.
+    pub(super) async fn read(
+        self,
+        mut take: impl FnMut(&[u8]) -> Result<(), WarmError>,
+    ) -> Result<(Receipt, HeaderMap), WarmError> {
+        let ((head, mut body), mut bytes) = (self.reply.into_parts(), 0);
+        while let Some(chunk) = body.next().await.transpose()? {
+            bytes += chunk.len() as u64;
+            take(&chunk)?;
+        }
+        let (outcome, etag) = (outcome(&head.headers), text(&head.headers, ETAG).map(Into::into));
+        Ok((Receipt { request: self.request, outcome, bytes, etag }, head.headers))
+    }
+}
+
+impl Requests<'_> {
+    /// The successful answer to a request, after the redirects that stay at the node.
+    pub(super) async fn open(self, first: &ClientRequest) -> Result<Opened, WarmError> {
+        let (path, mut request) = (&first.path, first.clone());
+        for _ in 0..=MAX_REDIRECTS {
+            let reply = self.send(request.method.clone(), &request.path, request.headers()).await?;
+            if is_part(reply.status(), reply.headers()) {
+                let why =
+                    "is answered with a part of the file; check how the origin handles ranges";
+                return Err(WarmError::unusable(path, why));
+            }
+            if reply.status().is_success() {
+                return Ok(Opened { request, reply });
+            }
+            let link = text(reply.headers(), LOCATION).filter(|_| reply.status().is_redirection());
+            let Some(next) = link.map(|link| self.follow(&request.path, link)) else {
+                return Err(refusal(self.0, path, reply).await);
+            };
+            request.path = next.ok_or_else(|| {
+                let why = "redirects to another server; set follow_redirects = true in its route";
+                WarmError::unusable(path, why)
+            })?;
+            // A redirect may lead to another route, whose origin must not get the login.
+            request.login = None;
+        }
+        Err(WarmError::unusable(path, format!("redirects more than {MAX_REDIRECTS} times")))
+    }
+
+    /// What the node has stored for a `GET` like this request. `None`: no route takes it, or the node is of an earlier version.
+    pub(super) async fn check(
+        self,
+        request: &ClientRequest,
+    ) -> Result<Option<CheckReport>, WarmError> {
+        let (path, mut headers) = (&request.path, request.headers());
+        headers.insert(QUESTION.0, HeaderValue::from_static(CHECK));
+        let reply = self.send(Method::OPTIONS, path, headers).await?;
+        match reply.status() {
+            StatusCode::NO_CONTENT => Ok(None),
+            StatusCode::OK => serde_json::from_slice(&message(reply, MAX_MESSAGE_BYTES).await)
+                .map(Some)
+                .map_err(|_| {
+                    WarmError::unusable(
+                        path,
+                        "cannot be checked; let OPTIONS requests reach the node",
+                    )
+                }),
+            _ => Err(refusal(self.0, path, reply).await),
+        }
+    }
+
+    /// One page of the objects below a path. `None`: it leads to no bucket, or the node is of an earlier version.
+    pub(super) async fn bucket_page(
+        self,
+        folder: &str,
+        next: Option<&str>,
+    ) -> Result<Option<BucketPage>, WarmError> {
+        let (next, mut headers) = (next.unwrap_or_default(), HeaderMap::new());
+        let question = format!("{LIST_FROM}{}", utf8_percent_encode(next, NON_ALPHANUMERIC));
+        if let Ok(question) = question.try_into() {
+            headers.insert(QUESTION.0, question);
+        }
+        let reply = self.send(Method::OPTIONS, folder, headers).await?;
+        match reply.status() {
+            StatusCode::NO_CONTENT => Ok(None),
+            StatusCode::OK => {
+                let page = serde_json::from_slice(&message(reply, MAX_PAGE_BYTES).await);
+                let why = "cannot be listed; let OPTIONS requests reach the node";
+                page.map(Some).map_err(|_| WarmError::unusable(folder, why))
+            }
+            _ => Err(refusal(self.0, folder, reply).await),
+        }
+    }
+
+    /// The path of the node's mirror of a kind, with a slash at each end. It is the usual one unless the node names another.
+    pub(super) async fn mirror_path(self, kind: &dyn Preset) -> Result<String, WarmError> {
+        let (about, mut headers) = (kind.about(), HeaderMap::new());
+        if let Ok(question) = format!("{WHERE_IS}{}", about.name).try_into() {
+            headers.insert(QUESTION.0, question);
+        }
+        let reply = self.send(Method::OPTIONS, about.path, headers).await?;
+        Ok(text(reply.headers(), MIRROR_PATH).unwrap_or(about.path).to_owned())
+    }
+
+    /// The path that a link in the answer for `path` leads to. `None`: it leaves the node.
+    pub(super) fn follow(self, path: &str, link: &str) -> Option<String> {
+        let link = link.split('#').next()?;
+        self.0.path_of(&resolve_reference(&self.0.url_of(path)?, link.as_bytes())?)
+    }
+
+    /// Waits where the node's own limit asks for that. A service's 429 has a `Cache-Status`, and is a refusal.
+    async fn send(
+        self,
+        method: Method,
+        path: &str,
+        headers: HeaderMap,
+    ) -> Result<NodeReply, WarmError> {
+        for _ in 0..MAX_REPEATS {
+            let reply = self.0.send(method.clone(), path, headers.clone()).await?;
+            let is_limited = reply.status() == StatusCode::TOO_MANY_REQUESTS
+                && !reply.headers().contains_key(CACHE_STATUS);
+            let pause = text(reply.headers(), RETRY_AFTER).and_then(|pause| pause.parse().ok());
+            let Some(pause) = pause.filter(|pause| is_limited && *pause <= MAX_PAUSE_S) else {
+                return Ok(reply);
+            };
+            tokio::time::sleep(Duration::from_secs(pause)).await;
+        }
+        self.0.send(method, path, headers).await
+    }
+}
+
+pub(super) fn text(headers: &HeaderMap, name: impl AsHeaderName) -> Option<&str> {
+    headers.get(name)?.to_str().ok()
+}
+
+/// The beginning of a short body.
+async fn message(reply: NodeReply, max_bytes: usize) -> Vec<u8> {
+    let (mut body, mut bytes) = (reply.into_body(), Vec::new());
+    while bytes.len() < max_bytes
+        && let Some(Ok(chunk)) = body.next().await
+    {
+        bytes.extend_from_slice(&chunk);
+    }
+    bytes
+}
+
+async fn refusal(node: &dyn Transport, path: &str, reply: NodeReply) -> WarmError {
+    let status = reply.status();
+    let of_hub = text(reply.headers(), "x-error-message").map(str::to_owned);
+    let of_body =
+        node.detail_of(status, &String::from_utf8_lossy(&message(reply, MAX_MESSAGE_BYTES).await));
+    let advice = match status {
+        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
+            "check the name, and the login: HF_TOKEN for a model, --login-file for an image, the mirror's credentials_file for either, --token-file for a private path of the node"
+        }
+        StatusCode::NOT_FOUND => "check the name, and that the node has a mirror or a route for it",
+        StatusCode::METHOD_NOT_ALLOWED => "a proxy in front of the node must pass on OPTIONS",
+        _ => "the node's log may say more",
+    };
+    let detail = match of_hub.unwrap_or(of_body).trim() {
+        "" => advice.to_owned(),
+        said if status.is_client_error() => format!("{said}; {advice}"),
+        said => said.to_owned(),
+    };
+    WarmError::Refused { path: shown(path), status, detail }
+}
+
+/// Reads `Cache-Status` from its end. A member that only relays a response says nothing, and the entry before is its owner's.
+fn outcome(headers: &HeaderMap) -> Outcome {
+    let lines = headers.get_all(CACHE_STATUS).iter().filter_map(|line| line.to_str().ok());
+    let entries = lines.flat_map(|line| line.split(',')).rev();
+    let said = |entry: &str| {
+        let has = |word: &str| entry.split(';').any(|part| part.trim() == word);
+        if has("hit") || has("fwd-status=304") {
+            Some(Outcome::Present)
+        } else {
+            (has("stored") || has("collapsed")).then_some(Outcome::Fetched)
+        }
+    };
+    let own = entries.take_while(|entry| entry.trim_start().starts_with("straightway"));
+    let own: Vec<_> = own.collect();
+    let reason = own.iter().rev().find_map(|entry| {
+        let detail = entry.split(';').find_map(|part| part.trim().strip_prefix("detail="))?;
+        Reason::ALL.into_iter().find(|reason| reason.name() == detail)
+    });
+    own.into_iter().find_map(said).unwrap_or(Outcome::NotStored(reason))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_entries_of_nodes_say_what_is_stored() {
+        for (status, expected) in [
+            ("straightway; hit; ttl=3", Outcome::Present),
+            ("straightway; fwd=stale; fwd-status=304", Outcome::Present),
+            ("cdn; hit, straightway; fwd=uri-miss; stored", Outcome::Fetched),
+            ("straightway; fwd=uri-miss; stored, straightway; fwd=uri-miss", Outcome::Fetched),
+            ("cdn; hit, straightway; fwd=uri-miss; collapsed=?0", Outcome::NotStored(None)),
+            (
+                "straightway; fwd=miss; detail=too-large, straightway; fwd=miss; detail=other-member",
+                Outcome::NotStored(Some(Reason::TooLarge)),
+            ),
+        ] {
+            let headers = HeaderMap::from_iter([(CACHE_STATUS, HeaderValue::from_static(status))]);
+            assert_eq!(outcome(&headers), expected, "{status}");
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! `--include` and `--exclude`, as `hf download` has them.
+use std::str::FromStr;
+
+use glob::Pattern;
+
+use super::error::WarmError;
+
+/// Most files that a message offers.
+const MAX_EXAMPLES: usize = 3;
+
+/// A pattern of Python's `fnmatch`, in which a star also matches slashes. One that ends with a slash names all files of a folder.
+#[derive(Debug, Clone)]
+pub struct FilePattern(Pattern);
+
+/// The files of a model or a release that are wanted.
+#[derive(Debug, Default)]
+pub struct FileSelection {
+    /// Empty: all files.
+    pub include: Vec<FilePattern>,
+    /// These go before `include`.
+    pub exclude: Vec<FilePattern>,
+}
+
+impl FromStr for FilePattern {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let mut signs: Vec<char> = text.chars().chain(text.ends_with('/').then_some('*')).collect();
+        // The library gives two stars a meaning of their own.
+        signs.dedup_by(|sign, before| *sign == '*' && *before == '*');
+        let pattern = Pattern::new(&String::from_iter(signs));
+        pattern.map(Self).map_err(|error| format!("{}; write [[] for a bracket", error.msg))
+    }
+}
+
+impl FileSelection {
+    /// Whether it has no pattern.
+    pub fn is_everything(&self) -> bool {
+        self.include.is_empty() && self.exclude.is_empty()
+    }
+
+    /// The selected files of the target `name`. It is an error if there are none.
+    pub(super) fn choose<T>(
+        &self,
+        name: &str,
+        files: Vec<T>,
+        path_of: impl Fn(&T) -> &str,
+    ) -> Result<Vec<T>, WarmError> {
+        let (chosen, others): (Vec<T>, Vec<T>) =
+            files.into_iter().partition(|file| self.has(path_of(file)));
+        if !chosen.is_empty() {
+            return Ok(chosen);
+        }
+        let examples: Vec<_> = others.iter().take(MAX_EXAMPLES).map(path_of).collect();
+        let why = match examples.join(", ") {
+            none if none.is_empty() => "has no files".to_owned(),
+            some => format!(
+                "has no file that --include and --exclude select; it has files such as {some}"
+            ),
+        };
+        Err(WarmError::unusable(name, why))
+    }
+
+    fn has(&self, path: &str) -> bool {
+        let matches = |patterns: &[FilePattern]| patterns.iter().any(|own| own.0.matches(path));
+        (self.include.is_empty() || matches(&self.include)) && !matches(&self.exclude)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn patterns_are_those_of_the_hubs_client() {
+        let files = [".hidden", "a.json", "onnx/a.json", "onnx/b/c.onnx", "m-1.GGUF"];
+        let patterns = |text: &str| text.split_whitespace().flat_map(str::parse).collect();
+        for (include, exclude, expected) in [
+            ("*.json", "", "a.json onnx/a.json"),
+            ("**/*.json", "", "onnx/a.json"),
+            ("onnx/ *n", "**.json", ".hidden onnx/b/c.onnx"),
+            ("", "onnx/* ?.json", ".hidden m-1.GGUF"),
+            ("m-[!2].GGUF", "*.gguf", "m-1.GGUF"),
+        ] {
+            let selection =
+                FileSelection { include: patterns(include), exclude: patterns(exclude) };
+            let chosen = selection.choose("m", files.to_vec(), |path| path).expect(include);
+            assert_eq!(chosen.join(" "), expected);
+        }
+        assert!("a[".parse::<FilePattern>().is_err());
+    }
+}

@@ -1,0 +1,83 @@
+//! [`WarmSummary`]: the result of a warming.
+use std::fmt;
+use std::time::{Duration, UNIX_EPOCH};
+
+use httpdate::fmt_http_date;
+use serde::Serialize;
+
+use super::error::shown;
+use crate::keep::messages::KeepSummary;
+use crate::units::human_bytes;
+
+/// The end of the year 9999, after which no date can be printed.
+const MAX_DATE_MS: u64 = 253_402_300_799_000;
+
+/// The result, in the form of `--json`. Lists and manifests are not counted as files.
+#[derive(Debug, Default, Serialize)]
+pub struct WarmSummary {
+    pub(super) fetched: FileCount,
+    pub(super) present: FileCount,
+    /// The files that were delivered, and were missing at the end.
+    pub(super) not_stored: FileCount,
+    /// The targets that have failed for another reason.
+    pub(super) failed: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) kept: Option<Vec<KeepSummary>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) released: Option<Vec<KeepSummary>>,
+}
+
+#[derive(Debug, Default, Serialize)]
+pub(super) struct FileCount {
+    files: u64,
+    bytes: u64,
+}
+
+impl WarmSummary {
+    /// Whether all that was asked for is stored.
+    pub fn is_success(&self) -> bool {
+        self.failed == 0 && self.not_stored.files == 0
+    }
+
+    /// A line for each keep that was made or released.
+    pub fn keep_lines(&self) -> impl Iterator<Item = String> {
+        let kept = self.kept.iter().flatten().map(|keep| {
+            let end = |ms| UNIX_EPOCH + Duration::from_millis(MAX_DATE_MS.min(ms));
+            let time = keep.kept_until_ms.map(|ms| format!("until {}", fmt_http_date(end(ms))));
+            format!("{} is kept {}", shown(&keep.name), time.as_deref().unwrap_or("forever"))
+        });
+        let released = self.released.iter().flatten();
+        kept.chain(released.map(|keep| format!("{} is released", shown(&keep.name))))
+    }
+}
+
+impl FileCount {
+    pub(super) fn add(&mut self, bytes: u64) {
+        self.files += 1;
+        self.bytes += bytes;
+    }
+}
+
+impl fmt::Display for WarmSummary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.released.as_deref() {
+            Some([_]) => f.write_str("1 keep released")?,
+            Some(keeps) => write!(f, "{} keeps released", keeps.len())?,
+            None => write!(f, "{} fetched, {} already there", self.fetched, self.present)?,
+        }
+        if self.not_stored.files > 0 {
+            write!(f, ", {} not stored", self.not_stored)?;
+        }
+        if self.failed > 0 {
+            write!(f, ", {} failed", self.failed)?;
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for FileCount {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let noun = if self.files == 1 { "file" } else { "files" };
+        write!(f, "{} {noun} ({})", self.files, human_bytes(self.bytes))
+    }
+}

@@ -1,0 +1,98 @@
+//! [`WarmTarget`]: one thing that is to be warmed.
+use std::fmt;
+
+use http::Uri;
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use straightway_mirrors::{ArtifactName, NameError};
+
+use super::error::shown;
+use super::transport::Transport;
+
+/// Characters that no request target may hold. `%` stays, because a typed URL is encoded already.
+const NOT_IN_URLS: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'`');
+
+/// One argument of `warm`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum WarmTarget {
+    /// A path with its query.
+    Path(String),
+    /// A repository of a hub.
+    Model(ArtifactName),
+    /// An image, or anything else in a registry.
+    Image(ArtifactName),
+    /// A release of a Python project.
+    PyPi(ArtifactName),
+    /// A version of an npm package.
+    Npm(ArtifactName),
+}
+
+impl WarmTarget {
+    /// Reads a path, a URL at the node, or a name. No message repeats a password or a query.
+    pub fn read(text: &str, node: &dyn Transport) -> Result<Self, String> {
+        let scheme = text.split_once(':').unwrap_or_default().0.to_ascii_lowercase();
+        if text.starts_with('/') {
+            return Ok(Self::Path(encoded(text)));
+        } else if matches!(&*scheme, "http" | "https") {
+            return at_node(text, node).map(Self::Path);
+        }
+        match text.parse::<ArtifactName>().map(|name| (name.kind.about().name, name)) {
+            Ok(("huggingface", name)) => Ok(Self::Model(name)),
+            Ok(("docker", name)) => Ok(Self::Image(name)),
+            Ok(("pypi", name)) => Ok(Self::PyPi(name)),
+            Ok(("npm", name)) => Ok(Self::Npm(name)),
+            Err(error) if error != NameError::NoKind => Err(error.to_string()),
+            _ => Err(format!(
+                "{:?} cannot be warmed; write /PATH, a URL at the node, huggingface:ORG/MODEL, docker:IMAGE, ollama:MODEL, pypi:PROJECT or npm:PACKAGE",
+                shown(text.rsplit('@').next().filter(|_| text.contains("://")).unwrap_or(text)),
+            )),
+        }
+    }
+
+    /// Its path, if that ends with a slash and so may stand for objects of a bucket.
+    pub fn folder(&self) -> Option<&str> {
+        match self {
+            Self::Path(path) if path.ends_with('/') && !path.contains('?') => Some(path),
+            _ => None,
+        }
+    }
+
+    /// `None` for a path.
+    pub fn name(&self) -> Option<&ArtifactName> {
+        match self {
+            Self::Path(_) => None,
+            Self::Model(name) | Self::Image(name) | Self::PyPi(name) | Self::Npm(name) => {
+                Some(name)
+            }
+        }
+    }
+}
+
+impl fmt::Display for WarmTarget {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Path(path) => f.write_str(&shown(path)),
+            Self::Model(name) | Self::Image(name) | Self::PyPi(name) | Self::Npm(name) => {
+                name.fmt(f)
+            }
+        }
+    }
+}
+
+/// A typed path or URL as a request may hold it.
+pub fn encoded(text: &str) -> String {
+    utf8_percent_encode(text.split('#').next().unwrap_or_default(), NOT_IN_URLS).to_string()
+}
+
+/// The path of a URL at the node.
+fn at_node(text: &str, node: &dyn Transport) -> Result<String, String> {
+    let url: Uri = encoded(text).parse().map_err(|error| format!("a URL is faulty: {error}"))?;
+    if url.authority().is_some_and(|authority| authority.as_str().contains('@')) {
+        return Err("a URL holds a user name or password; leave it out".into());
+    }
+    node.path_of(&url).ok_or_else(|| {
+        format!(
+            "{} is not at the node, and warm asks no other server; write the path under which the node serves it, or name the node with --url",
+            shown(text),
+        )
+    })
+}

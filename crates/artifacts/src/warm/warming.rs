@@ -1,0 +1,498 @@
+//! [`Warming`]: lists the files of all targets, sees that they fit, fetches them, and checks that they are still there.
+mod keeping;
+
+use std::collections::{HashMap, HashSet};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
+use http::Method;
+use straightway_mirrors::ArtifactName;
+use straightway_proxy::Reason;
+use straightway_proxy::explain::CheckReport;
+
+use self::keeping::KeepLease;
+use super::error::{WarmError, shown};
+use super::listing::{Lister, Wanted, WarmOptions};
+use super::requests::{ClientRequest, Outcome, Receipt, Requests};
+use super::room::CacheRooms;
+use super::summary::WarmSummary;
+use super::target::WarmTarget;
+use super::transport::Transport;
+use super::{bucket, docker, huggingface, npm, pypi};
+use crate::keep::messages::KeepSummary;
+
+/// Most times that a file is fetched. One that a full cache has evicted returns as a proven one, and is then harder to evict.
+const MAX_ROUNDS: usize = 4;
+
+/// Is told what happens during a [`Warming`].
+pub trait WarmObserver: Sync {
+    /// Files are about to be fetched, at first all and later those that were evicted. `bytes` is their length, if that is known.
+    fn begin(&self, files: usize, bytes: Option<u64>);
+
+    /// These further bytes have arrived.
+    fn advance(&self, bytes: u64);
+
+    /// Called at most once for each target.
+    fn fail(&self, error: &WarmError);
+
+    /// Something is not as the operator may expect.
+    fn warn(&self, text: &str);
+}
+
+/// One run of `warm`. An error of its methods ends it, whereas the failure of one target only goes to the observer.
+pub struct Warming<'a> {
+    requests: Requests<'a>,
+    options: &'a WarmOptions,
+    observer: &'a dyn WarmObserver,
+    targets: Vec<TargetState>,
+    items: Vec<Item>,
+    rooms: CacheRooms,
+    kept: Option<Vec<KeepSummary>>,
+    released: Option<Vec<KeepSummary>>,
+}
+
+struct TargetState {
+    target: WarmTarget,
+    /// The name with its commit, digest or version, once it is listed.
+    version: Option<ArtifactName>,
+    has_failed: AtomicBool,
+    /// Whether no further request is sent for it.
+    is_given_up: AtomicBool,
+}
+
+/// A response that one or more targets need.
+struct Item {
+    wanted: Wanted,
+    targets: Vec<usize>,
+    /// The longest body that its route stores.
+    max_object: u64,
+    is_kept: bool,
+    /// Whether its first fetch found it in the cache, and none was needed later.
+    was_present: bool,
+    /// The result of the last check.
+    is_stored: bool,
+}
+
+impl<'a> Warming<'a> {
+    /// A run that has sent no request yet.
+    pub fn new(
+        node: &'a dyn Transport,
+        targets: Vec<WarmTarget>,
+        options: &'a WarmOptions,
+        observer: &'a dyn WarmObserver,
+    ) -> Self {
+        let mut seen = HashSet::new();
+        let targets = targets.into_iter().filter(|target| match target {
+            WarmTarget::Path(path) => seen.insert(path.clone()),
+            named => seen.insert(named.to_string()),
+        });
+        let state = |target| {
+            let (has_failed, is_given_up) = Default::default();
+            TargetState { target, version: None, has_failed, is_given_up }
+        };
+        let (targets, rooms) = (targets.map(state).collect(), CacheRooms::default());
+        let (requests, items) = (Requests(node), Vec::new());
+        Self { requests, options, observer, targets, items, rooms, kept: None, released: None }
+    }
+
+    /// Warms all targets, and keeps none.
+    pub async fn run(&mut self) -> Result<(), WarmError> {
+        self.prepare(false).await?;
+        self.fetch(None).await
+    }
+
+    /// Finds the files and their sizes. It stores only documents.
+    async fn prepare(&mut self, is_for_keep: bool) -> Result<(), WarmError> {
+        self.list().await?;
+        self.survey().await?;
+        // The response for a single file states its length in time, but a keep must be judged before.
+        if is_for_keep || self.items.iter().filter(|item| item.wanted.is_file).count() > 1 {
+            self.measure(|item| item.wanted.len.is_none()).await?;
+        }
+        Ok(())
+    }
+
+    /// Fails if the files cannot fit.
+    async fn judge_sizes(&mut self) -> Result<(), WarmError> {
+        for item in &self.items {
+            let (path, len) = (&item.wanted.request.path, item.wanted.len.unwrap_or_default());
+            if let Err(error) = self.rooms.hold_file(path, len, item.max_object) {
+                self.fail(&item.targets, &error, true);
+            }
+        }
+        if self.check_room().is_err() && self.rooms.kept_bytes() > 0 {
+            // A file may be kept under another name, which the node knows only once the service has named its digest.
+            self.measure(|item| item.wanted.digest.is_some() && !item.is_stored).await?;
+            self.survey().await?;
+        }
+        self.check_room()
+    }
+
+    /// Fetches all files, and again those that are gone afterwards, as long as they become fewer.
+    async fn fetch(&mut self, lease: Option<&KeepLease<'_>>) -> Result<(), WarmError> {
+        self.judge_sizes().await?;
+        let mut pending = self.chosen(|item| item.wanted.receipts.is_empty());
+        let mut before = (u64::MAX, usize::MAX);
+        for round in 0..MAX_ROUNDS {
+            self.receive(pending, round == 0).await?;
+            if let Some(lease) = lease {
+                self.renew(lease).await?;
+            }
+            self.confirm().await?;
+            pending = self.chosen(|item| item.is_missing() && item.may_be_stored());
+            let left = (self.bytes_of(&pending), pending.len());
+            if pending.is_empty() || left >= before || self.check_room().is_err() {
+                break;
+            }
+            before = left;
+        }
+        self.warn_of_logins().await?;
+        self.report_missing();
+        Ok(())
+    }
+
+    /// The result so far.
+    pub fn summary(&self) -> WarmSummary {
+        let (mut summary, mut counted) = (WarmSummary::default(), HashSet::new());
+        for item in self.items.iter().filter(|item| item.wanted.is_file) {
+            let Some(receipt) = item.wanted.receipts.first() else { continue };
+            match (item.is_stored, item.was_present) {
+                (true, true) => summary.present.add(receipt.bytes),
+                (true, false) => summary.fetched.add(receipt.bytes),
+                (false, _) => {
+                    summary.not_stored.add(receipt.bytes);
+                    counted.extend(item.targets.iter().copied());
+                }
+            }
+        }
+        let has_failed = |at: &usize| self.targets[*at].has_failed.load(Relaxed);
+        let failed = (0..self.targets.len()).filter(|at| has_failed(at) && !counted.contains(at));
+        summary.failed = failed.count() as u64;
+        WarmSummary { kept: self.kept.clone(), released: self.released.clone(), ..summary }
+    }
+
+    /// Fails all targets that have not failed yet, with one message.
+    pub fn fail_all(&self, error: &WarmError) {
+        self.fail(&(0..self.targets.len()).collect::<Vec<_>>(), error, true);
+    }
+
+    async fn list(&mut self) -> Result<(), WarmError> {
+        let mut mirrors = HashMap::new();
+        mirrors.extend(self.options.huggingface_path.clone().map(|path| ("huggingface", path)));
+        for at in 0..self.targets.len() {
+            if let Some(kind) = self.targets[at].target.name().map(|name| name.kind)
+                && !mirrors.contains_key(kind.about().name)
+            {
+                mirrors.insert(kind.about().name, self.requests.mirror_path(kind).await?);
+            }
+        }
+        let all = (0..self.targets.len()).collect();
+        let list = |at: usize| self.list_one(&self.targets[at].target, &mirrors).boxed();
+        let mut lists = self.for_each(all, |at| vec![at], list).await?;
+        lists.sort_by_key(|(at, _)| *at);
+        let mut known = HashMap::new();
+        for (at, (version, all)) in lists {
+            self.targets[at].version = version;
+            for wanted in all {
+                let key = (wanted.request.clone(), wanted.alias.clone());
+                let index = *known.entry(key).or_insert(self.items.len());
+                if index == self.items.len() {
+                    self.items.push(Item::new(wanted));
+                }
+                if self.items[index].targets.last() != Some(&at) {
+                    self.items[index].targets.push(at);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The name of a target with its version, and what its clients need.
+    async fn list_one(
+        &self,
+        target: &WarmTarget,
+        mirrors: &HashMap<&'static str, String>,
+    ) -> Result<(Option<ArtifactName>, Vec<Wanted>), WarmError> {
+        let (requests, options) = (self.requests, self.options);
+        if let Some(folder) = target.folder() {
+            if let Some(objects) = bucket::list(requests, folder, &options.selection).await? {
+                return Ok((None, objects));
+            }
+            let has_files = self
+                .targets
+                .iter()
+                .any(|state| matches!(state.target, WarmTarget::Model(_) | WarmTarget::PyPi(_)));
+            if !options.selection.is_everything() && !has_files {
+                let why =
+                    "leads to no bucket, so --include and --exclude have nothing to choose from";
+                return Err(WarmError::unusable(folder, why));
+            }
+        }
+        let (mut name, login) = match target {
+            WarmTarget::Path(path) => {
+                return Ok((
+                    None,
+                    vec![Wanted::file(ClientRequest::get(path.clone(), None), None)],
+                ));
+            }
+            WarmTarget::Model(name) => (name.clone(), options.hub_login.as_ref()),
+            WarmTarget::Image(name) => (name.clone(), options.registry_login.as_ref()),
+            WarmTarget::PyPi(name) | WarmTarget::Npm(name) => (name.clone(), None),
+        };
+        let mirror = mirrors.get(name.kind.about().name).map_or("/", String::as_str);
+        let mut lister = Lister { requests, options, mirror, login, wanted: Vec::new() };
+        name.version = Some(match target {
+            WarmTarget::Model(_) => huggingface::list(&mut lister, &name).await?,
+            WarmTarget::Image(_) => docker::list(&mut lister, &mut name).await?,
+            WarmTarget::PyPi(_) => pypi::list(&mut lister, &name).await?,
+            _ => npm::list(&mut lister, &name).await?,
+        });
+        Ok((Some(name), lister.wanted))
+    }
+
+    /// Asks what the node has already, and how much it can hold. The node then evicts other objects before the ones that it has found.
+    async fn survey(&mut self) -> Result<(), WarmError> {
+        let check = |at: usize| self.requests.check(&self.items[at].wanted.request).boxed();
+        for (at, report) in self.for_items(self.chosen(|_| true), check).await? {
+            let Some(report) = report else { continue };
+            self.rooms.learn(&report);
+            let CheckReport { stored, max_object, is_kept, .. } = report;
+            let item = &mut self.items[at];
+            (item.max_object, item.is_kept, item.is_stored) =
+                (max_object, is_kept, stored.is_some());
+            item.wanted.len = item.wanted.len.or(stored.and_then(|own| own.len));
+        }
+        Ok(())
+    }
+
+    /// Asks for the lengths of some files with `HEAD`. A server may refuse that method and still send the file.
+    async fn measure(&mut self, is_chosen: fn(&Item) -> bool) -> Result<(), WarmError> {
+        let requests = self.requests;
+        let head = |at: usize| {
+            let get = self.items[at].wanted.request.clone();
+            let request = ClientRequest { method: Method::HEAD, ..get };
+            async move { Ok(requests.open(&request).await.ok().and_then(|head| head.len())) }
+                .boxed()
+        };
+        for (at, len) in self.for_items(self.chosen(is_chosen), head).await? {
+            let wanted = &mut self.items[at].wanted;
+            wanted.len = wanted.len.or(len);
+        }
+        Ok(())
+    }
+
+    async fn receive(&mut self, chosen: Vec<usize>, is_first: bool) -> Result<(), WarmError> {
+        let files = || chosen.iter().map(|at| &self.items[*at].wanted).filter(|own| own.is_file);
+        let bytes = files().try_fold(0_u64, |sum, file| sum.checked_add(file.len?));
+        self.observer.begin(files().count(), bytes);
+        let receive = |at: usize| self.receive_one(&self.items[at]).boxed();
+        for (at, receipts) in self.for_items(chosen, receive).await? {
+            let item = &mut self.items[at];
+            let Some(first) = receipts.first() else { continue };
+            item.was_present = first.outcome == Outcome::Present && (is_first || item.was_present);
+            item.wanted.len = Some(first.bytes);
+            item.wanted.receipts = receipts;
+        }
+        Ok(())
+    }
+
+    /// Receives a response and its alias, and drops their bytes.
+    async fn receive_one(&self, item: &Item) -> Result<Vec<Receipt>, WarmError> {
+        let Wanted { request, alias, is_file, .. } = &item.wanted;
+        let opened = self.requests.open(request).await?;
+        self.rooms.hold_file(&request.path, opened.len().unwrap_or_default(), item.max_object)?;
+        let count = |chunk: &[u8]| {
+            self.observer.advance(if *is_file { chunk.len() as u64 } else { 0 });
+            Ok(())
+        };
+        let mut receipts = vec![opened.read(count).await?.0];
+        if let Some(alias) = alias {
+            receipts.push(self.requests.open(alias).await?.read(|_| Ok(())).await?.0);
+        }
+        Ok(receipts)
+    }
+
+    /// Checks all that was received.
+    async fn confirm(&mut self) -> Result<(), WarmError> {
+        let received = self.chosen(|item| !item.wanted.receipts.is_empty());
+        let check = |at: usize| self.is_stored(&self.items[at].wanted.receipts).boxed();
+        let checked = self.for_items(received, check).await?;
+        // What was fetched for a target before its refusal is not checked.
+        for item in &mut self.items {
+            item.is_stored = item.wanted.receipts.iter().all(Receipt::claims_store);
+        }
+        for (at, is_stored) in checked {
+            self.items[at].is_stored = is_stored;
+        }
+        Ok(())
+    }
+
+    async fn is_stored(&self, receipts: &[Receipt]) -> Result<bool, WarmError> {
+        for receipt in receipts {
+            let is_stored = match self.requests.check(&receipt.request).await? {
+                Some(report) => report.stored.is_some_and(|stored| receipt.is_of(&stored)),
+                None => receipt.claims_store(),
+            };
+            if !is_stored {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Says which targets only the same login can get offline. The node has repeated each request without the login, and these
+    /// checks also make the answers to that durable.
+    async fn warn_of_logins(&self) -> Result<(), WarmError> {
+        let personal = self.chosen(|item| item.is_stored && item.wanted.request.login.is_some());
+        let check = |at: usize| self.is_stored_for_all(&self.items[at].wanted.receipts).boxed();
+        let checked = self.for_items(personal, check).await?;
+        let closed = checked.iter().filter(|(_, is_open)| !is_open);
+        let closed: HashSet<_> = closed.flat_map(|(at, _)| &self.items[*at].targets).collect();
+        for (at, state) in self.targets.iter().enumerate() {
+            if closed.contains(&at) && !state.has_failed.load(Relaxed) {
+                let is_model = matches!(state.target, WarmTarget::Model(_));
+                let login = if is_model { "HF_TOKEN" } else { "login" };
+                self.observer.warn(&format!(
+                    "{} is stored for this {login} alone, so other clients get it only while the service answers",
+                    state.target,
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    async fn is_stored_for_all(&self, receipts: &[Receipt]) -> Result<bool, WarmError> {
+        for receipt in receipts {
+            let request = ClientRequest { login: None, ..receipt.request.clone() };
+            if self.requests.check(&request).await?.is_some_and(|report| report.stored.is_none()) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Fails the targets that lack a response, each with one message.
+    fn report_missing(&self) {
+        let missing = self.chosen(Item::is_missing);
+        if let Err(error) = self.check_room() {
+            let targets = missing.iter().flat_map(|at| &self.items[*at].targets);
+            return self.fail(&targets.copied().collect::<Vec<_>>(), &error, false);
+        }
+        let bytes = self.bytes_of(&self.chosen(|_| true));
+        let mut counts = vec![0; self.targets.len()];
+        missing.iter().flat_map(|at| &self.items[*at].targets).for_each(|at| counts[*at] += 1);
+        for item in missing.iter().map(|at| &self.items[*at]) {
+            let why = self.rooms.why_missing(item.reason(), item.wanted.len.unwrap_or(0), bytes);
+            for at in &item.targets {
+                let (path, target) = (shown(&item.wanted.request.path), &self.targets[*at].target);
+                let more = counts[*at] - 1;
+                let more = (more > 0).then(|| format!(", like {more} more of {target}"));
+                let why =
+                    format!("was delivered but not stored{}: {why}", more.unwrap_or_default());
+                self.fail(&[*at], &WarmError::Unusable { path, why }, false);
+            }
+        }
+    }
+
+    fn check_room(&self) -> Result<(), WarmError> {
+        let [all, kept] = [self.chosen(Item::may_be_stored), self.chosen(|item| item.is_kept)];
+        self.rooms.hold(self.bytes_of(&all), self.bytes_of(&kept))
+    }
+
+    /// The known lengths of some items together. Those with the same digest count once.
+    fn bytes_of(&self, chosen: &[usize]) -> u64 {
+        let mut digests = HashSet::new();
+        let all = chosen.iter().map(|at| &self.items[*at].wanted);
+        let distinct = all.filter(|own| own.digest.as_ref().is_none_or(|own| digests.insert(own)));
+        distinct.filter_map(|own| own.len).fold(0, u64::saturating_add)
+    }
+
+    /// Some of the items that a target still wants.
+    fn chosen(&self, is_chosen: fn(&Item) -> bool) -> Vec<usize> {
+        let items = self.items.iter().enumerate();
+        let chosen = items.filter(|(_, item)| is_chosen(item) && self.wants(&item.targets));
+        chosen.map(|(at, _)| at).collect()
+    }
+
+    fn wants(&self, targets: &[usize]) -> bool {
+        targets.iter().any(|at| !self.targets[*at].is_given_up.load(Relaxed))
+    }
+
+    /// Fails some targets. The error is reported unless all of them have failed before.
+    fn fail(&self, targets: &[usize], error: &WarmError, gives_up: bool) {
+        let mut is_news = false;
+        for state in targets.iter().map(|at| &self.targets[*at]) {
+            is_news |= !state.has_failed.swap(true, Relaxed);
+            state.is_given_up.fetch_or(gives_up, Relaxed);
+        }
+        if is_news {
+            self.observer.fail(error);
+        }
+    }
+
+    async fn for_items<'w, T>(
+        &self,
+        chosen: Vec<usize>,
+        work: impl Fn(usize) -> BoxFuture<'w, Result<T, WarmError>>,
+    ) -> Result<Vec<(usize, T)>, WarmError> {
+        self.for_each(chosen, |at| self.items[at].targets.clone(), work).await
+    }
+
+    /// Does some work for each number, a few at a time, and returns the results of the successes. Each failure is known before more work
+    /// begins, so none begins for a target that was refused.
+    async fn for_each<'w, T>(
+        &self,
+        numbers: Vec<usize>,
+        targets_of: impl Fn(usize) -> Vec<usize>,
+        work: impl Fn(usize) -> BoxFuture<'w, Result<T, WarmError>>,
+    ) -> Result<Vec<(usize, T)>, WarmError> {
+        let (mut waiting, mut running) = (numbers.into_iter(), FuturesUnordered::new());
+        let mut done = Vec::new();
+        loop {
+            while running.len() < self.options.jobs.max(1)
+                && let Some(at) = waiting.find(|at| self.wants(&targets_of(*at)))
+            {
+                running.push(futures_util::future::join(std::future::ready(at), work(at)));
+            }
+            match running.next().await {
+                None => return Ok(done),
+                Some((at, Ok(result))) => done.push((at, result)),
+                Some((_, Err(error))) if error.is_fatal() => return Err(error),
+                Some((at, Err(error))) => self.fail(&targets_of(at), &error, error.is_refusal()),
+            }
+        }
+    }
+}
+
+impl Item {
+    fn new(wanted: Wanted) -> Self {
+        let (targets, max_object) = (Vec::new(), u64::MAX);
+        Self { wanted, targets, max_object, is_kept: false, was_present: false, is_stored: false }
+    }
+
+    /// Whether it was delivered, and is not stored.
+    fn is_missing(&self) -> bool {
+        !self.is_stored && !self.wanted.receipts.is_empty()
+    }
+
+    /// Why the node has said that it does not store it.
+    fn reason(&self) -> Option<Reason> {
+        self.wanted.receipts.iter().find_map(|receipt| match receipt.outcome {
+            Outcome::NotStored(reason) => reason,
+            Outcome::Present | Outcome::Fetched => None,
+        })
+    }
+
+    /// Whether another request could have it stored.
+    fn may_be_stored(&self) -> bool {
+        self.reason().is_none_or(|reason| {
+            use Reason::{CannotStore, NoRoom, OtherMember, Superseded, Unusable, Unverified};
+            matches!(
+                reason,
+                CannotStore | NoRoom | OtherMember | Superseded | Unusable | Unverified
+            )
+        })
+    }
+}

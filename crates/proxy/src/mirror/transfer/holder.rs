@@ -1,0 +1,464 @@
+//! Stores, checks and reads one response for an import or an export, here or at the member that owns it.
+//!
+//! The owner makes the key itself, because each member hashes keys with a secret of its own.
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::{StreamExt as _, TryStreamExt as _, future, stream};
+use http::header::{ACCEPT, CACHE_CONTROL, CONTENT_LENGTH};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode};
+use http_body::Frame;
+use http_body_util::{BodyExt as _, Limited, StreamBody};
+use serde::{Deserialize, Serialize};
+use straightway_cache::CacheError;
+use straightway_caching::{Forward, ResponseHead, Storable};
+use straightway_mirrors::bundle::BundleError;
+use straightway_mirrors::{Class, Digest};
+use tokio::sync::mpsc;
+
+use super::error::{TransferError, TransferStream};
+use super::hashing::BodyHasher;
+use crate::body::delivery::stream::Delivery;
+use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
+use crate::error::ProxyError;
+use crate::mirror::service::MirrorService;
+use crate::mirror::{fields, keys};
+use crate::reason::Reason;
+use crate::reason::too_large::size_to_hold;
+use crate::request::ProxyRequest;
+use crate::request::mirrored::{BodyName, DIGEST, LENGTH, MirrorStep, Mirrored, parsed};
+use crate::route::Routed;
+use crate::store::complete::ResponseUpload;
+use crate::store::responses::now;
+use crate::store::stored_response::{SlicedBody, StoredResponse};
+use crate::upstream::fields::change_response;
+use crate::upstream::{FOREVER, OriginClient, RequestBody, no_body};
+
+/// In a `PUT` of another member: what it wants for an import or an export.
+pub const BUNDLE_CALL: HeaderName = HeaderName::from_static("straightway-bundle");
+/// With this field, a member that does not know [`BUNDLE_CALL`] refuses the `PUT`, and does not send it to the origin.
+const OWN_COMMAND: (&str, &str) = ("straightway-command", "own");
+/// Most keys of one URL that are looked at. Slices have such keys too.
+const MAX_FORMS: usize = 65_536;
+const MAX_MESSAGE_BYTES: usize = 16 * 1024;
+
+/// What is done with the response to a request.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum HolderCall {
+    /// Store it, unless its body lacks one of the digests.
+    Store {
+        /// Those of its head.
+        fields: Vec<(String, String)>,
+        /// That of its body.
+        len: u64,
+        /// As `ALGORITHM:HEX`.
+        digests: Vec<String>,
+    },
+    /// Look whether all of it is stored. A use keeps it from being evicted next.
+    Check {
+        /// `None`: any successful response will do.
+        file: Option<WantedFile>,
+        /// Whether the look counts as a use.
+        is_use: bool,
+    },
+    /// Read it.
+    Read,
+    /// Read a response for its URL, whichever login has fetched it: this file, or else a document after `skip` others.
+    ReadAny {
+        /// `None` for a document.
+        file: Option<WantedFile>,
+        /// The documents that were read already.
+        skip: usize,
+    },
+    /// Look whether a keep covers it.
+    IsKept,
+    /// Look whether the cache has room for these bytes beside the kept ones, and for the longest file among them.
+    Room {
+        /// Those of all files.
+        bytes: u64,
+        /// The length of one file.
+        longest: u64,
+    },
+}
+
+/// What a stored file must be like.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct WantedFile {
+    /// `None`: the service states no digest.
+    pub digest: Option<String>,
+    /// `None`: any length will do.
+    pub len: Option<u64>,
+}
+
+/// The length of a body, and its bytes. They end early if they cannot be read.
+pub type FoundBody = (u64, TransferStream<'static>);
+
+/// Makes the calls of one import or export.
+#[derive(Debug)]
+pub struct ResponseHolders {
+    mirrors: Arc<MirrorService>,
+    /// Connections live on the event loop that has opened them, and this is no network thread.
+    client: std::sync::OnceLock<OriginClient>,
+}
+
+impl ResponseHolders {
+    pub(crate) fn new(mirrors: &Arc<MirrorService>) -> Self {
+        Self { mirrors: mirrors.clone(), client: std::sync::OnceLock::new() }
+    }
+
+    /// The name of the member that owns a response. `None`: this node.
+    pub fn owner_of(&self, request: &ProxyRequest) -> Option<String> {
+        self.mirrors.cache.bodies.origins.members.as_ref()?.owner_name(request.placement())
+    }
+
+    /// Makes the branches, tags and 404s of a service stale on all members.
+    pub async fn outdate_pointers(&self, root: &str) {
+        self.mirrors.cache.outdate_pointers(root).await;
+    }
+
+    /// A call without a body. `None`: the response is not stored.
+    pub async fn ask(
+        &self,
+        request: &ProxyRequest,
+        call: HolderCall,
+    ) -> Result<Option<FoundBody>, TransferError> {
+        // This member may have owned it when it was fetched.
+        if matches!(call, HolderCall::ReadAny { file: Some(_), .. })
+            && let Some(found) = run(&self.mirrors, request, &call, stream::empty().boxed()).await?
+        {
+            return Ok(Some(found));
+        }
+        match self.owner_of(request) {
+            Some(owner) => self.ask_member(owner, request, &call, no_body()).await,
+            None => run(&self.mirrors, request, &call, stream::empty().boxed()).await,
+        }
+    }
+
+    /// Stores a response. When this returns, it survives a crash of the process.
+    pub async fn store(
+        &self,
+        request: &ProxyRequest,
+        (fields, digests): (&HeaderMap, &[Digest]),
+        (len, mut body): (u64, TransferStream<'_>),
+    ) -> Result<(), TransferError> {
+        let text = |(name, value): (&HeaderName, &HeaderValue)| {
+            Some((name.to_string(), value.to_str().ok()?.to_owned()))
+        };
+        let fields = fields.iter().filter_map(text).collect();
+        let digests = digests.iter().map(ToString::to_string).collect();
+        let call = HolderCall::Store { fields, len, digests };
+        let Some(owner) = self.owner_of(request) else {
+            return run(&self.mirrors, request, &call, body).await.map(drop);
+        };
+        let (sender, mut receiver) = mpsc::channel(4);
+        let frames = stream::poll_fn(move |cx| receiver.poll_recv(cx));
+        let upload = StreamBody::new(frames.map(|bytes| Ok(Frame::data(bytes)))).boxed_unsync();
+        let feeding = async move {
+            // If the member takes no more, its answer says why.
+            while let Some(bytes) = body.try_next().await?
+                && sender.send(bytes).await.is_ok()
+            {}
+            Ok(())
+        };
+        future::try_join(feeding, self.ask_member(owner, request, &call, upload)).await.map(drop)
+    }
+
+    async fn ask_member(
+        &self,
+        name: String,
+        request: &ProxyRequest,
+        call: &HolderCall,
+        body: RequestBody,
+    ) -> Result<Option<FoundBody>, TransferError> {
+        let origins = &self.mirrors.cache.bodies.origins;
+        let failed =
+            |why: String| TransferError::Member(name.clone(), StatusCode::BAD_GATEWAY, why);
+        let members = origins.members.as_ref().ok_or(TransferError::Interrupted)?;
+        let way = members.owner(request.placement(), &request.route.settings);
+        let (owner, way) = way.ok_or_else(|| failed("it cannot be reached".into()))?;
+        let call = serde_json::to_vec(call).ok().and_then(|own| HeaderValue::from_bytes(&own).ok());
+        let mut outgoing =
+            request.to_member(&request.to_origin(Method::PUT, request.forwarded(), no_body()));
+        *outgoing.body_mut() = body;
+        let sent = outgoing.headers_mut();
+        sent.insert(BUNDLE_CALL, call.ok_or(TransferError::Interrupted)?);
+        sent.insert(OWN_COMMAND.0, HeaderValue::from_static(OWN_COMMAND.1));
+        members.mark(owner, sent);
+        let client = self.client.get_or_init(|| origins.client_for(request).another());
+        let response =
+            client.send(&way, outgoing).await.map_err(|error| failed(error.to_string()))?;
+        let (head, body) = response.into_parts();
+        if !head.headers.contains_key(BUNDLE_CALL) {
+            let status = head.status;
+            return Err(failed(format!(
+                "it answers {status}; give all members this version and the same mirrors"
+            )));
+        }
+        match head.status {
+            StatusCode::OK => {
+                let len = parsed(&head.headers, &LENGTH).unwrap_or_default();
+                let broken = move |error: crate::upstream::OriginError| {
+                    TransferError::Member(name.clone(), StatusCode::BAD_GATEWAY, error.to_string())
+                };
+                Ok(Some((len, body.into_data_stream().map_err(broken).boxed())))
+            }
+            StatusCode::NO_CONTENT => Ok(None),
+            status => {
+                let text = Limited::new(body, MAX_MESSAGE_BYTES).collect().await;
+                let text = text.map(http_body_util::Collected::to_bytes).unwrap_or_default();
+                Err(TransferError::Member(
+                    name,
+                    status,
+                    String::from_utf8_lossy(&text).into_owned(),
+                ))
+            }
+        }
+    }
+}
+
+/// Answers a request with [`BUNDLE_CALL`].
+pub(crate) async fn answer_member(
+    mirrors: &Arc<MirrorService>,
+    request: &ProxyRequest,
+    body: RequestBody,
+) -> ProxyResponse {
+    let body = body.into_data_stream().map_err(|_| BundleError::Cut.into()).boxed();
+    let mut head = Response::new(());
+    let outcome = match step_of_member(mirrors, request) {
+        Some((step, call)) => {
+            head.headers_mut().insert(BUNDLE_CALL, HeaderValue::from_static("1"));
+            run(mirrors, &step, &call, body).await.map_err(|own| (own.status(), own.to_string()))
+        }
+        None => {
+            Err((StatusCode::FORBIDDEN, "only a member of the cluster may ask this".to_owned()))
+        }
+    };
+    let (status, body) = match outcome {
+        Ok(Some((0, _))) => (StatusCode::OK, ProxyBody::Empty),
+        Ok(Some((len, bytes))) => {
+            head.headers_mut().insert(LENGTH, len.into());
+            let bytes = bytes.map_err(|_| ProxyError::NotStored);
+            (StatusCode::OK, ProxyBody::Stream(Delivery::of_stream(bytes, Some(len))))
+        }
+        Ok(None) => (StatusCode::NO_CONTENT, ProxyBody::Empty),
+        Err((status, text)) => (status, ProxyBody::Stream(Delivery::of(Bytes::from(text)))),
+    };
+    *head.status_mut() = status;
+    ProxyResponse::new(request, head, body, CacheResult::bypass(Forward::Bypass, Reason::OwnAnswer))
+}
+
+fn step_of_member(
+    mirrors: &Arc<MirrorService>,
+    member: &ProxyRequest,
+) -> Option<(ProxyRequest, HolderCall)> {
+    let (sent, at) = (&member.headers, member.original.path_and_query.clone());
+    let call = sent.get(BUNDLE_CALL).filter(|_| member.client.is_member)?;
+    let accept = sent.get(ACCEPT)?.to_str().ok()?;
+    let Routed::Cached(mut located) = member.route.locate(&at.clone().into(), accept) else {
+        return None;
+    };
+    let step = MirrorStep::of_member(sent, &mut located)?;
+    let mirrored =
+        Mirrored { located: located.into(), step, credentials: None, listed: Arc::default() };
+    let request = keys::request(mirrors, member, at, mirrored, Method::GET, HeaderMap::new());
+    Some((request, serde_json::from_slice(call.as_bytes()).ok()?))
+}
+
+/// Carries a call out on this node.
+async fn run(
+    mirrors: &MirrorService,
+    request: &ProxyRequest,
+    call: &HolderCall,
+    body: TransferStream<'_>,
+) -> Result<Option<FoundBody>, TransferError> {
+    let (counted, done) = (&mirrors.cache.bodies.store, || (0, stream::empty().boxed()));
+    let store = counted.uncounted();
+    let found = match call {
+        HolderCall::Store { fields, len, digests } => {
+            let digests: Vec<_> = digests.iter().filter_map(|own| own.parse().ok()).collect();
+            return Box::pin(store_here(mirrors, request, (fields, &digests), (*len, body)))
+                .await
+                .map(|()| None);
+        }
+        HolderCall::IsKept => return Ok(store.is_kept(request.key()).then(done)),
+        HolderCall::Room { bytes, longest } => {
+            return check_room(mirrors, request, *bytes, *longest).map(|()| None);
+        }
+        HolderCall::Check { file, is_use } => {
+            let store = if *is_use { counted } else { &store };
+            let entry = store.reopen(request.key()).await.ok().flatten();
+            let Some(entry) = entry.filter(|own| is_like(own, file.as_ref())) else {
+                return Ok(None);
+            };
+            return Ok(is_complete(mirrors, request, &entry).await.then(done));
+        }
+        HolderCall::Read => {
+            store.reopen(request.key()).await.ok().flatten().filter(|own| is_like(own, None))
+        }
+        HolderCall::ReadAny { file, skip } => {
+            any_form(mirrors, request, file.as_ref(), *skip).await
+        }
+    };
+    let Some(entry) = found else { return Ok(None) };
+    let Some((request, body)) = striped(mirrors, request, &entry) else {
+        return Ok(Some((entry.len(), store.bytes_of(entry).map(Ok).boxed())));
+    };
+    let opened = mirrors.cache.read_stripes(&request, (&body.head, body.stripes()), 0..body.len);
+    let until_error = |bytes: Delivery| bytes.scan((), |(), next| future::ready(next.ok().map(Ok)));
+    Ok(opened.await.map(|bytes| (body.len, until_error(bytes).boxed())))
+}
+
+/// Whether this member has all of a body, or the members have all slices of a striped one.
+async fn is_complete(
+    mirrors: &MirrorService,
+    request: &ProxyRequest,
+    entry: &StoredResponse,
+) -> bool {
+    match striped(mirrors, request, entry) {
+        Some((request, body)) => {
+            mirrors.cache.survey(&request, &body.head, body.stripes()).await.is_whole()
+        }
+        None => mirrors.cache.bodies.store.uncounted().has_all_of(entry).await,
+    }
+}
+
+/// A striped body that was found for the URL of `request`, and the request by which the members find their slices of it.
+fn striped(
+    mirrors: &MirrorService,
+    request: &ProxyRequest,
+    entry: &StoredResponse,
+) -> Option<(Arc<ProxyRequest>, SlicedBody)> {
+    let body = mirrors.cache.striped_body(request, entry)?;
+    let mut own = request.derived(Method::GET, request.headers.clone());
+    own.headers.insert(CACHE_CONTROL, HeaderValue::from_static("only-if-cached"));
+    if body.head_key.contains("#body-") {
+        own.mirrored.as_mut()?.step = MirrorStep::Body(BodyName::of(body.head.headers())?);
+        own.target.key = body.head_key.to_string();
+    }
+    (own.key() == &*body.head_key).then(|| (Arc::new(own), body))
+}
+
+fn is_like(entry: &StoredResponse, file: Option<&WantedFile>) -> bool {
+    let has_digest =
+        |wanted: &String| entry.head.headers().get(DIGEST).is_some_and(|own| own == wanted);
+    entry.head.status() == StatusCode::OK
+        && file.is_none_or(|file| {
+            file.len.is_none_or(|len| len == entry.len())
+                && file.digest.as_ref().is_none_or(has_digest)
+        })
+}
+
+async fn any_form(
+    mirrors: &MirrorService,
+    request: &ProxyRequest,
+    file: Option<&WantedFile>,
+    mut skip: usize,
+) -> Option<StoredResponse> {
+    let store = mirrors.cache.bodies.store.uncounted();
+    let url = &request.mirrored.as_ref()?.located.target.key;
+    let mut keys = vec![request.key().to_owned()];
+    // A blob has one key.
+    if request.key().starts_with(url) {
+        let others = store.sorted_keys(&format!("{url}#"), MAX_FORMS).await;
+        // The keys of slices have a dot behind the URL.
+        let is_body = |key: &String| {
+            !key[url.len()..].starts_with("#name") && !key[url.len()..].contains('.')
+        };
+        keys.extend(
+            others
+                .into_iter()
+                .chain([url.clone()])
+                .filter(|key| is_body(key) && key != request.key()),
+        );
+    }
+    for key in keys {
+        if let Ok(Some(entry)) = store.reopen(&key).await
+            && is_like(&entry, file)
+            && is_complete(mirrors, request, &entry).await
+        {
+            let Some(fewer) = skip.checked_sub(1) else { return Some(entry) };
+            skip = fewer;
+        }
+    }
+    None
+}
+
+async fn store_here(
+    mirrors: &MirrorService,
+    request: &ProxyRequest,
+    (lines, digests): (&[(String, String)], &[Digest]),
+    (len, mut body): (u64, TransferStream<'_>),
+) -> Result<(), TransferError> {
+    let name = request.original.path_and_query.path();
+    let failed = |error: CacheError| TransferError::Cache(name.to_owned(), error);
+    let mirrored = request.mirrored.as_ref().ok_or(TransferError::Interrupted)?;
+    let field = |(name, value): &(String, String)| Some((name.parse().ok()?, value.parse().ok()?));
+    let mut fields: HeaderMap = lines.iter().filter_map(field).collect();
+    fields.insert(CONTENT_LENGTH, len.into());
+    let (policy, status) = (request.policy(), StatusCode::OK);
+    let is_final =
+        request.is_for_shared_body() || mirrored.located.resource.class == Class::Immutable;
+    let lifetime = if is_final { FOREVER } else { policy.default_lifetime.unwrap_or_default() };
+    fields::set_lifetime(&mut fields, policy, status, Some(lifetime));
+    change_response(status, &mut fields, &request.route.settings.response_headers);
+    let stored =
+        policy.store(&request.head(), &ResponseHead { status, headers: &fields }, now(), now());
+    let Ok(Storable::Whole(head)) = stored else {
+        return Err(TransferError::NotServed(name.to_owned()));
+    };
+    let store = mirrors.cache.bodies.store.uncounted();
+    let mut upload = ResponseUpload::begin(&store, request, head, len).await.map_err(failed)?;
+    let mut hasher = BodyHasher::new(digests, len);
+    while let Some(bytes) = body.try_next().await? {
+        hasher.update(bytes.clone()).await?;
+        upload.write(&bytes).await.map_err(failed)?;
+    }
+    hasher.verify(name).await?;
+    upload.finish().await.map_err(failed)
+}
+
+fn check_room(
+    mirrors: &MirrorService,
+    request: &ProxyRequest,
+    bytes: u64,
+    longest: u64,
+) -> Result<(), TransferError> {
+    let bodies = &mirrors.cache.bodies;
+    let (kept, limit) = (bodies.store.kept_bytes(), bodies.max_object(request, Some(longest)));
+    let room = bodies.store.largest_possible().saturating_sub(kept);
+    let mib = |bytes: u64| bytes.div_ceil(1 << 20);
+    let why = if bytes > room {
+        // Twice the length leaves room for other objects.
+        let all = bytes.saturating_add(kept);
+        let size = if all < 1 << 29 { format!("{}MiB", mib(2 * all)) } else { size_to_hold(all) };
+        let beside = if kept > 0 {
+            format!(" beside {} MiB that are kept", mib(kept))
+        } else {
+            String::new()
+        };
+        format!(
+            "the import needs {} MiB, but the cache has room for {} MiB{beside}; --size {size} would hold it",
+            mib(bytes),
+            room >> 20
+        )
+    } else if longest > limit {
+        format!(
+            "a file has {} MiB, but the cache takes objects of up to {} MiB; raise --max-object, or max_object of the route",
+            mib(longest),
+            limit >> 20
+        )
+    } else {
+        return Ok(());
+    };
+    Err(TransferError::NoRoom(why))
+}
+
+/// All bytes of a body. `None`: it has more than `limit`, or cannot be read.
+pub async fn collect(found: Option<FoundBody>, limit: u64) -> Option<Vec<u8>> {
+    let (len, mut body) = found.filter(|(len, _)| *len <= limit)?;
+    let mut all = Vec::new();
+    while let Some(bytes) = body.try_next().await.ok()? {
+        all.extend_from_slice(&bytes);
+    }
+    (all.len() as u64 == len).then_some(all)
+}

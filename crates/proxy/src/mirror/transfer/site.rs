@@ -1,0 +1,185 @@
+//! [`MirrorSite`]: the mirror that an import or an export deals with, and the requests that stand for its responses.
+use std::sync::Arc;
+
+use http::header::{ACCEPT_RANGES, ETAG};
+use http::uri::PathAndQuery;
+use http::{HeaderMap, HeaderValue, Method, Uri};
+use straightway_mirrors::bundle::{BundleKind, BundledFile};
+use straightway_mirrors::{Digest, Form};
+
+use super::error::TransferError;
+use crate::mirror::keys;
+use crate::mirror::service::MirrorService;
+use crate::request::mirrored::{BodyName, DIGEST, LENGTH, MirrorStep, Mirrored, set};
+use crate::request::{ClientInfo, ProxyRequest};
+use crate::route::{HostPattern, Route, Routed, Routes, spelling};
+
+/// The operator who imports or exports.
+#[derive(Debug, Clone, Default)]
+pub struct BundleOperator {
+    /// The host by which the operator reaches the data listener. It chooses among routes with a `host`.
+    pub host: String,
+    /// The name of a route, which is then the only one that is used.
+    pub route: Option<String>,
+    /// The operator's `Authorization`, which other members want for private paths.
+    pub token: Option<HeaderValue>,
+}
+
+/// One mirror.
+#[derive(Debug)]
+pub struct MirrorSite {
+    mirrors: Arc<MirrorService>,
+    routes: Arc<Routes>,
+    /// A client without a login.
+    client: ProxyRequest,
+}
+
+/// Which of the responses for a path is meant.
+#[derive(Debug, Clone)]
+pub enum ResponseForm {
+    /// The one for this `Accept`.
+    Whole(&'static str),
+    /// A document whose links are not rewritten.
+    Unchanged,
+    /// The head that opens a file to everybody.
+    Name,
+    /// Any that has a body, whichever login has fetched it.
+    Any,
+    /// The file with this digest and length.
+    Bytes(Digest, u64),
+}
+
+impl ResponseForm {
+    /// The bytes of a file.
+    pub fn of(file: &BundledFile) -> Self {
+        Self::Bytes(file.digest.clone(), file.size)
+    }
+}
+
+impl MirrorSite {
+    /// The mirror that the operator names, or else the first one of a kind that the operator's requests would reach.
+    pub(crate) fn find(
+        (mirrors, routes): (&Arc<MirrorService>, &Arc<Routes>),
+        operator: &BundleOperator,
+        kind: BundleKind,
+    ) -> Result<Self, TransferError> {
+        let is_of_kind =
+            |route: &&Arc<Route>| route.preset().is_some_and(|own| own.about().name == kind.name());
+        let reaches = |route: &Arc<Route>, host| takes(routes, route, host, &route.settings.path);
+        let (mut of_kind, mut host) = (routes.iter().filter(is_of_kind), operator.host.as_str());
+        let route = if let Some(name) = &operator.route {
+            // No other route may stand in, because other clients can read it.
+            let route = of_kind.find(|route| **route.name() == **name);
+            let route = route.ok_or_else(|| TransferError::NoRoute(name.clone(), kind.name()))?;
+            if let Some(HostPattern::Exact(own)) = &route.settings.host
+                && !reaches(route, host)
+            {
+                host = own;
+            }
+            if !reaches(route, host) {
+                return Err(TransferError::OtherHost(name.clone(), host.to_owned()));
+            }
+            route
+        } else {
+            of_kind
+                .find(|route| reaches(route, host))
+                .ok_or(TransferError::NoMirror(kind.name()))?
+        };
+        let info = ClientInfo { token: operator.token.clone(), ..ClientInfo::default() };
+        let (uri, fields) = (route.settings.path.parse().unwrap_or_default(), HeaderMap::new());
+        let client = ProxyRequest::new(route.clone(), host, Method::GET, uri, fields, info);
+        Ok(Self { mirrors: mirrors.clone(), routes: routes.clone(), client })
+    }
+
+    /// Its route.
+    pub fn route(&self) -> &Route {
+        &self.client.route
+    }
+
+    /// A host by which clients reach the mirror.
+    pub fn host(&self) -> &str {
+        self.client.client_url().0
+    }
+
+    /// The digest that the path of one of its requests promises.
+    pub fn digest_in(request: &ProxyRequest) -> Option<Digest> {
+        request.mirrored.as_ref()?.located.resource.digest.clone()
+    }
+
+    /// How the URLs of the service begin that one of its requests is for.
+    pub fn root_of(request: &ProxyRequest) -> Option<String> {
+        Some(request.mirrored.as_ref()?.located.root.clone())
+    }
+
+    /// Fails if another route would serve the response to one of this mirror's requests.
+    pub fn require_own(&self, request: &ProxyRequest) -> Result<(), TransferError> {
+        let located = request.mirrored.as_ref().map(|own| &own.located);
+        // The keys for other servers name their route.
+        let Some(located) = located.filter(|own| own.elsewhere.is_none()) else { return Ok(()) };
+        self.routes.sharing(self.route(), &located.target.key).map_or(Ok(()), |other| {
+            Err(TransferError::Shared(self.route().name().clone(), other.name().clone()))
+        })
+    }
+
+    /// The request for a response at a path below the mirror's.
+    pub fn request(&self, path: &str, form: &ResponseForm) -> Result<ProxyRequest, TransferError> {
+        self.try_request(path, form).ok_or_else(|| TransferError::NotServed(path.to_owned()))
+    }
+
+    fn try_request(&self, path: &str, form: &ResponseForm) -> Option<ProxyRequest> {
+        let (route, (host, _)) = (&self.client.route, self.client.client_url());
+        let (path, query) = path.split_at(path.find('?').unwrap_or(path.len()));
+        let at = format!("{}{}{query}", route.settings.path, spelling::path(path));
+        let at: PathAndQuery = at.parse().ok()?;
+        let accept = if let ResponseForm::Whole(accept) = form { accept } else { "" };
+        let Routed::Cached(mut located) = route.locate(&Uri::from(at.clone()), accept) else {
+            return None;
+        };
+        let step = match (form, located.resource.form) {
+            _ if !takes(&self.routes, route, host, at.path()) => return None,
+            (ResponseForm::Whole(_), Form::Document(_))
+            | (ResponseForm::Any, _)
+            | (ResponseForm::Bytes(..), Form::File) => MirrorStep::Whole,
+            (ResponseForm::Unchanged, Form::Document(_)) => {
+                located.resource.form = Form::Document(None);
+                MirrorStep::Whole
+            }
+            (ResponseForm::Name, Form::Blob) => MirrorStep::Name,
+            (ResponseForm::Bytes(digest, len), Form::Blob) => {
+                let (etag, digest) = (tag_of(digest)?, Some(digest.clone()));
+                MirrorStep::Body(BodyName { etag, digest, len: Some(*len), versioned_path: None })
+            }
+            _ => return None,
+        };
+        let mirrored =
+            Mirrored { located: located.into(), step, credentials: None, listed: Arc::default() };
+        Some(keys::request(
+            &self.mirrors,
+            &self.client,
+            at,
+            mirrored,
+            Method::GET,
+            HeaderMap::new(),
+        ))
+    }
+}
+
+/// The `ETag` that a mirror gives to a file with this digest.
+fn tag_of(digest: &Digest) -> Option<HeaderValue> {
+    format!("\"{}\"", digest.hex()).try_into().ok()
+}
+
+fn takes(routes: &Routes, route: &Arc<Route>, host: &str, path: &str) -> bool {
+    matches!(routes.choose(host, path), Ok(Some(chosen)) if Arc::ptr_eq(chosen, route))
+}
+
+/// The fields by which a mirror knows a file.
+pub fn file_fields(digest: &Digest, len: u64) -> HeaderMap {
+    let mut fields = HeaderMap::from_iter([
+        (ACCEPT_RANGES, HeaderValue::from_static("bytes")),
+        (LENGTH, len.into()),
+    ]);
+    fields.extend(tag_of(digest).map(|tag| (ETAG, tag)));
+    set(&mut fields, DIGEST, digest.to_string());
+    fields
+}

@@ -1,0 +1,183 @@
+//! [`LocalCache`]: the answers of this node's cache.
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use http::StatusCode;
+use http::header::{ETAG, LINK};
+use straightway_mirrors::{ArtifactName, HubRequest, named};
+
+use super::question::{
+    CacheAnswer, CacheQuestion, HeldKeys, InventoryError, Probe, Probed, ProbedHead, StoredKey,
+};
+use crate::mirror::keys::body_key;
+use crate::mirror::service::MirrorService;
+use crate::request::mirrored::{DIGEST, LENGTH, parsed};
+use crate::route::{Owners, Route, Routes, place_of};
+use crate::store::inspect::is_slice_key;
+use crate::store::responses::ResponseStore;
+
+/// Most keys in one answer. They take about 200 bytes each.
+const MAX_KEYS: usize = 4_000_000;
+/// Longest document that is read.
+const MAX_DOCUMENT_BYTES: u64 = 8 << 20;
+/// An answer ends once its documents have this many bytes.
+const MAX_ANSWER_BYTES: usize = 4 << 20;
+
+/// This node's cache, with its routes as they were when it was made.
+#[derive(Debug, Clone)]
+pub struct LocalCache {
+    pub(crate) mirrors: Arc<MirrorService>,
+    pub(crate) routes: Arc<Routes>,
+}
+
+impl LocalCache {
+    /// Answers this node or another member. Blocks.
+    ///
+    /// # Errors
+    /// The disk fails, or the question is about too many keys or an unknown kind of mirror.
+    pub fn answer(&self, question: &CacheQuestion) -> Result<CacheAnswer, InventoryError> {
+        Ok(match question {
+            CacheQuestion::Keys { kind, repository, is_beginning } => {
+                let unknown = || InventoryError::Refused(format!("it has no mirror for {kind}"));
+                let (kind, repository) = (named(kind).ok_or_else(unknown)?, repository.clone());
+                let name =
+                    ArtifactName { kind, repository, version: None, is_beginning: *is_beginning };
+                CacheAnswer::Keys {
+                    repositories: self.keys(&name)?,
+                    pulls: self.mirrors.pulls.of(&name),
+                }
+            }
+            CacheQuestion::Probes(probes) => CacheAnswer::Probes(self.probe_all(probes)),
+        })
+    }
+
+    /// The routes.
+    pub fn routes(&self) -> &Routes {
+        &self.routes
+    }
+
+    /// The length of the largest file that a mirror stores.
+    pub fn max_len(&self, route: &Route) -> u64 {
+        self.mirrors.cache.bodies.max_object_of(route, Some(0))
+    }
+
+    fn store(&self) -> &ResponseStore {
+        &self.mirrors.cache.bodies.store
+    }
+
+    fn keys(&self, name: &ArtifactName) -> Result<Vec<HeldKeys>, InventoryError> {
+        let (mut owners, mut count) = (Owners::new(&self.routes), 0);
+        let mut found: HashMap<(usize, String), Vec<StoredKey>> = HashMap::new();
+        let is_whole = self.store().each_key(&self.routes.key_starts_of(name.kind), |key| {
+            let (url, form) = key.split_once('#').unwrap_or((key, ""));
+            if form.starts_with("sha256:") || is_slice_key(key) || count > MAX_KEYS {
+                return;
+            }
+            let Some(owner) = owners.of(key, url) else { return };
+            let place = place_of(url, owner.base, owner.is_elsewhere);
+            let subject = owner
+                .route
+                .preset()
+                .filter(|own| *own == name.kind)
+                .and_then(|own| own.subject(&place));
+            if let Some(subject) = subject.filter(|subject| name.selects(&subject.repository)) {
+                let key = StoredKey {
+                    key: key.to_owned(),
+                    base: owner.base,
+                    is_elsewhere: owner.is_elsewhere,
+                };
+                found.entry((owner.place, subject.repository)).or_default().push(key);
+                count += 1;
+            }
+        });
+        if !is_whole {
+            return Err(InventoryError::Unreadable);
+        }
+        if count > MAX_KEYS {
+            return Err(InventoryError::TooMany(MAX_KEYS));
+        }
+        let routes: Vec<_> = self.routes.iter().map(|route| address_of(route)).collect();
+        let held = |((place, repository), keys): ((usize, _), _)| HeldKeys {
+            route: routes[place].clone(),
+            repository,
+            keys,
+        };
+        Ok(found.into_iter().map(held).collect())
+    }
+
+    fn probe_all(&self, probes: &[Probe]) -> Vec<Probed> {
+        let (store, mut bytes) = (self.store(), 0);
+        let is_full = store.has_been_full();
+        let keys = probes.iter().map(|probe| match probe {
+            Probe::Body { stem, etag: Some(etag), .. } => {
+                body_key(&self.mirrors, stem, etag.as_bytes()).into()
+            }
+            Probe::Head(key) | Probe::Document(key) | Probe::Body { stem: key, .. } => {
+                std::borrow::Cow::from(key)
+            }
+        });
+        // The index alone answers for most bodies. The disk reads the other headers side by side.
+        let known = probes.iter().zip(keys).map(|(probe, key)| {
+            let len = if let Probe::Body { len, .. } = probe { *len } else { None };
+            let whole = len.filter(|len| store.has_whole_body(&key, *len));
+            if whole.is_none() {
+                store.expect_inspection(&key);
+            }
+            (probe, key, whole)
+        });
+        let known: Vec<_> = known.collect();
+        let findings = known.into_iter().map_while(|(probe, key, whole)| {
+            (bytes < MAX_ANSWER_BYTES).then(|| {
+                let probed = match whole {
+                    Some(len) => Probed {
+                        is_found: true,
+                        len: Some(len),
+                        stored_bytes: len,
+                        ..Probed::default()
+                    },
+                    None => self.probe(probe, &key, is_full),
+                };
+                bytes += probed.text().map_or(0, str::len);
+                probed
+            })
+        });
+        findings.collect()
+    }
+
+    fn probe(&self, probe: &Probe, key: &str, is_full: bool) -> Probed {
+        let store = self.store();
+        let max_len = if matches!(probe, Probe::Document(_)) { MAX_DOCUMENT_BYTES } else { 0 };
+        // The cache remembers only its last evictions, and only until it stops. After that, a name without its body is the trace.
+        let is_orphan = is_full && matches!(probe, Probe::Body { is_named: true, .. });
+        let found =
+            store.inspect(key, max_len).filter(|(entry, _)| entry.head.status() == StatusCode::OK);
+        let Some((entry, body)) = found else {
+            let was_evicted = store.was_evicted(key) || is_orphan && !store.may_hold(key);
+            return Probed { was_evicted, ..Probed::default() };
+        };
+        let (fields, (stored_bytes, lacks_evicted)) =
+            (entry.head.headers(), store.stored_bytes(&entry));
+        let head = (!matches!(probe, Probe::Body { .. })).then(|| {
+            Box::new(ProbedHead {
+                stored_ms: entry.object.meta().stored_ms,
+                etag: parsed(fields, &ETAG),
+                digest: parsed(fields, &DIGEST),
+                commit: HubRequest::commit_of(fields).map(str::to_owned),
+                link: parsed(fields, &LINK),
+                text: body.and_then(|body| String::from_utf8(body.into()).ok()),
+            })
+        });
+        let is_name = key.rsplit('#').next().is_some_and(|form| form.starts_with("name"));
+        let len = if is_name { parsed(fields, &LENGTH) } else { Some(entry.len()) };
+        let striped = entry.sliced().filter(|body| body.slices.is_striped);
+        let slices = striped.map(|body| Box::new(store.held_slices(&body)));
+        let was_evicted = lacks_evicted || is_orphan;
+        Probed { is_found: true, len, stored_bytes, was_evicted, head, slices }
+    }
+}
+
+/// Identifies a route on all members.
+pub fn address_of(route: &Route) -> String {
+    let host = route.settings.host.as_ref().map(ToString::to_string);
+    host.unwrap_or_default() + &route.settings.path
+}

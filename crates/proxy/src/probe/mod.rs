@@ -1,0 +1,11 @@
+//! Looks into this node's cache for the inventory of artifacts, which may run on another member. All of it blocks.
+mod local;
+mod question;
+
+pub use local::{LocalCache, address_of};
+pub use question::{
+    CacheAnswer, CacheQuestion, HeldKeys, InventoryError, KeyForm, Probe, Probed, ProbedHead,
+    StoredKey,
+};
+
+pub use crate::mirror::pulls::PullCount;

@@ -1,0 +1,138 @@
+//! How the command reaches the data listener of a node, and its keeps.
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::{StreamExt as _, stream};
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, Uri};
+use http_body_util::{BodyExt as _, Full};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use straightway_artifacts::keep::messages::{KeepList, KeepRequest};
+use straightway_artifacts::warm::{KeepAnswer, Keeper, NodeReply, Transport, WarmError, shown};
+
+use crate::client::{Client, ClientError, detail_of};
+
+const KEEPS: &str = "/api/keeps";
+/// Longest answer that is read.
+const MAX_ANSWER_BYTES: usize = 128 << 20;
+
+/// A listener of a node.
+pub(crate) struct Remote(pub(crate) Client);
+
+impl Transport for Remote {
+    fn send<'a>(
+        &'a self,
+        method: Method,
+        path: &'a str,
+        headers: HeaderMap,
+    ) -> BoxFuture<'a, Result<NodeReply, WarmError>> {
+        Box::pin(async move {
+            let reply = self.0.send(method, path, headers, None).await;
+            let mut reply = reply.map_err(|error| broken(path, error))?;
+            let mut head = Response::new(());
+            *head.status_mut() = reply.status;
+            *head.headers_mut() = std::mem::take(&mut reply.headers);
+            let chunks = stream::unfold((reply, path.to_owned()), |(mut reply, path)| async move {
+                let chunk = reply.chunk().await?;
+                Some((chunk.map_err(|error| broken(&path, error)), (reply, path)))
+            });
+            Ok(head.map(|()| chunks.boxed()))
+        })
+    }
+
+    fn detail_of(&self, status: StatusCode, body: &str) -> String {
+        detail_of(status, body)
+    }
+
+    fn url_of(&self, path: &str) -> Option<Uri> {
+        self.0.url_of(path)
+    }
+
+    fn path_of(&self, url: &Uri) -> Option<String> {
+        self.0.path_of(url)
+    }
+}
+
+impl Keeper for Remote {
+    fn make(&self, request: KeepRequest) -> KeepAnswer<'_> {
+        let body = serde_json::to_vec(&request).unwrap_or_default();
+        Box::pin(ask(&self.0, Method::POST, KEEPS.to_owned(), Some(body.into())))
+    }
+
+    fn end<'a>(&'a self, name: &'a str) -> KeepAnswer<'a> {
+        let path = format!("{KEEPS}?name={}", utf8_percent_encode(name, NON_ALPHANUMERIC));
+        Box::pin(ask(&self.0, Method::DELETE, path, None))
+    }
+
+    fn all(&self) -> KeepAnswer<'_> {
+        Box::pin(ask(&self.0, Method::GET, KEEPS.to_owned(), None))
+    }
+}
+
+async fn ask(
+    admin: &Client,
+    method: Method,
+    path: String,
+    body: Option<Bytes>,
+) -> Result<KeepList, WarmError> {
+    let json = HeaderValue::from_static("application/json");
+    let headers: HeaderMap = body.iter().map(|_| (CONTENT_TYPE, json.clone())).collect();
+    let body = body.map(|body| Full::new(body).map_err(|never| match never {}).boxed_unsync());
+    let reply = admin.expect_success(method, KEEPS, &path, headers, body).await;
+    let reply = reply.map_err(|error| match error {
+        ClientError::Refused { status: StatusCode::INSUFFICIENT_STORAGE, detail, .. } => {
+            WarmError::NoRoom(detail)
+        }
+        ClientError::Refused { status: StatusCode::BAD_REQUEST, detail, .. } => {
+            WarmError::NotKeepable(detail)
+        }
+        ClientError::Refused { status, .. } if !matches!(status.as_u16(), 404 | 405) => {
+            WarmError::Keeps(error.into())
+        }
+        ClientError::Refused { .. } | ClientError::Connect { .. } => {
+            WarmError::NoAdmin(error.into())
+        }
+        error => WarmError::Keeps(error.into()),
+    })?;
+    let answer = serde_json::from_str(&reply.text(MAX_ANSWER_BYTES).await);
+    answer.map_err(|error| WarmError::NoAdmin(error.into()))
+}
+
+fn broken(path: &str, source: ClientError) -> WarmError {
+    match source {
+        ClientError::Connect { .. } | ClientError::Tls { .. } => WarmError::NoNode(source.into()),
+        source => WarmError::Broken { path: shown(path), source: source.into() },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use straightway_artifacts::warm::WarmTarget;
+
+    fn target(text: &str) -> Result<WarmTarget, String> {
+        WarmTarget::read(text, &Remote(Client::new("node:80", None, None).expect("a client")))
+    }
+
+    #[test]
+    fn only_the_node_is_asked() {
+        for (text, path) in [
+            ("/a b/ö%20?x=1#part", "/a%20b/%C3%B6%20?x=1"),
+            ("HTTP://Node/a:b?x", "/a:b?x"),
+            ("http://node:80?x", "/?x"),
+        ] {
+            assert_eq!(target(text), Ok(WarmTarget::Path(path.to_owned())));
+        }
+        for text in [
+            "http://other/a?s3cret",
+            "http://node:81/a",
+            "https://node/a",
+            "http://me:s3cret@node/a",
+            "ftp://me:s3cret@node/a",
+            "maven:a",
+            "a/b",
+            "",
+        ] {
+            assert!(!target(text).expect_err(text).contains("s3cret"), "{text}");
+        }
+    }
+}
