@@ -1,14 +1,18 @@
 //! `cargo xtask dist`: an archive, a wheel and a Debian package for Linux, all with the same program.
+mod notices;
 mod packages;
 mod program;
 mod tools;
 
 use std::fs;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 
 use self::program::{Program, Target};
+
+pub(crate) use self::tools::install_from_pypi;
 use self::tools::{Result, Tools};
 use crate::digest::sha256;
 
@@ -26,6 +30,9 @@ pub(crate) struct Options {
     /// Pack this program instead of building one. A relative path starts at the top of the repository
     #[arg(long, value_name = "PATH", conflicts_with = "profile")]
     binary: Option<PathBuf>,
+    /// Only print the licence notices of the dependencies
+    #[arg(long, conflicts_with_all = ["profile", "binary"])]
+    notices: bool,
 }
 
 pub(crate) fn run(options: &Options) -> bool {
@@ -34,6 +41,10 @@ pub(crate) fn run(options: &Options) -> bool {
 
 fn make(options: &Options) -> Result<()> {
     let target = options.target;
+    let notices = notices::render(target)?;
+    if options.notices {
+        return Ok(std::io::stdout().write_all(notices.as_bytes())?);
+    }
     // Before the build, which takes long.
     target.check_machine()?;
     let tools = Tools::install()?;
@@ -43,7 +54,7 @@ fn make(options: &Options) -> Result<()> {
     };
     let program = Program::inspect(&path, target)?;
     let output = Path::new(OUTPUT).join(target.triple());
-    packages::make(&tools, &program, &output)?;
+    packages::make(&tools, &program, &notices, &output)?;
     let sums = checksums(&output)?;
     fs::write(output.join("SHA256SUMS"), &sums)?;
     print!("{}, for glibc 2.{} or later:\n{sums}", output.display(), program.glibc_minor);

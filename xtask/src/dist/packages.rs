@@ -9,7 +9,7 @@ use super::tools::{self, Result, Tools, run};
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// Holds the files until they are packed.
 const STAGE: &str = "target/dist-stage";
-/// Where the Debian assets in the program's manifest expect the manual pages and the completions.
+/// Where the Debian assets in the program's manifest expect the manual pages, the completions and the notices.
 const GENERATED: &str = "target/package";
 /// Each shell with the path of its completions below `share`.
 const COMPLETIONS: [(&str, &str); 3] = [
@@ -18,6 +18,8 @@ const COMPLETIONS: [(&str, &str); 3] = [
     ("zsh", "zsh/site-functions/_straightway"),
 ];
 const LICENSES: [&str; 2] = ["LICENSE-APACHE", "LICENSE-MIT"];
+/// The file with the licence notices of the dependencies.
+const NOTICES: &str = "THIRD-PARTY-NOTICES";
 /// They keep their paths in the archive, so that the links between them work.
 const DOCUMENTS: [&str; 7] = [
     "README.md",
@@ -30,10 +32,11 @@ const DOCUMENTS: [&str; 7] = [
 ];
 
 /// Replaces the content of `output` with the three packages.
-pub(super) fn make(tools: &Tools, program: &Program, output: &Path) -> Result<()> {
+pub(super) fn make(tools: &Tools, program: &Program, notices: &str, output: &Path) -> Result<()> {
     empty(Path::new(STAGE))?;
     empty(output)?;
     generate_help(program)?;
+    fs::write(Path::new(GENERATED).join(NOTICES), notices)?;
     archive(program, output)?;
     wheel(tools, program, output)?;
     debian(tools, program, output)?;
@@ -60,14 +63,21 @@ fn copy_help(share: &Path) -> Result<()> {
     Ok(())
 }
 
+fn copy_licenses(directory: &Path) -> Result<()> {
+    LICENSES.iter().try_for_each(|name| copy(name, &directory.join(name)))?;
+    copy(Path::new(GENERATED).join(NOTICES), &directory.join(NOTICES))
+}
+
 /// The archive has the layout of a prefix such as `/usr/local`, so unpacking it there installs it.
 fn archive(program: &Program, output: &Path) -> Result<()> {
     let name = format!("straightway-{VERSION}-{}", program.target.triple());
     let top = Path::new(STAGE).join(&name);
     copy(&program.path, &top.join("bin/straightway"))?;
     copy_help(&top.join("share"))?;
-    for path in LICENSES.into_iter().chain(DOCUMENTS) {
-        copy(path, &top.join("share/doc/straightway").join(path))?;
+    let documents = top.join("share/doc/straightway");
+    copy_licenses(&documents)?;
+    for path in DOCUMENTS {
+        copy(path, &documents.join(path))?;
     }
     let mut tar = Command::new("tar");
     // Unpacked by root, the files would otherwise get the user and the umask of the build.
@@ -84,12 +94,10 @@ fn wheel(tools: &Tools, program: &Program, output: &Path) -> Result<()> {
     copy(&program.path, &data.join("scripts/straightway"))?;
     copy_help(&data.join("data/share"))?;
     let info = top.join(format!("straightway-{version}.dist-info"));
-    for license in LICENSES {
-        copy(license, &info.join("licenses").join(license))?;
-    }
+    copy_licenses(&info.join("licenses"))?;
     let metadata = format!(
         "Metadata-Version: 2.4\nName: straightway\nVersion: {version}\nSummary: An HTTP cache for large objects\n\
-         License-Expression: {}\n{}Description-Content-Type: text/markdown\n\n{}",
+         License-Expression: {}\n{}License-File: {NOTICES}\nDescription-Content-Type: text/markdown\n\n{}",
         env!("CARGO_PKG_LICENSE"),
         LICENSES.map(|name| format!("License-File: {name}\n")).concat(),
         fs::read_to_string("README.md")?,

@@ -1,6 +1,7 @@
 //! Installs and runs the programs that build and pack.
 use std::env;
 use std::ffi::OsString;
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 pub(super) type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
@@ -18,15 +19,10 @@ pub(super) struct Tools {
 impl Tools {
     /// Installs the missing tools. Needs no network if all are there.
     pub(super) fn install() -> Result<Self> {
-        let own = std::path::absolute(PLACE)?.join("bin");
+        let own = install_from_pypi()?;
         let others = env::var_os("PATH").unwrap_or_default();
         let search_path = env::join_paths([own].into_iter().chain(env::split_paths(&others)))?;
         let tools = Self { search_path };
-        require("pip3", "python3-pip")?;
-        println!("installing {} in {PLACE} by pip3", FROM_PYPI.join(" "));
-        // Without a pip of its own, because that would need the package python3-venv.
-        run(Command::new("python3").args(["-m", "venv", "--without-pip", PLACE]))?;
-        run(Command::new("pip3").args(["--python", PLACE, "install", "-q"]).args(FROM_PYPI))?;
         if output(tools.command("cargo-deb").arg("--version")).is_err() {
             println!("installing cargo-deb in {PLACE} by cargo");
             run(tools.command("cargo").args([
@@ -46,6 +42,16 @@ impl Tools {
         command.env("PATH", &self.search_path);
         command
     }
+}
+
+/// Installs zig, cargo-zigbuild and wheel, and returns the directory of their programs.
+pub(crate) fn install_from_pypi() -> Result<PathBuf> {
+    require("pip3", "python3-pip")?;
+    println!("installing {} in {PLACE} by pip3", FROM_PYPI.join(" "));
+    // Without a pip of its own, because that would need the package python3-venv.
+    run(Command::new("python3").args(["-m", "venv", "--without-pip", PLACE]))?;
+    run(Command::new("pip3").args(["--python", PLACE, "install", "-q"]).args(FROM_PYPI))?;
+    Ok(std::path::absolute(PLACE)?.join("bin"))
 }
 
 /// Fails if a program of the system is missing.

@@ -5,14 +5,12 @@ use std::process::Command;
 use super::Tally;
 use super::proxy::succeeds;
 
-/// The folder for the tools and the builds.
+/// The folder for the compiler and the builds.
 const PLACE: &str = "target/portable";
 const MACOS: &str = "aarch64-apple-darwin";
 const WINDOWS: &str = "x86_64-pc-windows-msvc";
 /// The version that is taken from conda-forge. Its standard libraries fit only its own compiler.
 const RUST: &str = "1.96";
-/// zig has the headers of macOS, which the C code of dependencies needs.
-const FROM_PYPI: [&str; 2] = ["cargo-zigbuild==0.24.0", "ziglang==0.15.2"];
 
 /// Skips the C code of mimalloc, which needs headers that only Apple's SDK has.
 const WITHOUT_MIMALLOC: &str = "--config=target.aarch64-apple-darwin.mimalloc.rustc-link-lib=[]";
@@ -23,7 +21,7 @@ const NO_WARNINGS: [&str; 3] = ["--", "-D", "warnings"];
 pub(super) fn portable(tally: &mut Tally) {
     test_fallback(tally);
     let place = std::env::current_dir().unwrap_or_default().join(PLACE);
-    let (rust, python) = (place.join(format!("rust-{RUST}")), place.join("python"));
+    let rust = place.join(format!("rust-{RUST}"));
     if !has_targets(&rust) && !super::is_installed("micromamba") {
         let skip =
             "SKIP micromamba is not installed, so nothing was compiled for macOS and Windows";
@@ -31,11 +29,13 @@ pub(super) fn portable(tally: &mut Tally) {
         return;
     }
     super::install(tally, "portable", &[("pip3", "python3-pip", "installs zig")]);
-    if !install_rust(&rust) || !install_zig(&python) {
+    // zig has the headers of macOS, which the C code of dependencies needs.
+    let zig = crate::dist::install_from_pypi().inspect_err(|error| eprintln!("error: {error}"));
+    let (Ok(zig), true) = (zig, install_rust(&rust)) else {
         return tally.note("portable tools", false);
-    }
+    };
     let path = std::env::var("PATH").unwrap_or_default();
-    let path = format!("{}/bin:{}/bin:{path}", rust.display(), python.display());
+    let path = format!("{}/bin:{}:{path}", rust.display(), zig.display());
     let clippy = |program, target, options: &[&str]| {
         println!("{program} clippy --target {target} {}", options.join(" "));
         let mut command = crate::build_command(program);
@@ -77,20 +77,4 @@ fn install_rust(folder: &Path) -> bool {
     println!("installing {} in {} by micromamba", packages.join(" "), folder.display());
     let create = ["create", "-y", "-q", "-c", "conda-forge", "-p"];
     succeeds(Command::new("micromamba").args(create).arg(folder).args(packages))
-}
-
-fn install_zig(folder: &Path) -> bool {
-    if folder.join("bin/cargo-zigbuild").exists() {
-        return true;
-    }
-    println!("installing {} in {} by pip3", FROM_PYPI.join(" "), folder.display());
-    // Without a pip of its own, because that would need the package python3-venv.
-    succeeds(Command::new("python3").args(["-m", "venv", "--without-pip"]).arg(folder))
-        && succeeds(
-            Command::new("pip3")
-                .arg("--python")
-                .arg(folder)
-                .args(["install", "-q"])
-                .args(FROM_PYPI),
-        )
 }
