@@ -40,7 +40,7 @@ enum Task {
         #[arg(long)]
         ci: bool,
         /// As --ci, with the full rounds of the slowest tests, rustdoc, the ratchet, the soak, loom, Miri, allocation counts, fuzzing,
-        /// Autobahn and cargo-deny
+        /// Autobahn, the checks for macOS and Windows (the step portable) and cargo-deny
         #[arg(long)]
         all: bool,
         /// As --all, with the clients, 200 rounds of kill -9 instead of 20, and 5 GiB through the cache instead of 640 MiB
