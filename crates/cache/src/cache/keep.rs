@@ -36,8 +36,20 @@ impl RawDiskCache {
     }
 
     /// A keep as it was given, read from the disk. `None`: no keep has this name, or it has ended.
+    ///
+    /// Does not wait for changes. During a change of this name, it returns the earlier keep until the new one is on the medium.
     #[doc(hidden)]
     pub async fn read_keep(&self, name: &str) -> Result<Option<Keep>, CacheError> {
+        if self.engine().catalog.keep_table().and_then(|table| table.find(name)).is_none() {
+            return Ok(None);
+        }
+        let (writes, name) = (self.engine().writes.clone(), name.to_owned());
+        let reading = tokio::task::spawn_blocking(move || KeepRecords::read(&writes, &name));
+        reading.await.map_err(|_| CacheError::Closed)?
+    }
+
+    /// As [`Self::read_keep`], but waits for the changes that have begun, including those whose futures were dropped.
+    pub(crate) async fn settled_keep(&self, name: &str) -> Result<Option<Keep>, CacheError> {
         let name = name.to_owned();
         self.with_records(move |_, writes| KeepRecords::read(writes, &name)).await
     }

@@ -101,7 +101,7 @@ impl Disks {
         let mut changed = Vec::new();
         for (slot, charge) in slots.into_iter().zip(charges) {
             let own = charge.applied_to(keep.clone());
-            let earlier = slot.cache.read_keep(&keep.name).await.unwrap_or_default();
+            let earlier = slot.cache.settled_keep(&keep.name).await.unwrap_or_default();
             if earlier.as_ref() == Some(&own) {
                 continue;
             }

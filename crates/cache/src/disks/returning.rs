@@ -58,7 +58,7 @@ impl Reception<'_> {
     /// Gives a disk exactly the keeps that hold. Every member needs them, because it may be the only one that is there when another returns.
     pub(super) async fn copy_keeps(&self, slot: &Slot) -> Result<(), CacheError> {
         for keep in self.keeps {
-            if !slot.cache.read_keep(&keep.name).await?.is_some_and(|own| own.is_same(keep)) {
+            if !slot.cache.settled_keep(&keep.name).await?.is_some_and(|own| own.is_same(keep)) {
                 let unbounded = stems_of(keep).into_keys().map(|stem| (stem, u64::MAX)).collect();
                 let own = DiskCharge::of(slot, &unbounded).await?.applied_to(keep.clone());
                 slot.cache.keep_within(own, u64::MAX).await?;
@@ -80,7 +80,7 @@ pub(super) async fn keeps_of(slots: Vec<&Slot>) -> Result<Vec<Keep>, CacheError>
     for slot in slots {
         for own in slot.cache.keeps() {
             if !keeps.contains_key(&own.name) {
-                let keep = slot.cache.read_keep(&own.name).await?;
+                let keep = slot.cache.settled_keep(&own.name).await?;
                 keeps.extend(keep.map(|keep| (own.name, keep)));
             }
         }

@@ -2,7 +2,7 @@
 //!
 //! The index has only hashes, so a turn reads the keys from the headers. A segment that is nearly all kept is then *set aside*: it has no
 //! turn, and costs no read, until one of its stems is released or removals have made it sparse.
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use crate::evict::turn::Turn;
@@ -50,15 +50,25 @@ impl<'a> KeptSegments<'a> {
         if table.as_ref().map(Arc::as_ptr) == self.table.as_ref().map(Arc::as_ptr) {
             return;
         }
+        let [before, now] = [&self.table, &table].map(|it| it.clone().unwrap_or_default());
+        let mut changed = now.changed_stems(&before);
+        changed.retain(|stem| self.weights.contains_key(stem));
+        self.excess -= self.excess_of_all(&changed);
         self.table = table;
-        self.excess = self.weights.iter().map(|(stem, it)| self.excess_of(*stem, *it)).sum();
+        self.excess += self.excess_of_all(&changed);
+        let released: HashSet<u64> =
+            changed.into_iter().filter(|stem| now.declared(*stem).is_none()).collect();
         let is_overrun = self.excess > self.tolerated_excess();
+        // Changes of keeps wait for the reclaimer, so it looks at all segments only if one may be affected.
+        if released.is_empty() && !is_overrun && self.table.is_some() {
+            return;
+        }
         let is_doubtful = |content: &KeptContent| {
-            let Some(table) = &self.table else { return true };
-            content.stems.iter().any(|(stem, _)| {
-                table.declared(*stem).is_none()
-                    || is_overrun && self.excess_of(*stem, self.weight_of(*stem)) > 0
-            })
+            self.table.is_none()
+                || content.stems.iter().any(|(stem, _)| {
+                    released.contains(stem)
+                        || is_overrun && self.excess_of(*stem, self.weight_of(*stem)) > 0
+                })
         };
         let doubtful = self.by_leader.iter().filter(|(_, content)| is_doubtful(content));
         for leader in doubtful.map(|(leader, _)| *leader).collect::<Vec<u32>>() {
@@ -175,8 +185,12 @@ impl<'a> KeptSegments<'a> {
         weight.saturating_sub(expected(declared.unwrap_or(0)) / 4 * 5 + 4 * expected(0))
     }
 
+    fn excess_of_all(&self, stems: &[u64]) -> u64 {
+        stems.iter().map(|stem| self.excess_of(*stem, self.weight_of(*stem))).sum()
+    }
+
     fn tolerated_excess(&self) -> u64 {
-        let claimed = self.table.as_ref().map_or(0, |table| self.weight(table.claimed));
+        let claimed = self.table.as_ref().map_or(0, |table| self.weight(table.claimed()));
         (self.catalog.keeps.limits.bytes / 16 * 17).saturating_sub(claimed)
     }
 }

@@ -11,7 +11,7 @@ pub(crate) const START_BYTES: usize = 16;
 /// Limit on the length of a record.
 pub(crate) const MAX_RECORD_BYTES: u64 = 128 << 20;
 /// Limit on the keeps of a large file.
-const MAX_KEEPS: u64 = 16_384;
+const MAX_KEEPS: u64 = 262_144;
 
 /// Protects objects from eviction: see [`RawDiskCache::keep`](crate::RawDiskCache::keep).
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -101,7 +101,7 @@ pub(crate) fn record_len(start: &[u8]) -> Result<usize, FormatError> {
 
 /// The number of slots for records. A start looks for each, so a small file has few. One is left free for a replacement.
 pub(crate) fn slots(layout: &Layout) -> u32 {
-    u32::try_from((layout.capacity() / (32 << 10)).min(MAX_KEEPS) + 1).unwrap_or(u32::MAX)
+    u32::try_from((layout.capacity() / (16 << 10)).min(MAX_KEEPS) + 1).unwrap_or(u32::MAX)
 }
 
 /// The number of the blob that has a piece of the record in a slot. Those of the sorted keys are below 2^56.

@@ -76,7 +76,7 @@ impl Catalog {
 
     /// The space that keeps claim, and that eviction therefore cannot give to other objects.
     pub(crate) fn kept_bytes(&self) -> u64 {
-        self.keep_table().map_or(0, |table| table.claimed.bytes)
+        self.keep_table().map_or(0, |table| table.claimed().bytes)
     }
 
     /// Whether a key has an object, or an upload that may give it one.

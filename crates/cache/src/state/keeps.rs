@@ -1,5 +1,4 @@
 //! The keeps in force, by the hashes of their stems, and the limits on them.
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -12,8 +11,9 @@ use crate::format::layout::Layout;
 use crate::format::location::MAX_FILE_BYTES;
 use crate::format::part::{self, Divided};
 use crate::format::units::{CHUNK_BYTES, large_extent_len};
+use crate::state::shared_set::SharedSet;
 
-/// Limit on the stems of all keeps. Each takes 24 bytes of memory, and twice that during a change.
+/// Limit on the stems of all keeps. Each takes about 75 bytes of memory.
 const MAX_STEMS: u64 = 2_000_000;
 /// The usual header of an object, with its key and attributes.
 const HEADER_BYTES: u64 = 1024;
@@ -50,15 +50,19 @@ pub(crate) struct KeepLimits {
     pub(crate) entries: u64,
 }
 
-/// The keeps at one moment.
+/// The keeps at one moment. A clone costs O(1), so a change is prepared on a clone while lookups go on.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct KeepTable {
-    /// By the slot of the record.
-    keeps: BTreeMap<u32, Arc<Entry>>,
-    /// Sorted. A stem is here once for each keep that has it.
-    stems: Vec<Stem>,
-    first_end_ms: u64,
-    pub(crate) claimed: Footprint,
+    by_end: SharedSet<(u64, Arc<KeepEntry>)>,
+    /// Only the keeps whose records are written. No two have the same name.
+    by_name: SharedSet<Arc<KeepEntry>>,
+    stem_bytes: SharedSet<StemValue>,
+    stem_ends: SharedSet<StemValue>,
+    keep_count: u64,
+    stem_count: u64,
+    /// Too wide to overflow, so that a removal can subtract from it.
+    claimed_bytes: u128,
+    claimed_entries: u128,
 }
 
 /// Room in the file and in the index.
@@ -75,16 +79,24 @@ pub(crate) struct Cover {
     pub(crate) until_ms: u64,
 }
 
-#[derive(Debug)]
-struct Entry {
-    summary: KeepSummary,
+/// The part of a keep that stays in memory. Ordered by name, then by age.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct KeepEntry {
+    pub(crate) name: String,
+    pub(crate) sequence: u64,
+    pub(crate) slot: u32,
+    pub(crate) until_ms: u64,
+    bytes: u64,
     record_bytes: u64,
+    /// The hash and the declared bytes of each distinct stem.
+    stems: Box<[(u64, u64)]>,
 }
 
+/// The bytes or the end that one keep gives a stem. The greatest value of a stem counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Stem {
+struct StemValue {
     hash: u64,
-    bytes: u64,
+    value: u64,
     slot: u32,
 }
 
@@ -101,24 +113,27 @@ impl Keeps {
             return None;
         }
         let (now_ms, table) = (now_ms(), self.table.read().clone());
-        if now_ms < table.first_end_ms {
+        if now_ms < table.first_end_ms() {
             return Some(table);
         }
         let mut table = self.table.write();
-        if now_ms >= table.first_end_ms {
+        if now_ms >= table.first_end_ms() {
             let mut next = KeepTable::clone(&table);
-            next.keeps.retain(|_, it| now_ms < it.summary.until_ms);
-            *table = Arc::new(next.settled(&self.limits));
-            self.is_any.store(!table.keeps.is_empty(), Ordering::Release);
+            while let Some((_, ended)) = next.by_end.first().filter(|it| it.0 <= now_ms).cloned() {
+                next.remove(&ended, &self.limits);
+            }
+            *table = Arc::new(next);
+            self.is_any.store(table.keep_count > 0, Ordering::Release);
         }
-        Some(table.clone()).filter(|table| !table.keeps.is_empty())
+        Some(table.clone()).filter(|table| table.keep_count > 0)
     }
 
-    /// Puts a settled table in force. When this returns, the reclaimer evicts nothing by an earlier one. Blocks.
+    /// Puts a table in force. When this returns, the reclaimer evicts nothing by an earlier one. Blocks.
     pub(crate) fn publish(&self, next: KeepTable) {
         let mut table = self.table.write();
-        self.is_any.store(!next.keeps.is_empty(), Ordering::Release);
-        *table = Arc::new(next);
+        self.is_any.store(next.keep_count > 0, Ordering::Release);
+        // Freed after the lock is released, so that lookups do not wait for that.
+        let _earlier = std::mem::replace(&mut *table, Arc::new(next));
         drop(table);
         drop(self.evicting.lock());
     }
@@ -153,18 +168,18 @@ impl KeepLimits {
         before: &KeepTable,
         most_bytes: u64,
     ) -> Result<(), CacheError> {
-        let (needed, allowed) = (next.claimed.bytes, self.bytes);
-        if needed > allowed.max(most_bytes).max(before.claimed.bytes) {
+        let (needed, allowed) = (next.claimed().bytes, self.bytes);
+        if needed > allowed.max(most_bytes).max(before.claimed().bytes) {
             let regions = (needed - allowed).div_ceil(keepable_in_region(&self.layout));
             let more = regions.saturating_mul(self.layout.region_size);
             let size = self.layout.size.saturating_add(more);
             return Err(CacheError::KeepTooLarge { needed, allowed, size });
         }
-        let entries = self.entries.max(before.claimed.entries);
+        let entries = self.entries.max(before.claimed().entries);
         let most_keeps = u64::from(keep::slots(&self.layout)) - 1;
-        check_limit("entries of the index", next.claimed.entries, entries)?;
-        check_limit("names of objects", next.stems.len() as u64, MAX_STEMS)?;
-        check_limit("keeps", next.keeps.len() as u64, most_keeps)
+        check_limit("entries of the index", next.claimed().entries, entries)?;
+        check_limit("names of objects", next.stem_count, MAX_STEMS)?;
+        check_limit("keeps", next.keep_count, most_keeps)
     }
 }
 
@@ -172,81 +187,122 @@ pub(crate) fn check_limit(what: &'static str, needed: u64, allowed: u64) -> Resu
     if needed > allowed { Err(CacheError::KeepOverLimit { what, needed, allowed }) } else { Ok(()) }
 }
 
-impl KeepTable {
-    /// Adds a keep in a slot that the table has not had since it was settled.
-    pub(crate) fn insert(&mut self, slot: u32, keep: &Keep, secret: &[u8; 16]) {
+impl KeepEntry {
+    pub(crate) fn new(keep: &Keep, slot: u32, sequence: u64, secret: &[u8; 16]) -> Arc<Self> {
         let stems = keep.stems.iter().map(|it| (hash_key(secret, &it.stem), it.bytes));
         let mut stems: Vec<(u64, u64)> = stems.collect();
         // Of equal stems, the largest comes first and stays.
         stems.sort_unstable_by(|one, other| other.cmp(one));
         stems.dedup_by_key(|(hash, _)| *hash);
         let bytes = stems.iter().fold(0u64, |sum, (_, bytes)| sum.saturating_add(*bytes));
-        let summary = KeepSummary { name: keep.name.clone(), until_ms: keep.until_ms, bytes };
-        self.keeps.insert(slot, Arc::new(Entry { summary, record_bytes: keep.encoded_len() }));
-        let stem =
-            |(hash, bytes): (u64, u64)| Stem { hash, bytes: bytes.min(MAX_FILE_BYTES), slot };
-        self.stems.extend(stems.into_iter().rev().map(stem));
+        let stems = stems.iter().map(|&(hash, bytes)| (hash, bytes.min(MAX_FILE_BYTES))).collect();
+        let (name, until_ms, record_bytes) = (keep.name.clone(), keep.until_ms, keep.encoded_len());
+        Arc::new(Self { name, sequence, slot, until_ms, bytes, record_bytes, stems })
+    }
+}
+
+impl KeepTable {
+    /// Adds a keep in a free slot. It covers its stems at once, but is found by name only after [`Self::commit`].
+    pub(crate) fn insert(&mut self, entry: &Arc<KeepEntry>, limits: &KeepLimits) {
+        let KeepEntry { slot, until_ms, .. } = **entry;
+        for &(hash, bytes) in &entry.stems {
+            let others = self.declared(hash);
+            self.replace_claim(others, others.max(Some(bytes)), limits);
+            self.stem_bytes.insert(StemValue { hash, value: bytes, slot });
+            self.stem_ends.insert(StemValue { hash, value: until_ms, slot });
+        }
+        self.replace_claim(None, Some(large_extent_len(entry.record_bytes)), limits);
+        self.by_end.insert((until_ms, entry.clone()));
+        self.keep_count += 1;
+        self.stem_count += entry.stems.len() as u64;
     }
 
-    pub(crate) fn remove(&mut self, slot: u32) {
-        self.keeps.remove(&slot);
+    /// Gives an inserted keep its name. Removes and returns the keep that had the name.
+    pub(crate) fn commit(
+        &mut self,
+        entry: &Arc<KeepEntry>,
+        limits: &KeepLimits,
+    ) -> Option<Arc<KeepEntry>> {
+        let earlier = self.find(&entry.name).inspect(|earlier| self.remove(earlier, limits));
+        self.by_name.insert(entry.clone());
+        earlier
     }
 
-    /// Brings the stems and the sums up to date after insertions and removals.
-    pub(crate) fn settled(mut self, limits: &KeepLimits) -> Self {
-        self.stems.retain(|stem| self.keeps.contains_key(&stem.slot));
-        // This sort merges runs that are in order already.
-        self.stems.sort();
-        self.stems.shrink_to_fit();
-        let distinct = self.stems.chunk_by(|one, next| one.hash == next.hash);
-        let declared = distinct.filter_map(|same| Some(same.last()?.bytes));
-        let records = self.keeps.values().map(|it| large_extent_len(it.record_bytes));
-        let all = declared.chain(records).map(|len| limits.footprint(len));
-        self.claimed = all.fold(Footprint::default(), |sum, one| Footprint {
-            bytes: sum.bytes.saturating_add(one.bytes),
-            entries: sum.entries.saturating_add(one.entries),
-        });
-        let ends = self.keeps.values().map(|it| it.summary.until_ms);
-        self.first_end_ms = ends.min().unwrap_or(Keep::FOREVER);
-        self
+    /// Removes a keep that the table has.
+    pub(crate) fn remove(&mut self, entry: &Arc<KeepEntry>, limits: &KeepLimits) {
+        let KeepEntry { slot, until_ms, .. } = **entry;
+        for &(hash, bytes) in &entry.stems {
+            self.stem_bytes.remove(&StemValue { hash, value: bytes, slot });
+            self.stem_ends.remove(&StemValue { hash, value: until_ms, slot });
+            let others = self.declared(hash);
+            self.replace_claim(others.max(Some(bytes)), others, limits);
+        }
+        self.replace_claim(Some(large_extent_len(entry.record_bytes)), None, limits);
+        self.by_end.remove(&(until_ms, entry.clone()));
+        self.by_name.remove(entry);
+        self.keep_count -= 1;
+        self.stem_count -= entry.stems.len() as u64;
+    }
+
+    /// Claims the room for a body of `new` bytes instead of one of `old` bytes.
+    fn replace_claim(&mut self, old: Option<u64>, new: Option<u64>, limits: &KeepLimits) {
+        let [old, new] =
+            [old, new].map(|len| len.map(|it| limits.footprint(it)).unwrap_or_default());
+        self.claimed_bytes += u128::from(new.bytes);
+        self.claimed_bytes -= u128::from(old.bytes);
+        self.claimed_entries += u128::from(new.entries);
+        self.claimed_entries -= u128::from(old.entries);
+    }
+
+    /// The room for the distinct stems and for the records.
+    pub(crate) fn claimed(&self) -> Footprint {
+        let narrow = |sum| u64::try_from(sum).unwrap_or(u64::MAX);
+        Footprint { bytes: narrow(self.claimed_bytes), entries: narrow(self.claimed_entries) }
+    }
+
+    pub(crate) fn first_end_ms(&self) -> u64 {
+        self.by_end.first().map_or(Keep::FOREVER, |(end, _)| *end)
     }
 
     pub(crate) fn last_end_ms(&self) -> u64 {
-        self.keeps.values().map(|it| it.summary.until_ms).max().unwrap_or(0)
+        self.by_end.last_where(|_| true).map_or(0, |(end, _)| *end)
     }
 
-    pub(crate) fn slot_of(&self, name: &str) -> Option<u32> {
-        self.keeps.iter().find(|(_, it)| it.summary.name == name).map(|(slot, _)| *slot)
-    }
-
-    pub(crate) fn has_slot(&self, slot: u32) -> bool {
-        self.keeps.contains_key(&slot)
+    pub(crate) fn find(&self, name: &str) -> Option<Arc<KeepEntry>> {
+        self.by_name.last_where(|it| it.name.as_str() <= name).filter(|it| it.name == name).cloned()
     }
 
     pub(crate) fn summaries(&self) -> Vec<KeepSummary> {
-        let mut all: Vec<KeepSummary> = self.keeps.values().map(|it| it.summary.clone()).collect();
-        all.sort_unstable_by(|one, other| one.name.cmp(&other.name));
-        // A keep that is being replaced has two records.
-        all.dedup_by(|one, other| one.name == other.name);
+        let mut all = Vec::new();
+        self.by_name.for_each(&mut |it| {
+            all.push(KeepSummary { name: it.name.clone(), until_ms: it.until_ms, bytes: it.bytes });
+        });
         all
     }
 
     /// The stem that keeps a key longest. Of several such stems, it is the longest one.
     pub(crate) fn cover(&self, secret: &[u8; 16], key: &str) -> Option<Cover> {
-        let found = Keep::stems_of(key).flat_map(|stem| self.equal_to(hash_key(secret, stem)));
-        let covers = found.filter_map(|stem| {
-            Some(Cover { stem: stem.hash, until_ms: self.keeps.get(&stem.slot)?.summary.until_ms })
-        });
-        covers.max_by_key(|cover| cover.until_ms)
+        let stems = Keep::stems_of(key).map(|stem| hash_key(secret, stem));
+        let cover = |stem| Some(Cover { stem, until_ms: greatest(&self.stem_ends, stem)? });
+        stems.filter_map(cover).max_by_key(|cover| cover.until_ms)
     }
 
     /// The bytes that were declared for a stem. `None`: no keep has it.
     pub(crate) fn declared(&self, stem: u64) -> Option<u64> {
-        self.equal_to(stem).last().map(|stem| stem.bytes)
+        greatest(&self.stem_bytes, stem)
     }
 
-    fn equal_to(&self, hash: u64) -> &[Stem] {
-        let from = &self.stems[self.stems.partition_point(|stem| stem.hash < hash)..];
-        &from[..from.iter().take_while(|stem| stem.hash == hash).count()]
+    /// The distinct stems whose declared bytes may differ in another table. The cost follows the changes between the two.
+    pub(crate) fn changed_stems(&self, other: &Self) -> Vec<u64> {
+        let mut stems = Vec::new();
+        self.stem_bytes.for_each_unshared(&other.stem_bytes, &mut |it| stems.push(it.hash));
+        other.stem_bytes.for_each_unshared(&self.stem_bytes, &mut |it| stems.push(it.hash));
+        stems.sort_unstable();
+        stems.dedup();
+        stems
     }
+}
+
+fn greatest(values: &SharedSet<StemValue>, stem: u64) -> Option<u64> {
+    values.last_where(|it| it.hash <= stem).filter(|it| it.hash == stem).map(|it| it.value)
 }

@@ -11,4 +11,5 @@ pub(crate) mod overdue;
 pub(crate) mod places;
 pub(crate) mod progress;
 pub(crate) mod rules;
+mod shared_set;
 pub(crate) mod tick_count;

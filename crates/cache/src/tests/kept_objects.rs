@@ -194,3 +194,53 @@ async fn a_stem_that_covers_far_more_than_was_declared_does_not_take_the_cache()
     it.traffic(64, MIB / 4).await;
     assert_eq!(it.found("honest#", 0..16).await, 16);
 }
+
+#[tokio::test]
+async fn every_slot_holds_a_keep_and_is_reused_after_a_release_or_an_end() {
+    let it = Fixture::new(8 * MIB).await;
+    let most = it.cache.engine().catalog.layout.capacity() / (16 << 10);
+    let numbered = |n: u64| Keep { until_ms: 2000 + n, ..keep(&format!("k{n}"), "shared", n) };
+    for number in 0..most {
+        it.cache.keep(numbered(number)).await.expect("kept");
+    }
+    let refused = it.cache.keep(numbered(most)).await;
+    assert!(matches!(refused, Err(CacheError::KeepOverLimit { what: "keeps", .. })), "{refused:?}");
+    it.cache.keep(numbered(50)).await.expect("replaced");
+    assert!(it.cache.release(&numbered(most - 1).name).await.expect("released"));
+    assert_eq!(it.cache.kept_until("shared#1"), Some(2000 + most - 2));
+    let before = (it.cache.keeps(), it.cache.kept_bytes());
+    let it = it.restart().await;
+    assert_eq!((it.cache.keeps(), it.cache.kept_bytes()), before);
+    it.clock.advance(1009);
+    for number in most - 1..most + 10 {
+        it.cache.keep(numbered(number)).await.expect("kept");
+    }
+    let it = it.restart().await;
+    // A read does not wait for a change.
+    let _changing = it.cache.engine().keep_records.lock().await;
+    for number in 0..most + 10 {
+        let found = it.cache.read_keep(&numbered(number).name).await.expect("read");
+        assert_eq!(found, (number >= 10).then(|| numbered(number)));
+    }
+}
+
+#[tokio::test]
+async fn a_keep_is_readable_while_it_is_replaced_and_its_slot_is_reused() {
+    let it = Fixture::new(16 * MIB).await;
+    it.cache.keep(keep("one", "stem", 0)).await.expect("kept");
+    let writing = async {
+        for bytes in 1..=100 {
+            it.cache.keep(keep("one", "stem", bytes)).await.expect("replaced");
+            it.cache.keep(keep("other", "stem", 0)).await.expect("kept");
+        }
+    };
+    let reading = async {
+        let mut latest = 0;
+        while latest < 100 {
+            let found = it.cache.read_keep("one").await.expect("read").expect("a keep");
+            assert!(found.name == "one" && found.stems[0].bytes >= latest, "{found:?}");
+            latest = found.stems[0].bytes;
+        }
+    };
+    tokio::join!(writing, reading);
+}

@@ -2,9 +2,9 @@
 //!
 //! A record lies in the blobs of a numbered slot, and never changes. A new one goes to a free slot and is flushed before the one that it
 //! replaces is removed, so a crash leaves at least one of them. A start finds the records by asking the index for every slot.
-use std::collections::{BTreeSet, HashMap};
-use std::io;
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::{io, panic, thread};
 
 use crate::durable::change::Change;
 use crate::error::CacheError;
@@ -12,52 +12,57 @@ use crate::format::keep::{self, Keep, MAX_RECORD_BYTES, START_BYTES};
 use crate::format::layout::Layout;
 use crate::format::part;
 use crate::meta::check_key;
-use crate::state::keeps::{KeepTable, check_limit};
+use crate::state::keeps::{KeepEntry, KeepTable, check_limit};
 use crate::table::Table;
 use crate::write::blobs::blob_hash;
 use crate::write::side::WriteSide;
 
+/// A start reads the records on up to this many threads, because each read waits for the disk.
+const MAX_READERS: usize = 16;
+/// Fewer records than this are not worth a thread.
+const RECORDS_PER_READER: usize = 256;
+/// The end of a record that is replaced, released or damaged. Every keep in force ends later.
+const ENDED: u64 = 0;
+
 /// The records in the file. All methods block.
 #[derive(Debug, Default)]
 pub(crate) struct KeepRecords {
-    /// The slots that may have blobs. Those without a keep in force are cleared before each change, so that no start finds a record
-    /// that is older than an answered change.
-    used: BTreeSet<u32>,
+    /// The slots that may have blobs, each after the end of its keep. Those without a keep in force are cleared before each change, so
+    /// that no start finds a record that is older than an answered change.
+    used: BTreeSet<(u64, u32)>,
+    /// Free slots. Together with the used ones, they are all slots below some number.
+    gaps: BTreeSet<u32>,
     next_sequence: u64,
 }
 
-/// The slots in which a record begins.
-pub(crate) fn used_slots(index: &Table, layout: &Layout, secret: &[u8; 16]) -> BTreeSet<u32> {
+/// The slots in which a record begins, in order.
+pub(crate) fn used_slots(index: &Table, layout: &Layout, secret: &[u8; 16]) -> Vec<u32> {
     let is_used = |slot: &u32| index.find(blob_hash(secret, keep::blob_number(*slot, 0))).is_some();
-    (0..keep::slots(layout)).filter(is_used).collect()
+    let slots = if index.len() == 0 { 0 } else { keep::slots(layout) };
+    (0..slots).filter(is_used).collect()
 }
 
 impl KeepRecords {
     /// Puts the keeps of the file in force. To be called before the reclaimer starts.
     pub(crate) fn load(writes: &Arc<WriteSide>) -> Self {
         let catalog = &writes.catalog;
-        let used = used_slots(&catalog.index, &catalog.layout, &catalog.secret);
-        let (mut table, mut next_sequence) = (KeepTable::default(), 0);
-        let mut newest: HashMap<String, (u64, u32)> = HashMap::new();
-        for &slot in &used {
-            let (keep, sequence) = match read_slot(writes, slot) {
-                Ok(found) => found,
-                Err(error) => {
-                    tracing::warn!(%error, "the record of a keep is damaged or was not written to its end, and is ignored; check the list of keeps");
-                    continue;
-                }
-            };
-            next_sequence = sequence.saturating_add(1).max(next_sequence);
-            table.insert(slot, &keep, &catalog.secret);
-            let known = newest.entry(keep.name).or_insert((sequence, slot));
-            if known.1 != slot {
-                table.remove((sequence, slot).min(*known).1);
-                *known = (sequence, slot).max(*known);
-            }
+        let slots = used_slots(&catalog.index, &catalog.layout, &catalog.secret);
+        let mut entries = read_entries(writes, &slots);
+        entries.sort_unstable_by_key(|it| (it.sequence, it.slot));
+        let below_last = 0..slots.last().copied().unwrap_or(0);
+        let mut records = Self {
+            used: slots.iter().map(|slot| (ENDED, *slot)).collect(),
+            gaps: below_last.filter(|slot| slots.binary_search(slot).is_err()).collect(),
+            next_sequence: entries.last().map_or(0, |it| it.sequence.saturating_add(1)),
+        };
+        let mut table = KeepTable::default();
+        for entry in &entries {
+            table.insert(entry, &catalog.keeps.limits);
+            records.note_written(entry, table.commit(entry, &catalog.keeps.limits).as_deref());
         }
-        catalog.keeps.publish(table.settled(&catalog.keeps.limits));
+        catalog.keeps.publish(table);
         if let Some(table) = catalog.keep_table() {
-            let (needed, allowed) = (table.claimed.entries, catalog.keeps.limits.entries);
+            let (needed, allowed) = (table.claimed().entries, catalog.keeps.limits.entries);
             if needed > allowed {
                 tracing::warn!(
                     needed,
@@ -67,7 +72,7 @@ impl KeepRecords {
             }
             catalog.free_ahead_if_low();
         }
-        Self { used, next_sequence }
+        records
     }
 
     pub(crate) fn put(
@@ -80,19 +85,23 @@ impl KeepRecords {
         keep.stems.iter().try_for_each(|it| check_key(&it.stem))?;
         check_limit("bytes in the record of one keep", keep.encoded_len(), MAX_RECORD_BYTES)?;
         let (catalog, before) = (&writes.catalog, self.clear_unused(writes)?);
-        let slot = (0..=u32::MAX).find(|slot| !self.used.contains(slot)).unwrap_or(u32::MAX);
-        let mut next = KeepTable::clone(&before);
-        before.slot_of(&keep.name).into_iter().for_each(|earlier| next.remove(earlier));
-        next.insert(slot, keep, &catalog.secret);
-        let next = next.settled(&catalog.keeps.limits);
+        let next_slot = u32::try_from(self.used.len()).unwrap_or(u32::MAX);
+        let slot = self.gaps.first().copied().unwrap_or(next_slot);
+        let entry = KeepEntry::new(keep, slot, self.next_sequence, &catalog.secret);
+        let mut both = KeepTable::clone(&before);
+        both.insert(&entry, &catalog.keeps.limits);
+        let mut next = both.clone();
+        let earlier = next.commit(&entry, &catalog.keeps.limits);
         catalog.keeps.limits.check(&next, &before, limit)?;
         // In force at once, because the space for the record must not come from the objects that it covers.
-        let mut both = KeepTable::clone(&before);
-        both.insert(slot, keep, &catalog.secret);
-        catalog.keeps.publish(both.settled(&catalog.keeps.limits));
-        self.used.insert(slot);
+        catalog.keeps.publish(both);
+        self.gaps.remove(&slot);
+        self.used.insert((ENDED, slot));
         self.next_sequence += 1;
-        let written = write_slot(writes, slot, &keep.encode(self.next_sequence - 1));
+        let written = write_slot(writes, slot, &keep.encode(entry.sequence));
+        if written.is_ok() {
+            self.note_written(&entry, earlier.as_deref());
+        }
         catalog.keeps.publish(if written.is_ok() { next } else { KeepTable::clone(&before) });
         // After a failure, the next change or start deals with the record that is left.
         drop(self.clear_unused(writes));
@@ -105,28 +114,52 @@ impl KeepRecords {
         name: &str,
     ) -> Result<bool, CacheError> {
         let (keeps, before) = (&writes.catalog.keeps, self.clear_unused(writes)?);
-        let Some(slot) = before.slot_of(name) else { return Ok(false) };
+        let Some(entry) = before.find(name) else { return Ok(false) };
         let mut next = KeepTable::clone(&before);
-        next.remove(slot);
-        keeps.publish(next.settled(&keeps.limits));
+        next.remove(&entry, &keeps.limits);
+        keeps.publish(next);
+        self.note_ended(&entry);
         self.clear_unused(writes).map(|_| true)
     }
 
+    /// May run during a change, and then returns the keep from before or after it.
     pub(crate) fn read(writes: &Arc<WriteSide>, name: &str) -> Result<Option<Keep>, CacheError> {
-        let slot = writes.catalog.keep_table().and_then(|table| table.slot_of(name));
-        let read = slot.map(|slot| read_slot(writes, slot).map(|(keep, _)| keep)).transpose();
-        read.map_err(|source| writes.disk.io_error("reading a keep", source))
+        let find = || writes.catalog.keep_table()?.find(name);
+        while let Some(entry) = find() {
+            let read = read_slot(writes, entry.slot).map(|(keep, _)| Some(keep));
+            // A slot is cleared or reused only after its keep has left the table.
+            if find().is_some_and(|now| Arc::ptr_eq(&now, &entry)) {
+                return read.map_err(|source| writes.disk.io_error("reading a keep", source));
+            }
+        }
+        Ok(None)
+    }
+
+    fn note_written(&mut self, entry: &KeepEntry, replaced: Option<&KeepEntry>) {
+        self.used.remove(&(ENDED, entry.slot));
+        self.used.insert((entry.until_ms, entry.slot));
+        if let Some(replaced) = replaced {
+            self.note_ended(replaced);
+        }
+    }
+
+    fn note_ended(&mut self, entry: &KeepEntry) {
+        self.used.remove(&(entry.until_ms, entry.slot));
+        self.used.insert((ENDED, entry.slot));
     }
 
     /// Durably removes the records whose keeps are not in force. Returns those that are.
     fn clear_unused(&mut self, writes: &WriteSide) -> Result<Arc<KeepTable>, CacheError> {
         let table = writes.catalog.keep_table().unwrap_or_default();
-        let unused: Vec<u32> =
-            self.used.iter().copied().filter(|it| !table.has_slot(*it)).collect();
+        // Keeps expire in the order of their ends.
+        let unused: Vec<_> = self.used.range(..(table.first_end_ms(), 0)).copied().collect();
         if !unused.is_empty() {
-            unused.iter().try_for_each(|slot| clear_slot(writes, *slot))?;
+            unused.iter().try_for_each(|(_, slot)| clear_slot(writes, *slot))?;
             writes.committer.commit_blocking(Change::flush(&writes.catalog), None)?;
-            self.used.retain(|slot| table.has_slot(*slot));
+            for (end, slot) in unused {
+                self.used.remove(&(end, slot));
+                self.gaps.insert(slot);
+            }
         }
         Ok(table)
     }
@@ -155,6 +188,34 @@ fn write_slot(writes: &Arc<WriteSide>, slot: u32, record: &[u8]) -> Result<(), C
     }
     writes.committer.commit_blocking(Change::flush(catalog), None)?;
     disk.flush_since(failed_flushes).map_err(failed)
+}
+
+/// The keeps of those slots whose records are whole.
+fn read_entries(writes: &Arc<WriteSide>, slots: &[u32]) -> Vec<Arc<KeepEntry>> {
+    let read_one = |slot: &u32| match read_slot(writes, *slot) {
+        Ok((keep, sequence)) => {
+            Some(KeepEntry::new(&keep, *slot, sequence, &writes.catalog.secret))
+        }
+        Err(error) => {
+            tracing::warn!(%error, "the record of a keep is damaged or was not written to its end, and is ignored; check the list of keeps");
+            None
+        }
+    };
+    let read = |share: &[u32]| share.iter().filter_map(read_one).collect::<Vec<_>>();
+    let mut shares = slots.chunks(slots.len().div_ceil(MAX_READERS).max(RECORDS_PER_READER));
+    let own = shares.next().unwrap_or_default();
+    thread::scope(|scope| {
+        let spawn = |share| thread::Builder::new().spawn_scoped(scope, move || read(share));
+        let readers: Vec<_> = shares.map(|share| (share, spawn(share))).collect();
+        let mut entries = read(own);
+        for (share, reader) in readers {
+            entries.extend(match reader {
+                Ok(reader) => reader.join().unwrap_or_else(|cause| panic::resume_unwind(cause)),
+                Err(_) => read(share),
+            });
+        }
+        entries
+    })
 }
 
 fn read_slot(writes: &Arc<WriteSide>, slot: u32) -> io::Result<(Keep, u64)> {

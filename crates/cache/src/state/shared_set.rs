@@ -1,0 +1,155 @@
+//! A sorted set whose clones share their memory: a B+ tree that copies a node when it changes.
+use std::sync::Arc;
+
+/// Limit on the items of a node. Nodes are never merged, because their memory follows their length.
+const MAX_ITEMS: usize = 64;
+
+/// A sorted set with O(1) clones and O(log n) changes.
+#[derive(Debug, Clone)]
+pub(crate) struct SharedSet<T>(Arc<Node<T>>);
+
+#[derive(Debug, Clone)]
+struct Node<T> {
+    /// Sorted. A branch has the first item of each child. Only the root may be empty.
+    items: Vec<T>,
+    /// Empty in a leaf.
+    children: Vec<SharedSet<T>>,
+}
+
+impl<T> Default for SharedSet<T> {
+    fn default() -> Self {
+        Self(Arc::new(Node { items: Vec::new(), children: Vec::new() }))
+    }
+}
+
+impl<T: Ord + Clone> SharedSet<T> {
+    pub(crate) fn first(&self) -> Option<&T> {
+        self.0.items.first()
+    }
+
+    /// The last item that `is_early`. As for [`slice::partition_point`], all such items must precede the others.
+    pub(crate) fn last_where(&self, is_early: impl Fn(&T) -> bool) -> Option<&T> {
+        let at = self.0.items.partition_point(&is_early).checked_sub(1)?;
+        match self.0.children.get(at) {
+            Some(child) => child.last_where(is_early),
+            None => self.0.items.get(at),
+        }
+    }
+
+    /// Visits all items in order.
+    pub(crate) fn for_each(&self, visit: &mut impl FnMut(&T)) {
+        self.for_each_unshared(&Self::default(), visit);
+    }
+
+    /// Visits the items that `other` lacks, and some that it has. Skips the nodes that the two share.
+    pub(crate) fn for_each_unshared(&self, other: &Self, visit: &mut impl FnMut(&T)) {
+        if other.has_node(self) {
+            return;
+        }
+        if self.0.children.is_empty() {
+            self.0.items.iter().for_each(visit);
+        } else {
+            self.0.children.iter().for_each(|child| child.for_each_unshared(other, visit));
+        }
+    }
+
+    /// Adds an item that the set does not have.
+    pub(crate) fn insert(&mut self, item: T) {
+        if let Some(upper) = self.insert_and_split(item) {
+            let children = vec![std::mem::take(self), upper];
+            let items = children.iter().filter_map(Self::first).cloned().collect();
+            self.0 = Arc::new(Node { items, children });
+        }
+    }
+
+    pub(crate) fn remove(&mut self, item: &T) {
+        let at = self.position(item);
+        let Node { items, children } = Arc::make_mut(&mut self.0);
+        if let Some(child) = children.get_mut(at) {
+            child.remove(item);
+            if let Some(first) = child.first() {
+                items[at].clone_from(first);
+                return;
+            }
+            children.remove(at);
+        }
+        if items.get(at) == Some(item) {
+            items.remove(at);
+            if items.len() < items.capacity() / 2 {
+                items.shrink_to_fit();
+            }
+        }
+    }
+
+    /// Returns the upper half of this node if it has overflowed.
+    fn insert_and_split(&mut self, item: T) -> Option<Self> {
+        let at = self.position(&item);
+        let Node { items, children } = Arc::make_mut(&mut self.0);
+        if let Some(child) = children.get_mut(at) {
+            let upper = child.insert_and_split(item);
+            items[at].clone_from(child.first()?);
+            let upper = upper?;
+            items.insert(at + 1, upper.first()?.clone());
+            children.insert(at + 1, upper);
+        } else {
+            if items.len() == items.capacity() {
+                // Doubling would waste a third of the memory.
+                items.reserve_exact(MAX_ITEMS / 8);
+            }
+            items.insert(items.partition_point(|it| *it < item), item);
+        }
+        (items.len() > MAX_ITEMS).then(|| {
+            let upper = items.split_off(items.len() / 2);
+            items.shrink_to_fit();
+            Self(Arc::new(Node { items: upper, children: children.split_off(children.len() / 2) }))
+        })
+    }
+
+    /// The index of an item, or of the child to which it belongs.
+    fn position(&self, item: &T) -> usize {
+        self.0.items.partition_point(|it| it <= item).saturating_sub(1)
+    }
+
+    fn has_node(&self, node: &Self) -> bool {
+        let child = node.first().and_then(|first| self.0.children.get(self.position(first)));
+        Arc::ptr_eq(&self.0, &node.0) || child.is_some_and(|child| child.has_node(node))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    fn unshared(set: &SharedSet<u32>, other: &SharedSet<u32>) -> Vec<u32> {
+        let mut items = Vec::new();
+        set.for_each_unshared(other, &mut |it| items.push(*it));
+        items
+    }
+
+    #[test]
+    fn a_change_copies_one_leaf_and_leaves_clones_as_they_are() {
+        const COUNT: u32 = 6007;
+        let (mut set, mut model) = (SharedSet::default(), BTreeSet::new());
+        // Each stride toggles every item, so the set fills and empties twice.
+        for stride in [2311, 1, COUNT - 1, 977] {
+            let (snapshot, expected) = (set.clone(), model.clone());
+            for item in (1..=COUNT).map(|step| step * stride % COUNT) {
+                let before = set.clone();
+                set.remove(&item);
+                let changed = if model.remove(&item) {
+                    unshared(&before, &set)
+                } else {
+                    model.insert(item);
+                    set.insert(item);
+                    unshared(&set, &before)
+                };
+                assert!(changed.contains(&item) && changed.len() <= MAX_ITEMS + 1);
+                assert_eq!(set.first(), model.first());
+                assert_eq!(set.last_where(|it| *it <= item), model.range(..=item).next_back());
+            }
+            assert!(unshared(&snapshot, &SharedSet::default()).iter().eq(&expected));
+        }
+    }
+}
