@@ -19,9 +19,9 @@ impl Object {
     /// to a system call is safe, because the call fails with EFAULT instead. If the system has dropped the pages
     /// from memory, both wait for the disk and get bytes that are not verified. So check [`Self::is_in_memory`] first.
     ///
-    /// A body of more than about 1 MiB lies in parts. The first call maps them side by side, with a system call for
-    /// each. [`Self::slice`] is cheaper for a range of the body. On Windows, and where parts do not begin at a page, the
-    /// result for such a body is `None`.
+    /// A body of more than about 1 MiB lies in parts. In a cache below 1 GiB, shorter ones do too. The first call maps them side by
+    /// side, with a system call for each. [`Self::slice`] is cheaper for a range of the body. On Windows, and where parts do not
+    /// begin at a page, the result for such a body is `None`.
     pub fn bytes(&self) -> Option<Bytes> {
         self.lend();
         if let Some(divided) = self.divided() {

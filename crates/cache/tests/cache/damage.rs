@@ -104,6 +104,7 @@ async fn both_superblocks_damaged_is_refused_and_the_file_left_alone() {
 }
 
 #[tokio::test]
+#[cfg_attr(windows, ignore = "Windows refuses to truncate a mapped file")]
 async fn a_file_truncated_while_open_gives_misses_and_errors_and_no_crash() {
     let scratch = Scratch::new();
     let cache = scratch.cache(16 * MIB).await;

@@ -91,6 +91,7 @@ async fn bytes_in_a_full_socket_queue_survive_the_rewriting_of_their_space() {
 }
 
 #[tokio::test]
+#[cfg_attr(windows, ignore = "a body in parts is copied, so it pins nothing")]
 async fn when_everything_is_pinned_a_store_fails_in_bounded_time_and_recovers() {
     let scratch = Scratch::new();
     let briefly = scratch.builder(16 * MIB).pin_wait(Duration::from_millis(200));

@@ -20,7 +20,7 @@ async fn small_objects_skip_the_mapping() {
 #[tokio::test]
 async fn large_objects_are_mapped_and_not_copied() {
     let scratch = Scratch::new();
-    let cache = scratch.cache(32 * MIB).await;
+    let cache = scratch.cache(128 * MIB).await;
     cache.store("large", body(2, 128 * KIB)).await.expect("stored");
     let found = cache.lookup_zero_copy("large").await.expect("looked up").expect("a hit");
     assert_eq!(found, body(2, 128 * KIB));
@@ -39,7 +39,7 @@ async fn large_objects_are_mapped_and_not_copied() {
 #[tokio::test]
 async fn the_threshold_is_inclusive_and_moves_at_run_time() {
     let scratch = Scratch::new();
-    let cache = scratch.cache(32 * MIB).await;
+    let cache = scratch.cache(128 * MIB).await;
     for (key, len) in [("under", 64 * KIB - 1), ("at", 64 * KIB), ("over", 64 * KIB + 1)] {
         cache.store(key, body(len as u64, len)).await.expect("stored");
     }
