@@ -98,11 +98,23 @@ const FROM_PYPI: &[(&str, &str)] = &[
 /// Where programs are installed that Debian does not have, or has too old.
 const PLACE: &str = "target/clients";
 /// Folders below [`PLACE`] in which npm, micromamba, cargo and pip put programs.
-const FOLDERS: [&str; 6] =
-    ["node_modules/.bin", "conda/bin", "bin", "python/bin", "llama-server/bin", "ollama/bin"];
+const FOLDERS: [&str; 8] = [
+    "node_modules/.bin",
+    "conda/bin",
+    "bin",
+    "python/bin",
+    "llama-server/bin",
+    "ollama/bin",
+    "helm/bin",
+    "oras/bin",
+];
 /// Programs from conda-forge, and the package of each. Each gets an environment with its name, because their libraries conflict.
-const FROM_CONDA: [(&str, &str); 2] =
-    [("llama-server", "llama.cpp=*=cpu*"), ("ollama", "ollama=*=cpu*")];
+const FROM_CONDA: [(&str, &str); 4] = [
+    ("llama-server", "llama.cpp=*=cpu*"),
+    ("ollama", "ollama=*=cpu*"),
+    ("helm", "kubernetes-helm"),
+    ("oras", "oras"),
+];
 
 /// Has package managers install through the node, from registries that the tests start, and other programs keep their files in it.
 pub(super) fn clients(tally: &mut Tally) {

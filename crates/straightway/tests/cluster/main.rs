@@ -27,6 +27,7 @@ mod mirrors;
 mod namespaces;
 mod nodes;
 mod objects;
+mod offline;
 mod origins;
 mod partition;
 #[path = "../process/mod.rs"]

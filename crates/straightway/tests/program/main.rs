@@ -29,6 +29,7 @@ mod memory;
 mod mirrors;
 #[path = "../../../packet/tests/netns/mod.rs"]
 mod netns;
+mod offline;
 mod operator_life;
 mod origin_logins;
 #[path = "../proxy/origins/mod.rs"]

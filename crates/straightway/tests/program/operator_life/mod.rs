@@ -1,13 +1,13 @@
-//! An offline node imports and keeps models, and then its operator takes random steps.
+//! An offline node imports and keeps models and packages, and then its operator takes random steps.
 //!
-//! After each step, nothing that was removed is served, and each kept model is served whole or named by health. With all disks and the
-//! route back, all are whole. `LIFE_SEED` and `LIFE_RUNS` choose other lives.
+//! After each step, nothing that was removed is served, and each kept artifact is served whole or named by health. With all disks and the
+//! routes back, all are whole. `LIFE_SEED` and `LIFE_RUNS` choose other lives.
 mod site;
 
 use serde_json::json;
 use straightway_testing::{Random, rounds, wait_until};
 
-use self::site::{MODELS, Site, model_name};
+use self::site::{MODELS, Site, artifacts, model_name};
 
 #[derive(Debug, Clone, Copy)]
 enum Step {
@@ -20,8 +20,10 @@ enum Step {
     AddDisk,
     Reorder,
     Grow,
-    /// Takes the mirror's route away, or gives it back.
+    /// Takes the mirrors' routes away, or gives them back.
     ChangeRoutes,
+    /// Adds an entry to `allow_hosts` of each route, or removes it.
+    EditRoutes,
     Flood,
     Remove,
     Purge,
@@ -31,8 +33,8 @@ enum Step {
 }
 
 use Step::{
-    AddDisk, BecomeCluster, ChangeRoutes, Flood, Forget, Grow, Import, Kill, MountAll, Purge,
-    Remove, Reorder, Unmount, UnmountAll,
+    AddDisk, BecomeCluster, ChangeRoutes, EditRoutes, Flood, Forget, Grow, Import, Kill, MountAll,
+    Purge, Remove, Reorder, Unmount, UnmountAll,
 };
 
 const STEPS: &[Step] = &[
@@ -47,6 +49,7 @@ const STEPS: &[Step] = &[
     Reorder,
     Grow,
     ChangeRoutes,
+    EditRoutes,
     Flood,
     Remove,
     Purge,
@@ -79,7 +82,7 @@ fn removals_hold_on_a_disk_that_returns_and_all_else_is_back() {
 
 #[test]
 fn kept_models_outlast_the_founding_of_a_cluster_and_its_other_settings() {
-    live(0, &[BecomeCluster, ChangeRoutes, ChangeRoutes, Forget, Remove, Kill]);
+    live(0, &[BecomeCluster, ChangeRoutes, ChangeRoutes, EditRoutes, Forget, Remove, Kill]);
 }
 
 fn live(seed: u64, steps: &[Step]) {
@@ -113,13 +116,16 @@ impl Life {
                 site.restart();
             }
             UnmountAll => site.start_on_empty_mount_points(),
-            MountAll | AddDisk => {
-                if matches!(step, AddDisk) {
-                    site.add_disk();
-                } else {
-                    site.mount_all();
+            MountAll | AddDisk | EditRoutes => {
+                // A reload takes further disks only at the end of the list.
+                let can_reload =
+                    !matches!(step, MountAll) || site.disks.iter().all(|own| own.is_listed);
+                match step {
+                    AddDisk => site.add_disk(),
+                    MountAll => site.mount_all(),
+                    _ => site.allows_more = !site.allows_more,
                 }
-                if random.one_in(2) { site.reload() } else { site.restart() }
+                if random.one_in(2) && can_reload { site.reload() } else { site.restart() }
             }
             Reorder | Grow | ChangeRoutes | BecomeCluster => {
                 match step {
@@ -132,13 +138,19 @@ impl Life {
             }
             Flood => site.flood(),
             Remove if site.has_route && self.models[model].1 => {
-                site.run(&["rm", &format!("huggingface:{}", model_name(model))]);
+                for name in artifacts(model) {
+                    site.run(&["rm", &name]);
+                }
                 self.models[model].1 = false;
             }
             Purge if site.has_route => {
                 for folder in ["hub", "hub/api/models"] {
                     let prefix = format!("{}/{folder}/{}/", site.origin, model_name(model));
                     site.purge(&json!({ "prefix": prefix }));
+                }
+                // A purge by name fails if nothing matches.
+                for name in artifacts(model)[1..].iter().filter(|_| self.models[model].1) {
+                    site.run(&["purge", "--prefix", name]);
                 }
                 self.models[model].1 = false;
             }
@@ -156,20 +168,23 @@ impl Life {
         let site = &self.site;
         let is_all_back = site.has_route && site.present().len() == site.disks.len();
         for (model, (version, is_kept)) in self.models.into_iter().enumerate() {
-            let name = model_name(model);
-            assert!(
-                !site.served(model, version ^ 1, false).contains(&true),
-                "a removed version of {name} is served"
-            );
-            let served =
-                [false, true].map(|by_branch| site.served(model, version, by_branch)).concat();
-            if !is_kept {
-                assert!(!served.contains(&true), "{name} was removed, and is served: {served:?}");
-            } else if served.contains(&false) {
-                assert!(!is_all_back, "{name} is lost: {served:?}");
-                wait_until(&format!("health names {name}"), || {
-                    site.named_by_health().contains(&name)
-                });
+            let removed = site.served(model, version ^ 1, false);
+            let [exact, newest] =
+                [false, true].map(|as_newest| site.served(model, version, as_newest));
+            for (at, name) in artifacts(model).into_iter().enumerate() {
+                assert!(!removed[at].contains(&true), "a removed version of {name} is served");
+                let served = [&exact[at][..], &newest[at]].concat();
+                if !is_kept {
+                    assert!(
+                        !served.contains(&true),
+                        "{name} was removed, and is served: {served:?}"
+                    );
+                } else if served.contains(&false) {
+                    assert!(!is_all_back, "{name} is lost: {served:?}");
+                    wait_until(&format!("health names {name}"), || {
+                        site.named_by_health().contains(&name)
+                    });
+                }
             }
         }
         if is_all_back {

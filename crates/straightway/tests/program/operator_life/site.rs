@@ -1,4 +1,4 @@
-//! [`Site`]: an offline node with its disks, and bundles with two versions of each model.
+//! [`Site`]: an offline node with its disks, and bundles with two versions of each model and its packages.
 use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::Command;
@@ -7,6 +7,8 @@ use serde_json::{Value, json};
 use straightway_testing::{quiet_port, wait_until};
 
 use crate::origins::publisher::Publisher;
+use crate::origins::pulls::Puller;
+use crate::origins::releases::{Release, Services, Source};
 use crate::process::{Client, Node, body_of};
 
 pub(super) const MODELS: usize = 4;
@@ -15,25 +17,39 @@ const MAX_DISKS: usize = 4;
 pub(super) struct Site {
     node: Option<Node>,
     folder: tempfile::TempDir,
-    _hub: Publisher,
+    hub: Publisher,
+    indexes: Services,
     pub(super) origin: String,
     pub(super) disks: Vec<SiteDisk>,
     pub(super) has_route: bool,
+    /// Whether each route has one more entry in `allow_hosts`.
+    pub(super) allows_more: bool,
     pub(super) is_cluster: bool,
     cluster_port: u16,
     /// By model and version.
     commits: Vec<[String; 2]>,
+    /// The wheel and the npm package that travel with a model, by model and version.
+    packages: Vec<[[Release; 2]; 2]>,
 }
 
 pub(super) struct SiteDisk {
     /// The folder of its file, which stands for its mount point.
     mount: PathBuf,
     pub(super) mib: u64,
-    is_listed: bool,
+    pub(super) is_listed: bool,
 }
 
 pub(super) fn model_name(model: usize) -> String {
     format!("org/m{model}")
+}
+
+/// The artifacts in a model's bundle.
+pub(super) fn artifacts(model: usize) -> [String; 3] {
+    [
+        format!("huggingface:{}", model_name(model)),
+        format!("pypi:p{model}"),
+        format!("npm:p{model}"),
+    ]
 }
 
 /// The weights of the first model lie in slices. All models share their tokenizer.
@@ -55,31 +71,43 @@ impl Site {
     pub(super) fn new() -> Self {
         let (folder, hub) = (tempfile::tempdir().unwrap(), Publisher::start());
         let origin = hub.origin.url();
-        let flags = ["--size", "128MiB", "--mirror", &format!("huggingface={origin}/hub/")];
+        let (indexes, settings) = (Services::start(), folder.path().join("source.toml"));
+        fs::write(&settings, indexes.package_routes()).unwrap();
+        let mirror = format!("huggingface={origin}/hub/");
+        let flags =
+            ["--size", "128MiB", "--mirror", &mirror, "--config", settings.to_str().unwrap()];
         let source = Node::start(&folder.path().join("source.cache"), &flags);
         let export = |model, version| {
             let files = files(model, version);
             let files = files.each_ref().map(|(name, body)| (*name, &body[..]));
             let commit = hub.push_model(&model_name(model), &files);
-            let name = format!("huggingface:{}", model_name(model));
-            run(&source, &["warm", &name]);
-            run(&source, &["export", &name, "-o", folder.path().join(&commit).to_str().unwrap()]);
-            run(&source, &["rm", &name]);
-            commit
+            let packages =
+                [Source::PyPi, Source::Npm].map(|own| indexes.publish(own, &format!("p{model}")));
+            let (names, bundle) = (artifacts(model), folder.path().join(&commit));
+            for command in [&["warm"][..], &["export", "-o", bundle.to_str().unwrap()], &["rm"]] {
+                run(&source, &[command, &names.each_ref().map(String::as_str)].concat());
+            }
+            (commit, packages)
         };
-        let commits =
-            (0..MODELS).map(|model| [0, 1].map(|version| export(model, version))).collect();
+        let export_both = |model| {
+            let (old, new) = (export(model, 0), export(model, 1));
+            ([old.0, new.0], [old.1, new.1])
+        };
+        let (commits, packages) = (0..MODELS).map(export_both).unzip();
         let (disks, cluster_port) = (Vec::new(), quiet_port());
         let mut site = Self {
             node: None,
             folder,
-            _hub: hub,
+            hub,
+            indexes,
             origin,
             disks,
             has_route: true,
+            allows_more: false,
             is_cluster: false,
             cluster_port,
             commits,
+            packages,
         };
         site.add_disk();
         site.add_disk();
@@ -176,8 +204,22 @@ impl Site {
         }
     }
 
-    /// For each file whether it is served. Panics at other bytes.
-    pub(super) fn served(&self, model: usize, version: usize, by_branch: bool) -> [bool; 3] {
+    /// For each file of each of the [`artifacts`], whether it is served. Panics at other bytes.
+    pub(super) fn served(&self, model: usize, version: usize, as_newest: bool) -> [Vec<bool>; 3] {
+        let client = Puller::new(self.node().data);
+        let [wheel, tarball] = self.packages[model][version].each_ref().map(|release| {
+            let is_right = if as_newest {
+                client.pull_newest(release).map(|pulled| pulled.is_of(release))
+            } else {
+                client.found(&release.path).map(|answer| answer.body == release.payload())
+            };
+            assert_ne!(is_right, Ok(false), "{release:?} has other bytes");
+            vec![is_right.is_ok()]
+        });
+        [self.served_of_model(model, version, as_newest).to_vec(), wheel, tarball]
+    }
+
+    fn served_of_model(&self, model: usize, version: usize, by_branch: bool) -> [bool; 3] {
         let revision = if by_branch { "main" } else { &self.commits[model][version] };
         files(model, version).map(|(name, body)| {
             let path = format!("/huggingface/{}/resolve/{revision}/{name}", model_name(model));
@@ -220,10 +262,15 @@ impl Site {
         let listed = self.disks.iter().filter(|disk| disk.is_listed);
         let files: Vec<_> =
             listed.map(|disk| format!("{}/cache={}MiB", disk.mount.display(), disk.mib)).collect();
-        let route = format!(
-            "offline = true\n[[route]]\nmirror = 'huggingface'\norigin = '{}/hub/'",
-            self.origin
+        let mut route = format!(
+            "offline = true\n[[route]]\nmirror = 'huggingface'\norigin = '{}/hub/'\nallow_hosts = []\n{}",
+            self.origin,
+            self.indexes.package_routes()
         );
+        if self.allows_more {
+            let hosts = format!("allow_hosts = ['{}', ", self.hub.origin.address);
+            route = route.replace("allow_hosts = [", &hosts);
+        }
         let route = if self.has_route { &route } else { "" };
         let settings = format!("cache = {}\ndata_dir = 'data'\n{route}", json!(files));
         fs::write(self.path("straightway.toml"), settings).unwrap();

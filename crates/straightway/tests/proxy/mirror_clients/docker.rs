@@ -2,7 +2,7 @@
 use super::site::{Mirror, Site};
 use crate::clients::are_there;
 
-const REGISTRY: &str = "
+pub(super) const REGISTRY: &str = "
 cat >> config.yml <<END
 version: 0.1
 storage: { filesystem: { rootdirectory: $HOME/storage } }
@@ -35,6 +35,14 @@ const PULL: &str = "
 copy $login docker://$NODE/acme/demo:latest dir:image
 tar -xzOf image/$(ls -S image | head -n 1) payload.bin > got
 ";
+
+/// `inspect` reads the list of tags. With this setting, `copy` looks for a signature and accepts only a 404 in its place.
+const PROBE: &str = r#"
+skopeo inspect --tls-verify=false --no-creds docker://$NODE/acme/demo:latest | grep '"latest"'
+mkdir -p .config/containers/registries.d
+echo 'default-docker: { use-sigstore-attachments: true }' > .config/containers/registries.d/all.yaml
+login=--src-no-creds
+"#;
 
 /// A containerd of its own, which only stores content. It resolves the tag, and then asks for the manifest by its digest.
 const CTR: &str = r#"
@@ -130,5 +138,13 @@ fn skopeo_logs_in_with_the_token_of_the_node() {
     for (machine, login) in [("anonymous", "--src-no-creds"), ("mistaken", "--src-creds=any:wrong")]
     {
         assert!(mirror.fetch(machine, &pull(login)).is_err(), "{machine} got the image");
+    }
+}
+
+#[test]
+#[ignore = "a step of its own: cargo xtask test --clients"]
+fn skopeo_lists_tags_and_looks_for_a_signature_at_both_sites() {
+    if are_there(&["skopeo", "docker-registry"]) {
+        start(&Site::new(), "").serves_at_both_sites(&[SKOPEO, PROBE, PULL].concat());
     }
 }

@@ -35,6 +35,25 @@ pnpm add --registry http://$NODE/npm/ --fetch-retries 0 --config.update-notifier
 cp node_modules/@acme/demo/payload.bin got
 ";
 
+/// A newer version with two optional dependencies, of which one is for another system.
+const PUBLISH_OPTIONAL: &str = r#"
+mkdir native foreign
+echo '{"name": "@acme/native", "version": "1.0.0", "os": ["!aix"]}' > native/package.json
+echo '{"name": "@acme/foreign", "version": "1.0.0", "os": ["aix"]}' > foreign/package.json
+echo '{"name": "@acme/demo", "version": "1.1.0", "optionalDependencies": {"@acme/native": "1", "@acme/foreign": "1"}}' > demo/package.json
+for package in native foreign demo; do
+    npm publish --registry http://$SERVER/ --globalconfig none --no-update-notifier ./$package
+done
+"#;
+
+/// npm goes on after a 5xx for an optional dependency, but by default only after a minute of retries.
+const NO_SERVER_ERROR: &str = "
+test -d node_modules/@acme/native
+test ! -d node_modules/@acme/foreign
+grep -E 'fetch GET (200|404) .*foreign' .npm/_logs/*
+if grep 'fetch GET 5' .npm/_logs/*; then exit 1; fi
+";
+
 fn start(site: &Site) -> Mirror<'_> {
     let server = site.real_server(VERDACCIO);
     site.fill(&server, PUBLISH);
@@ -59,4 +78,16 @@ fn pnpm_installs_from_verdaccio() {
         start(&Site::new()).serves_after(NPM, PNPM);
         start(&Site::new()).serves_after(PNPM, NPM);
     }
+}
+
+#[test]
+#[ignore = "a step of its own: cargo xtask test --clients"]
+fn npm_skips_an_optional_dependency_for_another_system_at_both_sites() {
+    if !are_there(&["npm", "verdaccio"]) {
+        return;
+    }
+    let site = Site::new();
+    let server = site.real_server(VERDACCIO);
+    site.fill(&server, &[PUBLISH, PUBLISH_OPTIONAL].concat());
+    site.mirror("npm", "", vec![server]).serves_at_both_sites(&[NPM, NO_SERVER_ERROR].concat());
 }

@@ -1,6 +1,8 @@
 //! pip and uv, with pypiserver and devpi.
+use super::server::{Server, sha256};
 use super::site::{Mirror, Site};
 use crate::clients::are_there;
+use crate::origins::Reply;
 
 const WHEEL: &str = r#"
 mkdir demo demo-1.0.dist-info
@@ -43,6 +45,20 @@ export UV_DEFAULT_INDEX=http://$NODE/pypi/simple/ UV_HTTP_RETRIES=0
 uv pip install --no-config --no-cache --no-python-downloads --python python3 --target site demo
 cp site/demo/payload.bin got
 ";
+
+/// The first machine makes the lock file. Later ones change only the node's address in it.
+const UV_WITH_LOCK_FILE: &str = r#"
+export UV_DEFAULT_INDEX=http://$NODE/pypi/simple/ UV_HTTP_RETRIES=0
+export UV_NO_CONFIG=1 UV_NO_CACHE=1 UV_PYTHON_DOWNLOADS=never UV_PYTHON=python3
+printf '[project]\nname = "app"\nversion = "1"\ndependencies = ["demo"]\n' > pyproject.toml
+if [ ! -f ../shared.lock ]; then
+    uv lock
+    sed "s|//$NODE/|//NODE/|g" uv.lock > ../shared.lock
+fi
+sed "s|//NODE/|//$NODE/|g" ../shared.lock > uv.lock
+uv sync --frozen
+cp .venv/lib/*/site-packages/demo/payload.bin got
+"#;
 
 fn with_pypiserver(program: &str, client: &str) {
     if !are_there(&[program, "python3", "pypi-server"]) {
@@ -91,4 +107,20 @@ fn pip_installs_from_devpi() {
 #[ignore = "a step of its own: cargo xtask test --clients"]
 fn uv_installs_from_devpi() {
     with_devpi("uv", UV);
+}
+
+#[test]
+#[ignore = "a step of its own: cargo xtask test --clients"]
+fn a_lock_file_of_uv_with_a_wheel_on_another_host_works_at_both_sites() {
+    if !are_there(&["uv", "python3"]) {
+        return;
+    }
+    let (site, file) = (Site::new(), "demo-1.0-py3-none-any.whl");
+    let storage = site.static_server();
+    site.fill(&storage, &["mkdir packages", WHEEL, "cp packages/* ."].concat());
+    let link = format!("{}/packages/{file}#sha256={}", storage.url(), sha256(&site.files()[file]));
+    let index = Server::scripted(move |_| {
+        Reply::ok(format!("<a href=\"{link}\">{file}</a>")).with("content-type: text/html")
+    });
+    site.mirror("pypi", "/simple/", vec![index, storage]).serves_at_both_sites(UV_WITH_LOCK_FILE);
 }

@@ -14,6 +14,7 @@ use tempfile::TempDir;
 
 use super::server::Server;
 use crate::origins::Origin;
+use crate::origins::site::wait_until_idle;
 use crate::process::{Node, body_of};
 
 /// Far more than all heads and indexes of a test, so that the bytes of a server count its downloads.
@@ -32,6 +33,8 @@ pub(super) struct Mirror<'a> {
     site: &'a Site,
     node: Node,
     servers: Vec<Server>,
+    /// The name that selects all its artifacts, if a bundle can carry them.
+    exported: Option<String>,
 }
 
 impl Site {
@@ -78,16 +81,22 @@ impl Site {
         let route = format!(
             "[[route]]\nmirror = '{kind}'\norigin = '{origin}'\nallow_hosts = {others:?}\nttl = '0s'\nnot_found_ttl = '0s'"
         );
-        self.route(&route, servers)
+        let can_travel = matches!(kind, "docker" | "huggingface" | "npm" | "pypi");
+        Mirror { exported: can_travel.then(|| format!("{kind}:")), ..self.route(&route, servers) }
     }
 
     /// Starts a node with one `[[route]]` table.
     pub(super) fn route(&self, table: &str, servers: Vec<Server>) -> Mirror<'_> {
-        let [config, cache, log] =
-            ["straightway.toml", "node.cache", "node.log"].map(|name| self.dir.path().join(name));
-        fs::write(&config, table).unwrap();
+        fs::write(self.dir.path().join("straightway.toml"), table).unwrap();
+        Mirror { site: self, node: self.start_node("node", &[]), servers, exported: None }
+    }
+
+    fn start_node(&self, name: &str, flags: &[&str]) -> Node {
+        let config = self.dir.path().join("straightway.toml");
+        let [cache, log] =
+            ["cache", "log"].map(|end| self.dir.path().join(name).with_extension(end));
         let arguments = ["--size", "64MiB", "--config", config.to_str().unwrap()];
-        Mirror { site: self, node: Node::start_logged(&cache, &arguments, &log), servers }
+        Node::start_logged(&cache, &[&arguments[..], flags].concat(), &log)
     }
 
     fn server_home(&self) -> PathBuf {
@@ -116,11 +125,11 @@ impl Site {
         if output.status.success() {
             return Ok(());
         }
-        let [server, node] = ["server.log", "node.log"]
+        let [server, node, offline] = ["server.log", "node.log", "offline.log"]
             .map(|name| fs::read_to_string(self.dir.path().join(name)).unwrap_or_default());
         let said = [output.stdout, output.stderr].concat();
         Err(format!(
-            "{}\n--- server\n{server}\n--- node\n{node}\n--- other hosts\n{:?}",
+            "{}\n--- server\n{server}\n--- node\n{node}\n--- offline node\n{offline}\n--- other hosts\n{:?}",
             String::from_utf8_lossy(&said),
             self.outside.lines()
         ))
@@ -128,18 +137,16 @@ impl Site {
 }
 
 impl Mirror<'_> {
-    /// Has three machines run a script that leaves the payload in the file `got`. Only the first may cause a download.
+    /// Has each machine run a script that leaves the payload in the file `got`. Only the first may cause a download.
     pub(super) fn serves(&mut self, client: &str) {
         self.downloads_once(client);
-        self.stop_servers();
-        assert_eq!(self.downloads("without-server", client), 0);
+        self.serves_without_servers(client);
     }
 
     /// Has a client fetch the payload without the servers, after another one has fetched it with them.
     pub(super) fn serves_after(&mut self, other: &str, client: &str) {
         assert_eq!(self.downloads("other", other), 1, "downloads for the other client");
-        self.stop_servers();
-        assert_eq!(self.downloads("without-server", client), 0);
+        self.serves_without_servers(client);
     }
 
     /// Likewise after `warm` of this name.
@@ -147,6 +154,12 @@ impl Mirror<'_> {
         let program = env!("CARGO_BIN_EXE_straightway");
         let warm = format!("'{program}' warm --url http://$NODE {name}; cp \"$PAYLOAD\" got");
         self.serves_after(&warm, client);
+    }
+
+    /// Has a client fetch the payload through this node, and then at a second site.
+    pub(super) fn serves_at_both_sites(&mut self, client: &str) {
+        self.check("first", client);
+        self.serves_at_second_site(client);
     }
 
     /// The first two machines of [`Self::serves`].
@@ -161,8 +174,7 @@ impl Mirror<'_> {
 
     /// Runs a client on a new machine, checks its bytes, and returns how often the servers have sent them.
     pub(super) fn downloads(&self, machine: &str, client: &str) -> usize {
-        let got = self.fetch(machine, client).unwrap_or_else(|said| panic!("{machine}: {said}"));
-        assert!(got == self.site.payload, "{machine} got other bytes");
+        self.check(machine, client);
         let sent_bytes: usize = self.servers.iter().map(Server::take_sent_bytes).sum();
         let rest = sent_bytes % PAYLOAD_BYTES;
         assert!(rest < PAYLOAD_BYTES / 8, "{machine} caused a part of a download: {rest} bytes");
@@ -175,5 +187,36 @@ impl Mirror<'_> {
         fs::create_dir(&home).unwrap();
         self.site.run(self.site.shell(&home, client).env("NODE", self.node.data.to_string()))?;
         Ok(fs::read(home.join("got")).unwrap())
+    }
+
+    fn check(&self, machine: &str, client: &str) {
+        let got = self.fetch(machine, client).unwrap_or_else(|said| panic!("{machine}: {said}"));
+        assert!(got == self.site.payload, "{machine} got other bytes");
+    }
+
+    fn serves_without_servers(&mut self, client: &str) {
+        self.stop_servers();
+        assert_eq!(self.downloads("without-server", client), 0);
+        if self.exported.is_some() {
+            self.serves_at_second_site(client);
+        }
+    }
+
+    /// Replaces the node by an offline one at another address, which imports all its artifacts.
+    fn serves_at_second_site(&mut self, client: &str) {
+        wait_until_idle(&self.node);
+        self.stop_servers();
+        self.command(&["export", self.exported.as_deref().unwrap(), "-o", "bundle.tar"]);
+        self.node = self.site.start_node("offline", &["--offline"]);
+        self.command(&["import", "bundle.tar", "--keep", "forever"]);
+        self.check("second-site", client);
+    }
+
+    fn command(&self, words: &[&str]) {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_straightway"));
+        command.args(["--url", &format!("http://{}", self.node.data)]);
+        command.args(["--admin-url", &format!("http://{}", self.node.admin)]);
+        let done = self.site.run(command.args(words).current_dir(&self.site.dir));
+        done.unwrap_or_else(|said| panic!("{words:?}: {said}"));
     }
 }

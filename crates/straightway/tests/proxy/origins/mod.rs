@@ -4,7 +4,10 @@
 mod front;
 pub mod kinds;
 pub mod publisher;
+pub mod pulls;
+pub mod releases;
 pub mod service;
+pub mod site;
 
 pub use front::{Front, is_hit, ttl};
 pub use straightway_testing::EVENT_TIMEOUT as PATIENCE;

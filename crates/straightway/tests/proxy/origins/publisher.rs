@@ -6,7 +6,7 @@ use serde_json::json;
 use straightway_mirrors::{Algorithm, Digest};
 
 use super::kinds::sha256;
-use super::{Origin, Reply};
+use super::{Asked, Origin, Reply};
 
 /// The hub stores longer files with Git LFS.
 const MAX_GIT_BYTES: usize = 1000;
@@ -21,13 +21,19 @@ pub struct Publisher {
 
 impl Publisher {
     pub fn start() -> Self {
-        let (origin, responses) = (Origin::start(), Arc::<Mutex<Responses>>::default());
-        let shared = responses.clone();
-        origin.otherwise(move |asked| match shared.lock().unwrap().get(&asked.target) {
+        let publisher = Self { origin: Origin::start(), responses: Arc::default() };
+        publisher.intercept(|_| None);
+        publisher
+    }
+
+    /// Lets a script answer first, in place of an earlier script.
+    pub fn intercept(&self, script: impl Fn(&Asked) -> Option<Reply> + Send + Sync + 'static) {
+        let shared = self.responses.clone();
+        let published = move |asked: &Asked| match shared.lock().unwrap().get(&asked.target) {
             Some((body, lines)) => lines.iter().cloned().fold(Reply::ok(body.clone()), Reply::with),
             None => Reply::status(404),
-        });
-        Self { origin, responses }
+        };
+        self.origin.otherwise(move |asked| script(asked).unwrap_or_else(|| published(asked)));
     }
 
     /// The tables for its two mirrors.
@@ -103,7 +109,12 @@ impl Publisher {
         (digest, [vec![by_tag], pull].concat())
     }
 
-    fn add(&self, target: String, body: impl AsRef<[u8]>, lines: impl IntoIterator<Item = String>) {
+    pub(super) fn add(
+        &self,
+        target: String,
+        body: impl AsRef<[u8]>,
+        lines: impl IntoIterator<Item = String>,
+    ) {
         let response = (body.as_ref().to_vec(), lines.into_iter().collect());
         self.responses.lock().unwrap().insert(target, response);
     }

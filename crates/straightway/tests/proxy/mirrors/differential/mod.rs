@@ -4,6 +4,7 @@
 mod direct;
 mod oracle;
 mod scenario;
+mod second_site;
 
 use straightway_testing::{random_bytes, rounds};
 
@@ -36,13 +37,17 @@ fn repositories_of_files_answer_the_same_through_the_node() {
     compare(&[Apt, AptByHash, Conda, GitHub, Go, Maven, MavenSha1File]);
 }
 
-fn compare(kinds: &[Kind]) {
+fn seeds() -> std::ops::Range<u64> {
     let setting = |name, usual| std::env::var(name).map_or(usual, |text| text.parse().unwrap());
     let (first, count): (u64, u64) =
         (setting("MODEL_SEED", 0), setting("MODEL_SCENARIOS", rounds(2, 4)));
+    first..first + count
+}
+
+fn compare(kinds: &[Kind]) {
     let mut failures = Vec::new();
     for &kind in kinds {
-        for seed in first..first + count {
+        for seed in seeds() {
             let scenario = Scenario::generate(kind, seed);
             if let Err(history) = run(&scenario) {
                 failures.push(format!("{kind:?}, MODEL_SEED={seed}:\n{}", history.join("\n")));
