@@ -6,7 +6,9 @@
 pub mod bundle;
 pub mod inventory;
 pub mod keep;
+mod service;
 mod units;
 pub mod warm;
 
+pub use service::Artifacts;
 pub use units::human_bytes;

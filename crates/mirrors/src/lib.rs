@@ -23,6 +23,7 @@ mod name;
 mod preset;
 mod presets;
 mod project_page;
+pub mod record;
 mod resource;
 mod subject;
 mod ties;

@@ -11,7 +11,10 @@ const ATTESTS: &str = "vnd.docker.reference.digest";
 pub struct ImageManifest {
     /// The manifests of an index.
     pub manifests: Option<Vec<ImagePart>>,
-    config: Option<ImagePart>,
+    /// The manifest that it says something about.
+    pub subject: Option<ImagePart>,
+    /// The configuration of one platform.
+    pub config: Option<ImagePart>,
     layers: Option<Vec<ImagePart>>,
 }
 

@@ -150,6 +150,13 @@ pub trait Preset: fmt::Debug + Sync {
         forbidden("text/plain; charset=utf-8", format!("{why}\n"))
     }
 
+    /// The 404 for a path, in the same form.
+    fn absence(&self, path: &str, why: &str) -> Response<String> {
+        let mut response = self.refusal(path, why);
+        *response.status_mut() = StatusCode::NOT_FOUND;
+        response
+    }
+
     /// The rest of a name that begins with a host which stands for the origin.
     fn name_at_origin<'a>(&self, _typed: &'a str, _origin: Origin<'_>) -> Option<&'a str> {
         None

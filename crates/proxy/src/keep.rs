@@ -11,6 +11,7 @@ use crate::error::ProxyError;
 use crate::proxy::Proxy;
 use crate::request::{ClientInfo, ProxyRequest, WARMING, looks_signed};
 use crate::route::{Located, Route, Routed, Routes, spelling};
+
 pub use crate::store::kept::{StemContent, StoredPart};
 
 /// A path at the node whose responses are stored.
@@ -46,6 +47,18 @@ impl KeepablePath {
             _ => None,
         };
         Some(Self { route, host: host.to_owned(), uri, located })
+    }
+
+    /// A path below that of a mirror. `None`: the mirror does not store its responses.
+    pub fn below(route: &Arc<Route>, path: &str) -> Option<Self> {
+        let uri: Uri = format!("{}{path}", route.settings.path).parse().ok()?;
+        let Routed::Cached(located) = route.locate(&uri, "") else { return None };
+        Some(Self { route: route.clone(), host: String::new(), uri, located: Some(located) })
+    }
+
+    /// The model, image or package that it belongs to, as its mirror names that.
+    pub fn repository(&self) -> Option<String> {
+        Some(self.route.preset()?.subject(&self.located.as_ref()?.place)?.repository)
     }
 
     /// The key of its response, and the beginning of those of its names, forms and slices.

@@ -6,7 +6,7 @@
 use std::io;
 use std::ops::Range;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwap;
 use futures_util::FutureExt as _;
@@ -15,7 +15,7 @@ use http::{Extensions, HeaderMap, HeaderName, HeaderValue, Uri};
 use straightway_cache::{Object, Purge};
 use straightway_caching::Forward;
 use straightway_mirrors::GitPost;
-use straightway_mirrors::bundle::BundleKind;
+use straightway_mirrors::record::RecordKind;
 
 use crate::body::service::BodyService;
 use crate::cache::hot::HotHit;
@@ -36,6 +36,7 @@ use crate::origin::membership::Membership;
 use crate::origin::peers::{Peers, StripeOffer};
 use crate::origin::service::OriginService;
 use crate::probe::LocalCache;
+use crate::records::RecordSource;
 use crate::request::ProxyRequest;
 use crate::request::stripe::OPTIONAL;
 use crate::route::{Route, RouteSettings, Routes};
@@ -174,18 +175,24 @@ impl Proxy {
         self.cache.forward(self.routes.load_full(), request, body, extensions).await
     }
 
+    /// Has the mirrors answer from these records. Only the first call counts.
+    pub fn use_records(&self, source: Weak<dyn RecordSource>) {
+        self.mirrors.records.get_or_init(|| source);
+    }
+
     /// The way to the stored files for one import or export.
     pub fn holders(&self) -> ResponseHolders {
         ResponseHolders::new(&self.mirrors)
     }
 
-    /// The mirror that the operator names, or else the first one of a kind that the operator's requests would reach.
+    /// The mirror that the operator names, or else one of a kind that the operator's requests would reach: that at `path`, or the first.
     pub fn site(
         &self,
         operator: &BundleOperator,
-        kind: BundleKind,
+        kind: RecordKind,
+        path: Option<&str>,
     ) -> Result<MirrorSite, TransferError> {
-        MirrorSite::find((&self.mirrors, &self.routes.load_full()), operator, kind)
+        MirrorSite::find((&self.mirrors, &self.routes.load_full()), operator, kind, path)
     }
 
     /// What this `GET` would get now.

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use client_lists::ClientLists;
-use straightway_artifacts::keep::Keeps;
+use straightway_artifacts::Artifacts;
 use straightway_cluster::Cluster;
 
 use crate::access_log::AccessLogger;
@@ -56,7 +56,7 @@ pub struct NodeState {
     /// Handles requests for objects.
     pub(crate) objects: Objects,
     /// What is not evicted.
-    pub(crate) keeps: Arc<Keeps>,
+    pub(crate) artifacts: Arc<Artifacts>,
     /// How requests for some objects are answered, where that was switched on.
     protocols: ArcSwapOption<Protocols>,
     /// Whether there are such objects.
@@ -87,13 +87,13 @@ pub(crate) struct Parts {
     /// Which certificates of origins are trusted.
     pub(crate) tls: Arc<rustls::ClientConfig>,
     pub(crate) reloads: Reloads,
-    pub(crate) keeps: Arc<Keeps>,
+    pub(crate) artifacts: Arc<Artifacts>,
 }
 
 impl NodeState {
     /// State for a node of `workers` network threads.
     pub(crate) fn new(parts: Parts, settings: Settings, workers: usize) -> Self {
-        let Parts { storage, url, cluster, feed, access, tls, reloads, keeps } = parts;
+        let Parts { storage, url, cluster, feed, access, tls, reloads, artifacts } = parts;
         let Settings { listeners, requests, storage: files, live, .. } = settings;
         let default_ttl = (!files.ttl.is_zero()).then_some(files.ttl);
         let objects = Objects::new(&storage, cluster.as_ref(), default_ttl);
@@ -113,7 +113,7 @@ impl NodeState {
             listeners,
             requests,
             objects,
-            keeps,
+            artifacts,
             protocols: ArcSwapOption::empty(),
             has_protocols: AtomicBool::new(false),
             proxied: OnceLock::new(),
@@ -150,7 +150,7 @@ impl NodeState {
             Arc::new(Proxy::new(Routes::default(), store, clients, cluster))
         });
         origins.set_routes(routes, tls);
-        self.keeps.use_proxy(origins);
+        self.artifacts.use_proxy(origins);
     }
 
     /// Answers requests for the node's own objects as these settings say.

@@ -1,37 +1,32 @@
-//! Stores the artifacts of a bundle: all bodies first, and then the names and documents that lead to them.
+//! Stores the artifacts of a bundle: all bodies first, and then the names that open them. Their records follow.
 use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use http::header::{CONTENT_TYPE, LINK};
-use http::{HeaderMap, HeaderValue};
+use http::header::CONTENT_TYPE;
+use http::{HeaderName, HeaderValue};
 use serde::Serialize;
 use straightway_mirrors::bundle::{
-    BundleBlob, BundleContents, BundleError, BundleKind, BundleReader, BundleStep, BundledArtifact,
-    BundledFile, ImportMode, hub, npm, pypi,
+    BundleBlob, BundleContents, BundleError, BundleReader, BundleStep, ImportMode,
 };
-use straightway_mirrors::{Algorithm, Digest};
+use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordedFile};
+use straightway_mirrors::{Algorithm, Digest, Preset};
+use straightway_proxy::keep::KeepablePath;
 use straightway_proxy::transfer::{
     BodyHasher, BundleOperator, HolderCall, MirrorSite, ResponseForm, ResponseHolders,
-    TransferError, TransferStream, WantedFile, collect, file_fields,
+    TransferError, TransferStream, WantedFile, file_fields,
 };
-use straightway_proxy::{Proxy, ProxyRequest};
-use tokio::sync::Mutex;
+use straightway_proxy::{Proxy, ProxyRequest, Route};
 use tokio::task::spawn_blocking;
 
 /// Names that are stored at a time, and responses that are checked at a time.
 const AT_ONCE: usize = 16;
 /// What a file takes in the cache besides its bytes, with its name.
 const OVERHEAD_BYTES: u64 = 8 * 1024;
-/// Longest stored page of a package that an import extends. A longer one is replaced.
-const MAX_PAGE_BYTES: u64 = 16 << 20;
 /// A document that is longer is parsed on another thread.
 const SHORT_BYTES: usize = 64 * 1024;
-const JSON: &str = "application/json";
-
-/// Held while the page of a package is read and replaced.
-static PAGES: Mutex<()> = Mutex::const_new(());
 
 /// What an import has stored.
 #[derive(Debug, Serialize)]
@@ -44,7 +39,10 @@ pub struct ImportReport {
     pub bytes: u64,
     /// The host at which the paths of its artifacts lead to their mirrors.
     #[serde(skip)]
-    pub host: String,
+    pub(crate) host: String,
+    /// They are yet to be stored.
+    #[serde(skip)]
+    pub(crate) records: Vec<(Arc<Route>, ArtifactRecord)>,
 }
 
 /// One artifact of an [`ImportReport`].
@@ -58,24 +56,29 @@ pub struct ImportedArtifact {
     pub tags: Vec<String>,
     /// The bytes of its files in the bundle.
     pub bytes: u64,
-    /// Whether the bundle has all of its files.
+    /// Whether the bundle has all of its chosen files.
     pub complete: bool,
-    /// The paths at the node that clients need for it, each with the digest and the length of its file. A keep takes them.
-    #[serde(skip)]
-    pub paths: Vec<(String, Option<(Digest, u64)>)>,
+    /// The files that were not chosen, such as the layers of other platforms.
+    pub omitted_files: usize,
+    /// The signatures and referrers of an image.
+    pub attachments: usize,
+    /// The folder of its index, unless that is the usual one.
+    pub index: Option<String>,
 }
 
 /// A response that an import stores.
 #[derive(Debug, Clone)]
 struct Placement {
-    kind: BundleKind,
+    site: Arc<MirrorSite>,
     path: String,
     form: ResponseForm,
 }
 
+/// An artifact and its mirror.
+type SitedRecord = (Arc<MirrorSite>, ArtifactRecord);
+
 struct Import {
     holders: ResponseHolders,
-    sites: BTreeMap<BundleKind, MirrorSite>,
     /// Whether no other route may serve it.
     is_for_one_route: bool,
     /// Where the bytes of each blob go.
@@ -88,7 +91,7 @@ struct BundleInput<'a> {
     held: Bytes,
 }
 
-/// Imports a bundle. Returns once all of it is stored and would survive a crash of the process.
+/// Imports a bundle. Returns once its files are stored and would survive a crash of the process.
 pub async fn import(
     proxy: &Proxy,
     operator: &BundleOperator,
@@ -101,14 +104,11 @@ pub async fn import(
         reader.take_contents().ok_or(BundleError::Cut)?;
     let mut import = Import {
         holders: proxy.holders(),
-        sites: BTreeMap::new(),
         // Bodies without names open nothing.
         is_for_one_route: operator.route.is_some() && mode == ImportMode::Artifacts,
         bodies: BTreeMap::new(),
     };
-    for kind in artifacts.iter().map(|artifact| artifact.kind).collect::<BTreeSet<_>>() {
-        import.sites.insert(kind, proxy.site(operator, kind)?);
-    }
+    let artifacts = with_sites(proxy, operator, artifacts)?;
     let bytes = import.plan(&artifacts, mode).await?;
     for (hex, document) in documents {
         let blob = BundleBlob { hex, len: document.len() as u64 };
@@ -119,25 +119,58 @@ pub async fn import(
         (reader, step) = input.advance(reader).await?;
     }
     let mut placements: Vec<_> = import.bodies.values().flatten().cloned().collect();
-    let host = import.sites.values().next().map_or(&*operator.host, MirrorSite::host).to_owned();
-    let mut report =
-        ImportReport { artifacts: Vec::new(), files: import.bodies.len(), bytes, host };
+    let host = artifacts.first().map_or(&*operator.host, |(site, _)| site.host()).to_owned();
+    let mut report = ImportReport {
+        artifacts: Vec::new(),
+        files: import.bodies.len(),
+        bytes,
+        host,
+        records: Vec::new(),
+    };
     import.confirm(&placements).await?;
     if mode == ImportMode::Artifacts {
         placements.extend(import.name(&artifacts).await?);
         import.confirm(&placements).await?;
-        for artifact in &artifacts {
-            report.artifacts.push(ImportedArtifact::of(artifact, import.site(artifact.kind)?));
+        for (site, mut record) in artifacts {
+            report.artifacts.push(ImportedArtifact::of(&record));
+            // Other tools name the registry too, or leave out `library/`.
+            let first = record.files.first().filter(|_| record.kind == RecordKind::Docker);
+            let known = first.and_then(|file| {
+                KeepablePath::below(site.route(), &record.path_of(file))?.repository()
+            });
+            record.repository = known.unwrap_or(record.repository);
+            report.records.push((site.route().clone(), record));
         }
     }
     Ok(report)
+}
+
+/// Finds the mirror of each artifact: the one at the path that it had at the other site, or else the first of its kind.
+fn with_sites(
+    proxy: &Proxy,
+    operator: &BundleOperator,
+    records: Vec<ArtifactRecord>,
+) -> Result<Vec<SitedRecord>, TransferError> {
+    let mut sites = BTreeMap::new();
+    let sited = records.into_iter().map(|record| {
+        let site = proxy.site(operator, record.kind, record.mirror.as_deref())?;
+        let (route, path) = (site.route().clone(), record.mirror.clone().unwrap_or_default());
+        let joins_other_index = route.preset().is_some_and(Preset::has_index_pages)
+            && record.index.is_none()
+            && route.settings.path != path;
+        if record.is_extra && joins_other_index && operator.route.is_none() {
+            return Err(TransferError::NoIndex(record.name(), path));
+        }
+        Ok((sites.entry(route.name().clone()).or_insert(Arc::new(site)).clone(), record))
+    });
+    sited.collect()
 }
 
 impl Import {
     /// Finds the places of all bodies, and fails unless they fit. Returns their bytes.
     async fn plan(
         &mut self,
-        artifacts: &[BundledArtifact],
+        artifacts: &[SitedRecord],
         mode: ImportMode,
     ) -> Result<u64, TransferError> {
         let (mut keys, mut total) = (HashSet::new(), 0);
@@ -216,8 +249,8 @@ impl Import {
         hasher.verify(&format!("blobs/sha256/{}", blob.hex)).await
     }
 
-    /// Stores the names and documents. Returns where they are.
-    async fn name(&self, artifacts: &[BundledArtifact]) -> Result<Vec<Placement>, TransferError> {
+    /// Stores the names. Returns where they are.
+    async fn name(&self, artifacts: &[SitedRecord]) -> Result<Vec<Placement>, TransferError> {
         // Otherwise a branch or a 404 that is still fresh would hide the import, as would another member's copy.
         let mut roots = BTreeSet::new();
         for placement in self.bodies.values().flatten() {
@@ -227,37 +260,22 @@ impl Import {
         for root in roots {
             self.holders.outdate_pointers(&root).await;
         }
-        let (mut placements, mut packages) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
-        for artifact in artifacts {
-            match artifact.kind {
-                BundleKind::HuggingFace | BundleKind::Docker => {
-                    placements.extend(self.name_files(artifact).await?);
-                    placements.extend(self.point_to(artifact).await?);
-                }
-                kind => packages.entry((kind, &artifact.repository)).or_default().push(artifact),
-            }
-        }
-        for ((kind, name), versions) in packages {
-            let _extending = PAGES.lock().await;
-            placements.extend(match kind {
-                BundleKind::PyPi => self.list_project(name, &versions).await?,
-                _ => self.list_package(name, &versions).await?,
-            });
-        }
-        Ok(placements)
-    }
-
-    async fn name_files(
-        &self,
-        artifact: &BundledArtifact,
-    ) -> Result<Vec<Placement>, TransferError> {
         let (mut running, mut placements) = (FuturesUnordered::new(), Vec::new());
-        for file in &artifact.files {
-            if running.len() == AT_ONCE {
-                placements.extend(running.try_next().await?);
-            }
-            if file.blob.is_some() {
-                running.push(self.store_name(artifact, file, artifact.path_of(file)));
+        for (site, record) in artifacts {
+            for file in &record.files {
+                if running.len() == AT_ONCE {
+                    placements.extend(running.try_next().await?);
+                }
+                if let Some(lines) =
+                    record.kind.rules().name_fields(record, file).filter(|_| file.blob.is_some())
+                {
+                    let placement = Placement {
+                        site: site.clone(),
+                        path: record.path_of(file),
+                        form: ResponseForm::Name,
+                    };
+                    running.push(self.store_name(placement, file, lines));
+                }
             }
         }
         while let Some(placement) = running.try_next().await? {
@@ -266,104 +284,22 @@ impl Import {
         Ok(placements)
     }
 
-    /// Stores the tags of an image, or the list and the branches of a model.
-    async fn point_to(&self, artifact: &BundledArtifact) -> Result<Vec<Placement>, TransferError> {
-        let (kind, mut placements) = (artifact.kind, Vec::new());
-        if kind == BundleKind::Docker {
-            let Some(root) = artifact.files.first() else { return Ok(placements) };
-            for tag in &artifact.tags {
-                let path = format!("{}/manifests/{tag}", artifact.repository);
-                placements.push(self.store_name(artifact, root, path).await?);
-            }
-            return Ok(placements);
-        }
-        let route = self.site(kind)?.route();
-        for hub::HubDocument { paths, body, next } in hub::documents(artifact, route.xet_from()) {
-            let mut fields = content_type(JSON);
-            if let Some(next) = next {
-                fields.extend(
-                    format!("<{}{next}>; rel=\"next\"", route.settings.path)
-                        .try_into()
-                        .map(|link| (LINK, link)),
-                );
-            }
-            let body = Bytes::from(body);
-            for path in paths {
-                let placement = Placement { kind, path, form: ResponseForm::Whole("") };
-                placements.push(self.store_text(placement, &fields, body.clone()).await?);
-            }
-        }
-        Ok(placements)
-    }
-
     async fn store_name(
         &self,
-        artifact: &BundledArtifact,
-        file: &BundledFile,
-        path: String,
-    ) -> Result<Placement, TransferError> {
-        let mut fields = artifact.fields_of(file);
-        fields.extend(file_fields(&file.digest, file.size));
-        let placement = Placement { kind: artifact.kind, path, form: ResponseForm::Name };
-        self.store_text(placement, &fields, String::new()).await
-    }
-
-    /// Adds versions to both forms of a project's page.
-    async fn list_project(
-        &self,
-        name: &str,
-        versions: &[&BundledArtifact],
-    ) -> Result<Vec<Placement>, TransferError> {
-        let (kind, mut page) = (BundleKind::PyPi, pypi::ProjectPage::default());
-        let forms = pypi::FORMS.map(|accept| Placement {
-            kind,
-            path: format!("simple/{name}/"),
-            form: ResponseForm::Whole(accept),
-        });
-        for form in &forms {
-            page.read(&self.stored_page(form).await?);
-        }
-        for version in versions {
-            page.add(version, &self.site(kind)?.route().settings.path);
-        }
-        let texts = page.write(name);
-        for (at, text) in texts.into_iter().enumerate() {
-            self.store_text(forms[at].clone(), &content_type(pypi::FORMS[at]), text).await?;
-        }
-        Ok(forms.into())
-    }
-
-    /// Adds versions to the document from which a mirror makes that for each client.
-    async fn list_package(
-        &self,
-        name: &str,
-        versions: &[&BundledArtifact],
-    ) -> Result<Vec<Placement>, TransferError> {
-        let placement = Placement {
-            kind: BundleKind::Npm,
-            path: name.to_owned(),
-            form: ResponseForm::Unchanged,
-        };
-        match npm::with_versions(&self.stored_page(&placement).await?, versions) {
-            Some(text) => Ok(vec![self.store_text(placement, &content_type(JSON), text).await?]),
-            None => Ok(Vec::new()),
-        }
-    }
-
-    /// Empty if there is none.
-    async fn stored_page(&self, placement: &Placement) -> Result<Vec<u8>, TransferError> {
-        let found = self.holders.ask(&self.request(placement)?, HolderCall::Read).await?;
-        Ok(collect(found, MAX_PAGE_BYTES).await.unwrap_or_default())
-    }
-
-    async fn store_text(
-        &self,
         placement: Placement,
-        fields: &HeaderMap,
-        text: impl Into<Bytes>,
+        file: &RecordedFile,
+        lines: Vec<(&'static str, String)>,
     ) -> Result<Placement, TransferError> {
+        let mut fields = file_fields(&file.digest, file.size);
+        fields.insert(
+            CONTENT_TYPE,
+            HeaderValue::from_static(file.media_type.unwrap_or("application/octet-stream")),
+        );
+        for (name, value) in lines {
+            fields.extend(value.try_into().map(|value| (HeaderName::from_static(name), value)));
+        }
         self.holders
-            .store(&self.request(&placement)?, (fields, &[]), in_memory(text.into()))
+            .store(&self.request(&placement)?, (&fields, &[]), in_memory(Bytes::new()))
             .await?;
         Ok(placement)
     }
@@ -394,47 +330,43 @@ impl Import {
     }
 
     fn request(&self, placement: &Placement) -> Result<ProxyRequest, TransferError> {
-        let site = self.site(placement.kind)?;
+        let site = &placement.site;
         let request = site.request(&placement.path, &placement.form)?;
         if self.is_for_one_route {
             site.require_own(&request)?;
         }
         Ok(request)
     }
-
-    fn site(&self, kind: BundleKind) -> Result<&MirrorSite, TransferError> {
-        self.sites.get(&kind).ok_or(TransferError::NoMirror(kind.name()))
-    }
 }
 
 /// The blob, the place and the length of each body of an artifact.
-fn body_placements(artifact: &BundledArtifact, mode: ImportMode) -> Vec<(String, Placement, u64)> {
+fn body_placements(
+    (site, artifact): &SitedRecord,
+    mode: ImportMode,
+) -> Vec<(String, Placement, u64)> {
     let (kind, mut all) = (artifact.kind, Vec::new());
     for file in &artifact.files {
         let Some(hex) = &file.blob else { continue };
         let mut paths = vec![artifact.path_of(file)];
         match (mode, kind) {
             // The file of a package needs no name, so storing it would open it.
-            (ImportMode::Blobs, BundleKind::PyPi | BundleKind::Npm) => continue,
+            (ImportMode::Blobs, RecordKind::PyPi | RecordKind::Npm) => continue,
             // Without a SHA-256, it is only found under the path that a client asks for.
-            (ImportMode::Blobs, BundleKind::HuggingFace)
+            (ImportMode::Blobs, RecordKind::HuggingFace)
                 if file.digest.algorithm() != Algorithm::Sha256 =>
             {
                 let branch = straightway_mirrors::HubRequest::MAIN;
-                paths.extend(
-                    artifact.tags.contains(branch).then(|| artifact.in_revision(branch, file)),
-                );
+                paths.extend(artifact.tags.contains(branch).then(|| {
+                    ArtifactRecord::new(kind, artifact.repository.clone(), branch.to_owned())
+                        .path_of(file)
+                }));
             }
             _ => {}
         }
-        let placement = |path| Placement { kind, path, form: ResponseForm::of(file) };
+        let placement = |path| Placement { site: site.clone(), path, form: ResponseForm::of(file) };
         all.extend(paths.into_iter().map(|path| (hex.clone(), placement(path), file.size)));
     }
     all
-}
-
-fn content_type(media_type: &'static str) -> HeaderMap {
-    HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static(media_type))])
 }
 
 fn in_memory(bytes: Bytes) -> (u64, TransferStream<'static>) {
@@ -443,28 +375,18 @@ fn in_memory(bytes: Bytes) -> (u64, TransferStream<'static>) {
 }
 
 impl ImportedArtifact {
-    fn of(artifact: &BundledArtifact, site: &MirrorSite) -> Self {
+    /// What a bundle has of an artifact.
+    pub fn of(artifact: &ArtifactRecord) -> Self {
         let present = || artifact.files.iter().filter(|file| file.blob.is_some());
-        let (name, tags) = (&artifact.repository, artifact.tags.iter());
-        let documents = match artifact.kind {
-            BundleKind::HuggingFace => {
-                hub::documents(artifact, None).into_iter().flat_map(|own| own.paths).collect()
-            }
-            BundleKind::Docker => tags.map(|tag| format!("{name}/manifests/{tag}")).collect(),
-            BundleKind::PyPi => vec![format!("simple/{name}/")],
-            BundleKind::Npm => vec![name.clone()],
-        };
-        let files =
-            present().map(|file| (artifact.path_of(file), Some((file.digest.clone(), file.size))));
-        let paths = files.chain(documents.into_iter().map(|path| (path, None)));
-        let base = &site.route().settings.path;
         Self {
-            paths: paths.map(|(path, file)| (format!("{base}{path}"), file)).collect(),
             name: format!("{}:{}", artifact.kind.name(), artifact.repository),
             revision: artifact.version.clone(),
             tags: artifact.tags.iter().cloned().collect(),
             bytes: present().map(|file| file.size).sum(),
-            complete: present().count() == artifact.files.len(),
+            omitted_files: artifact.files.len() - artifact.chosen_files().count(),
+            attachments: artifact.signatures.len() + artifact.referrers.len(),
+            index: artifact.index.clone(),
+            complete: artifact.chosen_files().all(|file| file.blob.is_some()),
         }
     }
 }

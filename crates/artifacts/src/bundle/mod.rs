@@ -1,6 +1,8 @@
 //! Imports and exports of bundles. Neither asks an origin.
+mod describe;
 mod export;
 mod import;
 
-pub use export::{BundleExport, ExportSource, SourceFile, prepare};
+pub(crate) use describe::ArtifactReader;
+pub use export::{BundleExport, prepare};
 pub use import::{ImportReport, ImportedArtifact, import};

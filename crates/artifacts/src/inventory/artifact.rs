@@ -2,6 +2,7 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use straightway_mirrors::record::ArtifactRecord;
 use straightway_mirrors::{ArtifactName, Digest};
 use straightway_proxy::probe::{PullCount, StoredKey};
 use straightway_proxy::route::Route;
@@ -20,7 +21,15 @@ pub struct Artifact {
     pub revision: Option<String>,
     /// The branches and tags that lead to it.
     pub pointers: Vec<String>,
-    /// The platforms of an image with several, as far as their manifests are stored.
+    /// Those that lead to it only without the service, because their present version is incomplete.
+    pub fallback_for: Vec<String>,
+    /// The signatures and referrers of an image. The files and manifests of the complete ones count as its own.
+    pub attachments: Vec<Attachment>,
+    /// Whether it is such an attachment of another version, and is only shown if it is named.
+    pub(super) is_attached: bool,
+    /// Its stored records, one for each index.
+    pub(crate) records: Vec<ArtifactRecord>,
+    /// The platforms of an image with several, as far as they were pulled.
     pub platforms: Vec<String>,
     /// Whether the list, the manifests or the index page are stored. Otherwise `files` has only those that the node has names for.
     pub is_listed: bool,
@@ -38,6 +47,17 @@ pub struct Artifact {
     pub(super) absent: Vec<StoredKey>,
     /// The keys of the blobs that its keep names.
     pub(super) kept_blobs: Vec<String>,
+}
+
+/// A manifest that says something about an image.
+#[derive(Debug, Clone)]
+pub struct Attachment {
+    /// That of the manifest.
+    pub digest: String,
+    /// `None`: clients find it among the referrers.
+    pub tag: Option<String>,
+    /// Whether all its layers are stored.
+    pub is_complete: bool,
 }
 
 /// A file of an artifact.
@@ -86,6 +106,15 @@ pub enum MissingReason {
     TooLarge,
     /// It is kept, and was damaged or lies on a disk or member that is away.
     Lost,
+    /// `--include` or `--exclude` has left it out, so its artifact is complete without it.
+    NotChosen,
+}
+
+impl ArtifactFile {
+    /// Why it keeps its artifact from being complete.
+    pub fn fault(&self) -> Option<MissingReason> {
+        self.missing.filter(|why| *why != MissingReason::NotChosen)
+    }
 }
 
 impl Artifact {
@@ -111,7 +140,7 @@ impl Artifact {
     pub fn is_complete(&self) -> bool {
         self.is_listed
             && !self.has_lost_lists
-            && self.files.iter().all(|file| file.missing.is_none())
+            && self.files.iter().all(|file| file.fault().is_none())
     }
 
     /// The number of its kept files that are missing.
@@ -119,9 +148,11 @@ impl Artifact {
         self.files.iter().filter(|file| file.missing == Some(MissingReason::Lost)).count()
     }
 
-    /// The length of all its files. `None`: that is not known.
+    /// The length of all its chosen files. `None`: that is not known.
     pub fn bytes(&self) -> Option<u64> {
-        let mut lens = self.files.iter().map(|file| file.len);
+        let chosen =
+            self.files.iter().filter(|file| file.missing != Some(MissingReason::NotChosen));
+        let mut lens = chosen.map(|file| file.len);
         lens.try_fold(0_u64, |sum, len| Some(sum.saturating_add(len?))).filter(|_| self.is_listed)
     }
 

@@ -1,15 +1,18 @@
 //! The versions of an image: one for each tag, and one for each other manifest that no index refers to.
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use data_encoding::HEXLOWER;
 use sha2::{Digest as _, Sha256};
+use straightway_mirrors::record::ArtifactRecord;
+use straightway_mirrors::record::image::subject_of_tag;
 use straightway_mirrors::{ImageManifest, ImagePart};
 use straightway_proxy::probe::{KeyForm, Probe, Probed, StoredKey};
 
-use super::artifact::{Artifact, ArtifactDocument};
+use super::artifact::{Artifact, ArtifactDocument, Attachment};
 use super::batch::ProbeBatch;
 use super::files::{FileContent, WantedFile, measure};
 use super::repository::StoredRepository;
+use super::tags;
 
 /// The keys of an image, sorted out.
 #[derive(Default)]
@@ -18,8 +21,13 @@ struct ImageKeys<'a> {
     blobs: BTreeMap<String, Vec<&'a StoredKey>>,
     /// Those of manifests, by tag or digest.
     references: BTreeMap<String, Vec<&'a StoredKey>>,
+    /// Those of the lists of referrers, by the digest of their subject.
+    referrers: BTreeMap<String, Vec<&'a StoredKey>>,
     /// The digest of each tag.
     tags: BTreeMap<String, String>,
+    /// When the registry has last spoken of each.
+    sent_ms: HashMap<String, u64>,
+    recorded: HashMap<&'a str, &'a ArtifactRecord>,
     /// The manifests that have a name, by their digests.
     manifests: BTreeMap<String, NamedManifest>,
 }
@@ -31,15 +39,21 @@ struct NamedManifest {
 }
 
 pub(super) async fn versions(repository: &StoredRepository, batch: &ProbeBatch) -> Vec<Artifact> {
-    let mut keys = ImageKeys::default();
+    let mut keys = ImageKeys { recorded: repository.recorded(), ..ImageKeys::default() };
     for (key, subject) in repository.subjects() {
         match (subject.version, subject.file) {
             (Some(reference), _) => keys.references.entry(reference).or_default().push(key),
             (_, Some(digest)) => keys.blobs.entry(digest).or_default().push(key),
-            _ => {}
+            _ => {
+                if let Some((_, digest)) = key.place().path.rsplit_once("/referrers/") {
+                    keys.referrers.entry(digest.to_owned()).or_default().push(key);
+                }
+            }
         }
     }
     keys.read_manifests(repository, batch).await;
+    let recorded = tags::newest(repository, &keys.sent_ms).into_iter();
+    keys.tags.extend(recorded.filter(|(_, digest)| keys.manifests.contains_key(digest)));
     let parsed = keys.manifests.values().filter_map(|manifest| manifest.parsed.as_ref());
     let parts = parsed.flat_map(|index| index.manifests.iter().flatten()).map(|part| &part.digest);
     let reached: BTreeSet<_> = parts.chain(keys.tags.values()).collect();
@@ -50,8 +64,10 @@ pub(super) async fn versions(repository: &StoredRepository, batch: &ProbeBatch) 
         versions.push(keys.version(repository, batch, tag, digest).await);
     }
     if versions.is_empty() {
-        versions.extend(keys.loose_layers(repository, batch).await);
+        versions.extend(keys.loose_layers(repository, batch).await.map(|own| (own, Vec::new())));
     }
+    let (mut versions, manifests): (Vec<_>, Vec<_>) = versions.into_iter().unzip();
+    keys.attach(repository, &mut versions, &manifests);
     versions
 }
 
@@ -78,6 +94,7 @@ impl ImageKeys<'_> {
                 continue;
             };
             if !reference.contains(':') {
+                self.sent_ms.insert(reference.clone(), probed.sent_ms());
                 self.tags.insert(reference.clone(), digest.clone());
             }
             let (mut document, parsed) = (repository.document(key), manifest_in(&probed));
@@ -99,14 +116,14 @@ impl ImageKeys<'_> {
         }
     }
 
-    /// Of an index, only the platforms count whose manifests a client has asked for.
+    /// Also returns the digests of its stored manifests.
     async fn version(
         &self,
         repository: &StoredRepository,
         batch: &ProbeBatch,
         tag: Option<&String>,
         digest: &String,
-    ) -> Artifact {
+    ) -> (Artifact, Vec<String>) {
         let mut artifact = repository.artifact(Some(digest.clone()));
         artifact.name.version = Some(tag.unwrap_or(digest).clone());
         artifact.pointers.extend(tag.cloned());
@@ -115,33 +132,133 @@ impl ImageKeys<'_> {
         }
         let keys_of = |reference: &String| self.references.get(reference).into_iter().flatten();
         artifact.keys.extend(tag.into_iter().flat_map(keys_of).map(|key| key.key.clone()));
-        let (mut pending, mut seen, mut layers) = (vec![digest], BTreeSet::new(), BTreeMap::new());
+        let record = self.recorded.get(&**digest).into_iter().flat_map(|own| own.chosen_files());
+        let recorded: BTreeSet<_> = record.map(|file| file.digest.to_string()).collect();
+        let (mut pending, mut seen, mut layers) =
+            (vec![(digest, true)], BTreeSet::new(), BTreeMap::new());
         artifact.is_listed = true;
-        while let Some(digest) = pending.pop() {
-            let Some(NamedManifest { document, parsed }) =
-                self.manifests.get(digest).filter(|_| seen.insert(digest))
+        while let Some((digest, is_pulled)) = pending.pop() {
+            let Some(NamedManifest { document, parsed }) = self
+                .manifests
+                .get(digest)
+                .filter(|own| (is_pulled || own.parsed.is_some()) && seen.insert(digest))
             else {
                 continue;
             };
             artifact.keys.extend(keys_of(digest).map(|key| key.key.clone()));
+            artifact.keys.extend(
+                self.referrers.get(digest).into_iter().flatten().map(|key| key.key.clone()),
+            );
             artifact.documents.push(document.clone());
             let Some(manifest) = parsed else {
                 artifact.is_listed = false;
                 continue;
             };
-            layers.extend(manifest.blobs().map(|blob| (&blob.digest, blob.size)));
+            // containerd also reads the configurations of other platforms.
+            let config = manifest.config.iter().filter(|own| self.blobs.contains_key(&own.digest));
+            let blobs = manifest.blobs().filter(|_| is_pulled).chain(config);
+            layers.extend(blobs.map(|blob| (&blob.digest, blob.size)));
             let Some(parts) = &manifest.manifests else { continue };
-            let pulled: Vec<&ImagePart> =
-                parts.iter().filter(|part| self.manifests.contains_key(&part.digest)).collect();
+            let pulled = self.pulled(parts, &recorded);
             let images = || pulled.iter().filter(|part| part.attested().is_none());
             artifact.is_listed &= images().next().is_some();
             artifact
                 .platforms
                 .extend(images().filter_map(|part| Some(part.platform.as_ref()?.to_string())));
-            pending.extend(pulled.iter().rev().map(|part| &part.digest));
+            let pulled: BTreeSet<_> = pulled.iter().map(|part| &part.digest).collect();
+            pending.extend(
+                parts.iter().rev().map(|part| (&part.digest, pulled.contains(&part.digest))),
+            );
         }
         self.add_layers(repository, batch, &mut artifact, layers).await;
-        artifact
+        (artifact, seen.into_iter().cloned().collect())
+    }
+
+    /// The manifests of an index whose layers were wanted. Clients also read others, only to look at them.
+    fn pulled<'p>(
+        &self,
+        parts: &'p [ImagePart],
+        recorded: &BTreeSet<String>,
+    ) -> Vec<&'p ImagePart> {
+        let named: Vec<_> =
+            parts.iter().filter(|part| self.manifests.contains_key(&part.digest)).collect();
+        let layers_of = |part: &ImagePart| -> Vec<_> {
+            let manifest = self.manifests.get(&part.digest).and_then(|own| own.parsed.as_ref());
+            let layers =
+                manifest.into_iter().flat_map(|own| own.blobs().skip(own.config.iter().len()));
+            layers.map(|layer| &layer.digest).collect()
+        };
+        let is_wanted =
+            |layer: &&String| self.blobs.contains_key(*layer) || recorded.contains(*layer);
+        let is_whole = |part: &ImagePart| layers_of(part).iter().all(is_wanted);
+        let explained: BTreeSet<_> =
+            named.iter().filter(|part| is_whole(part)).flat_map(|part| layers_of(part)).collect();
+        let is_begun = |part: &ImagePart| {
+            layers_of(part).iter().any(|own| is_wanted(own) && !explained.contains(own))
+        };
+        // Another version may have brought a base layer, and a record says exactly which platforms were chosen.
+        let pulled = named
+            .iter()
+            .copied()
+            .filter(|part| is_whole(part) || recorded.is_empty() && is_begun(part));
+        let pulled: Vec<_> = pulled.collect();
+        if pulled.iter().any(|part| part.attested().is_none()) { pulled } else { named }
+    }
+
+    /// Gives each image its signatures and referrers, and theirs. `manifests` has those of each version.
+    fn attach(
+        &self,
+        repository: &StoredRepository,
+        versions: &mut [Artifact],
+        manifests: &[Vec<String>],
+    ) {
+        let (mut by_subject, mut images) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+        for (at, version) in versions.iter().enumerate() {
+            let stated = || {
+                Some(
+                    self.manifests
+                        .get(version.revision.as_ref()?)?
+                        .parsed
+                        .as_ref()?
+                        .subject
+                        .as_ref()?
+                        .digest
+                        .clone(),
+                )
+            };
+            match version.pointers.first().map_or_else(stated, |tag| subject_of_tag(tag)) {
+                Some(subject) => by_subject.entry(subject).or_default().push(at),
+                None => images.push(at),
+            }
+        }
+        let kept: BTreeSet<_> = repository.keeps.iter().map(|keep| &keep.version).collect();
+        for image in images {
+            let (mut pending, mut seen) = (Vec::from_iter(&manifests[image]), BTreeSet::new());
+            while let Some(subject) = pending.pop() {
+                for at in
+                    by_subject.get(subject).into_iter().flatten().filter(|at| seen.insert(**at))
+                {
+                    let own = versions[*at].clone();
+                    let (is_complete, digest) =
+                        (own.is_complete(), own.revision.unwrap_or_default());
+                    versions[*at].is_attached = !kept.contains(&digest);
+                    let image = &mut versions[image];
+                    image.attachments.push(Attachment {
+                        digest,
+                        tag: own.pointers.into_iter().next(),
+                        is_complete,
+                    });
+                    image.keys.extend(own.keys);
+                    if is_complete {
+                        image.files.extend(own.files);
+                        image.documents.extend(own.documents);
+                        pending.extend(&manifests[*at]);
+                    }
+                }
+            }
+            versions[image].files.sort_by(|one, other| one.name.cmp(&other.name));
+            versions[image].files.dedup_by(|one, other| one.name == other.name);
+        }
     }
 
     /// The layers of an image whose manifests are gone, so that they can be seen and removed.

@@ -2,12 +2,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use straightway_mirrors::record::image::subject_of_tag;
 use straightway_mirrors::{ArtifactName, Preset, Subject};
+use straightway_proxy::RepositoryRecords;
 use straightway_proxy::probe::StoredKey;
 use straightway_proxy::route::{Owners, Route, Routes, place_of};
 
-/// Finds at least the keeps of the repositories that a name selects.
-pub type KeepFinder<'a> = &'a dyn Fn(&ArtifactName) -> Vec<KeptVersion>;
+/// What a node knows about artifacts besides the responses in its caches. All methods may block.
+pub trait Holdings {
+    /// At least the keeps of the repositories that a name selects.
+    fn keeps(&self, name: &ArtifactName) -> Vec<KeptVersion>;
+
+    /// Those of them that have records.
+    fn recorded(&self, name: &ArtifactName) -> Vec<String>;
+
+    /// The records of one repository.
+    fn records(&self, name: &ArtifactName) -> Option<Arc<RepositoryRecords>>;
+}
 
 /// The keep of one version.
 #[derive(Debug)]
@@ -113,7 +124,8 @@ pub(super) fn pointer_in<'a>(preset: &dyn Preset, subject: &'a Subject) -> Optio
     if preset.is_hub() {
         version.or(preset.default_version()).filter(|own| !is_commit(own))
     } else {
-        version.filter(|own| preset.has_blobs() && !own.contains(':'))
+        version
+            .filter(|own| preset.has_blobs() && !own.contains(':') && subject_of_tag(own).is_none())
     }
 }
 

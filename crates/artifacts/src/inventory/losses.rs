@@ -146,20 +146,18 @@ impl LossSearch<'_> {
         for place in &keep.places {
             let (KeptPlace { response, subject, key }, files) = (place, &mut artifact.files);
             let is_absent = response.was_stored && !self.has(place);
-            match subject.file.as_ref().map(|name| files.binary_search_by(|own| own.name.cmp(name)))
-            {
-                Some(Ok(at)) => {
-                    files[at].is_kept = true;
+            if let Some(name) = &subject.file {
+                let first = files.partition_point(|own| own.name < *name);
+                for file in files[first..].iter_mut().take_while(|own| own.name == *name) {
+                    file.is_kept = true;
                     if response.was_stored {
-                        files[at].missing = files[at].missing.and(Some(MissingReason::Lost));
+                        file.missing = file.missing.and(Some(MissingReason::Lost));
                     }
                 }
-                Some(Err(_)) => {}
+            } else {
                 // The name of a manifest may outlast its body.
-                None => {
-                    let may_be_lost = is_absent || self.is_image && response.was_stored;
-                    artifact.has_lost_lists |= may_be_lost && !artifact.is_listed;
-                }
+                let may_be_lost = is_absent || self.is_image && response.was_stored;
+                artifact.has_lost_lists |= may_be_lost && !artifact.is_listed;
             }
             if artifact.has_version(pointer_in(self.repository.preset, subject)) {
                 artifact.keys.extend(self.keys_of(place).iter().map(|own| own.key.clone()));

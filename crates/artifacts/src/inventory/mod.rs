@@ -1,10 +1,11 @@
 //! The models, images and packages that the mirrors hold.
 //!
-//! There is no catalogue that could disagree with the cache. Each answer is derived from the stored keys, lists and manifests:
+//! Records, stored lists and manifests say what a version consists of. Only the caches say what is there:
 //!
 //! ```text
 //! service     the keys of all caches, by repository --> models, images, packages --> Artifact --> removal
 //! losses      what the keeps name besides, which is lost
+//! tags        where the branches and tags of records lead
 //! batch       their questions, for many repositories together
 //! caches      this node's cache and those of the other members, which the proxy probes
 //! ```
@@ -21,9 +22,10 @@ mod packages;
 mod removal;
 mod repository;
 mod service;
+mod tags;
 
-pub use artifact::{Artifact, ArtifactDocument, ArtifactFile, MissingReason};
+pub use artifact::{Artifact, ArtifactDocument, ArtifactFile, Attachment, MissingReason};
 pub use caches::{Caches, MissingMember};
-pub use kept::{KeepFinder, KeptResponse, KeptVersion};
-pub use removal::RemovalPlan;
+pub use kept::{Holdings, KeptResponse, KeptVersion};
+pub use removal::{RecordRemoval, RemovalPlan};
 pub use service::{FileState, Inventory};

@@ -1,5 +1,5 @@
-//! The versions of a repository at a hub: one for each commit that a list or a name speaks of.
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+//! The versions of a repository at a hub: one for each commit that a record, a list or a name speaks of.
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use http::header::LINK;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
@@ -7,11 +7,12 @@ use straightway_mirrors::{HubRepository, HubRequest, ListedFile};
 use straightway_proxy::probe::{KeyForm, Probe, Probed, StoredKey};
 use straightway_proxy::route::spelling;
 
-use super::artifact::{Artifact, ArtifactFile};
+use super::artifact::{Artifact, ArtifactFile, MissingReason};
 use super::batch::ProbeBatch;
 use super::files::{FileContent, WantedFile, measure};
 use super::kept::is_commit;
 use super::repository::StoredRepository;
+use super::tags;
 
 /// The bytes of a file's name that [`spelling::path`] would misread.
 const DELIMITERS: &AsciiSet = &CONTROLS.add(b'%').add(b';').add(b'\\');
@@ -33,6 +34,7 @@ struct CommitList<'a> {
     files: BTreeMap<String, FileContent>,
     cursors: BTreeSet<String>,
     next_cursors: BTreeSet<String>,
+    is_recorded: bool,
 }
 
 /// The keys of a repository, sorted out.
@@ -45,6 +47,8 @@ struct ModelKeys<'a> {
     lists: BTreeMap<String, CommitList<'a>>,
     /// The newest word on where each branch or tag points: its time, and the commit.
     pointers: BTreeMap<String, (u64, String)>,
+    /// When the service has last spoken of each.
+    sent_ms: HashMap<String, u64>,
 }
 
 /// Also returns the commit of each branch and tag.
@@ -65,17 +69,36 @@ pub(super) async fn versions(
         }
     }
     keys.read_lists(repository, batch).await;
+    let recorded = repository.recorded();
+    for model in recorded.values() {
+        let list = keys.lists.entry(model.version.clone()).or_default();
+        list.is_recorded = true;
+        for file in &model.files {
+            let content =
+                FileContent { len: Some(file.size), digest: Some(file.digest.clone()), etag: None };
+            list.files.insert(file.name.clone(), content);
+        }
+    }
     keys.read_names(batch).await;
     let named = keys.files.values().flatten().filter_map(|name| name.commit.as_ref());
     let commits: BTreeSet<String> = named.chain(keys.lists.keys()).cloned().collect();
     let lacks_kept = repository.keeps.iter().any(|keep| !commits.contains(&keep.version));
-    if commits.len() > 1 || lacks_kept || keys.pointers.is_empty() {
+    if commits.len() > 1 || lacks_kept || !recorded.is_empty() || keys.pointers.is_empty() {
         keys.read_descriptions(batch).await;
+    }
+    for (tag, commit) in tags::newest(repository, &keys.sent_ms) {
+        keys.pointers.insert(tag, (0, commit));
     }
     let mut versions = Vec::new();
     for commit in commits {
         let Some((mut artifact, wanted)) = keys.version(repository, &commit) else { continue };
         artifact.files = measure(repository, batch, wanted).await;
+        let files = recorded.get(&*commit).into_iter().flat_map(|model| &model.files);
+        let omitted: HashSet<_> =
+            files.filter(|file| file.is_omitted).map(|file| &file.name).collect();
+        for file in artifact.files.iter_mut().filter(|file| omitted.contains(&file.name)) {
+            file.missing = file.missing.and(Some(MissingReason::NotChosen));
+        }
         let needed = artifact.files.iter().flat_map(|file| keys.needed_for(&commit, file));
         artifact.keys.extend(needed.map(|key| key.key.clone()));
         versions.push(artifact);
@@ -159,7 +182,7 @@ impl<'a> ModelKeys<'a> {
             let stated = probed.head.as_ref().and_then(|head| head.commit.clone());
             // A service that names no commits has one version for each branch.
             let commit = stated.unwrap_or_else(|| name.revision.clone());
-            point(&mut self.pointers, &name.revision, &probed, &commit);
+            point(&mut self.pointers, &mut self.sent_ms, &name.revision, &probed, &commit);
             (name.commit, name.content) = (Some(commit), FileContent::of(&probed));
         }
     }
@@ -175,7 +198,7 @@ impl<'a> ModelKeys<'a> {
             let found =
                 probed.text().and_then(|text| HubRepository::commit_in(text.as_bytes(), revision));
             if let Some((commit, _)) = found {
-                point(&mut self.pointers, revision, &probed, &commit);
+                point(&mut self.pointers, &mut self.sent_ms, revision, &probed, &commit);
             }
         }
     }
@@ -245,7 +268,8 @@ impl<'a> ModelKeys<'a> {
         };
         let wanted = contents.into_iter().map(wanted).collect();
         artifact.is_listed = list.is_some_and(|list| {
-            list.cursors.contains("") && list.next_cursors.is_subset(&list.cursors)
+            list.is_recorded
+                || list.cursors.contains("") && list.next_cursors.is_subset(&list.cursors)
         });
         for (key, _) in self.documents.iter().filter(|(_, revision)| is_own(revision)) {
             artifact.documents.push(repository.document(key));
@@ -264,11 +288,14 @@ impl<'a> ModelKeys<'a> {
 /// Notes where a branch or a tag points, unless a newer response has said so.
 fn point(
     pointers: &mut BTreeMap<String, (u64, String)>,
+    sent_ms: &mut HashMap<String, u64>,
     revision: &str,
     probed: &Probed,
     commit: &str,
 ) {
     if !is_commit(revision) {
+        let last = sent_ms.entry(revision.to_owned()).or_default();
+        *last = probed.sent_ms().max(*last);
         let known = pointers.entry(revision.to_owned()).or_default();
         if known.0 <= probed.stored_ms() {
             *known = (probed.stored_ms(), commit.to_owned());

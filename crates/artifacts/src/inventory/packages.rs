@@ -1,7 +1,8 @@
 //! The versions of a package: one for each that has a stored file. No client needs all files of a version, so only those count.
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use straightway_proxy::probe::{KeyForm, Probe, Probed, StoredKey};
+use straightway_proxy::route::spelling;
 
 use super::artifact::Artifact;
 use super::batch::ProbeBatch;
@@ -13,21 +14,25 @@ type FoundKeys<'a> = Vec<(&'a StoredKey, Probed)>;
 pub(super) async fn versions(repository: &StoredRepository, batch: &ProbeBatch) -> Vec<Artifact> {
     let keys: Vec<_> = repository.subjects().collect();
     let findings = batch.probe(keys.iter().map(|(key, _)| Probe::Head(key.key.clone()))).await;
-    let mut files: BTreeMap<String, BTreeMap<String, FoundKeys<'_>>> = BTreeMap::new();
+    let mut files: BTreeMap<String, BTreeMap<_, FoundKeys<'_>>> = BTreeMap::new();
     let mut documents: BTreeMap<Option<String>, Vec<&StoredKey>> = BTreeMap::new();
     for ((key, subject), probed) in keys.into_iter().zip(findings).filter(|(_, own)| own.is_found) {
         match (subject.version, subject.file) {
             (Some(version), Some(file)) => {
+                // Two indexes may have other files of the same name.
+                let file = (file, spelling::path(&key.place().path).into_owned());
                 files.entry(version).or_default().entry(file).or_default().push((key, probed));
             }
             (version, _) => documents.entry(version).or_default().push(key),
         }
     }
-    let mut versions = Vec::new();
+    let (mut versions, recorded) = (Vec::new(), repository.recorded());
     for (version, files) in files {
         let mut artifact = repository.artifact(Some(version.clone()));
         let pages = documents.get(&None).into_iter().flatten();
-        artifact.is_listed = pages.clone().next().is_some() || !repository.preset.has_index_pages();
+        artifact.is_listed = pages.clone().next().is_some()
+            || recorded.contains_key(&*version)
+            || !repository.preset.has_index_pages();
         for key in pages.chain(documents.get(&Some(version)).into_iter().flatten()) {
             artifact.keys.push(key.key.clone());
             artifact
@@ -35,9 +40,14 @@ pub(super) async fn versions(repository: &StoredRepository, batch: &ProbeBatch) 
                 .extend((key.form() != KeyForm::Name).then(|| repository.document(key)));
         }
         artifact.keys.extend(files.values().flatten().map(|(key, _)| key.key.clone()));
-        let wanted =
-            files.into_iter().filter_map(|(name, keys)| wanted(repository, name, keys)).collect();
+        let wanted = files
+            .into_iter()
+            .filter_map(|((name, _), keys)| wanted(repository, name, keys))
+            .collect();
         artifact.files = measure(repository, batch, wanted).await;
+        let whole = artifact.files.iter().filter(|own| own.missing.is_none());
+        let whole: HashSet<_> = whole.map(|own| own.name.clone()).collect();
+        artifact.files.retain(|own| own.missing.is_none() || !whole.contains(&own.name));
         versions.push(artifact);
     }
     versions

@@ -2,7 +2,9 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use straightway_cache::Purge;
-use straightway_mirrors::ArtifactName;
+use straightway_mirrors::record::StoredRecord;
+use straightway_mirrors::{ArtifactName, Preset};
+use straightway_proxy::keep::KeepablePath;
 use straightway_proxy::probe::{InventoryError, KeyForm, StoredKey};
 
 use super::artifact::{Artifact, ArtifactFile};
@@ -24,6 +26,20 @@ pub struct RemovalPlan {
     pub blobs: BTreeSet<String>,
     /// The versions that were kept by the named branch or tag, if that leads to no artifact now.
     pub candidates: Vec<String>,
+    /// The records that go after their files.
+    pub records: Vec<RecordRemoval>,
+}
+
+/// What a removal takes from the records of one repository at one mirror.
+#[derive(Debug, Clone)]
+pub struct RecordRemoval {
+    /// The repository.
+    pub name: ArtifactName,
+    /// The versions whose records go.
+    pub versions: BTreeSet<String>,
+    pub(crate) root: String,
+    /// They go from all records, or they would lead to an earlier version.
+    pub(crate) tags: BTreeSet<String>,
 }
 
 struct RemovalPlanner<'a> {
@@ -39,6 +55,34 @@ struct RemovalPlanner<'a> {
 }
 
 impl Inventory<'_> {
+    /// The records of the versions that are neither stored nor kept.
+    pub(crate) fn unused_records(
+        &self,
+        kind: &'static dyn Preset,
+    ) -> Result<Vec<RecordRemoval>, InventoryError> {
+        let mut unused = Vec::new();
+        self.each_repository(&ArtifactName::all(kind), |repository, rows| {
+            let mut versions: BTreeSet<_> =
+                repository.recorded().into_keys().map(str::to_owned).collect();
+            for used in rows
+                .iter()
+                .flat_map(|own| &own.revision)
+                .chain(repository.keeps.iter().map(|own| &own.version))
+            {
+                versions.remove(used);
+            }
+            let (name, root) =
+                (repository.artifact(None).name, repository.route.root().unwrap_or_default());
+            unused.extend((!versions.is_empty()).then_some(RecordRemoval {
+                name,
+                versions,
+                root,
+                tags: BTreeSet::new(),
+            }));
+        })?;
+        Ok(unused)
+    }
+
     /// Plans the removal of all that a name selects. It reads the lists of all repositories of that kind, because any may share a blob.
     ///
     /// # Errors
@@ -69,8 +113,12 @@ impl RemovalPlanner<'_> {
     fn add(&mut self, repository: &StoredRepository, versions: Vec<Artifact>) {
         let (is_selected, version) =
             (self.name.selects(&repository.name), self.name.version.as_deref());
+        // An attachment shares the fate of its image, unless it is named itself.
+        let is_named =
+            |own: &Artifact| is_selected && version.is_some() && own.has_version(version);
+        let versions = versions.into_iter().filter(|own| !own.is_attached || is_named(own));
         let (going, staying): (Vec<_>, Vec<_>) =
-            versions.into_iter().partition(|own| is_selected && own.has_version(version));
+            versions.partition(|own| is_selected && own.has_version(version));
         let is_last = staying.is_empty() && !going.is_empty() && !self.lacks_member;
         let is_whole = is_selected && (version.is_none() || is_last);
         if let Some(pointer) = version.filter(|_| is_selected && going.is_empty()) {
@@ -87,6 +135,8 @@ impl RemovalPlanner<'_> {
             keys.remove(key);
             absent.remove(key.split('#').next().unwrap_or(key));
         }
+        let attached = going.iter().filter(|own| own.is_attached).flat_map(|own| &own.keys);
+        keys.extend(attached.filter(|key| key.contains("/manifests/")));
         for key in staying.iter().flat_map(|own| &own.absent) {
             absent.remove(key.url());
             self.spare(key);
@@ -120,7 +170,43 @@ impl RemovalPlanner<'_> {
             going.iter().flat_map(|own| blobs_of(own, |file| file.is_named || file.has_body));
         self.plan.blobs.extend(freed);
         self.shared.extend(staying.iter().flat_map(|own| blobs_of(own, |file| file.is_named)));
+        if is_selected && !self.lacks_member {
+            self.add_records(repository, &going, &staying);
+        }
         self.plan.artifacts.extend(going);
+    }
+
+    /// A record also leads to the blobs of a version whose names an earlier attempt has removed.
+    fn add_records(
+        &mut self,
+        repository: &StoredRepository,
+        going: &[Artifact],
+        staying: &[Artifact],
+    ) {
+        let [gone, left]: [HashSet<_>; 2] = [going, staying]
+            .map(|all| all.iter().filter_map(|own| own.revision.as_ref()).collect());
+        let mut removal = RecordRemoval {
+            name: repository.artifact(None).name,
+            root: repository.route.root().unwrap_or_default(),
+            versions: BTreeSet::new(),
+            tags: going.iter().flat_map(|own| own.pointers.clone()).collect(),
+        };
+        for StoredRecord { artifact, tags, .. } in &repository.records {
+            let is_named = self.name.version.as_ref().is_none_or(|own| {
+                *own == artifact.version || repository.preset.has_blobs() && tags.contains_key(own)
+            });
+            if (is_named || gone.contains(&artifact.version)) && !left.contains(&artifact.version) {
+                removal.versions.insert(artifact.version.clone());
+                let files = artifact.chosen_files().filter(|_| !gone.contains(&artifact.version));
+                self.plan.blobs.extend(files.filter_map(|file| {
+                    KeepablePath::below(&repository.route, &artifact.path_of(file))?
+                        .blob(Some(&file.digest.to_string()))
+                }));
+            }
+        }
+        if !repository.records.is_empty() && removal.versions.len() + removal.tags.len() > 0 {
+            self.plan.records.push(removal);
+        }
     }
 
     /// Keeps the purge of a folder from covering a key. The image `app/blobs` lies in a folder of `app`, and is visited after it.

@@ -2,6 +2,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use straightway_mirrors::record::{ArtifactRecord, StoredRecord};
 use straightway_mirrors::{ArtifactName, Preset, Subject};
 use straightway_proxy::probe::{PullCount, StoredKey};
 use straightway_proxy::route::{Route, place_of};
@@ -18,6 +19,7 @@ pub(super) struct StoredRepository {
     /// In their order.
     pub(super) keys: Vec<StoredKey>,
     pub(super) keeps: Vec<RepositoryKeep>,
+    pub(super) records: Vec<StoredRecord>,
     /// By version.
     pub(super) pulls: HashMap<String, PullCount>,
     /// The length of the largest file that the mirror stores.
@@ -28,6 +30,11 @@ impl StoredRepository {
     /// Each key with its subject.
     pub(super) fn subjects(&self) -> impl Iterator<Item = (&StoredKey, Subject)> {
         self.keys.iter().filter_map(|key| Some((key, self.preset.subject(&key.place())?)))
+    }
+
+    /// A record of each version that has one.
+    pub(super) fn recorded(&self) -> HashMap<&str, &ArtifactRecord> {
+        self.records.iter().map(|own| (&*own.artifact.version, &own.artifact)).collect()
     }
 
     /// A version that has no files yet.
@@ -45,6 +52,10 @@ impl StoredRepository {
             revision,
             pointers: Vec::new(),
             platforms: Vec::new(),
+            fallback_for: Vec::new(),
+            attachments: Vec::new(),
+            is_attached: false,
+            records: Vec::new(),
             is_listed: false,
             has_lost_lists: false,
             files: Vec::new(),

@@ -1,6 +1,7 @@
 //! [`Inventory`]: gathers the keys of all caches, and has the artifacts of each repository derived from them.
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
+use straightway_mirrors::record::{ArtifactRecord, StoredRecord};
 use straightway_mirrors::{ArtifactName, Preset};
 use straightway_proxy::probe::{
     CacheAnswer, CacheQuestion, HeldKeys, InventoryError, KeyForm, LocalCache, Probe, PullCount,
@@ -12,9 +13,9 @@ use super::artifact::Artifact;
 use super::batch::{ProbeBatch, ask};
 use super::caches::Caches;
 use super::files::FileContent;
-use super::kept::KeepFinder;
+use super::kept::Holdings;
 use super::repository::StoredRepository;
-use super::{images, losses, models, packages};
+use super::{images, losses, models, packages, tags};
 
 /// Repositories whose lists are in memory at a time.
 const TOGETHER: usize = 128;
@@ -24,7 +25,11 @@ const TOGETHER: usize = 128;
 pub struct Inventory<'a> {
     own: &'a LocalCache,
     pub(super) caches: &'a dyn Caches,
-    keeps: KeepFinder<'a>,
+    holdings: &'a dyn Holdings,
+    /// How all keys of interest begin, if that is known.
+    pub(crate) prefixes: &'a [String],
+    /// Whether a repository is of interest.
+    pub(crate) is_wanted: &'a dyn Fn(&str) -> bool,
 }
 
 /// The file that a name stands for.
@@ -38,8 +43,8 @@ pub struct FileState {
 
 impl<'a> Inventory<'a> {
     /// `caches` includes the `own` one.
-    pub fn new(own: &'a LocalCache, caches: &'a dyn Caches, keeps: KeepFinder<'a>) -> Self {
-        Self { own, caches, keeps }
+    pub fn new(own: &'a LocalCache, caches: &'a dyn Caches, holdings: &'a dyn Holdings) -> Self {
+        Self { own, caches, holdings, prefixes: &[], is_wanted: &|_| true }
     }
 
     /// The kinds of the node's mirrors, each once.
@@ -59,7 +64,10 @@ impl<'a> Inventory<'a> {
         self.each_repository(name, |_, versions| {
             versions
                 .into_iter()
-                .filter(|own| own.has_version(name.version.as_deref()))
+                .filter(|own| {
+                    own.has_version(name.version.as_deref())
+                        && (!own.is_attached || name.version.is_some())
+                })
                 .for_each(&mut visit);
         })
     }
@@ -116,9 +124,19 @@ impl<'a> Inventory<'a> {
         let (mut repositories, batch) =
             (self.repositories(name)?.into_iter(), ProbeBatch::default());
         loop {
-            let some: Vec<_> = repositories.by_ref().take(TOGETHER).collect();
+            let mut some: Vec<_> = repositories.by_ref().take(TOGETHER).collect();
             if some.is_empty() {
                 return Ok(());
+            }
+            for one in &mut some {
+                let whole = ArtifactName {
+                    repository: one.name.clone(),
+                    is_beginning: false,
+                    ..name.clone()
+                };
+                if let Some((records, root)) = self.holdings.records(&whole).zip(one.route.root()) {
+                    one.records = records.at(&root).cloned().collect();
+                }
             }
             let found = batch.run(self.caches, some.iter().map(|one| versions(one, &batch)))?;
             some.iter().zip(found).for_each(|(repository, versions)| visit(repository, versions));
@@ -127,7 +145,12 @@ impl<'a> Inventory<'a> {
 
     fn repositories(&self, name: &ArtifactName) -> Result<Vec<StoredRepository>, InventoryError> {
         let (kind, repository) = (name.kind.about().name.to_owned(), name.repository.clone());
-        let question = CacheQuestion::Keys { kind, repository, is_beginning: name.is_beginning };
+        let question = CacheQuestion::Keys {
+            kind,
+            repository,
+            is_beginning: name.is_beginning,
+            prefixes: self.prefixes.to_vec(),
+        };
         let mut keys: BTreeMap<_, (Vec<StoredKey>, Vec<_>)> = BTreeMap::new();
         let mut counts: HashMap<String, HashMap<String, PullCount>> = HashMap::new();
         for answer in self.caches.ask(&question)? {
@@ -140,7 +163,9 @@ impl<'a> Inventory<'a> {
             }
         }
         let mut owners = Owners::new(self.own.routes());
-        let keeps = (self.keeps)(name)
+        let keeps = self
+            .holdings
+            .keeps(name)
             .into_iter()
             .flat_map(|own| own.split(self.own.routes(), &mut owners));
         for keep in keeps.filter(|own| name.selects(&own.repository)) {
@@ -149,6 +174,16 @@ impl<'a> Inventory<'a> {
                 .1
                 .push(keep);
         }
+        // Of several mirrors of one origin, the first has the keys.
+        let mut roots = HashSet::new();
+        let mirrors = self.own.routes().iter().filter(|own| own.preset() == Some(name.kind));
+        let mirrors: Vec<_> = mirrors.filter(|own| roots.insert(own.root())).collect();
+        for repository in self.holdings.recorded(name) {
+            for route in &mirrors {
+                keys.entry((repository.clone(), address_of(route))).or_default();
+            }
+        }
+        keys.retain(|(repository, _), _| (self.is_wanted)(repository));
         let routes: HashMap<_, _> =
             self.own.routes().iter().map(|route| (address_of(route), route)).collect();
         let repositories =
@@ -164,6 +199,7 @@ impl<'a> Inventory<'a> {
                     name: repository,
                     keys,
                     keeps,
+                    records: Vec::new(),
                 })
             });
         Ok(repositories.collect())
@@ -179,6 +215,16 @@ async fn versions(repository: &StoredRepository, batch: &ProbeBatch) -> Vec<Arti
         (packages::versions(repository, batch).await, BTreeMap::new())
     };
     losses::add(repository, batch, &mut versions, &targets).await;
+    tags::settle(repository, &mut versions, &targets);
+    let mut records: HashMap<_, Vec<_>> = HashMap::new();
+    for StoredRecord { artifact, tags, .. } in &repository.records {
+        let record = ArtifactRecord { tags: tags.keys().cloned().collect(), ..artifact.clone() };
+        records.entry(&artifact.version).or_default().push(record);
+    }
+    for version in &mut versions {
+        version.records =
+            version.revision.as_ref().and_then(|own| records.remove(own)).unwrap_or_default();
+    }
     versions.sort_by_key(Artifact::is_default);
     versions
 }

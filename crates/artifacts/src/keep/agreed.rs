@@ -15,9 +15,9 @@ use straightway_proxy::clock::now_ms;
 use tokio::sync::Mutex;
 
 use super::messages::KeepError;
-use super::record::KeepRecord;
+use super::record::{KeepRecord, SHELF_PREFIX};
 use super::spared::SparedResponses;
-use super::table::{KeepTable, RecordSource};
+use super::table::{KeepTable, RecordCopy};
 
 /// How the keys of the cluster's objects begin that are the records of keeps.
 pub const KEEP_PREFIX: &str = "\u{1}keep:";
@@ -46,8 +46,12 @@ impl AgreedKeeps {
     ) -> Result<Option<Arc<KeepRecord>>, KeepError> {
         let Some(cluster) = &self.table.cluster else {
             let _turn = self.turn.lock().await;
-            let earlier = self.table.get(name).map(|held| held.record);
+            let earlier = match self.table.get(name) {
+                Some(held) => Some(self.table.whole(&held).await?),
+                None => None,
+            };
             match edit(earlier.as_deref()) {
+                Some(record) if record.is_shelf() && Some(&record) == earlier.as_deref() => {}
                 Some(record) => self.table.put(Arc::new(record), None).await?,
                 None => self.table.remove(name).await?,
             }
@@ -86,7 +90,7 @@ impl AgreedKeeps {
             cluster.read(KEEP_PREFIX, Consistency::Linearizable).await?;
             entries = records_in(cluster);
             let mut present = Vec::new();
-            for entry in &entries {
+            for entry in entries.iter().filter(|entry| !name_of(entry).starts_with(SHELF_PREFIX)) {
                 match self.read(cluster, entry).await {
                     Ok(record) => present.push(record),
                     // This member has kept nothing by it.
@@ -133,7 +137,7 @@ impl AgreedKeeps {
             return Ok(());
         }
         // The copy was lost with a disk, and may have been the only one.
-        let body = serde_json::to_vec(&*held.record).unwrap_or_default();
+        let body = serde_json::to_vec(&*self.table.whole(&held).await?).unwrap_or_default();
         if Sha256::digest(&body)[..] == source.digest {
             Ok(self.store_copy(&source.key, &body).await.map(drop)?)
         } else {
@@ -141,8 +145,8 @@ impl AgreedKeeps {
         }
     }
 
-    fn source_of(&self, entry: &Entry) -> RecordSource {
-        RecordSource {
+    fn source_of(&self, entry: &Entry) -> RecordCopy {
+        RecordCopy {
             key: self.table.access.key_of(entry.object),
             bytes: entry.len,
             digest: entry.digest,
@@ -162,8 +166,8 @@ impl AgreedKeeps {
         let (_turn, mut refusals) = (self.turn.lock().await, Vec::new());
         for held in self.table.all().into_iter().filter(|held| !self.table.is_placed(held)) {
             let name = held.record.name.clone();
-            refusals
-                .extend(self.table.put(held.record, held.source).await.err().map(|it| (name, it)));
+            let Ok(record) = self.table.whole(&held).await else { continue };
+            refusals.extend(self.table.put(record, held.source).await.err().map(|it| (name, it)));
         }
         refusals
     }
@@ -171,7 +175,8 @@ impl AgreedKeeps {
     /// Gives the cluster the keeps that this node has made before it became a member.
     pub(super) async fn share_own(&self) -> Result<(), KeepError> {
         for held in self.table.all().into_iter().filter(|held| held.source.is_none()) {
-            let own = || KeepRecord::clone(&held.record);
+            let record = self.table.whole(&held).await?;
+            let own = || KeepRecord::clone(&record);
             self.change(&held.record.name, |agreed| Some(own().added_to(agreed))).await?;
         }
         Ok(())
@@ -198,13 +203,18 @@ impl AgreedKeeps {
         Ok(!matches!(cluster.put(object.id(), info, condition).await?, PutOutcome::Failed))
     }
 
-    async fn read(
+    pub(super) async fn read(
         &self,
         cluster: &Cluster,
         entry: &Arc<Entry>,
     ) -> Result<Arc<KeepRecord>, KeepError> {
         match self.table.get(name_of(entry)) {
-            Some(held) if held.source == Some(self.source_of(entry)) => Ok(held.record),
+            Some(held) if held.source == Some(self.source_of(entry)) => {
+                match self.table.whole(&held).await {
+                    Err(_) => self.copy_and_read(cluster, entry).await,
+                    found => found,
+                }
+            }
             _ => self.copy_and_read(cluster, entry).await,
         }
     }
@@ -249,4 +259,11 @@ fn records_in(cluster: &Cluster) -> Vec<Arc<Entry>> {
 
 fn name_of(entry: &Entry) -> &str {
     entry.key.strip_prefix(KEEP_PREFIX).unwrap_or_default()
+}
+
+/// The cache goes on with a change whose future is dropped, so the table must too.
+pub(crate) async fn detached<T: Send + 'static>(
+    change: impl Future<Output = Result<T, KeepError>> + Send + 'static,
+) -> Result<T, KeepError> {
+    tokio::spawn(change).await.map_err(|_| KeepError::Cache(CacheError::Closed))?
 }

@@ -2,11 +2,14 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use parking_lot::Mutex;
+use straightway_mirrors::ArtifactName;
+use straightway_mirrors::record::RecordReason;
 use straightway_proxy::keep::StoredPart;
 use tokio::sync::watch;
 
 use super::messages::KeepLoss;
 use super::record::{KeepRecord, KeptPath};
+use super::shelves::Shelves;
 use super::table::KeepTable;
 
 /// The results of the last surveys.
@@ -52,6 +55,7 @@ impl KnownLosses {
 /// Compares the stems that this node owns. `None`: the cache cannot tell now.
 pub(super) async fn search<'a>(
     table: &KeepTable,
+    shelves: &Shelves,
     record: &'a KeepRecord,
 ) -> Option<KeepFindings<'a>> {
     let mut findings = KeepFindings::default();
@@ -70,6 +74,20 @@ pub(super) async fn search<'a>(
             }
         }
         tokio::task::consume_budget().await;
+    }
+    if !findings.lost.is_empty()
+        && let Ok(name) = record.name.parse::<ArtifactName>()
+        && let (Some(records), Some(version)) = (shelves.get(&name).await, &name.version)
+        && records
+            .versions
+            .iter()
+            .any(|own| own.reason == RecordReason::Imported && own.artifact.version == *version)
+    {
+        // An import does not bring back lists, branches and tags, because its record answers for them.
+        let is_pointer = |path: &LostPath<'_>| {
+            name.kind.has_blobs() && !path.stem.contains(version) && !path.stem.contains("/sha256:")
+        };
+        findings.lost.retain(|path| !path.own.is_document && !is_pointer(path));
     }
     Some(findings)
 }

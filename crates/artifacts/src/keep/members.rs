@@ -191,7 +191,10 @@ impl KeepMembers {
             KeepQuestion::Content { stems } => {
                 for stem in stems {
                     let content = table.storage.responses.content_of(&stem).await;
-                    answer.contents.push(content.unwrap_or_default());
+                    answer.contents.push(
+                        content
+                            .unwrap_or(StemContent { is_unknown: true, ..StemContent::default() }),
+                    );
                 }
             }
             KeepQuestion::Tagged { tag, cursor } => {
@@ -233,6 +236,12 @@ impl KeepMembers {
             CacheError::KeepOverLimit { .. } => Some(format!("{cache} cannot keep this: {error}")),
             _ => None,
         }
+    }
+
+    /// The error of a change, with such a message.
+    pub(super) fn explained(&self, error: KeepError) -> KeepError {
+        let KeepError::Cache(own) = &error else { return error };
+        self.refusal(own).map_or(error, KeepError::NoRoom)
     }
 
     async fn lack_of_room(&self, bytes: u64) -> Option<String> {

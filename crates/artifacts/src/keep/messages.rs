@@ -2,6 +2,7 @@
 use serde::{Deserialize, Serialize};
 use straightway_cache::CacheError;
 use straightway_cluster::ClusterError;
+use straightway_proxy::probe::InventoryError;
 use thiserror::Error;
 
 /// The body of `POST /api/keeps`. Its keeps are all made or all refused. The answer is a [`KeepList`] of them.
@@ -105,4 +106,28 @@ pub enum KeepError {
     /// Status 503.
     #[error("{0}")]
     Busy(&'static str),
+    /// Status 503.
+    #[error(transparent)]
+    Inventory(#[from] InventoryError),
+}
+
+impl KeepError {
+    /// Adds to a refusal what has happened all the same.
+    pub(crate) fn after(self, done: &str) -> Self {
+        match self {
+            Self::NoRoom(why) => Self::NoRoom(format!("{done}: {why}")),
+            other => other,
+        }
+    }
+}
+
+/// The body of `POST /api/choices`.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ChoiceRequest {
+    /// As in [`KeepRequest::host`].
+    #[serde(default)]
+    pub host: String,
+    /// Commits of models, of which just the wanted files are stored.
+    pub names: Vec<String>,
 }

@@ -8,6 +8,7 @@
 //! | `names.rs` | which keeps a name or an artifact stands for |
 //! | `table.rs` | the records of this node, and their stems in its cache |
 //! | `agreed.rs` | in a cluster, each record is an object of the catalogue, and each member's table follows that |
+//! | `shelves.rs` | the records of artifacts, which are stored and agreed on as keeps are |
 //! | `members.rs` | what a request asks of each member's cache |
 //! | `spared.rs` | which responses stay on a disk or member that has missed purges |
 //! | `losses.rs` | finds the kept files that are missing |
@@ -25,6 +26,7 @@ mod record;
 mod repair;
 mod resolve;
 mod service;
+mod shelves;
 mod spared;
 mod storage;
 mod survey;
@@ -34,10 +36,11 @@ pub use agreed::KEEP_PREFIX;
 pub use members::KEEP_QUESTION;
 pub use names::KeptVersions;
 pub use service::Keeps;
+pub(crate) use shelves::NewRecord;
 pub use spared::on_disk as spared_on_disk;
 pub use storage::{KeepStorage, MemberAccess};
 
 /// Follows the cluster, and reports and repairs losses, until it is dropped.
-pub async fn maintain(keeps: std::sync::Arc<Keeps>) {
+pub(crate) async fn maintain(keeps: std::sync::Arc<Keeps>) {
     tokio::join!(Box::pin(repair::run(keeps.clone())), Box::pin(survey::run(&keeps)));
 }

@@ -3,13 +3,18 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use serde::{Deserialize, Serialize};
 use straightway_cache::{Keep, Purge};
+use straightway_mirrors::record::StoredRecord;
+use straightway_proxy::clock::now_ms;
 use straightway_proxy::keep::StoredPart;
 use straightway_proxy::redacted;
 
 use super::messages::KeepSummary;
 
-/// The paths of one version, or one path.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// How the name of a *shelf* begins: a keep without paths that holds the records of one repository. No operator's name does.
+pub(super) const SHELF_PREFIX: &str = "\u{1}records:";
+
+/// The paths of one version, or one path, or a shelf.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct KeepRecord {
     pub(super) name: String,
     pub(super) typed_names: BTreeSet<String>,
@@ -19,6 +24,19 @@ pub(super) struct KeepRecord {
     pub(super) host: String,
     /// By their stems.
     pub(super) paths: BTreeMap<String, KeptPath>,
+    /// Those of a shelf. The table leaves them on the disk.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) artifacts: Vec<StoredRecord>,
+    /// By the stem at which clients ask for it, each branch and tag of a shelf. A purge finds them by that.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) pointers: BTreeMap<String, ShelfPointer>,
+}
+
+/// A branch or a tag at one mirror.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ShelfPointer {
+    pub(super) root: String,
+    pub(super) tag: String,
 }
 
 /// A path at the node.
@@ -57,6 +75,22 @@ pub(super) struct PurgedStems {
 }
 
 impl KeepRecord {
+    pub(super) fn is_shelf(&self) -> bool {
+        self.name.starts_with(SHELF_PREFIX)
+    }
+
+    /// A shelf without what has ended. `None`: nothing is left.
+    pub(super) fn tidied(mut self) -> Option<Self> {
+        let now_ms = now_ms();
+        self.artifacts.retain(|own| own.until_ms() > now_ms);
+        let tags =
+            self.artifacts.iter().flat_map(|own| own.tags.keys().map(|tag| (&own.root, tag)));
+        let tags: HashSet<_> = tags.collect();
+        self.pointers.retain(|_, own| tags.contains(&(&own.root, &own.tag)));
+        self.until_ms = self.artifacts.iter().map(StoredRecord::until_ms).max()?;
+        Some(self)
+    }
+
     /// Each stem with the bytes that lie under it, and whether it is that of a document. Paths may share a blob.
     pub(super) fn stems(&self) -> impl Iterator<Item = (&str, u64, bool)> {
         self.paths.iter().flat_map(|(stem, own)| {
@@ -70,6 +104,12 @@ impl KeepRecord {
     pub(super) fn added_to(mut self, earlier: Option<&Self>) -> Self {
         let Some(earlier) = earlier else { return self };
         self.typed_names.extend(earlier.typed_names.iter().cloned());
+        if self.is_shelf() {
+            let added = std::mem::replace(&mut self.artifacts, earlier.artifacts.clone());
+            StoredRecord::add_all(&mut self.artifacts, &added);
+            self.pointers.extend(earlier.pointers.clone());
+            self.until_ms = self.until_ms.max(earlier.until_ms);
+        }
         for (stem, old) in &earlier.paths {
             let new = self.paths.entry(stem.clone()).or_insert_with(|| old.clone());
             new.continue_from(old);
@@ -84,13 +124,25 @@ impl KeepRecord {
     }
 
     pub(super) fn is_touched_by(&self, purged: &PurgedStems) -> bool {
-        self.paths.iter().any(|(stem, own)| {
-            purged.covers_path(stem, own) || own.ignores_tags() && !purged.tags.is_empty()
-        })
+        let has_all = || purged.prefixes.iter().any(String::is_empty);
+        self.is_shelf() && (has_all() || self.pointers.keys().any(|stem| purged.covers(stem)))
+            || self.paths.iter().any(|(stem, own)| {
+                purged.covers_path(stem, own) || own.ignores_tags() && !purged.tags.is_empty()
+            })
     }
 
     /// What a purge leaves of it. `None`: no file of its own, but at most documents and files that other versions have too.
     pub(super) fn without(&self, purged: &PurgedStems) -> Option<Self> {
+        if self.is_shelf() {
+            let ended = self.pointers.iter().filter(|(stem, _)| purged.covers(stem));
+            let (ended, mut rest): (HashSet<_>, _) =
+                (ended.map(|(_, own)| (&own.root, &own.tag)).collect(), self.clone());
+            rest.artifacts.retain(|_| !purged.prefixes.iter().any(String::is_empty));
+            for StoredRecord { root, tags, .. } in &mut rest.artifacts {
+                tags.retain(|tag, _| !ended.contains(&(root, tag)));
+            }
+            return rest.tidied();
+        }
         let version = self.name.rsplit(['@', ':']).next().filter(|_| !self.name.starts_with('/'));
         let rank = |(stem, own): (&String, &KeptPath)| {
             let has_version = version.is_some_and(|version| stem.contains(version));
@@ -178,6 +230,8 @@ mod tests {
             typed_names: ["docker:team/app".to_owned()].into(),
             until_ms: 1,
             host: String::new(),
+            artifacts: Vec::new(),
+            pointers: BTreeMap::new(),
             paths: BTreeMap::from([
                 path("manifests/latest", Some("sha256:11")),
                 path("manifests/sha256:11", Some("sha256:11")),

@@ -81,13 +81,14 @@ pub(super) async fn run(keeps: Arc<Keeps>) {
 /// Follows the changes that no member has told this one of.
 async fn follow(keeps: &Keeps, cluster: &Cluster) {
     loop {
-        let agreed = &keeps.members.agreed;
+        let (agreed, began) = (&keeps.members.agreed, Instant::now());
         if cluster.may_serve()
             && let Err(error) = agreed.share_own().await.and(agreed.follow().await)
         {
             tracing::debug!(%error, "the keeps do not follow the catalogue yet");
         }
-        sleep(TICK).await;
+        // With very many keeps, a look at all of them takes long.
+        sleep((began.elapsed() * 10).clamp(TICK, SEARCH_INTERVAL)).await;
     }
 }
 
@@ -138,7 +139,8 @@ impl Repairer {
             if self.troubled.get(&record.name).is_some_and(|own| own.next > began) {
                 continue;
             }
-            let mut lost = search(keeps.table(), &record).await.unwrap_or_default().lost;
+            let mut lost =
+                search(keeps.table(), &keeps.shelves, &record).await.unwrap_or_default().lost;
             lost.retain(|path| keeps.table().storage.responses.is_kept(path.wanted().0));
             searched += began.elapsed();
             if lost.is_empty() {

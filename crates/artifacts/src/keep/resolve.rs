@@ -78,7 +78,14 @@ pub(super) async fn record(
         own.bytes = own.bytes.max(content.bytes);
     }
     let typed_names = typed_name.filter(|typed| *typed != name).into_iter().collect();
-    Ok(KeepRecord { name, typed_names, until_ms, host: host.to_owned(), paths })
+    Ok(KeepRecord {
+        name,
+        typed_names,
+        until_ms,
+        host: host.to_owned(),
+        paths,
+        ..KeepRecord::default()
+    })
 }
 
 /// Checks the texts of a keep too.

@@ -9,23 +9,25 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use straightway_cache::{CacheError, Purge};
 use straightway_cluster::{Cluster, ClusterError};
 use straightway_mirrors::ArtifactName;
+use straightway_proxy::keep::StemContent;
 use straightway_proxy::{Proxy, redacted};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
-use super::agreed::AgreedKeeps;
+use super::agreed::{AgreedKeeps, detached};
 use super::losses::KnownLosses;
 use super::members::KeepMembers;
 use super::messages::{KeepError, KeepList, KeepLoss, KeepRequest, KeepSummary};
 use super::names::{KeptVersions, is_named, is_removed};
 use super::record::{KeepRecord, PurgedStems};
 use super::resolve;
+use super::shelves::Shelves;
 use super::storage::{KeepStorage, MemberAccess};
 use super::table::KeepTable;
-use crate::inventory::Artifact;
+use crate::inventory::{Artifact, Caches};
 
 /// Most paths of all keeps. Each takes about half a KiB of memory on every member.
-const MAX_PATHS: usize = 250_000;
+const MAX_PATHS: usize = 500_000;
 /// Longest `Host` (RFC 1035 §2.3.4), with its port.
 const MAX_HOST_BYTES: usize = 260;
 /// What the cache adds to the bytes of each stem, for its header and its part of the record.
@@ -39,14 +41,15 @@ const FOLLOW_TIMEOUT: Duration = Duration::from_secs(2);
 /// The keeps of a node. Changes go on if their caller leaves.
 #[derive(Debug)]
 pub struct Keeps {
-    pub(super) members: KeepMembers,
+    pub(super) members: Arc<KeepMembers>,
+    pub(crate) shelves: Shelves,
     /// Held by a request from its check of the room until its keeps are made.
     making: Mutex<()>,
 }
 
 impl Keeps {
     /// The keeps in the cache. Outside a cluster, they decide at once which responses outlast missed purges.
-    pub async fn open(
+    pub(crate) async fn open(
         storage: &KeepStorage,
         access: Arc<dyn MemberAccess>,
         cluster: Option<&Cluster>,
@@ -62,7 +65,12 @@ impl Keeps {
         }
         let members =
             KeepMembers { agreed, proxy: OnceLock::new(), losses: KnownLosses::default() };
-        Ok(Arc::new(Self { members, making: Mutex::default() }))
+        let members = Arc::new(members);
+        Ok(Arc::new(Self {
+            shelves: Shelves::new(members.clone()),
+            members,
+            making: Mutex::default(),
+        }))
     }
 
     /// The keeps that lack files, by name.
@@ -81,18 +89,21 @@ impl Keeps {
     }
 
     /// Called once the node has routes.
-    pub fn use_proxy(&self, proxy: &Arc<Proxy>) {
+    pub(crate) fn use_proxy(&self, proxy: &Arc<Proxy>) {
         self.members.proxy.get_or_init(|| proxy.clone());
     }
 
     /// Makes all keeps of a request, or none. When this returns, they outlast a crash, and hold on all members that answer.
-    pub async fn keep(self: &Arc<Self>, request: KeepRequest) -> Result<KeepList, KeepError> {
+    pub(crate) async fn keep(
+        self: &Arc<Self>,
+        request: KeepRequest,
+    ) -> Result<KeepList, KeepError> {
         let keeps = self.clone();
         detached(async move { keeps.make(request).await }).await
     }
 
     /// Ends the keeps of a version, of a name as it was typed, or of a path, and returns them.
-    pub async fn release(self: &Arc<Self>, name: &str) -> Result<KeepList, KeepError> {
+    pub(crate) async fn release(self: &Arc<Self>, name: &str) -> Result<KeepList, KeepError> {
         let name = redacted(name).into_owned();
         self.release_where(move |record| is_named(record, &name)).await
     }
@@ -135,7 +146,7 @@ impl Keeps {
                 return Err(ClusterError::Busy { what: "the backlog of this member" }.into());
             }
         }
-        let records: Vec<_> = self.records().collect();
+        let records: Vec<_> = self.table().all().into_iter().map(|held| held.record).collect();
         if records.is_empty() {
             return Ok(());
         }
@@ -164,12 +175,35 @@ impl Keeps {
         answer.map(Bytes::from).map_err(|error| error.to_string())
     }
 
+    /// `None`: the node has no routes.
+    pub(crate) fn proxy(&self) -> Option<&Arc<Proxy>> {
+        self.members.proxy.get()
+    }
+
+    /// As [`MemberAccess::caches`].
+    pub(crate) fn member_caches(&self) -> Option<Box<dyn Caches + Send>> {
+        self.table().access.caches()
+    }
+
+    /// What any member has under each stem.
+    pub(crate) async fn contents(&self, stems: &[String]) -> Vec<StemContent> {
+        self.members.contents(stems).await
+    }
+
+    /// Whether this node is the one of its cluster that does a chore, and is up to date.
+    pub(crate) fn has_chore(&self, chore: &str) -> bool {
+        let table = self.table();
+        table.owner(chore).is_none()
+            && table.cluster.as_ref().is_none_or(Cluster::may_serve)
+            && table.storage.responses.doubt().is_none()
+    }
+
     pub(super) fn table(&self) -> &KeepTable {
         &self.members.agreed.table
     }
 
     fn records(&self) -> impl Iterator<Item = Arc<KeepRecord>> {
-        self.table().all().into_iter().map(|held| held.record)
+        self.table().all().into_iter().map(|held| held.record).filter(|record| !record.is_shelf())
     }
 
     async fn release_where(
@@ -238,10 +272,7 @@ impl Keeps {
         for record in records {
             let changed =
                 self.members.agreed.change(&record.name, |old| Some(record.clone().added_to(old)));
-            let replaced = changed.await.map_err(|error| match &error {
-                KeepError::Cache(own) => self.members.refusal(own).map_or(error, KeepError::NoRoom),
-                _ => error,
-            })?;
+            let replaced = changed.await.map_err(|error| self.members.explained(error))?;
             earlier.push((record.name.clone(), replaced));
         }
         let names: Vec<_> = records.iter().map(|record| record.name.clone()).collect();
@@ -305,11 +336,4 @@ impl Keeps {
         self.members.settle(&[]).await;
         Ok(())
     }
-}
-
-/// The cache goes on with a change whose future is dropped, so the table must too.
-async fn detached<T: Send + 'static>(
-    change: impl Future<Output = Result<T, KeepError>> + Send + 'static,
-) -> Result<T, KeepError> {
-    tokio::spawn(change).await.map_err(|_| KeepError::Cache(CacheError::Closed))?
 }

@@ -52,7 +52,12 @@ impl SparedResponses {
 /// For a disk that returns, from its keeps and those of the other disks.
 pub fn on_disk(earlier: &[Keep], present: &[Keep]) -> SpareTest {
     let records = |keeps: &[Keep]| -> Vec<_> {
-        keeps.iter().filter_map(KeepNote::of).map(|note| Arc::new(note.record)).collect()
+        keeps
+            .iter()
+            .filter_map(KeepNote::of)
+            .filter(|note| !note.record.is_shelf())
+            .map(|note| Arc::new(note.record))
+            .collect()
     };
     SparedResponses::between(&records(earlier), &records(present)).into_test()
 }
@@ -67,12 +72,14 @@ mod tests {
     fn record(generation: Option<u32>) -> KeepRecord {
         let (blob, tags) = (Some("o/#sha256:1".to_owned()), ["known".to_owned()].into());
         let path = KeptPath { blob, generation, tags, ..KeptPath::default() };
-        let (name, typed_names, host) = Default::default();
+        let (name, typed_names, host, artifacts, pointers) = Default::default();
         KeepRecord {
             name,
             typed_names,
             until_ms: 1,
             host,
+            artifacts,
+            pointers,
             paths: [("o/a".to_owned(), path)].into(),
         }
     }

@@ -99,7 +99,7 @@ async fn survey(keeps: &Arc<Keeps>) -> Option<Vec<KeepLoss>> {
     let routes = keeps.members.proxy.get().map(|it| it.routes.load_full()).unwrap_or_default();
     let mut losses = Vec::new();
     for record in table.all().into_iter().map(|held| held.record) {
-        let findings = search(table, &record).await?;
+        let findings = search(table, &keeps.shelves, &record).await?;
         losses.extend(loss_of(keeps, &routes, &record, findings.lost).await);
         if !findings.tags.is_empty() {
             // A task, because the cache would go on with a change whose future is dropped.

@@ -1,7 +1,9 @@
 //! [`KeepTable`]: the keeps of this node. Each is a keep of the cache, whose note is its record.
 use std::collections::{BTreeMap, HashSet};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::ops::Bound;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
@@ -11,6 +13,7 @@ use straightway_proxy::ResponseStore;
 use straightway_proxy::clock::now_ms;
 use tokio::sync::watch;
 
+use super::messages::KeepError;
 use super::record::KeepRecord;
 use super::storage::{KeepStorage, MemberAccess};
 
@@ -37,16 +40,18 @@ pub(super) struct KeepTable {
 pub(super) struct HeldKeep {
     pub(super) record: Arc<KeepRecord>,
     /// `None`: it was made outside a cluster.
-    pub(super) source: Option<RecordSource>,
+    pub(super) source: Option<RecordCopy>,
     /// A hash of its stems in the cache, and of the disks that share them. `None`: the cache has refused some.
     stems: Option<u64>,
+    /// No other version of any record has it.
+    pub(super) serial: u64,
 }
 
 /// The note of a keep in the cache, in JSON.
 #[derive(Serialize, Deserialize)]
 pub(super) struct KeepNote<R> {
     pub(super) record: R,
-    source: Option<RecordSource>,
+    source: Option<RecordCopy>,
     /// The cluster that has the source. Another one knows nothing of the keep, which must not pass for its removal.
     cluster: Option<String>,
 }
@@ -59,7 +64,7 @@ impl KeepNote<KeepRecord> {
 
 /// The object of the cluster that a record was read from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct RecordSource {
+pub(super) struct RecordCopy {
     /// The key of this member's copy, which is kept too.
     pub(super) key: String,
     pub(super) bytes: u64,
@@ -76,14 +81,19 @@ impl KeepTable {
         let mut held = BTreeMap::new();
         for name in storage.disks.keep_names() {
             let Ok(Some(keep)) = storage.disks.read_keep(&name).await else { continue };
-            if let Some(note) = KeepNote::of(&keep) {
+            if let Some(mut note) = KeepNote::of(&keep) {
+                // A member of a version without shelves has dropped their content. The cluster still has it.
+                if note.record.is_shelf() && std::mem::take(&mut note.record.artifacts).is_empty() {
+                    drop(storage.release(&name).await);
+                    continue;
+                }
                 let own = id_of(cluster.as_ref());
                 let is_foreign = own.is_some() && note.cluster.is_some() && note.cluster != own;
                 // No hash fits a note that lacks its cluster, so it is written again.
                 let disks = if own.is_some() && note.cluster != own { 0 } else { ONE_DISK };
                 let (record, source) = (Arc::new(note.record), note.source.filter(|_| !is_foreign));
                 let stems = Some(hash(&keep.stems, disks));
-                held.insert(name, HeldKeep { record, source, stems });
+                held.insert(name, HeldKeep { record, source, stems, serial: next_serial() });
             }
         }
         let (handed_over, changed) = Default::default();
@@ -100,13 +110,39 @@ impl KeepTable {
     /// Returns once there is a keep.
     pub(super) async fn any(&self) {
         let mut changed = self.changed.subscribe();
-        while self.all().is_empty() {
+        while self.held.read().is_empty() {
             drop(changed.changed().await);
         }
     }
 
     pub(super) fn get(&self, name: &str) -> Option<HeldKeep> {
         self.held.read().get(name).filter(|own| own.record.until_ms > now_ms()).cloned()
+    }
+
+    /// What follows `prefix` in the first names that have it.
+    pub(super) fn names_after(&self, prefix: &str, at_most: usize) -> Vec<String> {
+        let held = self.held.read();
+        let names = held.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+        names
+            .map_while(|(name, _)| Some(name.strip_prefix(prefix)?.to_owned()))
+            .take(at_most)
+            .collect()
+    }
+
+    /// A record with the content of its shelf. That may be newer than `held`, unless the table cannot change meanwhile.
+    pub(super) async fn whole(&self, held: &HeldKeep) -> Result<Arc<KeepRecord>, KeepError> {
+        if !held.record.is_shelf() || !held.record.artifacts.is_empty() {
+            return Ok(held.record.clone());
+        }
+        let KeepStorage { disks, watch, timeout, .. } = &self.storage;
+        let keep = watch.limit(*timeout, || disks.read_keep(&held.record.name)).await?;
+        let note = tokio::task::spawn_blocking(move || KeepNote::of(&keep?)).await.ok().flatten();
+        Ok(Arc::new(
+            note.ok_or(KeepError::Busy(
+                "the records of a repository have just changed; try again",
+            ))?
+            .record,
+        ))
     }
 
     /// The member that fetches and keeps the responses under a stem. `None`: this node.
@@ -119,9 +155,9 @@ impl KeepTable {
     pub(super) async fn put(
         &self,
         record: Arc<KeepRecord>,
-        source: Option<RecordSource>,
+        source: Option<RecordCopy>,
     ) -> Result<(), CacheError> {
-        let mut held = HeldKeep { record, source, stems: None };
+        let mut held = HeldKeep { record, source, stems: None, serial: next_serial() };
         let (name, until_ms) = (held.record.name.clone(), held.record.until_ms);
         let cluster = id_of(self.cluster.as_ref());
         let note = KeepNote { record: &*held.record, source: held.source.clone(), cluster };
@@ -143,6 +179,11 @@ impl KeepTable {
                     tracing::debug!(name, %error, "the record of a keep is only in memory");
                 }
             }
+        }
+        if result.is_ok() && held.record.is_shelf() {
+            let (name, pointers) = (name.clone(), held.record.pointers.clone());
+            held.record =
+                Arc::new(KeepRecord { name, until_ms, pointers, ..KeepRecord::default() });
         }
         self.held.write().insert(name, held);
         self.changed.send_replace(());
@@ -214,6 +255,11 @@ impl HeldKeep {
 /// The member that a client asks judges a withdrawal by the stems of documents and names, whichever member owns them.
 fn is_kept_everywhere(bytes: u64, is_document: bool) -> bool {
     is_document || bytes <= COPIED_BYTES
+}
+
+fn next_serial() -> u64 {
+    static NEXT: AtomicU64 = AtomicU64::new(1);
+    NEXT.fetch_add(1, Ordering::Relaxed)
 }
 
 fn id_of(cluster: Option<&Cluster>) -> Option<String> {

@@ -4,19 +4,21 @@
 use std::collections::HashSet;
 
 use data_encoding::HEXLOWER;
+use serde::de::IgnoredAny;
 use sha2::{Digest as _, Sha256};
+use straightway_mirrors::record::image::{SIGNATURE_ENDINGS, referrers_tag};
 use straightway_mirrors::{ArtifactName, ImageManifest};
 
 use super::error::WarmError;
 use super::listing::{Document, Lister, Wanted};
 use super::platform::{Platform, choose};
-use super::requests::text;
+use super::requests::{next_link, text};
 
 /// Most manifests of one image.
 const MAX_MANIFESTS: usize = 1024;
 
-/// Lists the blobs of an image for the chosen platforms. Returns the digest of its first manifest, and changes `name` to the one that
-/// the registry knows.
+/// Lists the blobs of an image for the chosen platforms, with their signatures and referrers. Returns the digest of its first manifest, and
+/// changes `name` to the one that the registry knows.
 pub(super) async fn list(
     lister: &mut Lister<'_>,
     name: &mut ArtifactName,
@@ -30,6 +32,7 @@ pub(super) async fn list(
     let named = Some(&*reference).filter(|own| is_digest(own)).or(stated);
     let version = named.map_or_else(|| sha256(&first.bytes), str::to_owned);
     // Clients ask for the manifest of a tag again by its digest. Ollama does not, and its registry names none and knows only tags.
+    let has_digests = named.is_some();
     let mut by_tag = named.is_none().then_some(first);
     let at = |action: &str, digest: &str| {
         let path = format!("{repository}/{action}/{digest}");
@@ -37,9 +40,10 @@ pub(super) async fn list(
         is_digest(digest).then_some(path).ok_or_else(refused)
     };
     let (mut pending, mut seen) = (vec![version.clone()], HashSet::new());
+    let (mut others, mut signatures) = (Vec::new(), HashSet::new());
     while let Some(digest) = pending.pop() {
         let path = at("manifests", &digest)?;
-        if !seen.insert(digest) {
+        if !seen.insert(digest.clone()) {
             continue;
         }
         if seen.len() + pending.len() > MAX_MANIFESTS {
@@ -55,7 +59,12 @@ pub(super) async fn list(
             return Err(WarmError::unusable(&path, "is no manifest of OCI or of schema 2"));
         }
         if let Some(listed) = &manifest.manifests {
-            let chosen = choose(listed, platforms);
+            let chosen = if signatures.contains(&digest) {
+                Ok(listed.iter().map(|part| part.digest.clone()).collect())
+            } else {
+                choose(listed, platforms)
+            };
+            others.extend(listed.iter().map(|part| part.digest.clone()));
             pending.extend(chosen.map_err(|why| WarmError::unusable(&path, why))?);
         }
         for blob in manifest.blobs() {
@@ -63,8 +72,49 @@ pub(super) async fn list(
             let digest = Some(blob.digest.clone()).filter(|own| own.starts_with("sha256:"));
             lister.wanted.push(Wanted { digest, ..file });
         }
+        if has_digests && !signatures.contains(&digest) {
+            let (referrers, tagged) = attachments(lister, &repository, &digest).await?;
+            signatures.extend(tagged.clone());
+            pending.extend(referrers.into_iter().chain(tagged));
+        }
+    }
+    // containerd reads the manifests and configurations of all platforms.
+    others.retain(|digest| seen.len() < MAX_MANIFESTS && seen.insert(digest.clone()));
+    for digest in others {
+        let manifest =
+            lister.optional::<ImageManifest>(lister.get(at("manifests", &digest)?)).await?;
+        if let Some(config) = manifest.and_then(|(own, _)| own.config) {
+            lister.optional::<IgnoredAny>(lister.get(at("blobs", &config.digest)?)).await?;
+        }
     }
     Ok(version)
+}
+
+/// The digests of the referrers of a manifest, and those of the manifests that its signature tags name.
+async fn attachments(
+    lister: &mut Lister<'_>,
+    repository: &str,
+    digest: &str,
+) -> Result<(Vec<String>, Vec<String>), WarmError> {
+    let (mut referrers, mut tagged, mut has_api) = (Vec::new(), Vec::new(), false);
+    let mut next = Some(format!("{repository}/referrers/{digest}"));
+    while let Some(path) = next.take().filter(|_| referrers.len() <= MAX_MANIFESTS)
+        && let Some((list, page)) = lister.optional::<ImageManifest>(lister.get(path)).await?
+    {
+        let parts = list.manifests.unwrap_or_default();
+        next = next_link(&page.headers)
+            .filter(|_| !parts.is_empty())
+            .and_then(|link| lister.linked(&page, link).ok());
+        referrers.extend(parts.into_iter().map(|part| part.digest));
+        has_api = true;
+    }
+    for ending in SIGNATURE_ENDINGS.into_iter().chain((!has_api).then_some("")) {
+        let request =
+            lister.get(format!("{repository}/manifests/{}{ending}", referrers_tag(digest)));
+        let found = lister.optional::<ImageManifest>(request).await?;
+        tagged.extend(found.filter(|(own, _)| own.is_known()).map(|(_, own)| sha256(&own.bytes)));
+    }
+    Ok((referrers, tagged))
 }
 
 /// The manifest that a tag or a digest names.

@@ -1,13 +1,12 @@
 //! The requests with which `hf download` gets a repository of the Hugging Face hub.
-use http::header::LINK;
-use http::{HeaderMap, Method};
+use http::Method;
 use serde::Deserialize;
-use straightway_mirrors::bundle::encoded_path;
+use straightway_mirrors::record::encoded_path;
 use straightway_mirrors::{Algorithm, ArtifactName, Digest, HubRepository, HubRequest};
 
 use super::error::WarmError;
 use super::listing::{Lister, Wanted};
-use super::requests::ClientRequest;
+use super::requests::{ClientRequest, next_link};
 
 /// Most pages of a list of files. The hub puts 1,000 entries on each.
 const MAX_PAGES: usize = 1000;
@@ -97,12 +96,4 @@ async fn entries(lister: &mut Lister<'_>, mut page: String) -> Result<Vec<Entry>
             .ok_or_else(|| WarmError::unusable(&page, "has its next page outside the mirror"))?;
     }
     Err(WarmError::unusable(&page, "lists too many files; warm those that you need by path"))
-}
-
-/// The target of `Link: <URL>; rel="next"`.
-fn next_link(headers: &HeaderMap) -> Option<&str> {
-    let lines = headers.get_all(LINK).iter().filter_map(|line| line.to_str().ok());
-    let mut links = lines.flat_map(|line| line.split('<')).filter_map(|link| link.split_once('>'));
-    let is_next = |part: &str| matches!(part.trim(), "rel=\"next\"" | "rel=next");
-    links.find(|(_, rest)| rest.split([';', ',']).any(is_next)).map(|(target, _)| target)
 }

@@ -1,10 +1,8 @@
 //! [`Keeper`]: the way to the keeps of the node, over its admin listener or in process.
-use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 
 use super::error::WarmError;
-use crate::keep::Keeps;
 use crate::keep::messages::{KeepError, KeepList, KeepRequest};
 
 /// The value of `--keep`.
@@ -31,20 +29,6 @@ pub trait Keeper: Send + Sync {
 
     /// Lists all.
     fn all(&self) -> KeepAnswer<'_>;
-}
-
-impl Keeper for Arc<Keeps> {
-    fn make(&self, request: KeepRequest) -> KeepAnswer<'_> {
-        Box::pin(async move { Ok(self.keep(request).await?) })
-    }
-
-    fn end<'a>(&'a self, name: &'a str) -> KeepAnswer<'a> {
-        Box::pin(async move { Ok(self.release(name).await?) })
-    }
-
-    fn all(&self) -> KeepAnswer<'_> {
-        Box::pin(async move { Ok(self.list()) })
-    }
 }
 
 impl From<KeepError> for WarmError {

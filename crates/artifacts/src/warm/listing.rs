@@ -19,6 +19,8 @@ pub struct WarmOptions {
     pub selection: FileSelection,
     /// In place of the path that the node names. It ends with a slash.
     pub huggingface_path: Option<String>,
+    /// The path of the index for Python projects, in place of the main one. It ends with a slash.
+    pub index: Option<String>,
     /// The `Authorization` for models.
     pub hub_login: Option<HeaderValue>,
     /// The `Authorization` for images.
@@ -58,6 +60,8 @@ pub(super) struct Lister<'a> {
     pub(super) mirror: &'a str,
     pub(super) login: Option<&'a HeaderValue>,
     pub(super) wanted: Vec<Wanted>,
+    /// The first failure for a document that clients can do without.
+    pub(super) skipped: Option<WarmError>,
 }
 
 impl Wanted {
@@ -97,6 +101,27 @@ impl Lister<'_> {
         let receipts = vec![receipt];
         self.wanted.push(Wanted { is_file: false, receipts, ..Wanted::file(request, len) });
         Ok(Document { path, headers, bytes })
+    }
+
+    /// As [`Self::document`], for JSON that the service need not have.
+    pub(super) async fn optional<T: DeserializeOwned>(
+        &mut self,
+        request: ClientRequest,
+    ) -> Result<Option<(T, Document)>, WarmError> {
+        match self.document(request).await {
+            Ok(document) => {
+                let found = document.json().ok().map(|json| (json, document));
+                self.wanted.pop_if(|own| {
+                    found.is_none() || !own.receipts.iter().all(Receipt::claims_store)
+                });
+                return Ok(found);
+            }
+            Err(error) if error.is_fatal() => return Err(error),
+            Err(WarmError::Refused { status, .. })
+                if matches!(status.as_u16(), 400..=406 | 410 | 501) => {}
+            Err(error) => self.skipped = self.skipped.take().or(Some(error)),
+        }
+        Ok(None)
     }
 
     /// The path of a file that a document links to.

@@ -50,6 +50,8 @@ pub(super) async fn list(
     })?;
     let tarball = Wanted::file(lister.get(lister.linked(&document, link)?), None);
     lister.wanted.push(tarball);
+    // Only the full form says when a version was published, which pnpm may insist on.
+    lister.optional::<serde::de::IgnoredAny>(lister.get(request.path.clone())).await?;
     lister.document(ClientRequest { is_for_any_host: true, ..request }).await?;
     Ok(version.to_owned())
 }

@@ -22,7 +22,8 @@ pub(super) async fn list(
     lister: &mut Lister<'_>,
     name: &ArtifactName,
 ) -> Result<String, WarmError> {
-    let request = lister.get(format!("{}simple/{}/", lister.mirror, name.repository));
+    let index = lister.options.index.clone().unwrap_or_else(|| format!("{}simple/", lister.mirror));
+    let request = lister.get(format!("{index}{}/", name.repository));
     let page = lister.document(ClientRequest { accept: Some(ACCEPT), ..request.clone() }).await?;
     let files = ProjectFile::all_in(&page.bytes).into_iter().filter_map(|file| {
         let place = Place { host: None, path: file.name.clone(), query: None };

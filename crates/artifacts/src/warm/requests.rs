@@ -3,7 +3,8 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use http::header::{
-    ACCEPT, AUTHORIZATION, AsHeaderName, CONTENT_LENGTH, ETAG, LOCATION, RETRY_AFTER, USER_AGENT,
+    ACCEPT, AUTHORIZATION, AsHeaderName, CONTENT_LENGTH, ETAG, LINK, LOCATION, RETRY_AFTER,
+    USER_AGENT,
 };
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -239,6 +240,14 @@ impl Requests<'_> {
 
 pub(super) fn text(headers: &HeaderMap, name: impl AsHeaderName) -> Option<&str> {
     headers.get(name)?.to_str().ok()
+}
+
+/// The target of `Link: <URL>; rel="next"`.
+pub(super) fn next_link(headers: &HeaderMap) -> Option<&str> {
+    let lines = headers.get_all(LINK).iter().filter_map(|line| line.to_str().ok());
+    let mut links = lines.flat_map(|line| line.split('<')).filter_map(|link| link.split_once('>'));
+    let is_next = |part: &str| matches!(part.trim(), "rel=\"next\"" | "rel=next");
+    links.find(|(_, rest)| rest.split([';', ',']).any(is_next)).map(|(target, _)| target)
 }
 
 /// The beginning of a short body.

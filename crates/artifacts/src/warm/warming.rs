@@ -21,7 +21,7 @@ use super::summary::WarmSummary;
 use super::target::WarmTarget;
 use super::transport::Transport;
 use super::{bucket, docker, huggingface, npm, pypi};
-use crate::keep::messages::KeepSummary;
+use crate::keep::messages::{ChoiceRequest, KeepSummary};
 
 /// Most times that a file is fetched. One that a full cache has evicted returns as a proven one, and is then harder to evict.
 const MAX_ROUNDS: usize = 4;
@@ -173,6 +173,25 @@ impl<'a> Warming<'a> {
         WarmSummary { kept: self.kept.clone(), released: self.released.clone(), ..summary }
     }
 
+    /// The models of which only chosen files were to be warmed, and are stored now.
+    pub fn choice(&self) -> Option<ChoiceRequest> {
+        let models = self.targets.iter().filter(|own| {
+            matches!(own.target, WarmTarget::Model(_)) && !own.has_failed.load(Relaxed)
+        });
+        let names: Vec<_> =
+            models.filter_map(|own| Some(own.version.as_ref()?.to_string())).collect();
+        (!names.is_empty() && !self.options.selection.is_everything())
+            .then(|| ChoiceRequest { host: self.host(), names })
+    }
+
+    fn host(&self) -> String {
+        self.requests
+            .0
+            .url_of("/")
+            .and_then(|url| Some(url.authority()?.to_string()))
+            .unwrap_or_default()
+    }
+
     /// Fails all targets that have not failed yet, with one message.
     pub fn fail_all(&self, error: &WarmError) {
         self.fail(&(0..self.targets.len()).collect::<Vec<_>>(), error, true);
@@ -181,6 +200,8 @@ impl<'a> Warming<'a> {
     async fn list(&mut self) -> Result<(), WarmError> {
         let mut mirrors = HashMap::new();
         mirrors.extend(self.options.huggingface_path.clone().map(|path| ("huggingface", path)));
+        // Only the node knows where the mirror of that index begins. No login goes with its links.
+        mirrors.extend(self.options.index.as_ref().map(|_| ("pypi", "/".to_owned())));
         for at in 0..self.targets.len() {
             if let Some(kind) = self.targets[at].target.name().map(|name| name.kind)
                 && !mirrors.contains_key(kind.about().name)
@@ -242,13 +263,18 @@ impl<'a> Warming<'a> {
             WarmTarget::PyPi(name) | WarmTarget::Npm(name) => (name.clone(), None),
         };
         let mirror = mirrors.get(name.kind.about().name).map_or("/", String::as_str);
-        let mut lister = Lister { requests, options, mirror, login, wanted: Vec::new() };
+        let mut lister =
+            Lister { requests, options, mirror, login, wanted: Vec::new(), skipped: None };
         name.version = Some(match target {
             WarmTarget::Model(_) => huggingface::list(&mut lister, &name).await?,
             WarmTarget::Image(_) => docker::list(&mut lister, &mut name).await?,
             WarmTarget::PyPi(_) => pypi::list(&mut lister, &name).await?,
             _ => npm::list(&mut lister, &name).await?,
         });
+        if let Some(error) = lister.skipped {
+            self.observer
+                .warn(&format!("{target} may lack signatures or other details, because {error}"));
+        }
         Ok((Some(name), lister.wanted))
     }
 

@@ -6,6 +6,7 @@ use std::fmt;
 use tar::{EntryType, Header, PaxExtensions};
 
 use super::error::BundleError;
+use crate::record::is_lower_hex;
 
 const BLOCK: usize = 512;
 /// The two empty blocks that end an archive.
@@ -211,8 +212,4 @@ pub fn padding(len: u64) -> &'static [u8] {
 /// How every exported bundle begins. One that another tool has packed begins otherwise, and may have any order.
 pub fn first_block() -> [u8; BLOCK] {
     EntryName::Marker.header(MARKER.len() as u64)
-}
-
-pub(super) fn is_lower_hex(text: &str, digits: usize) -> bool {
-    text.len() == digits && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
 }

@@ -6,12 +6,16 @@ use oci_spec::image::{
 };
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use super::archive::{END_OF_ARCHIVE, EntryName, MARKER, MAX_ENTRY_BYTES, is_lower_hex, padding};
-use super::artifact::{BundleBlob, BundleKind, BundledArtifact, BundledFile};
+use super::archive::{END_OF_ARCHIVE, EntryName, MARKER, MAX_ENTRY_BYTES, padding};
+use super::blob::BundleBlob;
+use super::checks::check;
 use super::error::{BundleError, shown};
+use super::images::attach;
 use crate::digest::{Algorithm, Digest};
+use crate::record::image::OCI_INDEX;
+use crate::record::{ArtifactRecord, RecordKind, RecordedFile, Referrer, is_lower_hex};
 
 /// Longest index, manifest or configuration.
 pub const MAX_DOCUMENT_BYTES: u64 = 16 << 20;
@@ -25,7 +29,6 @@ const MAX_PACKAGE_BYTES: usize = 256 << 10;
 const MAX_PACKAGE_WEIGHT: usize = 1_000_000;
 
 pub(super) const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
-pub(super) const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
 const DOCKER_LIST: &str = "application/vnd.docker.distribution.manifest.list.v2+json";
 const MANIFEST_TYPES: [&str; 4] =
     [OCI_MANIFEST, OCI_INDEX, "application/vnd.docker.distribution.manifest.v2+json", DOCKER_LIST];
@@ -34,6 +37,8 @@ const OWN_TYPES: &str = "application/vnd.straightway.";
 pub(super) const CONFIG_TYPE: &str = "application/vnd.straightway.config.v1+json";
 /// On an image in the index: the digests of the blobs that were left out, with commas between them.
 pub(super) const ABSENT: &str = "vnd.straightway.absent";
+/// Likewise, those among them that belong to other platforms than the chosen ones.
+pub(super) const OMITTED: &str = "vnd.straightway.omitted";
 /// Where `docker save` and containerd put the full name of an image.
 const FULL_NAME: &str = "io.containerd.image.name";
 
@@ -50,7 +55,7 @@ pub enum ImportMode {
 #[derive(Debug)]
 pub struct BundleContents {
     /// Its artifacts, whose names have been checked.
-    pub artifacts: Vec<BundledArtifact>,
+    pub artifacts: Vec<ArtifactRecord>,
     /// The blobs that follow the documents.
     pub blobs: Vec<BundleBlob>,
     /// The manifests and configurations with the digits of their digests, each after one that refers to it.
@@ -69,6 +74,7 @@ pub struct ImageParts {
     pub blobs: Vec<BundleBlob>,
     /// For a model or a package: the names of the layers.
     titles: Option<Vec<String>>,
+    referrer: Option<Referrer>,
 }
 
 /// Collects the documents of a bundle.
@@ -144,6 +150,10 @@ impl ImageParts {
         struct Shape {
             media_type: Option<String>,
             manifests: Option<IgnoredAny>,
+            artifact_type: Option<String>,
+            annotations: Option<BTreeMap<String, String>>,
+            subject: Option<Descriptor>,
+            config: Option<Descriptor>,
         }
         let what = format!("the manifest sha256:{hex}");
         let shape: Shape = parse(&what, bytes)?;
@@ -151,7 +161,18 @@ impl ImageParts {
         let stated = shape.media_type.as_deref().unwrap_or(implied);
         let media_type = MANIFEST_TYPES.into_iter().find(|own| *own == stated);
         let media_type = media_type.ok_or_else(|| BundleError::Unknown(shown(stated)))?;
-        let mut parts = Self { media_type, manifests: Vec::new(), blobs: Vec::new(), titles: None };
+        let referrer = shape.subject.map(|subject| {
+            let mut descriptor = json!({ "mediaType": media_type, "digest": format!("sha256:{hex}"), "size": bytes.len() });
+            if let Some(own) = shape.artifact_type.or(shape.config.map(|own| own.media_type().to_string())) {
+                descriptor["artifactType"] = own.into();
+            }
+            if let Some(annotations) = shape.annotations {
+                descriptor["annotations"] = json!(annotations);
+            }
+            Referrer { subject: subject.digest().clone(), descriptor }
+        });
+        let mut parts =
+            Self { media_type, manifests: Vec::new(), blobs: Vec::new(), titles: None, referrer };
         if [OCI_INDEX, DOCKER_LIST].contains(&media_type) {
             let index: ImageIndex = parse(&what, bytes)?;
             parts.manifests = index.manifests().iter().map(blob_of).collect::<Result<_, _>>()?;
@@ -238,8 +259,8 @@ impl LayoutReader {
                 Some(titles) => self.described(parts, titles, &mut budget)?,
                 None => self.image(root, blob, mode, &mut budget)?,
             };
-            artifact.check()?;
-            if artifact.kind == BundleKind::HuggingFace {
+            check(&artifact)?;
+            if artifact.kind == RecordKind::HuggingFace {
                 spend_on_folders(&mut budget, &artifact)?;
             }
             package_weight +=
@@ -261,6 +282,7 @@ impl LayoutReader {
                 Some(_) => {}
             }
         }
+        let artifacts = attach(artifacts, |files| spend(&mut budget, files))?;
         Ok(BundleContents { artifacts, blobs, documents: self.documents, index: self.index })
     }
 
@@ -279,7 +301,7 @@ impl LayoutReader {
         parts: &ImageParts,
         titles: &[String],
         budget: &mut usize,
-    ) -> Result<BundledArtifact, BundleError> {
+    ) -> Result<ArtifactRecord, BundleError> {
         #[derive(Deserialize)]
         struct Shape {
             repository: String,
@@ -298,9 +320,9 @@ impl LayoutReader {
                 "a document of more than 256 KiB",
             ));
         }
-        let mut artifact: BundledArtifact = parse(&what, bytes)?;
+        let mut artifact: ArtifactRecord = parse(&what, bytes)?;
         spend(budget, artifact.files.len().saturating_sub(layers.len()) + artifact.tags.len())?;
-        if artifact.kind == BundleKind::Docker {
+        if artifact.kind == RecordKind::Docker {
             return Err(BundleError::malformed(&what, "an image has no such configuration"));
         }
         let mut layers: BTreeMap<_, _> = titles.iter().zip(layers).collect();
@@ -327,22 +349,25 @@ impl LayoutReader {
         blob: BundleBlob,
         mode: ImportMode,
         budget: &mut usize,
-    ) -> Result<BundledArtifact, BundleError> {
+    ) -> Result<ArtifactRecord, BundleError> {
         let version = format!("sha256:{}", blob.hex);
         let mut image = match mode {
             ImportMode::Artifacts => named_image(root, version)?,
-            ImportMode::Blobs => BundledArtifact::new(BundleKind::Docker, "image".into(), version),
+            ImportMode::Blobs => ArtifactRecord::new(RecordKind::Docker, "image".into(), version),
         };
-        let absent: BTreeSet<_> = annotation(root, ABSENT).unwrap_or_default().split(',').collect();
+        let [absent, omitted]: [BTreeSet<_>; 2] = [ABSENT, OMITTED]
+            .map(|name| annotation(root, name).unwrap_or_default().split(',').collect());
         let (mut open, mut seen, mut has_platform) = (vec![blob], BTreeSet::new(), false);
         let mut add = |folder: &str, blob: &BundleBlob, media_type| {
             let digest = Digest::from_hex(Algorithm::Sha256, &blob.hex)?;
             let (is_absent, name) =
                 (absent.contains(&*digest.to_string()), format!("{folder}/{digest}"));
+            let is_omitted = is_absent && omitted.contains(&*digest.to_string());
             seen.insert(name.clone()).then(|| {
-                let (file, blob) = (BundledFile::new(name, blob.len, digest), blob.hex.clone());
-                image.files.push(BundledFile {
+                let (file, blob) = (RecordedFile::new(name, blob.len, digest), blob.hex.clone());
+                image.files.push(RecordedFile {
                     blob: (!is_absent).then_some(blob),
+                    is_omitted,
                     media_type,
                     ..file
                 });
@@ -353,6 +378,11 @@ impl LayoutReader {
             if add("manifests", &manifest, Some(parts.media_type)).is_some() {
                 spend(budget, 1 + parts.manifests.len() + parts.blobs.len())?;
                 open.extend(parts.manifests.iter().rev().cloned());
+                if let Some(referrer) = &parts.referrer {
+                    // Its annotations are copied each time.
+                    spend(budget, usize::try_from(manifest.len / 256).unwrap_or(usize::MAX))?;
+                    image.referrers.insert(format!("sha256:{}", manifest.hex), referrer.clone());
+                }
                 has_platform |= !parts.blobs.is_empty();
                 for blob in &parts.blobs {
                     add("blobs", blob, None);
@@ -367,7 +397,7 @@ impl LayoutReader {
 }
 
 /// An image without files, as its descriptor names it.
-fn named_image(root: &Descriptor, version: String) -> Result<BundledArtifact, BundleError> {
+fn named_image(root: &Descriptor, version: String) -> Result<ArtifactRecord, BundleError> {
     let full = annotation(root, FULL_NAME).or_else(|| annotation(root, ANNOTATION_REF_NAME));
     // A single word is a tag by convention.
     let Some(full) = full.filter(|name| name.contains(['/', ':'])) else {
@@ -381,8 +411,8 @@ fn named_image(root: &Descriptor, version: String) -> Result<BundledArtifact, Bu
         Some((repository, tag)) => (repository, Some(tag)),
         None => (name, digest.is_none().then_some("latest")),
     };
-    let image = BundledArtifact::new(BundleKind::Docker, repository.to_owned(), version);
-    Ok(BundledArtifact { tags: tag.map(str::to_owned).into_iter().collect(), ..image })
+    let image = ArtifactRecord::new(RecordKind::Docker, repository.to_owned(), version);
+    Ok(ArtifactRecord { tags: tag.map(str::to_owned).into_iter().collect(), ..image })
 }
 
 fn spend(budget: &mut usize, files: usize) -> Result<(), BundleError> {
@@ -393,8 +423,8 @@ fn spend(budget: &mut usize, files: usize) -> Result<(), BundleError> {
 }
 
 /// The list of a model has an entry for each folder, and one name can have hundreds of them.
-fn spend_on_folders(budget: &mut usize, model: &BundledArtifact) -> Result<(), BundleError> {
-    let (mut seen, folders) = (BTreeSet::new(), model.files.iter().flat_map(BundledFile::folders));
+fn spend_on_folders(budget: &mut usize, model: &ArtifactRecord) -> Result<(), BundleError> {
+    let (mut seen, folders) = (BTreeSet::new(), model.files.iter().flat_map(RecordedFile::folders));
     let mut distinct = folders.filter(|folder| seen.insert(*folder));
     distinct.try_for_each(|folder| spend(budget, 1 + folder.len() / 256))
 }

@@ -2,7 +2,7 @@
 use std::collections::BTreeMap;
 
 use super::archive::{EntryName, EntryReader, EntryStep};
-use super::artifact::BundleBlob;
+use super::blob::BundleBlob;
 use super::error::BundleError;
 use super::layout::{BundleContents, ImportMode, LayoutReader, MAX_DOCUMENT_BYTES, check_marker};
 

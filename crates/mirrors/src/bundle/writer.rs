@@ -7,10 +7,12 @@ use oci_spec::image::{
 };
 use serde::Serialize;
 
-use super::artifact::{BundleBlob, BundledArtifact, MAX_TAGS};
+use super::blob::BundleBlob;
+use super::checks::MAX_TAGS;
 use super::error::BundleError;
-use super::layout::{ABSENT, BundleContents, CONFIG_TYPE, ImportMode, MAX_DOCUMENT_BYTES};
+use super::layout::{ABSENT, BundleContents, CONFIG_TYPE, ImportMode, MAX_DOCUMENT_BYTES, OMITTED};
 use crate::hub::HubRequest;
+use crate::record::ArtifactRecord;
 
 const ARTIFACT_TYPE: &str = "application/vnd.straightway.artifact.v1";
 const FILE_TYPE: &str = "application/octet-stream";
@@ -18,14 +20,23 @@ const FILE_TYPE: &str = "application/octet-stream";
 /// Collects artifacts. The result does not depend on their order.
 #[derive(Debug, Default)]
 pub struct LayoutWriter {
-    /// By their names.
+    /// By their names and indexes.
     roots: BTreeMap<String, Descriptor>,
     documents: BTreeMap<String, Vec<u8>>,
 }
 
+/// The digests of the blobs of an image's manifests that a bundle lacks.
+#[derive(Debug, Default)]
+pub struct LeftOut {
+    /// All of them.
+    pub absent: Vec<String>,
+    /// Those that the chosen platforms do not need.
+    pub omitted: Vec<String>,
+}
+
 impl LayoutWriter {
     /// Adds a model or a package. Its files with a blob become layers. Tags beyond the limit are left out, but never the default one.
-    pub fn add_artifact(&mut self, mut artifact: BundledArtifact) -> Result<(), BundleError> {
+    pub fn add_artifact(&mut self, mut artifact: ArtifactRecord) -> Result<(), BundleError> {
         artifact.files.sort_by(|a, b| a.name.cmp(&b.name));
         let mut tags = Vec::from_iter(artifact.tags);
         tags.sort_by_key(|tag| tag != HubRequest::MAIN && tag != "latest");
@@ -47,7 +58,7 @@ impl LayoutWriter {
         let media_type = MediaType::ImageManifest.to_string();
         let mut root = descriptor(&media_type, &blob, [(ANNOTATION_REF_NAME, name.clone())]);
         root.set_artifact_type(Some(MediaType::from(ARTIFACT_TYPE)));
-        self.roots.insert(name, root);
+        self.roots.insert(format!("{name} {:?} {:?}", artifact.mirror, artifact.index), root);
         Ok(())
     }
 
@@ -58,16 +69,16 @@ impl LayoutWriter {
         blob
     }
 
-    /// Names an image whose manifests have been added. `absent` are the digits of the blobs of these manifests that the bundle lacks.
+    /// Names an image whose manifests have been added.
     pub fn add_image(
         &mut self,
         name: String,
         media_type: &str,
         root: &BundleBlob,
-        absent: &[String],
+        left_out: &LeftOut,
     ) {
-        let absent: Vec<_> = absent.iter().map(|hex| format!("sha256:{hex}")).collect();
-        let absent = (!absent.is_empty()).then(|| (ABSENT, absent.join(",")));
+        let lists = [(ABSENT, left_out.absent.join(",")), (OMITTED, left_out.omitted.join(","))];
+        let absent = lists.into_iter().filter(|(_, list)| !list.is_empty());
         let annotations = [(ANNOTATION_REF_NAME, name.clone())].into_iter().chain(absent);
         self.roots.insert(name, descriptor(media_type, root, annotations));
     }

@@ -6,6 +6,7 @@ use http::{HeaderName, HeaderValue, Response, StatusCode};
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer as _, Serialize};
 use serde_json::json;
+use sha1::{Digest as _, Sha1};
 use thiserror::Error;
 
 use super::request::{ERROR_CODE, HubQuestion, HubRequest, NO_ENTRY};
@@ -42,7 +43,7 @@ pub struct ListSearch<'a> {
     has_folder: bool,
 }
 
-#[derive(Debug, Deserialize, Serialize)]
+#[derive(Debug, Default, Deserialize, Serialize)]
 struct ListEntry {
     #[serde(rename = "type")]
     kind: String,
@@ -132,6 +133,32 @@ impl<'a> ListSearch<'a> {
             return Err(ListError::TooLong);
         }
         read.map_err(|_| ListError::Malformed)
+    }
+
+    /// Reads a folder of a record, which does not have its id. Clients do not use that.
+    pub(crate) fn add_folder(&mut self, path: &str) {
+        let (kind, oid, path) = ("directory".into(), "0".repeat(40), path.into());
+        drop(self.take(ListEntry { kind, oid, path, ..ListEntry::default() }));
+    }
+
+    /// Reads a file of a record.
+    pub(crate) fn add_file(&mut self, path: &str, size: u64, digest: &Digest, needs_xet: bool) {
+        if matches!(self.request.question, HubQuestion::File(_)) && path != self.path {
+            return;
+        }
+        let (kind, oid, path) = ("file".into(), digest.hex(), path.into());
+        let mut entry = ListEntry { kind, oid: oid.clone(), size, path, ..ListEntry::default() };
+        if digest.algorithm() == Algorithm::Sha256 {
+            // Git holds this text in place of the file.
+            let pointer = format!(
+                "version https://git-lfs.github.com/spec/v1\noid sha256:{oid}\nsize {size}\n"
+            );
+            let id = Sha1::digest(format!("blob {}\0{pointer}", pointer.len()));
+            entry.oid = data_encoding::HEXLOWER.encode(&id);
+            entry.xet_hash = needs_xet.then(|| oid.clone());
+            entry.lfs = Some(LargeFile { oid, size, pointer_size: pointer.len() as u64 });
+        }
+        drop(self.take(entry));
     }
 
     fn take(&mut self, entry: ListEntry) -> serde_json::Result<()> {

@@ -106,6 +106,10 @@ impl Preset for Docker {
         error(StatusCode::FORBIDDEN, "", why)
     }
 
+    fn absence(&self, path: &str, why: &str) -> Response<String> {
+        error(StatusCode::NOT_FOUND, action_of(path), why)
+    }
+
     fn name_at_origin<'a>(&self, typed: &'a str, origin: Origin<'_>) -> Option<&'a str> {
         let (host, name) = typed.split_once('/')?;
         let mut known = DEFAULT_NAMES.into_iter().chain([origin.host]);

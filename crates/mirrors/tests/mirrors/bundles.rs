@@ -4,36 +4,38 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 use straightway_mirrors::bundle::{
-    BundleBlob, BundleContents, BundleError, BundleKind, BundleReader, BundleStep, BundledArtifact,
-    BundledFile, END_OF_ARCHIVE, EntryName, EntryReader, EntryStep, ImportMode, LayoutWriter, hub,
-    npm, padding, pypi,
+    BundleBlob, BundleContents, BundleError, BundleReader, BundleStep, END_OF_ARCHIVE, EntryName,
+    EntryReader, EntryStep, ImportMode, LayoutWriter, LeftOut, padding,
 };
-use straightway_mirrors::{Algorithm, Digest};
+use straightway_mirrors::record::{
+    ArtifactRecord, PackagePage, PageEdit, RecordKind, RecordedFile, hub_answer,
+};
+use straightway_mirrors::{Algorithm, Digest, HubQuestion, HubRepository, HubRequest};
 
 const COMMIT: &str = "0123456789abcdef0123456789abcdef01234567";
 
-fn file(name: &str, bytes: &[u8], algorithm: Algorithm) -> BundledFile {
+fn file(name: &str, bytes: &[u8], algorithm: Algorithm) -> RecordedFile {
     let mut hasher = Digest::zero(algorithm).hasher(Some(bytes.len() as u64)).unwrap();
     hasher.update(bytes);
-    let file = BundledFile::new(name.to_owned(), bytes.len() as u64, hasher.actual());
-    BundledFile { blob: Some(BundleBlob::of(bytes).hex), ..file }
+    let file = RecordedFile::new(name.to_owned(), bytes.len() as u64, hasher.actual());
+    RecordedFile { blob: Some(BundleBlob::of(bytes).hex), ..file }
 }
 
 fn artifact(
-    kind: BundleKind,
+    kind: RecordKind,
     name: &str,
     version: &str,
-    files: Vec<BundledFile>,
-) -> BundledArtifact {
-    BundledArtifact { files, ..BundledArtifact::new(kind, name.to_owned(), version.to_owned()) }
+    files: Vec<RecordedFile>,
+) -> ArtifactRecord {
+    ArtifactRecord { files, ..ArtifactRecord::new(kind, name.to_owned(), version.to_owned()) }
 }
 
-fn model(files: &BTreeMap<String, Vec<u8>>) -> BundledArtifact {
+fn model(files: &BTreeMap<String, Vec<u8>>) -> ArtifactRecord {
     let files = files.iter().map(|(name, bytes)| file(name, bytes, Algorithm::Sha256)).collect();
-    artifact(BundleKind::HuggingFace, "org/model", COMMIT, files)
+    artifact(RecordKind::HuggingFace, "org/model", COMMIT, files)
 }
 
-fn contents(artifact: BundledArtifact) -> Result<BundleContents, BundleError> {
+fn contents(artifact: ArtifactRecord) -> Result<BundleContents, BundleError> {
     let mut layout = LayoutWriter::default();
     layout.add_artifact(artifact)?;
     layout.finish()
@@ -56,7 +58,7 @@ fn archive(files: &BTreeMap<String, Vec<u8>>) -> Vec<u8> {
 }
 
 /// Reads and verifies as an import does.
-fn read(mut archive: &[u8]) -> Result<Vec<BundledArtifact>, BundleError> {
+fn read(mut archive: &[u8]) -> Result<Vec<ArtifactRecord>, BundleError> {
     let mut reader = BundleReader::new(ImportMode::Artifacts);
     let mut take = |len: usize| archive.split_off(..len.min(archive.len())).unwrap().to_vec();
     loop {
@@ -153,7 +155,7 @@ fn hostile_archives_are_refused_before_their_bytes_are_read() {
 
 #[test]
 fn names_that_reach_anything_else_are_refused() {
-    use BundleKind::{HuggingFace, Npm, PyPi};
+    use RecordKind::{HuggingFace, Npm, PyPi};
     let one = |kind, name, version, path| {
         let algorithm = if kind == Npm { Algorithm::Sha512 } else { Algorithm::Sha256 };
         artifact(kind, name, version, vec![file(path, b"", algorithm)])
@@ -163,7 +165,7 @@ fn names_that_reach_anything_else_are_refused() {
         version.files[0].folder = Some(folder.to_owned());
         version
     };
-    let branch = |tag: &str| BundledArtifact {
+    let branch = |tag: &str| ArtifactRecord {
         tags: [tag.to_owned()].into(),
         ..one(HuggingFace, "a/b", COMMIT, "f")
     };
@@ -203,7 +205,7 @@ fn an_image_needs_a_full_name_and_one_of_its_platforms() {
         let mut layout = LayoutWriter::default();
         let root = layout.add_document(index.to_string().into());
         layout.add_document(if has_platform { manifest.clone().into() } else { Vec::new() });
-        layout.add_image(name.to_owned(), "a", &root, &[]);
+        layout.add_image(name.to_owned(), "a", &root, &LeftOut::default());
         layout.finish().map(|contents| contents.artifacts[0].clone())
     };
     let found = image("host:5000/team/app:3", true).unwrap();
@@ -219,48 +221,68 @@ fn an_image_needs_a_full_name_and_one_of_its_platforms() {
 }
 
 #[test]
-fn a_long_list_has_pages_that_lead_to_each_other() {
+fn a_long_list_has_all_files_and_folders() {
     let files = (0..1500).map(|number| (format!("data/{number}"), Vec::new())).collect();
-    let pages = hub::documents(&model(&files), None);
-    let [second, first] = &pages[..] else { panic!("{} pages", pages.len()) };
-    assert_eq!((first.next.as_ref(), &second.next), (second.paths.first(), &None));
-    let len =
-        |page: &hub::HubDocument| serde_json::from_str::<Vec<Value>>(&page.body).unwrap().len();
-    assert_eq!(len(first) + len(second), 1501);
+    let question = HubQuestion::Tree { folder: String::new(), is_recursive: true };
+    let request = HubRequest {
+        repository: HubRepository::named("org/model"),
+        revision: "main".into(),
+        question,
+    };
+    let list = hub_answer(&model(&files), &request, None);
+    assert_eq!(serde_json::from_str::<Vec<Value>>(list.body()).unwrap().len(), 1501);
+}
+
+fn add(page: &mut dyn PackagePage, base: &str, record: &ArtifactRecord) -> bool {
+    let (file, tags): (_, Vec<_>) =
+        (&record.files[0], record.tags.iter().map(String::as_str).collect());
+    page.add(record, file, format!("{base}{}", record.path_of(file)), &tags, PageEdit::Overrule)
+}
+
+fn json_of(page: &dyn PackagePage) -> Value {
+    serde_json::from_str(page.write("+json").unwrap().body()).unwrap()
 }
 
 #[test]
-fn imported_versions_join_those_that_a_page_has() {
-    let mut page = pypi::ProjectPage::default();
-    page.read(br#"<a href="/pypi/f/demo-1.tar.gz#sha256=ab" data-requires-python="&gt;=3" data-yanked>1</a>"#);
+fn a_recorded_release_joins_those_that_a_page_has() {
+    let mut page = RecordKind::PyPi.rules().page("demo", "simple/demo/").unwrap();
+    page.read(br#"<a href="/pypi/f/demo-1.tar.gz#sha256=ab" data-requires-python="&gt;=3" data-yanked data-core-metadata="true">1</a>"#, "");
     let mut wheel = file("demo-2-py3-none-any.whl", b"", Algorithm::Sha256);
     wheel.requires_python = Some("\"><script>".into());
-    page.add(&artifact(BundleKind::PyPi, "demo", "2", vec![wheel]), "/pypi/");
-    let [html, text] = page.write("demo");
+    let release = artifact(RecordKind::PyPi, "demo", "2", vec![wheel]);
+    assert_eq!([(); 2].map(|()| add(&mut *page, "/pypi/", &release)), [true, false]);
+    page.retain(&mut |link| !link.ends_with(".metadata"));
+    let html = page.write("").unwrap().into_body();
     assert!(
         html.contains(r#"#sha256=ab" data-requires-python="&gt;=3" data-yanked="">"#)
             && !html.contains("<script"),
         "{html}"
     );
-    let files = &serde_json::from_str::<Value>(&text).unwrap()["files"];
+    let files = &json_of(&*page)["files"];
     assert_eq!(
         (&files[0]["yanked"], &files[1]["url"]),
         (&json!(true), &json!("/pypi/packages/demo-2-py3-none-any.whl"))
     );
+    assert!(!page.lists(&ArtifactRecord { index: Some("cpu/".into()), ..release }));
+}
 
-    let mut imported = String::new();
+#[test]
+fn recorded_versions_join_those_that_a_package_has() {
+    let rules = RecordKind::Npm.rules();
+    let mut page = rules.page("a", "a").unwrap();
+    page.read(br#"{"versions":{"1.0.0":{}},"dist-tags":{"latest":"1.0.0"}}"#, "");
     for number in ["1.10.0", "1.9.0"] {
-        let tarball = file(&format!("a-{number}.tgz"), b"", Algorithm::Sha512);
-        let mut version = artifact(BundleKind::Npm, "a", number, vec![tarball]);
+        let files = vec![(format!("a/-/a-{number}.tgz"), file("", b"", Algorithm::Sha512))];
         let own =
             json!({ "scripts": { "install": "make" }, "dist": { "tarball": "http://other/" } });
         let package = json!({ "dist-tags": { "latest": number }, "versions": { number: own } });
-        npm::describe(&mut version, package.to_string().as_bytes());
-        imported = npm::with_versions(imported.as_bytes(), &[&version]).unwrap();
+        let (version, pages) = (
+            artifact(RecordKind::Npm, "a", number, Vec::new()),
+            [("a".into(), package.to_string().into())],
+        );
+        add(&mut *page, "http://node/npm/", &rules.describe(version, files, &pages, &[])[0]);
     }
-    let stored = br#"{"versions":{"1.0.0":{}},"dist-tags":{"latest":"1.0.0"}}"#;
-    let package = npm::for_client(imported.as_bytes(), stored, "http://node/npm/").unwrap();
-    let package: Value = serde_json::from_str(&package).unwrap();
+    let package = json_of(&*page);
     assert_eq!(
         (&package["dist-tags"]["latest"], package["versions"].as_object().unwrap().len()),
         (&json!("1.10.0"), 3)
@@ -270,16 +292,16 @@ fn imported_versions_join_those_that_a_page_has() {
         (&version["dist"]["tarball"], &version["hasInstallScript"]),
         (&json!("http://node/npm/a/-/a-1.9.0.tgz"), &json!(true))
     );
+    page.retain(&mut |link| !link.contains("1.10.0"));
+    assert_eq!(json_of(&*page)["dist-tags"]["latest"], "1.9.0");
 }
 
 #[test]
-fn a_version_has_at_most_64_tags_which_share_one_description() {
+fn a_version_has_at_most_64_tags() {
     let mut model = model(&[("f".to_owned(), Vec::new())].into());
     model.tags = (0..100).map(|number| format!("a{number}")).chain(["main".into()]).collect();
     let written = contents(model.clone()).unwrap().artifacts.remove(0);
     assert!(written.tags.len() == 64 && written.tags.contains("main"));
-    let paths = hub::documents(&written, None).into_iter().map(|own| own.paths.len());
-    assert_eq!(paths.collect::<Vec<_>>(), [1, 65]);
 
     let mut layout = LayoutWriter::default();
     let config = layout.add_document(serde_json::to_vec(&model).unwrap());
@@ -288,7 +310,7 @@ fn a_version_has_at_most_64_tags_which_share_one_description() {
     });
     let manifest = json!({ "schemaVersion": 2, "config": config, "layers": [] });
     let root = layout.add_document(manifest.to_string().into());
-    layout.add_image("a/b:1".into(), "a", &root, &[]);
+    layout.add_image("a/b:1".into(), "a", &root, &LeftOut::default());
     assert!(layout.finish().unwrap_err().to_string().contains("more than 64 tags"));
 }
 
@@ -297,9 +319,9 @@ fn short_bundles_that_would_take_much_memory_are_refused() {
     let packages = |count: usize, bin: Value| {
         let mut layout = LayoutWriter::default();
         for number in 0..count {
-            let version = artifact(BundleKind::Npm, "a", &number.to_string(), Vec::new());
+            let version = artifact(RecordKind::Npm, "a", &number.to_string(), Vec::new());
             let document = Some([("bin".to_owned(), bin.clone())].into_iter().collect());
-            layout.add_artifact(BundledArtifact { document, ..version }).unwrap();
+            layout.add_artifact(ArtifactRecord { document, ..version }).unwrap();
         }
         layout.finish()
     };

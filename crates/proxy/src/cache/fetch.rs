@@ -539,8 +539,7 @@ impl OriginFetch {
     fn serve_stale(&self, error: Option<&Arc<OriginError>>) -> Option<FetchStep> {
         let AnswerVerdict::Outage(how) = self.verdict else { return None };
         let (stale, request) = (self.stale.as_ref()?, &self.request);
-        let grant = Grant::on_error(stale, request, how)
-            .or_else(|| self.cache.grant_kept(request, stale))?;
+        let grant = self.cache.grant_in_outage(request, stale, how)?;
         self.note_outage(how, error.map(Arc::as_ref));
         self.publish(FetchState::Failed(how, error.cloned()));
         let result = CacheResult::origin_error(grant.head(), now());

@@ -339,8 +339,9 @@ impl Miss {
                     AnswerVerdict::of(&self.request, Err(error)) == AnswerVerdict::Refusal
                 };
                 let stale = stale.filter(|_| !error.as_ref().is_some_and(is_refusal));
-                if let Some(grant) =
-                    stale.as_ref().and_then(|stale| Grant::on_error(stale, &self.request, how))
+                if let Some(grant) = stale
+                    .as_ref()
+                    .and_then(|stale| self.cache.grant_in_outage(&self.request, stale, how))
                 {
                     let status = CacheResult::origin_error(grant.head(), now()).status;
                     let result = CacheResult::joined(status, Reason::OriginError);

@@ -1,14 +1,13 @@
 //! A kept response stands in for an origin that has withdrawn it or fails, however stale it is.
 use http::StatusCode;
 use http::header::HeaderMap;
-use straightway_caching::{Occasion, Stored};
+use straightway_caching::{Failure, Stored};
 use straightway_mirrors::HubRequest;
 
 use crate::cache::service::HttpCache;
 use crate::origin::verdict::is_withdrawal;
 use crate::request::ProxyRequest;
 use crate::shared::sharing::{CachedResponse, Grant};
-use crate::store::responses::now;
 
 impl HttpCache {
     /// Whether an answer with this head withdraws a stale response that is kept, so that it counts as an outage.
@@ -34,14 +33,15 @@ impl HttpCache {
         !request.is_personal() && self.is_kept(request, stale)
     }
 
-    /// The stale response for an outage, if it is kept. The rules of sharing hold, and the limits on its age do not.
-    pub(super) fn grant_kept(
+    /// The stale response for an outage. The limits on its age do not hold for a kept one.
+    pub(crate) fn grant_in_outage(
         &self,
         request: &ProxyRequest,
         stale: &CachedResponse,
+        how: Failure,
     ) -> Option<Grant> {
-        self.is_kept(request, stale)
-            .then(|| Grant::shared(stale, request, Occasion::Later, now()))?
+        Grant::on_error(stale, request, how)
+            .or_else(|| self.is_kept(request, stale).then(|| Grant::kept(stale, request))?)
     }
 
     /// Logs a withdrawal once for each model or image, and else once for each URL.

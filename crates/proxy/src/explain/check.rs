@@ -21,7 +21,7 @@ use crate::mirror::service::MirrorService;
 use crate::mirror::steps::{DryRun, StepSource};
 use crate::request::mirrored::{MirrorStep, parsed};
 use crate::request::{ProxyRequest, WARMING};
-use crate::shared::sharing::CachedResponse;
+use crate::shared::sharing::{CachedResponse, Grant};
 use crate::store::stored_response::StoredResponse;
 
 /// The value of the field of [`QUESTION`](super::QUESTION) with which an `OPTIONS` asks for a [`CheckReport`].
@@ -57,6 +57,8 @@ pub struct CheckedResponse {
     pub len: Option<u64>,
     /// Its `ETag`.
     pub etag: Option<String>,
+    /// Whether it is not served in an outage even if it is kept, because its origin wants to see each request.
+    pub needs_origin: bool,
 }
 
 /// The space of one cache.
@@ -112,7 +114,11 @@ pub(crate) async fn check(
 
 impl CheckedResponse {
     fn of(fields: &HeaderMap) -> Self {
-        Self { len: parsed(fields, &CONTENT_LENGTH), etag: parsed(fields, &ETAG) }
+        Self {
+            len: parsed(fields, &CONTENT_LENGTH),
+            etag: parsed(fields, &ETAG),
+            needs_origin: false,
+        }
     }
 }
 
@@ -171,7 +177,9 @@ impl StoredVisit {
                     // It may hold the list of variants.
                     store.favor(request.key());
                     let etag = parsed(entry.head.headers(), &ETAG);
-                    return Some(CheckedResponse { len: Some(entry.len()), etag });
+                    let needs_origin =
+                        found.as_ref().is_some_and(|own| Grant::kept(own, request).is_none());
+                    return Some(CheckedResponse { len: Some(entry.len()), etag, needs_origin });
                 }
             }
             if !is_under_way || is_late {

@@ -90,8 +90,9 @@ impl<'a> RequestExplainer<'a> {
                 ..self.finding(request, Served::Failed, Some(Reason::NotYetStored))
             },
             LookupDecision::Fetch(stale, _) if request.route.settings.offline => {
-                match stale.and_then(|stale| Grant::on_error(&stale, request, Failure::Unreachable))
-                {
+                match stale.and_then(|stale| {
+                    self.mirrors.cache.grant_in_outage(request, &stale, Failure::Unreachable)
+                }) {
                     Some(_) => self.finding(request, Served::Stale, Some(Reason::OriginError)),
                     None => self.failing(request, &OriginError::Offline),
                 }
@@ -132,11 +133,14 @@ impl<'a> RequestExplainer<'a> {
 
     /// Whether a mirror would serve this response, because the last requests to its service have failed.
     fn stands_in(&self, request: &ProxyRequest, stale: &CachedResponse) -> bool {
+        self.is_in_outage(request)
+            && self.mirrors.cache.grant_in_outage(request, stale, Failure::Unreachable).is_some()
+    }
+
+    fn is_in_outage(&self, request: &ProxyRequest) -> bool {
         let mut servers = Vec::new();
         self.bodies.origins.add_counts_to(&mut servers);
-        request.is_step()
-            && are_all_failing(&request.route.settings, &servers)
-            && Grant::on_error(stale, request, Failure::Unreachable).is_some()
+        request.is_step() && are_all_failing(&request.route.settings, &servers)
     }
 
     /// What keeps a usable response from answering the request's conditions and ranges.

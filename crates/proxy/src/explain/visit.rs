@@ -3,10 +3,10 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use http::header::ETAG;
-use http::{Response, StatusCode};
+use http::{Extensions, Response, StatusCode};
 use parking_lot::Mutex;
 use straightway_caching::{CacheStatus, Forward};
-use straightway_mirrors::Preset;
+use straightway_mirrors::{Form, Preset};
 
 use super::{RequestExplainer, RequestFinding, StoredFacts};
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
@@ -40,6 +40,11 @@ pub(super) async fn explain(
             if let Some(last) = response.head.extensions_mut().remove::<RequestFinding>() {
                 return RequestFinding { served, reason, ..last };
             }
+            if let Some(failure) =
+                run.failure.lock().take().filter(|_| reason == Some(Reason::OwnAnswer))
+            {
+                return failure;
+            }
             let refusal = request.route.refusal(&request.original.path_and_query, false);
             let error = refusal.filter(|_| reason == Some(Reason::Denied));
             RequestFinding { error, ..explainer.finding(request, served, reason) }
@@ -60,7 +65,21 @@ impl DryRun for DryVisit {
             if request.directives().only_if_cached && !is_stored && !request.client.is_member {
                 return Err(ProxyError::NotStored);
             }
-            self.respond(request, finding)
+            // A substitute reads the lists and names that it asks for.
+            let is_read = request.directives().max_stale.is_some()
+                && request.mirrored.as_ref().is_some_and(|own| {
+                    matches!(own.step, MirrorStep::Name)
+                        || matches!(own.located.resource.form, Form::Document(_))
+                });
+            let mut response = self.respond(request, finding)?;
+            if is_read && !request.client.is_member {
+                let step =
+                    Arc::new(request.derived(request.method.clone(), request.headers.clone()));
+                let ProxyResponse { head, body, .. } =
+                    self.mirrors.cache.get(&step, Extensions::new).await?;
+                (*response.head.headers_mut(), response.body) = (head.into_parts().0.headers, body);
+            }
+            Ok(response)
         })
     }
 
@@ -79,7 +98,9 @@ impl DryVisit {
         finding: RequestFinding,
     ) -> Result<ProxyResponse, ProxyError> {
         let RequestFinding { served, reason, .. } = finding;
-        if served == Served::Failed {
+        let is_in_vain =
+            finding.stored.is_none() && RequestExplainer::new(&self.mirrors).is_in_outage(request);
+        if served == Served::Failed || is_in_vain {
             *self.failure.lock() = Some(finding);
             return Err(ProxyError::NotStored);
         }

@@ -29,10 +29,14 @@ pub(super) enum Unread {
 
 impl From<ProxyError> for Unread {
     fn from(error: ProxyError) -> Self {
-        if let ProxyError::Origin(own) | ProxyError::Unconfirmed(own) = &error
-            && let OriginError::Forbidden(server) = &**own
-        {
-            return Self::Error(OriginError::Forbidden(server.clone()));
+        if let ProxyError::Origin(own) | ProxyError::Unconfirmed(own) = &error {
+            match &**own {
+                OriginError::Forbidden(server) => {
+                    return Self::Error(OriginError::Forbidden(server.clone()));
+                }
+                OriginError::Offline => return Self::Error(OriginError::Offline),
+                _ => {}
+            }
         }
         Self::Error(OriginError::Unreachable(error.into()))
     }

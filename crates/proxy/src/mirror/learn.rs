@@ -205,7 +205,7 @@ async fn fetch_pointer(reader: OwnReader<'_>, file: &HubRequest, commit: &str) {
     let is_pinned = file.commit().is_some();
     let revision = if is_pinned { HubRequest::MAIN } else { &file.revision };
     let branch = HubRequest { revision: revision.to_owned(), ..file.clone() };
-    if reader.commit_of(&branch).await.is_some_and(|known| is_pinned || known == commit) {
+    if reader.pointer(&branch).await.is_some_and(|(_, known)| is_pinned || known == commit) {
         return;
     }
     if let Some(path) =

@@ -1,9 +1,12 @@
-//! The lists of a hub's commits, and the documents that say where its branches point. All of them are ordinary stored responses.
+//! The lists of a hub's commits, and the documents that say where its branches point. They are stored responses, or else made from records.
 use http::header::{AGE, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
+use percent_encoding::percent_decode_str;
+use straightway_mirrors::record::hub_answer;
 use straightway_mirrors::{HubQuestion, HubRepository, HubRequest, ListError, ListSearch};
 
 use super::reader::{OwnReader, ReadFailure, read_body};
+use super::recorded::RecordReader;
 use crate::cache::response::ProxyResponse;
 use crate::request::mirrored::{MirrorStep, parsed};
 
@@ -18,7 +21,7 @@ pub(super) enum MissingPages {
 }
 
 impl OwnReader<'_> {
-    /// The answer to a request, from the stored list of its commit. That for a listed file is only its head.
+    /// The answer to a request, from the stored list or the record of its commit. That for a listed file is only its head.
     pub(super) async fn answer_from_list(self, request: &HubRequest) -> Option<Response<String>> {
         let commit = self.commit_of(request).await?;
         if request.question == (HubQuestion::Info { has_blobs: false })
@@ -27,15 +30,42 @@ impl OwnReader<'_> {
             return Some(description);
         }
         let _permit = self.mirrors.lessons.searches.acquire().await.ok()?;
-        self.search(request, &commit, MissingPages::Fail).await.ok()
+        if let Ok(listed) = self.search(request, &commit, MissingPages::Fail).await {
+            return Some(listed);
+        }
+        let records = RecordReader::of_model(self, &request.repository).await?;
+        let model = &Box::pin(records.version(&commit)).await?.artifact;
+        Some(hub_answer(model, request, self.client.route.xet_from()))
     }
 
-    /// The commit that the revision of a request stands for.
+    /// The commit that the revision of a request stands for without the service.
     pub(super) async fn commit_of(self, request: &HubRequest) -> Option<String> {
-        match request.commit() {
-            Some(commit) => Some(commit.to_owned()),
-            None => Some(self.pointer(request).await?.1),
+        if let Some(commit) = request.commit() {
+            return Some(commit.to_owned());
         }
+        let last = self.pointer(request).await.map(|(_, commit)| commit);
+        let pinned = Box::pin(self.recorded_commit(request, last.as_deref())).await;
+        pinned.map(|own| own.revision).or(last)
+    }
+
+    /// The same request for a commit with a record, in that one's spelling. `last` is the service's last word on its branch.
+    pub(super) async fn recorded_commit(
+        self,
+        request: &HubRequest,
+        last: Option<&str>,
+    ) -> Option<HubRequest> {
+        let records = RecordReader::of_model(self, &request.repository).await?;
+        let revision = match request.commit() {
+            Some(commit) => commit.to_owned(),
+            None => {
+                records
+                    .target(&percent_decode_str(&request.revision).decode_utf8_lossy(), last)
+                    .await?
+            }
+        };
+        let repository =
+            HubRepository::named(&records.version(&revision).await?.artifact.repository);
+        Some(HubRequest { repository, revision, question: request.question.clone() })
     }
 
     /// The newest stored word on where a branch or a tag points: its age in seconds, and the commit.

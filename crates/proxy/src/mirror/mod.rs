@@ -14,7 +14,8 @@
 //! (`keys.rs`). Only a response of the origin makes a name, so knowing a digest is not enough to read a body.
 //!
 //! A document is rewritten before it is stored (`document.rs`), so a hit copies nothing. `learn.rs` stores the lists and names that the
-//! next outage needs, and `visit/fallback.rs` answers from them. They are read under the client's own keys (`reader.rs`), so they open
+//! next outage needs, and `visit/substitutes.rs` answers from them and from the records of artifacts (`recorded.rs`).
+//! They are read under the client's own keys (`reader.rs`), so they open
 //! nothing that the client could not ask for.
 mod ask;
 mod document;
@@ -30,6 +31,8 @@ mod paths_info;
 pub(crate) mod pulls;
 pub(crate) mod query;
 mod reader;
+mod recent;
+mod recorded;
 mod redirects;
 mod revoked;
 mod seeded;

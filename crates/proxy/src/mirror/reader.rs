@@ -55,12 +55,17 @@ impl OwnReader<'_> {
 
     /// What a path below the mirror's stands for.
     pub(super) fn locate(self, path: &str) -> Option<NodePath> {
-        let (route, preset) = (&self.client.route, self.client.preset()?);
+        let preset = self.client.preset()?;
         let path = self.host.map_or_else(|| path.to_owned(), |host| preset.path_on(host, path));
+        self.locate_anywhere(&path).filter(|own| own.located.place.host.as_deref() == self.host)
+    }
+
+    /// As [`Self::locate`], for a path that names its host itself.
+    pub(super) fn locate_anywhere(self, path: &str) -> Option<NodePath> {
+        let route = &self.client.route;
         let at: PathAndQuery = format!("{}{path}", route.settings.path).parse().ok()?;
         let Routed::Cached(located) = route.locate(&at.clone().into(), "") else { return None };
-        (located.place.host.as_deref() == self.host)
-            .then(|| NodePath { at, located: located.into() })
+        Some(NodePath { at, located: located.into() })
     }
 
     /// A request whose bytes this thread may read.

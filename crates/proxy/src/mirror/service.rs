@@ -1,12 +1,14 @@
 //! [`MirrorService`]: the top layer of the proxy, which turns a client's request into requests of the cache.
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 
 use super::lessons::Lessons;
 use super::pulls::PullTable;
+use super::recent::RecentAnswers;
 use super::redirects::BodyRedirects;
 use super::revoked::DeniedLogins;
 use super::served::VersionTables;
 use crate::cache::service::HttpCache;
+use crate::records::RecordSource;
 use crate::upstream::Tokens;
 
 /// The mirrors of a node.
@@ -14,6 +16,9 @@ use crate::upstream::Tokens;
 pub(crate) struct MirrorService {
     pub(crate) cache: Arc<HttpCache>,
     pub(crate) pulls: PullTable,
+    /// Weak, because it uses the proxy too.
+    pub(crate) records: OnceLock<Weak<dyn RecordSource>>,
+    pub(super) recent: RecentAnswers,
     pub(super) tokens: Tokens,
     pub(super) denials: DeniedLogins,
     pub(super) lessons: Lessons,
@@ -26,12 +31,18 @@ impl MirrorService {
         Self {
             cache,
             pulls: PullTable::default(),
+            records: OnceLock::new(),
+            recent: RecentAnswers::default(),
             tokens: Tokens::default(),
             redirects: BodyRedirects::default(),
             denials: DeniedLogins::default(),
             lessons: Lessons::default(),
             versions: VersionTables::default(),
         }
+    }
+
+    pub(super) fn record_source(&self) -> Option<Arc<dyn RecordSource>> {
+        self.records.get()?.upgrade()
     }
 
     /// The tasks that no client waits for, with those of the cache.

@@ -1,11 +1,11 @@
 //! A client's request to a mirror: finds the name and the body, and makes the client's response from both.
 mod any_host;
-pub(super) mod fallback;
 pub(super) mod forms;
-mod imported;
-mod kept;
 pub(super) mod known;
 mod one_body;
+mod pages;
+mod registry;
+pub(super) mod substitutes;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,11 +16,13 @@ use http::header::{
 };
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use straightway_caching::{CACHE_STATUS, CacheStatus, Forward, ResponseDirectives};
-use straightway_mirrors::{Class, Client, Form, Preset, announce_xet};
+use straightway_mirrors::{Class, Client, Form, Origin, Preset, announce_xet};
 
 use super::fields::{is_multipart, is_outage, map_links, stale_seconds};
 use super::former;
 use super::keys::{self, only};
+use super::reader::OwnReader;
+use super::recorded::RecordReader;
 use super::revoked::restore_status;
 use super::steps::StepSource;
 use crate::body::delivery::stream::Delivery;
@@ -75,6 +77,9 @@ impl MirrorService {
                     return Ok(finish(request, preset, passed));
                 }
                 Routed::Refused(host) => {
+                    if let Some(file) = Box::pin(self.file_of_other_site(request, &source)).await {
+                        return Ok(finish(request, preset, file));
+                    }
                     let answer = preset.unknown_host(&host).ok_or(OriginError::NotLinked(host))?;
                     return Ok(own_answer(request, preset, answer, Reason::OwnAnswer));
                 }
@@ -89,6 +94,22 @@ impl MirrorService {
             }
             self.visit(request, preset, located, source).await
         })
+    }
+
+    /// An imported file at its path on a host that only the exporting node has served.
+    async fn file_of_other_site(
+        self: &Arc<Self>,
+        client: &ProxyRequest,
+        source: &StepSource,
+    ) -> Option<ProxyResponse> {
+        let reader = OwnReader { mirrors: self, client, host: None, credentials: None, source };
+        let place = client.preset()?.locate(
+            as_client(client, "").path,
+            None,
+            Origin { host: "", path: "" },
+        );
+        let selection = only(&client.headers, [BY_TAG, BY_DATE].as_flattened());
+        RecordReader::of(reader, &place).await?.moved_file(&place, selection).await
     }
 
     /// Answers a request for a resource that the mirror caches.
@@ -348,7 +369,7 @@ impl<'a> Visit<'a> {
             return Some((step.clone(), response));
         }
         let response = self.stored(anonymous?.clone(), true).await?;
-        let holds = self.own.credentials.is_none() || fallback::is_for_everybody(&response);
+        let holds = self.own.credentials.is_none() || substitutes::is_for_everybody(&response);
         holds.then_some((anonymous?.step.clone(), response))
     }
 

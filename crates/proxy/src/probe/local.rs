@@ -14,7 +14,7 @@ use crate::mirror::service::MirrorService;
 use crate::request::mirrored::{DIGEST, LENGTH, parsed};
 use crate::route::{Owners, Route, Routes, place_of};
 use crate::store::inspect::is_slice_key;
-use crate::store::responses::ResponseStore;
+use crate::store::responses::{ResponseStore, now};
 
 /// Most keys in one answer. They take about 200 bytes each.
 const MAX_KEYS: usize = 4_000_000;
@@ -37,13 +37,13 @@ impl LocalCache {
     /// The disk fails, or the question is about too many keys or an unknown kind of mirror.
     pub fn answer(&self, question: &CacheQuestion) -> Result<CacheAnswer, InventoryError> {
         Ok(match question {
-            CacheQuestion::Keys { kind, repository, is_beginning } => {
+            CacheQuestion::Keys { kind, repository, is_beginning, prefixes } => {
                 let unknown = || InventoryError::Refused(format!("it has no mirror for {kind}"));
                 let (kind, repository) = (named(kind).ok_or_else(unknown)?, repository.clone());
                 let name =
                     ArtifactName { kind, repository, version: None, is_beginning: *is_beginning };
                 CacheAnswer::Keys {
-                    repositories: self.keys(&name)?,
+                    repositories: self.keys(&name, prefixes)?,
                     pulls: self.mirrors.pulls.of(&name),
                 }
             }
@@ -65,10 +65,16 @@ impl LocalCache {
         &self.mirrors.cache.bodies.store
     }
 
-    fn keys(&self, name: &ArtifactName) -> Result<Vec<HeldKeys>, InventoryError> {
+    fn keys(
+        &self,
+        name: &ArtifactName,
+        prefixes: &[String],
+    ) -> Result<Vec<HeldKeys>, InventoryError> {
         let (mut owners, mut count) = (Owners::new(&self.routes), 0);
         let mut found: HashMap<(usize, String), Vec<StoredKey>> = HashMap::new();
-        let is_whole = self.store().each_key(&self.routes.key_starts_of(name.kind), |key| {
+        let starts =
+            if prefixes.is_empty() { &self.routes.key_starts_of(name.kind) } else { prefixes };
+        let is_whole = self.store().each_key(starts, |key| {
             let (url, form) = key.split_once('#').unwrap_or((key, ""));
             if form.starts_with("sha256:") || is_slice_key(key) || count > MAX_KEYS {
                 return;
@@ -158,7 +164,9 @@ impl LocalCache {
         let (fields, (stored_bytes, lacks_evicted)) =
             (entry.head.headers(), store.stored_bytes(&entry));
         let head = (!matches!(probe, Probe::Body { .. })).then(|| {
+            let age = entry.head.freshness().age(now()).as_millis().try_into().unwrap_or(u64::MAX);
             Box::new(ProbedHead {
+                sent_ms: now().unix_ms().saturating_sub(age),
                 stored_ms: entry.object.meta().stored_ms,
                 etag: parsed(fields, &ETAG),
                 digest: parsed(fields, &DIGEST),

@@ -33,6 +33,9 @@ pub enum CacheQuestion {
         repository: String,
         /// Whether that is only the beginning of names.
         is_beginning: bool,
+        /// How their keys begin. Empty: that is not known, so all keys are read.
+        #[serde(default)]
+        prefixes: Vec<String>,
     },
     /// The answer may end early, but has at least one entry.
     Probes(Vec<Probe>),
@@ -122,6 +125,8 @@ pub struct Probed {
 pub struct ProbedHead {
     /// When this cache has stored it.
     pub stored_ms: u64,
+    /// When its service has sent it, by its age.
+    pub sent_ms: u64,
     /// Its `ETag`.
     pub etag: Option<String>,
     /// The one that its service promises.
@@ -175,6 +180,11 @@ impl Probed {
     /// 0 without a head.
     pub fn stored_ms(&self) -> u64 {
         self.head.as_ref().map_or(0, |head| head.stored_ms)
+    }
+
+    /// 0 without a head.
+    pub fn sent_ms(&self) -> u64 {
+        self.head.as_ref().map_or(0, |head| head.sent_ms)
     }
 
     /// The body of a document.

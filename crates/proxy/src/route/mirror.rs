@@ -75,10 +75,26 @@ impl Located {
 }
 
 impl RouteSettings {
+    /// The origin that stands for the service of an offline mirror without a URL. No resolver knows it (RFC 2606).
+    fn nowhere(preset: &dyn Preset) -> Result<OriginAddress, String> {
+        format!("https://{}.invalid", preset.about().name).parse()
+    }
+
+    /// The message for the operator, if it is a mirror that would have to ask a service whose URL is not given.
+    #[doc(hidden)]
+    pub fn missing_url(&self) -> Option<String> {
+        let about =
+            self.mirror.as_ref().filter(|own| own.is_public && !self.offline)?.preset.about();
+        let (name, Service::Given { found_by }) = (about.name, &about.service) else { return None };
+        Some(format!(
+            "the mirror {name} has no built-in address; give the URL that your clients use today, as in --mirror {name}=URL or origin = \"URL\": {found_by}"
+        ))
+    }
+
     /// A mirror with its defaults. Without `origins`, it asks the preset's public service.
     ///
     /// # Errors
-    /// A message for the operator, if the preset has no public service or an origin is a folder.
+    /// A message for the operator, if an origin is a folder.
     #[doc(hidden)]
     pub fn for_mirror(
         preset: &'static dyn Preset,
@@ -87,12 +103,7 @@ impl RouteSettings {
         let (about, is_public) = (preset.about(), origins.is_empty());
         match about.service {
             Service::Public { origin, .. } if is_public => origins.push(origin.parse()?),
-            Service::Given { found_by } if is_public => {
-                let name = about.name;
-                return Err(format!(
-                    "the mirror {name} has no built-in address; give the URL that your clients use today, as in --mirror {name}=URL or origin = \"URL\": {found_by}"
-                ));
-            }
+            Service::Given { .. } if is_public => origins.push(Self::nowhere(preset)?),
             _ => {}
         }
         let mut typed_paths = Vec::new();

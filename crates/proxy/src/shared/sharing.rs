@@ -117,6 +117,18 @@ impl Grant {
         Self::shared(stale, request, Occasion::Later, now).filter(|_| is_usable)
     }
 
+    /// A kept response of any age in place of an origin that has failed, if the rules of sharing allow that.
+    pub(crate) fn kept(stale: &CachedResponse, request: &ProxyRequest) -> Option<Self> {
+        // A bucket sees only the node's own key, so all clients count as the one that has fetched it.
+        let is_of_bucket = request.route.settings.bucket.is_some();
+        let occasion = if is_of_bucket {
+            Occasion::Waited(request.head_for(&stale.head))
+        } else {
+            Occasion::Later
+        };
+        Self::shared(stale, request, occasion, now())
+    }
+
     /// A response for the request to which the origin has sent or confirmed it, in a message with these fields.
     pub(crate) fn caused(response: CachedResponse, message: HeaderMap) -> Self {
         Self { response, own: Some(message) }

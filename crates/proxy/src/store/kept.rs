@@ -37,6 +37,9 @@ pub struct StemContent {
     /// Whether one of them has its slices on several members.
     #[serde(default)]
     pub is_striped: bool,
+    /// Whether a cache cannot tell now.
+    #[serde(default)]
+    pub is_unknown: bool,
     /// The length of the longest body, which need not be stored.
     pub bytes: u64,
     /// When the origin was asked for the newest one. The other fields are of that response.
@@ -58,9 +61,10 @@ impl StemContent {
     pub fn merged(self, other: Self) -> Self {
         let (part, bytes) = (self.part.max(other.part), self.bytes.max(other.bytes));
         let is_striped = self.is_striped || other.is_striped;
+        let is_unknown = self.is_unknown || other.is_unknown;
         let tags = &self.tags | &other.tags;
         let newest = if other.requested_ms > self.requested_ms { other } else { self };
-        Self { part, is_striped, bytes, tags, ..newest }
+        Self { part, is_striped, is_unknown, bytes, tags, ..newest }
     }
 }
 
@@ -138,6 +142,7 @@ impl ResponseStore {
         StemContent {
             part,
             is_striped: entry.is_striped(),
+            is_unknown: false,
             bytes: parsed(fields, &LENGTH).filter(|_| is_name).unwrap_or(entry.len()),
             requested_ms: entry.head.times().requested.unix_ms(),
             digest: parsed(fields, &DIGEST),

@@ -10,18 +10,13 @@ use hyper::body::Incoming;
 use straightway_codec::event::Stats;
 use straightway_codec::{Encoding, Stamp};
 
-use super::artifacts;
-use super::bundles;
-use super::du;
-use super::explain;
 use super::history::History;
 use super::messages::{Answer, full, json, live, text};
 use super::table::Snapshot;
 use super::{
-    cache_watch, cluster, dashboard, events, metrics, objects, origin, purge, regions, resolve,
-    settings,
+    artifacts, bundles, cache_watch, cluster, dashboard, du, events, explain, metrics, objects,
+    origin, purge, regions, resolve, settings, ticker, top, warm,
 };
-use super::{ticker, top, warm};
 use crate::clock::now_ms;
 use crate::http::date;
 use crate::http::problem::Problem;
@@ -50,6 +45,7 @@ straightway admin listener
 /api/import           POST a bundle: ?host=, ?route=, ?keep=, and ?blobs=true to make no names
 /api/export           POST a JSON object with names: the answer is a bundle of these artifacts
 /api/warm             POST a JSON object with names: the node fetches these models, images and packages; GET lists the jobs
+/api/choices          POST says that models are complete with the files that they have
 /api/keeps            what is kept: GET; POST keeps paths; DELETE with ?name= releases
 /api/resolve          the keys behind routes for a path or URL: ?key= or ?prefix=, and ?host=; for mirrors: ?kind=
 /api/explain          why a request would be a hit or not, and the setting that would change it: ?url=, ?header=, ?host=
@@ -112,6 +108,9 @@ async fn route(
             json(&super::mirrors::answer(node, request.uri().query().unwrap_or_default())?)
         }
         "/api/du" | "/api/mirrors" => Err(Problem::method("GET, HEAD")),
+        "/api/choices" if request.method() == Method::POST => {
+            super::keeps::choose(node, request).await
+        }
         "/api/keeps" => super::keeps::answer(node, request).await,
         "/api/purge" if request.method() == Method::POST => purge::answer(node, request).await,
         "/api/import" if request.method() == Method::POST => {
@@ -120,7 +119,9 @@ async fn route(
         "/api/export" if request.method() == Method::POST => {
             Box::pin(bundles::export(node, request)).await
         }
-        "/api/purge" | "/api/import" | "/api/export" => Err(Problem::method("POST")),
+        "/api/purge" | "/api/import" | "/api/export" | "/api/choices" => {
+            Err(Problem::method("POST"))
+        }
         "/api/warm" => warm::answer(node, request).await,
         path if path.starts_with("/api/cluster") => cluster::answer(node, request).await,
         "/api/config" if request.method() == Method::PATCH => settings::change(node, request).await,

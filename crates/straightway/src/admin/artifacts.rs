@@ -65,7 +65,7 @@ async fn list(node: &NodeState, headers: &HeaderMap, query: &str) -> Result<Arti
     if node.proxied().is_none() {
         return Ok(ArtifactList::default());
     }
-    let kept = node.keeps.versions();
+    let kept = node.artifacts.keeps.versions();
     let listing = with_inventory(node, move |inventory| {
         let mut list = ArtifactList::default();
         let all = || inventory.kinds().into_iter().map(ArtifactName::all).collect();

@@ -6,27 +6,27 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use http::header::{AUTHORIZATION, CONTENT_LENGTH};
+use http::header::CONTENT_LENGTH;
 use http::request::Parts;
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::{Frame, Incoming};
 use serde::Serialize;
-use straightway_artifacts::bundle::{self, ImportReport, ImportedArtifact};
-use straightway_artifacts::keep::messages::{KeepError, KeepRequest, WantedFile, WantedKeep};
+use straightway_artifacts::bundle::{self, ImportReport};
 use straightway_artifacts::warm::KeepTime;
-use straightway_mirrors::ArtifactName;
 use straightway_mirrors::bundle::{BundleError, ImportMode};
+use straightway_mirrors::record::encoded_path;
 use straightway_proxy::Proxy;
 use straightway_proxy::transfer::{BundleOperator, TransferError};
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use tokio::time::timeout;
 
+use super::keeps::member_token;
 use super::messages::{Answer, json, read_json, text};
 use super::pulse::Pulse;
 use super::query::{bad, parameters, unknown};
 use crate::artifacts::export::{
-    EXPORTED, ExportChoice, ExportRequest, LEFT_OUT, MISSING_MEMBERS, choose,
+    EXPORTED, ExportChoice, ExportRequest, LEFT_OUT, LEFT_OUT_NAME, MISSING_MEMBERS, choose,
 };
 use crate::artifacts::stock::OfflineStock;
 use crate::auth::Act;
@@ -45,7 +45,7 @@ const BEAT: Duration = Duration::from_secs(30);
 /// Imports and exports at a time. Each may hold the manifests of a bundle in memory.
 static TRANSFERS: Semaphore = Semaphore::const_new(8);
 
-/// Most evicted versions that a message names.
+/// Most versions that a message names.
 const MAX_NAMED: usize = 50;
 const NOT_KEPT: &str = "the import is not kept, so it may be evicted, and an offline node cannot fetch it again; repeat it with --keep forever";
 
@@ -95,7 +95,12 @@ pub(super) async fn export(
     let fields = response.headers_mut();
     fields.insert(CONTENT_LENGTH, bytes.into());
     fields.insert(EXPORTED, artifacts.into());
-    fields.insert(LEFT_OUT, left_out.into());
+    fields.insert(LEFT_OUT, left_out.len().into());
+    for name in
+        left_out.iter().take(MAX_NAMED).filter_map(|name| encoded_path(name).try_into().ok())
+    {
+        fields.append(LEFT_OUT_NAME, name);
+    }
     fields.insert(MISSING_MEMBERS, missing_members.len().into());
     Ok(response.map(|_| StreamBody::new(frames).boxed_unsync()))
 }
@@ -143,9 +148,9 @@ async fn store(
     let is_offline = proxy.routes.load().iter().any(|route| route.settings.offline);
     let before = if is_offline { OfflineStock::take(node).await } else { None };
     let stored = match bundle::import(proxy, &operator, mode, bundle.boxed()).await {
-        Ok(report) => {
+        Ok(mut report) => {
             tracing::info!(artifacts = report.artifacts.len(), bytes = report.bytes, "import");
-            keep_imported(node, &report, keep).await.map(|()| report)
+            node.artifacts.adopt(&mut report, keep).await.map_err(Problem::from).map(|()| report)
         }
         Err(error) => {
             tracing::warn!(%error, "an import has failed");
@@ -180,44 +185,6 @@ fn eviction_warning(evicted: Option<&BTreeSet<String>>) -> Option<String> {
         .then(|| format!("the import has evicted files of {}; {advice}", names.join(", ")))
 }
 
-async fn keep_imported(
-    node: &NodeState,
-    report: &ImportReport,
-    keep: Option<KeepTime>,
-) -> Result<(), Problem> {
-    if let Some(time) = keep {
-        let keeps = report.artifacts.iter().map(|artifact| keep_of(artifact, time)).collect();
-        let request = KeepRequest { host: report.host.clone(), keeps };
-        node.keeps.keep(request).await.map_err(|error| match error {
-            KeepError::NoRoom(why) => {
-                KeepError::NoRoom(format!("the bundle is imported, but not kept: {why}"))
-            }
-            other => other,
-        })?;
-    }
-    Ok(())
-}
-
-/// It has the names that `warm --keep` would give it, so `warm --keep 0` releases it.
-fn keep_of(artifact: &ImportedArtifact, time: KeepTime) -> WantedKeep {
-    let spelled = |name: String| name.parse::<ArtifactName>().map_or(name, |own| own.to_string());
-    let tag = artifact.tags.first().filter(|_| artifact.name.starts_with("docker:"));
-    let typed =
-        format!("{}{}", artifact.name, tag.map(|tag| format!(":{tag}")).unwrap_or_default());
-    let files = artifact.paths.iter().map(|(path, file)| WantedFile {
-        path: path.clone(),
-        digest: file.as_ref().map(|(digest, _)| digest.to_string()),
-        bytes: file.as_ref().map(|(_, len)| *len),
-    });
-    WantedKeep {
-        name: spelled(format!("{}@{}", artifact.name, artifact.revision)),
-        typed_name: Some(spelled(typed)),
-        keep_ms: if let KeepTime::Millis(ms) = time { Some(ms) } else { None },
-        forever: time == KeepTime::Forever,
-        files: files.collect(),
-    }
-}
-
 /// An import opens content to all readers of a mirror, and an export shows that of all logins. So both are for admins.
 fn admit<'a>(
     node: &'a NodeState,
@@ -228,7 +195,7 @@ fn admit<'a>(
     let proxy = node.proxied().ok_or_else(|| Problem::new(StatusCode::CONFLICT, detail))?;
     let busy = |_| Problem::busy("too many imports and exports are running; try again later");
     let permit = TRANSFERS.try_acquire().map_err(busy)?;
-    let token = head.headers.get(AUTHORIZATION).filter(|_| node.tokens.guard_reads()).cloned();
+    let token = member_token(node, &head.headers);
     let host = node.url.split_once("://").map_or("", |(_, host)| host).to_owned();
     Ok((proxy, BundleOperator { host, route: None, token }, permit))
 }

@@ -1,12 +1,16 @@
 //! `/api/keeps`: GET lists the keeps, POST makes some, and DELETE with `?name=` releases those of a name.
 use std::sync::Arc;
 
-use http::{Method, Request, Response, StatusCode};
+use http::header::AUTHORIZATION;
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
-use straightway_artifacts::keep::messages::KeepError;
+use straightway_artifacts::keep::messages::{ChoiceRequest, KeepError};
+use straightway_mirrors::ArtifactName;
+use straightway_mirrors::record::RecordReason;
+use straightway_proxy::transfer::BundleOperator;
 use tokio::sync::Semaphore;
 
-use super::messages::{Answer, json, read_json_up_to};
+use super::messages::{Answer, json, read_json, read_json_up_to};
 use super::query::{bad, parameters, unknown};
 use crate::auth::Act;
 use crate::http::authorize::authorize;
@@ -27,15 +31,16 @@ pub(super) async fn answer(
     request: Request<Incoming>,
 ) -> Result<Response<Answer>, Problem> {
     match *request.method() {
-        Method::GET | Method::HEAD => json(&node.keeps.list()),
+        Method::GET | Method::HEAD => json(&node.artifacts.keeps.list()),
         Method::POST => {
             authorize(node, request.headers(), Act::Purge)?;
+            let token = member_token(node, request.headers());
             let read =
                 async { (BODIES.acquire().await, read_json_up_to(request, MAX_BODY_BYTES).await) };
             let late =
                 |_| Problem::busy("the body did not arrive in time, or other keeps are being made");
             let (_turn, wanted) = tokio::time::timeout(BODY_TIMEOUT, read).await.map_err(late)?;
-            json(&node.keeps.keep(wanted?).await?)
+            json(&node.artifacts.keep(wanted?, token).await?)
         }
         Method::DELETE => {
             authorize(node, request.headers(), Act::Purge)?;
@@ -47,10 +52,35 @@ pub(super) async fn answer(
                 }
             }
             let name = name.ok_or_else(|| bad("give the name or the path of a keep as ?name="))?;
-            json(&node.keeps.release(&name).await?)
+            json(&node.artifacts.release(&name).await?)
         }
         _ => Err(Problem::method("GET, HEAD, POST, DELETE")),
     }
+}
+
+/// Answers `POST /api/choices`, after which these models count as complete with the files that they have.
+pub(super) async fn choose(
+    node: &Arc<NodeState>,
+    request: Request<Incoming>,
+) -> Result<Response<Answer>, Problem> {
+    authorize(node, request.headers(), Act::Purge)?;
+    let ChoiceRequest { host, names } = read_json(request).await?;
+    let model = |name: &String| {
+        name.parse::<ArtifactName>().ok().filter(|own| own.kind.is_hub() && own.version.is_some())
+    };
+    let names = names
+        .iter()
+        .map(model)
+        .collect::<Option<_>>()
+        .ok_or_else(|| bad("write each name as huggingface:ORG/MODEL@COMMIT"))?;
+    let operator = BundleOperator { host, ..BundleOperator::default() };
+    node.artifacts.record(&operator, names, RecordReason::Chosen).await?;
+    json(&serde_json::json!({}))
+}
+
+/// The operator's token, if other members want one for private paths.
+pub(super) fn member_token(node: &NodeState, headers: &HeaderMap) -> Option<HeaderValue> {
+    headers.get(AUTHORIZATION).filter(|_| node.tokens.guard_reads()).cloned()
 }
 
 impl From<KeepError> for Problem {
@@ -60,7 +90,7 @@ impl From<KeepError> for Problem {
             KeepError::NoRoom(why) => Self::new(StatusCode::INSUFFICIENT_STORAGE, why),
             KeepError::Cache(error) => ObjectError::from(error).into(),
             KeepError::Cluster(error) => ObjectError::from(error).into(),
-            KeepError::Busy(why) => Self::busy(why),
+            KeepError::Busy(_) | KeepError::Inventory(_) => Self::busy(error.to_string()),
         }
     }
 }

@@ -225,7 +225,7 @@ impl Snapshot {
             cache: node.storage.stats(),
             cache_file: presence(&disks),
             disks,
-            keeps: (node.storage.keep_room(), node.keeps.losses()),
+            keeps: (node.storage.keep_room(), node.artifacts.keeps.losses()),
             memory: node.storage.memory_stats(),
             zero_copy: node.storage.zero_copy_stats(),
             pools,

@@ -2,7 +2,7 @@
 use std::error::Error;
 use std::sync::Arc;
 
-use http::header::{AUTHORIZATION, HOST};
+use http::header::HOST;
 use http::uri::Authority;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 use hyper::body::Incoming;
@@ -12,6 +12,7 @@ use straightway_artifacts::warm::{
     KeepTime, WarmError, WarmObserver, WarmOptions, WarmTarget, Warming,
 };
 
+use super::keeps::member_token;
 use super::messages::{Answer, json, read_json};
 use super::query::bad;
 use crate::auth::Act;
@@ -55,7 +56,7 @@ async fn start(
     request: Request<Incoming>,
 ) -> Result<Response<Answer>, Problem> {
     authorize(node, request.headers(), Act::Purge)?;
-    let token = request.headers().get(AUTHORIZATION).filter(|_| node.tokens.guard_reads()).cloned();
+    let token = member_token(node, request.headers());
     let usual = usual_host(node, request.headers());
     let WarmRequest { names, host, keep } = read_json(request).await?;
     let keep = keep.as_deref().map(keep_time).transpose();
@@ -93,7 +94,7 @@ async fn run(
     let mut warming = Warming::new(&own, targets, &options, &progress);
     let result = match keep {
         // The transport notices a stop of the node.
-        Some(time) => warming.run_keeping(&own.node.keeps, time, std::future::pending()).await,
+        Some(time) => warming.run_keeping(&own, time, std::future::pending()).await,
         None => warming.run().await,
     };
     if let Err(error) = result {

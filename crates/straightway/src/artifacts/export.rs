@@ -3,10 +3,9 @@ use std::collections::BTreeSet;
 
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
-use straightway_artifacts::bundle::{ExportSource, SourceFile};
-use straightway_artifacts::inventory::{Artifact, ArtifactDocument, ArtifactFile};
+use straightway_artifacts::inventory::Artifact;
 use straightway_mirrors::ArtifactName;
-use straightway_mirrors::bundle::{BundleKind, BundledArtifact};
+use straightway_mirrors::record::RecordKind;
 
 use super::lookup::{find, nothing_matches, required_name};
 use super::row::cause_of;
@@ -18,6 +17,8 @@ use crate::state::NodeState;
 pub(crate) const EXPORTED: &str = "straightway-artifacts";
 /// Likewise, the number of those that a partial export has left out.
 pub(crate) const LEFT_OUT: &str = "straightway-left-out";
+/// One line for each of the first of them, with its percent-encoded name.
+pub(crate) const LEFT_OUT_NAME: &str = "straightway-left-out-name";
 /// Likewise, the number of members without whose answers a partial export was made.
 pub(crate) const MISSING_MEMBERS: &str = "straightway-missing-members";
 /// Most files of an export, as in a bundle.
@@ -40,9 +41,9 @@ pub(crate) struct ExportRequest {
 /// What an export takes, and what it goes without.
 #[derive(Default)]
 pub(crate) struct ExportChoice {
-    pub(crate) sources: Vec<ExportSource>,
-    /// The number of artifacts of which too little is stored.
-    pub(crate) left_out: usize,
+    pub(crate) sources: Vec<Artifact>,
+    /// The names of the artifacts and signatures of which too little is stored.
+    pub(crate) left_out: Vec<String>,
     /// The ids of the members that have not answered.
     pub(crate) missing_members: BTreeSet<u64>,
 }
@@ -58,12 +59,12 @@ pub(crate) async fn choose(
     let (mut choice, mut files) = (ExportChoice::default(), 0);
     for typed in &request.names {
         let name = required_name(node, typed, true)?;
-        let kind = BundleKind::of(name.kind.about().name).ok_or_else(|| {
+        let kind = RecordKind::of(name.kind.about().name).ok_or_else(|| {
             let detail = "only huggingface:, docker:, ollama:, pypi: and npm: can be exported";
             Problem::new(StatusCode::BAD_REQUEST, detail)
         })?;
         let (found, missing) = selected(node, typed, &name).await?;
-        let has_nothing = !found.iter().any(|artifact| can_travel(artifact, kind));
+        let has_nothing = !found.iter().any(can_travel);
         // Whole versions may lie on such a member, so what is found can look complete.
         if let Some(member) = missing.first().filter(|_| has_nothing || !request.partial) {
             return Err(unanswered(member, has_nothing));
@@ -77,11 +78,17 @@ pub(crate) async fn choose(
             return Err(refusal(artifact, kind));
         }
         for artifact in found {
-            if can_travel(&artifact, kind) {
+            if can_travel(&artifact) {
                 files += 1 + artifact.files.len();
-                choice.sources.push(source(artifact, kind));
+                for own in artifact.attachments.iter().filter(|own| !own.is_complete) {
+                    let version = Some(own.tag.as_ref().unwrap_or(&own.digest).clone());
+                    choice
+                        .left_out
+                        .push(ArtifactName { version, ..artifact.name.clone() }.to_string());
+                }
+                choice.sources.push(artifact);
             } else {
-                choice.left_out += 1;
+                choice.left_out.push(artifact.versioned_name().to_string());
             }
         }
         if files > MAX_FILES {
@@ -122,50 +129,22 @@ fn unanswered(MissingMember { id, name, reason }: &MissingMember, has_nothing: b
 }
 
 /// Without its list or its manifests, the other site would take a part for the whole. The page of a package is made anew there.
-fn can_travel(artifact: &Artifact, kind: BundleKind) -> bool {
-    let is_package = matches!(kind, BundleKind::PyPi | BundleKind::Npm);
+fn can_travel(artifact: &Artifact) -> bool {
+    let is_package = artifact.name.kind.has_index_pages();
     let has_file = artifact.files.iter().any(|file| file.missing.is_none());
     artifact.is_complete() || has_file && (artifact.is_listed || is_package)
 }
 
-fn refusal(artifact: &Artifact, kind: BundleKind) -> Problem {
-    let missing = artifact.files.iter().find_map(|file| Some((&file.name, file.missing?)));
+fn refusal(artifact: &Artifact, kind: RecordKind) -> Problem {
+    let missing = artifact.files.iter().find_map(|file| Some((&file.name, file.fault()?)));
     let lacks = match (missing.filter(|_| artifact.is_listed), kind) {
         (Some((name, why)), _) => format!("{name}, which {}", cause_of(why)),
-        (None, BundleKind::HuggingFace) => "the list of its files".to_owned(),
-        (None, BundleKind::Docker) => "a manifest".to_owned(),
+        (None, RecordKind::HuggingFace) => "the list of its files".to_owned(),
+        (None, RecordKind::Docker) => "a manifest".to_owned(),
         (None, _) => "its index page".to_owned(),
     };
-    let or =
-        if can_travel(artifact, kind) { ", or export what is stored with --partial" } else { "" };
+    let or = if can_travel(artifact) { ", or export what is stored with --partial" } else { "" };
     let name = artifact.versioned_name();
     let fetch = if artifact.route.settings.offline { "import" } else { "warm" };
     Problem::new(StatusCode::CONFLICT, format!("{name} lacks {lacks}; {fetch} it{or}"))
-}
-
-fn source(stored: Artifact, kind: BundleKind) -> ExportSource {
-    let file = |file: ArtifactFile| SourceFile {
-        name: file.name,
-        path: file.path,
-        len: file.len,
-        digest: file.digest,
-        is_absent: file.missing.is_some(),
-    };
-    let document = |own: ArtifactDocument| SourceFile {
-        digest: own.key.rsplit_once('#').and_then(|(_, digest)| digest.parse().ok()),
-        path: own.path,
-        ..SourceFile::default()
-    };
-    let version = stored.revision.unwrap_or_default();
-    let artifact = BundledArtifact::new(kind, stored.name.repository, version);
-    // Clients read the metadata of a wheel from the wheel itself if the page offers none.
-    let files = stored.files.into_iter();
-    let files = files.filter(|own| kind != BundleKind::PyPi || !own.name.ends_with(".metadata"));
-    let documents = stored.documents.into_iter().filter(|_| kind != BundleKind::HuggingFace);
-    ExportSource {
-        artifact: BundledArtifact { tags: stored.pointers.into_iter().collect(), ..artifact },
-        route: stored.route.name().to_string(),
-        files: files.map(file).collect(),
-        documents: documents.map(document).collect(),
-    }
 }

@@ -1,23 +1,14 @@
-//! Runs the proxy's [`Inventory`] over this node's cache, or over those of all members.
-use std::time::Duration;
+//! Runs the [`Inventory`] over this node's cache, or over those of all members.
 
 use http::StatusCode;
-use straightway_artifacts::inventory::{Artifact, Caches as _, Inventory};
+use straightway_artifacts::inventory::{Artifact, Inventory};
 use straightway_mirrors::{ArtifactName, NameError};
 use straightway_proxy::probe::InventoryError;
-use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
 
 use super::row::no_match_text;
 use crate::http::problem::Problem;
 use crate::objects::MissingMember;
-use crate::objects::cluster::inventory::MemberCaches;
 use crate::state::NodeState;
-
-/// Each run takes a core, and memory for the keys that it selects.
-static TURNS: Semaphore = Semaphore::const_new(2);
-/// Longest wait for earlier runs and for the own one.
-const PATIENCE: Duration = Duration::from_mins(2);
 
 /// The name that a text is, if the node has a mirror of its kind. Otherwise it is the key of one of the node's own objects.
 ///
@@ -103,30 +94,6 @@ pub(crate) async fn with_inventory<T: Send + 'static>(
     node: &NodeState,
     work: impl FnOnce(Inventory<'_>) -> Result<T, InventoryError> + Send + 'static,
 ) -> Result<(T, Vec<MissingMember>), Problem> {
-    let proxy = node
-        .proxied()
-        .ok_or_else(|| Problem::new(StatusCode::NOT_FOUND, "the node has no mirror"))?;
-    let (own, kept) = (proxy.local_cache(), node.keeps.versions());
-    let members =
-        node.cluster().map(|cluster| MemberCaches::new(cluster.clone(), Handle::current()));
-    let running = async {
-        let turn = TURNS.acquire().await;
-        let done = tokio::task::spawn_blocking(move || {
-            let _turn = turn;
-            let keeps = |name: &ArtifactName| kept.near(name);
-            match members {
-                Some(members) => {
-                    Ok((work(Inventory::new(&own, &members, &keeps))?, members.missing()))
-                }
-                None => Ok((work(Inventory::new(&own, &own, &keeps))?, Vec::new())),
-            }
-        });
-        done.await.unwrap_or(Err(InventoryError::Unreadable))
-    };
-    match tokio::time::timeout(PATIENCE, running).await {
-        Ok(done) => done.map_err(|error| Problem::busy(error.to_string())),
-        Err(_) => Err(Problem::busy(
-            "reading the stored lists takes too long; give a longer name, or check the disk",
-        )),
-    }
+    node.proxied().ok_or_else(|| Problem::new(StatusCode::NOT_FOUND, "the node has no mirror"))?;
+    node.artifacts.with_inventory(work).await.map_err(|error| Problem::busy(error.to_string()))
 }

@@ -40,7 +40,7 @@ pub(crate) async fn remove(
     let selected = name.clone();
     let (plan, missing_members) =
         with_inventory(node, move |inventory| inventory.plan_removal(&selected, is_soft)).await?;
-    if plan.names.is_empty() && plan.artifacts.is_empty() {
+    if plan.names.is_empty() && plan.artifacts.is_empty() && (is_soft || plan.records.is_empty()) {
         if !plan.candidates.is_empty() {
             let versions = plan.candidates.join(", ");
             let detail = format!(
@@ -52,7 +52,7 @@ pub(crate) async fn remove(
         let removed: Vec<_> = if is_soft {
             Vec::new()
         } else {
-            let released = node.keeps.release_removed(name.clone(), Vec::new()).await?;
+            let released = node.artifacts.keeps.release_removed(name.clone(), Vec::new()).await?;
             released.keeps.into_iter().map(|keep| keep.name).collect()
         };
         if removed.is_empty() && missing_members.is_empty() {
@@ -64,19 +64,34 @@ pub(crate) async fn remove(
         Some(_) => artifact.name.to_string(),
         None => artifact.versioned_name().to_string(),
     });
-    let (removed, node, name) = (removed.collect(), node.clone(), name.clone());
+    let recorded = plan.records.iter().filter(|_| plan.artifacts.is_empty()).flat_map(|own| {
+        own.versions
+            .iter()
+            .map(|it| ArtifactName { version: Some(it.clone()), ..own.name.clone() }.to_string())
+    });
+    let (removed, node, name) = (removed.chain(recorded).collect(), node.clone(), name.clone());
     // A task, so that a client that leaves causes no half removal.
     let purging = tokio::spawn(async move {
         // The keeps end first, or the node would fetch the purged files again.
         if !is_soft {
-            node.keeps.release_removed(name, plan.artifacts).await?;
-            node.keeps.drop_purged(&plan.names).await?;
+            node.artifacts.keeps.release_removed(name, plan.artifacts).await?;
+            node.artifacts.keeps.drop_purged(&plan.names).await?;
         }
-        let blobs: Vec<_> =
-            node.keeps.versions().unkept_blobs(plan.blobs).into_iter().map(Purge::Key).collect();
+        let blobs: Vec<_> = node
+            .artifacts
+            .keeps
+            .versions()
+            .unkept_blobs(plan.blobs)
+            .into_iter()
+            .map(Purge::Key)
+            .collect();
         let purged = plan.objects + blobs.len();
         // The names go last, because a removal that is repeated after a failure finds the blobs by them.
-        purge_all(node, [blobs, plan.names], is_soft).await.map(|()| purged)
+        purge_all(node.clone(), [blobs, plan.names], is_soft).await?;
+        if !is_soft {
+            node.artifacts.forget(plan.records).await?;
+        }
+        Ok::<_, Problem>(purged)
     });
     let purged = purging.await.map_err(|_| Problem::busy("the removal broke off; repeat it"))??;
     Ok(ArtifactRemoval { removed, purged, missing_members })

@@ -54,6 +54,8 @@ pub(crate) struct ArtifactRow {
 pub(crate) struct KeptState {
     /// All files that the node knows of.
     pub(crate) total_files: usize,
+    /// Those that are left out by choice.
+    pub(crate) omitted_files: usize,
     pub(crate) kept_files: usize,
     /// The bytes of the kept files that are there.
     pub(crate) kept_bytes: u64,
@@ -83,6 +85,11 @@ impl KeptState {
         let lost_files = artifact.lost_files();
         Self {
             total_files: artifact.files.len(),
+            omitted_files: artifact
+                .files
+                .iter()
+                .filter(|file| file.missing == Some(MissingReason::NotChosen))
+                .count(),
             kept_files: kept().count(),
             kept_bytes: kept().map(|file| file.stored_bytes).fold(0, u64::saturating_add),
             lost_files,
@@ -141,6 +148,7 @@ pub(crate) fn cause_of(missing: MissingReason) -> &'static str {
     match missing {
         MissingReason::NeverFetched => "was never fetched",
         MissingReason::Evicted => "was evicted",
+        MissingReason::NotChosen => "was not chosen",
         MissingReason::Lost => "is lost",
         MissingReason::TooLarge => "is too large for the cache",
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use http::{HeaderMap, Method, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
+use straightway_artifacts::inventory::MissingReason;
 use straightway_mirrors::{ArtifactName, NameError};
 
 use super::failure::Failure;
@@ -189,7 +190,7 @@ pub(super) async fn describe(
     }
     let Some(row) = rows.iter().find(|row| !row.complete) else { return Ok(()) };
     let missing = row.files.iter().flatten().filter(|file| file.missing.is_some()).count();
-    let fault = match (row.state.lost_files, missing) {
+    let fault = match (row.state.lost_files, missing.saturating_sub(row.state.omitted_files)) {
         (0, _) if row.state.lost => "has lost a list that leads to its files".to_owned(),
         (0, 0) => "lacks the list of its files".to_owned(),
         (0, count) => format!("lacks {}", counted(count, "file")),
@@ -268,6 +269,7 @@ fn print_details(row: &ArtifactRow) -> std::io::Result<()> {
         let state = match file.missing {
             None if file.kept && is_partly_kept(row) => Cow::Borrowed("stored, kept"),
             None => Cow::Borrowed("stored"),
+            Some(MissingReason::NotChosen) => Cow::Borrowed("not chosen"),
             Some(why) if file.stored_bytes == 0 => format!("missing: it {}", cause_of(why)).into(),
             Some(why) => {
                 format!("{} stored; the rest {}", human_bytes(file.stored_bytes), cause_of(why))

@@ -6,16 +6,18 @@ use clap::Args;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, Method};
 use http_body_util::{BodyExt as _, Full};
+use percent_encoding::percent_decode;
 use serde_json::json;
 use tokio::fs::File;
 use tokio::io::{AsyncWrite, AsyncWriteExt as _, BufWriter};
 
+use super::bundled::{BundleListing, line_of};
 use super::failure::Failure;
 use super::global::Global;
 use super::listeners;
 use super::output::{Bar, harmless, print_json, print_line};
 use super::typed_path::typed_path;
-use crate::artifacts::export::{EXPORTED, ExportRequest, LEFT_OUT, MISSING_MEMBERS};
+use crate::artifacts::export::{EXPORTED, ExportRequest, LEFT_OUT, LEFT_OUT_NAME, MISSING_MEMBERS};
 use crate::client::{ClientError, Progress as _, Reply, authority_of};
 use crate::config::units::human_bytes;
 use crate::shown::counted;
@@ -48,14 +50,25 @@ impl Export {
             return Err(Failure::Error(why.into()));
         }
         let bar = Bar::new(&path.display().to_string(), global.quiet || global.json);
-        let written = self.write(global, &bar).await;
+        let mut listing = BundleListing::new();
+        let written = self.write(global, &bar, &mut listing).await;
         bar.finish();
         let reply = written?;
         let [artifacts, left_out, bytes] =
             [EXPORTED, LEFT_OUT, CONTENT_LENGTH.as_str()].map(|name| number(&reply, name));
         let count = |number| counted(usize::try_from(number).unwrap_or(usize::MAX), "artifact");
+        let names = reply.headers.get_all(LEFT_OUT_NAME).iter();
+        let names: Vec<_> =
+            names.map(|name| percent_decode(name.as_bytes()).decode_utf8_lossy()).collect();
+        for artifact in listing.artifacts.iter().filter(|own| own["complete"] == false) {
+            eprintln!("warning: the bundle has only a part of {}", line_of(artifact));
+        }
         if left_out > 0 {
-            eprintln!("warning: left out {} of which too little is stored", count(left_out));
+            eprintln!(
+                "warning: left out {} of which too little is stored: {}",
+                count(left_out),
+                harmless(&names.join(", "))
+            );
         }
         if number(&reply, MISSING_MEMBERS) > 0 {
             eprintln!(
@@ -64,9 +77,10 @@ impl Export {
         }
         if global.json && !is_stdout {
             print_json(
-                &json!({ "file": path, "artifacts": artifacts, "left_out": left_out, "bytes": bytes }),
+                &json!({ "file": path, "artifacts": artifacts, "left_out": left_out, "bytes": bytes, "taken": listing.artifacts, "left_out_names": names }),
             )?;
         } else if !global.quiet && !is_stdout {
+            listing.artifacts.iter().try_for_each(|own| print_line(&line_of(own)))?;
             let line = format!("{}: {}, {}", path.display(), count(artifacts), human_bytes(bytes));
             print_line(&harmless(&line))?;
         }
@@ -74,7 +88,12 @@ impl Export {
     }
 
     /// Returns the answer, whose body has been read.
-    async fn write(&self, global: &Global, bar: &Bar) -> Result<Reply, Failure> {
+    async fn write(
+        &self,
+        global: &Global,
+        bar: &Bar,
+        listing: &mut BundleListing,
+    ) -> Result<Reply, Failure> {
         let client = listeners::admin(global, self.token_file.as_ref()).await?;
         let (names, host) = (self.names.clone(), authority_of(&global.url));
         let request = serde_json::to_vec(&ExportRequest { names, partial: self.partial, host })?;
@@ -87,26 +106,31 @@ impl Export {
         bar.total(number(&reply, CONTENT_LENGTH.as_str()));
         let path = &self.output;
         if path.as_os_str() == "-" {
-            copy(&mut reply, tokio::io::stdout(), path, bar).await?;
+            copy(&mut reply, tokio::io::stdout(), path, bar, listing).await?;
         } else if path.metadata().is_ok_and(|own| !own.is_file()) {
             // A pipe or a device, such as a tape, cannot be replaced.
             let file = File::create(path).await.map_err(unwritable(path))?;
-            copy(&mut reply, file, path, bar).await?;
+            copy(&mut reply, file, path, bar, listing).await?;
         } else {
-            replace(&mut reply, path, bar).await?;
+            replace(&mut reply, path, bar, listing).await?;
         }
         Ok(reply)
     }
 }
 
 /// The file gets its name once it is whole and flushed, so a failure leaves an earlier bundle as it was.
-async fn replace(reply: &mut Reply, path: &Path, bar: &Bar) -> Result<(), Failure> {
+async fn replace(
+    reply: &mut Reply,
+    path: &Path,
+    bar: &Bar,
+    listing: &mut BundleListing,
+) -> Result<(), Failure> {
     let path = &path.canonicalize().unwrap_or_else(|_| path.to_owned());
     let mut partial = path.clone().into_os_string();
     partial.push(".part");
     let mut file = File::create(&partial).await.map_err(unwritable(path))?;
     let writing = async {
-        copy(reply, &mut file, path, bar).await?;
+        copy(reply, &mut file, path, bar, listing).await?;
         file.sync_all().await.map_err(unwritable(path))?;
         Ok(tokio::fs::rename(&partial, path).await.map_err(unwritable(path))?)
     };
@@ -122,6 +146,7 @@ async fn copy(
     to: impl AsyncWrite + Unpin,
     path: &Path,
     bar: &Bar,
+    listing: &mut BundleListing,
 ) -> Result<(), Failure> {
     let mut to = BufWriter::with_capacity(WRITE_BYTES, to);
     while let Some(bytes) = reply.chunk().await {
@@ -130,6 +155,7 @@ async fn copy(
             Failure::Error(why.into())
         })?;
         to.write_all(&bytes).await.map_err(unwritable(path))?;
+        listing.feed(&bytes);
         bar.advance(bytes.len() as u64);
     }
     Ok(to.flush().await.map_err(unwritable(path))?)

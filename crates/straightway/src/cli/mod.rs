@@ -1,6 +1,7 @@
 //! The command line and its commands.
 mod artifacts;
 mod bench;
+mod bundled;
 mod check;
 mod cluster;
 mod du;

@@ -292,6 +292,11 @@ impl Routing {
     pub(crate) fn has_origins(&self) -> bool {
         self.routes.iter().any(|route| !route.origins.is_empty())
     }
+
+    /// The refusal of a mirror without a URL. Only all settings together tell whether the node is offline, and so needs none.
+    pub(crate) fn missing_url(&self) -> Option<String> {
+        self.routes.iter().find_map(RouteSettings::missing_url)
+    }
 }
 
 fn taken_offline(mut routes: Vec<RouteSettings>, is_offline: bool) -> Vec<RouteSettings> {

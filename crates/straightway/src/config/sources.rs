@@ -51,6 +51,9 @@ impl Sources {
         more.keep_size = options.size.is_none() || more.size_share.is_some();
         more.disks = options.cache.as_deref().and_then(|text| disks(text).ok()).unwrap_or_default();
         let settings = Settings::new(node, more);
+        if let Some(message) = settings.live.routing.missing_url() {
+            return Err(ConfigError::Value { key: "mirror", message });
+        }
         Ok(Loaded { settings, options, more_options, path, findings })
     }
 }

@@ -84,7 +84,8 @@ async fn purge_with_forms(node: &NodeState, what: Purge) -> Result<Count, Proble
     let (mut count, purges) = (Count::default(), with_forms(node, what));
     let may_be_kept = purges.iter().any(may_cover_responses);
     // First, because after a crash in between the node would fetch the purged files again. An error does not keep them from being hidden.
-    let mut dropped = if may_be_kept { node.keeps.drop_purged(&purges).await } else { Ok(()) };
+    let mut dropped =
+        if may_be_kept { node.artifacts.keeps.drop_purged(&purges).await } else { Ok(()) };
     for what in &purges {
         let purged = purge_exactly(node, what.clone()).await?;
         count.found += purged.objects;
@@ -92,7 +93,7 @@ async fn purge_with_forms(node: &NodeState, what: Purge) -> Result<Count, Proble
     }
     // Only now has a member applied every keep that was made before the purge.
     if may_be_kept && node.cluster().is_some() {
-        dropped = node.keeps.drop_purged(&purges).await;
+        dropped = node.artifacts.keeps.drop_purged(&purges).await;
     }
     dropped?;
     Ok(count)

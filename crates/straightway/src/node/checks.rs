@@ -1,18 +1,20 @@
 //! Rules that several settings have to obey together, and the checks of a start for `straightway check`.
 use std::error::Error;
 
+use super::error::NodeError;
 use crate::config::file::ConfigFile;
 use crate::config::groups::{Access, Listeners, Settings};
 use crate::server::is_loopback;
 use crate::server::tls::Renewed;
 use crate::storage::Storage;
 
-use super::error::NodeError;
-
 /// Adds the faults that a start with this file would meet. Opens neither the cache nor a listener.
 pub(crate) fn check_start(file: &mut ConfigFile) {
     let (Ok(node), Ok(more)) = (file.options.settings(), file.more.settings()) else { return };
     let Settings { listeners, storage, live, .. } = Settings::new(node, more);
+    if let Some(message) = live.routing.missing_url() {
+        file.add_finding("mirror", message, false);
+    }
     let cache = || Storage::builder(&storage);
     if let Err(error) = cache().check() {
         file.add_finding("block_size", error.to_string(), false);

@@ -3,7 +3,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::thread::available_parallelism;
 
-use straightway_artifacts::keep::{self, Keeps};
+use straightway_artifacts::{Artifacts, keep};
 use straightway_cache::{CacheInfo, MemoryStats, Observer};
 use straightway_cluster::{Cluster, Start};
 use straightway_proxy::tls_config;
@@ -159,9 +159,9 @@ impl Node {
         let bound = Listeners { data: data_now, plain: plain_now, ..listeners.clone() };
         let reloader = Reloader::new(sources, certificate, bound, files.disks.clone());
         let url = url(&data_addresses, is_encrypted);
-        let keeps = open_keeps(&settings, &storage, cluster.as_ref()).await?;
-        observer.answers_keeps(Arc::<Keeps>::downgrade(&keeps));
-        let parts = Parts { storage, url, cluster, feed, access, tls, reloads, keeps };
+        let artifacts = open_artifacts(&settings, &storage, cluster.as_ref()).await?;
+        observer.answers_keeps(Arc::downgrade(&artifacts.keeps));
+        let parts = Parts { storage, url, cluster, feed, access, tls, reloads, artifacts };
         let (admin_listener, monitor) = early.end().await?;
         let data_dir = settings.storage.data_dir.clone();
         let state = Arc::new(NodeState::new(parts, settings, workers));
@@ -189,8 +189,8 @@ impl Node {
             .map_err(|source| NodeError::System { what: "a network thread", source })?;
         let admin = AdminServer::start(&state, admin_listener, monitor);
         tokio::spawn(reloader.run(Arc::downgrade(&state), requests));
-        let keeping = tokio::spawn(keep::maintain(state.keeps.clone()));
-        state.keeps.first_survey().await;
+        let keeping = tokio::spawn(state.artifacts.clone().maintain());
+        state.artifacts.keeps.first_survey().await;
         Ok(Self { state, ready, data, admin, keeping, pulls, runtime })
     }
 
@@ -235,16 +235,16 @@ async fn open_storage(
     opened.map_err(|source| NodeError::Cache { act: "opened", source })
 }
 
-async fn open_keeps(
+async fn open_artifacts(
     settings: &Settings,
     storage: &Storage,
     cluster: Option<&Cluster>,
-) -> Result<Arc<Keeps>, NodeError> {
+) -> Result<Arc<Artifacts>, NodeError> {
     if let Some(cluster) = cluster {
         check_keeps(cluster, storage, &settings.storage).await.map_err(NodeError::Cluster)?;
     }
     let access = Arc::new(ArtifactsView { storage: storage.clone(), cluster: cluster.cloned() });
-    Keeps::open(&storage.for_keeps(), access, cluster)
+    Artifacts::open(&storage.for_keeps(), access, cluster)
         .await
         .map_err(|source| NodeError::Cache { act: "purged", source })
 }

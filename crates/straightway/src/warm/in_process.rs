@@ -6,7 +6,8 @@ use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
 use http::header::HOST;
 use http::{Extensions, HeaderMap, HeaderValue, Method, Response, StatusCode, Uri};
-use straightway_artifacts::warm::{NodeReply, Transport, WarmError, shown};
+use straightway_artifacts::keep::messages::KeepRequest;
+use straightway_artifacts::warm::{KeepAnswer, Keeper, NodeReply, Transport, WarmError, shown};
 use straightway_proxy::{ClientInfo, ProxyRequest, ProxyResponse};
 
 use crate::client::detail_of;
@@ -105,6 +106,20 @@ impl Transport for InProcess {
     fn path_of(&self, url: &Uri) -> Option<String> {
         let is_at_node = url.authority()?.as_str().eq_ignore_ascii_case(&self.host);
         url.path_and_query().filter(|_| is_at_node).map(ToString::to_string)
+    }
+}
+
+impl Keeper for InProcess {
+    fn make(&self, request: KeepRequest) -> KeepAnswer<'_> {
+        Box::pin(async move { Ok(self.node.artifacts.keep(request, self.token.clone()).await?) })
+    }
+
+    fn end<'a>(&'a self, name: &'a str) -> KeepAnswer<'a> {
+        Box::pin(async move { Ok(self.node.artifacts.release(name).await?) })
+    }
+
+    fn all(&self) -> KeepAnswer<'_> {
+        Box::pin(async move { Ok(self.node.artifacts.keeps.list()) })
     }
 }
 

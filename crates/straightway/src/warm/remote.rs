@@ -6,7 +6,7 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, Uri};
 use http_body_util::{BodyExt as _, Full};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use straightway_artifacts::keep::messages::{KeepList, KeepRequest};
+use straightway_artifacts::keep::messages::{ChoiceRequest, KeepList, KeepRequest};
 use straightway_artifacts::warm::{KeepAnswer, Keeper, NodeReply, Transport, WarmError, shown};
 
 use crate::client::{Client, ClientError, detail_of};
@@ -17,6 +17,21 @@ const MAX_ANSWER_BYTES: usize = 128 << 20;
 
 /// A listener of a node.
 pub(crate) struct Remote(pub(crate) Client);
+
+impl Remote {
+    /// Tells the admin listener that models have just the wanted files. Returns whether it has noted that.
+    pub(crate) async fn choose(&self, choice: &ChoiceRequest) -> bool {
+        let headers =
+            HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
+        let body = Full::from(serde_json::to_vec(choice).unwrap_or_default())
+            .map_err(|never| match never {});
+        let path = "/api/choices";
+        self.0
+            .expect_success(Method::POST, path, path, headers, Some(body.boxed_unsync()))
+            .await
+            .is_ok()
+    }
+}
 
 impl Transport for Remote {
     fn send<'a>(

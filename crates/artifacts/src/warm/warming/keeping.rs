@@ -9,7 +9,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{Item, Warming};
 use crate::keep::messages::{KeepRequest, KeepSummary, WantedFile, WantedKeep};
-use crate::warm::error::WarmError;
+use crate::warm::error::{WarmError, shown};
 use crate::warm::keeper::{KeepTime, Keeper};
 use crate::warm::target::WarmTarget;
 
@@ -123,12 +123,26 @@ impl Warming<'_> {
         kept.sort_by(|one, other| one.name.cmp(&other.name));
         kept.dedup_by(|one, other| one.name == other.name);
         self.kept = Some(kept);
+        for item in &self.items {
+            let is_plain = item.targets.iter().any(|at| {
+                self.targets[*at].target.name().is_none()
+                    && self.targets[*at].target.folder().is_none()
+            });
+            if is_plain
+                && let Ok(Some(report)) = self.requests.check(&item.wanted.request).await
+                && report.stored.is_some_and(|own| own.needs_origin)
+            {
+                self.observer.warn(&format!(
+                    "{} is not served while its origin fails, because that wants to see each request; set immutable = true in its route if that is safe",
+                    shown(&item.wanted.request.path)
+                ));
+            }
+        }
         Ok(())
     }
 
     fn keep_request(&self, keeps: Vec<WantedKeep>) -> KeepRequest {
-        let host = self.requests.0.url_of("/").and_then(|url| Some(url.authority()?.to_string()));
-        KeepRequest { host: host.unwrap_or_default(), keeps }
+        KeepRequest { host: self.host(), keeps }
     }
 
     /// Asks no service, so it also works for content that is withdrawn.

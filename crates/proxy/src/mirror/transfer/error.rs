@@ -27,6 +27,11 @@ pub enum TransferError {
         "the bundle has artifacts of the kind {1}, but the node has no such mirror named {0:?}; check --route, and make a bundle for each kind"
     )]
     NoRoute(String, &'static str),
+    /// The package of a second index would be offered by the main one.
+    #[error(
+        "{0} comes from a further index at {1:?}, and the node has no mirror there; add that route, or choose another one with --route"
+    )]
+    NoIndex(String, String),
     /// Requests to this host do not reach the named route.
     #[error("requests to {1} do not reach the route {0:?}; name one of its hosts in --url")]
     OtherHost(String, String),
@@ -67,6 +72,7 @@ impl TransferError {
             Self::Bundle(_) => StatusCode::BAD_REQUEST,
             Self::NoMirror(_)
             | Self::NoRoute(..)
+            | Self::NoIndex(..)
             | Self::OtherHost(..)
             | Self::Shared(..)
             | Self::NotServed(_)

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use http::header::{ACCEPT_RANGES, ETAG};
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue, Method, Uri};
-use straightway_mirrors::bundle::{BundleKind, BundledFile};
+use straightway_mirrors::record::{RecordKind, RecordedFile};
 use straightway_mirrors::{Digest, Form};
 
 use super::error::TransferError;
@@ -37,10 +37,6 @@ pub struct MirrorSite {
 /// Which of the responses for a path is meant.
 #[derive(Debug, Clone)]
 pub enum ResponseForm {
-    /// The one for this `Accept`.
-    Whole(&'static str),
-    /// A document whose links are not rewritten.
-    Unchanged,
     /// The head that opens a file to everybody.
     Name,
     /// Any that has a body, whichever login has fetched it.
@@ -51,17 +47,18 @@ pub enum ResponseForm {
 
 impl ResponseForm {
     /// The bytes of a file.
-    pub fn of(file: &BundledFile) -> Self {
+    pub fn of(file: &RecordedFile) -> Self {
         Self::Bytes(file.digest.clone(), file.size)
     }
 }
 
 impl MirrorSite {
-    /// The mirror that the operator names, or else the first one of a kind that the operator's requests would reach.
+    /// The mirror that the operator names, or else one of a kind that the operator's requests would reach: that at `path`, or the first.
     pub(crate) fn find(
         (mirrors, routes): (&Arc<MirrorService>, &Arc<Routes>),
         operator: &BundleOperator,
-        kind: BundleKind,
+        kind: RecordKind,
+        path: Option<&str>,
     ) -> Result<Self, TransferError> {
         let is_of_kind =
             |route: &&Arc<Route>| route.preset().is_some_and(|own| own.about().name == kind.name());
@@ -82,7 +79,8 @@ impl MirrorSite {
             route
         } else {
             of_kind
-                .find(|route| reaches(route, host))
+                .filter(|route| reaches(route, host))
+                .min_by_key(|route| Some(&*route.settings.path) != path)
                 .ok_or(TransferError::NoMirror(kind.name()))?
         };
         let info = ClientInfo { token: operator.token.clone(), ..ClientInfo::default() };
@@ -92,7 +90,7 @@ impl MirrorSite {
     }
 
     /// Its route.
-    pub fn route(&self) -> &Route {
+    pub fn route(&self) -> &Arc<Route> {
         &self.client.route
     }
 
@@ -131,19 +129,12 @@ impl MirrorSite {
         let (path, query) = path.split_at(path.find('?').unwrap_or(path.len()));
         let at = format!("{}{}{query}", route.settings.path, spelling::path(path));
         let at: PathAndQuery = at.parse().ok()?;
-        let accept = if let ResponseForm::Whole(accept) = form { accept } else { "" };
-        let Routed::Cached(mut located) = route.locate(&Uri::from(at.clone()), accept) else {
+        let Routed::Cached(located) = route.locate(&Uri::from(at.clone()), "") else {
             return None;
         };
         let step = match (form, located.resource.form) {
             _ if !takes(&self.routes, route, host, at.path()) => return None,
-            (ResponseForm::Whole(_), Form::Document(_))
-            | (ResponseForm::Any, _)
-            | (ResponseForm::Bytes(..), Form::File) => MirrorStep::Whole,
-            (ResponseForm::Unchanged, Form::Document(_)) => {
-                located.resource.form = Form::Document(None);
-                MirrorStep::Whole
-            }
+            (ResponseForm::Any, _) | (ResponseForm::Bytes(..), Form::File) => MirrorStep::Whole,
             (ResponseForm::Name, Form::Blob) => MirrorStep::Name,
             (ResponseForm::Bytes(digest, len), Form::Blob) => {
                 let (etag, digest) = (tag_of(digest)?, Some(digest.clone()));

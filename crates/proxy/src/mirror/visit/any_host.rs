@@ -28,7 +28,11 @@ impl Visit<'_> {
         let Some(path) = self.unchanged_path() else { return self.answer().await };
         let request =
             self.reader().request(&path, MirrorStep::Whole, Method::GET, HeaderMap::new());
-        Ok(self.rewritten(self.get(&Arc::new(request)).await?))
+        match self.get(&Arc::new(request)).await {
+            Ok(response) if response.head.status().is_success() => Ok(self.rewritten(response)),
+            // A record may stand in.
+            _ => self.answer().await,
+        }
     }
 
     /// The stored text with the links for this client.

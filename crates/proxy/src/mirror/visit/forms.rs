@@ -7,7 +7,7 @@ use straightway_mirrors::Resource;
 
 use super::Visit;
 use super::any_host::unchanged;
-use super::fallback::is_for_everybody;
+use super::substitutes::is_for_everybody;
 use crate::cache::response::ProxyResponse;
 use crate::mirror::keys;
 use crate::mirror::reader::NodePath;

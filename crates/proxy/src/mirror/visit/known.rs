@@ -29,17 +29,31 @@ impl Visit<'_> {
     /// `None`: the node does not know the answer.
     pub(super) async fn known(&self) -> Option<ProxyResponse> {
         let hub = self.hub_request();
-        let response = match self.own.located.resource.form {
-            Form::Document(_) => match hub {
-                Some(hub) => from_list(self.client, self.reader().answer_from_list(&hub).await?),
-                None => match Box::pin(self.imported_package()).await {
-                    Some(text) => from_list(self.client, text),
-                    None => Box::pin(self.stored_elsewhere()).await?,
-                },
-            },
-            Form::File | Form::Blob => Box::pin(self.known_file(hub)).await?,
+        match self.own.located.resource.form {
+            Form::Document(_) => {
+                Some(from_list(self.client, self.reader().answer_from_list(&hub?).await?))
+            }
+            Form::File | Form::Blob => Box::pin(self.known_file(hub, self.node_path())).await,
+        }
+    }
+
+    /// As [`Self::known`], in the recorded commit that the revision stands for. `last` has the fields of the service's last answer.
+    pub(super) async fn recorded_model(&self, last: Option<&HeaderMap>) -> Option<ProxyResponse> {
+        let (hub, reader) = (self.hub_request()?, self.reader());
+        let pointer = match hub.commit() {
+            Some(commit) => Some(commit.to_owned()),
+            None => reader.pointer(&hub).await.map(|(_, commit)| commit),
         };
-        Some(self.standing_in(response))
+        let answered = last.and_then(|own| HubRequest::commit_of(own).or(pointer.as_deref()));
+        let pinned = reader.recorded_commit(&hub, pointer.as_deref().or(answered)).await?;
+        match &pinned.question {
+            _ if answered == Some(&pinned.revision) => None,
+            HubQuestion::File(file) => {
+                let path = format!("{}{}/{file}", pinned.repository.files_path(), pinned.revision);
+                Box::pin(self.known_file(Some(pinned), reader.locate(&path)?)).await
+            }
+            _ => Some(from_list(self.client, reader.answer_from_list(&pinned).await?)),
+        }
     }
 
     /// The document in another form, or as it was warmed.
@@ -51,14 +65,15 @@ impl Visit<'_> {
     }
 
     /// The file in the commit that its branch has moved to since the stale response with these fields. Otherwise the client would mix
-    /// the files of two commits. Likewise, the document of a package with the versions that were imported.
+    /// the files of two commits.
     pub(super) async fn newer_than(&self, stale: &HeaderMap) -> Option<ProxyResponse> {
-        if let Some(text) = Box::pin(self.imported_package()).await {
-            return Some(self.standing_in(from_list(self.client, text)));
-        }
         let (hub, former) = (self.hub_request()?, HubRequest::commit_of(stale)?);
         let (age, commit) = self.reader().pointer(&hub).await?;
         if commit == former || Some(age) >= parsed(stale, &AGE) {
+            return None;
+        }
+        // The records have chosen already.
+        if Box::pin(self.reader().recorded_commit(&hub, Some(&commit))).await.is_some() {
             return None;
         }
         let (stored, pinned) =
@@ -66,11 +81,10 @@ impl Visit<'_> {
         let named = self.name_in_commit(&pinned, &stored).await.ok()?;
         let paths = self.in_revisions(&pinned, pinned.commit(), &stored);
         // Also for `HEAD`, because the stale file is better than a name without bytes.
-        let response = self.stored_body(named, &paths).await?;
-        Some(self.standing_in(response))
+        self.stored_body(named, &paths).await
     }
 
-    fn standing_in(&self, mut response: ProxyResponse) -> ProxyResponse {
+    pub(super) fn standing_in(&self, mut response: ProxyResponse) -> ProxyResponse {
         response.restate(Served::Stale, Reason::OriginError);
         // The lifetime of another URL does not hold for this one.
         let directives =
@@ -119,8 +133,7 @@ impl Visit<'_> {
             .or_else(|| HubRequest::of(preset, place))
     }
 
-    async fn known_file(&self, hub: Option<HubRequest>) -> Option<ProxyResponse> {
-        let own = self.node_path();
+    async fn known_file(&self, hub: Option<HubRequest>, own: NodePath) -> Option<ProxyResponse> {
         let mut paths = vec![own.clone()];
         let mut named = self.reader().known(&own, MirrorStep::Name).await;
         if let Some(hub) = hub {
@@ -229,7 +242,11 @@ impl Visit<'_> {
     }
 
     /// The bytes of a name. Those without a SHA-256 lie under the path that has fetched them.
-    async fn stored_body(&self, named: ProxyResponse, paths: &[NodePath]) -> Option<ProxyResponse> {
+    pub(super) async fn stored_body(
+        &self,
+        named: ProxyResponse,
+        paths: &[NodePath],
+    ) -> Option<ProxyResponse> {
         let reader = self.reader();
         let request = |reader: OwnReader<'_>, path, step: MirrorStep| {
             let fields = self.selection(&step);

@@ -20,7 +20,12 @@ pub(super) async fn examine(node: &NodeState, name: &ArtifactName) -> Result<Nam
     let (mut found, _) = find(node, name).await?;
     let artifact = found.pop().ok_or_else(|| nothing_matches(name))?;
     let file = artifact.files.iter().max_by_key(|file| {
-        (file.missing == Some(MissingReason::Lost), file.missing.is_some(), file.len)
+        (
+            file.missing == Some(MissingReason::Lost),
+            file.fault().is_some(),
+            file.missing.is_none(),
+            file.len,
+        )
     });
     let settings = &artifact.route.settings;
     let host = settings

@@ -4,9 +4,10 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use straightway_mirrors::bundle::{
-    BundleBlob, BundleContents, BundleError, BundleKind, BundledArtifact, BundledFile, EntryName,
-    ImportMode, LayoutWriter, MAX_DOCUMENT_BYTES, check_marker,
+    BundleBlob, BundleContents, BundleError, EntryName, ImportMode, LayoutWriter,
+    MAX_DOCUMENT_BYTES, check_marker,
 };
+use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordedFile};
 use straightway_mirrors::{Algorithm, Digest, HubRequest};
 
 use super::source::{BundleSource, SourceError, check_blobs, read_up_to, unreadable};
@@ -68,18 +69,17 @@ impl HubCache {
             let digest = Digest::from_hex(Algorithm::Sha256, name_of(&path));
             let Some((digest, len)) = digest.zip(len_of(&path)) else { continue };
             let hex = digest.hex();
-            files.push(BundledFile {
+            files.push(RecordedFile {
                 blob: Some(hex.clone()),
-                ..BundledFile::new(hex.clone(), len, digest)
+                ..RecordedFile::new(hex.clone(), len, digest)
             });
             self.paths.insert(hex, path);
         }
         for (number, some) in files.chunks(FILES_AT_ONCE).enumerate() {
             // They are found by their SHA-256 alone, so any commit will do.
             let commit = format!("{number:040}");
-            let model =
-                BundledArtifact::new(BundleKind::HuggingFace, repository.to_owned(), commit);
-            self.layout.add_artifact(BundledArtifact { files: some.to_vec(), ..model })?;
+            let model = ArtifactRecord::new(RecordKind::HuggingFace, repository.to_owned(), commit);
+            self.layout.add_artifact(ArtifactRecord { files: some.to_vec(), ..model })?;
         }
         Ok(())
     }
@@ -89,8 +89,8 @@ impl HubCache {
         let main = document(&folder.join("refs").join(HubRequest::MAIN))?.unwrap_or_default();
         for snapshot in children(&folder.join("snapshots"))? {
             let commit = name_of(&snapshot);
-            let mut model = BundledArtifact::new(
-                BundleKind::HuggingFace,
+            let mut model = ArtifactRecord::new(
+                RecordKind::HuggingFace,
                 repository.to_owned(),
                 commit.to_owned(),
             );
@@ -120,9 +120,9 @@ impl HubCache {
                 else {
                     continue;
                 };
-                model.files.push(BundledFile {
+                model.files.push(RecordedFile {
                     blob: Some(hex.clone()),
-                    ..BundledFile::new(name.to_owned(), len, digest)
+                    ..RecordedFile::new(name.to_owned(), len, digest)
                 });
                 self.paths.insert(hex, stored);
             }

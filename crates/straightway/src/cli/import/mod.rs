@@ -22,6 +22,7 @@ use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 
 use self::source::{BundleSource, SourceError};
+use super::bundled::line_of;
 use super::failure::Failure;
 use super::global::Global;
 use super::listeners;
@@ -42,7 +43,7 @@ pub(super) struct Import {
     /// Also protect the bundle's artifacts from eviction, for a time such as 30d or forever
     #[arg(long, value_name = "TIME|forever", value_parser = keep_time)]
     keep: Option<String>,
-    /// The only mirror to store it for, as `ls` names its route [default: the first of each kind]
+    /// The only mirror to store it for, as `ls` names its route [default: the one at the same path as at the other site, or the first of its kind]
     #[arg(long, value_name = "ROUTE")]
     route: Option<String>,
     /// File with the node's bearer token
@@ -137,13 +138,7 @@ fn print_report(report: &Value) -> std::io::Result<()> {
     let size = |of: &Value| human_bytes(of["bytes"].as_u64().unwrap_or_default());
     let artifacts = report["artifacts"].as_array().map(Vec::as_slice).unwrap_or_default();
     for artifact in artifacts {
-        let [name, revision] =
-            ["name", "revision"].map(|field| artifact[field].as_str().unwrap_or_default());
-        let tags = artifact["tags"].as_array().into_iter().flatten().filter_map(Value::as_str);
-        let mut notes: Vec<_> = tags.map(str::to_owned).collect();
-        notes.push(size(artifact));
-        notes.extend((artifact["complete"] == false).then(|| "incomplete".to_owned()));
-        print_line(&harmless(&format!("{name}@{revision} ({})", notes.join(", "))))?;
+        print_line(&line_of(artifact))?;
     }
     let (files, plural) = (&report["files"], if report["files"] == 1 { "" } else { "s" });
     let note =

@@ -45,6 +45,9 @@ pub(super) struct Warm {
     /// Platform of images, such as linux/arm64, or all; repeatable [default: linux, with this machine's architecture]
     #[arg(long, value_name = "OS/ARCH", value_delimiter = ',')]
     platform: Vec<Platform>,
+    /// Index at the node for pypi: names, such as /pytorch/cu128/ [default: /pypi/simple/]
+    #[arg(long, value_name = "PATH|URL")]
+    index: Option<String>,
     /// Path of the huggingface mirror, if the node has several [default: /huggingface/, or else that of the first one]
     #[arg(long, value_name = "PATH")]
     huggingface_path: Option<String>,
@@ -74,7 +77,7 @@ impl Warm {
     pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
         let client = Remote(listeners::data_to_read(global, self.token_file.as_ref())?);
         let targets = list::targets(&self.targets, self.file.as_deref(), &client)?;
-        let options = self.options(&targets)?;
+        let options = self.options(&targets, &client)?;
         let keeping = match self.keep {
             Some(time) => {
                 Some((Remote(listeners::admin(global, self.token_file.as_ref()).await?), time))
@@ -92,6 +95,17 @@ impl Warm {
             Err(error @ WarmError::NoRoom(_)) => warming.fail_all(&error),
             result => result?,
         }
+        // A keep says by itself which files were chosen.
+        if let Some(choice) = warming.choice().filter(|_| keeping.is_none()) {
+            let admin = listeners::admin(global, self.token_file.as_ref()).await.map(Remote);
+            let is_noted = match admin {
+                Ok(admin) => admin.choose(&choice).await,
+                Err(_) => false,
+            };
+            if !is_noted {
+                terminal.warn("ls and export will miss the other files, because the admin listener has not taken the choice; check --admin-url and --token-file");
+            }
+        }
         let summary = warming.summary();
         if global.json {
             print_json(&summary)?;
@@ -102,7 +116,7 @@ impl Warm {
         if summary.is_success() { Ok(()) } else { Err(Failure::Printed) }
     }
 
-    fn options(&self, targets: &[WarmTarget]) -> Result<WarmOptions, ConfigError> {
+    fn options(&self, targets: &[WarmTarget], node: &Remote) -> Result<WarmOptions, ConfigError> {
         let has_model = targets.iter().any(|target| matches!(target, WarmTarget::Model(_)));
         let has_image = targets.iter().any(|target| matches!(target, WarmTarget::Image(_)));
         let has_release = targets.iter().any(|target| matches!(target, WarmTarget::PyPi(_)));
@@ -119,10 +133,19 @@ impl Warm {
             return Err(ConfigError::Value { key, message: message.into() });
         }
         let folder = |path: &String| format!("/{}/", path.trim_matches('/')).replacen("//", "/", 1);
+        let index = self.index.as_ref().map(|text| match WarmTarget::read(text, node) {
+            _ if !has_release => Err("it is for pypi: names, and there is none".to_owned()),
+            Ok(WarmTarget::Path(path)) if !path.contains('?') => Ok(folder(&path)),
+            _ => Err("write the path or URL of the index at the node, such as /pytorch/cu128/"
+                .to_owned()),
+        });
+        let index =
+            index.transpose().map_err(|message| ConfigError::Value { key: "--index", message })?;
         let login_file = self.login_file.as_deref();
         Ok(WarmOptions {
             platforms: self.platform.clone(),
             selection,
+            index,
             huggingface_path: self.huggingface_path.as_ref().map(|path| encoded(&folder(path))),
             hub_login: if has_model { login::for_hub()? } else { None },
             registry_login: if has_image { login::for_registry(login_file)? } else { None },

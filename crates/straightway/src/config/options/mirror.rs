@@ -55,7 +55,6 @@ mod tests {
     fn refusals_say_what_to_write_and_repeat_no_password() {
         for (typed, words) in [
             (&["pip"][..], "huggingface, docker"),
-            (&["pypi"], "pypi=URL"),
             (&["pypi="], "is empty"),
             (&["pypi=./files"], "a server"),
             (&["https://me:s3cret@a.example"], "the kind before the URL"),

@@ -9,9 +9,8 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 use serde_json::{Value, json};
-use straightway_mirrors::bundle::{
-    BundleKind, BundledArtifact, BundledFile, END_OF_ARCHIVE, EntryName, LayoutWriter, padding,
-};
+use straightway_mirrors::bundle::{END_OF_ARCHIVE, EntryName, LayoutWriter, padding};
+use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordedFile};
 use straightway_mirrors::{Algorithm, Digest};
 use straightway_testing::Node;
 use straightway_testing::http::Client;
@@ -78,12 +77,12 @@ fn git_sha1(bytes: &[u8]) -> String {
 fn model_bundle(name: &str, files: &[impl AsRef<[u8]>]) -> Vec<u8> {
     let digests: Vec<_> = files.iter().map(|body| sha256(body.as_ref())).collect();
     let commit = sha256(digests.concat().as_bytes())[..40].to_owned();
-    let mut model = BundledArtifact::new(BundleKind::HuggingFace, name.to_owned(), commit);
+    let mut model = ArtifactRecord::new(RecordKind::HuggingFace, name.to_owned(), commit);
     model.tags.insert("main".to_owned());
     for (at, hex) in digests.iter().enumerate() {
         let digest = Digest::from_hex(Algorithm::Sha256, hex).unwrap();
-        let file = BundledFile::new(at.to_string(), files[at].as_ref().len() as u64, digest);
-        model.files.push(BundledFile { blob: Some(hex.clone()), ..file });
+        let file = RecordedFile::new(at.to_string(), files[at].as_ref().len() as u64, digest);
+        model.files.push(RecordedFile { blob: Some(hex.clone()), ..file });
     }
     let mut layout = LayoutWriter::default();
     layout.add_artifact(model).unwrap();

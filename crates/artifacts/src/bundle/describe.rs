@@ -1,0 +1,277 @@
+//! [`ArtifactReader`]: makes the records of stored artifacts, for a keep or for a bundle.
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use futures_util::TryStreamExt as _;
+use straightway_mirrors::bundle::{
+    BundleBlob, BundleError, ImageParts, LayoutWriter, LeftOut, MAX_DOCUMENT_BYTES,
+};
+use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordedFile};
+use straightway_mirrors::{Algorithm, Digest};
+use straightway_proxy::Proxy;
+use straightway_proxy::transfer::{
+    BodyHasher, BundleOperator, FoundBody, HolderCall, MirrorSite, ResponseForm, ResponseHolders,
+    TransferError, WantedFile, collect,
+};
+use tokio::task::spawn_blocking;
+
+use crate::inventory::{Artifact, ArtifactFile, MissingReason};
+
+/// Most bytes of the pages of one package that are read.
+const MAX_PAGE_BYTES: u64 = 96 << 20;
+/// Most forms of one page that are read.
+const MAX_PAGES: usize = 8;
+
+/// Reads stored files and documents, whichever login has fetched them.
+pub(crate) struct ArtifactReader {
+    proxy: Arc<Proxy>,
+    operator: BundleOperator,
+    holders: ResponseHolders,
+    /// Where the bytes of a bundle's blobs are stored.
+    pub(super) blobs: BTreeMap<String, (Arc<MirrorSite>, SourceFile)>,
+}
+
+/// A stored response.
+pub(super) struct SourceFile {
+    /// Below the mirror's.
+    pub(super) path: String,
+    len: Option<u64>,
+    /// The one that its service states.
+    digest: Option<Digest>,
+}
+
+impl ArtifactReader {
+    pub(crate) fn new(proxy: &Arc<Proxy>, operator: &BundleOperator) -> Self {
+        Self {
+            proxy: proxy.clone(),
+            operator: operator.clone(),
+            holders: proxy.holders(),
+            blobs: BTreeMap::new(),
+        }
+    }
+
+    /// The records of a version. That of an image is what an import of it would find.
+    pub(crate) async fn records(
+        &mut self,
+        stored: &Artifact,
+    ) -> Result<Vec<ArtifactRecord>, TransferError> {
+        let (site, record) = self.begin(stored)?;
+        if record.kind != RecordKind::Docker {
+            return self.describe(&site, record, stored, false).await;
+        }
+        let mut layout = LayoutWriter::default();
+        self.add_image(&site, &record, stored, &mut layout).await?;
+        Ok(layout.finish()?.artifacts)
+    }
+
+    /// Adds a version to a bundle.
+    pub(super) async fn add_to(
+        &mut self,
+        layout: &mut LayoutWriter,
+        stored: &Artifact,
+    ) -> Result<(), TransferError> {
+        let (site, mut record) = self.begin(stored)?;
+        record.tags.extend(stored.fallback_for.iter().cloned());
+        if record.kind == RecordKind::Docker {
+            return self.add_image(&site, &record, stored, layout).await;
+        }
+        let records = self.describe(&site, record, stored, true).await?;
+        Ok(records.into_iter().try_for_each(|record| layout.add_artifact(record))?)
+    }
+
+    /// The mirror of a version, and its record without files.
+    fn begin(&self, stored: &Artifact) -> Result<(Arc<MirrorSite>, ArtifactRecord), TransferError> {
+        let (about, path) = (stored.name.kind.about(), &stored.route.settings.path);
+        let kind = RecordKind::of(about.name).ok_or(TransferError::NoMirror(about.name))?;
+        let named = BundleOperator {
+            route: Some(stored.route.name().to_string()),
+            ..self.operator.clone()
+        };
+        let main = self.proxy.site(&self.operator, kind, Some(about.path));
+        let record = ArtifactRecord {
+            tags: stored.pointers.iter().cloned().collect(),
+            mirror: Some(path.clone()),
+            is_extra: main.is_ok_and(|main| main.route().settings.path != *path),
+            ..ArtifactRecord::new(
+                kind,
+                stored.name.repository.clone(),
+                stored.revision.clone().unwrap_or_default(),
+            )
+        };
+        Ok((Arc::new(self.proxy.site(&named, kind, None)?), record))
+    }
+
+    /// A model or a package. `has_blobs`: its files are to travel, so each needs a SHA-256.
+    async fn describe(
+        &mut self,
+        site: &Arc<MirrorSite>,
+        record: ArtifactRecord,
+        stored: &Artifact,
+        has_blobs: bool,
+    ) -> Result<Vec<ArtifactRecord>, TransferError> {
+        let (rules, is_package, mut files) =
+            (record.kind.rules(), stored.name.kind.has_index_pages(), Vec::new());
+        // A model lists its missing files too.
+        for file in stored.files.iter().filter(|own| own.missing.is_none() || !is_package) {
+            let algorithm = rules.algorithm(file.digest.as_ref().map(Digest::algorithm));
+            let stated = file.digest.clone().filter(|own| own.algorithm() == algorithm);
+            let described = match file.len.zip(stated) {
+                Some((len, digest)) if file.missing.is_some() || !has_blobs => RecordedFile {
+                    is_omitted: file.missing == Some(MissingReason::NotChosen),
+                    ..RecordedFile::new(file.name.clone(), len, digest)
+                },
+                _ => self.add_file(site, file, algorithm).await?,
+            };
+            files.push((file.path.clone(), described));
+        }
+        let pages = if is_package { self.pages(site, stored).await? } else { Vec::new() };
+        let earlier = stored.records.clone();
+        spawn_blocking(move || rules.describe(record, files, &pages, &earlier))
+            .await
+            .map_err(|_| TransferError::Interrupted)
+    }
+
+    /// The stored pages of a package in all their forms, with their paths.
+    async fn pages(
+        &self,
+        site: &MirrorSite,
+        stored: &Artifact,
+    ) -> Result<Vec<(String, Vec<u8>)>, TransferError> {
+        let paths: BTreeSet<_> =
+            stored.documents.iter().map(|document| document.path.clone()).collect();
+        let (mut pages, mut left) = (Vec::new(), MAX_PAGE_BYTES);
+        for path in paths {
+            let request = site.request(&path, &ResponseForm::Any)?;
+            for skip in 0..MAX_PAGES {
+                let found =
+                    self.holders.ask(&request, HolderCall::ReadAny { file: None, skip }).await?;
+                if found.is_none() {
+                    break;
+                }
+                let page = collect(found, left).await.unwrap_or_default();
+                left -= page.len() as u64;
+                pages.push((path.clone(), page));
+            }
+        }
+        Ok(pages)
+    }
+
+    async fn add_file(
+        &mut self,
+        site: &Arc<MirrorSite>,
+        file: &ArtifactFile,
+        algorithm: Algorithm,
+    ) -> Result<RecordedFile, TransferError> {
+        let (source, stated) = (SourceFile::of(file), file.digest.as_ref().map(Digest::algorithm));
+        let (len, mut body) = self.open(site, &source).await?;
+        let known = source
+            .digest
+            .clone()
+            .filter(|_| stated == Some(Algorithm::Sha256) && stated == Some(algorithm));
+        let (sha256, digest) = if let Some(known) = known {
+            (known.clone(), known)
+        } else {
+            let digests = [Algorithm::Sha256, algorithm].into_iter().map(Digest::zero);
+            let mut hasher = BodyHasher::new(&digests.collect::<Vec<_>>(), len);
+            while let Some(bytes) = body.try_next().await? {
+                hasher.update(bytes).await?;
+            }
+            let hashers = hasher.finish().await.unwrap_or_default();
+            let [sha256, own] = &hashers[..] else { return Err(unreadable(&source)) };
+            if stated == Some(algorithm) && source.digest != Some(own.actual()) {
+                return Err(unreadable(&source));
+            }
+            (sha256.actual(), own.actual())
+        };
+        self.blobs.insert(sha256.hex(), (site.clone(), source));
+        Ok(RecordedFile {
+            blob: Some(sha256.hex()),
+            ..RecordedFile::new(file.name.clone(), len, digest)
+        })
+    }
+
+    /// Adds the manifests as they are stored, so that the image keeps its digest.
+    async fn add_image(
+        &mut self,
+        site: &Arc<MirrorSite>,
+        image: &ArtifactRecord,
+        stored: &Artifact,
+        layout: &mut LayoutWriter,
+    ) -> Result<(), TransferError> {
+        let (mut left_out, mut known, mut manifests) =
+            (LeftOut::default(), BTreeSet::new(), BTreeMap::new());
+        for file in &stored.files {
+            let digest = file.digest.as_ref().filter(|own| own.algorithm() == Algorithm::Sha256);
+            let digest = digest.ok_or_else(|| BundleError::Name("a SHA-256", file.name.clone()))?;
+            known.insert(digest.hex());
+            if file.missing.is_some() {
+                left_out.absent.push(digest.to_string());
+            } else {
+                self.open(site, &SourceFile::of(file)).await.map(drop)?;
+                self.blobs.insert(digest.hex(), (site.clone(), SourceFile::of(file)));
+            }
+        }
+        for document in &stored.documents {
+            let digest = document.key.rsplit_once('#').and_then(|(_, digest)| digest.parse().ok());
+            let source = SourceFile { path: document.path.clone(), len: None, digest };
+            let found = self.open(site, &source).await?;
+            let bytes = collect(Some(found), MAX_DOCUMENT_BYTES)
+                .await
+                .ok_or_else(|| unreadable(&source))?;
+            let parts = ImageParts::read(&BundleBlob::of(&bytes).hex, &bytes)?;
+            let of_other_platforms =
+                parts.blobs.into_iter().filter(|own| known.insert(own.hex.clone()));
+            left_out.omitted.extend(of_other_platforms.map(|own| format!("sha256:{}", own.hex)));
+            let blob = layout.add_document(bytes);
+            manifests.insert(format!("sha256:{}", blob.hex), (parts.media_type, blob));
+        }
+        left_out.omitted.sort();
+        left_out.absent.extend(left_out.omitted.clone());
+        let mut roots: Vec<_> = image.tags.iter().map(|tag| (Some(tag), &image.version)).collect();
+        roots.extend(roots.is_empty().then_some((None, &image.version)));
+        roots.extend(
+            stored
+                .attachments
+                .iter()
+                .filter(|own| own.is_complete)
+                .map(|own| (own.tag.as_ref(), &own.digest)),
+        );
+        for (tag, digest) in roots {
+            let (media_type, root) =
+                manifests.get(digest).ok_or_else(|| TransferError::Unreadable(image.name()))?;
+            let version = tag.map_or_else(|| format!("@{digest}"), |tag| format!(":{tag}"));
+            layout.add_image(format!("{}{version}", image.repository), media_type, root, &left_out);
+        }
+        Ok(())
+    }
+
+    /// A blob lies under its digest, and all other bodies beside their URL.
+    pub(super) async fn open(
+        &self,
+        site: &MirrorSite,
+        file: &SourceFile,
+    ) -> Result<FoundBody, TransferError> {
+        let as_blob = file.digest.clone().filter(|own| own.algorithm() == Algorithm::Sha256);
+        let as_blob =
+            as_blob.map(|digest| ResponseForm::Bytes(digest, file.len.unwrap_or_default()));
+        for form in as_blob.into_iter().chain([ResponseForm::Any]) {
+            let wanted =
+                WantedFile { digest: file.digest.as_ref().map(ToString::to_string), len: file.len };
+            let call = HolderCall::ReadAny { file: Some(wanted), skip: 0 };
+            if let Some(found) = self.holders.ask(&site.request(&file.path, &form)?, call).await? {
+                return Ok(found);
+            }
+        }
+        Err(unreadable(file))
+    }
+}
+
+impl SourceFile {
+    fn of(file: &ArtifactFile) -> Self {
+        Self { path: file.path.clone(), len: file.len, digest: file.digest.clone() }
+    }
+}
+
+pub(super) fn unreadable(file: &SourceFile) -> TransferError {
+    TransferError::Unreadable(file.path.clone())
+}

@@ -1,0 +1,91 @@
+//! The one place that decides where a recorded branch or tag leads, for `ls` and for the mirrors.
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap};
+
+use straightway_mirrors::record::{RecordReason, TagTarget};
+
+use super::artifact::Artifact;
+use super::repository::StoredRepository;
+
+/// For each branch and tag, the versions that it has named, the newest first. Each says whether it was imported.
+fn histories(repository: &StoredRepository) -> BTreeMap<&String, Vec<(&TagTarget, bool)>> {
+    let mut all = BTreeMap::<_, Vec<_>>::new();
+    // The tags of a package are part of its page.
+    for record in repository.records.iter().filter(|_| repository.preset.has_blobs()) {
+        for (tag, target) in &record.tags {
+            all.entry(tag).or_default().push((target, record.reason == RecordReason::Imported));
+        }
+    }
+    for history in all.values_mut() {
+        history.sort_by_key(|(target, _)| Reverse(target.since_ms));
+    }
+    all
+}
+
+/// The recorded tags and their versions, unless the service has spoken of them since, at the times in `sent_ms`. Only an import can know
+/// more than the service's last answer.
+pub(super) fn newest(
+    repository: &StoredRepository,
+    sent_ms: &HashMap<String, u64>,
+) -> Vec<(String, String)> {
+    let newest = histories(repository).into_iter().filter_map(|(tag, history)| {
+        let (target, is_imported) = history.first()?;
+        let holds = sent_ms.get(tag).is_none_or(|ms| *is_imported && *ms < target.since_ms);
+        holds.then(|| (tag.clone(), target.version.clone()))
+    });
+    newest.collect()
+}
+
+/// Finds a complete version for each tag whose own one is not. `targets` has the branches of a model, also those that no version has.
+pub(super) fn settle(
+    repository: &StoredRepository,
+    versions: &mut Vec<Artifact>,
+    targets: &BTreeMap<String, String>,
+) {
+    let mut places = HashMap::new();
+    for (at, version) in versions.iter().enumerate() {
+        places
+            .extend(version.pointers.iter().chain(&version.revision).map(|own| (own.clone(), at)));
+    }
+    for (tag, history) in histories(repository) {
+        let named: Vec<_> =
+            history.iter().filter_map(|(own, _)| places.get(&own.version).copied()).collect();
+        let (present, whole) = (
+            places.get(tag).copied(),
+            named.iter().copied().find(|at| versions[*at].is_complete()),
+        );
+        let is_unknown = present.is_none()
+            && targets.get(tag).is_none_or(|own| history.iter().any(|it| it.0.version == *own));
+        // A version that is lost still has its tag.
+        let Some(at) = whole.or(named.first().copied().filter(|_| is_unknown)) else { continue };
+        let suffices = |own: usize| {
+            let has = |platform| {
+                versions[own].platforms.is_empty() || versions[own].platforms.contains(platform)
+            };
+            versions[own].is_complete() && versions[at].platforms.iter().all(has)
+        };
+        if present.is_some_and(suffices) {
+            continue;
+        }
+        if is_unknown || repository.route.settings.offline {
+            move_tag(tag, present, at, versions);
+        } else {
+            versions[at].fallback_for.push(tag.clone());
+        }
+    }
+}
+
+fn move_tag(tag: &str, from: Option<usize>, mut to: usize, versions: &mut Vec<Artifact>) {
+    // An image has a row for each tag, which is part of its name.
+    let is_image = versions[to].name.version.is_some();
+    if let Some(former) = from.map(|at| &mut versions[at]) {
+        former.pointers.retain(|own| own != tag);
+        former.name.version = former.revision.clone().filter(|_| is_image);
+    }
+    if is_image && !versions[to].pointers.is_empty() {
+        versions.push(Artifact { pointers: Vec::new(), ..versions[to].clone() });
+        to = versions.len() - 1;
+    }
+    versions[to].name.version = is_image.then(|| tag.to_owned());
+    versions[to].pointers.push(tag.to_owned());
+}

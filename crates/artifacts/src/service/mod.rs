@@ -1,0 +1,180 @@
+//! [`Artifacts`]: the top of the crate, which joins the keeps, the records and the inventory, and answers the proxy.
+mod chores;
+mod recording;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use straightway_cache::CacheError;
+use straightway_cluster::Cluster;
+use straightway_mirrors::ArtifactName;
+use straightway_proxy::keep::StoredPart;
+use straightway_proxy::probe::InventoryError;
+use straightway_proxy::{Proxy, RecordSource, RepositoryRecords};
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use crate::inventory::{Caches, Holdings, Inventory, KeptVersion, MissingMember};
+use crate::keep::{KeepStorage, Keeps, KeptVersions, MemberAccess};
+
+/// Runs of the inventory at a time, for operators and likewise for clients. Each takes a core, and memory for the keys that it selects.
+const RUNS_AT_ONCE: usize = 2;
+/// Longest wait of an operator for earlier runs and for the own one.
+const OPERATOR_TIMEOUT: Duration = Duration::from_mins(2);
+/// Longest wait of a client.
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// The models, images and packages of a node or its cluster.
+#[derive(Debug)]
+pub struct Artifacts {
+    /// What is kept of them.
+    pub keeps: Arc<Keeps>,
+    /// That of the node. A network thread has no threads of its own for blocking work.
+    runtime: Handle,
+    operator_runs: Arc<Semaphore>,
+    client_runs: Arc<Semaphore>,
+}
+
+/// For one run of the inventory.
+struct NodeHoldings {
+    keeps: Arc<Keeps>,
+    /// `None`: only what is stored matters, so the time of the run does not depend on other repositories.
+    kept: Option<KeptVersions>,
+}
+
+impl Artifacts {
+    /// Reads the keeps in the cache. Outside a cluster, they decide at once which responses outlast missed purges.
+    pub async fn open(
+        storage: &KeepStorage,
+        access: Arc<dyn MemberAccess>,
+        cluster: Option<&Cluster>,
+    ) -> Result<Arc<Self>, CacheError> {
+        let keeps = Keeps::open(storage, access, cluster).await?;
+        let [operator_runs, client_runs] =
+            [RUNS_AT_ONCE; 2].map(|runs| Arc::new(Semaphore::new(runs)));
+        Ok(Arc::new(Self { keeps, runtime: Handle::current(), operator_runs, client_runs }))
+    }
+
+    /// Called once the node has routes.
+    pub fn use_proxy(self: &Arc<Self>, proxy: &Arc<Proxy>) {
+        self.keeps.use_proxy(proxy);
+        proxy.use_records(Arc::<Self>::downgrade(self));
+    }
+
+    /// Runs `work` on a thread that may block. Also returns the members that have not answered.
+    ///
+    /// # Errors
+    /// A cache cannot be read in time, or the node has no routes.
+    ///
+    /// # Cancel safety
+    /// The work goes on if the future is dropped.
+    pub async fn with_inventory<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(Inventory<'_>) -> Result<T, InventoryError> + Send + 'static,
+    ) -> Result<(T, Vec<MissingMember>), InventoryError> {
+        let late = "reading the stored lists takes too long; give a longer name, or check the disk";
+        timeout(OPERATOR_TIMEOUT, self.run(&self.operator_runs, true, work))
+            .await
+            .map_err(|_| InventoryError::Refused(late.into()))?
+    }
+
+    async fn run<T: Send + 'static>(
+        &self,
+        turns: &Arc<Semaphore>,
+        finds_losses: bool,
+        work: impl FnOnce(Inventory<'_>) -> Result<T, InventoryError> + Send + 'static,
+    ) -> Result<(T, Vec<MissingMember>), InventoryError> {
+        let proxy = self
+            .keeps
+            .proxy()
+            .ok_or_else(|| InventoryError::Refused("the node has no mirror".into()))?;
+        let (own, keeps, turn) =
+            (proxy.local_cache(), self.keeps.clone(), turns.clone().acquire_owned().await);
+        let done = self.runtime.spawn_blocking(move || {
+            let (_turn, members) = (turn, keeps.member_caches());
+            let caches: &dyn Caches = match &members {
+                Some(members) => &**members,
+                None => &own,
+            };
+            let holdings = NodeHoldings { kept: finds_losses.then(|| keeps.versions()), keeps };
+            Ok((work(Inventory::new(&own, caches, &holdings))?, caches.missing()))
+        });
+        done.await.unwrap_or(Err(InventoryError::Unreadable))
+    }
+}
+
+impl Holdings for NodeHoldings {
+    fn keeps(&self, name: &ArtifactName) -> Vec<KeptVersion> {
+        self.kept.as_ref().map(|kept| kept.near(name)).unwrap_or_default()
+    }
+
+    fn recorded(&self, name: &ArtifactName) -> Vec<String> {
+        self.kept.as_ref().map(|_| self.keeps.shelves.repositories(name)).unwrap_or_default()
+    }
+
+    fn records(&self, name: &ArtifactName) -> Option<Arc<RepositoryRecords>> {
+        Handle::current().block_on(self.keeps.shelves.get(name))
+    }
+}
+
+impl RecordSource for Artifacts {
+    fn has_records(&self) -> bool {
+        !self.keeps.shelves.is_empty()
+    }
+
+    fn records<'a>(
+        &'a self,
+        name: &'a ArtifactName,
+    ) -> BoxFuture<'a, Option<Arc<RepositoryRecords>>> {
+        Box::pin(self.keeps.shelves.get(name))
+    }
+
+    fn tags(
+        self: Arc<Self>,
+        name: ArtifactName,
+        root: String,
+        prefixes: Vec<String>,
+    ) -> BoxFuture<'static, Option<BTreeMap<String, String>>> {
+        let work = move |inventory: Inventory<'_>| {
+            let (mut tags, mut fallbacks, mut inventory) = (BTreeMap::new(), Vec::new(), inventory);
+            inventory.prefixes = &prefixes;
+            inventory.each(&name, |own| {
+                let Some(version) =
+                    own.revision.filter(|_| own.route.root().as_ref() == Some(&root))
+                else {
+                    return;
+                };
+                tags.extend(own.pointers.into_iter().map(|tag| (tag, version.clone())));
+                tags.extend(
+                    own.attachments.into_iter().filter_map(|it| Some((it.tag?, it.digest))),
+                );
+                fallbacks.extend(own.fallback_for.into_iter().map(|tag| (tag, version.clone())));
+            })?;
+            tags.extend(fallbacks);
+            Ok(tags)
+        };
+        Box::pin(async move {
+            Some(
+                timeout(CLIENT_TIMEOUT, self.run(&self.client_runs, false, work))
+                    .await
+                    .ok()?
+                    .ok()?
+                    .0,
+            )
+        })
+    }
+
+    fn are_stored<'a>(&'a self, urls: &'a [String]) -> BoxFuture<'a, Vec<bool>> {
+        Box::pin(async move {
+            match timeout(CLIENT_TIMEOUT, self.keeps.contents(urls)).await {
+                Ok(all) => {
+                    all.iter().map(|own| own.part == StoredPart::Body || own.is_unknown).collect()
+                }
+                Err(_) => vec![true; urls.len()],
+            }
+        })
+    }
+}

@@ -1,0 +1,51 @@
+//! Signatures and referrers are entries of a bundle's index, as other tools expect, and become parts of their images.
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::record::image::subject_of_tag;
+use crate::record::{ArtifactRecord, RecordKind};
+
+/// Moves each attachment into the records that have its subject. One without such a record stays by itself. `spend` is told of the
+/// files that each step looks at.
+pub(super) fn attach<E>(
+    records: Vec<ArtifactRecord>,
+    mut spend: impl FnMut(usize) -> Result<(), E>,
+) -> Result<Vec<ArtifactRecord>, E> {
+    let (mut whole, mut attachments) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+    for record in records {
+        match subject_of(&record) {
+            Some(digest) => attachments
+                .entry(format!("{}/manifests/{digest}", record.repository))
+                .or_default()
+                .push(record),
+            None => whole.push(record),
+        }
+    }
+    let mut used = BTreeSet::new();
+    for image in whole.iter_mut().filter(|own| own.kind == RecordKind::Docker) {
+        // The files grow meanwhile, because a referrer may be signed too.
+        for at in 0..usize::MAX {
+            let Some(path) = image.files.get(at).map(|file| image.path_of(file)) else { break };
+            for own in attachments.get(&path).into_iter().flatten() {
+                let copied: usize =
+                    own.referrers.values().map(|it| it.descriptor.to_string().len() / 256).sum();
+                spend(copied + own.files.len() + image.files.len() / 256)?;
+                image.extend(own);
+                image
+                    .signatures
+                    .extend(own.tags.iter().map(|tag| (tag.clone(), own.version.clone())));
+                used.insert(path.clone());
+            }
+        }
+    }
+    attachments.retain(|subject, _| !used.contains(subject));
+    whole.extend(attachments.into_values().flatten());
+    Ok(whole)
+}
+
+/// A referrer with a tag of its own is an artifact by itself.
+fn subject_of(record: &ArtifactRecord) -> Option<String> {
+    match record.tags.first().filter(|_| record.kind == RecordKind::Docker) {
+        Some(tag) => subject_of_tag(tag),
+        None => Some(record.referrers.get(&record.version)?.subject.clone()),
+    }
+}

@@ -1,0 +1,110 @@
+//! Images, with their signatures and referrers, and the lists of a registry.
+use std::collections::{BTreeMap, BTreeSet};
+
+use http::Response;
+use serde_json::{Value, json};
+
+use super::artifact::{ArtifactRecord, RecordedFile};
+use super::names::{is_lower_hex, is_word};
+use super::rules::{KindRules, document};
+use crate::preset::decoded;
+
+/// How cosign's tags end for the signatures, attestations and bills of materials of a manifest.
+pub const SIGNATURE_ENDINGS: [&str; 3] = [".sig", ".att", ".sbom"];
+pub(crate) const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
+
+pub(super) struct Images;
+
+impl KindRules for Images {
+    fn name(&self) -> &'static str {
+        "docker"
+    }
+
+    fn is_repository(&self, name: &str) -> bool {
+        let (host, path) = name.split_once('/').unwrap_or(("host", name));
+        is_word(host, "._-:") && path.split('/').all(|segment| is_word(segment, "._-"))
+    }
+
+    fn is_version(&self, version: &str) -> bool {
+        is_word(version, ":")
+    }
+
+    fn may_have(&self, _image: &ArtifactRecord, file: &RecordedFile) -> bool {
+        file.name.ends_with(&file.digest.to_string())
+    }
+
+    fn path_of(&self, image: &ArtifactRecord, file: &RecordedFile) -> String {
+        format!("{}/{}", image.repository, file.name)
+    }
+
+    fn name_fields(
+        &self,
+        _image: &ArtifactRecord,
+        file: &RecordedFile,
+    ) -> Option<Vec<(&'static str, String)>> {
+        Some(vec![("docker-content-digest", file.digest.to_string())])
+    }
+
+    fn pointer_paths(&self, repository: &str, tag: &str) -> Vec<String> {
+        vec![format!("{repository}/manifests/{tag}")]
+    }
+}
+
+/// The tag with the referrers of a manifest at a registry that has no API for them. Those of cosign continue it.
+pub fn referrers_tag(digest: &str) -> String {
+    digest.replace(':', "-")
+}
+
+/// The digest of the manifest that such a tag is about.
+pub fn subject_of_tag(tag: &str) -> Option<String> {
+    let hex = tag.strip_prefix("sha256-")?.split('.').next()?;
+    is_lower_hex(hex, 64).then(|| format!("sha256:{hex}"))
+}
+
+/// The answer to `tags/list` with this query. `path` is that of the request at the node.
+pub fn tag_list(name: &str, tags: &BTreeSet<String>, path: &str, query: &str) -> Response<String> {
+    let (last, most) =
+        (parameter(query, "last"), parameter(query, "n").and_then(|own| own.parse().ok()));
+    let mut later = tags.iter().filter(|tag| Some(*tag) > last.as_ref());
+    let page: Vec<_> = later.by_ref().take(most.unwrap_or(usize::MAX)).collect();
+    let mut response =
+        document("application/json", json!({ "name": name, "tags": page }).to_string());
+    if let Some(last) = later.next().and(page.last())
+        && let Ok(link) = format!("<{path}?n={}&last={last}>; rel=\"next\"", page.len()).try_into()
+    {
+        response.headers_mut().insert("link", link);
+    }
+    response
+}
+
+/// The tags in such an answer.
+pub fn tags_in(list: &[u8]) -> Vec<String> {
+    members(list, "tags").iter().filter_map(Value::as_str).map(str::to_owned).collect()
+}
+
+/// The answer for the referrers of a manifest: those in the stored `lists` of the registry, and the recorded ones.
+pub fn referrer_list(lists: &[Vec<u8>], recorded: Vec<Value>, query: &str) -> Response<String> {
+    let wanted = parameter(query, "artifactType");
+    let all = recorded.into_iter().chain(lists.iter().flat_map(|list| members(list, "manifests")));
+    let all = all.filter(|own| wanted.as_ref().is_none_or(|wanted| own["artifactType"] == *wanted));
+    let all: BTreeMap<_, _> = all.map(|own| (own["digest"].to_string(), own)).collect();
+    let manifests: Vec<_> = all.into_values().collect();
+    let index = json!({ "schemaVersion": 2, "mediaType": OCI_INDEX, "manifests": manifests });
+    let mut response = document(OCI_INDEX, index.to_string());
+    if wanted.is_some() {
+        response
+            .headers_mut()
+            .insert("oci-filters-applied", http::HeaderValue::from_static("artifactType"));
+    }
+    response
+}
+
+fn members(document: &[u8], name: &str) -> Vec<Value> {
+    let document: Value = serde_json::from_slice(document).unwrap_or_default();
+    document[name].as_array().cloned().unwrap_or_default()
+}
+
+fn parameter(query: &str, name: &str) -> Option<String> {
+    let value = query.split('&').find_map(|one| one.strip_prefix(name)?.strip_prefix('='))?;
+    Some(decoded(value).into_owned())
+}

@@ -1,0 +1,46 @@
+//! The record of an artifact, and the documents that a service with just these artifacts would send.
+//!
+//! ```text
+//!   pages and lists of a service --> KindRules::describe --> ArtifactRecord --> a bundle
+//!                                                                 |
+//!                                                            StoredRecord --> PackagePage, lists, tags and referrers
+//! ```
+//! A kind is one file that implements [`KindRules`], and a variant of [`RecordKind`].
+mod artifact;
+mod hub;
+pub mod image;
+mod names;
+mod npm;
+mod pypi;
+mod rules;
+mod stored;
+
+pub use artifact::{ArtifactRecord, RecordKind, RecordedFile, Referrer};
+pub use hub::hub_answer;
+pub use names::encoded_path;
+pub(crate) use names::{is_lower_hex, is_path, is_target};
+pub use rules::{KindRules, PackagePage, PageEdit};
+pub use stored::{RecordReason, StoredRecord, TagTarget};
+
+impl RecordKind {
+    /// The kind of the mirror with this name.
+    pub fn of(preset: &str) -> Option<Self> {
+        let all = [Self::HuggingFace, Self::Docker, Self::PyPi, Self::Npm];
+        all.into_iter().find(|kind| kind.name() == preset)
+    }
+
+    /// Its name in `--mirror`.
+    pub fn name(self) -> &'static str {
+        self.rules().name()
+    }
+
+    /// What tells it from the other kinds.
+    pub fn rules(self) -> &'static dyn KindRules {
+        match self {
+            Self::HuggingFace => &hub::Models,
+            Self::Docker => &image::Images,
+            Self::PyPi => &pypi::Releases,
+            Self::Npm => &npm::Packages,
+        }
+    }
+}

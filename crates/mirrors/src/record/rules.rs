@@ -1,0 +1,112 @@
+//! [`KindRules`] and [`PackagePage`]: all that differs between the records of models, images and packages.
+use http::Response;
+
+use super::artifact::{ArtifactRecord, RecordedFile};
+use super::names::is_word;
+use crate::digest::Algorithm;
+
+/// The names, paths and documents of one kind. All paths are percent-encoded, and below the mirror's.
+pub trait KindRules: Sync {
+    /// Its name in `--mirror`.
+    fn name(&self) -> &'static str;
+
+    /// Whether a bundle may have this repository.
+    fn is_repository(&self, name: &str) -> bool;
+
+    /// Whether it may have this version.
+    fn is_version(&self, version: &str) -> bool;
+
+    /// Whether it may have this branch or tag.
+    fn is_tag(&self, tag: &str) -> bool {
+        is_word(tag.strip_prefix('_').unwrap_or(tag), "._-")
+    }
+
+    /// Whether no client could take a file for that of another artifact.
+    fn may_have(&self, record: &ArtifactRecord, file: &RecordedFile) -> bool;
+
+    /// The hash function by which a record knows a file, given that of its service.
+    fn algorithm(&self, _stated: Option<Algorithm>) -> Algorithm {
+        Algorithm::Sha256
+    }
+
+    /// Where an import stores a file.
+    fn path_of(&self, record: &ArtifactRecord, file: &RecordedFile) -> String;
+
+    /// The service's own fields in the name that opens a file. `None`: its files need no names.
+    fn name_fields(
+        &self,
+        _record: &ArtifactRecord,
+        _file: &RecordedFile,
+    ) -> Option<Vec<(&'static str, String)>> {
+        None
+    }
+
+    /// The path of the service's document that lists the files, unless that is one of them.
+    fn list_path(&self, _record: &ArtifactRecord) -> Option<String> {
+        None
+    }
+
+    /// The paths at which clients ask where a branch or a tag points.
+    fn pointer_paths(&self, _repository: &str, _tag: &str) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// The records of a stored version: one for each index that lists some of its `files`. Those and its stored `pages` come with their
+    /// paths. `earlier` are its stored records, which know what the pages no longer say.
+    fn describe(
+        &self,
+        mut record: ArtifactRecord,
+        files: Vec<(String, RecordedFile)>,
+        _pages: &[(String, Vec<u8>)],
+        _earlier: &[ArtifactRecord],
+    ) -> Vec<ArtifactRecord> {
+        record.files = files.into_iter().map(|(_, file)| file).collect();
+        vec![record]
+    }
+
+    /// An empty page, if the path is that of a page of this package.
+    fn page(&self, _repository: &str, _path: &str) -> Option<Box<dyn PackagePage>> {
+        None
+    }
+}
+
+/// How a record changes a page.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PageEdit {
+    /// The service has just sent the page, so only what it lacks is added.
+    Complete,
+    /// The service is out of reach, so the links and tags of the record count.
+    Overrule,
+}
+
+/// The document by which clients choose among the versions of a package.
+pub trait PackagePage: Send {
+    /// Whether a record belongs on it.
+    fn lists(&self, record: &ArtifactRecord) -> bool;
+
+    /// Adds a page of the service in any of its forms. `base` completes its relative links. `false`: it is no such page.
+    fn read(&mut self, page: &[u8], base: &str) -> bool;
+
+    /// Adds a file, and the tags of its version. Returns whether the page has changed.
+    fn add(
+        &mut self,
+        record: &ArtifactRecord,
+        file: &RecordedFile,
+        link: String,
+        tags: &[&str],
+        edit: PageEdit,
+    ) -> bool;
+
+    /// Leaves out the files whose links are not wanted. A file that only accompanies such a one is not asked about.
+    fn retain(&mut self, is_wanted: &mut dyn FnMut(&str) -> bool);
+
+    /// The response for a client with this `Accept`. `None`: it asks for a version that is not there.
+    fn write(&self, accept: &str) -> Option<Response<String>>;
+}
+
+/// A 200 with a body.
+pub(super) fn document(content_type: &'static str, body: String) -> Response<String> {
+    let mut response = Response::new(body);
+    response.headers_mut().insert("content-type", http::HeaderValue::from_static(content_type));
+    response
+}

@@ -1,0 +1,158 @@
+//! [`RecordReader`]: the records of one repository, as one client may see them.
+//!
+//! A record opens nothing. It is shown only to a client for whom one of its files is stored, so it vanishes for a login that is refused,
+//! and for everybody after a purge.
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use http::{HeaderMap, Method};
+use straightway_mirrors::record::{RecordKind, RecordReason, StoredRecord};
+use straightway_mirrors::{ArtifactName, Form, HubRepository, Place};
+
+use super::reader::{NodePath, OwnReader};
+use crate::cache::response::ProxyResponse;
+use crate::records::{RecordSource, RepositoryRecords};
+use crate::request::mirrored::MirrorStep;
+use crate::route::spelling;
+
+/// Most files of an imported artifact that are tried as a proof of access.
+const MAX_WITNESSES: usize = 256;
+/// Most tags of a repository that are remembered.
+const MAX_RECENT_TAGS: usize = 16 * 1024;
+
+pub(super) struct RecordReader<'a> {
+    pub(super) reader: OwnReader<'a>,
+    pub(super) kind: RecordKind,
+    /// With the version that the request names.
+    pub(super) name: ArtifactName,
+    pub(super) source: Arc<dyn RecordSource>,
+    root: String,
+    records: Arc<RepositoryRecords>,
+}
+
+impl<'a> RecordReader<'a> {
+    /// For the repository that a request is about, which may have no records.
+    pub(super) async fn of(reader: OwnReader<'a>, place: &Place) -> Option<Self> {
+        let (preset, source) = (reader.client.preset()?, reader.mirrors.record_source()?);
+        let (kind, subject) = (RecordKind::of(preset.about().name)?, preset.subject(place)?);
+        let (repository, version) = (subject.repository, subject.version);
+        let name = ArtifactName { kind: preset, repository, version, is_beginning: false };
+        let records = source.records(&name).await.unwrap_or_default();
+        Some(Self { reader, kind, name, source, root: reader.client.route.root()?, records })
+    }
+
+    pub(super) async fn of_model(reader: OwnReader<'a>, model: &HubRepository) -> Option<Self> {
+        let place = Place { host: None, path: model.files_path() + "main/file", query: None };
+        Self::of(reader, &place).await.filter(|_| reader.host.is_none())
+    }
+
+    /// All records, also those that the client may not see.
+    pub(super) fn all(&self) -> Vec<&StoredRecord> {
+        self.records.at(&self.root).collect()
+    }
+
+    /// Changes with each import, keep and purge.
+    pub(super) fn state(&self) -> (&str, u64, u64) {
+        (&self.root, self.records.generation, self.reader.mirrors.cache.bodies.in_flight.purges())
+    }
+
+    /// The record of a version, if the client may see it.
+    pub(super) async fn version(&self, version: &str) -> Option<&StoredRecord> {
+        let record = self.all().into_iter().find(|own| own.artifact.version == version)?;
+        let mut files: Vec<_> = record.artifact.chosen_files().collect();
+        // A gated model gives everybody its README, and hides the digests of the rest.
+        files.sort_by_key(|file| std::cmp::Reverse(file.size));
+        files.truncate(if record.reason == RecordReason::Imported { MAX_WITNESSES } else { 1 });
+        for file in files {
+            if self.may_read(&record.artifact.path_of(file)).await {
+                return Some(record);
+            }
+        }
+        None
+    }
+
+    /// What a path of a record stands for, on any host.
+    pub(super) fn locate(&self, path: &str) -> Option<NodePath> {
+        self.reader.locate_anywhere(&spelling::path(path))
+    }
+
+    /// Whether the file at a path is stored for this client or for everybody, or its name is.
+    pub(super) async fn may_read(&self, path: &str) -> bool {
+        let Some(path) = self.locate(path) else { return false };
+        path.located.resource.form == Form::File
+            && self.public_file(&path, Method::HEAD, HeaderMap::new()).await.is_some()
+            || self.reader.known(&path, MirrorStep::Name).await.is_some()
+    }
+
+    /// The imported file that clients of another site have asked for at this place, as their lock files still do.
+    pub(super) async fn moved_file(
+        &self,
+        place: &Place,
+        selection: HeaderMap,
+    ) -> Option<ProxyResponse> {
+        let on_host = place.host.as_ref().map(|host| self.name.kind.path_on(host, &place.path));
+        let asked = spelling::path(on_host.as_ref().unwrap_or(&place.path));
+        let path = self.all().into_iter().find_map(|StoredRecord { artifact, .. }| {
+            let mut files = artifact.files.iter();
+            let file = files
+                .find(|own| own.path.as_deref().map(spelling::path).as_ref() == Some(&asked))?;
+            self.locate(&artifact.path_of(file))
+        })?;
+        self.public_file(&path, self.reader.client.method.clone(), selection).await
+    }
+
+    async fn public_file(
+        &self,
+        path: &NodePath,
+        method: Method,
+        selection: HeaderMap,
+    ) -> Option<ProxyResponse> {
+        let mut request =
+            self.reader.anonymous().request(path, MirrorStep::Whole, method, selection);
+        request.client.takes_mapped = self.reader.client.client.takes_mapped;
+        let response = self.reader.stored_for(request).await?;
+        matches!(response.head.status().as_u16(), 200 | 206 | 304 | 412 | 416).then_some(response)
+    }
+
+    /// Where a recorded branch or tag leads without the service. `last` is where the service has last said that it does.
+    pub(super) async fn target(&self, tag: &str, last: Option<&str>) -> Option<String> {
+        let targets: Vec<_> = self.all().into_iter().filter_map(|own| own.tags.get(tag)).collect();
+        let newest = &targets.iter().max_by_key(|own| own.since_ms)?.version;
+        if targets.iter().all(|own| own.version == *newest) && last.is_none_or(|own| own == newest)
+        {
+            return Some(newest.clone());
+        }
+        let tags = self.tags().await;
+        Some(tags.as_ref().and_then(|all| all.get(tag)).unwrap_or(newest).clone())
+    }
+
+    /// As [`RecordSource::tags`].
+    pub(super) async fn tags(&self) -> Option<Arc<BTreeMap<String, String>>> {
+        let spelled: Vec<_> = self.all().into_iter().map(|own| &own.artifact.repository).collect();
+        let mut prefixes = BTreeSet::new();
+        for name in spelled.into_iter().chain([&self.name.repository]).collect::<BTreeSet<_>>() {
+            let (model, root) = (HubRepository::named(name), &self.root);
+            if self.name.kind.is_hub() {
+                prefixes.extend(
+                    [model.api_path(), model.files_path()].map(|path| format!("{root}{path}")),
+                );
+            } else {
+                let list = self.locate(&format!("{name}/tags/list"))?;
+                prefixes.insert(list.located.target.key.strip_suffix("tags/list")?.to_owned());
+            }
+        }
+        let name = ArtifactName { version: None, ..self.name.clone() };
+        let asking = async {
+            self.source
+                .clone()
+                .tags(name, self.root.clone(), Vec::from_iter(prefixes))
+                .await
+                .map(Arc::new)
+        };
+        let (recent, key) =
+            (&self.reader.mirrors.recent.tags, (self.state(), &self.name.repository));
+        recent
+            .get(key, asking, |tags| tags.as_ref().is_some_and(|own| own.len() <= MAX_RECENT_TAGS))
+            .await
+    }
+}

@@ -1,0 +1,243 @@
+//! The page of a package, from the service's last one and the records.
+//!
+//! | while the service | the page has |
+//! |---|---|
+//! | answers | its versions, and the kept ones |
+//! | fails | those of its last page, and the recorded ones |
+//! | is not asked (`--offline`) | those of both whose files are stored |
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use data_encoding::HEXLOWER;
+use http::header::{CACHE_CONTROL, DATE, ETAG, IF_NONE_MATCH, VARY};
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
+use sha2::{Digest as _, Sha256};
+use straightway_mirrors::record::{PackagePage, PageEdit, StoredRecord};
+use straightway_mirrors::{Form, Resource, Rewrite};
+use tokio::task::spawn_blocking;
+
+use super::Visit;
+use super::known::from_list;
+use crate::cache::response::ProxyResponse;
+use crate::clock::now_ms;
+use crate::mirror::lists::bytes_of;
+use crate::mirror::reader::NodePath;
+use crate::mirror::recorded::RecordReader;
+use crate::reason::Reason;
+use crate::reason::served::Served;
+use crate::request::mirrored::{MirrorStep, set};
+use crate::route::{Located, Routed};
+
+/// Longest page that is read into memory. The records take the place of a longer one.
+const MAX_PAGE_BYTES: usize = 64 << 20;
+/// Longest page that is remembered.
+const MAX_RECENT_BYTES: usize = 256 << 10;
+
+type Page = Box<dyn PackagePage>;
+
+impl Visit<'_> {
+    /// The page without the service. `None`: its last one will do, or nothing is known.
+    pub(super) async fn recorded_page(&self, records: &RecordReader<'_>) -> Option<ProxyResponse> {
+        let (client, located) = (self.client, &self.own.located);
+        let page = records.kind.rules().page(&records.name.repository, &located.place.path)?;
+        let making = Box::pin(self.make_page(page, records));
+        // While the service is asked, a login may lose its access at any time.
+        let made = if client.route.settings.offline {
+            let key = (records.state(), self.request(MirrorStep::Whole, None).key().to_owned());
+            let is_small = |made: &Option<Response<String>>| {
+                made.as_ref().is_none_or(|own| own.body().len() <= MAX_RECENT_BYTES)
+            };
+            self.mirrors.recent.pages.get(key, making, is_small).await
+        } else {
+            let _permit = self.mirrors.lessons.searches.acquire().await;
+            making.await
+        };
+        Some(self.respond_with(made?))
+    }
+
+    /// The page that the service has sent with these fields, if it lacks a kept file.
+    pub(super) async fn with_kept_versions(&self, fields: &HeaderMap) -> Option<ProxyResponse> {
+        let (reader, path, now_ms) = (self.reader(), self.node_path(), now_ms());
+        let records = RecordReader::of(reader, &path.located.place).await?;
+        let mut kept = records.all();
+        kept.retain(|own| own.kept_until_ms > now_ms);
+        kept.first()?;
+        let page = records.kind.rules().page(&records.name.repository, &path.located.place.path)?;
+        let request = reader.request(&path, MirrorStep::Whole, Method::GET, HeaderMap::new());
+        let version = fields.get(ETAG).or(fields.get(DATE));
+        let (whole, key) = (
+            &self.mirrors.recent.whole_pages,
+            (records.state(), request.key().to_owned(), version),
+        );
+        if version.is_some() && whole.get(&key).is_some() {
+            return None;
+        }
+        // The client's own response may be a 304, or have no body.
+        let sent = match reader.stored(&path, MirrorStep::Whole).await {
+            None => reader.send(request).await?,
+            Some(stored) => stored,
+        };
+        let _permit = self.mirrors.lessons.fetches.acquire().await;
+        let mut page = self.read_into(page, bytes_of(sent, MAX_PAGE_BYTES).await.ok()?).await?;
+        if !self.add_records(&mut page, &records, kept, PageEdit::Complete).await {
+            whole.insert(&key, ());
+            return None;
+        }
+        let mut response = self.respond_with(self.write(page).await?);
+        response.restate(Served::Stale, Reason::OwnAnswer);
+        Some(response)
+    }
+
+    async fn make_page(
+        &self,
+        mut page: Page,
+        records: &RecordReader<'_>,
+    ) -> Option<Response<String>> {
+        let (is_offline, imported) =
+            (self.client.route.settings.offline, self.imported_document().await);
+        let mut is_changed = imported.is_some();
+        if !is_offline && !is_changed && records.all().is_empty() {
+            return None;
+        }
+        for bytes in [Box::pin(self.last_page()).await, imported].into_iter().flatten() {
+            page = self.read_into(page, bytes).await?;
+        }
+        if is_offline {
+            is_changed |= self.drop_absent(&mut page, records).await;
+        }
+        is_changed |= self.add_records(&mut page, records, records.all(), PageEdit::Overrule).await;
+        self.write(Some(page).filter(|_| is_changed)?).await
+    }
+
+    /// The service's last page for this client, in any form.
+    async fn last_page(&self) -> Option<Vec<u8>> {
+        let mut get = self.client.derived(Method::GET, HeaderMap::new());
+        get.client.takes_mapped = false;
+        let visit =
+            Visit { client: &get, own: self.own.clone(), source: self.source.clone(), ..*self };
+        let stored = match self.reader().known(&self.node_path(), MirrorStep::Whole).await {
+            None => visit.stored_elsewhere().await?,
+            Some(stored) => stored,
+        };
+        bytes_of(stored, MAX_PAGE_BYTES).await.ok()
+    }
+
+    /// The document with relative links in which versions without records have stored their imports of an npm package.
+    async fn imported_document(&self) -> Option<Vec<u8>> {
+        let (reader, located) = (self.reader().anonymous(), &self.own.located);
+        located.resource.rewrite().filter(|own| own.names_node())?;
+        let full = reader.locate(&located.place.path)?;
+        let resource = Resource { form: Form::Document(None), ..full.located.resource.clone() };
+        let located = Arc::new(Located { resource, ..(*full.located).clone() });
+        let stored = reader.stored(&NodePath { located, ..full }, MirrorStep::Whole).await?;
+        bytes_of(stored, MAX_PAGE_BYTES).await.ok()
+    }
+
+    /// Adds the files that are stored for this client. Returns whether the page has changed.
+    async fn add_records(
+        &self,
+        page: &mut Page,
+        records: &RecordReader<'_>,
+        mut added: Vec<&StoredRecord>,
+        edit: PageEdit,
+    ) -> bool {
+        added.retain(|own| page.lists(&own.artifact));
+        let (base, mut candidates, mut links) = (self.link_base(), Vec::new(), Vec::new());
+        for record in added {
+            for file in &record.artifact.files {
+                for path in record.artifact.places_of(file) {
+                    links.push(format!("{base}{path}"));
+                    candidates.push((record, file, path));
+                }
+            }
+        }
+        let (stored, mut is_changed) = (self.are_stored(records, links).await, false);
+        for (record, file, path) in candidates {
+            let link = format!("{base}{path}");
+            if stored.get(&link) == Some(&true) && records.may_read(&path).await {
+                let tags: Vec<_> = record.tags.keys().map(String::as_str).collect();
+                is_changed |= page.add(&record.artifact, file, link, &tags, edit);
+            }
+        }
+        is_changed
+    }
+
+    /// Leaves out the files of the mirror that are not stored. Returns whether there were any.
+    async fn drop_absent(&self, page: &mut Page, records: &RecordReader<'_>) -> bool {
+        let mut links = Vec::new();
+        page.retain(&mut |link| {
+            links.push(link.to_owned());
+            true
+        });
+        let stored = self.are_stored(records, links).await;
+        page.retain(&mut |link| stored.get(link) != Some(&false));
+        stored.values().any(|is_stored| !is_stored)
+    }
+
+    /// For those links that lead to files of the mirror.
+    async fn are_stored(
+        &self,
+        records: &RecordReader<'_>,
+        links: Vec<String>,
+    ) -> HashMap<String, bool> {
+        let (route, node) = (&self.client.route, self.client.node_url());
+        let (mut own, mut urls) = (Vec::new(), Vec::new());
+        for link in links {
+            let path = link.strip_prefix(&node).unwrap_or(&link);
+            if path.starts_with(&route.settings.path)
+                && let Ok(uri) = path.parse()
+                && let Routed::Cached(located) = route.locate(&uri, "")
+                && located.resource.form == Form::File
+            {
+                // A signed link is stored without its query, and earlier versions have stored a file as its client spelled it.
+                let key = located.target.key;
+                let unsigned = key.split_once('?').map(|(url, _)| url.to_owned());
+                for url in
+                    [Some(key), unsigned, located.spelled.map(|own| own.key)].into_iter().flatten()
+                {
+                    own.push(link.clone());
+                    urls.push(url);
+                }
+            }
+            tokio::task::coop::consume_budget().await;
+        }
+        let mut stored = HashMap::new();
+        for (link, is_stored) in own.into_iter().zip(records.source.are_stored(&urls).await) {
+            *stored.entry(link).or_default() |= is_stored;
+        }
+        stored
+    }
+
+    /// How the links to the mirror's files begin.
+    fn link_base(&self) -> String {
+        let names_node = self.own.located.resource.rewrite().is_some_and(Rewrite::names_node);
+        let node = if names_node { self.client.node_url() } else { String::new() };
+        node + &self.client.route.settings.path
+    }
+
+    async fn read_into(&self, mut page: Page, bytes: Vec<u8>) -> Option<Page> {
+        let base = self.link_base();
+        spawn_blocking(move || page.read(&bytes, &base).then_some(page)).await.ok()?
+    }
+
+    async fn write(&self, page: Page) -> Option<Response<String>> {
+        let accept = self.own.located.resource.accept;
+        let writing = spawn_blocking(move || {
+            let mut made = page.write(accept)?;
+            let tag = HEXLOWER.encode(&Sha256::digest(made.body())[..16]);
+            set(made.headers_mut(), ETAG, format!("\"{tag}\""));
+            Some(made)
+        });
+        writing.await.ok()?
+    }
+
+    fn respond_with(&self, mut made: Response<String>) -> ProxyResponse {
+        if self.client.headers.get(IF_NONE_MATCH) == made.headers().get(ETAG) {
+            (*made.status_mut(), *made.body_mut()) = (StatusCode::NOT_MODIFIED, String::new());
+        }
+        let fields = [(VARY, "accept, authorization"), (CACHE_CONTROL, "private, no-cache")];
+        made.headers_mut()
+            .extend(fields.map(|(name, value)| (name, HeaderValue::from_static(value))));
+        from_list(self.client, made)
+    }
+}

@@ -1,0 +1,107 @@
+//! The tags, lists of tags and referrers of an image, without its registry.
+use std::collections::BTreeSet;
+
+use http::{HeaderMap, Response};
+use straightway_mirrors::record::RecordReason;
+use straightway_mirrors::record::image::{referrer_list, referrers_tag, tag_list, tags_in};
+
+use super::known::from_list;
+use super::{Visit, opens};
+use crate::cache::response::ProxyResponse;
+use crate::mirror::lists::bytes_of;
+use crate::mirror::recorded::RecordReader;
+use crate::request::mirrored::{BodyName, DIGEST, MirrorStep, parsed};
+
+/// Longest stored list that is read.
+const MAX_LIST_BYTES: usize = 4 << 20;
+
+impl Visit<'_> {
+    /// `last` has the fields of the registry's last answer. `None` also if nothing has to be added to that.
+    pub(super) async fn recorded_image(
+        &self,
+        records: &RecordReader<'_>,
+        last: Option<&HeaderMap>,
+    ) -> Option<ProxyResponse> {
+        let place = &self.own.located.place;
+        if let Some(tag) = &records.name.version {
+            let last = last.and_then(|fields| parsed::<String>(fields, &DIGEST));
+            let digest = records
+                .target(tag, last.as_deref())
+                .await
+                .filter(|own| Some(own) != last.as_ref())?;
+            let path = records.locate(&manifest_path(records, &digest))?;
+            let named = self.reader().known(&path, MirrorStep::Name).await?;
+            return self.stored_body(named, &[path]).await;
+        }
+        // Only an import brings what the registry has not listed.
+        if last.is_some() && records.all().iter().all(|own| own.reason != RecordReason::Imported) {
+            return None;
+        }
+        let query = place.query.as_deref().unwrap_or_default();
+        let list = if let Some(name) = place.path.strip_suffix("/tags/list") {
+            let (tags, path) =
+                (self.stored_tags(records).await?, self.client.original.path_and_query.path());
+            tag_list(name, &tags, path, query)
+        } else {
+            let (_, digest) = place.path.rsplit_once("/referrers/")?;
+            self.stored_referrers(records, &digest.replace("%3A", ":"), query).await?
+        };
+        Some(from_list(self.client, list))
+    }
+
+    /// Those of the registry's last list, and those whose manifests are stored for this client.
+    async fn stored_tags(&self, records: &RecordReader<'_>) -> Option<BTreeSet<String>> {
+        let mut tags = BTreeSet::from_iter(tags_in(&self.last_list().await.unwrap_or_default()));
+        for (tag, digest) in records.tags().await?.iter() {
+            if records.may_read(&manifest_path(records, digest)).await
+                || records.may_read(&manifest_path(records, tag)).await
+            {
+                tags.insert(tag.clone());
+            }
+        }
+        Some(tags).filter(|tags| !tags.is_empty())
+    }
+
+    /// Never a 404 for a stored manifest, because a client that has once got a list takes that for an error.
+    async fn stored_referrers(
+        &self,
+        records: &RecordReader<'_>,
+        subject: &str,
+        query: &str,
+    ) -> Option<Response<String>> {
+        records.may_read(&manifest_path(records, subject)).await.then_some(())?;
+        let mut recorded = Vec::new();
+        for record in records.all() {
+            for (digest, own) in &record.artifact.referrers {
+                if own.subject == subject && records.may_read(&manifest_path(records, digest)).await
+                {
+                    recorded.push(own.descriptor.clone());
+                }
+            }
+        }
+        let tag = referrers_tag(subject);
+        let reference = records.target(&tag, None).await.unwrap_or(tag);
+        let lists = [self.last_list().await, manifest(records, &reference).await];
+        Some(referrer_list(&lists.map(Option::unwrap_or_default), recorded, query))
+    }
+
+    /// The registry's answer to the same request without its query.
+    async fn last_list(&self) -> Option<Vec<u8>> {
+        let (reader, path) = (self.reader(), &self.own.located.place.path);
+        bytes_of(reader.known(&reader.locate(path)?, MirrorStep::Whole).await?, MAX_LIST_BYTES)
+            .await
+            .ok()
+    }
+}
+
+fn manifest_path(records: &RecordReader<'_>, reference: &str) -> String {
+    format!("{}/manifests/{reference}", records.name.repository)
+}
+
+async fn manifest(records: &RecordReader<'_>, reference: &str) -> Option<Vec<u8>> {
+    let (reader, path) = (records.reader, records.locate(&manifest_path(records, reference))?);
+    let named = reader.known(&path, MirrorStep::Name).await?.head;
+    let step = MirrorStep::Body(BodyName::of(named.headers())?);
+    let body = reader.stored(&path, step).await.filter(|own| opens(&named, &own.head))?;
+    bytes_of(body, MAX_LIST_BYTES).await.ok()
+}

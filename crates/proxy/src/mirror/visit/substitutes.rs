@@ -1,0 +1,316 @@
+//! What a client gets in place of the answer to its own request. [`SUBSTITUTES`] is the one list of that, also for `explain`.
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use futures_util::future::{BoxFuture, poll_immediate};
+use http::{HeaderMap, StatusCode};
+use straightway_caching::ResponseDirectives;
+use straightway_mirrors::record::RecordKind;
+use straightway_mirrors::record::image::subject_of_tag;
+use straightway_mirrors::{Class, Form, HubRequest, Preset};
+
+use super::known::FromList;
+use super::{Answer, SILENT_ORIGIN_TIMEOUT, Visit, has_failed, own_answer};
+use crate::cache::response::ProxyResponse;
+use crate::error::ProxyError;
+use crate::mirror::recorded::RecordReader;
+use crate::mirror::steps::StepSource;
+use crate::origin::peers::Peers;
+use crate::origin::verdict::is_withdrawal;
+use crate::reason::Reason;
+use crate::request::mirrored::{MirrorStep, Mirrored};
+use crate::upstream::{OriginError, StatusClass};
+
+/// A stored response for the URL itself goes first.
+pub(in crate::mirror) const KNOWN_AFTER: Duration =
+    SILENT_ORIGIN_TIMEOUT.saturating_add(Duration::from_millis(500));
+
+/// In the order in which they are tried. If none has an answer, the client gets its own, which may be the service's last one.
+const SUBSTITUTES: [Substitute; 5] = [
+    Substitute::Record,
+    Substitute::OtherRevision,
+    Substitute::OtherForm,
+    Substitute::Public,
+    Substitute::Absent,
+];
+
+#[derive(Clone, Copy)]
+enum Substitute {
+    /// What a service with just the recorded and stored artifacts would answer.
+    Record,
+    /// The same file under another name, or what the list of its commit says.
+    OtherRevision,
+    /// The same document for another `Accept`, or for another host.
+    OtherForm,
+    /// What a client without a login gets. dockerd, for one, sends its login for Docker Hub to every mirror.
+    Public,
+    /// The 404 of an offline node, for documents that clients probe for. They would give up after a 504.
+    Absent,
+}
+
+/// What may be wrong with the answer to a client's own request.
+enum Shortfall {
+    /// The service fails, is silent or is not asked, and has left no answer.
+    Outage,
+    /// Likewise, but its last answer stands in, with this head.
+    Stale(StatusCode, HeaderMap),
+    /// It has removed or closed kept content with this status.
+    Withdrawn(StatusCode),
+    /// It lacks the form that the client accepts.
+    NotAcceptable,
+    /// It refuses the client.
+    Refused,
+    /// It has sent a page with these fields, which may lack kept versions.
+    Answered(HeaderMap),
+}
+
+impl Visit<'_> {
+    /// The client's response.
+    pub(super) async fn answer(&self) -> Answer {
+        let mut running = pin!(self.run());
+        // A hit needs neither a timer nor the state of the other cases.
+        match poll_immediate(running.as_mut()).await {
+            Some(Ok(response))
+                if response.result.reason.is_none()
+                    && response.head.status().as_u16() < 400
+                    && !self.may_differ_from_service() =>
+            {
+                Ok(response)
+            }
+            early => Box::pin(self.or_substitute(early, running)).await,
+        }
+    }
+
+    /// Whether even a fresh answer of the service may be the wrong one.
+    fn may_differ_from_service(&self) -> bool {
+        let has_records = || self.mirrors.record_source().is_some_and(|own| own.has_records());
+        self.own.located.resource.class == Class::Revalidate
+            && (self.client.route.settings.offline
+                || self.client.preset().is_some_and(Preset::has_index_pages) && has_records())
+    }
+
+    async fn or_substitute(
+        &self,
+        early: Option<Answer>,
+        mut running: Pin<&mut impl Future<Output = Answer>>,
+    ) -> Answer {
+        let in_time = match early {
+            None => tokio::time::timeout(KNOWN_AFTER, running.as_mut()).await.ok(),
+            early => early,
+        };
+        let answer = if let Some(answer) = in_time {
+            answer
+        } else {
+            tokio::select! {
+                biased;
+                answer = running => answer,
+                Some(known) = self.substitute(&Shortfall::Outage) => {
+                    self.go_on_without_client();
+                    return Ok(known);
+                }
+            }
+        };
+        for shortfall in self.shortfalls(&answer) {
+            if let Some(response) = self.substitute(&shortfall).await {
+                return Ok(response);
+            }
+        }
+        answer
+    }
+
+    /// The ways to read an answer, the most likely one first.
+    fn shortfalls(&self, answer: &Answer) -> Vec<Shortfall> {
+        let Ok(response) = answer else {
+            return vec![if is_refusal(answer) { Shortfall::Refused } else { Shortfall::Outage }];
+        };
+        let (status, fields) = (response.head.status(), response.head.headers());
+        let is_offline = self.client.route.settings.offline;
+        let plain = match () {
+            () if status == StatusCode::NOT_ACCEPTABLE => Some(Shortfall::NotAcceptable),
+            () if is_refusal(answer)
+                && (self.own.credentials.is_some() || !has_failed(response)) =>
+            {
+                Some(Shortfall::Refused)
+            }
+            () if has_failed(response) => Some(Shortfall::Outage),
+            () if response.result.reason == Some(Reason::OriginError)
+                || is_offline && status.is_client_error() =>
+            {
+                Some(Shortfall::Stale(status, fields.clone()))
+            }
+            () if !self.may_differ_from_service() => None,
+            () if is_offline => Some(Shortfall::Stale(status, fields.clone())),
+            () => matches!(status.as_u16(), 200 | 304).then(|| Shortfall::Answered(fields.clone())),
+        };
+        // A hub that shows the repository and only lacks the file has withdrawn nothing.
+        let is_withdrawn = status.is_client_error()
+            && !HubRequest::is_absent(status, fields)
+            && self.mirrors.cache.bodies.store.has_keeps()
+            && is_withdrawal(&self.request(self.first_steps().0, None), status);
+        is_withdrawn.then_some(Shortfall::Withdrawn(status)).into_iter().chain(plain).collect()
+    }
+
+    /// The first substitute that has an answer.
+    fn substitute<'b>(&'b self, shortfall: &'b Shortfall) -> BoxFuture<'b, Option<ProxyResponse>> {
+        Box::pin(async move {
+            match shortfall {
+                Shortfall::Withdrawn(_) if !self.is_kept().boxed().await => return None,
+                Shortfall::Refused => self.forget_name().await,
+                _ => {}
+            }
+            for substitute in SUBSTITUTES {
+                let Some(trying) = self.attempt(substitute, shortfall) else { continue };
+                let found = trying.await.filter(|own| match shortfall {
+                    Shortfall::Withdrawn(status) => self.outlasts_withdrawal(own, *status),
+                    _ => true,
+                });
+                if found.is_some() {
+                    return found;
+                }
+            }
+            None
+        })
+    }
+
+    /// `None`: it is no help against this.
+    fn attempt<'b>(
+        &'b self,
+        substitute: Substitute,
+        shortfall: &'b Shortfall,
+    ) -> Option<BoxFuture<'b, Option<ProxyResponse>>> {
+        use Shortfall::{Answered, NotAcceptable, Outage, Refused, Stale, Withdrawn};
+        let mark = |found: Option<_>| found.map(|own| self.standing_in(own));
+        Some(match (substitute, shortfall) {
+            (Substitute::Record, Outage | Withdrawn(_)) => self.recorded(None).map(mark).boxed(),
+            (Substitute::Record, Stale(status, last)) => {
+                self.recorded(Some(last).filter(|_| status.as_u16() < 400)).map(mark).boxed()
+            }
+            (Substitute::Record, Answered(fields)) => self.with_kept_versions(fields).boxed(),
+            (Substitute::OtherRevision, Outage | Withdrawn(_)) => self.known().map(mark).boxed(),
+            (Substitute::OtherRevision, Stale(_, last)) => self.newer_than(last).map(mark).boxed(),
+            (Substitute::OtherForm, Outage | Withdrawn(_)) => {
+                self.stored_elsewhere().map(mark).boxed()
+            }
+            (Substitute::OtherForm, NotAcceptable) => self.run_in_other_form().boxed(),
+            (Substitute::Public, Withdrawn(_)) => self.stored_for_everybody().boxed(),
+            (Substitute::Public, Refused) => self.answer_for_everybody().boxed(),
+            (Substitute::Absent, Outage) if self.client.route.settings.offline => {
+                self.absent().boxed()
+            }
+            _ => return None,
+        })
+    }
+
+    /// `last` has the fields of the service's last answer, unless that is an error. `None` also if that says the same.
+    async fn recorded(&self, last: Option<&HeaderMap>) -> Option<ProxyResponse> {
+        let located = &self.own.located;
+        let records = RecordReader::of(self.reader(), &located.place).await?;
+        match (records.kind, located.resource.form) {
+            (RecordKind::HuggingFace, _) if records.all().is_empty() => None,
+            (RecordKind::HuggingFace, _) => self.recorded_model(last).boxed().await,
+            (RecordKind::Docker, _) => self.recorded_image(&records, last).boxed().await,
+            (_, Form::Document(_)) => self.recorded_page(&records).boxed().await,
+            _ => {
+                records.moved_file(&located.place, self.selection(&MirrorStep::Whole)).boxed().await
+            }
+        }
+    }
+
+    async fn stored_for_everybody(&self) -> Option<ProxyResponse> {
+        let whole = self.first_steps().1.filter(|own| matches!(own.step, MirrorStep::Whole));
+        Some(self.last_good(None, whole.as_ref()).await?.1)
+    }
+
+    async fn answer_for_everybody(&self) -> Option<ProxyResponse> {
+        self.own.credentials.as_ref()?;
+        let own = Mirrored { credentials: None, listed: Arc::default(), ..self.own.clone() };
+        let everybody = Visit { own, source: self.source.clone(), ..*self };
+        everybody.answer().await.ok().filter(is_for_everybody)
+    }
+
+    /// Outside `--offline`, such a 404 would send the client on to its next index.
+    async fn absent(&self) -> Option<ProxyResponse> {
+        let (located, preset) = (&self.own.located, self.client.preset()?);
+        let records = RecordReader::of(self.reader(), &located.place).await?;
+        let name = &records.name.repository;
+        let is_probe = match records.name.version.as_deref().and_then(subject_of_tag) {
+            Some(image) => records.may_read(&format!("{name}/manifests/{image}")).await,
+            None => {
+                matches!(located.resource.form, Form::Document(_))
+                    && records.kind.rules().page(name, &located.place.path).is_some()
+            }
+        };
+        // A member without a lease, or with a stalled disk, cannot tell what is stored.
+        let bodies = &self.mirrors.cache.bodies;
+        let is_sure = !bodies.store.is_stalled()
+            && bodies.origins.members.as_ref().is_none_or(Peers::is_surely_current);
+        let answer = preset.absence(&located.place.path, &OriginError::Offline.to_string());
+        (is_probe && is_sure && !bodies.store.is_kept(&located.target.key))
+            .then(|| own_answer(self.client, preset, answer, Reason::OwnAnswer))
+    }
+
+    /// Whether the URL is kept, or the commit of a hub that it is about. The cache lets a kept response stand in only for its own key.
+    async fn is_kept(&self) -> bool {
+        match self.hub_request() {
+            _ if self.mirrors.cache.bodies.store.is_kept(&self.own.located.target.key) => true,
+            Some(hub) => self.reader().is_kept_commit(&hub).await,
+            None => false,
+        }
+    }
+
+    /// Whether a substitute may take the place of a withdrawal with this status, which is then logged.
+    fn outlasts_withdrawal(&self, response: &ProxyResponse, status: StatusCode) -> bool {
+        if response.head.status().as_u16() >= 400 {
+            return HubRequest::is_absent(response.head.status(), response.head.headers());
+        }
+        // A gated model shows its list to clients that may not read the file.
+        let is_file = !matches!(self.own.located.resource.form, Form::Document(_));
+        let is_open = !is_file || response.head.extensions().get::<FromList>().is_none();
+        if is_open && !matches!(self.source, StepSource::DryRun(_)) {
+            self.mirrors.cache.note_withdrawn(&self.request(self.first_steps().0, None), status);
+        }
+        is_open
+    }
+
+    /// A plain file for everybody may have a name beside it, which must not bring it back in the next outage.
+    async fn forget_name(&self) {
+        let is_beside =
+            self.own.located.resource.form == Form::File && self.own.credentials.is_none();
+        if is_beside && !matches!(self.source, StepSource::DryRun(_)) {
+            let name = self.request(MirrorStep::Name, None);
+            let store = &self.mirrors.cache.bodies.store;
+            if !store.is_kept(name.key()) {
+                store.remove(name.key()).await;
+            }
+        }
+    }
+
+    /// Otherwise nothing would ever be learned from a service that is always slow.
+    fn go_on_without_client(&self) {
+        let (cache, request) =
+            (self.mirrors.cache.clone(), self.request(self.first_steps().0, None));
+        let getting = self.source.clone().get(cache, request);
+        self.mirrors.cache.bodies.background.spawn(async move { drop(getting.await) });
+    }
+}
+
+/// Whether a response without credentials also holds for a client that has some. A 404 may hide a private package, and the client would
+/// go on to a public one of that name. A response that must not be stored may be a login page.
+pub(super) fn is_for_everybody(response: &ProxyResponse) -> bool {
+    let (status, fields) = (response.head.status(), response.head.headers());
+    let is_about_content = matches!(status.as_u16(), ..400 | 412 | 416);
+    is_about_content && !ResponseDirectives::of(fields, &[]).no_store
+        || HubRequest::is_absent(status, fields)
+}
+
+fn is_refusal(answer: &Answer) -> bool {
+    match answer {
+        Ok(response) => StatusClass::of(response.head.status()) == StatusClass::Denied,
+        Err(ProxyError::Origin(error) | ProxyError::Unconfirmed(error)) => {
+            matches!(**error, OriginError::NotLinked(_) | OriginError::Forbidden(_))
+        }
+        Err(ProxyError::NotStored) => false,
+    }
+}

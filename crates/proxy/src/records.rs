@@ -1,0 +1,48 @@
+//! [`RecordSource`]: all that the proxy asks about artifacts. The crate above it answers.
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use straightway_mirrors::ArtifactName;
+use straightway_mirrors::record::StoredRecord;
+
+/// The artifacts of a node or its cluster, for all logins together. The proxy decides what a client may see of them.
+pub trait RecordSource: std::fmt::Debug + Send + Sync {
+    /// Whether any repository may have records. Does not wait.
+    fn has_records(&self) -> bool;
+
+    /// The records of a repository at all mirrors of its kind.
+    fn records<'a>(
+        &'a self,
+        name: &'a ArtifactName,
+    ) -> BoxFuture<'a, Option<Arc<RepositoryRecords>>>;
+
+    /// For each branch and tag of a repository, the newest complete version that it has named, or else the newest. `root` stands for the
+    /// mirror, and the keys of the repository begin with one of `prefixes`. `None`: a cache cannot be read now.
+    fn tags(
+        self: Arc<Self>,
+        name: ArtifactName,
+        root: String,
+        prefixes: Vec<String>,
+    ) -> BoxFuture<'static, Option<BTreeMap<String, String>>>;
+
+    /// For each URL, whether a member may have a whole body for it.
+    fn are_stored<'a>(&'a self, urls: &'a [String]) -> BoxFuture<'a, Vec<bool>>;
+}
+
+/// The records of one repository at one moment.
+#[derive(Debug, Default)]
+pub struct RepositoryRecords {
+    /// Differs after each change.
+    pub generation: u64,
+    /// Some may have ended.
+    pub versions: Vec<StoredRecord>,
+}
+
+impl RepositoryRecords {
+    /// Those of the mirror whose URLs begin with `root`.
+    pub fn at<'a>(&'a self, root: &'a str) -> impl Iterator<Item = &'a StoredRecord> {
+        let now_ms = crate::clock::now_ms();
+        self.versions.iter().filter(move |own| own.root == root && own.until_ms() > now_ms)
+    }
+}

@@ -1,0 +1,63 @@
+//! What a bundle holds, as `export` and `import` print it.
+use serde_json::{Value, json};
+use straightway_artifacts::bundle::ImportedArtifact;
+use straightway_mirrors::bundle::{BundleReader, ImportMode};
+
+use super::output::harmless;
+use crate::config::units::human_bytes;
+
+/// Reads the artifacts from the beginning of a bundle that passes by.
+pub(super) struct BundleListing {
+    /// `None`: it has got as far as it can.
+    reader: Option<BundleReader>,
+    held: Vec<u8>,
+    pub(super) artifacts: Vec<Value>,
+}
+
+impl BundleListing {
+    pub(super) fn new() -> Self {
+        Self {
+            reader: Some(BundleReader::new(ImportMode::Artifacts)),
+            held: Vec::new(),
+            artifacts: Vec::new(),
+        }
+    }
+
+    pub(super) fn feed(&mut self, mut bytes: &[u8]) {
+        while let Some(reader) = &mut self.reader {
+            let Some(own) = bytes.split_off(..reader.wanted() - self.held.len()) else {
+                return self.held.extend(bytes);
+            };
+            self.held.extend(own);
+            if reader.feed(std::mem::take(&mut self.held)).is_err() {
+                self.reader = None;
+            } else if let Some(contents) = reader.take_contents() {
+                self.artifacts =
+                    contents.artifacts.iter().map(|own| json!(ImportedArtifact::of(own))).collect();
+                self.reader = None;
+            }
+        }
+    }
+}
+
+/// The line for an [`ImportedArtifact`].
+pub(super) fn line_of(artifact: &Value) -> String {
+    let [name, revision] =
+        ["name", "revision"].map(|field| artifact[field].as_str().unwrap_or_default());
+    let tags = artifact["tags"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    let mut notes: Vec<_> = tags.map(str::to_owned).collect();
+    notes.extend(artifact["index"].as_str().map(|index| format!("in {index}")));
+    notes.push(human_bytes(artifact["bytes"].as_u64().unwrap_or_default()));
+    for (field, word) in
+        [("attachments", "signatures and referrers"), ("omitted_files", "files not chosen")]
+    {
+        notes.extend(
+            artifact[field]
+                .as_u64()
+                .filter(|count| *count > 0)
+                .map(|count| format!("{word}: {count}")),
+        );
+    }
+    notes.extend((artifact["complete"] == false).then(|| "incomplete".to_owned()));
+    harmless(&format!("{name}@{revision} ({})", notes.join(", ")))
+}
