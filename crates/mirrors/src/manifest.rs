@@ -27,6 +27,8 @@ pub struct ImagePart {
     pub size: Option<u64>,
     /// The platform of a manifest.
     pub platform: Option<ImagePlatform>,
+    /// Set if the manifest holds its bytes, so that some clients never ask for them.
+    pub data: Option<serde::de::IgnoredAny>,
     annotations: Option<HashMap<String, String>>,
     urls: Option<Vec<String>>,
 }

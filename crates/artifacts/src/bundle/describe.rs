@@ -75,8 +75,11 @@ impl ArtifactReader {
         if record.kind == RecordKind::Docker {
             return self.add_image(&site, &record, stored, layout).await;
         }
-        let records = self.describe(&site, record, stored, true).await?;
-        Ok(records.into_iter().try_for_each(|record| layout.add_artifact(record))?)
+        for mut record in self.describe(&site, record, stored, true).await? {
+            record.mirror.take_if(|own| own == stored.name.kind.about().path);
+            layout.add_artifact(record)?;
+        }
+        Ok(())
     }
 
     /// The mirror of a version, and its record without files.

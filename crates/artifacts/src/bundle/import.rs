@@ -64,6 +64,8 @@ pub struct ImportedArtifact {
     pub attachments: usize,
     /// The folder of its index, unless that is the usual one.
     pub index: Option<String>,
+    /// The path of the exporting mirror, unless that is the usual one.
+    pub mirror: Option<String>,
 }
 
 /// A response that an import stores.
@@ -153,7 +155,8 @@ fn with_sites(
 ) -> Result<Vec<SitedRecord>, TransferError> {
     let mut sites = BTreeMap::new();
     let sited = records.into_iter().map(|record| {
-        let site = proxy.site(operator, record.kind, record.mirror.as_deref())?;
+        let usual = straightway_mirrors::named(record.kind.name()).map(|own| own.about().path);
+        let site = proxy.site(operator, record.kind, record.mirror.as_deref().or(usual))?;
         let (route, path) = (site.route().clone(), record.mirror.clone().unwrap_or_default());
         let joins_other_index = route.preset().is_some_and(Preset::has_index_pages)
             && record.index.is_none()
@@ -386,6 +389,7 @@ impl ImportedArtifact {
             omitted_files: artifact.files.len() - artifact.chosen_files().count(),
             attachments: artifact.signatures.len() + artifact.referrers.len(),
             index: artifact.index.clone(),
+            mirror: artifact.mirror.clone(),
             complete: artifact.chosen_files().all(|file| file.blob.is_some()),
         }
     }

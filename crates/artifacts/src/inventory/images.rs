@@ -56,7 +56,11 @@ pub(super) async fn versions(repository: &StoredRepository, batch: &ProbeBatch) 
     keys.tags.extend(recorded.filter(|(_, digest)| keys.manifests.contains_key(digest)));
     let parsed = keys.manifests.values().filter_map(|manifest| manifest.parsed.as_ref());
     let parts = parsed.flat_map(|index| index.manifests.iter().flatten()).map(|part| &part.digest);
-    let reached: BTreeSet<_> = parts.chain(keys.tags.values()).collect();
+    // The index of a kept image may be lost.
+    let headless = repository.keeps.iter().filter(|own| !keys.manifests.contains_key(&own.version));
+    let of_keeps =
+        headless.flat_map(|own| &own.places).filter_map(|own| own.subject.version.as_ref());
+    let reached: BTreeSet<_> = parts.chain(keys.tags.values()).chain(of_keeps).collect();
     let untagged = keys.manifests.keys().filter(|digest| !reached.contains(digest));
     let roots = keys.tags.iter().map(|(tag, digest)| (Some(tag), digest));
     let mut versions = Vec::new();
@@ -156,7 +160,12 @@ impl ImageKeys<'_> {
             };
             // containerd also reads the configurations of other platforms.
             let config = manifest.config.iter().filter(|own| self.blobs.contains_key(&own.digest));
-            let blobs = manifest.blobs().filter(|_| is_pulled).chain(config);
+            let blobs = manifest
+                .blobs()
+                .filter(|own| {
+                    is_pulled && (own.data.is_none() || self.blobs.contains_key(&own.digest))
+                })
+                .chain(config);
             layers.extend(blobs.map(|blob| (&blob.digest, blob.size)));
             let Some(parts) = &manifest.manifests else { continue };
             let pulled = self.pulled(parts, &recorded);

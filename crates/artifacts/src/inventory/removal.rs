@@ -170,7 +170,7 @@ impl RemovalPlanner<'_> {
             going.iter().flat_map(|own| blobs_of(own, |file| file.is_named || file.has_body));
         self.plan.blobs.extend(freed);
         self.shared.extend(staying.iter().flat_map(|own| blobs_of(own, |file| file.is_named)));
-        if is_selected && !self.lacks_member {
+        if is_selected && (is_whole || !self.lacks_member) {
             self.add_records(repository, &going, &staying);
         }
         self.plan.artifacts.extend(going);
@@ -204,6 +204,7 @@ impl RemovalPlanner<'_> {
                 }));
             }
         }
+        removal.versions.retain(|_| !self.lacks_member);
         if !repository.records.is_empty() && removal.versions.len() + removal.tags.len() > 0 {
             self.plan.records.push(removal);
         }

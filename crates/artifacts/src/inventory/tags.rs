@@ -47,12 +47,24 @@ pub(super) fn settle(
         places
             .extend(version.pointers.iter().chain(&version.revision).map(|own| (own.clone(), at)));
     }
+    // A look at some files of a new commit must not take the branch from a kept one.
+    let samples = repository
+        .records
+        .iter()
+        .filter(|own| own.reason == RecordReason::Chosen && own.kept_until_ms == 0);
+    let mut samples: Vec<_> =
+        samples.filter_map(|own| places.get(&own.artifact.version).copied()).collect();
+    samples.retain(|at| versions[*at].files.iter().any(|file| file.missing.is_some()));
     for (tag, history) in histories(repository) {
         let named: Vec<_> =
             history.iter().filter_map(|(own, _)| places.get(&own.version).copied()).collect();
         let (present, whole) = (
             places.get(tag).copied(),
-            named.iter().copied().find(|at| versions[*at].is_complete()),
+            named
+                .iter()
+                .copied()
+                .filter(|at| versions[*at].is_complete())
+                .min_by_key(|at| samples.contains(at)),
         );
         let is_unknown = present.is_none()
             && targets.get(tag).is_none_or(|own| history.iter().any(|it| it.0.version == *own));
@@ -62,7 +74,9 @@ pub(super) fn settle(
             let has = |platform| {
                 versions[own].platforms.is_empty() || versions[own].platforms.contains(platform)
             };
-            versions[own].is_complete() && versions[at].platforms.iter().all(has)
+            versions[own].is_complete()
+                && (own == at || !samples.contains(&own))
+                && versions[at].platforms.iter().all(has)
         };
         if present.is_some_and(suffices) {
             continue;

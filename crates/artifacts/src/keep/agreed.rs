@@ -47,7 +47,11 @@ impl AgreedKeeps {
         let Some(cluster) = &self.table.cluster else {
             let _turn = self.turn.lock().await;
             let earlier = match self.table.get(name) {
-                Some(held) => Some(self.table.whole(&held).await?),
+                Some(held) => match self.table.whole(&held).await {
+                    // A damaged shelf must not prevent the import that replaces it.
+                    Err(KeepError::Busy(_) | KeepError::Cache(CacheError::Corrupt { .. })) => None,
+                    read => Some(read?),
+                },
                 None => None,
             };
             match edit(earlier.as_deref()) {

@@ -3,13 +3,11 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use parking_lot::Mutex;
 use straightway_mirrors::ArtifactName;
-use straightway_mirrors::record::RecordReason;
 use straightway_proxy::keep::StoredPart;
 use tokio::sync::watch;
 
 use super::messages::KeepLoss;
 use super::record::{KeepRecord, KeptPath};
-use super::shelves::Shelves;
 use super::table::KeepTable;
 
 /// The results of the last surveys.
@@ -55,7 +53,7 @@ impl KnownLosses {
 /// Compares the stems that this node owns. `None`: the cache cannot tell now.
 pub(super) async fn search<'a>(
     table: &KeepTable,
-    shelves: &Shelves,
+
     record: &'a KeepRecord,
 ) -> Option<KeepFindings<'a>> {
     let mut findings = KeepFindings::default();
@@ -75,13 +73,9 @@ pub(super) async fn search<'a>(
         }
         tokio::task::consume_budget().await;
     }
-    if !findings.lost.is_empty()
+    if record.is_imported
         && let Ok(name) = record.name.parse::<ArtifactName>()
-        && let (Some(records), Some(version)) = (shelves.get(&name).await, &name.version)
-        && records
-            .versions
-            .iter()
-            .any(|own| own.reason == RecordReason::Imported && own.artifact.version == *version)
+        && let Some(version) = &name.version
     {
         // An import does not bring back lists, branches and tags, because its record answers for them.
         let is_pointer = |path: &LostPath<'_>| {

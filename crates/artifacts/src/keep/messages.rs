@@ -36,6 +36,9 @@ pub struct WantedKeep {
     pub forever: bool,
     /// All paths that clients need: files by commit or digest and by branch or tag, descriptions, lists, manifests and index pages.
     pub files: Vec<WantedFile>,
+    /// Whether a stored record takes the place of its lists and tags.
+    #[serde(skip)]
+    pub is_imported: bool,
 }
 
 /// A path at the node.

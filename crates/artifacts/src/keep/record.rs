@@ -24,6 +24,9 @@ pub(super) struct KeepRecord {
     pub(super) host: String,
     /// By their stems.
     pub(super) paths: BTreeMap<String, KeptPath>,
+    /// Whether it needs the shelf of its repository.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_imported: bool,
     /// Those of a shelf. The table leaves them on the disk.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) artifacts: Vec<StoredRecord>,
@@ -103,6 +106,7 @@ impl KeepRecord {
     /// This record, with the paths and names that an earlier one of its name has besides.
     pub(super) fn added_to(mut self, earlier: Option<&Self>) -> Self {
         let Some(earlier) = earlier else { return self };
+        self.is_imported |= earlier.is_imported;
         self.typed_names.extend(earlier.typed_names.iter().cloned());
         if self.is_shelf() {
             let added = std::mem::replace(&mut self.artifacts, earlier.artifacts.clone());
@@ -226,6 +230,7 @@ mod tests {
             )
         };
         KeepRecord {
+            is_imported: false,
             name: "docker:team/app@sha256:11".to_owned(),
             typed_names: ["docker:team/app".to_owned()].into(),
             until_ms: 1,

@@ -139,8 +139,7 @@ impl Repairer {
             if self.troubled.get(&record.name).is_some_and(|own| own.next > began) {
                 continue;
             }
-            let mut lost =
-                search(keeps.table(), &keeps.shelves, &record).await.unwrap_or_default().lost;
+            let mut lost = search(keeps.table(), &record).await.unwrap_or_default().lost;
             lost.retain(|path| keeps.table().storage.responses.is_kept(path.wanted().0));
             searched += began.elapsed();
             if lost.is_empty() {

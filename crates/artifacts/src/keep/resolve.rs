@@ -29,7 +29,7 @@ pub(super) async fn record(
         *name = redacted(name).into_owned();
     }
     let until_ms = end_of(&wanted)?;
-    let WantedKeep { name, typed_name, files: mut next, .. } = wanted;
+    let WantedKeep { name, typed_name, files: mut next, is_imported, .. } = wanted;
     let (mut paths, generation) = (BTreeMap::new(), getrandom::u32().ok());
     for step in 0..MAX_STEPS {
         let found: BTreeMap<_, _> = (next.drain(..))
@@ -83,6 +83,7 @@ pub(super) async fn record(
         typed_names,
         until_ms,
         host: host.to_owned(),
+        is_imported,
         paths,
         ..KeepRecord::default()
     })

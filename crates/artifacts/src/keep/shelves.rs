@@ -35,6 +35,8 @@ pub(crate) type NewRecord = (Arc<Route>, StoredRecord);
 pub(crate) struct Shelves {
     members: Arc<KeepMembers>,
     recent: Cache<String, (Arc<RepositoryRecords>, u64), ByBytes>,
+    /// Read by an import from its keeps until its records are stored.
+    pub(crate) pending: tokio::sync::RwLock<()>,
 }
 
 #[derive(Clone)]
@@ -49,7 +51,20 @@ impl<K, V> Weighter<K, (V, u64)> for ByBytes {
 impl Shelves {
     pub(super) fn new(members: Arc<KeepMembers>) -> Self {
         // So few items make one shard, which a single large shelf may fill.
-        Self { members, recent: Cache::with_weighter(32, RECENT_BYTES, ByBytes) }
+        Self {
+            members,
+            recent: Cache::with_weighter(32, RECENT_BYTES, ByBytes),
+            pending: tokio::sync::RwLock::default(),
+        }
+    }
+
+    /// Whether a keep lacks the records that stand for its lists and tags. A member gets them back from the others.
+    pub(super) fn are_lost_for(&self, keep: &KeepRecord) -> bool {
+        let table = &self.members.agreed.table;
+        keep.is_imported
+            && table.cluster.is_none()
+            && self.pending.try_write().is_ok()
+            && keep.name.parse().is_ok_and(|name| table.get(&shelf_of(&name)).is_none())
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -74,6 +74,7 @@ mod tests {
         let path = KeptPath { blob, generation, tags, ..KeptPath::default() };
         let (name, typed_names, host, artifacts, pointers) = Default::default();
         KeepRecord {
+            is_imported: false,
             name,
             typed_names,
             until_ms: 1,

@@ -99,7 +99,7 @@ async fn survey(keeps: &Arc<Keeps>) -> Option<Vec<KeepLoss>> {
     let routes = keeps.members.proxy.get().map(|it| it.routes.load_full()).unwrap_or_default();
     let mut losses = Vec::new();
     for record in table.all().into_iter().map(|held| held.record) {
-        let findings = search(table, &keeps.shelves, &record).await?;
+        let findings = search(table, &record).await?;
         losses.extend(loss_of(keeps, &routes, &record, findings.lost).await);
         if !findings.tags.is_empty() {
             // A task, because the cache would go on with a change whose future is dropped.
@@ -126,7 +126,8 @@ async fn loss_of(
         KeepablePath::new(routes, &record.host, &own.path).filter(|place| place.stem() == stem)
     };
     // The paths of a file by its commit and by its branch count once.
-    let (mut files, mut lacks_pointer) = (BTreeMap::<&str, u64>::new(), false);
+    let (mut files, mut lacks_pointer) =
+        (BTreeMap::<&str, u64>::new(), keeps.shelves.are_lost_for(record));
     for LostPath { stem, own, is_blob } in lost {
         if let Some(pointer) = place_of(stem, own).filter(|it| !is_blob && it.is_pointer()) {
             // Otherwise its branch or tag may only have moved on.

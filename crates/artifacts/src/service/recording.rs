@@ -101,7 +101,7 @@ impl Artifacts {
                 })
                 .collect()
         };
-        let mut kept = Ok(0);
+        let (_pending, mut kept) = (self.keeps.shelves.pending.read().await, Ok(0));
         if let Some(time) = time {
             let keeps = imported.iter().map(|(route, own)| keep_of(route, own, time)).collect();
             let made = self.keeps.keep(KeepRequest { host: report.host.clone(), keeps }).await;
@@ -205,6 +205,7 @@ fn keep_of(route: &Route, record: &ArtifactRecord, time: KeepTime) -> WantedKeep
         typed_name: Some(spelled(typed)),
         keep_ms: if let KeepTime::Millis(ms) = time { Some(ms) } else { None },
         forever: time == KeepTime::Forever,
+        is_imported: true,
         files: files.chain(pointers.chain(rules.list_path(record)).map(at)).collect(),
     }
 }

@@ -83,7 +83,9 @@ pub(super) async fn list(
     for digest in others {
         let manifest =
             lister.optional::<ImageManifest>(lister.get(at("manifests", &digest)?)).await?;
-        if let Some(config) = manifest.and_then(|(own, _)| own.config) {
+        if let Some(config) = manifest.and_then(|(own, _)| own.config)
+            && lister.wanted.iter().all(|own| own.digest.as_ref() != Some(&config.digest))
+        {
             lister.optional::<IgnoredAny>(lister.get(at("blobs", &config.digest)?)).await?;
         }
     }
@@ -97,15 +99,21 @@ async fn attachments(
     digest: &str,
 ) -> Result<(Vec<String>, Vec<String>), WarmError> {
     let (mut referrers, mut tagged, mut has_api) = (Vec::new(), Vec::new(), false);
-    let mut next = Some(format!("{repository}/referrers/{digest}"));
-    while let Some(path) = next.take().filter(|_| referrers.len() <= MAX_MANIFESTS)
+    let (mut next, mut listed) = (Some(format!("{repository}/referrers/{digest}")), 0);
+    while let Some(path) = next.take().filter(|_| listed <= MAX_MANIFESTS)
         && let Some((list, page)) = lister.optional::<ImageManifest>(lister.get(path)).await?
     {
         let parts = list.manifests.unwrap_or_default();
+        listed += parts.len();
         next = next_link(&page.headers)
             .filter(|_| !parts.is_empty())
             .and_then(|link| lister.linked(&page, link).ok());
-        referrers.extend(parts.into_iter().map(|part| part.digest));
+        // A registry may go on listing a referrer that was deleted.
+        for part in parts.into_iter().filter(|own| is_digest(&own.digest)).take(MAX_MANIFESTS) {
+            let request = lister.get(format!("{repository}/manifests/{}", part.digest));
+            let found = lister.optional::<ImageManifest>(request).await?;
+            referrers.extend(found.filter(|(own, _)| own.is_known()).map(|_| part.digest));
+        }
         has_api = true;
     }
     for ending in SIGNATURE_ENDINGS.into_iter().chain((!has_api).then_some("")) {

@@ -58,6 +58,8 @@ pub(crate) struct KeepTable {
     by_name: SharedSet<Arc<KeepEntry>>,
     stem_bytes: SharedSet<StemValue>,
     stem_ends: SharedSet<StemValue>,
+    /// The end and the slot of each keep that has stems.
+    protecting: SharedSet<(u64, u32)>,
     keep_count: u64,
     stem_count: u64,
     /// Too wide to overflow, so that a removal can subtract from it.
@@ -212,6 +214,9 @@ impl KeepTable {
             self.stem_ends.insert(StemValue { hash, value: until_ms, slot });
         }
         self.replace_claim(None, Some(large_extent_len(entry.record_bytes)), limits);
+        if !entry.stems.is_empty() {
+            self.protecting.insert((until_ms, slot));
+        }
         self.by_end.insert((until_ms, entry.clone()));
         self.keep_count += 1;
         self.stem_count += entry.stems.len() as u64;
@@ -231,6 +236,7 @@ impl KeepTable {
     /// Removes a keep that the table has.
     pub(crate) fn remove(&mut self, entry: &Arc<KeepEntry>, limits: &KeepLimits) {
         let KeepEntry { slot, until_ms, .. } = **entry;
+        self.protecting.remove(&(until_ms, slot));
         for &(hash, bytes) in &entry.stems {
             self.stem_bytes.remove(&StemValue { hash, value: bytes, slot });
             self.stem_ends.remove(&StemValue { hash, value: until_ms, slot });
@@ -264,8 +270,9 @@ impl KeepTable {
         self.by_end.first().map_or(Keep::FOREVER, |(end, _)| *end)
     }
 
+    /// The latest end of a keep that has stems.
     pub(crate) fn last_end_ms(&self) -> u64 {
-        self.by_end.last_where(|_| true).map_or(0, |(end, _)| *end)
+        self.protecting.last_where(|_| true).map_or(0, |(end, _)| *end)
     }
 
     pub(crate) fn find(&self, name: &str) -> Option<Arc<KeepEntry>> {

@@ -41,7 +41,7 @@ pub struct ArtifactRecord {
     /// For npm: when it was published.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time: Option<String>,
-    /// The path of the mirror that it has come through.
+    /// The path of the mirror that it has come through. A bundle leaves out the usual one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mirror: Option<String>,
     /// Whether its node has another mirror of its kind, which clients use unless they name this one.

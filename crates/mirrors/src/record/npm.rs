@@ -137,6 +137,14 @@ impl KindRules for Packages {
             version.document.get_or_insert_default().extend(needed(own));
             let time = package.time.get(&version.version).and_then(Value::as_str);
             version.time = time.map(str::to_owned).or(version.time.take());
+            // The service may have rolled a tag back.
+            version.tags.retain(|tag| {
+                package
+                    .tags
+                    .get(tag)
+                    .and_then(Value::as_str)
+                    .is_none_or(|to| rank(to) >= rank(&version.version))
+            });
             let tags = package
                 .tags
                 .into_iter()
@@ -238,9 +246,19 @@ impl PackageDocument {
         is_newer
     }
 
-    /// Drops the tags of versions that are not there.
+    /// Moves the tag of a version that is not there to the newest earlier one of its channel, or drops it.
     fn settle_tags(&mut self) {
-        self.tags.retain(|_, to| to.as_str().is_some_and(|own| self.versions.contains_key(own)));
+        self.tags.retain(|_, to| {
+            let named = to.as_str().unwrap_or_default();
+            if self.versions.contains_key(named) {
+                return true;
+            }
+            let earlier = self
+                .versions
+                .keys()
+                .filter(|own| channel(own).eq(channel(named)) && rank(own) < rank(named));
+            earlier.max_by_key(|own| rank(own)).map(|own| *to = json!(own)).is_some()
+        });
     }
 }
 
@@ -270,6 +288,11 @@ fn tarball(version: &ArtifactRecord) -> String {
 fn rank(version: &str) -> (bool, Vec<u64>) {
     let numbers = version.split(['.', '-', '+']).filter_map(|part| part.parse().ok());
     (!version.split('+').next().unwrap_or(version).contains('-'), numbers.collect())
+}
+
+/// The word that marks a preview, such as `beta`.
+fn channel(version: &str) -> impl Iterator<Item = char> {
+    version.chars().skip_while(|one| *one != '-').take_while(|one| !one.is_ascii_digit())
 }
 
 fn needed(mut version: Object) -> Object {

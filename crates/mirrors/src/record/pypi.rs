@@ -216,9 +216,12 @@ impl PackagePage for ProjectPage {
         let listed = self.links.get(&file.name);
         let has_digest =
             |own: &PageLink| own.hashes.get("sha256").is_none_or(|hex| *hex == file.digest.hex());
-        if listed
-            .is_some_and(|own| edit == PageEdit::Complete || own.leads_to(&url) && has_digest(own))
-        {
+        let is_current = |own: &PageLink| {
+            own.leads_to(&url)
+                && has_digest(own)
+                && (file.yanked.is_none() || own.reason_of_yank().is_some())
+        };
+        if listed.is_some_and(|own| edit == PageEdit::Complete || is_current(own)) {
             return false;
         }
         let yanked = listed.and_then(PageLink::reason_of_yank).or(file.yanked.as_deref());

@@ -43,6 +43,10 @@ pub trait Membership: std::fmt::Debug + Send + Sync {
     fn others(&self) -> Vec<PeerMember> {
         Vec::new()
     }
+    /// Whether a voter does not answer.
+    fn lacks_member(&self) -> bool {
+        false
+    }
     /// The other members that answer, in the order in which they would own the key.
     fn ranking(&self, _key: &str) -> Vec<PeerMember> {
         Vec::new()

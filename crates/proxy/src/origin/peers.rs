@@ -19,8 +19,7 @@ use super::membership::{Membership, PeerMember, PurgeScope};
 use crate::bounded_table::BoundedTable;
 use crate::redact::redacted;
 use crate::request::stripe::OPTIONAL;
-use crate::route::Route;
-use crate::route::{OriginAddress, RouteSettings};
+use crate::route::{OriginAddress, Route, RouteSettings};
 use crate::upstream::{OriginBody, OriginClient, RequestBody};
 
 /// Marks a request of another member, which is not sent to a third one. The value proves that the sender is a member.
@@ -101,6 +100,11 @@ impl Peers {
     /// The member that owns the responses with this key, and the way to it; `None`: this one does.
     pub(crate) fn owner(&self, key: &str, route: &RouteSettings) -> Option<(u64, Route)> {
         way_to(&self.cluster.keeper(key)?, route)
+    }
+
+    /// Whether a member does not answer.
+    pub(crate) fn lacks_member(&self) -> bool {
+        self.cluster.lacks_member()
     }
 
     /// The other members that answer, and the ways to them.

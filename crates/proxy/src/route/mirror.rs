@@ -3,6 +3,7 @@ use std::time::Duration;
 
 use http::uri::{Authority, Scheme};
 use http::{HeaderValue, Uri};
+use sha2::{Digest as _, Sha256};
 use straightway_mirrors::{Origin, Place, Preset, Resource, Service};
 
 use super::allow::Reach;
@@ -78,6 +79,24 @@ impl RouteSettings {
     /// The origin that stands for the service of an offline mirror without a URL. No resolver knows it (RFC 2606).
     fn nowhere(preset: &dyn Preset) -> Result<OriginAddress, String> {
         format!("https://{}.invalid", preset.about().name).parse()
+    }
+
+    /// Gives a further mirror without a URL an origin of its own, or it would share the content of the usual one.
+    pub(super) fn set_apart(&mut self) {
+        let Some(about) =
+            self.mirror.as_ref().filter(|own| own.is_public).map(|own| own.preset.about())
+        else {
+            return;
+        };
+        if matches!(about.service, Service::Given { .. })
+            && self.path != about.path
+            && let [OriginAddress::Server { authority, .. }] = &mut self.origins[..]
+        {
+            let label = data_encoding::HEXLOWER.encode(&Sha256::digest(&self.path)[..4]);
+            if let Ok(own) = format!("{label}.{}.invalid", about.name).parse() {
+                *authority = own;
+            }
+        }
     }
 
     /// The message for the operator, if it is a mirror that would have to ask a service whose URL is not given.

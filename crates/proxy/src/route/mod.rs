@@ -224,7 +224,8 @@ impl Routes {
 
 impl Route {
     /// Makes a route from its settings.
-    pub fn new(settings: RouteSettings) -> Self {
+    pub fn new(mut settings: RouteSettings) -> Self {
+        settings.set_apart();
         let places: Vec<Place> =
             settings.origins.iter().map(|one| Place::new(one, &settings.path)).collect();
         let key_start = match (settings.origins.first(), &settings.host_header) {

@@ -56,7 +56,7 @@ pub(crate) async fn choose(
     if request.names.is_empty() {
         return Err(Problem::new(StatusCode::BAD_REQUEST, "names is empty; give at least one"));
     }
-    let (mut choice, mut files) = (ExportChoice::default(), 0);
+    let (mut choice, mut files, mut first_refusal) = (ExportChoice::default(), 0, None);
     for typed in &request.names {
         let name = required_name(node, typed, true)?;
         let kind = RecordKind::of(name.kind.about().name).ok_or_else(|| {
@@ -74,8 +74,9 @@ pub(crate) async fn choose(
         }
         choice.missing_members.extend(missing.iter().map(|member| member.id));
         let incomplete = found.iter().find(|artifact| !artifact.is_complete());
-        if let Some(artifact) = incomplete.filter(|_| has_nothing || !request.partial) {
-            return Err(refusal(artifact, kind));
+        match incomplete.map(|artifact| refusal(artifact, kind)) {
+            Some(refusal) if !request.partial => return Err(refusal),
+            refusal => first_refusal = first_refusal.or(refusal),
         }
         for artifact in found {
             if can_travel(&artifact) {
@@ -96,7 +97,7 @@ pub(crate) async fn choose(
             return Err(Problem::new(StatusCode::BAD_REQUEST, detail));
         }
     }
-    Ok(choice)
+    first_refusal.filter(|_| choice.sources.is_empty()).map_or(Ok(choice), Err)
 }
 
 /// A text is only read as a beginning if no repository has that name, so `org/model` does not bring `org/model-large` along.

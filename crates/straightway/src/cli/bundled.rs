@@ -46,6 +46,7 @@ pub(super) fn line_of(artifact: &Value) -> String {
         ["name", "revision"].map(|field| artifact[field].as_str().unwrap_or_default());
     let tags = artifact["tags"].as_array().into_iter().flatten().filter_map(Value::as_str);
     let mut notes: Vec<_> = tags.map(str::to_owned).collect();
+    notes.extend(artifact["mirror"].as_str().map(|path| format!("from {path}")));
     notes.extend(artifact["index"].as_str().map(|index| format!("in {index}")));
     notes.push(human_bytes(artifact["bytes"].as_u64().unwrap_or_default()));
     for (field, word) in

@@ -95,7 +95,7 @@ fn rm_of_a_tag_spares_the_layers_of_a_kept_one_whose_manifests_are_missing() {
 }
 
 #[test]
-fn rm_does_not_guess_which_kept_version_a_lost_branch_has_named() {
+fn rm_knows_from_the_records_which_kept_version_a_lost_branch_has_named() {
     let hub = Publisher::start();
     let mut setup = Setup::start(&hub.routes().replacen("origin", "ttl = '0s'\norigin", 1), &[]);
     let commits = [1, 2].map(|seed| {
@@ -104,9 +104,8 @@ fn rm_does_not_guess_which_kept_version_a_lost_branch_has_named() {
         commit
     });
     lose(&mut setup, &hub, &["/hub/org/m/resolve/main/", "/hub/api/"]);
-    let (code, text) = said(&setup, "rm huggingface:org/m@main");
-    assert!(code == 1 && commits.iter().all(|commit| text.contains(commit)), "{text}");
-    assert_eq!(rows(&setup, "huggingface:", "kept"), json!([[true], [true]]));
+    done(&setup, "rm huggingface:org/m@main");
+    assert_eq!(rows(&setup, "huggingface:", "revision kept"), json!([[commits[0], true]]));
 }
 
 #[test]

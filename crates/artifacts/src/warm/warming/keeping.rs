@@ -111,7 +111,7 @@ impl Warming<'_> {
                 typed_name: Some(typed),
                 keep_ms,
                 forever: keep_ms.is_none(),
-                files: Vec::new(),
+                ..WantedKeep::default()
             }
         });
         let mut keeps: Vec<_> = keeps.collect();

@@ -9,10 +9,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use data_encoding::HEXLOWER;
-use http::header::{CACHE_CONTROL, DATE, ETAG, IF_NONE_MATCH, VARY};
+use http::header::{CACHE_CONTROL, CONTENT_LENGTH, DATE, ETAG, IF_NONE_MATCH, VARY};
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use sha2::{Digest as _, Sha256};
-use straightway_mirrors::record::{PackagePage, PageEdit, StoredRecord};
+use straightway_mirrors::record::{PackagePage, PageEdit, RecordReason, StoredRecord};
 use straightway_mirrors::{Form, Resource, Rewrite};
 use tokio::task::spawn_blocking;
 
@@ -42,16 +42,10 @@ impl Visit<'_> {
         let page = records.kind.rules().page(&records.name.repository, &located.place.path)?;
         let making = Box::pin(self.make_page(page, records));
         // While the service is asked, a login may lose its access at any time.
-        let made = if client.route.settings.offline {
-            let key = (records.state(), self.request(MirrorStep::Whole, None).key().to_owned());
-            let is_small = |made: &Option<Response<String>>| {
-                made.as_ref().is_none_or(|own| own.body().len() <= MAX_RECENT_BYTES)
-            };
-            self.mirrors.recent.pages.get(key, making, is_small).await
-        } else {
-            let _permit = self.mirrors.lessons.searches.acquire().await;
-            making.await
-        };
+        let may_last: fn(&_) -> bool =
+            if client.route.settings.offline { is_small } else { |_| false };
+        let key = (records.state(), self.request(MirrorStep::Whole, None).key().to_owned());
+        let made = self.mirrors.recent.pages.get(key, making, may_last).await;
         Some(self.respond_with(made?))
     }
 
@@ -64,12 +58,14 @@ impl Visit<'_> {
         kept.first()?;
         let page = records.kind.rules().page(&records.name.repository, &path.located.place.path)?;
         let request = reader.request(&path, MirrorStep::Whole, Method::GET, HeaderMap::new());
-        let version = fields.get(ETAG).or(fields.get(DATE));
+        let (tag, date) = (fields.get(ETAG), fields.get(DATE));
+        let version = (tag.or(date), fields.get(CONTENT_LENGTH));
         let (whole, key) = (
             &self.mirrors.recent.whole_pages,
             (records.state(), request.key().to_owned(), version),
         );
-        if version.is_some() && whole.get(&key).is_some() {
+        // A page may change within the second of its date.
+        if tag.is_some() && whole.get(&key).is_some() {
             return None;
         }
         // The client's own response may be a 304, or have no body.
@@ -77,13 +73,17 @@ impl Visit<'_> {
             None => reader.send(request).await?,
             Some(stored) => stored,
         };
-        let _permit = self.mirrors.lessons.fetches.acquire().await;
-        let mut page = self.read_into(page, bytes_of(sent, MAX_PAGE_BYTES).await.ok()?).await?;
-        if !self.add_records(&mut page, &records, kept, PageEdit::Complete).await {
-            whole.insert(&key, ());
-            return None;
-        }
-        let mut response = self.respond_with(self.write(page).await?);
+        let making = Box::pin(async {
+            let mut page = self.read_into(page, bytes_of(sent, MAX_PAGE_BYTES).await.ok()?).await?;
+            if !self.add_records(&mut page, &records, kept, PageEdit::Complete).await {
+                whole.insert(&key, ());
+                return None;
+            }
+            self.write(page).await
+        });
+        let may_last: fn(&_) -> bool = if tag.is_some() { is_small } else { |_| false };
+        let mut response =
+            self.respond_with(self.mirrors.recent.pages.get(&key, making, may_last).await?);
         response.restate(Served::Stale, Reason::OwnAnswer);
         Some(response)
     }
@@ -99,13 +99,16 @@ impl Visit<'_> {
         if !is_offline && !is_changed && records.all().is_empty() {
             return None;
         }
-        for bytes in [Box::pin(self.last_page()).await, imported].into_iter().flatten() {
+        let (last, mut visible) = (Box::pin(self.last_page()).await, records.all());
+        // The files of a private index may lie on a public host, under paths that only its page tells.
+        visible.retain(|own| last.is_some() || own.reason == RecordReason::Imported);
+        for bytes in [last, imported].into_iter().flatten() {
             page = self.read_into(page, bytes).await?;
         }
         if is_offline {
             is_changed |= self.drop_absent(&mut page, records).await;
         }
-        is_changed |= self.add_records(&mut page, records, records.all(), PageEdit::Overrule).await;
+        is_changed |= self.add_records(&mut page, records, visible, PageEdit::Overrule).await;
         self.write(Some(page).filter(|_| is_changed)?).await
     }
 
@@ -155,7 +158,9 @@ impl Visit<'_> {
         for (record, file, path) in candidates {
             let link = format!("{base}{path}");
             if stored.get(&link) == Some(&true) && records.may_read(&path).await {
-                let tags: Vec<_> = record.tags.keys().map(String::as_str).collect();
+                // Only an import can know more than the service's last page.
+                let tags = record.tags.keys().filter(|_| record.reason == RecordReason::Imported);
+                let tags: Vec<_> = tags.map(String::as_str).collect();
                 is_changed |= page.add(&record.artifact, file, link, &tags, edit);
             }
         }
@@ -240,4 +245,9 @@ impl Visit<'_> {
             .extend(fields.map(|(name, value)| (name, HeaderValue::from_static(value))));
         from_list(self.client, made)
     }
+}
+
+#[expect(clippy::ref_option, reason = "it judges any result of a table by reference")]
+fn is_small(made: &Option<Response<String>>) -> bool {
+    made.as_ref().is_none_or(|own| own.body().len() <= MAX_RECENT_BYTES)
 }

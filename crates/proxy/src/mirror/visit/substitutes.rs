@@ -234,18 +234,19 @@ impl Visit<'_> {
     async fn absent(&self) -> Option<ProxyResponse> {
         let (located, preset) = (&self.own.located, self.client.preset()?);
         let records = RecordReader::of(self.reader(), &located.place).await?;
-        let name = &records.name.repository;
-        let is_probe = match records.name.version.as_deref().and_then(subject_of_tag) {
-            Some(image) => records.may_read(&format!("{name}/manifests/{image}")).await,
-            None => {
-                matches!(located.resource.form, Form::Document(_))
-                    && records.kind.rules().page(name, &located.place.path).is_some()
-            }
+        let (name, bodies) = (&records.name.repository, &self.mirrors.cache.bodies);
+        let members = bodies.origins.members.as_ref();
+        let is_probe = if let Some(image) = records.name.version.as_deref().and_then(subject_of_tag)
+        {
+            records.may_read(&format!("{name}/manifests/{image}")).await
+        } else {
+            let page = records.kind.rules().page(name, &located.place.path)?;
+            let may_be_away = members.is_some_and(Peers::lacks_member)
+                && records.all().iter().any(|own| page.lists(&own.artifact));
+            matches!(located.resource.form, Form::Document(_)) && !may_be_away
         };
         // A member without a lease, or with a stalled disk, cannot tell what is stored.
-        let bodies = &self.mirrors.cache.bodies;
-        let is_sure = !bodies.store.is_stalled()
-            && bodies.origins.members.as_ref().is_none_or(Peers::is_surely_current);
+        let is_sure = !bodies.store.is_stalled() && members.is_none_or(Peers::is_surely_current);
         let answer = preset.absence(&located.place.path, &OriginError::Offline.to_string());
         (is_probe && is_sure && !bodies.store.is_kept(&located.target.key))
             .then(|| own_answer(self.client, preset, answer, Reason::OwnAnswer))

@@ -41,6 +41,10 @@ impl Membership for ProxyView {
         self.cluster.keeper(key).as_deref().map(peer)
     }
 
+    fn lacks_member(&self) -> bool {
+        self.cluster.status().members.iter().any(|own| own.role != "learner" && !own.healthy)
+    }
+
     fn others(&self) -> Vec<PeerMember> {
         let members = self.cluster.status().members.into_iter();
         let others = members.filter(|member| member.healthy && member.id != self.cluster.id());

@@ -38,7 +38,10 @@ fn a_bundle_beyond_the_share_of_keeps_is_imported_but_not_kept() {
     let output = run(&node, dir.path(), &["import", "-", "--keep", "forever"], &bundle);
     assert_refused(&output, "imported, but not kept");
     assert_refused(&output, "--size");
-    assert_eq!(node.stats()["cache"]["kept_bytes"], 0);
+    assert!(
+        node.stats()["cache"]["kept_bytes"].as_u64() < Some(FILE_BYTES as u64),
+        "only its record is kept"
+    );
     for name in 0..count {
         let path = format!("/huggingface/org/m/resolve/main/{name}");
         assert_eq!(node.client().get(&path).unwrap().body.len(), FILE_BYTES);

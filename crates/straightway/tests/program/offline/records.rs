@@ -1,7 +1,7 @@
 //! The records of kept and imported artifacts last until a command removes them.
 use super::{KEEP, assert_all_served, export_each, rows, second_site, start, warm_each};
 use crate::origins::Origin;
-use crate::origins::releases::Source::{Npm, PyPi, Registry};
+use crate::origins::releases::Source::{Hub, Npm, PyPi, Registry};
 use crate::origins::site::Site;
 
 /// Runs a check now, after a kill, and after a clean restart.
@@ -142,4 +142,28 @@ fn an_earlier_bundle_rolls_back_models_and_images_but_no_packages() {
     site.kill_and_start();
     assert_all_served(&site, &old[..2]);
     assert_all_served(&site, &new[2..]);
+}
+
+#[test]
+fn some_files_of_a_new_commit_do_not_take_the_branch_from_a_kept_one() {
+    let (services, site) = start();
+    let kept = services.publish(Hub, "demo");
+    site.warm(&kept.artifact(), KEEP);
+    site.warm(&services.publish(Hub, "demo").artifact(), &["--include", "config.json"]);
+    services.fail(503);
+    site.serves_as_newest(&kept);
+}
+
+#[test]
+fn two_mirrors_without_a_url_share_nothing() {
+    let (services, first) = start();
+    let release = services.publish(PyPi, "demo");
+    first.warm(&release.artifact(), &[]);
+    let site =
+        Site::offline("[[route]]\nmirror = 'pypi'\npath = '/extra/'\n[[route]]\nmirror = 'pypi'\n");
+    site.run(&["import", &first.export(&["pypi:"])]);
+    assert_eq!(
+        ["pypi", "extra"].map(|at| site.get(&format!("/{at}/simple/demo/")).status),
+        [200, 404]
+    );
 }
