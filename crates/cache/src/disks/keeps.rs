@@ -63,6 +63,16 @@ impl Disks {
         self.sum(RawDiskCache::keep_limit)
     }
 
+    /// The size of the regions, for [`Self::claim_of`].
+    pub fn region_size(&self) -> u64 {
+        self.first().info().region_size
+    }
+
+    /// The part of [`Self::keep_limit`] that a stem of this length takes.
+    pub fn claim_of(region_size: u64, len: u64) -> u64 {
+        crate::state::keeps::KeepLimits::footprint_in(region_size, len).bytes
+    }
+
     /// The end of the last keep. 0: there is none.
     pub(super) fn kept_until_ms(&self) -> u64 {
         let tables = self.active().filter_map(|slot| slot.catalog().keep_table());

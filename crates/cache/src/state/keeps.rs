@@ -150,10 +150,14 @@ fn keepable_in_region(layout: &Layout) -> u64 {
 impl KeepLimits {
     /// The room that an object with a body of `len` bytes takes.
     pub(crate) fn footprint(&self, len: u64) -> Footprint {
+        Self::footprint_in(self.layout.region_size, len)
+    }
+
+    /// The same in any file with regions of this size.
+    pub(crate) fn footprint_in(region: u64, len: u64) -> Footprint {
         if len < CHUNK_BYTES as u64 {
             return Footprint { bytes: len + HEADER_BYTES, entries: 1 };
         }
-        let region = self.layout.region_size;
         let divided = Divided { body: 0, part_bytes: part::bytes(region) };
         let parts = divided.parts(len);
         let last = divided.range(parts - 1, len);

@@ -31,7 +31,7 @@ use crate::node::peers::directory::Peers;
 use crate::node::threads::handles::Threads;
 use crate::node::threads::lease::ServeLease;
 use crate::store::ObjectInfo;
-use crate::transfer::TransferServer;
+use crate::transfer::{Pull, TransferServer};
 
 /// A running member of a cluster. Cheap to clone.
 #[derive(Clone)]
@@ -256,7 +256,7 @@ impl Cluster {
     ///
     /// Members that see each other differently may name different ones, for as long as that lasts.
     pub fn keeper(&self, key: &str) -> Option<Arc<Member>> {
-        self.0.unlogged.keeper(key)
+        self.0.unlogged.keeper(key, |_| true)
     }
 
     /// The other members that answer, in the order in which they would become responsible for `key`.
@@ -287,6 +287,35 @@ impl Cluster {
         patience: Duration,
     ) -> Result<Bytes, ClusterError> {
         self.0.unlogged.ask(member, question, patience).await
+    }
+
+    /// As [`Self::ask`], for an answer of any length from [`crate::Observer::open_unlogged`]. It travels as the copies of objects do.
+    #[doc(hidden)]
+    pub async fn pull_unlogged(
+        &self,
+        member: RaftId,
+        question: Vec<u8>,
+    ) -> Result<Pull<()>, ClusterError> {
+        self.0.replicas.transfers.pull_unlogged(member, question).await
+    }
+
+    /// Whether a member votes or has joined to do so. Any other one may be removed without an operator.
+    #[doc(hidden)]
+    pub fn is_lasting(&self, member: RaftId) -> bool {
+        !self.0.peers.is_learner(member)
+            || self.0.leader.progress.detail().conf_state.voters.contains(&member)
+    }
+
+    /// Whether a member is this one, or its heartbeats arrive.
+    #[doc(hidden)]
+    pub fn answers(&self, member: RaftId) -> bool {
+        member == self.id() || self.0.peers.mesh.answers(member)
+    }
+
+    /// As [`Self::keeper`], but [lasting](Self::is_lasting) members go first.
+    #[doc(hidden)]
+    pub fn lasting_keeper(&self, key: &str) -> Option<Arc<Member>> {
+        self.0.unlogged.keeper(key, |member| self.is_lasting(member))
     }
 
     /// Text by which `peer` recognises this member outside the cluster's own connections. It holds for this pair and direction only,

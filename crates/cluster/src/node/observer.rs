@@ -4,6 +4,7 @@ use bytes::Bytes;
 use crate::catalogue::{Event, PurgeScope};
 use crate::ids::{ObjectId, RaftId};
 use crate::store::BoxFuture;
+use crate::transfer::{ChunkSource, UnloggedSource};
 
 /// Is notified of everything that the cluster has agreed on, on every node, in commit order. Called on the applying thread, so it must
 /// not block.
@@ -35,6 +36,13 @@ pub trait Observer: std::fmt::Debug + Send + Sync + 'static {
         let _ = question;
         Box::pin(std::future::ready(Err("this member answers no questions".to_owned())))
     }
+    /// Answers [`crate::Cluster::pull_unlogged`], within ten seconds. `None`: there is no such data here.
+    #[doc(hidden)]
+    fn open_unlogged(&self, question: Vec<u8>) -> BoxFuture<'_, Option<Box<dyn ChunkSource>>> {
+        let _ = question;
+        Box::pin(std::future::ready(None))
+    }
+
     /// A snapshot was installed. Earlier events that were not reported yet will not be.
     fn skipped(&self);
     /// This member follows another leader, or the same one in another term. Not in order with the events: called on a thread of the
@@ -42,4 +50,10 @@ pub trait Observer: std::fmt::Debug + Send + Sync + 'static {
     fn leader(&self, term: u64, leader: RaftId);
     /// These objects are not served any more, and their bytes can be deleted.
     fn forget(&self, objects: Vec<ObjectId>);
+}
+
+impl UnloggedSource for std::sync::Weak<dyn Observer> {
+    fn open(&self, question: Vec<u8>) -> BoxFuture<'_, Option<Box<dyn ChunkSource>>> {
+        Box::pin(async move { self.upgrade()?.open_unlogged(question).await })
+    }
 }

@@ -84,6 +84,20 @@ impl Transfers {
         }
     }
 
+    /// See [`crate::Cluster::pull_unlogged`].
+    pub(crate) async fn pull_unlogged(
+        &self,
+        peer: RaftId,
+        question: Vec<u8>,
+    ) -> Result<Pull<()>, ClusterError> {
+        match self.fetch(peer, &Opening::PullUnlogged { question }, TransferSort::Store).await? {
+            (Answer::Found { .. }, body, permit) => {
+                Ok(Pull::new(peer, (), Promised { len: None, digest: None }, false, body, permit))
+            }
+            (other, ..) => Err(other.into_error()),
+        }
+    }
+
     /// Fetches the snapshot at `index`; 0: the newest.
     ///
     /// # Errors

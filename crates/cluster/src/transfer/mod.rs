@@ -11,6 +11,7 @@ mod stream;
 mod talk;
 
 pub use client::{Pull, Transfers};
+pub(crate) use server::UnloggedSource;
 pub use server::{AttributeSource, OpenSnapshot, SnapshotStore, TransferServer, TransferStats};
 pub use sources::{ChunkSource, ReaderSource, StoredSource};
 

@@ -33,6 +33,11 @@ pub trait AttributeSource: fmt::Debug + Send + Sync + 'static {
     fn of(&self, peer: RaftId, object: ObjectId) -> BoxFuture<'_, Result<Bytes, ClusterError>>;
 }
 
+/// Provides what the program keeps outside the log.
+pub(crate) trait UnloggedSource: fmt::Debug + Send + Sync + 'static {
+    fn open(&self, question: Vec<u8>) -> BoxFuture<'_, Option<Box<dyn ChunkSource>>>;
+}
+
 /// Counters of the transfers that other members began.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct TransferStats {
@@ -70,6 +75,7 @@ pub struct TransferServer {
     snapshots: Arc<dyn SnapshotStore>,
     /// `None`: received objects are stored without attributes.
     attributes: Option<Arc<dyn AttributeSource>>,
+    pub(crate) unlogged: Option<Box<dyn UnloggedSource>>,
     pool: MemoryPool,
     counters: Counters,
 }
@@ -78,7 +84,14 @@ impl TransferServer {
     /// A server for these stores.
     pub fn new(store: Arc<dyn ObjectStore>, snapshots: Arc<dyn SnapshotStore>) -> Self {
         let pool = MemoryPool::new(CHUNK_BYTES);
-        Self { store, snapshots, attributes: None, pool, counters: Counters::default() }
+        Self {
+            store,
+            snapshots,
+            attributes: None,
+            unlogged: None,
+            pool,
+            counters: Counters::default(),
+        }
     }
 
     /// Stores received objects with the attributes that `source` provides.
@@ -128,6 +141,14 @@ impl TransferServer {
                 let count = if len.is_some() { &self.counters.parts } else { &self.counters.sent };
                 let mut source = ReaderSource::part(reader, offset, len);
                 self.give(&mut sender, &answer, &mut source, count).await
+            }
+            Opening::PullUnlogged { question } => {
+                let opened = async { self.unlogged.as_ref()?.open(question).await };
+                let Some(mut source) = opened.await else {
+                    return say(&mut sender, &Answer::Missing).await;
+                };
+                let answer = Answer::Found { info: ObjectInfo::default() };
+                self.give(&mut sender, &answer, &mut *source, &self.counters.parts).await
             }
             Opening::PullSnapshot { index } => {
                 let (mark, mut source) = match self.snapshots.open(index).await {

@@ -22,6 +22,8 @@ pub(crate) enum Opening {
     Pull { id: [u8; 16], offset: u64, len: Option<u64> },
     /// Fetches a snapshot; 0: the newest.
     PullSnapshot { index: u64 },
+    /// Fetches what the program keeps outside the log. Earlier versions end the stream.
+    PullUnlogged { question: Vec<u8> },
 }
 
 /// The answer to a request.

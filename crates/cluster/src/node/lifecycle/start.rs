@@ -199,7 +199,8 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
     let (later_node, later_admission, later_attributes) =
         (Later::default(), Later::default(), Later::default());
     let frozen = Arc::new(Frozen { tasks: task_sender.clone() });
-    let served = TransferServer::new(store.clone(), frozen);
+    let mut served = TransferServer::new(store.clone(), frozen);
+    served.unlogged = Some(Box::new(Arc::downgrade(&observer)));
     let served = Arc::new(served.with_attributes(Arc::new(OfSender(later_attributes.clone()))));
     let handlers = Handlers {
         service: Arc::new(Answers(later_node.clone())),

@@ -42,11 +42,16 @@ impl Unlogged {
     }
 
     /// The member that is responsible for `key`; `None`: this one.
-    pub(crate) fn keeper(&self, key: &str) -> Option<Arc<Member>> {
+    pub(crate) fn keeper(
+        &self,
+        key: &str,
+        is_preferred: impl Fn(RaftId) -> bool,
+    ) -> Option<Arc<Member>> {
         let Peers { id, catalogue, mesh, .. } = &*self.peers;
         let members = catalogue.members().into_iter();
         let reachable = members.filter(|member| member.id == *id || mesh.answers(member.id));
-        let keeper = reachable.max_by_key(|member| (rank(key, member.id), member.id))?;
+        let keeper = reachable
+            .max_by_key(|member| (is_preferred(member.id), rank(key, member.id), member.id))?;
         (keeper.id != *id).then_some(keeper)
     }
 
