@@ -1,7 +1,7 @@
 //! `cargo xtask soak`: one node and a cluster of three, as real processes under load and trouble, with every response checked.
 //!
 //! Each of the two [deployments](deployment) has its own [origin], [hub], [readers], [purges], [keeps], [uploads] and [trouble]. [`usage`] samples the
-//! processes meanwhile, and [`aftermath`] checks them at rest.
+//! processes meanwhile, and [`aftermath`] checks them at rest. With `--offline`, the [`offline`] cluster runs instead.
 mod aftermath;
 mod cgroup;
 mod deployment;
@@ -9,6 +9,7 @@ mod excuses;
 mod hub;
 mod keeps;
 mod node;
+mod offline;
 mod origin;
 mod purges;
 mod readers;
@@ -42,6 +43,9 @@ pub(crate) struct Options {
     /// Reading clients of the single node, and as many of the cluster
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=256))]
     clients: u32,
+    /// Run an offline cluster with kept models instead, whose members come and go
+    #[arg(long)]
+    offline: bool,
     /// The program to run, instead of a release build of this folder
     #[arg(long, value_name = "PATH", value_parser = |path: &str| fs::canonicalize(path))]
     binary: Option<PathBuf>,
@@ -50,7 +54,7 @@ pub(crate) struct Options {
 impl Options {
     /// The run that is a step of `cargo xtask test`.
     pub(crate) fn one_minute(binary: &str) -> Self {
-        Self { minutes: 1, seed: 1, clients: 4, binary: Some(binary.into()) }
+        Self { minutes: 1, seed: 1, clients: 4, offline: false, binary: Some(binary.into()) }
     }
 }
 
@@ -63,9 +67,10 @@ pub(crate) struct Outcome {
     pub(crate) skip: Option<String>,
 }
 
-/// Runs both deployments side by side. Their files are kept if the run fails.
+/// Runs both deployments side by side, or the offline cluster. Their files are kept if the run fails.
 pub(crate) fn run(options: &Options) -> Outcome {
-    let skip = MemoryLimit::new("probe", MEMORY_LIMIT_BYTES).err();
+    let skip =
+        (!options.offline).then(|| MemoryLimit::new("probe", MEMORY_LIMIT_BYTES).err()).flatten();
     let skip = skip.map(|error| format!("SKIP soak memory limit: {error}"));
     if let Some(line) = &skip {
         println!("{line}");
@@ -80,8 +85,9 @@ pub(crate) fn run(options: &Options) -> Outcome {
     } else {
         println!("{}", failures.join("\n"));
         println!("soak: FAILED; logs and cache files are in {}", folder.display());
+        let mode = if options.offline { " --offline" } else { "" };
         println!(
-            "again with: cargo xtask soak --minutes {minutes} --seed {seed} --clients {clients}"
+            "again with: cargo xtask soak{mode} --minutes {minutes} --seed {seed} --clients {clients}"
         );
     }
     Outcome { failures, skip }
@@ -94,10 +100,14 @@ fn soak(options: &Options, folder: &Path, may_limit: bool) -> io::Result<Vec<Str
     let copy = fs::canonicalize(folder)?.join("straightway");
     fs::copy(program, &copy)?;
     let mut random = Random::new(options.seed);
+    let duration = Duration::from_mins(options.minutes.into());
+    if options.offline {
+        return offline::run(&copy, duration, options.clients, random);
+    }
     let limit = may_limit.then_some(MEMORY_LIMIT_BYTES);
     let single = Deployment::start(&["single"], &copy, limit, &mut random)?;
     let cluster = Deployment::start(&["member1", "member2", "member3"], &copy, limit, &mut random)?;
-    let report = Report::new(Duration::from_mins(options.minutes.into()));
+    let report = Report::new(duration);
     thread::scope(|scope| {
         for deployment in [&single, &cluster] {
             let (report, random) = (&report, Random::new(random.next_u64()));
@@ -124,7 +134,7 @@ fn exercise(deployment: &Deployment, clients: u32, report: &Report, mut random: 
             let random = Random::new(random.next_u64());
             scope.spawn(move || job(deployment, report, random));
         }
-        usage::watch(deployment, report);
+        usage::watch(&deployment.nodes[0], &deployment.long_life(), report);
     });
     report.add(excuses::ORIGIN_FAILURES, deployment.site.failures());
     aftermath::check(deployment, report);

@@ -43,19 +43,22 @@ pub(super) fn check(deployment: &Deployment, report: &Report) {
     // Gives fsck something to read.
     each("nothing is stored afterwards", &|node| stores(node, 2 << 20));
     each("exit", &Node::terminate);
-    each("panic", &|node| {
-        let log = node.log();
-        let panic: Vec<_> =
-            log.lines().skip_while(|line| !line.contains("panicked")).take(2).collect();
-        require(panic.is_empty(), &panic.join(" "))
-    });
-    each("fsck", &|node| {
-        let output = node.fsck()?;
-        require(
-            output.status.success(),
-            &String::from_utf8_lossy(&[output.stdout, output.stderr].concat()),
-        )
-    });
+    each("panic", &has_no_panic);
+    each("fsck", &passes_fsck);
+}
+
+pub(super) fn has_no_panic(node: &Node) -> io::Result<()> {
+    let log = node.log();
+    let panic: Vec<_> = log.lines().skip_while(|line| !line.contains("panicked")).take(2).collect();
+    require(panic.is_empty(), &panic.join(" "))
+}
+
+pub(super) fn passes_fsck(node: &Node) -> io::Result<()> {
+    let output = node.fsck()?;
+    require(
+        output.status.success(),
+        &String::from_utf8_lossy(&[output.stdout, output.stderr].concat()),
+    )
 }
 
 /// Checks that the node stores a response and an own object of this length, and serves them from its cache.

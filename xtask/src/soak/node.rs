@@ -17,15 +17,20 @@ use super::report::lock;
 /// The disks of a node. Those named in [`WITH_TWO_DISKS`] divide the same size between both.
 const DISKS: [&str; 2] = ["straightway.cache", "second.cache"];
 const WITH_TWO_DISKS: [&str; 2] = ["single", "member2"];
+/// How long a command or a repair may take. It may copy all kept files, with a debug program on a busy machine.
+pub(super) const COPYING_TIMEOUT: Duration = Duration::from_mins(3);
 
 /// Killed when dropped.
 #[derive(Debug)]
 pub(super) struct Node {
-    pub(super) name: &'static str,
+    pub(super) name: String,
     pub(super) data: SocketAddr,
     pub(super) admin: SocketAddr,
     program: PathBuf,
     folder: PathBuf,
+    disk_count: usize,
+    /// Of all disks together.
+    size_mib: usize,
     /// How it founds or joins a cluster.
     flags: Vec<String>,
     limit: Option<MemoryLimit>,
@@ -37,7 +42,7 @@ pub(super) struct Node {
 impl Node {
     /// A node with a folder beside `program`. It does not run yet. `cluster` has the flags of a member.
     pub(super) fn new(
-        name: &'static str,
+        name: &str,
         program: &Path,
         cluster: &[&str],
         limit_bytes: Option<u64>,
@@ -52,8 +57,25 @@ impl Node {
         }
         let limit = limit_bytes.map(|bytes| MemoryLimit::new(name, bytes)).transpose()?;
         let (process, troubled_until) = Default::default();
-        let program = program.to_owned();
-        Ok(Self { name, data, admin, program, folder, flags, limit, process, troubled_until })
+        let disk_count = if WITH_TWO_DISKS.contains(&name) { 2 } else { 1 };
+        let (name, program) = (name.to_owned(), program.to_owned());
+        Ok(Self {
+            name,
+            data,
+            admin,
+            program,
+            folder,
+            disk_count,
+            size_mib: 128,
+            flags,
+            limit,
+            process,
+            troubled_until,
+        })
+    }
+
+    pub(super) fn with_disks(self, disk_count: usize, size_mib: usize) -> Self {
+        Self { disk_count, size_mib, ..self }
     }
 
     pub(super) fn write_settings(&self, settings: &str) -> io::Result<()> {
@@ -72,7 +94,7 @@ impl Node {
                 .arg(limit.members())
                 .arg(&self.program);
         }
-        let size = format!("--size={}MiB", 128 / self.disks().len());
+        let size = format!("--size={}MiB", self.size_mib / self.disk_count);
         command.args(["serve", &size, "--workers", "2"]);
         command.args(self.disks().iter().map(|disk| format!("--cache={disk}")));
         command.args([format!("--listen={}", self.data), format!("--admin={}", self.admin)]);
@@ -156,6 +178,23 @@ impl Node {
         Ok(serde_json::from_slice(&answer.body)?)
     }
 
+    /// Runs a command of the program against this node, in its folder. Fails unless it ends in time, with success.
+    pub(super) fn command(&self, words: &[&str]) -> io::Result<()> {
+        let errors = self.folder.join("command.log");
+        let mut command = Command::new(&self.program);
+        command.arg(format!("--url=http://{}", self.data)).args(words);
+        command.current_dir(&self.folder).env_clear();
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(File::create(&errors)?);
+        let mut process = Process::spawn(&mut command)?;
+        holds_within(COPYING_TIMEOUT, || process.exit().is_some());
+        let why = match process.exit() {
+            Some(exit) if exit.success() => return Ok(()),
+            Some(_) => fs::read_to_string(errors)?,
+            None => "it did not end".to_owned(),
+        };
+        Err(io::Error::other(format!("`{}` at {}: {}", words.join(" "), self.name, why.trim())))
+    }
+
     pub(super) fn fsck(&self) -> io::Result<Output> {
         Command::new(&self.program)
             .arg("fsck")
@@ -170,8 +209,12 @@ impl Node {
         String::from_utf8_lossy(&fs::read(self.folder.join("log")).unwrap_or_default()).into_owned()
     }
 
-    fn disks(&self) -> &'static [&'static str] {
-        if WITH_TWO_DISKS.contains(&self.name) { &DISKS } else { &DISKS[..1] }
+    pub(super) fn disks(&self) -> &'static [&'static str] {
+        &DISKS[..self.disk_count]
+    }
+
+    pub(super) fn delete_disk(&self, disk: &str) -> io::Result<()> {
+        fs::remove_file(self.folder.join(disk))
     }
 
     fn failure(&self, what: &str) -> io::Error {

@@ -2,6 +2,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -17,6 +18,7 @@ const SHOWN: u64 = 10;
 pub(super) struct Report {
     began: Instant,
     pub(super) duration: Duration,
+    has_ended_early: AtomicBool,
     counters: Mutex<BTreeMap<&'static str, u64>>,
     excuses: Mutex<BTreeMap<Excuse, u64>>,
     /// For each kind: how many there were, and the first one.
@@ -25,8 +27,8 @@ pub(super) struct Report {
 
 impl Report {
     pub(super) fn new(duration: Duration) -> Self {
-        let (counters, excuses, violations) = Default::default();
-        Self { began: Instant::now(), duration, counters, excuses, violations }
+        let (has_ended_early, counters, excuses, violations) = Default::default();
+        Self { began: Instant::now(), duration, has_ended_early, counters, excuses, violations }
     }
 
     /// The share of the run that has passed, from 0 to 1 and beyond.
@@ -37,7 +39,11 @@ impl Report {
     /// Sleeps, at most to the end of the run. Returns whether the run goes on.
     pub(super) fn pause(&self, pause: Duration) -> bool {
         std::thread::sleep(pause.min(self.duration.saturating_sub(self.began.elapsed())));
-        self.progress() < 1.0
+        self.progress() < 1.0 && !self.has_ended_early.load(SeqCst)
+    }
+
+    pub(super) fn end_early(&self) {
+        self.has_ended_early.store(true, SeqCst);
     }
 
     /// As [`Self::pause`], for a random time with this mean.

@@ -1,10 +1,11 @@
 //! Samples memory, descriptors and threads of the long-lived node, and checks that they stay flat.
 use std::fs::{self, DirEntry};
+use std::ops::Range;
 use std::time::Duration;
 
 use straightway_testing::process_status;
 
-use super::deployment::Deployment;
+use super::node::Node;
 use super::report::Report;
 
 const SAMPLES: u32 = 240;
@@ -19,11 +20,11 @@ const MAX_MIB: u64 = 150;
 type Sample = [u64; 3];
 const NAMES: [&str; 3] = ["MiB of anonymous memory", "descriptors", "threads"];
 
-pub(super) fn watch(deployment: &Deployment, report: &Report) {
-    let node = &deployment.nodes[0];
+/// `long_life` is the part of the run in which the node is not restarted.
+pub(super) fn watch(node: &Node, long_life: &Range<f64>, report: &Report) {
     let mut samples = Vec::new();
     while report.pause(report.duration / SAMPLES) {
-        let is_long_lived = deployment.long_life().contains(&report.progress());
+        let is_long_lived = long_life.contains(&report.progress());
         let Some(sample) = node.pid().filter(|_| is_long_lived).and_then(sample) else { continue };
         if samples.len() % PRINTED == 0 {
             let values: Vec<_> =
@@ -44,7 +45,7 @@ pub(super) fn watch(deployment: &Deployment, report: &Report) {
     for (column, name) in NAMES.iter().enumerate() {
         let values: Vec<u64> = samples.iter().map(|sample| sample[column]).collect();
         let Some((early, late)) = medians(&values) else {
-            return report.violation("too few samples", node.name);
+            return report.violation("too few samples", &node.name);
         };
         let line = format!(
             "{:7} {early} {name} in the second quarter of its life, {late} in the last",

@@ -1,0 +1,49 @@
+//! The models of the offline cluster: their files, and which versions it must have.
+use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
+
+use straightway_testing::DescribedBody;
+
+/// The same in all versions of a model, so that the removal of one must leave it.
+const SHARED_FILE: &str = "tokenizer.bin";
+
+/// Its versions count from 1.
+#[derive(Debug)]
+pub(super) struct Model {
+    pub(super) name: String,
+    /// Their names and lengths.
+    pub(super) files: [(&'static str, usize); 3],
+    /// The version of `main` at the hub.
+    pub(super) published: AtomicU32,
+    /// The last version whose import has succeeded.
+    pub(super) imported: AtomicU32,
+    /// The last version whose removal has begun.
+    pub(super) removed: AtomicU32,
+}
+
+pub(super) fn all() -> Arc<[Model]> {
+    // The last two have several slices, and those of a file above 32 MiB are placed one by one.
+    let lengths = [1000, 70_000, 300_000, 2 << 20, 9 << 20, (33 << 20) + 1];
+    let model = |(number, len)| {
+        let files = [("config.json", 200), (SHARED_FILE, 100_000), ("model.safetensors", len)];
+        let (published, imported, removed) = Default::default();
+        Model { name: format!("soak/model{number}"), files, published, imported, removed }
+    };
+    lengths.into_iter().enumerate().map(model).collect()
+}
+
+pub(super) fn commit(version: u32) -> String {
+    format!("{version:040}")
+}
+
+impl Model {
+    /// Its name in commands.
+    pub(super) fn artifact(&self) -> String {
+        format!("huggingface:{}", self.name)
+    }
+
+    pub(super) fn body(&self, file: &str, version: u32) -> DescribedBody {
+        let version = if file == SHARED_FILE { 0 } else { version };
+        DescribedBody::new(&format!("{}/{file}", self.name), version)
+    }
+}

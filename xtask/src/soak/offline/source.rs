@@ -1,0 +1,102 @@
+//! The site with a network: a hub that never fails, and a node that makes bundles of its models.
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::{Arc, Mutex};
+
+use serde_json::{Value, json};
+use straightway_testing::origin::{Asked, Origin, Reply};
+
+use super::models::{Model, commit};
+use crate::digest::sha256;
+use crate::soak::node::Node;
+use crate::soak::report::lock;
+
+/// As seen from the folder of any node.
+const BUNDLE: &str = "../bundle.tar";
+
+#[derive(Debug)]
+pub(super) struct Source {
+    node: Node,
+    _hub: Origin,
+}
+
+struct ModelHub {
+    models: Arc<[Model]>,
+    /// By model, file and version.
+    digests: Mutex<BTreeMap<(String, String, u32), String>>,
+}
+
+impl Source {
+    pub(super) fn start(program: &Path, models: Arc<[Model]>) -> io::Result<Self> {
+        let hub = ModelHub { models, digests: Mutex::default() };
+        let hub = Origin::unrecorded(move |asked| hub.reply(asked).unwrap_or(Reply::status(404)));
+        let node = Node::new("source", program, &[], None)?.with_disks(1, 256);
+        node.write_settings(&format!(
+            "[[route]]\nmirror = \"huggingface\"\norigin = {:?}\n",
+            hub.url()
+        ))?;
+        node.start()?;
+        Ok(Self { node, _hub: hub })
+    }
+
+    /// Publishes a new version, and has `member` import and keep it.
+    pub(super) fn import_next(&self, model: &Model, member: &Node) -> io::Result<()> {
+        let (version, name) = (model.published.fetch_add(1, SeqCst) + 1, model.artifact());
+        self.node.api("POST", "/api/purge", Some(&json!({ "all": true })))?;
+        self.node.command(&["warm", &name])?;
+        self.node.command(&["export", &name, "--output", BUNDLE])?;
+        member.command(&["import", BUNDLE, "--keep", "forever"])?;
+        model.imported.store(version, SeqCst);
+        Ok(())
+    }
+}
+
+impl ModelHub {
+    /// It has only the latest version of each model.
+    fn reply(&self, asked: &Asked) -> Option<Reply> {
+        let path = asked.target.split('?').next()?;
+        let model = self.models.iter().find(|model| path.contains(&model.name))?;
+        let version = model.published.load(SeqCst);
+        if path.starts_with("/api/") {
+            let document = self.document(model, version, path)?;
+            return Some(Reply::ok(document.to_string()).with("content-type: application/json"));
+        }
+        let (file, len) = model.files.into_iter().find(|(file, _)| path.ends_with(file))?;
+        let etag = format!("etag: \"{}\"", self.digest(model, (file, len), version));
+        if path.starts_with("/storage/") {
+            let reply = Reply::ranged(asked.field("range"), len, |part| {
+                model.body(file, version).part(part.start as u64, part.len())
+            });
+            return Some(reply.with(etag).with("accept-ranges: bytes"));
+        }
+        let fields = [
+            format!("location: /storage/{}/{version}/{file}", model.name),
+            format!("x-repo-commit: {}", commit(version)),
+            format!("x-linked-{etag}"),
+            format!("x-linked-size: {len}"),
+        ];
+        Some(fields.into_iter().fold(Reply::status(302), Reply::with))
+    }
+
+    fn document(&self, model: &Model, version: u32, path: &str) -> Option<Value> {
+        if path.contains("/tree/") {
+            return Some(json!(model.files.map(|(file, len)| {
+                let digest = self.digest(model, (file, len), version);
+                let lfs = json!({ "oid": digest, "size": len, "pointerSize": 134 });
+                json!({ "type": "file", "path": file, "size": len, "oid": digest[..40], "lfs": lfs })
+            })));
+        }
+        let siblings = model.files.map(|(file, _)| json!({ "rfilename": file }));
+        (path.contains("/revision/") || path.ends_with(&model.name))
+            .then(|| json!({ "id": model.name, "sha": commit(version), "siblings": siblings }))
+    }
+
+    fn digest(&self, model: &Model, (file, len): (&str, usize), version: u32) -> String {
+        lock(&self.digests)
+            .entry((model.name.clone(), file.to_owned(), version))
+            .or_insert_with(|| sha256(&model.body(file, version).part(0, len)))
+            .clone()
+    }
+}
