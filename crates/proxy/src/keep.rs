@@ -12,7 +12,12 @@ use crate::proxy::Proxy;
 use crate::request::{ClientInfo, ProxyRequest, WARMING, looks_signed};
 use crate::route::{Located, Route, Routed, Routes, spelling};
 
-pub use crate::store::kept::{StemContent, StoredPart};
+pub use crate::store::kept::{KEPT_ELSEWHERE, StemContent, StoredPart};
+pub use crate::store::key_secret::KeySecret;
+pub use crate::store::replica::Replica;
+pub use crate::store::replica_transfer::{
+    ReplicaError, ReplicaHeader, ReplicaObject, ReplicaSource, ReplicaStream,
+};
 
 /// A path at the node whose responses are stored.
 #[derive(Debug, Clone)]
@@ -121,7 +126,7 @@ impl KeepablePath {
         all.map(|path| format!("{}{path}", self.route.settings.path)).collect()
     }
 
-    /// Has the path stored again, without a client and without a login. Other members are asked before the origin. With `blob`, only
+    /// Has the path stored again, without a client and without a login. With `blob`, only
     /// the body with that key is fetched.
     ///
     /// # Errors
@@ -138,7 +143,7 @@ impl KeepablePath {
         let tag = digits.and_then(|digits| format!("\"{digits}\"").try_into().ok());
         fields.extend(tag.map(|tag| (IF_MATCH, tag)));
         let method = if part == StoredPart::Name { Method::HEAD } else { Method::GET };
-        let client = ClientInfo { is_repair: true, ..ClientInfo::default() };
+        let client = ClientInfo::default();
         let request = ProxyRequest::new(self.route, &self.host, method, self.uri, fields, client);
         let response = proxy.get(&Arc::new(request), Extensions::new).await?;
         if response.head.status().as_u16() >= 400 {

@@ -37,6 +37,7 @@ pub use body::delivery::stream::Delivery;
 pub use bump::bump;
 pub use cache::hot::{HotHit, url_hash};
 pub use cache::response::{CacheResult, ProxyBody, ProxyResponse, StoredBody};
+pub use cache::revoke::REVOKE_QUESTION;
 pub use error::ProxyError;
 pub use mirror::lfs::ReadOnlyClient;
 pub use mirror::transfer;

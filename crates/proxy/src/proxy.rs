@@ -247,6 +247,18 @@ impl Proxy {
         self.bodies().origins.members.as_ref().map(Peers::applied)
     }
 
+    /// The entry of the log with the last purge that this member has begun to apply.
+    pub fn last_purge(&self) -> u64 {
+        self.bodies().origins.members.as_ref().map_or(0, Peers::last_purge)
+    }
+
+    /// Carries out what follows another member's [`REVOKE_QUESTION`](crate::REVOKE_QUESTION).
+    pub async fn revoke(self: Arc<Self>, question: Vec<u8>) {
+        if let Ok(keys) = serde_json::from_slice(&question) {
+            self.cache.revoke_here(&keys).await;
+        }
+    }
+
     /// The answer to another member's [`STRIPE_QUESTION`](crate::STRIPE_QUESTION).
     pub fn stripe_offer(&self) -> Vec<u8> {
         let store = &self.bodies().store;

@@ -15,7 +15,7 @@ use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordedFile};
 use straightway_mirrors::{Algorithm, Digest, Preset};
 use straightway_proxy::keep::KeepablePath;
 use straightway_proxy::transfer::{
-    BodyHasher, BundleOperator, HolderCall, MirrorSite, ResponseForm, ResponseHolders,
+    BodyHasher, BundleOperator, FileShare, HolderCall, MirrorSite, ResponseForm, ResponseHolders,
     TransferError, TransferStream, WantedFile, file_fields,
 };
 use straightway_proxy::{Proxy, ProxyRequest, Route};
@@ -40,6 +40,9 @@ pub struct ImportReport {
     /// The host at which the paths of its artifacts lead to their mirrors.
     #[serde(skip)]
     pub(crate) host: String,
+    /// The name of the keep that has made room for it.
+    #[serde(skip)]
+    pub(crate) lease: Option<String>,
     /// They are yet to be stored.
     #[serde(skip)]
     pub(crate) records: Vec<(Arc<Route>, ArtifactRecord)>,
@@ -77,7 +80,7 @@ struct Placement {
 }
 
 /// An artifact and its mirror.
-type SitedRecord = (Arc<MirrorSite>, ArtifactRecord);
+pub(crate) type SitedRecord = (Arc<MirrorSite>, ArtifactRecord);
 
 struct Import {
     holders: ResponseHolders,
@@ -94,11 +97,13 @@ struct BundleInput<'a> {
 }
 
 /// Imports a bundle. Returns once its files are stored and would survive a crash of the process.
-pub async fn import(
+/// `reserve` is called with the artifacts before their room is checked.
+pub(crate) async fn import<F: Future>(
     proxy: &Proxy,
     operator: &BundleOperator,
     mode: ImportMode,
     stream: TransferStream<'_>,
+    reserve: impl FnOnce(&[SitedRecord]) -> F,
 ) -> Result<ImportReport, TransferError> {
     let mut input = BundleInput { stream, held: Bytes::new() };
     let (mut reader, mut step) = input.advance(BundleReader::new(mode)).await?;
@@ -111,6 +116,7 @@ pub async fn import(
         bodies: BTreeMap::new(),
     };
     let artifacts = with_sites(proxy, operator, artifacts)?;
+    reserve(&artifacts).await;
     let bytes = import.plan(&artifacts, mode).await?;
     for (hex, document) in documents {
         let blob = BundleBlob { hex, len: document.len() as u64 };
@@ -128,6 +134,7 @@ pub async fn import(
         bytes,
         host,
         records: Vec::new(),
+        lease: None,
     };
     import.confirm(&placements).await?;
     if mode == ImportMode::Artifacts {
@@ -177,8 +184,7 @@ impl Import {
         mode: ImportMode,
     ) -> Result<u64, TransferError> {
         let (mut keys, mut total) = (HashSet::new(), 0);
-        // For each member: the bytes that it needs, and the place and length of its longest file.
-        let mut shares: BTreeMap<_, (u64, Placement, u64)> = BTreeMap::new();
+        let mut shares = BTreeMap::new();
         for artifact in artifacts {
             for (hex, placement, len) in body_placements(artifact, mode) {
                 let request = self.request(&placement)?;
@@ -186,15 +192,15 @@ impl Import {
                 if !keys.insert((request.key().to_owned(), hex.clone())) {
                     continue;
                 }
-                let share = shares.entry(self.holders.owner_of(&request));
-                let (bytes, longest, longest_len) =
-                    share.or_insert_with(|| (0, placement.clone(), 0));
                 // A kept file has its space already.
-                if self.holders.ask(&request, HolderCall::IsKept).await?.is_none() {
-                    *bytes += len + OVERHEAD_BYTES;
-                }
-                if len > *longest_len {
-                    (*longest, *longest_len) = (placement.clone(), len);
+                let is_kept = self.holders.ask(&request, HolderCall::IsKept).await?.is_some();
+                for (member, mut share) in self.holders.shares(&request, len) {
+                    share.bytes = if is_kept { 0 } else { share.bytes + OVERHEAD_BYTES };
+                    let both = [Some(share), shares.remove(&member)];
+                    let bytes =
+                        both.iter().flatten().map(|own| own.bytes).fold(0, u64::saturating_add);
+                    let longest = both.into_iter().flatten().max_by_key(|own| own.object_len);
+                    shares.extend(longest.map(|own| (member, FileShare { bytes, ..own })));
                 }
                 let places = self.bodies.entry(hex).or_default();
                 total += if places.is_empty() { len } else { 0 };
@@ -202,10 +208,8 @@ impl Import {
                 tokio::task::coop::consume_budget().await;
             }
         }
-        for (bytes, placement, longest) in shares.into_values() {
-            self.holders
-                .ask(&self.request(&placement)?, HolderCall::Room { bytes, longest })
-                .await?;
+        for FileShare { request, bytes, object_len: longest } in shares.into_values() {
+            self.holders.ask(&request, HolderCall::Room { bytes, longest }).await?;
         }
         Ok(total)
     }

@@ -5,4 +5,5 @@ mod import;
 
 pub(crate) use describe::ArtifactReader;
 pub use export::{BundleExport, prepare};
-pub use import::{ImportReport, ImportedArtifact, import};
+pub use import::{ImportReport, ImportedArtifact};
+pub(crate) use import::{SitedRecord, import};

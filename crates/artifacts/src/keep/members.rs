@@ -1,14 +1,16 @@
 //! What a request for keeps asks of the cache of each member. A node outside a cluster asks itself.
 //!
 //! A member that does not answer is left out: it owns nothing meanwhile, and follows the catalogue when it returns.
-use std::collections::HashSet;
+
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use straightway_cache::{CacheError, Keep, KeepStem};
+use straightway_cluster::Cluster;
 use straightway_proxy::Proxy;
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::keep::{StemContent, StoredPart};
@@ -44,7 +46,7 @@ pub(super) struct KeepMembers {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum KeepQuestion {
-    /// Whether it can keep this much more.
+    /// Whether it can keep this much more. Only members of earlier versions ask that.
     Room {
         bytes: u64,
     },
@@ -80,13 +82,6 @@ pub(super) struct KeepAnswer {
 }
 
 impl KeepMembers {
-    /// The refusal of the first owner that lacks room for its further bytes.
-    pub(super) async fn refusal_of(&self, further: Vec<(Option<u64>, u64)>) -> Option<String> {
-        let questions =
-            further.into_iter().map(|(owner, bytes)| self.ask(owner, KeepQuestion::Room { bytes }));
-        join_all(questions).await.into_iter().flatten().find_map(|answer| answer.refusal)
-    }
-
     /// Returns once the members follow the catalogue, with the first refusal of one of these keeps.
     pub(super) async fn settle(&self, names: &[String]) -> Option<String> {
         self.agreed.table.cluster.as_ref()?;
@@ -120,29 +115,13 @@ impl KeepMembers {
                     *known = std::mem::take(known).merged(own);
                 }
             }
-            // The owner of a keep collects the slices from the other members.
+            // Which slices each member has would not fit into an answer. The search for losses asks for that.
             for content in merged.iter_mut().filter(|content| content.is_striped) {
                 content.part = StoredPart::Body;
             }
             all.extend(merged);
         }
         all
-    }
-
-    /// Notes which of the stems that this member keeps for other owners it may give up.
-    pub(super) async fn check_handovers(&self) {
-        let (table, mut done) = (&self.agreed.table, HashSet::new());
-        for (owner, stems) in table.kept_for_others() {
-            for stems in batches(&stems) {
-                let question = KeepQuestion::Content { stems: stems.to_vec() };
-                let Some(answer) = self.ask(Some(owner), question).await else { break };
-                for (stem, theirs) in stems.iter().zip(answer.contents) {
-                    let own = table.storage.responses.content_of(stem).await;
-                    done.extend(own.filter(|own| own.part <= theirs.part).map(|_| stem.clone()));
-                }
-            }
-        }
-        *table.handed_over.write() = done;
     }
 
     /// The losses of the other members.
@@ -244,7 +223,8 @@ impl KeepMembers {
         self.refusal(own).map_or(error, KeepError::NoRoom)
     }
 
-    async fn lack_of_room(&self, bytes: u64) -> Option<String> {
+    /// The refusal, if this node cannot keep that much more.
+    pub(super) async fn lack_of_room(&self, bytes: u64) -> Option<String> {
         let storage = &self.agreed.table.storage;
         if bytes == 0
             || storage.disks.kept_bytes().saturating_add(bytes) <= storage.disks.keep_limit()
@@ -289,16 +269,25 @@ impl KeepMembers {
         let Some((cluster, member)) = self.agreed.table.cluster.as_ref().zip(member) else {
             return self.answer(question).await.ok();
         };
-        let question = [KEEP_QUESTION, &serde_json::to_vec(&question).ok()?].concat();
-        let answer = cluster.ask(member, question.into(), ANSWER_TIMEOUT).await;
-        let silent =
-            |error: &_| tracing::debug!(member, %error, "a member does not answer about keeps");
-        serde_json::from_slice(&answer.inspect_err(silent).ok()?).ok()
+        call(cluster, member, &question).await
     }
 }
 
+/// Asks another member.
+pub(super) async fn call<A: DeserializeOwned>(
+    cluster: &Cluster,
+    member: u64,
+    question: &(impl Serialize + Sync),
+) -> Option<A> {
+    let question = [KEEP_QUESTION, &serde_json::to_vec(question).ok()?].concat();
+    let answer = cluster.ask(member, question.into(), ANSWER_TIMEOUT).await;
+    let silent =
+        |error: &_| tracing::debug!(member, %error, "a member does not answer about keeps");
+    serde_json::from_slice(&answer.inspect_err(silent).ok()?).ok()
+}
+
 /// Runs of keys that fit into a question.
-fn batches(keys: &[String]) -> Vec<&[String]> {
+pub(super) fn batches(keys: &[String]) -> Vec<&[String]> {
     let longest = keys.iter().map(String::len).max().unwrap_or_default();
     keys.chunks((KEYS_BYTES / longest.max(1)).clamp(1, STEMS_AT_ONCE)).collect()
 }

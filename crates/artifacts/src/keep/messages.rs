@@ -63,6 +63,18 @@ pub struct KeepList {
     pub keeps: Vec<KeepSummary>,
 }
 
+impl KeepList {
+    /// Fails if the voters could not make enough replicas of new keeps.
+    pub(crate) fn with_majority(self) -> Result<Self, KeepError> {
+        if self.keeps.iter().filter_map(|own| own.shortage).any(|own| own.lacks_majority) {
+            return Err(KeepError::Busy(
+                "the files are kept, but not yet on a majority of their voters, which go on copying; check their disks, and repeat the command",
+            ));
+        }
+        Ok(self)
+    }
+}
+
 /// One keep.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct KeepSummary {
@@ -76,6 +88,47 @@ pub struct KeepSummary {
     pub paths: usize,
     /// Those of its files.
     pub bytes: u64,
+    /// Set if some of them have too few replicas.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shortage: Option<ReplicaShortage>,
+}
+
+/// The replicas of the worst-off file of a keep. The worst shortage is the least.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ReplicaShortage {
+    /// Those on voters that answer.
+    pub replicas: usize,
+    /// `--copies`, or the number of voters if that is less.
+    pub wanted: usize,
+    /// Whether the voters are too full for that many.
+    pub lacks_room: bool,
+    /// Whether less than a majority is there, although voters that answer have room for more.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) lacks_majority: bool,
+}
+
+impl std::fmt::Display for ReplicaShortage {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} of {} replicas", self.replicas, self.wanted)
+    }
+}
+
+impl ReplicaShortage {
+    /// Why there are no more, and what to do.
+    pub fn advice(&self) -> &'static str {
+        if self.lacks_room {
+            "the voters have no room for more; raise --size, add voters, or release keeps"
+        } else {
+            "a voter is away or is still copying; see straightway cluster status"
+        }
+    }
+}
+
+impl KeepSummary {
+    /// The warning for the operator who has just made it.
+    pub fn warning(&self) -> Option<String> {
+        self.shortage.map(|own| format!("{} has only {own}, because {}", self.name, own.advice()))
+    }
 }
 
 /// What a keep lacks.

@@ -10,20 +10,24 @@
 //! | `agreed.rs` | in a cluster, each record is an object of the catalogue, and each member's table follows that |
 //! | `shelves.rs` | the records of artifacts, which are stored and agreed on as keeps are |
 //! | `members.rs` | what a request asks of each member's cache |
+//! | `placement.rs`, `claims.rs` | which voters hold a file, and what this member therefore protects |
+//! | `replicas/` | moves the files there |
 //! | `spared.rs` | which responses stay on a disk or member that has missed purges |
 //! | `losses.rs` | finds the kept files that are missing |
 //! | `survey.rs` | the task that reports them to health |
-//! | `repair.rs` | the task that follows the cluster and fetches lost files again |
+//! | `repair.rs` | the task that follows the cluster and fetches from their origins the files that no member has |
 //!
-//! The cluster's log orders all changes of keeps, so a member that returns cannot undo one. When a kept file gets another owner, the
-//! former one keeps it until the new one has it.
+//! The cluster's log orders all changes of keeps, so a member that returns cannot undo one.
 mod agreed;
+mod claims;
 mod losses;
 mod members;
 pub mod messages;
 mod names;
+mod placement;
 mod record;
 mod repair;
+mod replicas;
 mod resolve;
 mod service;
 mod shelves;
@@ -35,6 +39,7 @@ mod table;
 pub use agreed::KEEP_PREFIX;
 pub use members::KEEP_QUESTION;
 pub use names::KeptVersions;
+pub(crate) use record::{LEASE_MS, RENEWAL_INTERVAL, lease_name};
 pub use service::Keeps;
 pub(crate) use shelves::NewRecord;
 pub use spared::on_disk as spared_on_disk;
@@ -42,5 +47,14 @@ pub use storage::{KeepStorage, MemberAccess};
 
 /// Follows the cluster, and reports and repairs losses, until it is dropped.
 pub(crate) async fn maintain(keeps: std::sync::Arc<Keeps>) {
-    tokio::join!(Box::pin(repair::run(keeps.clone())), Box::pin(survey::run(&keeps)));
+    let replicating = async {
+        if let Some(replicas) = &keeps.replicas {
+            replicas.run().await;
+        }
+    };
+    tokio::join!(
+        Box::pin(repair::run(keeps.clone())),
+        Box::pin(survey::run(&keeps)),
+        Box::pin(replicating)
+    );
 }

@@ -1,10 +1,11 @@
 //! Which keeps a name or an artifact stands for.
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use straightway_mirrors::ArtifactName;
 use straightway_proxy::keep::StoredPart;
 
+use super::messages::ReplicaShortage;
 use super::record::{KeepRecord, KeptPath};
 use crate::inventory::{Artifact, KeptResponse, KeptVersion};
 
@@ -19,6 +20,8 @@ pub struct KeptVersions {
     named: HashMap<String, Vec<(ArtifactName, Arc<KeepRecord>)>>,
     /// Also those of paths, and of a running `warm`.
     all: Vec<Arc<KeepRecord>>,
+    /// By the names of the keeps.
+    pub(super) shortages: Arc<BTreeMap<String, ReplicaShortage>>,
 }
 
 impl KeptVersions {
@@ -32,11 +35,20 @@ impl KeptVersions {
 
     /// The end of its longest keep, as in [`Keep::until_ms`](straightway_cache::Keep::until_ms).
     pub fn until_ms(&self, artifact: &Artifact) -> Option<u64> {
+        self.of(artifact).map(|own| own.until_ms).max()
+    }
+
+    /// Set if some of its kept files have too few replicas.
+    pub fn shortage(&self, artifact: &Artifact) -> Option<ReplicaShortage> {
+        self.of(artifact).filter_map(|own| self.shortages.get(&own.name)).min().copied()
+    }
+
+    fn of(&self, artifact: &Artifact) -> impl Iterator<Item = &Arc<KeepRecord>> {
         let ArtifactName { kind, repository, .. } = &artifact.name;
         let spellings = [repository.as_str()].into_iter().chain(kind.short_name(repository));
         let versions =
             spellings.filter_map(|own| self.named.get(&own.to_ascii_lowercase())).flatten();
-        versions.filter(|(name, _)| stands_for(name, artifact)).map(|(_, own)| own.until_ms).max()
+        versions.filter(|(name, _)| stands_for(name, artifact)).map(|(_, own)| own)
     }
 
     /// Those of these keys that no keep names.

@@ -13,6 +13,17 @@ use super::messages::KeepSummary;
 /// How the name of a *shelf* begins: a keep without paths that holds the records of one repository. No operator's name does.
 pub(super) const SHELF_PREFIX: &str = "\u{1}records:";
 
+/// How the name of a *lease* begins: a short keep that makes room for files while they arrive.
+const LEASE_PREFIX: &str = "warming-";
+/// How long a lease lasts, and how often it is renewed.
+pub(crate) const LEASE_MS: u64 = 5 * 60 * 1000;
+pub(crate) const RENEWAL_INTERVAL: std::time::Duration = std::time::Duration::from_mins(1);
+
+/// A name for a new lease.
+pub(crate) fn lease_name() -> String {
+    format!("{LEASE_PREFIX}{:016x}", getrandom::u64().unwrap_or_default())
+}
+
 /// The paths of one version, or one path, or a shelf.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct KeepRecord {
@@ -45,6 +56,7 @@ pub(super) struct ShelfPointer {
 /// A path at the node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent fields of a stored format")]
 pub(super) struct KeptPath {
     pub(super) path: String,
     /// The key of its body, if that lies under its digest.
@@ -56,6 +68,9 @@ pub(super) struct KeptPath {
     pub(super) stored: StoredPart,
     /// The same for the blob.
     pub(super) has_blob: bool,
+    /// Whether its body is long, and has to lie whole on each holder.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_indivisible: bool,
     /// Drawn when the path enters its keep. A purge takes it out, so the same generation means that there was none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) generation: Option<u32>,
@@ -80,6 +95,12 @@ pub(super) struct PurgedStems {
 impl KeepRecord {
     pub(super) fn is_shelf(&self) -> bool {
         self.name.starts_with(SHELF_PREFIX)
+    }
+
+    pub(super) fn is_lease(&self) -> bool {
+        self.name
+            .strip_prefix(LEASE_PREFIX)
+            .is_some_and(|own| own.len() == 16 && u64::from_str_radix(own, 16).is_ok())
     }
 
     /// A shelf without what has ended. `None`: nothing is left.
@@ -168,6 +189,7 @@ impl KeepRecord {
             typed_names: self.typed_names.iter().cloned().collect(),
             kept_until_ms: (self.until_ms != Keep::FOREVER).then_some(self.until_ms),
             paths: self.paths.len(),
+            shortage: None,
             bytes: stems.into_values().fold(0, u64::saturating_add),
         }
     }

@@ -1,4 +1,4 @@
-//! The task that keeps a member's table current, and fetches kept files again that this node owns and lacks.
+//! The task that keeps a member's table current, and fetches kept files from their origins that this node owns and no member has.
 //!
 //! It fetches one file at a time. Any change of the keeps ends its request, so it never stores a file that a purge has dropped.
 use std::collections::HashMap;
@@ -17,7 +17,7 @@ use super::service::Keeps;
 
 /// How often a member looks at the catalogue and at the other members.
 const TICK: Duration = Duration::from_millis(500);
-/// How long the members that answer must stay the same before their files move. A restart takes less.
+/// How long the members that answer must stay the same before the files of the others are fetched. A restart takes less.
 const SETTLE: Duration = Duration::from_secs(3);
 /// The least time between two searches for lost files. They take at most a hundredth of the time.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(10);
@@ -118,7 +118,7 @@ impl Repairer {
 
     async fn place(&mut self) {
         let keeps = self.keeps.clone();
-        keeps.members.check_handovers().await;
+
         let placing = tokio::spawn(async move { keeps.members.agreed.place().await });
         let refusals = placing.await.unwrap_or_default();
         if let Some((name, error)) = refusals.first().filter(|_| !self.has_warned_of_room) {
@@ -140,7 +140,8 @@ impl Repairer {
                 continue;
             }
             let mut lost = search(keeps.table(), &record).await.unwrap_or_default().lost;
-            lost.retain(|path| keeps.table().storage.responses.is_kept(path.wanted().0));
+            lost.retain(|path| keeps.table().storage.responses.is_kept_anywhere(path.wanted().0));
+            let lost = keeps.lost_everywhere(lost).await;
             searched += began.elapsed();
             if lost.is_empty() {
                 self.troubled.remove(&record.name);
@@ -158,7 +159,7 @@ impl Repairer {
         let responses = &table.storage.responses;
         part > StoredPart::Nothing
             && table.owner(stem).is_none()
-            && responses.is_kept(stem)
+            && responses.is_kept_anywhere(stem)
             && responses.content_of(stem).await.is_some_and(|content| content.part < part)
     }
 
@@ -180,6 +181,9 @@ impl Repairer {
         let (mut outcome, mut failures) = (RepairOutcome::Needless, 0);
         if places.len() < lost.len() {
             outcome = RepairOutcome::Failed("no route leads to their origin any more".to_owned());
+        }
+        if places.extract_if(.., |(place, _)| place.is_offline()).count() > 0 {
+            outcome = RepairOutcome::Failed("the node is offline".to_owned());
         }
         for (place, path) in places {
             if failures == MAX_FAILURES || !self.lacks(path).await {

@@ -8,6 +8,7 @@ use straightway_proxy::{Routes, redacted};
 
 use super::members::KeepMembers;
 use super::messages::{KeepError, WantedFile, WantedKeep};
+use super::placement::MAX_WHOLE_BYTES;
 use super::record::{KeepRecord, KeptPath};
 
 /// Longest name in bytes. In a cluster, it is part of a key.
@@ -58,6 +59,7 @@ pub(super) async fn record(
                 bytes: file.bytes.unwrap_or_default().max(content.bytes),
                 is_document: place.is_document(),
                 stored: content.part,
+                is_indivisible: content.is_indivisible && content.bytes > MAX_WHOLE_BYTES,
                 generation,
                 tags: content.tags,
                 ..KeptPath::default()
@@ -74,6 +76,7 @@ pub(super) async fn record(
     let contents = members.contents(&blobs).await;
     let with_blobs = paths.values_mut().filter(|own| own.blob.is_some());
     for (own, content) in with_blobs.zip(contents) {
+        own.is_indivisible |= content.is_indivisible && content.bytes > MAX_WHOLE_BYTES;
         own.has_blob = content.part == StoredPart::Body;
         own.bytes = own.bytes.max(content.bytes);
     }

@@ -1,5 +1,5 @@
 //! [`Keeps`]: makes, releases and lists keeps, on one node or in its whole cluster.
-use std::cmp::Reverse;
+
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use straightway_cache::{CacheError, Purge};
+use straightway_cluster::transfer::ChunkSource;
 use straightway_cluster::{Cluster, ClusterError};
 use straightway_mirrors::ArtifactName;
 use straightway_proxy::keep::StemContent;
@@ -15,11 +16,12 @@ use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use super::agreed::{AgreedKeeps, detached};
-use super::losses::KnownLosses;
+use super::losses::{KnownLosses, LostPath};
 use super::members::KeepMembers;
-use super::messages::{KeepError, KeepList, KeepLoss, KeepRequest, KeepSummary};
+use super::messages::{KeepError, KeepList, KeepLoss, KeepRequest, KeepSummary, ReplicaShortage};
 use super::names::{KeptVersions, is_named, is_removed};
 use super::record::{KeepRecord, PurgedStems};
+use super::replicas::Replicator;
 use super::resolve;
 use super::shelves::Shelves;
 use super::storage::{KeepStorage, MemberAccess};
@@ -43,6 +45,8 @@ const FOLLOW_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct Keeps {
     pub(super) members: Arc<KeepMembers>,
     pub(crate) shelves: Shelves,
+    /// Only in a cluster.
+    pub(super) replicas: Option<Arc<Replicator>>,
     /// Held by a request from its check of the room until its keeps are made.
     making: Mutex<()>,
 }
@@ -68,6 +72,7 @@ impl Keeps {
         let members = Arc::new(members);
         Ok(Arc::new(Self {
             shelves: Shelves::new(members.clone()),
+            replicas: Replicator::start(&members).await,
             members,
             making: Mutex::default(),
         }))
@@ -78,6 +83,31 @@ impl Keeps {
         let mut losses = self.members.losses.all();
         losses.retain(|loss| self.table().get(&loss.name).is_some());
         losses
+    }
+
+    /// The keeps that lack replicas, by name.
+    pub fn shortages(&self) -> Vec<(String, ReplicaShortage)> {
+        let all = self.replicas.as_ref().map(|own| own.shortages()).unwrap_or_default();
+        all.iter()
+            .filter(|(name, _)| self.table().get(name).is_some())
+            .map(|(name, own)| (name.clone(), *own))
+            .collect()
+    }
+
+    /// Has the other voters take over the kept files of a member that is to be removed. Takes as long as the copies do.
+    ///
+    /// # Errors
+    /// It answers, and has files that the others could not take.
+    pub async fn drain(&self, member: u64) -> Result<(), KeepError> {
+        match &self.replicas {
+            Some(replicas) => replicas.drain(member).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Answers [`Cluster::pull_unlogged`].
+    pub async fn open_bulk(self: Arc<Self>, question: Vec<u8>) -> Option<Box<dyn ChunkSource>> {
+        self.replicas.as_ref()?.open_bulk(&question).await
     }
 
     /// Waits a moment for the first search for lost files, so that a node does not begin with the wrong health.
@@ -120,18 +150,19 @@ impl Keeps {
     /// The kept versions, for looking up many artifacts.
     pub fn versions(&self) -> KeptVersions {
         let mut versions = KeptVersions::default();
+        versions.shortages = self.replicas.as_ref().map(|own| own.shortages()).unwrap_or_default();
         self.records().for_each(|record| versions.add(&record));
         versions
     }
 
     /// All keeps, by name.
     pub fn list(&self) -> KeepList {
-        KeepList { keeps: self.records().map(|record| record.summary()).collect() }
+        KeepList { keeps: self.records().map(|record| self.summary(&record)).collect() }
     }
 
     /// The keep with exactly this name.
     pub fn find(&self, name: &str) -> Option<KeepSummary> {
-        self.table().get(name).map(|held| held.record.summary())
+        self.table().get(name).map(|held| self.summary(&held.record))
     }
 
     /// Drops the paths that these purges cover from their keeps, so that their space counts no more and the node does not fetch them again.
@@ -168,6 +199,15 @@ impl Keeps {
 
     /// Answers another member. `question` is what follows [`KEEP_QUESTION`](super::KEEP_QUESTION).
     pub async fn answer(self: Arc<Self>, question: Vec<u8>) -> Result<Bytes, String> {
+        if let Some(replicas) = &self.replicas
+            && let Ok(question) = serde_json::from_slice(&question)
+        {
+            return replicas
+                .answer(question)
+                .await
+                .map(|own| own.to_string().into())
+                .map_err(|error| error.to_string());
+        }
         let question = serde_json::from_slice(&question)
             .map_err(|_| "it does not know the question; upgrade it")?;
         let answer = detached(async move { self.members.answer(question).await }).await;
@@ -202,6 +242,34 @@ impl Keeps {
         &self.members.agreed.table
     }
 
+    pub(crate) fn has_cluster(&self) -> bool {
+        self.replicas.is_some()
+    }
+
+    /// Those of the paths that this node lacks which the other members lack too.
+    pub(super) async fn lost_everywhere<'a>(
+        &self,
+        lacking: Vec<LostPath<'a>>,
+    ) -> Vec<LostPath<'a>> {
+        let Some(replicas) = &self.replicas else { return lacking };
+        let stems: Vec<_> = lacking.iter().map(|path| path.wanted().0.to_owned()).collect();
+        let mut lost = Vec::new();
+        for (path, found) in lacking.into_iter().zip(self.members.contents(&stems).await) {
+            if found.part < path.wanted().1
+                || found.is_striped && replicas.lacks_slices(path.wanted().0).await
+            {
+                lost.push(path);
+            }
+        }
+        lost
+    }
+
+    fn summary(&self, record: &KeepRecord) -> KeepSummary {
+        let shortage =
+            self.replicas.as_ref().and_then(|own| own.shortages().get(&record.name).copied());
+        KeepSummary { shortage, ..record.summary() }
+    }
+
     fn records(&self) -> impl Iterator<Item = Arc<KeepRecord>> {
         self.table().all().into_iter().map(|held| held.record).filter(|record| !record.is_shelf())
     }
@@ -228,7 +296,7 @@ impl Keeps {
         let routes =
             self.members.proxy.get().map(|proxy| proxy.routes.load_full()).unwrap_or_default();
         self.members.wait_for_stores().await;
-        let _turn = self.making.lock().await;
+        let turn = self.making.lock().await;
         let mut records = Vec::new();
         for wanted in keeps {
             records.push(resolve::record(&self.members, &routes, &host, wanted).await?);
@@ -247,8 +315,14 @@ impl Keeps {
             self.members.settle(&[]).await;
         }
         made?;
+        drop(turn);
+        let names: Vec<_> = records.into_iter().map(|own| own.name).collect();
+        let unconfirmed = async { self.replicas.as_ref()?.replicate(&names).await }.await;
+        let made = names.iter().filter_map(|name| self.find(name));
         Ok(KeepList {
-            keeps: records.iter().filter_map(|record| self.find(&record.name)).collect(),
+            keeps: made
+                .map(|own| KeepSummary { shortage: unconfirmed.or(own.shortage), ..own })
+                .collect(),
         })
     }
 
@@ -292,32 +366,18 @@ impl Keeps {
                 "all keeps together may have {MAX_PATHS} paths; release other keeps, or keep fewer files"
             )));
         }
-        let (before, after) = (self.claims(before.iter()), self.claims(after.values()));
-        // The refusal of the fullest owner goes first, because the size that it names does for all.
-        let mut after: Vec<_> = after.into_iter().collect();
-        after.sort_by_key(|(_, bytes)| Reverse(*bytes));
-        let further = after.into_iter().map(|(owner, bytes)| {
-            (owner, bytes.saturating_sub(before.get(&owner).copied().unwrap_or_default()))
-        });
-        let further: Vec<_> = further.collect();
-        self.members.refusal_of(further).await.map_or(Ok(()), |why| Err(KeepError::NoRoom(why)))
-    }
-
-    /// The bytes that records claim of each owner. A stem that several have counts once.
-    fn claims<'a>(
-        &self,
-        records: impl Iterator<Item = &'a Arc<KeepRecord>>,
-    ) -> HashMap<Option<u64>, u64> {
-        let (mut stems, mut claims) = (HashMap::<_, u64>::new(), HashMap::<_, u64>::new());
-        for (stem, bytes, _) in records.flat_map(|record| record.stems()) {
-            let known = stems.entry(stem).or_default();
-            *known = bytes.max(*known);
+        if let Some(replicas) = &self.replicas {
+            let shelves = || {
+                self.table().all().into_iter().map(|held| held.record).filter(|own| own.is_shelf())
+            };
+            let (after, before) = (
+                shelves().chain(after.into_values()).collect(),
+                shelves().chain(before.iter().cloned()).collect(),
+            );
+            return replicas.check_room(before, after).await;
         }
-        for (stem, bytes) in stems {
-            let sum = claims.entry(self.table().owner(stem)).or_default();
-            *sum = sum.saturating_add(bytes).saturating_add(STEM_BYTES);
-        }
-        claims
+        let further = claim(after.values()).saturating_sub(claim(before.iter()));
+        self.members.lack_of_room(further).await.map_or(Ok(()), |why| Err(KeepError::NoRoom(why)))
     }
 
     /// Returns once all members that answer have the changes.
@@ -336,4 +396,14 @@ impl Keeps {
         self.members.settle(&[]).await;
         Ok(())
     }
+}
+
+/// The bytes that records claim. A stem that several have counts once.
+fn claim<'a>(records: impl Iterator<Item = &'a Arc<KeepRecord>>) -> u64 {
+    let mut stems = HashMap::<_, u64>::new();
+    for (stem, bytes, _) in records.flat_map(|record| record.stems()) {
+        let known = stems.entry(stem).or_default();
+        *known = bytes.max(*known);
+    }
+    stems.into_values().map(|bytes| bytes.saturating_add(STEM_BYTES)).fold(0, u64::saturating_add)
 }

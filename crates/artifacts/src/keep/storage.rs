@@ -25,6 +25,8 @@ pub struct KeepStorage {
 
 /// The program's side of a member of a cluster.
 pub trait MemberAccess: Debug + Send + Sync {
+    /// `--copies` and `--repair-after`.
+    fn replication(&self) -> (usize, Duration);
     /// The key of this member's copy of an object.
     fn key_of(&self, object: ObjectId) -> String;
 

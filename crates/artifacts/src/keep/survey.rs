@@ -31,6 +31,7 @@ struct Circumstances {
     /// The address of the table of routes.
     routes: Option<usize>,
     members: Option<Vec<u64>>,
+    short_keeps: usize,
 }
 
 /// Runs until it is dropped.
@@ -85,6 +86,7 @@ impl Circumstances {
             unfetched: losses.unfetched.lock().len(),
             routes: keeps.members.proxy.get().map(|it| Arc::as_ptr(&it.routes.load()).addr()),
             members: table.cluster.as_ref().and_then(answering),
+            short_keeps: keeps.replicas.as_ref().map_or(0, |own| own.shortages().len()),
         }
     }
 }
@@ -113,15 +115,10 @@ async fn loss_of(
     keeps: &Keeps,
     routes: &Routes,
     record: &KeepRecord,
-    mut lost: Vec<LostPath<'_>>,
+    lost: Vec<LostPath<'_>>,
 ) -> Option<KeepLoss> {
     let is_unfetched = keeps.members.losses.unfetched.lock().contains(&record.name);
-    if !is_unfetched && !lost.is_empty() && keeps.table().cluster.is_some() {
-        // A file that is on its way to a new owner is not lost.
-        let stems: Vec<_> = lost.iter().map(|path| path.wanted().0.to_owned()).collect();
-        let mut contents = keeps.members.contents(&stems).await.into_iter();
-        lost.retain(|path| contents.next().is_none_or(|found| found.part < path.wanted().1));
-    }
+    let lost = keeps.lost_everywhere(lost).await;
     let place_of = |stem: &str, own: &KeptPath| {
         KeepablePath::new(routes, &record.host, &own.path).filter(|place| place.stem() == stem)
     };

@@ -1,5 +1,5 @@
 //! [`KeepTable`]: the keeps of this node. Each is a keep of the cache, whose note is its record.
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::ops::Bound;
 use std::sync::Arc;
@@ -11,14 +11,15 @@ use straightway_cache::{CacheError, Keep, KeepStem};
 use straightway_cluster::Cluster;
 use straightway_proxy::ResponseStore;
 use straightway_proxy::clock::now_ms;
+use straightway_proxy::keep::KeySecret;
 use tokio::sync::watch;
 
+use super::claims::MemberClaims;
 use super::messages::KeepError;
+use super::placement::SMALL_BYTES;
 use super::record::KeepRecord;
 use super::storage::{KeepStorage, MemberAccess};
 
-/// Members keep their copies of responses up to this length, which they may make of every response. Only owners keep longer ones.
-const COPIED_BYTES: u64 = 16 << 10;
 /// The arrangement of a single disk. With any other one, a start charges each disk anew.
 const ONE_DISK: u64 = 1;
 
@@ -29,8 +30,8 @@ pub(super) struct KeepTable {
     pub(super) access: Arc<dyn MemberAccess>,
     pub(super) cluster: Option<Cluster>,
     held: RwLock<BTreeMap<String, HeldKeep>>,
-    /// The stems that this member has owned, and whose responses their present owners have by now. It keeps the others meanwhile.
-    pub(super) handed_over: RwLock<HashSet<String>>,
+    /// Only in a cluster.
+    pub(super) claims: RwLock<MemberClaims>,
     /// Notified after each change.
     pub(super) changed: watch::Sender<()>,
 }
@@ -54,6 +55,9 @@ pub(super) struct KeepNote<R> {
     source: Option<RecordCopy>,
     /// The cluster that has the source. Another one knows nothing of the keep, which must not pass for its removal.
     cluster: Option<String>,
+    /// Those of its keys. They stay with the cache if it leaves its cluster.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    secrets: Vec<KeySecret>,
 }
 
 impl KeepNote<KeepRecord> {
@@ -78,7 +82,7 @@ impl KeepTable {
         access: Arc<dyn MemberAccess>,
         cluster: Option<Cluster>,
     ) -> Self {
-        let mut held = BTreeMap::new();
+        let (mut held, mut claims) = (BTreeMap::new(), MemberClaims::default());
         for name in storage.disks.keep_names() {
             let Ok(Some(keep)) = storage.disks.read_keep(&name).await else { continue };
             if let Some(mut note) = KeepNote::of(&keep) {
@@ -92,12 +96,16 @@ impl KeepTable {
                 // No hash fits a note that lacks its cluster, so it is written again.
                 let disks = if own.is_some() && note.cluster != own { 0 } else { ONE_DISK };
                 let (record, source) = (Arc::new(note.record), note.source.filter(|_| !is_foreign));
-                let stems = Some(hash(&keep.stems, disks));
+                let stems = Some(hash(&keep.stems, (disks, note.secrets.len())));
+                storage.responses.add_secrets(note.secrets).await;
+                if cluster.is_some() {
+                    claims.restore(&keep.stems);
+                }
                 held.insert(name, HeldKeep { record, source, stems, serial: next_serial() });
             }
         }
-        let (handed_over, changed) = Default::default();
-        Self { storage, access, cluster, held: RwLock::new(held), handed_over, changed }
+        let (claims, changed) = (RwLock::new(claims), watch::Sender::default());
+        Self { storage, access, cluster, held: RwLock::new(held), claims, changed }
     }
 
     /// The keeps that have not ended, by name.
@@ -145,9 +153,9 @@ impl KeepTable {
         ))
     }
 
-    /// The member that fetches and keeps the responses under a stem. `None`: this node.
+    /// The member that reports the loss of the responses under a stem, and fetches them again. `None`: this node.
     pub(super) fn owner(&self, stem: &str) -> Option<u64> {
-        Some(self.cluster.as_ref()?.keeper(stem)?.id)
+        Some(self.cluster.as_ref()?.lasting_keeper(stem)?.id)
     }
 
     /// Puts a record in force, in place of the one of its name. A member holds it even if its cache refuses, and then protects the
@@ -160,11 +168,16 @@ impl KeepTable {
         let mut held = HeldKeep { record, source, stems: None, serial: next_serial() };
         let (name, until_ms) = (held.record.name.clone(), held.record.until_ms);
         let cluster = id_of(self.cluster.as_ref());
-        let note = KeepNote { record: &*held.record, source: held.source.clone(), cluster };
+        let (disks, secrets) = (self.surroundings(), self.storage.responses.shared_secrets());
+        let note =
+            KeepNote { record: &*held.record, source: held.source.clone(), cluster, secrets };
         let (note, stems) = (serde_json::to_vec(&note).unwrap_or_default(), self.stems_of(&held));
         let mut keep = Keep { name: name.clone(), until_ms, stems, note: note.into() };
-        let disks = self.storage.disks.arrangement();
-        let result = if self.asks_for_more(&held.record, &keep.stems) {
+
+        // The placement decides what a member is given, and it may exceed its limit while files move.
+        let is_voter = self.cluster.as_ref().is_some_and(|own| own.is_lasting(own.id()))
+            && !held.record.is_shelf();
+        let result = if !is_voter && self.asks_for_more(&held.record, &keep.stems) {
             self.storage.keep(keep.clone()).await
         } else {
             self.storage.amend(keep.clone()).await
@@ -174,7 +187,7 @@ impl KeepTable {
             Err(_) if self.cluster.is_none() => return result,
             Err(_) => {
                 let responses = &self.storage.responses;
-                keep.stems.retain(|own| own.bytes <= COPIED_BYTES || responses.is_kept(&own.stem));
+                keep.stems.retain(|own| own.bytes <= SMALL_BYTES || responses.is_kept(&own.stem));
                 if let Err(error) = self.storage.keep(keep).await {
                     tracing::debug!(name, %error, "the record of a keep is only in memory");
                 }
@@ -199,29 +212,19 @@ impl KeepTable {
 
     /// Whether the cache has exactly the stems of a keep that this node owns now.
     pub(super) fn is_placed(&self, held: &HeldKeep) -> bool {
-        held.stems == Some(hash(&self.stems_of(held), self.storage.disks.arrangement()))
+        held.stems == Some(hash(&self.stems_of(held), self.surroundings()))
     }
 
-    /// The stems that this member still keeps for other owners, by owner.
-    pub(super) fn kept_for_others(&self) -> BTreeMap<u64, Vec<String>> {
-        let mut all = BTreeMap::<_, Vec<_>>::new();
-        for held in self.all() {
-            for (stem, bytes, is_document) in held.record.stems() {
-                if let Some(owner) = self.owner(stem)
-                    && !is_kept_everywhere(bytes, is_document)
-                    && self.storage.responses.is_kept(stem)
-                {
-                    all.entry(owner).or_default().push(stem.to_owned());
-                }
-            }
-        }
-        all
+    /// The arrangement of the disks and the number of secrets. After a change of either, each keep is written again.
+    fn surroundings(&self) -> (u64, usize) {
+        (self.storage.disks.arrangement(), self.storage.responses.shared_secrets().len())
     }
 
     /// Whether a record needs space that the cache has not granted to the one that it replaces.
     fn asks_for_more(&self, record: &KeepRecord, stems: &[KeepStem]) -> bool {
         let is_new = |own: &KeepStem| {
-            ResponseStore::is_response_key(&own.stem) && !self.storage.responses.is_kept(&own.stem)
+            ResponseStore::is_response_key(&own.stem)
+                && !self.storage.responses.is_kept_anywhere(&own.stem)
         };
         let granted = self.get(&record.name).filter(|held| !held.is_refused());
         granted.is_none_or(|held| held.record.summary().bytes < record.summary().bytes)
@@ -229,15 +232,10 @@ impl KeepTable {
     }
 
     fn stems_of(&self, held: &HeldKeep) -> Vec<KeepStem> {
-        let (responses, handed_over) = (&self.storage.responses, self.handed_over.read());
-        let of_paths = held.record.stems().filter_map(|(stem, bytes, is_document)| {
-            let bytes = match self.owner(stem) {
-                None => bytes,
-                Some(_) if is_kept_everywhere(bytes, is_document) => 0,
-                Some(_) if responses.is_kept(stem) && !handed_over.contains(stem) => bytes,
-                Some(_) => return None,
-            };
-            Some(KeepStem { stem: stem.to_owned(), bytes })
+        let claims = self.claims.read();
+        let of_paths = held.record.stems().map(|own| match &self.cluster {
+            Some(cluster) => claims.claim(own, cluster.id()),
+            None => KeepStem { stem: own.0.to_owned(), bytes: own.1 },
         });
         let source =
             held.source.iter().map(|own| KeepStem { stem: own.key.clone(), bytes: own.bytes });
@@ -252,11 +250,6 @@ impl HeldKeep {
     }
 }
 
-/// The member that a client asks judges a withdrawal by the stems of documents and names, whichever member owns them.
-fn is_kept_everywhere(bytes: u64, is_document: bool) -> bool {
-    is_document || bytes <= COPIED_BYTES
-}
-
 fn next_serial() -> u64 {
     static NEXT: AtomicU64 = AtomicU64::new(1);
     NEXT.fetch_add(1, Ordering::Relaxed)
@@ -266,7 +259,7 @@ fn id_of(cluster: Option<&Cluster>) -> Option<String> {
     cluster?.catalogue().cluster().map(|id| id.to_string())
 }
 
-fn hash(stems: &[KeepStem], disks: u64) -> u64 {
+fn hash(stems: &[KeepStem], disks: (u64, usize)) -> u64 {
     let stems: Vec<_> = stems.iter().map(|own| (&own.stem, own.bytes)).collect();
     BuildHasherDefault::<DefaultHasher>::default().hash_one((stems, disks))
 }

@@ -1,19 +1,22 @@
 //! Writes a record after its files, and removes it after them.
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use straightway_cache::Keep;
+use straightway_mirrors::bundle::ImportMode;
 use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordReason, StoredRecord};
 use straightway_mirrors::{ArtifactName, PRESETS};
-use straightway_proxy::Route;
 use straightway_proxy::clock::now_ms;
-use straightway_proxy::transfer::BundleOperator;
+use straightway_proxy::transfer::{BundleOperator, TransferError, TransferStream};
+use straightway_proxy::{Proxy, Route};
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
 
 use super::Artifacts;
-use crate::bundle::{ArtifactReader, ImportReport};
+use crate::bundle::{ArtifactReader, ImportReport, SitedRecord, import};
 use crate::inventory::{Artifact, MissingReason, RecordRemoval};
-use crate::keep::NewRecord;
 use crate::keep::messages::{KeepError, KeepList, KeepRequest, WantedFile, WantedKeep};
+use crate::keep::{LEASE_MS, NewRecord, RENEWAL_INTERVAL, lease_name};
 use crate::warm::KeepTime;
 
 impl Artifacts {
@@ -30,7 +33,7 @@ impl Artifacts {
         if let Err(error) = self.record(&operator, names, RecordReason::Kept).await {
             tracing::warn!(%error, "kept versions have no records yet; the node tries again within an hour");
         }
-        Ok(made)
+        made.with_majority()
     }
 
     /// Ends the keeps of a version, of a name as it was typed, or of a path, and returns them.
@@ -86,12 +89,62 @@ impl Artifacts {
         self.keeps.shelves.add(records).await
     }
 
+    /// Stores the files of a bundle. [`Self::adopt`] has to follow. In a cluster, a lease first makes room for those that are to be kept, which
+    /// the further replicas of other keeps may have taken.
+    pub async fn import(
+        &self,
+        proxy: &Proxy,
+        operator: &BundleOperator,
+        (mode, is_for_keep): (ImportMode, bool),
+        stream: TransferStream<'_>,
+    ) -> Result<ImportReport, TransferError> {
+        let (name, lease) = (
+            (is_for_keep && self.keeps.has_cluster()).then(lease_name),
+            OnceLock::<KeepRequest>::new(),
+        );
+        // After a refusal, the import's own checks say what does not fit.
+        let renew = || async { self.keeps.keep(lease.get()?.clone()).await.ok() };
+        let reserve = |all: &[SitedRecord]| {
+            if let Some((name, (first, _))) = name.clone().zip(all.first()) {
+                let files = all
+                    .iter()
+                    .flat_map(|(site, own)| keep_of(site.route(), own, KeepTime::Forever).files)
+                    .collect();
+                let keeps = vec![WantedKeep {
+                    name,
+                    keep_ms: Some(LEASE_MS),
+                    files,
+                    ..WantedKeep::default()
+                }];
+                lease.get_or_init(|| KeepRequest { host: first.host().to_owned(), keeps });
+            }
+            renew()
+        };
+        let (mut importing, mut renewal) =
+            (Box::pin(import(proxy, operator, mode, stream, reserve)), None);
+        let imported = loop {
+            if let Ok(done) = timeout(RENEWAL_INTERVAL, &mut importing).await {
+                break done;
+            }
+            if let Some(request) = lease.get().cloned()
+                && renewal.as_ref().is_none_or(JoinHandle::is_finished)
+            {
+                let keeps = self.keeps.clone();
+                renewal = Some(tokio::spawn(async move { keeps.keep(request).await }));
+            }
+        };
+        if let Some(name) = name.as_ref().filter(|_| imported.is_err()) {
+            drop(self.keeps.release(name).await);
+        }
+        imported.map(|report| ImportReport { lease: name.clone(), ..report })
+    }
+
     /// Completes an import: keeps its artifacts if that is wanted, and stores their records.
     pub async fn adopt(
         &self,
         report: &mut ImportReport,
         time: Option<KeepTime>,
-    ) -> Result<(), KeepError> {
+    ) -> Result<KeepList, KeepError> {
         let imported = std::mem::take(&mut report.records);
         let records = |until_ms| {
             imported
@@ -101,22 +154,24 @@ impl Artifacts {
                 })
                 .collect()
         };
-        let (_pending, mut kept) = (self.keeps.shelves.pending.read().await, Ok(0));
+        let (_pending, mut kept) =
+            (self.keeps.shelves.pending.read().await, Ok(KeepList::default()));
         if let Some(time) = time {
             let keeps = imported.iter().map(|(route, own)| keep_of(route, own, time)).collect();
-            let made = self.keeps.keep(KeepRequest { host: report.host.clone(), keeps }).await;
-            kept = made.map(|made| {
-                made.keeps.first().and_then(|own| own.kept_until_ms).unwrap_or(Keep::FOREVER)
-            });
+            kept = self.keeps.keep(KeepRequest { host: report.host.clone(), keeps }).await;
         }
-        let until_ms = *kept.as_ref().unwrap_or(&0);
+        if let Some(lease) = report.lease.take() {
+            drop(self.keeps.release(&lease).await);
+        }
+        let first = kept.as_ref().ok().and_then(|made| made.keeps.first());
+        let until_ms = first.map_or(0, |own| own.kept_until_ms.unwrap_or(Keep::FOREVER));
         let mut recorded = self.keeps.shelves.add(records(until_ms)).await;
         if matches!(recorded, Err(KeepError::NoRoom(_))) && self.drop_empty_records().await.is_ok()
         {
             recorded = self.keeps.shelves.add(records(until_ms)).await;
         }
         recorded.map_err(|error| error.after("the files are stored, but not all their records"))?;
-        kept.map(drop).map_err(|error| error.after("the bundle is imported, but not kept"))
+        kept.map_err(|error| error.after("the bundle is imported, but not kept"))?.with_majority()
     }
 
     /// Completes a removal.

@@ -193,6 +193,19 @@ impl Fallback {
     }
 
     async fn ask(&self, fields: HeaderMap, via: Via) -> Result<OriginResponse, OriginError> {
+        // The origin may no longer have this version.
+        if self.bodies.may_ask_holders(&self.request)
+            && self.request.method == Method::GET
+            && let Some(held) = Box::pin(self.bodies.origins.ask_holders(
+                &self.request,
+                Method::GET,
+                fields.clone(),
+            ))
+            .await
+            && self.bytes_in(&held).is_some()
+        {
+            return Ok(held);
+        }
         // The request may have been a POST.
         self.bodies
             .origins

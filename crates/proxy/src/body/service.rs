@@ -45,6 +45,15 @@ pub(crate) struct BodyService {
 }
 
 impl BodyService {
+    /// Whether another member may have the only copy of a response, so that a request asks them before it fails. Their own questions
+    /// have `only-if-cached`, and go no further.
+    pub(crate) fn may_ask_holders(&self, request: &ProxyRequest) -> bool {
+        self.origins.members.is_some()
+            && (request.route.settings.offline || self.store.is_kept_anywhere(request.key()))
+            && !request.signs_in()
+            && !(request.client.is_member && request.directives().only_if_cached)
+    }
+
     pub(crate) fn new(origins: OriginService, store: ResponseStore) -> Self {
         Self {
             origins,

@@ -132,7 +132,7 @@ impl OriginFetch {
                 self.verdict = AnswerVerdict::Outage(Failure::Unreachable);
             }
             if self.verdict == AnswerVerdict::Refusal && self.ends_access() {
-                self.cache.invalidate_stale(&self.request).await;
+                self.cache.invalidate_stale(self.request.key(), self.request.is_personal()).await;
             }
             let step = match answer {
                 Ok(response) if response.stripes.is_some() => Box::pin(self.store(response)).await,
@@ -227,7 +227,7 @@ impl OriginFetch {
                 FetchStep::Repeat(self.plan.without_revalidation())
             }
             Outcome::Outdated(_) => {
-                self.remove_stale(status).await;
+                self.remove_stale(status, false).await;
                 self.pass(response, StoreObstacle::Unrelated)
             }
             _ => {
@@ -309,7 +309,7 @@ impl OriginFetch {
             if self.plan.slices() {
                 return FetchStep::Repeat(self.plan.without_range());
             }
-            self.remove_stale(status).await;
+            self.remove_stale(status, false).await;
             return self.pass(response, StoreObstacle::Range);
         }
         if let Ok(Storable::Whole(head) | Storable::Part(head, _)) = &storable
@@ -378,7 +378,8 @@ impl OriginFetch {
                 (response, rule.map_or(length, StoreObstacle::Rule))
             }
         };
-        self.remove_stale(status).await;
+        let is_forbidden = matches!(obstacle, StoreObstacle::Rule(rule) if rule != NotStored::Part);
+        self.remove_stale(status, is_forbidden).await;
         self.pass(response, obstacle)
     }
 
@@ -480,16 +481,18 @@ impl OriginFetch {
     }
 
     /// Removes the stale response if the origin no longer sends it.
-    async fn remove_stale(&mut self, status: StatusCode) {
+    async fn remove_stale(&mut self, status: StatusCode, is_forbidden: bool) {
         let is_comparable = self.plan.revalidates() || status != StatusCode::PARTIAL_CONTENT;
         let stays = |stale: &CachedResponse| {
-            status.as_u16() < 400 && self.cache.outlasts_unstored(&self.request, stale)
+            status.as_u16() < 400
+                && self.cache.outlasts_unstored(&self.request, stale, is_forbidden)
         };
         if self.verdict == AnswerVerdict::Successor
             && is_comparable
-            && self.stale.take_if(|stale| !stays(stale)).is_some()
+            && let Some(stale) = self.stale.take_if(|stale| !stays(stale))
         {
-            self.cache.invalidate_stale(&self.request).await;
+            let ends_login = self.request.is_personal() && stale.head.status().is_success();
+            self.cache.invalidate_stale(self.request.key(), ends_login).await;
         }
     }
 

@@ -26,7 +26,6 @@ use crate::shared::background::DetachableFuture;
 use crate::shared::collapse::in_flight::{CollapseRole, FetchState, InFlight, LeaderGuard};
 use crate::shared::sharing::{CachedResponse, Grant};
 use crate::store::responses::now;
-use crate::store::stored_response::StoredResponse;
 use crate::upstream::OriginError;
 
 /// How long a client waits for the heads of other clients' responses. A long poll looks like a slow origin until then.
@@ -73,24 +72,23 @@ impl HttpCache {
             return Ok(Box::pin(self.answer_call(request)).await);
         }
         let mut found = self.look_up(request, true).await;
-        // Only the owner knows whether a keep needs all slices there.
-        found.response.take_if(|found| {
-            found.entry().is_some_and(StoredResponse::is_striped)
-                && request.is_warming()
-                && self.should_relay(request)
-        });
+
         let mut decision = self.decide(request, &found);
         if let LookupDecision::Serve(grant, result) = &decision {
             if result.served == Served::Hit {
                 hot::note(self, request, found.variants.as_ref(), grant);
             }
             if let Ok(response) = respond(self, request, grant, *result).await {
+                if response.head.status().as_u16() >= 400 && self.bodies.origins.members.is_some() {
+                    return Box::pin(self.or_from_holders(request, Ok(response))).await;
+                }
                 return Ok(response);
             }
             // A slice may have shown that the origin has another version, which can be stored.
             found = Box::pin(self.look_up(request, false)).await;
             if found.response.is_some() {
-                return Box::pin(self.pass(request, Forward::Miss, extensions())).await;
+                let passed = Box::pin(self.pass(request, Forward::Miss, extensions())).await;
+                return Box::pin(self.or_from_holders(request, passed)).await;
             }
             decision = self.decide(request, &found);
         }
@@ -225,6 +223,9 @@ impl Miss {
                 LookupDecision::Fetch(stale, why) => self.collapse(&found, stale, why).await,
             };
             if let Some(answer) = answer {
+                if self.cache.bodies.origins.members.is_some() {
+                    return Box::pin(self.cache.or_from_holders(&self.request, answer)).await;
+                }
                 return answer;
             }
             self.is_alone |= self.waits >= MAX_WAITS || Instant::now() >= self.deadline;

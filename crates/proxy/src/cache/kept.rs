@@ -1,13 +1,20 @@
 //! A kept response stands in for an origin that has withdrawn it or fails, however stale it is.
+use std::sync::Arc;
+
 use http::StatusCode;
 use http::header::HeaderMap;
-use straightway_caching::{Failure, Stored};
+use straightway_caching::{CacheStatus, Failure, Forward, Stored};
 use straightway_mirrors::HubRequest;
 
+use crate::cache::response::{CacheResult, ProxyResponse};
 use crate::cache::service::HttpCache;
-use crate::origin::verdict::is_withdrawal;
+use crate::error::ProxyError;
+use crate::origin::verdict::{AnswerVerdict, is_withdrawal};
+use crate::reason::Reason;
+use crate::reason::served::Served;
 use crate::request::ProxyRequest;
 use crate::shared::sharing::{CachedResponse, Grant};
+use crate::upstream::StatusClass;
 
 impl HttpCache {
     /// Whether an answer with this head withdraws a stale response that is kept, so that it counts as an outage.
@@ -28,9 +35,14 @@ impl HttpCache {
     }
 
     /// Whether a stale response stays although the origin sends something that cannot be stored, such as a page of a portal. For a
-    /// client's own login, such a page may say that its access has ended.
-    pub(super) fn outlasts_unstored(&self, request: &ProxyRequest, stale: &CachedResponse) -> bool {
-        !request.is_personal() && self.is_kept(request, stale)
+    /// client's own login, a page that the origin forbids to store may say that its access has ended.
+    pub(super) fn outlasts_unstored(
+        &self,
+        request: &ProxyRequest,
+        stale: &CachedResponse,
+        is_forbidden: bool,
+    ) -> bool {
+        !(is_forbidden && request.is_personal()) && self.is_kept(request, stale)
     }
 
     /// The stale response for an outage. The limits on its age do not hold for a kept one.
@@ -42,6 +54,41 @@ impl HttpCache {
     ) -> Option<Grant> {
         Grant::on_error(stale, request, how)
             .or_else(|| self.is_kept(request, stale).then(|| Grant::kept(stale, request))?)
+    }
+
+    /// Replaces an outage or a withdrawal by the response that another member holds.
+    pub(super) async fn or_from_holders(
+        &self,
+        request: &Arc<ProxyRequest>,
+        answer: Result<ProxyResponse, ProxyError>,
+    ) -> Result<ProxyResponse, ProxyError> {
+        let is_failure = match &answer {
+            Ok(ProxyResponse { head, .. }) => {
+                StatusClass::of(head.status()) == StatusClass::Outage
+                    || is_withdrawal(request, head.status())
+                        && !HubRequest::is_absent(head.status(), head.headers())
+            }
+            Err(ProxyError::Origin(error) | ProxyError::Unconfirmed(error)) => {
+                AnswerVerdict::of(request, Err(error)) != AnswerVerdict::Refusal
+            }
+            Err(ProxyError::NotStored) => true,
+        };
+        if !is_failure
+            || request.client.is_member
+            || request.stripe.is_slice()
+            || !self.bodies.may_ask_holders(request)
+        {
+            return answer;
+        }
+        let asking =
+            self.bodies.origins.ask_holders(request, request.method.clone(), request.forwarded());
+        let Some(held) = asking.await else { return answer };
+        let result = CacheResult::new(
+            CacheStatus::forwarded(Forward::UriMiss),
+            Served::Stale,
+            Reason::OriginError,
+        );
+        Ok(ProxyResponse::passed(&self.bodies, request, held, result))
     }
 
     /// Logs a withdrawal once for each model or image, and else once for each URL.
@@ -64,7 +111,7 @@ impl HttpCache {
     }
 
     fn is_kept(&self, request: &ProxyRequest, stale: &CachedResponse) -> bool {
-        stale.head.status().as_u16() < 400 && self.bodies.store.is_kept(request.key())
+        stale.head.status().as_u16() < 400 && self.bodies.store.is_kept_anywhere(request.key())
     }
 
     /// Whether the file of a branch is also kept under its commit. If the branch has moved to a commit without it, its clients must learn
@@ -75,6 +122,6 @@ impl HttpCache {
             let path = request.preset()?.versioned_path(&located.place.path, head.headers())?;
             request.route.moved(located, path)
         };
-        by_commit().is_some_and(|located| self.bodies.store.is_kept(&located.target.key))
+        by_commit().is_some_and(|located| self.bodies.store.is_kept_anywhere(&located.target.key))
     }
 }

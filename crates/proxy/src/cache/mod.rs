@@ -11,5 +11,6 @@ mod plan;
 mod relay;
 mod respond;
 pub(crate) mod response;
+pub(crate) mod revoke;
 pub(crate) mod service;
 mod stripes;

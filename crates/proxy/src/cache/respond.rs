@@ -120,7 +120,7 @@ fn stripes_of(
     match grant.body() {
         CachedBody::Striped(stripes) => Some(*stripes),
         CachedBody::Stored(entry) if !request.stripe.is_slice() => {
-            let body = cache.striped_body(request, entry)?;
+            let body = cache.striped_body(entry)?;
             // Another member reads from all, so that a member with a copy of each slice does not send more than its share.
             (request.stripe == StripeRole::TakesHead || !cache.bodies.store.has_each_slice(&body))
                 .then(|| Stripes { is_new: result.served == Served::Miss, ..body.stripes() })

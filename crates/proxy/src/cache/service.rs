@@ -8,7 +8,6 @@ use crate::body::service::BodyService;
 use crate::bounded_table::BoundedTable;
 use crate::cache::heat::RelayHeat;
 use crate::origin::membership::PurgeScope;
-use crate::request::ProxyRequest;
 use crate::shared::transfer::stripe_checks::StripeChecks;
 use crate::store::soft_purges::pointer_rule;
 
@@ -63,10 +62,5 @@ impl HttpCache {
         if !is_done && let Err(error) = self.bodies.store.purge_softly(&Purge::Prefix(rule)).await {
             tracing::warn!(%error, "after a restart, a mirror may serve pointers from before a write");
         }
-    }
-
-    /// Removes the stored responses for a request, which the origin no longer sends.
-    pub(crate) async fn invalidate_stale(&self, request: &ProxyRequest) {
-        Box::pin(self.bodies.store.remove(request.key())).await;
     }
 }

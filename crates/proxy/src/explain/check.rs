@@ -131,12 +131,19 @@ impl StoredVisit {
         // The list of a model may be kept without this file.
         let form = request.mirrored.as_ref().map(|own| own.located.resource.form);
         let is_file = !matches!(form, Some(Form::Document(_)));
-        let is_kept = is_file && self.mirrors.cache.bodies.store.is_kept(request.key());
+        let is_kept = is_file && self.mirrors.cache.bodies.store.is_kept_anywhere(request.key());
         self.is_kept.fetch_or(is_kept, Relaxed);
-        match self.find_at_owner(request).await {
+        let bodies = &self.mirrors.cache.bodies;
+        let found = match self.find_at_owner(request).await {
             None => self.find_here(request).await,
             found => found,
+        };
+        if found.is_some() || request.client.is_member || !bodies.may_ask_holders(request) {
+            return found;
         }
+        // A `HEAD` would not show that slices are missing.
+        let held = bodies.origins.ask_holders(request, Method::GET, request.forwarded()).await?;
+        Some(CheckedResponse::of(&held.head.headers))
     }
 
     async fn find_at_owner(&self, request: &ProxyRequest) -> Option<CheckedResponse> {
@@ -168,9 +175,7 @@ impl StoredVisit {
             let found = cache.look_up_in(&store, request, true).await.response;
             if let Some(entry) = found.as_ref().and_then(CachedResponse::entry) {
                 // The members wait for the slices of a striped body themselves.
-                if let Some(slices) =
-                    entry.slices.filter(|_| cache.striped_body(request, entry).is_none())
-                {
+                if let Some(slices) = entry.slices.filter(|_| cache.striped_body(entry).is_none()) {
                     is_under_way |= bodies.fills.find(slices.number).await.is_some();
                 }
                 if store.favor_whole(entry).await || self.is_on_members(request, entry).await {
@@ -191,12 +196,11 @@ impl StoredVisit {
         }
     }
 
-    /// Whether the members have all slices of a striped body together. That does not do for a kept one.
+    /// Whether the members have all slices of a striped body together.
     async fn is_on_members(&self, request: &ProxyRequest, entry: &StoredResponse) -> bool {
         let cache = &self.mirrors.cache;
-        let is_kept_by_owner =
-            self.is_kept.load(Relaxed) && cache.bodies.origins.has_other_owner(request);
-        let Some(body) = cache.striped_body(request, entry).filter(|_| !is_kept_by_owner) else {
+
+        let Some(body) = cache.striped_body(entry) else {
             return false;
         };
         let mut warming = request.derived(Method::GET, request.headers.clone());

@@ -108,8 +108,7 @@ impl<'a> RequestExplainer<'a> {
         finding.stored = (found.response.as_ref())
             .map(|response| stored::facts(&self.bodies.store, request, response, found.now));
         let entry = found.response.as_ref().and_then(CachedResponse::entry);
-        if let Some(body) = entry.and_then(|entry| self.mirrors.cache.striped_body(request, entry))
-        {
+        if let Some(body) = entry.and_then(|entry| self.mirrors.cache.striped_body(entry)) {
             let held = self.mirrors.cache.survey(request, &body.head, body.stripes()).await;
             if let Some(slices) = finding.stored.as_mut().and_then(|own| own.slices.as_mut()) {
                 slices.stored = held.count();

@@ -58,12 +58,12 @@ impl Origin for MirrorService {
             };
             let may_open_kept = mirrored.is_personal() && store.has_keeps();
             if may_open_kept && let Ok(response) = &mut answer {
-                Box::pin(self.denials.judge(store, request, sent, response)).await;
+                Box::pin(self.denials.judge(&self.cache, request, sent, response)).await;
             }
             let head = answer.as_ref().map(|own| (own.status(), own.extensions()));
             if AnswerVerdict::of(request, head) == AnswerVerdict::Refusal {
                 let is_withdrawn = head.is_ok_and(|(status, _)| is_withdrawal(request, status));
-                if !(is_withdrawn && store.is_kept(request.key())) {
+                if !(is_withdrawn && store.is_kept_anywhere(request.key())) {
                     Box::pin(self.forget_other_form(request)).await;
                 }
                 if may_open_kept {

@@ -50,15 +50,28 @@ pub(super) fn only(fields: &HeaderMap, names: &[&str]) -> HeaderMap {
 
 /// The key of a step. Earlier versions stored it in the client's spelling, and such a response stays in use until it is removed.
 pub(super) fn key(mirrors: &MirrorService, client: &ProxyRequest, mirrored: &Mirrored) -> String {
-    let own = key_at(mirrors, client, mirrored, &mirrored.located.target.key);
+    let own = key_at(mirrors, client, mirrored, &mirrored.located.target.key, None);
     let store = &mirrors.cache.bodies.store;
     match &mirrored.located.spelled {
         Some(spelled) if !store.may_hold(&own) => {
-            let former = key_at(mirrors, client, mirrored, &spelled.key);
+            let former = key_at(mirrors, client, mirrored, &spelled.key, None);
             if store.may_hold(&former) { former } else { own }
         }
         _ => own,
     }
+}
+
+/// What may follow the URL in the keys of a step, from the `#` on.
+pub(super) fn ends(
+    mirrors: &MirrorService,
+    client: &ProxyRequest,
+    mirrored: &Mirrored,
+) -> Vec<String> {
+    let secrets = mirrors.cache.bodies.store.all_secrets().into_iter();
+    secrets
+        .map(|own| key_at(mirrors, client, mirrored, "", Some(own)))
+        .filter(|end| !end.is_empty())
+        .collect()
 }
 
 fn key_at(
@@ -66,7 +79,11 @@ fn key_at(
     client: &ProxyRequest,
     mirrored: &Mirrored,
     url: &str,
+    secret: Option<[u8; 16]>,
 ) -> String {
+    let hashed = |make: &dyn Fn([u8; 16]) -> String| {
+        secret.map_or_else(|| mirrors.cache.bodies.store.hashed_key(make), make)
+    };
     let resource = &mirrored.located.resource;
     match &mirrored.step {
         MirrorStep::Body(name) => match &name.digest {
@@ -78,7 +95,7 @@ fn key_at(
             _ => body_key(mirrors, url, name.etag.as_bytes()),
         },
         MirrorStep::Name => match reader(client, mirrored) {
-            Some(reader) => format!("{url}#name-{}", hash(mirrors, &[&reader])),
+            Some(reader) => hashed(&|secret| format!("{url}#name-{}", hash(secret, &[&reader]))),
             None => format!("{url}#name"),
         },
         MirrorStep::Whole => match reader(client, mirrored) {
@@ -88,7 +105,7 @@ fn key_at(
                     resource.rewrite().map(|rewrite| links(client, rewrite)).unwrap_or_default();
                 let parts =
                     [&reader.unwrap_or_default()[..], resource.accept.as_bytes(), links.as_bytes()];
-                format!("{url}#{}", hash(mirrors, &parts))
+                hashed(&|secret| format!("{url}#{}", hash(secret, &parts)))
             }
         },
     }
@@ -96,7 +113,7 @@ fn key_at(
 
 /// The key of the body with this `ETag` behind the names of a URL, unless it is a blob.
 pub(crate) fn body_key(mirrors: &MirrorService, url: &str, etag: &[u8]) -> String {
-    format!("{url}#body-{}", hash(mirrors, &[etag]))
+    mirrors.cache.bodies.store.hashed_key(|secret| format!("{url}#body-{}", hash(secret, &[etag])))
 }
 
 /// Whom the origin sees. The route stands for its own credentials, so that a new password keeps what is stored. It also counts for a
@@ -133,8 +150,8 @@ fn has_one_form(resource: &Resource) -> bool {
 }
 
 /// Keyed, so that a list of keys does not help to guess a password.
-pub(super) fn hash(mirrors: &MirrorService, parts: &[&[u8]]) -> String {
-    let mut hasher = Sha256::new_with_prefix(mirrors.cache.bodies.store.secret());
+pub(super) fn hash(secret: [u8; 16], parts: &[&[u8]]) -> String {
+    let mut hasher = Sha256::new_with_prefix(secret);
     for part in parts {
         hasher.update((part.len() as u64).to_le_bytes());
         hasher.update(part);

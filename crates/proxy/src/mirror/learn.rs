@@ -20,6 +20,7 @@ use super::lists::MissingPages;
 use super::reader::{NodePath, OwnReader, ReadFailure, read_body};
 use super::service::MirrorService;
 use super::steps::StepSource;
+use crate::cache::revoke::Revocation;
 use crate::origin::verdict::is_withdrawal;
 use crate::request::mirrored::{DIGEST, FORMER, MirrorStep, Mirrored, WITNESS, parsed, set};
 use crate::request::{Origin, ProxyRequest};
@@ -106,14 +107,11 @@ impl MirrorService {
             let hub = HubRequest::of(preset, &located.place).map(|hub| hub.repository.files_path());
             hub.or_else(|| preset.repository(&located.place.path).map(str::to_owned))
         });
-        let end = reader.key_end(&path_of(request, mirrored), MirrorStep::Name);
-        let Some((repository, end)) = repository.zip(end) else { return };
-        let store = &self.cache.bodies.store;
-        for key in reader.keys(&format!("{}{repository}", located.root)).await {
-            if key.ends_with(&end) && store.is_kept(&key) {
-                store.remove(&key).await;
-            }
-        }
+        let ends = reader.key_ends(&path_of(request, mirrored), MirrorStep::Name);
+        let Some(repository) = repository else { return };
+        self.cache
+            .revoke(Revocation { prefixes: vec![format!("{}{repository}", located.root)], ends })
+            .await;
     }
 }
 

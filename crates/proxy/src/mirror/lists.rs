@@ -8,6 +8,7 @@ use straightway_mirrors::{HubQuestion, HubRepository, HubRequest, ListError, Lis
 use super::reader::{OwnReader, ReadFailure, read_body};
 use super::recorded::RecordReader;
 use crate::cache::response::ProxyResponse;
+use crate::cache::revoke::Revocation;
 use crate::request::mirrored::{MirrorStep, parsed};
 
 /// Longest description of a repository, or list of its branches, that is read.
@@ -147,22 +148,28 @@ impl OwnReader<'_> {
     pub(super) async fn is_kept_commit(self, request: &HubRequest) -> bool {
         let commit = self.commit_of(request).await;
         let list = commit.and_then(|commit| self.locate(&request.repository.list_path(&commit)));
-        list.is_some_and(|list| self.mirrors.cache.bodies.store.is_kept(&list.located.target.key))
+        list.is_some_and(|list| {
+            self.mirrors.cache.bodies.store.is_kept_anywhere(&list.located.target.key)
+        })
     }
 
-    /// Removes this reader's descriptions and lists of a repository from this node, so that none answers in place of a refused one.
+    /// Removes this reader's descriptions and lists of a repository, so that none answers in place of a refused one.
     pub(super) async fn forget(self, repository: &HubRepository, spares_kept: bool) {
         let Some(path) = self.locate(&repository.api_path()) else { return };
-        let Some(end) = self.key_end(&path, MirrorStep::Whole) else { return };
+        let ends = self.key_ends(&path, MirrorStep::Whole);
         let (prefix, store) = (&path.located.target.key, &self.mirrors.cache.bodies.store);
         for key in self.keys(prefix).await {
             let rest = key.strip_prefix(prefix).unwrap_or_default();
             if rest.starts_with(['/', '?', '#'])
-                && rest.ends_with(&end)
-                && !(spares_kept && store.is_kept(&key))
+                && ends.iter().any(|end| rest.ends_with(end))
+                && !store.is_kept_anywhere(&key)
             {
                 store.remove(&key).await;
             }
+        }
+        if !spares_kept {
+            let prefixes = ['/', '?', '#'].map(|next| format!("{prefix}{next}")).into();
+            self.mirrors.cache.revoke(Revocation { prefixes, ends }).await;
         }
     }
 }

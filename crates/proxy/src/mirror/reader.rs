@@ -122,9 +122,13 @@ impl OwnReader<'_> {
     }
 
     /// What follows the URL in the keys of this reader's responses of the same kind, from the `#` on.
-    pub(super) fn key_end(self, path: &NodePath, step: MirrorStep) -> Option<String> {
-        let request = self.request(path, step, Method::GET, HeaderMap::new());
-        request.key().rfind('#').map(|at| request.key()[at..].to_owned())
+    pub(super) fn key_ends(self, path: &NodePath, step: MirrorStep) -> Vec<String> {
+        let (located, credentials) = (path.located.clone(), self.credentials.cloned());
+        keys::ends(
+            self.mirrors,
+            self.client,
+            &Mirrored { located, step, credentials, listed: Arc::default() },
+        )
     }
 
     /// The first keys on this node that begin with `prefix`.

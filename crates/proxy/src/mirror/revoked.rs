@@ -10,9 +10,9 @@ use straightway_caching::ResponseDirectives;
 use straightway_mirrors::HubRequest;
 
 use crate::bounded_table::BoundedTable;
+use crate::cache::service::HttpCache;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::MirrorStep;
-use crate::store::responses::ResponseStore;
 use crate::upstream::{FromBackup, OriginBody, StatusClass};
 
 /// The service's status in an answer that was turned into a 403. The cache and the members of all versions take that for a refusal.
@@ -37,7 +37,7 @@ impl DeniedLogins {
     /// Notes the answer to a step that was sent at `sent`, and turns it into a refusal if its login is revoked.
     pub(super) async fn judge(
         &self,
-        store: &ResponseStore,
+        cache: &HttpCache,
         request: &ProxyRequest,
         sent: Instant,
         answer: &mut Response<OriginBody>,
@@ -50,8 +50,12 @@ impl DeniedLogins {
             return;
         }
         let (route, login, key) = (&request.route.settings.path, &own.credentials, request.key());
-        let url =
-            store.is_kept(key).then_some((route, &*located.target.key, located.resource.accept));
+        let store = &cache.bodies.store;
+        let url = store.is_kept_anywhere(key).then_some((
+            route,
+            &*located.target.key,
+            located.resource.accept,
+        ));
         let hub = HubRequest::of(preset, &located.place).map(|hub| hub.repository.api_path());
         let repository = hub.as_deref().map(|path| (route, &*located.root, path));
         let form = (url, matches!(own.step, MirrorStep::Name));
@@ -87,7 +91,7 @@ impl DeniedLogins {
             for (other, denied) in self.standing_in.remove(form).unwrap_or_default() {
                 // A `HEAD` stores nothing that could take its place.
                 if other != key && denied < sent && request.method == Method::GET {
-                    store.remove(&other).await;
+                    cache.invalidate_stale(&other, true).await;
                 }
             }
         }

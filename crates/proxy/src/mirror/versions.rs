@@ -240,7 +240,8 @@ impl MirrorService {
             // A link that one login is shown proves nothing about that of another, which the index may not even check.
             let (digits, login) = (digest.as_deref().unwrap_or_default(), reader(client).1);
             let login = login.map(HeaderValue::as_bytes).unwrap_or_default();
-            Some(keys::hash(self, &[index.page.path.as_bytes(), digits.as_bytes(), login]))
+            let secret = self.cache.bodies.store.original_secret();
+            Some(keys::hash(secret, &[index.page.path.as_bytes(), digits.as_bytes(), login]))
         });
         let is_judged =
             located.resource.digest.is_none() && (digest.is_some() || may_doubt(client, index));

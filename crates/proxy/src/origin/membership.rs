@@ -43,7 +43,11 @@ pub trait Membership: std::fmt::Debug + Send + Sync {
     fn others(&self) -> Vec<PeerMember> {
         Vec::new()
     }
-    /// Whether a voter does not answer.
+    /// Whether a member may hold replicas of kept responses.
+    fn is_lasting(&self, _member: u64) -> bool {
+        true
+    }
+    /// Whether a member does not answer.
     fn lacks_member(&self) -> bool {
         false
     }

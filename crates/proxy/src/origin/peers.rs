@@ -128,6 +128,24 @@ impl Peers {
         members.iter().take(MAX_FORMER_OWNERS).filter_map(|member| way_to(member, route)).collect()
     }
 
+    /// The other members that may have a replica of a key or may have owned it, the most likely one first.
+    pub(crate) fn holders(&self, key: &str, route: &RouteSettings) -> Vec<(u64, Route)> {
+        let ranked = self.cluster.ranking(key).into_iter().enumerate();
+        let likely = ranked
+            .filter(|(at, member)| *at <= MAX_FORMER_OWNERS || self.cluster.is_lasting(member.id));
+        likely.filter_map(|(_, member)| way_to(&member, route)).collect()
+    }
+
+    /// Makes a call of the other members that may hold replicas, and waits a moment for them.
+    pub(crate) async fn tell_holders(&self, question: Bytes) {
+        let mut others = self.cluster.others();
+        others.retain(|own| self.cluster.is_lasting(own.id));
+        join_all(
+            others.iter().map(|own| self.cluster.ask(own.id, question.clone(), REMOVAL_TIMEOUT)),
+        )
+        .await;
+    }
+
     /// Notes that a former owner has had a response, so that it is asked for further ones.
     pub(crate) fn note_taken_over(&self) {
         self.misses_in_vain.store(0, Ordering::Relaxed);
@@ -190,6 +208,10 @@ impl Peers {
         let mut value = proof.unwrap_or(HeaderValue::from_static("1"));
         value.set_sensitive(true);
         headers.insert(FROM_MEMBER, value);
+    }
+
+    pub(crate) fn last_purge(&self) -> u64 {
+        self.purged.load(Ordering::Acquire)
     }
 
     /// Notes that this member has applied a purge.

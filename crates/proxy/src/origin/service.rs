@@ -2,8 +2,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::header::CACHE_CONTROL;
-use http::{HeaderValue, Request};
+use http::header::{CACHE_CONTROL, VIA};
+use http::{HeaderMap, HeaderValue, Method, Request};
 use http_body::Body as _;
 use tokio::time::timeout;
 
@@ -17,7 +17,7 @@ use crate::store::responses::now;
 use crate::upstream::counters::OriginStats;
 use crate::upstream::{
     OriginBody, OriginClient, OriginError, RequestBody, fields, keep_refusal_private,
-    make_immutable,
+    make_immutable, no_body,
 };
 
 /// Asks another member for a stored response of any age.
@@ -79,11 +79,7 @@ impl OriginService {
         {
             return Ok(response);
         }
-        if request.client.is_repair
-            && let Some(response) = Box::pin(self.take_over(request, &outgoing)).await
-        {
-            return Ok(response);
-        }
+
         let requested = now();
         let response = match request.origin() {
             Some(origin) => origin.send(request, outgoing.into_parts().0).await?,
@@ -145,16 +141,22 @@ impl OriginService {
         }
     }
 
-    /// The stored response of a member that has owned it before. The origin may no longer have it.
-    fn take_over<'a>(
-        &'a self,
-        request: &'a ProxyRequest,
-        outgoing: &Request<RequestBody>,
-    ) -> impl Future<Output = Option<OriginResponse>> + use<'a> {
-        let members = self.members_for(request);
-        let others = members.into_iter().flat_map(|own| own.others(&request.route.settings));
-        let asked = others.map(|other| (other, request.to_member(outgoing))).collect();
-        self.first_stored(request, asked, ANY_STORED)
+    /// The stored response of any other member, for a request with these fields. It may have any age, unless they limit that.
+    pub(crate) async fn ask_holders(
+        &self,
+        request: &ProxyRequest,
+        method: Method,
+        mut fields: HeaderMap,
+    ) -> Option<OriginResponse> {
+        let holders = self.members.as_ref()?.holders(&request.owner_key(), &request.route.settings);
+        let directive =
+            fields.get(CACHE_CONTROL).filter(|_| request.directives().only_if_cached).cloned();
+        // The member that has asked this one would take its own name for a loop.
+        fields.remove(VIA);
+        let outgoing =
+            || request.to_member(&request.to_origin(method.clone(), fields.clone(), no_body()));
+        let asked = holders.into_iter().map(|holder| (holder, outgoing())).collect();
+        self.first_stored(request, asked, directive.unwrap_or(ANY_STORED)).await
     }
 
     /// The fresh response of a member that has owned it before this one joined or returned. `outgoing` makes the request for the origin.
@@ -179,14 +181,6 @@ impl OriginService {
             members?.note_taken_over();
             Some(response)
         }
-    }
-
-    /// The slice of a striped body, if the member that owns the whole response is another one and has it.
-    pub(crate) async fn ask_owner_of_head(&self, request: &ProxyRequest) -> Option<OriginResponse> {
-        let owner =
-            self.members_for(request)?.owner(request.placement(), &request.route.settings)?;
-        let asked = vec![(owner, request.to_member(&request.as_outgoing()))];
-        self.first_stored(request, asked, ANY_STORED).await
     }
 
     /// Asks one member after the other for a stored response.

@@ -167,7 +167,7 @@ impl LocalCache {
             let age = entry.head.freshness().age(now()).as_millis().try_into().unwrap_or(u64::MAX);
             Box::new(ProbedHead {
                 sent_ms: now().unix_ms().saturating_sub(age),
-                stored_ms: entry.object.meta().stored_ms,
+                stored_ms: entry.head.times().received.unix_ms(),
                 etag: parsed(fields, &ETAG),
                 digest: parsed(fields, &DIGEST),
                 commit: HubRequest::commit_of(fields).map(str::to_owned),

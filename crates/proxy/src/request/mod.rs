@@ -108,8 +108,6 @@ pub struct ClientInfo {
     pub worker: usize,
     /// Whether the client's socket can send slices of the cache's mapping.
     pub takes_mapped: bool,
-    /// Whether the node itself fetches a kept response that it has lost. Another member may still have it.
-    pub is_repair: bool,
 }
 
 #[derive(Debug)]
@@ -301,7 +299,7 @@ impl ProxyRequest {
         self.mirrored.as_ref().is_some_and(|own| own.is_personal())
     }
 
-    /// The key by which a member of a cluster owns the response. Members hash the rest of a mirror's keys each with its own secret.
+    /// The key by which a member of a cluster owns the response. All forms of a mirror's URL have one owner.
     pub(crate) fn placement(&self) -> &str {
         match &self.mirrored {
             Some(own) if self.key().starts_with(&own.located.target.key) => &own.located.target.key,

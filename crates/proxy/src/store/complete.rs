@@ -3,12 +3,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::{Stream, stream};
+use futures_util::{Stream, StreamExt as _, stream};
 use http::HeaderMap;
 use straightway_buffer::Reason;
 use straightway_cache::{CacheError, Object};
 use straightway_caching::Stored;
 
+use super::attributes::Slices;
 use super::responses::ResponseStore;
 use super::stored_response::{SlicedBody, StoredResponse};
 use super::timed::TimedWriter;
@@ -55,6 +56,33 @@ impl<'a> ResponseUpload<'a> {
             (None, Some(writer.with_timeout(SLOW_DISK_TIMEOUT)))
         };
         Ok(Self { store, request, head, sliced, writer, sum: SliceSum::new(), written: 0 })
+    }
+
+    /// For one slice of a striped body of `len` bytes, or for its head.
+    pub(crate) fn striped(
+        store: &'a ResponseStore,
+        request: &'a ProxyRequest,
+        head: Stored,
+        (slices, len): (Slices, u64),
+    ) -> Self {
+        let head = Arc::new(head);
+        let sliced =
+            Some(SlicedBody { head_key: request.key().into(), head: head.clone(), slices, len });
+        Self { store, request, head, sliced, writer: None, sum: SliceSum::new(), written: 0 }
+    }
+
+    /// Stores one slice, which waits for its head. If bytes are missing, so is the slice.
+    pub(crate) async fn store_slice(
+        mut self,
+        index: u64,
+        mut bytes: impl Stream<Item = Bytes> + Unpin,
+    ) -> Result<(), CacheError> {
+        self.written = self.sliced.as_ref().map_or(0, |body| body.bytes(index).start);
+        while let Some(piece) = bytes.next().await {
+            self.write(&piece).await?;
+        }
+        self.sliced = None;
+        Ok(())
     }
 
     /// The caller keeps to the length.

@@ -11,6 +11,8 @@ use super::responses::{ResponseStore, hidden};
 use super::stored_response::StoredResponse;
 use crate::request::mirrored::{DIGEST, LENGTH, parsed};
 
+/// Stands before a stem in the keep of a member that holds no replica of it. No key begins with it, so that stem protects nothing.
+pub const KEPT_ELSEWHERE: char = '\u{2}';
 /// Most forms, variants and names of one URL that are looked at.
 const MAX_FORMS: usize = 256;
 /// Longest `Link` that is reported. Many findings share one answer to a member.
@@ -37,6 +39,9 @@ pub struct StemContent {
     /// Whether one of them has its slices on several members.
     #[serde(default)]
     pub is_striped: bool,
+    /// Whether one of them has a body that the members could not serve from several caches.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_indivisible: bool,
     /// Whether a cache cannot tell now.
     #[serde(default)]
     pub is_unknown: bool,
@@ -62,9 +67,10 @@ impl StemContent {
         let (part, bytes) = (self.part.max(other.part), self.bytes.max(other.bytes));
         let is_striped = self.is_striped || other.is_striped;
         let is_unknown = self.is_unknown || other.is_unknown;
+        let is_indivisible = self.is_indivisible || other.is_indivisible;
         let tags = &self.tags | &other.tags;
         let newest = if other.requested_ms > self.requested_ms { other } else { self };
-        Self { part, is_striped, is_unknown, bytes, tags, ..newest }
+        Self { part, is_striped, is_indivisible, is_unknown, bytes, tags, ..newest }
     }
 }
 
@@ -72,6 +78,11 @@ impl ResponseStore {
     /// Whether a keep covers the key. Does not wait for the disk.
     pub fn is_kept(&self, key: &str) -> bool {
         self.cache.is_kept(key)
+    }
+
+    /// As [`Self::is_kept`], also if only other members protect it.
+    pub fn is_kept_anywhere(&self, key: &str) -> bool {
+        self.is_kept(key) || self.has_keeps() && self.is_kept(&format!("{KEPT_ELSEWHERE}{key}"))
     }
 
     /// Whether an object is an origin's error for which a kept response stands in.
@@ -143,6 +154,7 @@ impl ResponseStore {
             part,
             is_striped: entry.is_striped(),
             is_unknown: false,
+            is_indivisible: !is_name && !entry.is_divisible(),
             bytes: parsed(fields, &LENGTH).filter(|_| is_name).unwrap_or(entry.len()),
             requested_ms: entry.head.times().requested.unix_ms(),
             digest: parsed(fields, &DIGEST),

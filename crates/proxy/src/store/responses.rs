@@ -16,6 +16,7 @@ use tokio::sync::Mutex;
 use crate::bounded_table::BoundedTable;
 use crate::request::ProxyRequest;
 use crate::store::attributes::{self, ALIAS, DecodedAttributes, Slices, describe};
+use crate::store::key_secret::SharedSecrets;
 use crate::store::marker::{PurgeDoubt, PurgeMarker};
 use crate::store::soft_purges::SoftPurges;
 use crate::store::stored_response::{SlicedBody, StoredResponse, slice_len};
@@ -44,6 +45,7 @@ pub struct ResponseStore {
     pub(super) marker: Option<Arc<PurgeMarker>>,
     pub(super) doubt: Arc<PurgeDoubt>,
     pub(crate) soft_purges: Arc<SoftPurges>,
+    pub(super) secrets: Arc<SharedSecrets>,
     oversized: Arc<OversizeWarnings>,
     pub(super) refusal_times: Arc<RefusalTimes>,
     /// When the last successful flush began. Locked during a flush, so that the requests which wait meanwhile share the next one.
@@ -66,6 +68,7 @@ impl ResponseStore {
             cache,
             marker: None,
             doubt: Arc::default(),
+            secrets: Arc::default(),
             soft_purges,
             oversized,
             refusal_times: Arc::default(),
@@ -261,7 +264,7 @@ impl ResponseStore {
 
     /// Copies the head of a sliced body, and the list of variants that leads to it, to a second disk. Otherwise the loss of their disk
     /// would cost the slices on all others.
-    async fn add_spares(&self, key: &str, own_key: &str) {
+    pub(super) async fn add_spares(&self, key: &str, own_key: &str) {
         self.cache.add_spare(own_key).await;
         if own_key != key {
             self.cache.add_spare(key).await;
@@ -357,11 +360,6 @@ impl ResponseStore {
         }
     }
 
-    /// Random bytes that last as long as the stored responses.
-    pub(crate) fn secret(&self) -> [u8; 16] {
-        self.cache.secret()
-    }
-
     /// Has responses stored at once that have arrived completely.
     pub(crate) fn hurry(&self) {
         self.cache.hurry();
@@ -373,7 +371,11 @@ impl ResponseStore {
     }
 
     /// The list of variants of a key, with this `Vary` field in it.
-    async fn list(&self, key: &str, vary: &HeaderMap) -> Result<Arc<VariantList>, CacheError> {
+    pub(super) async fn list(
+        &self,
+        key: &str,
+        vary: &HeaderMap,
+    ) -> Result<Arc<VariantList>, CacheError> {
         // Two first variants would otherwise each make a list, and no request would find the variant of the replaced one.
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(key);
         let lock = usize::try_from(hash % LIST_LOCKS as u64).unwrap_or_default();
@@ -499,7 +501,7 @@ fn random() -> Result<u64, CacheError> {
     getrandom::u64().map_err(|_| CacheError::Closed)
 }
 
-fn options(head: &Stored) -> StoreOptions {
+pub(super) fn options(head: &Stored) -> StoreOptions {
     let content_type = head.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
     StoreOptions {
         content_type: content_type

@@ -52,6 +52,11 @@ impl StoredResponse {
         self.slices.is_some_and(|slices| slices.is_striped)
     }
 
+    /// Whether its slices could be read from several members.
+    pub(crate) fn is_divisible(&self) -> bool {
+        self.slices.is_some() && !self.head.is_never_fresh()
+    }
+
     /// The body, if it lies in slices.
     pub(crate) fn sliced(&self) -> Option<SlicedBody> {
         let (slices, head) = (self.slices?, self.head.clone());

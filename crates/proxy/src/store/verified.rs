@@ -116,7 +116,9 @@ impl ResponseStore {
 
     /// Removes a body that does not have its digest. Of a kept one, the head and the slices that were verified before stay.
     pub(crate) async fn remove_wrong(&self, body: &SlicedBody) {
-        if !self.is_kept(&body.head_key) || verified_until(&body.head).is_none() {
+        if !self.is_kept(&body.head_key)
+            || verified_until(&body.head).is_none() && self.right_sums(body).await.is_empty()
+        {
             return self.remove_sliced(body).await;
         }
         let slices = self.unverified_slices(body).await.unwrap_or_default();

@@ -42,7 +42,7 @@ impl ResponseStore {
     }
 
     /// Returns whether the responses that are stored now are on the medium.
-    pub(crate) async fn flush(&self) -> bool {
+    pub async fn flush(&self) -> bool {
         let asked = Instant::now();
         let mut last = self.last_flush.lock().await;
         if last.is_none_or(|began| began <= asked) {

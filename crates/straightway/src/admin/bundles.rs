@@ -1,6 +1,5 @@
 //! `/api/import` takes a bundle whose entries are in the order of an export, and answers once all of it is stored. `/api/export` sends one.
 use std::collections::BTreeSet;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +12,7 @@ use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::{Frame, Incoming};
 use serde::Serialize;
 use straightway_artifacts::bundle::{self, ImportReport};
+use straightway_artifacts::keep::messages::KeepSummary;
 use straightway_artifacts::warm::KeepTime;
 use straightway_mirrors::bundle::{BundleError, ImportMode};
 use straightway_mirrors::record::encoded_path;
@@ -23,7 +23,7 @@ use tokio::time::timeout;
 
 use super::keeps::member_token;
 use super::messages::{Answer, json, read_json, text};
-use super::pulse::Pulse;
+use super::pulse::{Pulse, with_pulse};
 use super::query::{bad, parameters, unknown};
 use crate::artifacts::export::{
     EXPORTED, ExportChoice, ExportRequest, LEFT_OUT, LEFT_OUT_NAME, MISSING_MEMBERS, choose,
@@ -39,8 +39,6 @@ use crate::warm::keep_time;
 const IDLE_TIMEOUT: Duration = Duration::from_mins(5);
 /// How long the rest of a refused bundle is read. A connection that is closed with unread bytes may lose the answer.
 const LINGER: Duration = Duration::from_secs(5);
-/// Far below the lifetime of a connection.
-const BEAT: Duration = Duration::from_secs(30);
 
 /// Imports and exports at a time. Each may hold the manifests of a bundle in memory.
 static TRANSFERS: Semaphore = Semaphore::const_new(8);
@@ -76,7 +74,8 @@ pub(super) async fn export(
             bundle::prepare(proxy, &operator, sources).await.map_err(|error| problem(&error))?;
         Ok::<_, Problem>((bundle, left_out, missing_members))
     };
-    let (bundle, left_out, missing_members) = Box::pin(with_pulse(&head, preparing)).await?;
+    let (bundle, left_out, missing_members) =
+        Box::pin(with_pulse(&head.extensions, preparing)).await?;
     let (artifacts, bytes) = (bundle.artifacts(), bundle.archive_len());
     let (sender, mut receiver) = mpsc::channel(4);
     tokio::spawn(async move {
@@ -111,7 +110,7 @@ pub(super) async fn import(
     request: Request<Incoming>,
 ) -> Result<Response<Answer>, Problem> {
     let (head, mut body) = request.into_parts();
-    let answer = with_pulse(&head, Box::pin(store(node, &head, &mut body))).await;
+    let answer = with_pulse(&head.extensions, Box::pin(store(node, &head, &mut body))).await;
     tokio::spawn(timeout(LINGER, async move { while let Some(Ok(_)) = body.frame().await {} }));
     answer
 }
@@ -147,28 +146,36 @@ async fn store(
     });
     let is_offline = proxy.routes.load().iter().any(|route| route.settings.offline);
     let before = if is_offline { OfflineStock::take(node).await } else { None };
-    let stored = match bundle::import(proxy, &operator, mode, bundle.boxed()).await {
-        Ok(mut report) => {
-            tracing::info!(artifacts = report.artifacts.len(), bytes = report.bytes, "import");
-            node.artifacts.adopt(&mut report, keep).await.map_err(Problem::from).map(|()| report)
-        }
-        Err(error) => {
-            tracing::warn!(%error, "an import has failed");
-            Err(problem(&error))
-        }
-    };
+    let stored =
+        match node.artifacts.import(proxy, &operator, (mode, keep.is_some()), bundle.boxed()).await
+        {
+            Ok(mut report) => {
+                tracing::info!(artifacts = report.artifacts.len(), bytes = report.bytes, "import");
+                node.artifacts
+                    .adopt(&mut report, keep)
+                    .await
+                    .map_err(Problem::from)
+                    .map(|kept| (report, kept))
+            }
+            Err(error) => {
+                tracing::warn!(%error, "an import has failed");
+                Err(problem(&error))
+            }
+        };
     let evicted = match before {
         Some(before) => before.evicted(node).await,
         None => (!is_offline).then(BTreeSet::new),
     };
     let loss = eviction_warning(evicted.as_ref()).inspect(|text| tracing::warn!("{text}"));
     // An import that fails has taken room too.
-    let report = stored.map_err(|problem| match &loss {
+    let (report, kept) = stored.map_err(|problem| match &loss {
         Some(loss) => problem.besides(loss),
         None => problem,
     })?;
     let is_at_risk = is_offline && keep.is_none() && mode == ImportMode::Artifacts;
-    let warnings = loss.into_iter().chain(is_at_risk.then(|| NOT_KEPT.to_owned())).collect();
+    let short = kept.keeps.iter().filter_map(KeepSummary::warning).take(MAX_NAMED);
+    let warnings =
+        loss.into_iter().chain(is_at_risk.then(|| NOT_KEPT.to_owned())).chain(short).collect();
     json(&ImportAnswer { report, evicted: evicted.unwrap_or_default(), warnings })
 }
 
@@ -198,19 +205,6 @@ fn admit<'a>(
     let token = member_token(node, &head.headers);
     let host = node.url.split_once("://").map_or("", |(_, host)| host).to_owned();
     Ok((proxy, BundleOperator { host, route: None, token }, permit))
-}
-
-/// Keeps the connection open for as long as `work` takes. All its waits have limits of their own.
-async fn with_pulse<T>(head: &Parts, work: impl Future<Output = T>) -> T {
-    let mut work = pin!(work);
-    loop {
-        if let Ok(done) = timeout(BEAT, work.as_mut()).await {
-            return done;
-        }
-        if let Some(pulse) = head.extensions.get::<Arc<Pulse>>() {
-            pulse.beat();
-        }
-    }
 }
 
 fn problem(error: &TransferError) -> Problem {

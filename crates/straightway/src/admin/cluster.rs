@@ -12,6 +12,7 @@ use serde_json::json;
 use straightway_cluster::{Cluster, JoinRole};
 
 use super::messages::{Answer, json as answer_json, read_json};
+use super::pulse::with_pulse;
 use crate::http::authorize::require_token;
 use crate::http::problem::Problem;
 use crate::objects::ObjectError;
@@ -62,10 +63,14 @@ pub(super) async fn answer(
         }
         ("/add" | "/remove" | "/transfer", false) => {
             let cluster = permitted(node, &request)?;
+            let connection = request.extensions().clone();
             let Member { id } = read_json(request).await?;
             let done = match action.as_str() {
                 "/add" => cluster.add(id).await,
-                "/remove" => cluster.remove_member(id).await,
+                "/remove" => {
+                    with_pulse(&connection, node.artifacts.keeps.drain(id)).await?;
+                    cluster.remove_member(id).await
+                }
                 _ => cluster.transfer(id).await,
             };
             done.map_err(ObjectError::from)?;

@@ -2,7 +2,7 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use straightway_artifacts::keep::messages::KeepLoss;
+use straightway_artifacts::keep::messages::{KeepLoss, ReplicaShortage};
 use straightway_cache::{CacheStats, DiskReport};
 use straightway_cluster::Metrics;
 use straightway_proxy::{OriginFault, OriginStats, Outage};
@@ -14,6 +14,8 @@ use crate::state::Troubles;
 
 /// Most keeps that get a reason of their own.
 const MAX_NAMED_KEEPS: usize = 100;
+/// Most keeps that a reason about replicas names.
+const MAX_SHORT_KEEPS: usize = 10;
 
 /// How well a node is. The numbers are those of the metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,6 +38,7 @@ pub(crate) enum Kind {
     Member,
     Index,
     Keep,
+    Replicas,
 }
 
 /// Why a node is not well.
@@ -65,6 +68,7 @@ pub(super) struct Signs<'a> {
     /// Whether the stored responses may have missed purges.
     pub(super) is_in_doubt: bool,
     pub(super) losses: &'a [KeepLoss],
+    pub(super) shortages: &'a [(String, ReplicaShortage)],
     pub(super) origins: &'a [OriginStats],
     pub(super) cluster: Option<&'a ClusterSigns>,
 }
@@ -98,7 +102,7 @@ impl Status {
 
 impl Kind {
     /// All of them, with their names.
-    pub(crate) const ALL: [(Self, &str); 8] = [
+    pub(crate) const ALL: [(Self, &str); 9] = [
         (Self::Draining, "draining"),
         (Self::Disk, "disk"),
         (Self::Leader, "leader"),
@@ -107,6 +111,7 @@ impl Kind {
         (Self::Member, "member"),
         (Self::Index, "index"),
         (Self::Keep, "keep"),
+        (Self::Replicas, "replicas"),
     ];
 }
 
@@ -128,6 +133,7 @@ impl Health {
                 health.add(Status::Degraded, Kind::Lease, "", text);
             }
         }
+        health.judge_replicas(signs.shortages);
         for stats in signs.origins {
             if let Some(outage) = stats.outage {
                 let status = if outage.stops_route { Status::Failing } else { Status::Degraded };
@@ -230,6 +236,24 @@ impl Health {
         }
     }
 
+    /// Gives one reason for each cause, because an absent voter affects nearly all keeps.
+    fn judge_replicas(&mut self, shortages: &[(String, ReplicaShortage)]) {
+        for lacks_room in [true, false] {
+            let mut short: Vec<_> =
+                shortages.iter().filter(|(_, own)| own.lacks_room == lacks_room).collect();
+            short.sort_by_key(|(_, own)| own.replicas);
+            let Some((subject, worst)) = short.first() else { continue };
+            let named = short.iter().take(MAX_SHORT_KEEPS);
+            let mut parts: Vec<_> = named.map(|(name, own)| format!("{name} has {own}")).collect();
+            if let more @ 1.. = short.len() - parts.len() {
+                parts
+                    .push(format!("and replicas of {} are missing", counted(more, "further keep")));
+            }
+            let text = format!("the keep {}, because {}", parts.join(", "), worst.advice());
+            self.add(Status::Degraded, Kind::Replicas, subject, &text);
+        }
+    }
+
     fn judge_cluster(&mut self, cluster: &ClusterSigns) {
         if !cluster.has_leader {
             let text = "this member knows of no leader, so stores and purges fail; start a majority of the voters, and check the \
@@ -307,6 +331,7 @@ mod tests {
             disks: &sound,
             troubles: none,
             losses: &[],
+            shortages: &[],
             is_in_doubt: false,
             origins: &[],
             cluster: None,
@@ -317,8 +342,14 @@ mod tests {
         let (alone, behind) = (cluster(false, false, vec![2]), cluster(true, false, vec![]));
         let (spared, needed) = (origin(false), origin(true));
         let index = Troubles { index_evictions: 5, ..none };
+        let shortages =
+            [("a", 2, false), ("b", 1, false), ("c", 2, true)].map(|(name, count, is_full)| {
+                let own = json!({ "replicas": count, "wanted": 3, "lacks_room": is_full });
+                (name.to_owned(), serde_json::from_value(own).expect("a shortage"))
+            });
         for (signs, expected) in [
             (well, "ok"),
+            (Signs { shortages: &shortages, ..well }, "degraded replicas=c replicas=b"),
             (Signs { cluster: Some(&whole), ..well }, "ok"),
             (Signs { is_draining: true, ..well }, "failing draining="),
             (Signs { disks: &stalled, ..well }, "failing disk=file"),

@@ -4,13 +4,14 @@ use std::sync::Arc;
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
-use straightway_artifacts::keep::messages::{ChoiceRequest, KeepError};
+use straightway_artifacts::keep::messages::{ChoiceRequest, KeepError, KeepRequest};
 use straightway_mirrors::ArtifactName;
 use straightway_mirrors::record::RecordReason;
 use straightway_proxy::transfer::BundleOperator;
 use tokio::sync::Semaphore;
 
 use super::messages::{Answer, json, read_json, read_json_up_to};
+use super::pulse::with_pulse;
 use super::query::{bad, parameters, unknown};
 use crate::auth::Act;
 use crate::http::authorize::authorize;
@@ -22,6 +23,9 @@ use crate::state::NodeState;
 const MAX_BODY_BYTES: usize = 32 << 20;
 /// Bodies that are in memory at a time.
 static BODIES: Semaphore = Semaphore::const_new(2);
+/// Further ones with at most [`SHORT_PATHS`], once they are read.
+static SHORT_BODIES: Semaphore = Semaphore::const_new(32);
+const SHORT_PATHS: usize = 10_000;
 /// How long a request may take to get its turn and send its body.
 const BODY_TIMEOUT: std::time::Duration = std::time::Duration::from_mins(1);
 
@@ -34,13 +38,19 @@ pub(super) async fn answer(
         Method::GET | Method::HEAD => json(&node.artifacts.keeps.list()),
         Method::POST => {
             authorize(node, request.headers(), Act::Purge)?;
-            let token = member_token(node, request.headers());
+            let (token, connection) =
+                (member_token(node, request.headers()), request.extensions().clone());
             let read =
                 async { (BODIES.acquire().await, read_json_up_to(request, MAX_BODY_BYTES).await) };
             let late =
                 |_| Problem::busy("the body did not arrive in time, or other keeps are being made");
-            let (_turn, wanted) = tokio::time::timeout(BODY_TIMEOUT, read).await.map_err(late)?;
-            json(&node.artifacts.keep(wanted?, token).await?)
+            let (turn, wanted) = tokio::time::timeout(BODY_TIMEOUT, read).await.map_err(late)?;
+            let wanted: KeepRequest = wanted?;
+            // Replicas may take hours, during which other runs of `warm` renew their leases.
+            let paths: usize = wanted.keeps.iter().map(|own| own.files.len()).sum();
+            let _turn =
+                SHORT_BODIES.try_acquire().ok().filter(|_| paths <= SHORT_PATHS).ok_or(turn);
+            json(&with_pulse(&connection, node.artifacts.keep(wanted, token)).await?)
         }
         Method::DELETE => {
             authorize(node, request.headers(), Act::Purge)?;

@@ -199,7 +199,7 @@ pub(crate) struct Snapshot {
     pub(crate) cache: CacheStats,
     pub(crate) cache_file: Presence,
     disks: Vec<DiskReport>,
-    pub(crate) keeps: (KeepRoom, Vec<KeepLoss>),
+    pub(crate) keeps: (KeepRoom, Vec<KeepLoss>, usize),
     pub(crate) memory: MemoryStats,
     pub(crate) zero_copy: ZeroCopyStats,
     pub(crate) pools: Vec<(String, PoolStats)>,
@@ -221,11 +221,12 @@ impl Snapshot {
     pub(crate) fn take(node: &NodeState) -> Self {
         let (disks, mut pools) = (node.storage.reports(), node.storage.pools());
         pools.insert(1, ("feed".to_owned(), node.feed.forms().encoder.pool_stats()));
+        let shortages = node.artifacts.keeps.shortages();
         let mut snapshot = Self {
             cache: node.storage.stats(),
             cache_file: presence(&disks),
             disks,
-            keeps: (node.storage.keep_room(), node.artifacts.keeps.losses()),
+            keeps: (node.storage.keep_room(), node.artifacts.keeps.losses(), shortages.len()),
             memory: node.storage.memory_stats(),
             zero_copy: node.storage.zero_copy_stats(),
             pools,
@@ -245,6 +246,7 @@ impl Snapshot {
             disks: &snapshot.disks,
             is_in_doubt: node.storage.responses().doubt().is_some(),
             losses: &snapshot.keeps.1,
+            shortages: &shortages,
             troubles: node.troubles.note(&snapshot.cache, node.uptime()),
             origins: &snapshot.routes.served.origins,
             cluster: snapshot.cluster.as_ref().map(ClusterSigns::from).as_ref(),

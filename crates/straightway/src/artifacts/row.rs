@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use straightway_artifacts::inventory::{Artifact, ArtifactFile, MissingReason};
 use straightway_artifacts::keep::KeptVersions;
+use straightway_artifacts::keep::messages::ReplicaShortage;
 use straightway_cache::Keep;
 use straightway_mirrors::ArtifactName;
 
@@ -38,6 +39,9 @@ pub(crate) struct ArtifactRow {
     pub(crate) kept: bool,
     /// `None` if it is kept for ever, or not at all.
     pub(crate) kept_until_ms: Option<u64>,
+    /// Set if some of its kept files have too few replicas.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) shortage: Option<ReplicaShortage>,
     #[serde(flatten)]
     pub(crate) state: KeptState,
     pub(crate) pulls: u64,
@@ -130,6 +134,7 @@ impl ArtifactRow {
             listed: artifact.is_listed,
             kept: until_ms.is_some(),
             kept_until_ms: until_ms.filter(|ms| *ms != Keep::FOREVER),
+            shortage: kept.shortage(&artifact),
             state: KeptState::of(&artifact),
             files: has_files.then(|| artifact.files.iter().map(file).collect()),
             revision: artifact.revision,

@@ -251,6 +251,8 @@ fn print_details(row: &ArtifactRow) -> std::io::Result<()> {
     let client = row.last_client.map(|address| format!(", by {address}"));
     let pulled = [Some(last_pull(row)), client, token].into_iter().flatten().collect();
     let of = row.bytes.map(|bytes| format!(" of {}", human_bytes(bytes))).unwrap_or_default();
+    let shortage =
+        row.shortage.map(|own| format!("replicas are missing, because {}", own.advice()));
     for (label, text) in [
         ("name", row.name.clone()),
         ("revision", revision(row, false)),
@@ -258,6 +260,7 @@ fn print_details(row: &ArtifactRow) -> std::io::Result<()> {
         ("stored", format!("{}{of}", human_bytes(row.stored_bytes))),
         ("complete", completeness(row)),
         ("kept", keep(row)),
+        ("warning", shortage.unwrap_or_default()),
         ("pulls", row.pulls.to_string()),
         ("last pull", pulled),
     ] {
@@ -322,7 +325,9 @@ fn keep(row: &ArtifactRow) -> String {
         (true, None) => "forever".to_owned(),
         (true, Some(end)) => format!("for {}", time_between(now_ms(), end)),
     };
-    if is_partly_kept(row) { format!("{time} ({kept_files} of {total_files} files)") } else { time }
+    let files = is_partly_kept(row).then(|| format!("{kept_files} of {total_files} files"));
+    let notes: Vec<_> = files.into_iter().chain(row.shortage.map(|own| own.to_string())).collect();
+    if notes.is_empty() { time } else { format!("{time} ({})", notes.join(", ")) }
 }
 
 fn is_partly_kept(row: &ArtifactRow) -> bool {

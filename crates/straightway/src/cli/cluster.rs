@@ -18,6 +18,8 @@ use crate::config::units::duration;
 
 /// Longest answer that is read.
 const MAX_ANSWER: usize = 1 << 20;
+/// A removal that takes longer says what it waits for.
+const NOTICE_AFTER: Duration = Duration::from_secs(3);
 
 /// Arguments of `cluster`.
 #[derive(Debug, Args)]
@@ -47,7 +49,10 @@ enum Action {
         /// The member's number
         id: u64,
     },
-    /// Remove a member permanently; with an empty data directory, it can join again as a new one
+    /// Remove a member permanently, after the other voters have copied its kept files
+    ///
+    /// That can take hours, so leave the member running. One that does not answer is removed at once. With an empty data directory, it can
+    /// join again as a new one.
     Remove {
         /// The member's number
         id: u64,
@@ -73,6 +78,8 @@ impl Cluster {
             let reply = client.expect_success(method, path, path, headers, body).await?;
             Ok::<Value, Failure>(serde_json::from_str(&reply.text(MAX_ANSWER).await)?)
         };
+        let may_explain =
+            matches!(self.action, Action::Remove { .. }) && !global.quiet && !global.json;
         let (path, id) = match self.action {
             Action::Status => {
                 return status(global, &ask(Method::GET, "/api/cluster", None).await?);
@@ -88,7 +95,16 @@ impl Cluster {
             Action::Remove { id } => ("/api/cluster/remove", id),
             Action::Transfer { id } => ("/api/cluster/transfer", id),
         };
-        status(global, &ask(Method::POST, path, Some(json!({ "id": id }))).await?)
+        let mut change = Box::pin(ask(Method::POST, path, Some(json!({ "id": id }))));
+        if let Ok(answer) = tokio::time::timeout(NOTICE_AFTER, &mut change).await {
+            return status(global, &answer?);
+        }
+        if may_explain {
+            eprintln!(
+                "waiting for the voters to copy any kept files of member {id} and to agree on its removal; do not stop it meanwhile"
+            );
+        }
+        status(global, &change.await?)
     }
 }
 

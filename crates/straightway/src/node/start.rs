@@ -243,7 +243,13 @@ async fn open_artifacts(
     if let Some(cluster) = cluster {
         check_keeps(cluster, storage, &settings.storage).await.map_err(NodeError::Cluster)?;
     }
-    let access = Arc::new(ArtifactsView { storage: storage.clone(), cluster: cluster.cloned() });
+    let replication =
+        settings.cluster.as_ref().map(|own| (own.copies, own.repair_after)).unwrap_or_default();
+    let access = Arc::new(ArtifactsView {
+        storage: storage.clone(),
+        cluster: cluster.cloned(),
+        replication,
+    });
     Artifacts::open(&storage.for_keeps(), access, cluster)
         .await
         .map_err(|source| NodeError::Cache { act: "purged", source })

@@ -9,12 +9,11 @@ use tokio::time::{sleep, timeout};
 
 use super::{Item, Warming};
 use crate::keep::messages::{KeepRequest, KeepSummary, WantedFile, WantedKeep};
+use crate::keep::{LEASE_MS, RENEWAL_INTERVAL, lease_name};
 use crate::warm::error::{WarmError, shown};
 use crate::warm::keeper::{KeepTime, Keeper};
 use crate::warm::target::WarmTarget;
 
-const LEASE_MS: u64 = 5 * 60 * 1000;
-const RENEWAL_INTERVAL: Duration = Duration::from_mins(1);
 /// How long the end of a run waits for the release of its lease.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Most keeps that a message names.
@@ -43,8 +42,7 @@ impl Warming<'_> {
         if self.chosen(|_| true).is_empty() {
             return Ok(());
         }
-        let name = format!("warming-{:016x}", getrandom::u64().unwrap_or_default());
-        let lease = KeepLease { keeper, name };
+        let lease = KeepLease { keeper, name: lease_name() };
         let fetched = tokio::select! {
             biased;
             () = stop => Err(WarmError::Stopped),
@@ -122,6 +120,9 @@ impl Warming<'_> {
         // A branch and its commit are one keep, and all its rows are the same.
         kept.sort_by(|one, other| one.name.cmp(&other.name));
         kept.dedup_by(|one, other| one.name == other.name);
+        for warning in kept.iter().filter_map(KeepSummary::warning) {
+            self.observer.warn(&warning);
+        }
         self.kept = Some(kept);
         for item in &self.items {
             let is_plain = item.targets.iter().any(|at| {

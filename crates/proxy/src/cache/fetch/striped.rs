@@ -48,8 +48,7 @@ impl OriginFetch {
         let is_for_all = !request.is_personal() && !request.may_expire() && !head.is_never_fresh();
         let is_allowed = bodies.own_limit(&request.route).is_none_or(|limit| len <= limit)
             && bodies.fills.connections_for(request) > 1
-            && !bodies.hints.has(request.key(), UrlHint::NoStripes)
-            && !bodies.store.is_kept(request.key());
+            && !bodies.hints.has(request.key(), UrlHint::NoStripes);
         (is_checked
             && is_from_origin
             && is_for_all

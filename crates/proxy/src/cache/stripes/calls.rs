@@ -65,22 +65,11 @@ pub(super) struct UnverifiedSlices {
 }
 
 impl HttpCache {
-    /// Whether this member keeps the whole body, as the owner of a kept response does. It then fills the slices that it lacks.
-    pub(crate) fn keeps_whole(&self, request: &ProxyRequest) -> bool {
-        let members = self.bodies.origins.members.as_ref();
-        members.is_none_or(|members| {
-            self.bodies.store.is_kept(request.key())
-                && !members.has_other_owner(request.placement())
-        })
-    }
-
     /// The body of a response, if the members hold it together.
-    pub(crate) fn striped_body(
-        &self,
-        request: &ProxyRequest,
-        entry: &StoredResponse,
-    ) -> Option<SlicedBody> {
-        entry.is_striped().then(|| entry.sliced().filter(|_| !self.keeps_whole(request)))?
+    pub(crate) fn striped_body(&self, entry: &StoredResponse) -> Option<SlicedBody> {
+        entry
+            .is_striped()
+            .then(|| entry.sliced().filter(|_| self.bodies.origins.members.is_some()))?
     }
 
     /// The slices that the members have. For a request of `warm`, they favor these and make them durable.
@@ -158,8 +147,7 @@ impl HttpCache {
             _ => {}
         }
         let body = self.look_up_in(&store, call, true).await.response?.entry()?.sliced()?;
-        // A whole body has had its own check.
-        let is_whole = || self.keeps_whole(call) && store.has_each_slice(&body);
+
         match call.stripe {
             StripeRole::Survey | StripeRole::Checksums => return self.report(call, body).await,
             StripeRole::RightSums => {
@@ -170,7 +158,7 @@ impl HttpCache {
                 store.note_verified(call.policy(), &body, until_ms).await;
             }
             _ if !body.slices.is_striped => {}
-            StripeRole::WrongDigest if !is_whole() => store.remove_wrong(&body).await,
+            StripeRole::WrongDigest => store.remove_wrong(&body).await,
             // The missing slices of a kept body may be on a member that returns.
             StripeRole::Outdated if !store.is_kept(call.key()) => store.remove_sliced(&body).await,
             _ => {}

@@ -13,8 +13,8 @@
 //! ```
 //!
 //! The reader asks the owners of the next slices for one byte each, which has them fetch these in parallel. So bytes wait in caches,
-//! and not in memory or sockets. A reader of the whole body hashes it, unless each slice is verified on some member. The owner of a
-//! kept response fills the slices that it lacks, so keeps know nothing of stripes.
+//! and not in memory or sockets. A reader of the whole body hashes it, unless each slice is verified on some member. A slice of a
+//! kept body has replicas, which are asked before its owner may fetch it.
 mod calls;
 mod check;
 pub(super) mod reader;

@@ -78,12 +78,7 @@ impl StripeSource {
             let request = self.request(bytes, is_use, VALIDATED);
             opened = self.examine(self.ask(request, false).await, bytes);
         }
-        let Err(refusal) = opened else { return opened };
-        // The owner of a kept response has all of it.
-        let request = self.request(bytes, is_use, ANY_STORED);
-        let response = self.cache.bodies.origins.ask_owner_of_head(&request).await;
-        let response = response.map(|response| self.relayed(&request, response));
-        self.examine(response, bytes).map_err(|_| refusal)
+        opened
     }
 
     /// A slice that is stored and verified on this member. It ends with an error rather than go on from another source.
@@ -112,8 +107,10 @@ impl StripeSource {
 
     /// Counts a read of a slice, and returns whether the slice is worth a copy on this member.
     fn is_hot(&self, request: &ProxyRequest, bytes: &Range<u64>) -> bool {
+        // A keep would protect the copy, beyond this member's share.
         if self.is_check
             || request.is_warming()
+            || self.cache.bodies.store.is_kept(request.key())
             || !self.cache.bodies.origins.has_other_owner(request)
         {
             return false;
@@ -135,6 +132,15 @@ impl StripeSource {
 
     async fn send(&self, request: Arc<ProxyRequest>, is_hot: bool) -> Option<ProxyResponse> {
         let origins = &self.cache.bodies.origins;
+        if self.cache.bodies.may_ask_holders(&request)
+            && !is_hot
+            && !request.directives().no_cache
+            && !self.is_read_here(&request, false).await
+            && let Some(held) =
+                origins.ask_holders(&request, Method::GET, request.forwarded()).await
+        {
+            return Some(self.relayed(&request, held));
+        }
         if origins.has_other_owner(&request) && !self.is_read_here(&request, is_hot).await {
             let asked = origins.send_to_owner(&request, &request.as_outgoing(), false);
             if let Some(response) = asked.await {

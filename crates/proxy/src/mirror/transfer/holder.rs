@@ -1,6 +1,6 @@
 //! Stores, checks and reads one response for an import or an export, here or at the member that owns it.
 //!
-//! The owner makes the key itself, because each member hashes keys with a secret of its own.
+//! The owner makes the key itself, because only it knows under which secret it has stored a response.
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -11,7 +11,7 @@ use http_body::Frame;
 use http_body_util::{BodyExt as _, Limited, StreamBody};
 use serde::{Deserialize, Serialize};
 use straightway_cache::CacheError;
-use straightway_caching::{Forward, ResponseHead, Storable};
+use straightway_caching::{Forward, ResponseHead, Storable, Stored};
 use straightway_mirrors::bundle::BundleError;
 use straightway_mirrors::{Class, Digest};
 use tokio::sync::mpsc;
@@ -27,7 +27,8 @@ use crate::reason::Reason;
 use crate::reason::too_large::size_to_hold;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{BodyName, DIGEST, LENGTH, MirrorStep, Mirrored, parsed};
-use crate::route::Routed;
+use crate::route::{Route, Routed};
+use crate::store::attributes::Slices;
 use crate::store::complete::ResponseUpload;
 use crate::store::responses::now;
 use crate::store::stored_response::{SlicedBody, StoredResponse};
@@ -53,6 +54,17 @@ pub enum HolderCall {
         len: u64,
         /// As `ALGORITHM:HEX`.
         digests: Vec<String>,
+    },
+    /// Store one slice of a striped body, or without `index` the head that makes this member's slices readable.
+    StoreStriped {
+        /// Those of its head.
+        fields: Vec<(String, String)>,
+        /// That of the whole body.
+        len: u64,
+        /// The number in the keys of its slices, and their length.
+        slices: (u64, u64),
+        /// That of the slice.
+        index: Option<u64>,
     },
     /// Look whether all of it is stored. A use keeps it from being evicted next.
     Check {
@@ -96,7 +108,7 @@ pub type FoundBody = (u64, TransferStream<'static>);
 /// Makes the calls of one import or export.
 #[derive(Debug)]
 pub struct ResponseHolders {
-    mirrors: Arc<MirrorService>,
+    pub(super) mirrors: Arc<MirrorService>,
     /// Connections live on the event loop that has opened them, and this is no network thread.
     client: std::sync::OnceLock<OriginClient>,
 }
@@ -108,7 +120,7 @@ impl ResponseHolders {
 
     /// The name of the member that owns a response. `None`: this node.
     pub fn owner_of(&self, request: &ProxyRequest) -> Option<String> {
-        self.mirrors.cache.bodies.origins.members.as_ref()?.owner_name(request.placement())
+        self.mirrors.cache.bodies.origins.members.as_ref()?.owner_name(&request.owner_key())
     }
 
     /// Makes the branches, tags and 404s of a service stale on all members.
@@ -128,10 +140,23 @@ impl ResponseHolders {
         {
             return Ok(Some(found));
         }
-        match self.owner_of(request) {
-            Some(owner) => self.ask_member(owner, request, &call, no_body()).await,
-            None => run(&self.mirrors, request, &call, stream::empty().boxed()).await,
+        let found = self.send(request, &call, None).await;
+        let members = self.mirrors.cache.bodies.origins.members.as_ref();
+        // A new owner may not have its replica yet.
+        if let Some(members) = members
+            && matches!(call, HolderCall::ReadAny { skip: 0, .. })
+            && !matches!(found, Ok(Some(_)))
+        {
+            for holder in members.holders(request.placement(), &request.route.settings) {
+                if let Ok(Some(held)) = self
+                    .ask_member(holder.0.to_string(), Some(holder), request, &call, no_body())
+                    .await
+                {
+                    return Ok(Some(held));
+                }
+            }
         }
+        found
     }
 
     /// Stores a response. When this returns, it survives a crash of the process.
@@ -139,16 +164,41 @@ impl ResponseHolders {
         &self,
         request: &ProxyRequest,
         (fields, digests): (&HeaderMap, &[Digest]),
-        (len, mut body): (u64, TransferStream<'_>),
+        (len, body): (u64, TransferStream<'_>),
     ) -> Result<(), TransferError> {
         let text = |(name, value): (&HeaderName, &HeaderValue)| {
             Some((name.to_string(), value.to_str().ok()?.to_owned()))
         };
         let fields = fields.iter().filter_map(text).collect();
+        if self.is_striped(len) {
+            return self.store_striped(request, (fields, digests), (len, body)).await;
+        }
         let digests = digests.iter().map(ToString::to_string).collect();
         let call = HolderCall::Store { fields, len, digests };
-        let Some(owner) = self.owner_of(request) else {
-            return run(&self.mirrors, request, &call, body).await.map(drop);
+        self.send(request, &call, Some(body)).await.map(drop)
+    }
+
+    /// Makes a call of the owner.
+    pub(super) async fn send(
+        &self,
+        request: &ProxyRequest,
+        call: &HolderCall,
+        body: Option<TransferStream<'_>>,
+    ) -> Result<Option<FoundBody>, TransferError> {
+        let Some((members, owner)) =
+            self.mirrors.cache.bodies.origins.members.as_ref().zip(self.owner_of(request))
+        else {
+            return run(
+                &self.mirrors,
+                request,
+                call,
+                body.unwrap_or_else(|| stream::empty().boxed()),
+            )
+            .await;
+        };
+        let way = members.owner(&request.owner_key(), &request.route.settings);
+        let Some(mut body) = body else {
+            return self.ask_member(owner, way, request, call, no_body()).await;
         };
         let (sender, mut receiver) = mpsc::channel(4);
         let frames = stream::poll_fn(move |cx| receiver.poll_recv(cx));
@@ -160,12 +210,13 @@ impl ResponseHolders {
             {}
             Ok(())
         };
-        future::try_join(feeding, self.ask_member(owner, request, &call, upload)).await.map(drop)
+        Ok(future::try_join(feeding, self.ask_member(owner, way, request, call, upload)).await?.1)
     }
 
     async fn ask_member(
         &self,
         name: String,
+        way: Option<(u64, Route)>,
         request: &ProxyRequest,
         call: &HolderCall,
         body: RequestBody,
@@ -174,7 +225,7 @@ impl ResponseHolders {
         let failed =
             |why: String| TransferError::Member(name.clone(), StatusCode::BAD_GATEWAY, why);
         let members = origins.members.as_ref().ok_or(TransferError::Interrupted)?;
-        let way = members.owner(request.placement(), &request.route.settings);
+
         let (owner, way) = way.ok_or_else(|| failed("it cannot be reached".into()))?;
         let call = serde_json::to_vec(call).ok().and_then(|own| HeaderValue::from_bytes(&own).ok());
         let mut outgoing =
@@ -280,7 +331,24 @@ async fn run(
                 .await
                 .map(|()| None);
         }
-        HolderCall::IsKept => return Ok(store.is_kept(request.key()).then(done)),
+        HolderCall::StoreStriped { fields, len, slices: (number, slice_len), index } => {
+            let slices = Slices { number: *number, len: (*slice_len).max(1), is_striped: true };
+            let upload = ResponseUpload::striped(
+                &store,
+                request,
+                head_of(request, fields, *len)?,
+                (slices, *len),
+            );
+            let bytes = body.scan((), |(), next| future::ready(next.ok()));
+            let stored = match index {
+                Some(index) => upload.store_slice(*index, bytes).await,
+                None => upload.finish().await,
+            };
+            return stored
+                .map(|()| None)
+                .map_err(|error| TransferError::Cache(request.uri.path().to_owned(), error));
+        }
+        HolderCall::IsKept => return Ok(store.is_kept_anywhere(request.key()).then(done)),
         HolderCall::Room { bytes, longest } => {
             return check_room(mirrors, request, *bytes, *longest).map(|()| None);
         }
@@ -328,7 +396,7 @@ fn striped(
     request: &ProxyRequest,
     entry: &StoredResponse,
 ) -> Option<(Arc<ProxyRequest>, SlicedBody)> {
-    let body = mirrors.cache.striped_body(request, entry)?;
+    let body = mirrors.cache.striped_body(entry)?;
     let mut own = request.derived(Method::GET, request.headers.clone());
     own.headers.insert(CACHE_CONTROL, HeaderValue::from_static("only-if-cached"));
     if body.head_key.contains("#body-") {
@@ -391,6 +459,23 @@ async fn store_here(
 ) -> Result<(), TransferError> {
     let name = request.original.path_and_query.path();
     let failed = |error: CacheError| TransferError::Cache(name.to_owned(), error);
+    let store = mirrors.cache.bodies.store.uncounted();
+    let head = head_of(request, lines, len)?;
+    let mut upload = ResponseUpload::begin(&store, request, head, len).await.map_err(failed)?;
+    let mut hasher = BodyHasher::new(digests, len);
+    while let Some(bytes) = body.try_next().await? {
+        hasher.update(bytes.clone()).await?;
+        upload.write(&bytes).await.map_err(failed)?;
+    }
+    hasher.verify(name).await?;
+    upload.finish().await.map_err(failed)
+}
+
+fn head_of(
+    request: &ProxyRequest,
+    lines: &[(String, String)],
+    len: u64,
+) -> Result<Stored, TransferError> {
     let mirrored = request.mirrored.as_ref().ok_or(TransferError::Interrupted)?;
     let field = |(name, value): &(String, String)| Some((name.parse().ok()?, value.parse().ok()?));
     let mut fields: HeaderMap = lines.iter().filter_map(field).collect();
@@ -404,17 +489,9 @@ async fn store_here(
     let stored =
         policy.store(&request.head(), &ResponseHead { status, headers: &fields }, now(), now());
     let Ok(Storable::Whole(head)) = stored else {
-        return Err(TransferError::NotServed(name.to_owned()));
+        return Err(TransferError::NotServed(request.original.path_and_query.path().to_owned()));
     };
-    let store = mirrors.cache.bodies.store.uncounted();
-    let mut upload = ResponseUpload::begin(&store, request, head, len).await.map_err(failed)?;
-    let mut hasher = BodyHasher::new(digests, len);
-    while let Some(bytes) = body.try_next().await? {
-        hasher.update(bytes.clone()).await?;
-        upload.write(&bytes).await.map_err(failed)?;
-    }
-    hasher.verify(name).await?;
-    upload.finish().await.map_err(failed)
+    Ok(head)
 }
 
 fn check_room(

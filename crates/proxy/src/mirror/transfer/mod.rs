@@ -5,9 +5,11 @@ mod error;
 mod hashing;
 mod holder;
 mod site;
+mod striped;
 
 pub use error::{TransferError, TransferStream};
 pub use hashing::BodyHasher;
 pub(crate) use holder::answer_member;
 pub use holder::{BUNDLE_CALL, FoundBody, HolderCall, ResponseHolders, WantedFile, collect};
 pub use site::{BundleOperator, MirrorSite, ResponseForm, file_fields};
+pub use striped::FileShare;

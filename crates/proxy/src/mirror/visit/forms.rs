@@ -67,7 +67,9 @@ impl MirrorService {
     pub(in crate::mirror) async fn forget_other_form(&self, request: &ProxyRequest) {
         let Some(own) = request.mirrored.as_deref() else { return };
         for other in [in_other_form(request, own), unchanged(request, own)].into_iter().flatten() {
-            self.cache.bodies.store.remove(&keys::key(self, request, &other)).await;
+            self.cache
+                .invalidate_stale(&keys::key(self, request, &other), request.is_personal())
+                .await;
         }
     }
 }

@@ -216,7 +216,7 @@ impl Visit<'_> {
         };
         let Some(prefix) = path.located.target.key.strip_suffix(ANY) else { return Vec::new() };
         let readers = reader.and_anonymous().into_iter();
-        let ends: Vec<_> = readers.filter_map(|one| one.key_end(&path, MirrorStep::Name)).collect();
+        let ends: Vec<_> = readers.flat_map(|one| one.key_ends(&path, MirrorStep::Name)).collect();
         let file = |key: &String| {
             let rest = key.strip_prefix(prefix)?;
             ends.iter().find_map(|end| rest.strip_suffix(end)).map(str::to_owned)

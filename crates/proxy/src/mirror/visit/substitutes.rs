@@ -248,14 +248,16 @@ impl Visit<'_> {
         // A member without a lease, or with a stalled disk, cannot tell what is stored.
         let is_sure = !bodies.store.is_stalled() && members.is_none_or(Peers::is_surely_current);
         let answer = preset.absence(&located.place.path, &OriginError::Offline.to_string());
-        (is_probe && is_sure && !bodies.store.is_kept(&located.target.key))
+        (is_probe && is_sure && !bodies.store.is_kept_anywhere(&located.target.key))
             .then(|| own_answer(self.client, preset, answer, Reason::OwnAnswer))
     }
 
     /// Whether the URL is kept, or the commit of a hub that it is about. The cache lets a kept response stand in only for its own key.
     async fn is_kept(&self) -> bool {
         match self.hub_request() {
-            _ if self.mirrors.cache.bodies.store.is_kept(&self.own.located.target.key) => true,
+            _ if self.mirrors.cache.bodies.store.is_kept_anywhere(&self.own.located.target.key) => {
+                true
+            }
             Some(hub) => self.reader().is_kept_commit(&hub).await,
             None => false,
         }
@@ -282,7 +284,7 @@ impl Visit<'_> {
         if is_beside && !matches!(self.source, StepSource::DryRun(_)) {
             let name = self.request(MirrorStep::Name, None);
             let store = &self.mirrors.cache.bodies.store;
-            if !store.is_kept(name.key()) {
+            if !store.is_kept_anywhere(name.key()) {
                 store.remove(name.key()).await;
             }
         }

@@ -134,7 +134,8 @@ const keptFor = ({ kept_until_ms: until }) => (until === null ? "kept forever" :
 
 function keepOf(one) {
   const part = isPartlyKept(one) ? [element("span", "note", ` ${number(one.kept_files)} of ${count(one.total_files, "file")}`)] : [];
-  return element("span", "", badge(keptFor(one), one.lost ? "degraded" : "ok"), ...part);
+  const short = one.shortage ? [" ", badge(`${one.shortage.replicas} of ${one.shortage.wanted} replicas`, "degraded")] : [];
+  return element("span", "", badge(keptFor(one), one.lost ? "degraded" : "ok"), ...part, ...short);
 }
 
 function showOne(list, name) {
@@ -171,6 +172,7 @@ function facts(one) {
     ["Size", `${size(one)} in ${count(one.files.length - (one.omitted_files ?? 0), "file")}`],
     ["Stored", completeness(one)],
     ["Eviction", one.kept ? keepOf(one) : "not kept"],
+    ...(one.shortage ? [["Missing replicas", one.shortage.lacks_room ? "the voters have no room for more" : "a voter is away or is still copying"]] : []),
     ["Pulls", number(one.pulls)],
     ["Last pull", one.last_pulled_ms && `${ago(one.last_pulled_ms)}${client && ` by ${client}`}`],
     ["Platforms", one.platforms.join(", ")],

@@ -5,6 +5,9 @@ import { $, button, row, say } from "./dom.js";
 import { micros, sentence } from "./format.js";
 import { Poll } from "./poll.js";
 
+// Browsers and proxies give up on an answer after this time at the earliest.
+const PATIENCE_MS = 55000;
+
 const rows = new Map(); // by member
 const poll = new Poll(1000, async (signal) => show(await ask("/api/cluster", { signal })));
 
@@ -59,11 +62,24 @@ function addRow(id) {
   return { line, vote, lead };
 }
 
+// A removal can take hours. A new request continues with the files that are still to be copied.
+async function change(what, id) {
+  for (;;) {
+    const began = performance.now();
+    try {
+      return await ask(`/api/cluster/${what}`, { method: "POST", body: { id } });
+    } catch (error) {
+      const hasTimedOut = (error.status ?? 504) === 504 && performance.now() - began > PATIENCE_MS;
+      if (what !== "remove" || !hasTimedOut) throw error;
+    }
+  }
+}
+
 async function act(what, id, question) {
   if (question && !confirm(question)) return;
-  say($("cluster-said"), "In progress…");
+  say($("cluster-said"), what === "remove" ? `The voters first copy any kept files of member ${id}. Do not stop it or close this page…` : "In progress…");
   try {
-    show(await ask(`/api/cluster/${what}`, { method: "POST", body: { id } }));
+    show(await change(what, id));
     say($("cluster-said"), "Done.");
   } catch (error) {
     say($("cluster-said"), sentence(error.message), "failing");

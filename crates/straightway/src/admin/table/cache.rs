@@ -43,12 +43,13 @@ pub const CACHE_FILE: &[Stat<Presence>] = stats! {
     Gauge file_in_place "" "Whether the cache file is still at its path, with its full length; 0: it was deleted, replaced or truncated, and `/health/ready` says what to do." |found| u64::from(*found == Presence::InPlace);
 };
 
-/// The space for keeps, and their losses. These statistics also belong to the group `cache`.
-pub(in crate::admin) const KEEPS: &[Stat<(KeepRoom, Vec<KeepLoss>)>] = stats! {
-    Gauge kept_bytes "bytes" "Space that is set aside for kept files, whether they are stored yet or not." |(room, _)| room.bytes;
-    Gauge keep_limit_bytes "bytes" "The most that may be kept: about three quarters of the capacity." |(room, _)| room.limit;
-    Gauge kept_lost_files "" "Kept files that are missing, or to which no route leads. In a cluster, those of all members. Health names their keeps." |(_, losses)| losses.iter().map(|loss| loss.files).fold(0, u64::saturating_add);
-    Gauge kept_lost_bytes "bytes" "The length of the kept files that are missing." |(_, losses)| losses.iter().map(|loss| loss.bytes).fold(0, u64::saturating_add);
+/// The space for keeps, their losses, and how many lack replicas. These statistics also belong to the group `cache`.
+pub(in crate::admin) const KEEPS: &[Stat<(KeepRoom, Vec<KeepLoss>, usize)>] = stats! {
+    Gauge kept_bytes "bytes" "Space that is set aside for kept files, whether they are stored yet or not." |(room, ..)| room.bytes;
+    Gauge keep_limit_bytes "bytes" "The most that may be kept: about three quarters of the capacity." |(room, ..)| room.limit;
+    Gauge kept_lost_files "" "Kept files that are missing, or to which no route leads. In a cluster, those of all members. Health names their keeps." |(_, losses, _)| losses.iter().map(|loss| loss.files).fold(0, u64::saturating_add);
+    Gauge kept_lost_bytes "bytes" "The length of the kept files that are missing." |(_, losses, _)| losses.iter().map(|loss| loss.bytes).fold(0, u64::saturating_add);
+    Gauge keeps_short "" "Keeps of a cluster whose files have too few replicas on voters that answer. Health says why." |(.., short)| *short as u64;
 };
 
 /// Statistics of the memory for the bodies of large objects: group `memory`.

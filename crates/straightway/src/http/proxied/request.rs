@@ -74,7 +74,6 @@ pub(in crate::http) fn request(
         token_name,
         worker: exchange.worker(),
         takes_mapped: !exchange.copies(),
-        is_repair: false,
     };
 
     Arc::new(ProxyRequest::new(route, &host, method, uri, headers, client))

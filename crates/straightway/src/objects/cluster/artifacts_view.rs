@@ -1,4 +1,6 @@
 //! [`ArtifactsView`]: a member as the crate of artifacts sees it.
+use std::time::Duration;
+
 use futures_util::future::BoxFuture;
 use straightway_artifacts::inventory::Caches;
 use straightway_artifacts::keep::MemberAccess;
@@ -17,9 +19,14 @@ use crate::storage::Storage;
 pub(crate) struct ArtifactsView {
     pub(crate) storage: Storage,
     pub(crate) cluster: Option<Cluster>,
+    pub(crate) replication: (usize, Duration),
 }
 
 impl MemberAccess for ArtifactsView {
+    fn replication(&self) -> (usize, Duration) {
+        self.replication
+    }
+
     fn key_of(&self, object: ObjectId) -> String {
         object_key(object)
     }

@@ -7,9 +7,10 @@ use bytes::Bytes;
 use straightway_artifacts::keep::{KEEP_QUESTION, Keeps};
 use straightway_cache::{ObjectMeta, Observer as CacheObserver, Purge, Removal};
 use straightway_cluster::catalogue::{Entry, Event, Scope as Purged};
+use straightway_cluster::transfer::ChunkSource;
 use straightway_cluster::{BoxFuture, Cluster, ObjectId, ObjectStore, Observer, RaftId};
 use straightway_codec::event::{EventRef, Kind, Scope};
-use straightway_proxy::{MissedPurges, Proxy, ResponseStore, STRIPE_QUESTION};
+use straightway_proxy::{MissedPurges, Proxy, REVOKE_QUESTION, ResponseStore, STRIPE_QUESTION};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
@@ -209,6 +210,12 @@ impl Observer for ClusterObserver {
                 let answer = runtime.spawn(keeps.answer(question.to_vec())).await;
                 return answer.map_err(|_| "it is being stopped")?;
             }
+            if let Some(keys) = question.strip_prefix(REVOKE_QUESTION) {
+                let (proxy, (_, runtime)) =
+                    self.origins.get().zip(self.answering.get()).ok_or("it has no routes")?;
+                drop(runtime.spawn(proxy.clone().revoke(keys.to_vec())).await);
+                return Ok(Bytes::new());
+            }
             if question == STRIPE_QUESTION {
                 return Ok(self.origins.get().ok_or("it has no routes")?.stripe_offer().into());
             }
@@ -219,6 +226,13 @@ impl Observer for ClusterObserver {
             let mut task = JoinSet::new();
             task.spawn_on(answer(question, storage.clone(), self.origins.get().cloned()), runtime);
             task.join_next().await.and_then(Result::ok).ok_or("it is being stopped")?
+        })
+    }
+
+    fn open_unlogged(&self, question: Vec<u8>) -> BoxFuture<'_, Option<Box<dyn ChunkSource>>> {
+        Box::pin(async move {
+            let opening = self.keeps.get()?.upgrade()?.open_bulk(question);
+            self.answering.get()?.1.spawn(opening).await.ok()?
         })
     }
 

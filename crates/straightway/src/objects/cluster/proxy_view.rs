@@ -38,11 +38,21 @@ impl Membership for ProxyView {
     }
 
     fn keeper(&self, key: &str) -> Option<PeerMember> {
-        self.cluster.keeper(key).as_deref().map(peer)
+        let mut keeper = self.cluster.keeper(key);
+        if !self.is_lasting(keeper.as_ref().map_or(self.cluster.id(), |own| own.id))
+            && self.responses.is_kept_anywhere(key)
+        {
+            keeper = self.cluster.lasting_keeper(key);
+        }
+        keeper.as_deref().map(peer)
+    }
+
+    fn is_lasting(&self, member: u64) -> bool {
+        self.cluster.is_lasting(member)
     }
 
     fn lacks_member(&self) -> bool {
-        self.cluster.status().members.iter().any(|own| own.role != "learner" && !own.healthy)
+        self.cluster.catalogue().members().iter().any(|own| !self.cluster.answers(own.id))
     }
 
     fn others(&self) -> Vec<PeerMember> {

@@ -1,0 +1,310 @@
+//! [`Placement`]: which voters hold the replicas of each kept file. It follows from the keeps and the voters alone, so all members compute
+//! the same.
+//!
+//! Each file gets its first replica before any gets its second, on the voter that ranks highest for it and has room. So a cluster keeps as
+//! much as with one replica, and gives up further ones as it fills.
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use straightway_cache::Disks;
+use straightway_cluster::node::weighted_rank;
+
+use super::record::KeepRecord;
+
+/// The unit in which long files are placed, which is the usual length of a slice.
+const EXTENT_BYTES: u64 = 8 << 20;
+/// A file up to this length is placed as a whole.
+pub(super) const MAX_WHOLE_BYTES: u64 = 4 * EXTENT_BYTES;
+/// Every member protects its copies of responses up to this length, and they get all their replicas first.
+pub(super) const SMALL_BYTES: u64 = 16 << 10;
+/// What a keep and a stem claim on every member, with the record and its copy.
+const KEEP_BYTES: u64 = 10 << 10;
+const STEM_BYTES: u64 = 1536;
+/// Further replicas leave this part of a member's limit free, for files that are moving.
+const RESERVE_PART: u64 = 16;
+
+/// How much a member may keep.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct KeepCapacity {
+    pub(super) bytes: u64,
+    pub(super) region_size: u64,
+}
+
+/// A member that may hold replicas.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Voter {
+    pub(super) id: u64,
+    pub(super) capacity: KeepCapacity,
+    pub(super) presence: Presence,
+}
+
+/// An absent voter retains its places, so that its return moves nothing. Others stand in as far as they have room left.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Presence {
+    Answering,
+    /// They do so where less than a majority of the holders answers.
+    Silent,
+    /// They do so everywhere.
+    Lost,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Placement {
+    /// At most 64.
+    pub(super) voters: Vec<Voter>,
+    /// The replicas that each file should have.
+    pub(super) copies: usize,
+    pub(super) stems: HashMap<String, PlacedStem>,
+    /// The bytes for which no voter has room.
+    pub(super) unplaced_bytes: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct PlacedStem {
+    pub(super) bytes: u64,
+    /// Whether more than a lease names it. Otherwise it only has its room.
+    pub(super) is_replicated: bool,
+    is_indivisible: bool,
+    /// For each extent, one bit for each voter that holds it.
+    extents: Vec<u64>,
+}
+
+impl Placement {
+    /// `records` and `voters` are in the order of their names and numbers.
+    pub(super) fn new(records: &[Arc<KeepRecord>], mut voters: Vec<Voter>, copies: usize) -> Self {
+        voters.truncate(u64::BITS as usize);
+        let (mut stems, copies) = (stems_of(records), copies.min(voters.len()));
+        let total = voters.iter().map(|own| own.capacity.bytes).fold(0, u64::saturating_add);
+        // A request may state any length.
+        let mut divisible = total.saturating_mul(4);
+        for (_, own) in &mut stems {
+            let is_spread =
+                !own.is_indivisible && (MAX_WHOLE_BYTES + 1..=divisible).contains(&own.bytes);
+            divisible -= if is_spread { own.bytes } else { 0 };
+            own.extents = (0..if is_spread { own.bytes.div_ceil(EXTENT_BYTES) } else { 1 })
+                .map(|_| 0)
+                .collect();
+        }
+        let overhead = records.len() as u64 * KEEP_BYTES + stems.len() as u64 * STEM_BYTES;
+        let mut load = VoterLoad { voters: &voters, used: vec![overhead; voters.len()] };
+        let mut rounds = vec![(u64::MAX, 1, Presence::Lost), (SMALL_BYTES, copies, Presence::Lost)];
+        rounds.extend((2..=copies).map(|count| (u64::MAX, count, Presence::Lost)));
+        rounds.extend([
+            (u64::MAX, copies / 2 + 1, Presence::Answering),
+            (u64::MAX, copies, Presence::Silent),
+        ]);
+        for (longest, count, worst) in rounds {
+            for (stem, own) in stems.iter_mut().filter(|(_, own)| own.bytes <= longest) {
+                load.fill(stem, own, count, worst);
+            }
+        }
+        let unplaced = stems.iter().map(|(_, own)| own.bytes_where(|holders| holders == 0));
+        let unplaced_bytes = unplaced.fold(0, u64::saturating_add);
+        Self {
+            stems: stems.into_iter().map(|(stem, own)| (stem.to_owned(), own)).collect(),
+            voters,
+            copies,
+            unplaced_bytes,
+        }
+    }
+
+    /// The voters that are to hold the byte of a stem at this offset.
+    pub(super) fn holders(&self, stem: &str, offset: u64) -> impl Iterator<Item = &Voter> {
+        let bits =
+            self.stems.get(stem).and_then(|own| at_offset(&own.extents, offset)).unwrap_or(0);
+        self.voters
+            .iter()
+            .enumerate()
+            .filter(move |(at, _)| bits >> at & 1 == 1)
+            .map(|(_, own)| own)
+    }
+
+    /// For each extent of a stem, whether a member is to hold it.
+    pub(super) fn duties(&self, stem: &str, member: u64) -> Vec<bool> {
+        let (bit, extents) =
+            (self.bit_of(member), self.stems.get(stem).into_iter().flat_map(|own| &own.extents));
+        extents.map(|holders| holders & bit != 0).collect()
+    }
+
+    /// The bytes of those extents. `None`: there are none.
+    pub(super) fn share(&self, stem: &str, member: u64) -> Option<u64> {
+        let (bit, own) = (self.bit_of(member), self.stems.get(stem)?);
+        own.extents
+            .iter()
+            .any(|holders| holders & bit != 0)
+            .then(|| own.bytes_where(|holders| holders & bit != 0))
+    }
+
+    /// Whether a stem has fewer places than it should.
+    pub(super) fn lacks_room(&self, stem: &str) -> bool {
+        self.stems.get(stem).is_some_and(|own| {
+            own.extents.iter().any(|holders| (holders.count_ones() as usize) < self.copies)
+        })
+    }
+
+    pub(super) fn has_voter(&self, member: u64) -> bool {
+        self.bit_of(member) != 0
+    }
+
+    fn bit_of(&self, member: u64) -> u64 {
+        self.voters.iter().position(|own| own.id == member).map_or(0, |at| 1 << at)
+    }
+}
+
+/// The value for the extent with this offset. The last one also takes what a file has grown by.
+pub(super) fn at_offset<T: Copy>(extents: &[T], offset: u64) -> Option<T> {
+    extents.get(usize::try_from(offset / EXTENT_BYTES).ok()?).or(extents.last()).copied()
+}
+
+impl PlacedStem {
+    fn len_of(&self, index: usize) -> u64 {
+        if index + 1 == self.extents.len() {
+            self.bytes - index as u64 * EXTENT_BYTES
+        } else {
+            EXTENT_BYTES
+        }
+    }
+
+    fn bytes_where(&self, counts: impl Fn(u64) -> bool) -> u64 {
+        (0..self.extents.len())
+            .filter(|at| counts(self.extents[*at]))
+            .map(|at| self.len_of(at))
+            .sum()
+    }
+}
+
+/// The bytes that each voter has been given so far.
+struct VoterLoad<'a> {
+    voters: &'a [Voter],
+    used: Vec<u64>,
+}
+
+impl VoterLoad<'_> {
+    /// Gives each extent `count` holders among the voters that are at least as present as `worst`.
+    fn fill(&mut self, stem: &str, own: &mut PlacedStem, count: usize, worst: Presence) {
+        let voters = self.voters;
+        let eligible = || (0..voters.len()).filter(|at| voters[*at].presence <= worst);
+        let mut shares: Vec<_> =
+            (0..voters.len()).map(|at| own.bytes_where(|holders| holders >> at & 1 == 1)).collect();
+        for index in 0..own.extents.len() {
+            for _ in eligible().filter(|at| own.extents[index] >> at & 1 == 1).count()..count {
+                let (holders, len) = (own.extents[index], own.len_of(index));
+                // The keys by which requests find the owners, so that an owner is a holder.
+                let key = if own.extents.len() == 1 {
+                    stem.to_owned()
+                } else {
+                    format!("{stem}#{index:x}")
+                };
+                let offers = eligible().filter(|at| holders >> at & 1 == 0).filter_map(|at| {
+                    let Voter { id, capacity: KeepCapacity { bytes, region_size }, .. } =
+                        voters[at];
+                    (len <= bytes).then_some(())?;
+                    let [before, after] =
+                        [shares[at], shares[at] + len].map(|len| Disks::claim_of(region_size, len));
+                    let used = (self.used[at] + after).saturating_sub(before);
+                    let reserve = if holders == 0 || own.bytes <= SMALL_BYTES {
+                        0
+                    } else {
+                        bytes / RESERVE_PART
+                    };
+                    (used <= bytes - reserve || len == 0 && bytes > 0)
+                        .then(|| (weighted_rank(&key, id, 1), at, used))
+                });
+                let Some((_, at, used)) = offers.max_by(|one, other| one.0.total_cmp(&other.0))
+                else {
+                    break;
+                };
+                own.extents[index] |= 1 << at;
+                shares[at] += len;
+                self.used[at] = used;
+            }
+        }
+    }
+}
+
+/// Each stem once, in the order of the keeps, so that whole artifacts get a further replica if not all can.
+fn stems_of(records: &[Arc<KeepRecord>]) -> Vec<(&str, PlacedStem)> {
+    let (mut all, mut places) = (Vec::<(_, PlacedStem)>::new(), HashMap::new());
+    for record in records {
+        for (stem, bytes, _) in record.stems() {
+            let at = *places.entry(stem).or_insert_with(|| {
+                all.push((stem, PlacedStem::default()));
+                all.len() - 1
+            });
+            all[at].1.bytes = bytes.max(all[at].1.bytes);
+            all[at].1.is_replicated |= !record.is_lease();
+        }
+        for (stem, own) in record.paths.iter().filter(|(_, own)| own.is_indivisible) {
+            all[places[own.blob.as_deref().unwrap_or(stem)]].1.is_indivisible = true;
+        }
+    }
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::record::KeptPath;
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    fn place(files: &[u64], voters: &[(u64, Presence)]) -> Placement {
+        let paths = files.iter().enumerate().map(|(at, mib)| {
+            (at.to_string(), KeptPath { bytes: mib * MIB, ..KeptPath::default() })
+        });
+        let voters = voters.iter().zip(1..).map(|(&(mib, presence), id)| Voter {
+            id,
+            capacity: KeepCapacity { bytes: mib * MIB, region_size: 4 * MIB },
+            presence,
+        });
+        Placement::new(
+            &[Arc::new(KeepRecord { paths: paths.collect(), ..KeepRecord::default() })],
+            voters.collect(),
+            3,
+        )
+    }
+
+    fn fewest(placement: &Placement, among: u64) -> Option<u32> {
+        placement
+            .stems
+            .values()
+            .flat_map(|own| &own.extents)
+            .map(|own| (own & among).count_ones())
+            .min()
+    }
+
+    #[test]
+    fn replicas_give_way_as_the_voters_fill_and_none_exceeds_its_limit() {
+        let voters = [400, 400, 200].map(|mib| (mib, Presence::Answering));
+        for (mib, replicas) in [(100, 3), (300, 2), (900, 1), (1100, 0), (1 << 40, 0)] {
+            let placement = place(&[mib, 1, 0], &voters);
+            assert_eq!(
+                (fewest(&placement, !0), placement.unplaced_bytes > 0),
+                (Some(replicas), replicas == 0),
+                "{mib}"
+            );
+            for voter in &placement.voters {
+                assert!(placement.share("0", voter.id) <= Some(voter.capacity.bytes));
+            }
+        }
+    }
+
+    #[test]
+    fn an_absent_voter_retains_its_places_and_others_stand_in() {
+        let mut voters = [(1000, Presence::Answering); 5];
+        let before = place(&[300], &voters);
+        for (presence, replicas) in [(Presence::Silent, 2), (Presence::Lost, 3)] {
+            voters[..2].fill((1000, presence));
+            let after = place(&[300], &voters);
+            assert_eq!(fewest(&after, 0b11100), Some(replicas));
+            assert!(
+                before.stems["0"]
+                    .extents
+                    .iter()
+                    .zip(&after.stems["0"].extents)
+                    .all(|(old, new)| old & new == *old)
+            );
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! [`StemCensus`]: what the members that answer hold under one stem.
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use straightway_proxy::keep::Replica;
+
+use crate::keep::placement::at_offset;
+
+/// One member's answer.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct StemHolding {
+    /// For each extent, whether the member's own placement gives it that one. Read before `replicas`.
+    pub(super) duties: Vec<bool>,
+    /// Whether its cache protects them.
+    pub(super) is_kept: bool,
+    pub(super) replicas: Vec<Replica>,
+}
+
+/// By member.
+#[derive(Debug, Default)]
+pub(super) struct StemCensus(pub(super) BTreeMap<u64, StemHolding>);
+
+/// The members that have one version of a response, the newest head first. Never empty.
+pub(super) type Sources<'a> = Vec<(u64, &'a Replica)>;
+
+impl StemCensus {
+    /// The version of each response that all holders should have: the newest whole one, or else the newest.
+    pub(super) fn current(&self) -> Vec<Sources<'_>> {
+        let mut versions = BTreeMap::<_, Sources<'_>>::new();
+        for (member, holding) in &self.0 {
+            for own in &holding.replicas {
+                versions.entry((own.name(), own.version)).or_default().push((*member, own));
+            }
+        }
+        let mut versions: Vec<_> = versions.into_values().collect();
+        for sources in &mut versions {
+            sources.sort_by_key(|(_, own)| Reverse(own.time));
+        }
+        versions.sort_by_cached_key(|sources| Reverse((is_whole(sources), sources[0].1.time)));
+        // A key leads either to a response or to variants.
+        let (mut varies, mut current) = (BTreeMap::new(), BTreeMap::new());
+        for sources in versions {
+            let (key, variant) = sources[0].1.name();
+            if *varies.entry(key).or_insert(variant.is_some()) == variant.is_some() {
+                current.entry((key, variant)).or_insert(sources);
+            }
+        }
+        current.into_values().collect()
+    }
+
+    /// Whether a member has a part, protects it, and knows that it has to. Two members with different placements thus never rely on each
+    /// other.
+    pub(super) fn vouches(&self, member: u64, sources: &Sources<'_>, part: u64) -> bool {
+        let place = sources[0].1.place_of(part);
+        sources.iter().any(|(id, own)| *id == member && own.has(part))
+            && self
+                .0
+                .get(&member)
+                .is_some_and(|own| own.is_kept && at_offset(&own.duties, place) == Some(true))
+    }
+
+    /// Whether the members together have all of a body.
+    pub(super) fn has_body(&self) -> bool {
+        self.current().iter().any(|sources| sources[0].1.len > 0 && is_whole(sources))
+    }
+
+    /// Whether any part of a response would go with this member.
+    pub(super) fn depends_on(&self, member: u64) -> bool {
+        let is_safe = |id: &u64| *id != member && self.0.get(id).is_some_and(|own| own.is_kept);
+        self.current().iter().any(|sources| {
+            let has = |part, is_asked: &dyn Fn(&u64) -> bool| {
+                sources.iter().any(|(id, own)| is_asked(id) && own.has(part))
+            };
+            sources[0].1.parts().any(|part| has(part, &|id| *id == member) && !has(part, &is_safe))
+        })
+    }
+
+    /// The fewest members that count and protect some part, with the place of that part. A client's new login or a new version makes no
+    /// shortage, so the best-off response decides, in any version. `None`: none is whole.
+    pub(super) fn fewest(&self, counts: impl Fn(u64) -> bool) -> Option<(usize, u64)> {
+        let counted = || self.0.iter().filter(|(id, own)| own.is_kept && counts(**id));
+        let each = self.current().into_iter().filter(is_whole).filter_map(|sources| {
+            let model = sources[0].1;
+            let has = |own: &Replica, part| {
+                own.name() == model.name()
+                    && if own.version == model.version {
+                        own.has(part)
+                    } else {
+                        own.stored_bytes() == own.len
+                    }
+            };
+            let holders = |part| {
+                counted()
+                    .filter(|(_, holding)| holding.replicas.iter().any(|own| has(own, part)))
+                    .count()
+            };
+            Some((
+                model.len > 0,
+                model.parts().map(|part| (holders(part), model.place_of(part))).min()?,
+            ))
+        });
+        each.max().map(|(_, fewest)| fewest)
+    }
+}
+
+pub(super) fn is_whole(sources: &Sources<'_>) -> bool {
+    sources[0].1.parts().all(|part| sources.iter().any(|(_, own)| own.has(part)))
+}

@@ -1,0 +1,19 @@
+//! The replicas of kept files in a cluster.
+//!
+//! Each member compares what all hold with the placement, fetches what it lacks, and gives up what is safe elsewhere. The same pass serves
+//! a new keep, a join, a lost disk and a removal.
+//!
+//! | file | job |
+//! |---|---|
+//! | `replicator.rs` | learns the voters, and computes the placement |
+//! | `census.rs` | what the members hold under one stem, and what follows from that, without I/O |
+//! | `exchange.rs` | their lists and bytes on the cluster's bulk lane |
+//! | `pass.rs` | one pass, and the task that repeats it |
+//! | `rounds.rs` | has all members make passes while an operator waits |
+mod census;
+mod exchange;
+mod pass;
+mod replicator;
+mod rounds;
+
+pub(super) use replicator::Replicator;

@@ -1,0 +1,361 @@
+//! One pass of a member over kept stems: it fetches the parts that the placement gives it, and gives up those that their holders have.
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use futures_util::{StreamExt as _, stream};
+use straightway_proxy::keep::ReplicaError;
+use tokio::sync::OnceCell;
+use tokio::time::{Instant, sleep};
+
+use super::census::{Sources, StemCensus, is_whole};
+use super::replicator::{POLL, PassReport, ReplicaQuestion, Replicator, STEM_LOCKS};
+use crate::keep::agreed::detached;
+use crate::keep::members::{batches, call};
+use crate::keep::messages::ReplicaShortage;
+use crate::keep::placement::{Placement, at_offset};
+
+/// How often the task looks for a reason to make a pass.
+const TICK: Duration = Duration::from_millis(500);
+/// The least time between two passes without a reason. Their lists take at most a hundredth of the time.
+const INTERVAL: Duration = Duration::from_secs(10);
+/// Stems that are fetched at a time.
+const AT_ONCE: usize = 16;
+/// A member fetches nothing while its claims exceed their limit by this part.
+const EXCESS_PART: u64 = 8;
+
+/// The work on the stems of one census.
+struct PassBatch<'a> {
+    own: &'a Replicator,
+    /// The members that have answered.
+    others: &'a [u64],
+    /// Those whose listed replicas are known to be on the medium.
+    flushed: OnceCell<Vec<u64>>,
+    /// Those of the census.
+    began: Instant,
+    ended: Instant,
+}
+
+impl Replicator {
+    /// Runs until it is dropped.
+    pub(in crate::keep) async fn run(&self) {
+        let (disks, mut changed) = (&self.table().storage.disks, self.table().changed.subscribe());
+        let presence =
+            || self.voters().into_iter().map(|own| (own.id, own.presence)).collect::<Vec<_>>();
+        let circumstances = || {
+            (
+                presence(),
+                self.cluster.may_serve(),
+                disks.arrangement(),
+                disks.stats().checksum_failures,
+            )
+        };
+        let (mut pause, mut before) = (TICK, circumstances());
+        loop {
+            // It would only repeat the work of the passes for which an operator waits.
+            let waiting = Instant::now();
+            while waiting.elapsed() < INTERVAL
+                && self.state.lock().last_poll.is_some_and(|own| own.elapsed() < POLL)
+                && circumstances() == before
+            {
+                sleep(TICK).await;
+            }
+            changed.mark_unchanged();
+            before = circumstances();
+            let mut listing = Duration::ZERO;
+            let report = self.pass(None, &mut listing).await;
+            let longest = INTERVAL.max(listing * 100);
+            pause = match report {
+                PassReport { has_changed: true, .. } => TICK,
+                PassReport { is_unsettled: true, .. } => longest.min(pause * 2),
+                _ => longest,
+            };
+            let next = Instant::now() + pause;
+            sleep(TICK.max(listing * 4).min(INTERVAL)).await;
+            while circumstances() == before
+                && !changed.has_changed().unwrap_or(true)
+                && Instant::now() < next
+            {
+                sleep(TICK).await;
+            }
+            if Instant::now() < next {
+                pause = TICK;
+            }
+        }
+    }
+
+    /// Covers the keeps with these names, or all. Adds the time that it has spent on lists to `listing`.
+    pub(super) async fn pass(
+        &self,
+        names: Option<&[String]>,
+        listing: &mut Duration,
+    ) -> PassReport {
+        let unsettled =
+            PassReport { is_unsettled: true, has_failed: true, ..PassReport::default() };
+        let is_current = self.cluster.may_serve() || self.cluster.ready(POLL).await;
+        if !is_current || self.store().doubt().is_some() {
+            return unsettled;
+        }
+        let Ok(placement) = self.replace_placement(listing).await else { return unsettled };
+        self.apply_claims().await;
+        let (stems, mut others, mut report) =
+            (self.stems_for(&placement, names), self.others(), PassReport::default());
+        let asked = others.len();
+        for stems in batches(&stems) {
+            let began = Instant::now();
+            let (answering, all) = (others.len(), self.census(&mut others, stems).await);
+            *listing += if others.len() == answering { began.elapsed() } else { Duration::ZERO };
+            let batch = PassBatch {
+                own: self,
+                others: &others,
+                flushed: OnceCell::new(),
+                began,
+                ended: Instant::now(),
+            };
+            let work: Vec<_> = stems
+                .iter()
+                .zip(all)
+                .map(|(stem, census)| Box::pin(batch.mend(stem, census)))
+                .collect();
+            let mut work = stream::iter(work).buffer_unordered(AT_ONCE);
+            while let Some(own) = work.next().await {
+                report.add(own.unwrap_or(unsettled));
+            }
+            // A long pass shows what is still missing.
+            if began.elapsed() > INTERVAL {
+                self.sum_shortages().await;
+            }
+        }
+        report.is_unsettled |= others.len() < asked;
+        if report.has_changed {
+            self.apply_claims().await;
+        }
+        if report.has_changed || names.is_some() && !stems.is_empty() {
+            report.add(if self.store().flush().await { PassReport::default() } else { unsettled });
+        }
+        self.sum_shortages().await;
+        report
+    }
+
+    /// A learner counts nothing, and asks a voter.
+    pub(super) async fn sum_shortages(&self) {
+        let (mut short, all) = (BTreeMap::new(), self.table().all());
+        if self.cluster.is_lasting(self.cluster.id()) {
+            let placement = self.table().claims.read().placement.clone();
+            let stems = &mut self.state.lock().short_stems;
+            stems.retain(|stem, _| placement.stems.contains_key(stem));
+            for record in all.iter().map(|held| &held.record).filter(|own| !own.is_lease()) {
+                let each = record.stems().filter_map(|(stem, ..)| stems.get(stem)?.0);
+                let worst = each.reduce(|one, other| ReplicaShortage {
+                    lacks_room: one.lacks_room || other.lacks_room,
+                    lacks_majority: one.lacks_majority || other.lacks_majority,
+                    ..one.min(other)
+                });
+                short.extend(worst.map(|own| (record.name.clone(), own)));
+            }
+        } else if let Some(voter) =
+            self.others().into_iter().find(|id| !all.is_empty() && self.cluster.is_lasting(*id))
+        {
+            short =
+                call(&self.cluster, voter, &ReplicaQuestion::Shortages).await.unwrap_or_default();
+        }
+        self.state.lock().short_keeps = Arc::new(short);
+    }
+
+    /// Those that the member is to give up are always among them, and go first, because they make room.
+    fn stems_for(&self, placement: &Placement, names: Option<&[String]>) -> Vec<String> {
+        let records = names.map_or_else(
+            || self.table().all(),
+            |names| names.iter().filter_map(|name| self.table().get(name)).collect(),
+        );
+        let (claims, is_voter) =
+            (self.table().claims.read(), self.cluster.is_lasting(self.cluster.id()));
+        let named = records.iter().flat_map(|held| held.record.stems()).map(|(stem, ..)| stem);
+        let all = named.chain(claims.retained.keys().map(String::as_str));
+        let all = all.filter(|stem| {
+            placement.stems.get(*stem).is_some_and(|own| own.is_replicated)
+                && (is_voter || !claims.released.contains(*stem))
+        });
+        let all: BTreeSet<_> =
+            all.map(|stem| (!claims.retained.contains_key(stem), stem)).collect();
+        all.into_iter().map(|(_, stem)| stem.to_owned()).collect()
+    }
+
+    /// The task that repairs losses reports a refusal.
+    async fn apply_claims(&self) {
+        let members = self.members.clone();
+        drop(detached(async move { Ok(members.agreed.place().await) }).await);
+    }
+}
+
+impl PassBatch<'_> {
+    /// `None`: the cache cannot tell now.
+    async fn mend(&self, stem: &str, mut census: StemCensus) -> Option<PassReport> {
+        let (own, me, mut report) = (self.own, self.own.cluster.id(), PassReport::default());
+        let lock =
+            BuildHasherDefault::<DefaultHasher>::default().hash_one(stem) % STEM_LOCKS as u64;
+        let mut last_change = own.stem_locks.get(usize::try_from(lock).ok()?)?.lock().await;
+        let duties = census.0.get(&me)?.duties.clone();
+        if *last_change >= Some(self.began) {
+            census.0.insert(me, own.holding(stem).await?);
+        }
+        for sources in census.current() {
+            match self.fetch(&census, &sources).await {
+                Ok(has_fetched) => report.has_changed |= has_fetched,
+                Err(error) => {
+                    tracing::debug!(key = &*straightway_proxy::redacted(stem), %error, "a replica was not made");
+                    report.is_unsettled = true;
+                }
+            }
+        }
+        if report.has_changed {
+            *last_change = Some(Instant::now());
+            if census.current().iter().any(|sources| sources[0].1.parts().end > 1) {
+                own.store().drop_replaced_slices(stem).await;
+            }
+            census.0.insert(me, own.holding(stem).await?);
+        }
+        let _placing = own.placing.read().await;
+        let placement = own.table().claims.read().placement.clone();
+        // An older census may name a holder that relies on this member by now.
+        if self.ended.elapsed() < INTERVAL && placement.duties(stem, me) == duties {
+            let needed = self.give_up(stem, &census, &placement).await;
+            report.has_changed |= own.table().claims.write().note_needed(stem, me, needed);
+            report.is_unsettled |=
+                needed.is_some() && own.table().claims.read().retained.contains_key(stem);
+        } else {
+            report.is_unsettled = true;
+        }
+        report.at_stake = own
+            .leaving()
+            .is_some_and(|id| !census.0.contains_key(&id) || census.depends_on(id))
+            .into();
+        report.is_unsettled |= self.count(stem, &census, &placement);
+        Some(report)
+    }
+
+    /// Returns whether anything was missing.
+    async fn fetch(
+        &self,
+        census: &StemCensus,
+        sources: &Sources<'_>,
+    ) -> Result<bool, ReplicaError> {
+        let (me, model) = (self.own.cluster.id(), sources[0].1);
+        let Some(holding) = census.0.get(&me).filter(|own| own.is_kept) else { return Ok(false) };
+        let former = holding.replicas.iter().find(|own| own.name() == model.name());
+        let (same, others): (Vec<_>, Vec<_>) = sources.iter().partition(|(id, _)| *id == me);
+        let has = |some: &Sources<'_>, part| some.iter().any(|(_, own)| own.has(part));
+        let is_due = |part: &u64| {
+            at_offset(&holding.duties, model.place_of(*part)) == Some(true)
+                && !has(&same, *part)
+                && has(&others, *part)
+        };
+        let parts: Vec<_> = model.parts().filter(is_due).collect();
+        // The rest of the version that this member has may be on one that is away.
+        if parts.is_empty()
+            || same.is_empty()
+                && former.is_some_and(|own| !is_whole(sources) || own.time > model.time)
+        {
+            return Ok(false);
+        }
+        let disks = &self.own.table().storage.disks;
+        if disks.kept_bytes() > disks.keep_limit() + disks.keep_limit() / EXCESS_PART {
+            return Err(straightway_cache::CacheError::NoSpace { len: model.len }.into());
+        }
+        self.own.store().copy_replica(self.own, &others, former, &parts).await.map(|()| true)
+    }
+
+    /// Returns the bytes that this member is still needed for. `None`: it is not, and may treat its copies as any cached ones.
+    async fn give_up(&self, stem: &str, census: &StemCensus, placement: &Placement) -> Option<u64> {
+        let (me, disks) = (self.own.cluster.id(), &self.own.table().storage.disks);
+        let (holding, current) = (census.0.get(&me)?, census.current());
+        // Full members could otherwise wait for each other's room.
+        let is_full = disks.kept_bytes() > disks.keep_limit();
+        let (share, mut needed) = (placement.share(stem, me), None);
+        for own in &holding.replicas {
+            let Some(sources) = current.iter().find(|it| it[0].1.name() == own.name()) else {
+                continue;
+            };
+            let model = sources[0].1;
+            let is_safe = |part: u64, durable: &[u64]| {
+                let holders = placement.holders(stem, model.place_of(part)).map(|it| it.id);
+                let (sure, unsure): (Vec<_>, Vec<_>) = holders
+                    .partition(|id| durable.contains(id) && census.vouches(*id, sources, part));
+                !sure.is_empty()
+                    && !unsure.contains(&me)
+                    && (unsure.is_empty() || is_full || !holding.is_kept)
+            };
+            let mut surplus: Vec<_> = model
+                .parts()
+                .filter(|part| own.version != model.version || own.has(*part))
+                .collect();
+            let held = surplus.len();
+            surplus.retain(|part| is_safe(*part, self.others));
+            let is_released = self.own.table().claims.read().released.contains(stem);
+            if !surplus.is_empty() && !is_released {
+                let durable = self.flushed().await;
+                surplus.retain(|part| is_safe(*part, durable));
+            }
+            if surplus.len() == held
+                && share.is_none()
+                && (own.version == model.version || own.time <= model.time)
+            {
+                continue;
+            }
+            let mut bytes = own.stored_bytes();
+            if own.version == model.version && own.is_divisible && !surplus.is_empty() {
+                let dropped: u64 = surplus
+                    .iter()
+                    .map(|part| own.place_of(part + 1).min(own.len) - own.place_of(*part))
+                    .sum();
+                bytes -= self.own.store().drop_parts(own, surplus).await.map_or(0, |()| dropped);
+            }
+            needed =
+                needed.max(Some(bytes.min(placement.stems.get(stem).map_or(0, |it| it.bytes))));
+        }
+        needed
+    }
+
+    async fn flushed(&self) -> &[u64] {
+        let flush = |id| async move {
+            call::<bool>(&self.own.cluster, id, &ReplicaQuestion::Flush).await?.then_some(id)
+        };
+        let flushing = || async {
+            join_all(self.others.iter().copied().map(flush).collect::<Vec<_>>())
+                .await
+                .into_iter()
+                .flatten()
+                .collect()
+        };
+        self.flushed.get_or_init(flushing).await
+    }
+
+    /// Notes the shortage of a stem. Returns whether voters that answer have yet to fetch it.
+    fn count(&self, stem: &str, census: &StemCensus, placement: &Placement) -> bool {
+        let (wanted, mut is_pending) = (placement.copies, false);
+        let shortage = census
+            .fewest(|id| placement.has_voter(id))
+            .filter(|(replicas, _)| *replicas < wanted)
+            .map(|(replicas, place)| {
+                is_pending = replicas
+                    < placement
+                        .holders(stem, place)
+                        .filter(|own| census.0.contains_key(&own.id))
+                        .count();
+                ReplicaShortage {
+                    replicas,
+                    wanted,
+                    lacks_room: placement.lacks_room(stem),
+                    lacks_majority: is_pending && replicas <= wanted / 2,
+                }
+            });
+        let stems = &mut self.own.state.lock().short_stems;
+        // Another pass may have counted later.
+        if stems.get(stem).is_none_or(|(_, counted)| *counted <= self.began) {
+            stems.insert(stem.to_owned(), (shortage, self.began));
+        }
+        is_pending
+    }
+}

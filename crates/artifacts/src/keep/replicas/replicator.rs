@@ -1,0 +1,280 @@
+//! [`Replicator`]: one member's view of the voters, and the placement that follows from it.
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use straightway_cluster::Cluster;
+use straightway_proxy::keep::KeySecret;
+use straightway_proxy::{ResponseStore, size_to_hold};
+use tokio::sync::{RwLock, Semaphore, watch};
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::keep::members::{KeepMembers, call};
+use crate::keep::messages::{KeepError, ReplicaShortage};
+use crate::keep::placement::{KeepCapacity, Placement, Presence, Voter};
+use crate::keep::record::KeepRecord;
+use crate::keep::table::KeepTable;
+use crate::units::human_bytes;
+
+/// How long a member may take for its offer, and how long a new one waits for the secrets.
+const OFFER_TIMEOUT: Duration = Duration::from_secs(2);
+const OFFER_PAUSE: Duration = Duration::from_millis(50);
+/// A member that was to be removed gets its places back after this time, unless the operator still waits.
+const LEAVING_TIME: Duration = Duration::from_secs(45);
+/// How long one question waits for the end of a pass.
+pub(super) const POLL: Duration = Duration::from_secs(5);
+/// Objects that are fetched at a time. Two members have four transfers, of which one stays free for lists and for the copies of a `PUT`.
+const PULLS_AT_ONCE: usize = 3;
+/// Stems that can be worked on at a time.
+pub(super) const STEM_LOCKS: usize = 256;
+
+/// Members of earlier versions refuse all of them.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(in crate::keep) enum ReplicaQuestion {
+    /// Answered with a [`MemberOffer`].
+    Offer(Vec<KeySecret>),
+    /// Answered with a [`PassReport`], or with `null` while the pass goes on.
+    Pass { number: u64, names: Option<Vec<String>>, leaving: Option<u64> },
+    /// Answered with whether all that the member holds is on the medium.
+    Flush,
+    /// Answered with the first keeps that lack replicas.
+    Shortages,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct MemberOffer {
+    /// `None`: it has no routes yet.
+    capacity: Option<KeepCapacity>,
+    copies: usize,
+    secrets: Vec<KeySecret>,
+}
+
+/// What a pass has found.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub(super) struct PassReport {
+    /// Whether it has fetched or given up anything.
+    pub(super) has_changed: bool,
+    /// Whether a later one may achieve more.
+    pub(super) is_unsettled: bool,
+    /// Whether it has left stems uncounted, or could not make its replicas durable.
+    pub(super) has_failed: bool,
+    /// The stems that would lose a part with the member that is leaving.
+    pub(super) at_stake: u64,
+}
+
+impl PassReport {
+    pub(super) fn add(&mut self, other: Self) {
+        self.has_changed |= other.has_changed;
+        self.is_unsettled |= other.is_unsettled;
+        self.has_failed |= other.has_failed;
+        self.at_stake += other.at_stake;
+    }
+}
+
+#[derive(Debug)]
+pub(in crate::keep) struct Replicator {
+    pub(super) members: Arc<KeepMembers>,
+    pub(super) cluster: Cluster,
+    pub(super) state: Mutex<ReplicatorState>,
+    /// Written while the placement changes, and read while the member gives something up by it.
+    pub(super) placing: RwLock<()>,
+    pub(super) pulls: Arc<Semaphore>,
+    /// One of them, chosen by the stem, is held while a pass works on that. It has the time of the last copy.
+    pub(super) stem_locks: Vec<tokio::sync::Mutex<Option<Instant>>>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct ReplicatorState {
+    /// The last one of each voter.
+    offers: HashMap<u64, MemberOffer>,
+    silent_since: HashMap<u64, Instant>,
+    pub(super) leaving: Option<(u64, Instant)>,
+    /// Each with the time of its census.
+    pub(super) short_stems: HashMap<String, (Option<ReplicaShortage>, Instant)>,
+    pub(super) short_keeps: Arc<BTreeMap<String, ReplicaShortage>>,
+    pub(super) last_poll: Option<Instant>,
+    /// The passes for which operators wait, by their numbers.
+    pub(super) passes: HashMap<u64, watch::Receiver<Option<PassReport>>>,
+}
+
+impl Replicator {
+    /// Agrees on the secrets of keys with the others. `None`: the node is in no cluster.
+    pub(in crate::keep) async fn start(members: &Arc<KeepMembers>) -> Option<Arc<Self>> {
+        let (state, placing) = Default::default();
+        let stem_locks = (0..STEM_LOCKS).map(|_| tokio::sync::Mutex::new(None)).collect();
+        let own = Self {
+            cluster: members.agreed.table.cluster.clone()?,
+            members: members.clone(),
+            state,
+            placing,
+            stem_locks,
+            pulls: Arc::new(Semaphore::new(PULLS_AT_ONCE)),
+        };
+        let knows_none = || own.store().shared_secrets().is_empty();
+        let brings_responses = knows_none() && own.table().storage.disks.stats().objects > 0
+            || own.table().all().iter().any(|held| held.source.is_none());
+        let learning = async {
+            while knows_none() && own.cluster.catalogue().members().len() > 1 {
+                own.exchange_offers().await;
+                sleep(OFFER_PAUSE).await;
+            }
+        };
+        drop(timeout(OFFER_TIMEOUT, learning).await);
+        if brings_responses || knows_none() {
+            own.store().share_own_secret().await;
+        }
+        Some(Arc::new(own))
+    }
+
+    /// The keeps that lack replicas, by name.
+    pub(in crate::keep) fn shortages(&self) -> Arc<BTreeMap<String, ReplicaShortage>> {
+        self.state.lock().short_keeps.clone()
+    }
+
+    /// Refuses a change of the keeps after which more bytes than before would be without any replica.
+    pub(in crate::keep) async fn check_room(
+        &self,
+        before: Vec<Arc<KeepRecord>>,
+        after: Vec<Arc<KeepRecord>>,
+    ) -> Result<(), KeepError> {
+        self.exchange_offers().await;
+        let after = self.place(after).await?;
+        if after.unplaced_bytes == 0
+            || after.unplaced_bytes <= self.place(before).await?.unplaced_bytes
+        {
+            return Ok(());
+        }
+        let needed = after.stems.values().map(|own| own.bytes).fold(0, u64::saturating_add);
+        let limits = || after.voters.iter().map(|own| own.capacity.bytes);
+        let each = limits()
+            .max()
+            .unwrap_or(0)
+            .saturating_add(after.unplaced_bytes.div_ceil(limits().len().max(1) as u64));
+        Err(KeepError::NoRoom(format!(
+            "the cluster would keep {}, but its voters may keep only {} with padding, which is three quarters of their caches; release other keeps, add voters, or restart each without --format and with --size {}",
+            human_bytes(needed),
+            human_bytes(limits().sum()),
+            size_to_hold(each)
+        )))
+    }
+
+    /// Brings the placement up to date.
+    pub(super) async fn replace_placement(
+        &self,
+        spent: &mut Duration,
+    ) -> Result<Arc<Placement>, KeepError> {
+        self.exchange_offers().await;
+        let (_placing, began) = (self.placing.write().await, Instant::now());
+        let next = Arc::new(
+            self.place(self.table().all().into_iter().map(|held| held.record).collect()).await?,
+        );
+        self.table().claims.write().change_placement(next.clone(), self.cluster.id());
+        *spent += began.elapsed();
+        Ok(next)
+    }
+
+    pub(super) async fn exchange_offers(&self) {
+        let question = &ReplicaQuestion::Offer(self.store().shared_secrets());
+        let mut voters = self.others();
+        voters.retain(|id| self.cluster.is_lasting(*id));
+        let asked = voters.into_iter().map(|id| async move {
+            Some((
+                id,
+                timeout(OFFER_TIMEOUT, call::<MemberOffer>(&self.cluster, id, question))
+                    .await
+                    .ok()??,
+            ))
+        });
+        for (id, mut offer) in join_all(asked).await.into_iter().flatten() {
+            self.store().add_secrets(std::mem::take(&mut offer.secrets)).await;
+            if offer.capacity.is_some() {
+                self.state.lock().offers.insert(id, offer);
+            }
+        }
+    }
+
+    pub(super) fn offer(&self) -> MemberOffer {
+        MemberOffer {
+            capacity: self.members.proxy.get().map(|_| self.capacity()),
+            copies: self.table().access.replication().0,
+            secrets: self.store().shared_secrets(),
+        }
+    }
+
+    /// One that has never made an offer counts as large as this member.
+    pub(super) fn voters(&self) -> Vec<Voter> {
+        let (leaving, patience) = (self.leaving(), self.table().access.replication().1);
+        let mut ids: Vec<_> = self.cluster.catalogue().members().iter().map(|own| own.id).collect();
+        ids.retain(|id| self.cluster.is_lasting(*id) && Some(*id) != leaving);
+        ids.sort_unstable();
+        let mut state = self.state.lock();
+        state.offers.retain(|id, _| ids.contains(id));
+        state.silent_since.retain(|id, _| ids.contains(id) && !self.cluster.answers(*id));
+        let voter = |id| {
+            let silence = (!self.cluster.answers(id))
+                .then(|| state.silent_since.entry(id).or_insert_with(Instant::now).elapsed());
+            let presence = match silence {
+                None => Presence::Answering,
+                Some(time) if time >= patience && !patience.is_zero() => Presence::Lost,
+                Some(_) => Presence::Silent,
+            };
+            Voter {
+                id,
+                capacity: state
+                    .offers
+                    .get(&id)
+                    .and_then(|own| own.capacity)
+                    .unwrap_or_else(|| self.capacity()),
+                presence,
+            }
+        };
+        ids.into_iter().map(voter).collect()
+    }
+
+    /// The member that an operator is removing.
+    pub(super) fn leaving(&self) -> Option<u64> {
+        self.state
+            .lock()
+            .leaving
+            .filter(|(_, asked)| asked.elapsed() < LEAVING_TIME)
+            .map(|(id, _)| id)
+    }
+
+    /// The other members that answer.
+    pub(super) fn others(&self) -> Vec<u64> {
+        let all = self.cluster.catalogue().members().into_iter().map(|own| own.id);
+        all.filter(|id| *id != self.cluster.id() && self.cluster.answers(*id)).collect()
+    }
+
+    pub(super) fn table(&self) -> &KeepTable {
+        &self.members.agreed.table
+    }
+
+    pub(super) fn store(&self) -> &ResponseStore {
+        &self.table().storage.responses
+    }
+
+    fn capacity(&self) -> KeepCapacity {
+        let disks = &self.table().storage.disks;
+        KeepCapacity { bytes: disks.keep_limit(), region_size: disks.region_size() }
+    }
+
+    /// If the voters differ in `--copies`, the highest counts.
+    async fn place(&self, mut records: Vec<Arc<KeepRecord>>) -> Result<Placement, KeepError> {
+        let voters = self.voters();
+        let own =
+            self.cluster.is_lasting(self.cluster.id()).then(|| self.table().access.replication().0);
+        let copies =
+            self.state.lock().offers.values().map(|own| own.copies).chain(own).max().unwrap_or(1);
+        let placing = spawn_blocking(move || {
+            records.sort_by(|one, other| one.name.cmp(&other.name));
+            Placement::new(&records, voters, copies)
+        });
+        placing.await.map_err(|_| KeepError::Busy("the node is stopping"))
+    }
+}

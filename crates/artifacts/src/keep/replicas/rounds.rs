@@ -1,0 +1,188 @@
+//! Has all members make passes while an operator waits: for a new keep, and before a member is removed.
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::replicator::{POLL, PassReport, ReplicaQuestion, Replicator};
+use crate::keep::members::{batches, call};
+use crate::keep::messages::{KeepError, ReplicaShortage};
+
+/// Most rounds. One makes room, one copies, one gives up, and one finds that all is done.
+const MAX_ROUNDS: usize = 12;
+/// Most rounds that achieve nothing, and the pause after each.
+const MAX_IDLE_ROUNDS: usize = 3;
+const IDLE_PAUSE: Duration = Duration::from_millis(200);
+/// In place of a member that is leaving: the removal is off. No member has this number.
+const NOBODY: u64 = 0;
+/// Most passes at a time.
+const MAX_PASSES: usize = 64;
+
+impl Replicator {
+    /// Returns once the members that answer have all replicas of these keeps that they can get.
+    /// Returns a shortage for all of them if too few voters could confirm that.
+    pub(in crate::keep) async fn replicate(
+        self: &Arc<Self>,
+        names: &[String],
+    ) -> Option<ReplicaShortage> {
+        names.first()?;
+        let mut reports =
+            self.rounds(Some(names).filter(|_| batches(names).len() == 1), None).await;
+        self.sum_shortages().await;
+        reports.retain(|id, _| self.cluster.is_lasting(*id));
+        let (replicas, wanted) = (
+            reports.values().filter(|own| !own.has_failed).count(),
+            self.table().claims.read().placement.copies,
+        );
+        (replicas < reports.len().min(wanted / 2 + 1)).then_some(ReplicaShortage {
+            replicas,
+            wanted,
+            lacks_room: false,
+            lacks_majority: true,
+        })
+    }
+
+    /// Has the other voters take over the replicas of a member. Fails if it would still take kept content with it.
+    pub(in crate::keep) async fn drain(self: &Arc<Self>, member: u64) -> Result<(), KeepError> {
+        let has_files = self.table().all().iter().any(|held| !held.record.paths.is_empty());
+        if !has_files
+            || self.cluster.catalogue().member(member).is_none()
+            || !self.cluster.answers(member)
+            || self.voters().iter().all(|own| own.id == member)
+        {
+            return Ok(());
+        }
+        self.require_turn(Some(member))?;
+        let reports = self.rounds(None, Some(member)).await;
+        let mut of_voters = reports.iter().filter(|(id, _)| self.cluster.is_lasting(**id));
+        if self.leaving() == Some(member)
+            && of_voters.any(|(_, own)| !own.has_failed && own.at_stake == 0)
+        {
+            return Ok(());
+        }
+        self.rounds(None, Some(NOBODY)).await;
+        Err(KeepError::NoRoom(format!(
+            "member {member} may have the only copy of kept files, which the others could not take; upgrade all members, add a voter, or release keeps. To remove it and lose those files, stop it first"
+        )))
+    }
+
+    /// Answers a member, which may be this one.
+    pub(in crate::keep) async fn answer(
+        self: &Arc<Self>,
+        question: ReplicaQuestion,
+    ) -> Result<Value, KeepError> {
+        Ok(match question {
+            ReplicaQuestion::Offer(secrets) => {
+                self.store().add_secrets(secrets).await;
+                json!(self.offer())
+            }
+            ReplicaQuestion::Flush => json!(self.store().flush().await),
+            ReplicaQuestion::Shortages => {
+                let all = self.shortages();
+                let fitting = batches(&all.keys().cloned().collect::<Vec<_>>())
+                    .first()
+                    .map_or(0, |own| own.len());
+                json!(all.iter().take(fitting).collect::<BTreeMap<_, _>>())
+            }
+            ReplicaQuestion::Pass { number, names, leaving } => {
+                json!(self.poll(number, names, leaving).await?)
+            }
+        })
+    }
+
+    /// Two members that leave at once could rely on each other.
+    fn require_turn(&self, leaving: Option<u64>) -> Result<(), KeepError> {
+        let both = leaving.filter(|id| *id != NOBODY).zip(self.leaving());
+        if both.is_some_and(|(id, other)| {
+            id != other && self.cluster.catalogue().member(other).is_some()
+        }) {
+            return Err(KeepError::Busy(
+                "another member is being removed; try again when that has ended",
+            ));
+        }
+        Ok(())
+    }
+
+    /// The reports of the last round, by member.
+    async fn rounds(
+        self: &Arc<Self>,
+        names: Option<&[String]>,
+        leaving: Option<u64>,
+    ) -> BTreeMap<u64, PassReport> {
+        let (mut reports, mut idle) = (BTreeMap::new(), 0);
+        for _ in 0..MAX_ROUNDS {
+            let number = getrandom::u64().unwrap_or_default();
+            let mut members = self.others();
+            members.push(self.cluster.id());
+            reports.clear();
+            // Also those that are done are asked again, so that they go on leaving the member out.
+            while members.iter().any(|id| !reports.contains_key(id)) {
+                let asked = members.drain(..).map(|id| async move {
+                    let names = names.map(<[_]>::to_vec);
+                    let report = if id == self.cluster.id() {
+                        self.poll(number, names, leaving).await.ok()?
+                    } else {
+                        call(&self.cluster, id, &ReplicaQuestion::Pass { number, names, leaving })
+                            .await?
+                    };
+                    Some((id, report))
+                });
+                for (id, report) in join_all(asked).await.into_iter().flatten() {
+                    members.push(id);
+                    reports.extend(report.map(|own| (id, own)));
+                }
+            }
+            if !reports.values().any(|own| own.has_changed) {
+                idle += 1;
+                if idle == MAX_IDLE_ROUNDS || !reports.values().any(|own| own.is_unsettled) {
+                    break;
+                }
+                sleep(IDLE_PAUSE).await;
+            }
+        }
+        reports
+    }
+
+    /// Begins the pass with this number unless that has happened, and waits a while for its report.
+    async fn poll(
+        self: &Arc<Self>,
+        number: u64,
+        names: Option<Vec<String>>,
+        leaving: Option<u64>,
+    ) -> Result<Option<PassReport>, KeepError> {
+        self.require_turn(leaving)?;
+        let mut report = {
+            let mut state = self.state.lock();
+            state.last_poll = Some(Instant::now());
+            if let Some(id) = leaving {
+                state.leaving = (id != NOBODY).then(|| (id, Instant::now()));
+            }
+            if state.passes.len() >= MAX_PASSES && !state.passes.contains_key(&number) {
+                state.passes.retain(|_, own| own.has_changed().is_ok());
+                if state.passes.len() >= MAX_PASSES {
+                    return Err(KeepError::Busy("too many keeps are being made; try again"));
+                }
+            }
+            let begin = || {
+                let ((sender, receiver), own) = (watch::channel(None), self.clone());
+                tokio::spawn(async move {
+                    own.members.catch_up().await;
+                    sender.send_replace(Some(
+                        own.pass(names.as_deref(), &mut Duration::default()).await,
+                    ));
+                });
+                receiver
+            };
+            state.passes.entry(number).or_insert_with(begin).clone()
+        };
+        match timeout(POLL, report.wait_for(Option::is_some)).await {
+            Ok(Ok(done)) => Ok(*done),
+            Ok(Err(_)) => Err(KeepError::Busy("the node is stopping")),
+            Err(_) => Ok(None),
+        }
+    }
+}

@@ -1,0 +1,27 @@
+//! [`KeySecret`]: what `secrets.rs` deals with.
+use std::path::PathBuf;
+
+use arc_swap::ArcSwap;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Mutex;
+
+/// A secret that the members of a cluster share. The oldest is the least.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct KeySecret {
+    pub(super) since_ms: u64,
+    pub(super) bytes: [u8; 16],
+}
+
+impl std::fmt::Debug for KeySecret {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("KeySecret").finish_non_exhaustive()
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct SharedSecrets {
+    /// In order.
+    pub(super) all: ArcSwap<Vec<KeySecret>>,
+    /// Locked during a change.
+    pub(super) file: Mutex<Option<PathBuf>>,
+}

@@ -1,0 +1,169 @@
+//! [`Replica`]: what one member has of a kept response.
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::time::Duration;
+
+use http::header::{ETAG, LAST_MODIFIED, LOCATION};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+use straightway_mirrors::HubRequest;
+
+use super::attributes::{DecodedAttributes, Slices, describe};
+use super::held::HeldSlices;
+use super::inspect::{MAX_SLICES, is_slice_key};
+use super::responses::ResponseStore;
+use super::stored_response::StoredResponse;
+use crate::request::mirrored::DIGEST;
+
+/// Most responses under one stem that get replicas. Each login may have one.
+const MAX_RESPONSES: usize = 1024;
+/// How long the disk may take for a list.
+const LIST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// One response on one member. Its *parts* are its slices, or else its whole body.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replica {
+    pub(super) key: String,
+    /// Equal for replicas whose parts can stand in for each other.
+    pub version: u64,
+    /// The second in which the origin has sent it, and the millisecond in which it was requested.
+    pub time: (u64, u64),
+    /// That of its body.
+    pub len: u64,
+    /// Whether a member can do with some of its parts.
+    pub is_divisible: bool,
+    pub(super) slices: Option<ReplicaSlices>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ReplicaSlices {
+    pub(super) number: u64,
+    pub(super) len: u64,
+    held: HeldSlices,
+}
+
+impl Replica {
+    /// What identifies the response on all members: the key that requests have, and what selects a variant.
+    pub fn name(&self) -> (&str, Option<&str>) {
+        as_variant(&self.key).map_or((&self.key, None), |(key, _, variant)| (key, Some(variant)))
+    }
+
+    /// The indices of all parts, also of missing ones.
+    pub fn parts(&self) -> Range<u64> {
+        0..self.slices.as_ref().map_or(1, |own| self.len.div_ceil(own.len.max(1)).min(MAX_SLICES))
+    }
+
+    /// Whether a part is there.
+    pub fn has(&self, part: u64) -> bool {
+        self.slices.as_ref().is_none_or(|own| own.held.has(part))
+    }
+
+    /// The offset that decides which members get a part.
+    pub fn place_of(&self, part: u64) -> u64 {
+        self.slices
+            .as_ref()
+            .filter(|_| self.is_divisible)
+            .map_or(0, |own| own.len.saturating_mul(part))
+    }
+
+    /// The bytes of the parts that are there.
+    pub fn stored_bytes(&self) -> u64 {
+        self.slices.as_ref().map_or(self.len, |own| own.held.bytes())
+    }
+}
+
+impl ResponseStore {
+    /// The responses under each stem, without errors. Reads only heads. `None`: the cache cannot tell now.
+    pub async fn replicas(&self, stems: &[String]) -> Option<Vec<Vec<Replica>>> {
+        (!self.is_stalled()).then_some(())?;
+        let (store, stems) = (self.clone(), stems.to_vec());
+        let listing = tokio::task::spawn_blocking(move || {
+            stems.into_iter().map(|stem| store.replicas_under(stem)).collect()
+        });
+        tokio::time::timeout(LIST_TIMEOUT, listing).await.ok()?.ok()?
+    }
+
+    /// Blocks.
+    fn replicas_under(&self, stem: String) -> Option<Vec<Replica>> {
+        let (prefix, mut keys) = (format!("{stem}#"), BTreeSet::from([stem]));
+        let add = |key: &str| {
+            keys.extend((!is_slice_key(key) && keys.len() < MAX_RESPONSES).then(|| key.to_owned()))
+        };
+        self.each_key(&[prefix], add).then_some(())?;
+        // A purge of its list leaves a variant behind.
+        keys.retain(|key| {
+            as_variant(key).is_none_or(|(of_list, number, _)| {
+                let list = self
+                    .cache
+                    .untimed()
+                    .disk_of(of_list)
+                    .inspect(of_list, 0)
+                    .and_then(|(object, _)| describe(&object));
+                matches!(list, Some(DecodedAttributes::Variants(own)) if own.number == number)
+            })
+        });
+        Some(keys.iter().filter_map(|key| self.replica_of(&self.inspect(key, 0)?.0)).collect())
+    }
+
+    /// Removes parts that other members have. Clients get them from there.
+    pub async fn drop_parts(&self, replica: &Replica, parts: Vec<u64>) -> Option<()> {
+        let store = self.uncounted();
+        let entry = store.open_replica(replica).await?;
+        if !entry.is_striped() {
+            let slices = Some(Slices { is_striped: true, ..entry.slices? });
+            store.renew(&StoredResponse { slices, ..entry.clone() }, &entry.head).await;
+        }
+        let body =
+            store.open_replica(replica).await.filter(StoredResponse::is_striped)?.sliced()?;
+        store.discard_slices(&body, parts).await;
+        Some(())
+    }
+
+    /// `None`: it is gone or was replaced.
+    pub(super) async fn open_replica(&self, replica: &Replica) -> Option<StoredResponse> {
+        self.reopen(&replica.key)
+            .await
+            .ok()?
+            .filter(|entry| version_of(entry) == Some(replica.version))
+    }
+
+    fn replica_of(&self, entry: &StoredResponse) -> Option<Replica> {
+        let times = entry.head.times();
+        let age = entry.head.freshness().age(times.received);
+        let sent = Duration::from_millis(times.received.unix_ms()).saturating_sub(age);
+        Some(Replica {
+            key: entry.object.meta().key.clone(),
+            version: version_of(entry)?,
+            time: (sent.as_secs(), times.requested.unix_ms()),
+            len: entry.len(),
+            is_divisible: entry.is_divisible(),
+            slices: entry.sliced().map(|body| ReplicaSlices {
+                number: body.slices.number,
+                len: body.slices.len,
+                held: self.held_slices(&body),
+            }),
+        })
+    }
+}
+
+/// `None`: it is an error that a replica may replace. That a file has left its branch is no such error.
+pub(super) fn version_of(entry: &StoredResponse) -> Option<u64> {
+    let (status, fields) = (entry.head.status(), entry.head.headers());
+    (status.as_u16() < 400 || HubRequest::is_absent(status, fields)).then_some(())?;
+    let validator =
+        [DIGEST, ETAG, LAST_MODIFIED, LOCATION].iter().find_map(|name| fields.get(name));
+    let requested_ms = if validator.is_some() { 0 } else { entry.head.times().requested.unix_ms() };
+    let numbers =
+        [status.as_u16().into(), entry.len(), entry.slices.map_or(0, |own| own.len), requested_ms];
+    let mut hasher = Sha256::new_with_prefix(numbers.map(u64::to_le_bytes).as_flattened());
+    hasher.update(HubRequest::commit_of(fields).unwrap_or_default());
+    hasher.update(validator.map(http::HeaderValue::as_bytes).unwrap_or_default());
+    hasher.finalize().first_chunk().copied().map(u64::from_le_bytes)
+}
+
+/// The key of a variant's list, that list's number, and the rest of the variant's key.
+pub(super) fn as_variant(key: &str) -> Option<(&str, u64, &str)> {
+    let (of_list, last) = key.rsplit_once('#')?;
+    let (number, rest) = last.split_once('-').filter(|(number, _)| number.len() == 16)?;
+    Some((of_list, u64::from_str_radix(number, 16).ok()?, rest))
+}

@@ -1,0 +1,243 @@
+//! Copies a [`Replica`] between members as it is stored, with its key and its age. That needs no route, login or origin.
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
+use serde::{Deserialize, Serialize};
+use straightway_cache::CacheError;
+use straightway_caching::{Policy, Stored};
+use thiserror::Error;
+
+use super::attributes::{self, Slices};
+use super::replica::{Replica, as_variant, version_of};
+use super::responses::{ResponseStore, options};
+use super::stored_response::{SlicedBody, StoredResponse};
+use super::timed::TimedWriter;
+use super::variants::VariantList;
+use super::verified::{SummedObject, covers, stored_sum};
+use crate::checksums::SliceSum;
+
+/// How long the disk may take. No client waits.
+const SLOW_DISK_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// Names one object of a replica.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ReplicaObject {
+    key: String,
+    version: u64,
+    /// `None`: the head, with the body unless that lies in slices.
+    slice: Option<u64>,
+}
+
+/// What precedes the bytes of such an object.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ReplicaHeader {
+    /// Up to which entry of the log the sender had applied purges before it opened the object.
+    applied: u64,
+    head: Vec<u8>,
+    len: u64,
+    /// The list that leads to a variant.
+    variants: Option<Vec<u8>>,
+    /// The checksum of a slice, and whether the slice is verified.
+    sum: Option<u32>,
+    is_right: bool,
+}
+
+/// An object of a replica. Its bytes end early if they cannot be read.
+pub type ReplicaStream = (ReplicaHeader, BoxStream<'static, Bytes>);
+
+/// The other members, for a copy.
+pub trait ReplicaSource: Sync {
+    /// Begins to fetch an object.
+    fn pull(&self, member: u64, object: ReplicaObject) -> BoxFuture<'_, Option<ReplicaStream>>;
+    /// The entry of the log with the last purge that this member has begun to apply.
+    fn last_purge(&self) -> u64;
+}
+
+/// Why a replica was not completed.
+#[derive(Debug, Error)]
+pub enum ReplicaError {
+    /// No member has sent a part, or it has arrived damaged.
+    #[error("no member has sent all of it")]
+    NotSent,
+    /// A purge or a client has come between.
+    #[error("it may have been purged or replaced meanwhile")]
+    Outdated,
+    /// This member cannot store it.
+    #[error(transparent)]
+    Cache(#[from] CacheError),
+}
+
+impl ResponseStore {
+    /// Opens an object for another member. `applied` must have been read before.
+    pub async fn send_replica(
+        &self,
+        wanted: &ReplicaObject,
+        applied: u64,
+    ) -> Option<ReplicaStream> {
+        let store = self.uncounted();
+        let mut entry = store
+            .reopen(&wanted.key)
+            .await
+            .ok()?
+            .filter(|own| version_of(own) == Some(wanted.version))?;
+        // A new member knows no earlier soft purges.
+        let marked = self.soft_purges.marked(&wanted.key, &entry.head, || None);
+        let head = marked.as_ref().unwrap_or(&entry.head).to_bytes();
+        let mut header =
+            ReplicaHeader { applied, head, len: 0, variants: None, sum: None, is_right: false };
+        if let Some(index) = wanted.slice {
+            let body = entry.sliced()?;
+            entry.object = store.open_slice(&body, index).await?;
+            (header.sum, header.is_right) =
+                (stored_sum(&entry.object), covers(&body, &entry.object));
+        } else if let Some((key, ..)) = as_variant(&wanted.key) {
+            header.variants =
+                Some(store.cache.open_expired(key).await.ok()??.attributes().to_vec());
+        }
+        header.len = entry.object.len();
+        Some((header, store.bytes_of(StoredResponse { slices: None, ..entry }).boxed()))
+    }
+
+    /// Stores these parts of the one version that `sources` have, and then its head. `own` is what this member has under that name, and is
+    /// served until then.
+    ///
+    /// # Cancel safety
+    /// A later call goes on with the slices that have arrived.
+    pub async fn copy_replica(
+        &self,
+        members: &dyn ReplicaSource,
+        sources: &[(u64, &Replica)],
+        own: Option<&Replica>,
+        parts: &[u64],
+    ) -> Result<(), ReplicaError> {
+        let copy = ReplicaCopy { store: self.uncounted(), members, sources, own };
+        let (_, model) = *sources.first().ok_or(ReplicaError::NotSent)?;
+        let Some(slices) = &model.slices else { return copy.store_head(None).await };
+        if let Some(own) = own.filter(|own| own.version == model.version) {
+            let body = copy.store.open_replica(own).await.and_then(|entry| entry.sliced());
+            return copy.store_slices(&body.ok_or(ReplicaError::Outdated)?, parts).await;
+        }
+        let (header, end) = copy.pull(None).await?;
+        end.count().await;
+        let slices = Slices { number: slices.number, len: slices.len, is_striped: false };
+        let body = SlicedBody {
+            head_key: copy.key_for(&header).await?.into(),
+            head: header.head()?.into(),
+            slices,
+            len: model.len,
+        };
+        copy.store_slices(&body, parts).await?;
+        let is_striped = model.is_divisible && !self.has_each_slice(&body);
+        copy.store_head(Some(Slices { is_striped, ..slices })).await
+    }
+}
+
+struct ReplicaCopy<'a> {
+    store: ResponseStore,
+    members: &'a dyn ReplicaSource,
+    sources: &'a [(u64, &'a Replica)],
+    own: Option<&'a Replica>,
+}
+
+impl ReplicaCopy<'_> {
+    /// The holders of a slice take turns.
+    async fn pull(&self, slice: Option<u64>) -> Result<ReplicaStream, ReplicaError> {
+        let mut holders = self.sources.to_vec();
+        holders.retain(|(_, own)| slice.is_none_or(|index| own.has(index)));
+        let first = usize::try_from(slice.unwrap_or(0)).unwrap_or(0) % holders.len().max(1);
+        holders.rotate_left(first);
+        for (member, Replica { key, version, .. }) in holders {
+            if let Some(found) = self
+                .members
+                .pull(member, ReplicaObject { key: key.clone(), version: *version, slice })
+                .await
+            {
+                return Ok(found);
+            }
+        }
+        Err(ReplicaError::NotSent)
+    }
+
+    /// A variant is filed under this member's own list.
+    async fn key_for(&self, header: &ReplicaHeader) -> Result<String, ReplicaError> {
+        let (key, variant) = self.sources.first().ok_or(ReplicaError::NotSent)?.1.name();
+        let Some(variant) = variant else { return Ok(key.to_owned()) };
+        let list = header
+            .variants
+            .as_ref()
+            .and_then(|own| VariantList::from_bytes(Bytes::copy_from_slice(own.get(1..)?)));
+        let mut number = 0;
+        for vary in list.ok_or(ReplicaError::NotSent)?.sets.iter().rev() {
+            number = self.store.list(key, vary).await?.number;
+        }
+        Ok(format!("{key}#{number:016x}-{variant}"))
+    }
+
+    async fn store_slices(&self, body: &SlicedBody, parts: &[u64]) -> Result<(), ReplicaError> {
+        for &index in parts {
+            if self.store.open_slice(body, index).await.is_some() {
+                continue;
+            }
+            let (header, bytes) = self.pull(Some(index)).await?;
+            let writer = self.store.begin_slice(&body.key(index), &body.head, header.len).await?;
+            let (mut writer, sum) = receive(writer, &header, bytes).await?;
+            let kind = if header.is_right { SummedObject::RightSlice } else { SummedObject::Slice };
+            kind.store_sum(&mut writer, &Policy::default(), &body.head, sum);
+            writer.finish(None).await?;
+        }
+        Ok(())
+    }
+
+    async fn store_head(&self, slices: Option<Slices>) -> Result<(), ReplicaError> {
+        let (store, (header, bytes)) = (&self.store, self.pull(None).await?);
+        let (key, head) = (self.key_for(&header).await?, header.head()?);
+        let mut writer = store.cache.writer(&key, Some(header.len), options(&head)).await?;
+        // The cache itself applies the purges that begin after the writer.
+        if header.applied < self.members.last_purge() || store.doubt().is_some() {
+            return Err(ReplicaError::Outdated);
+        }
+        writer.set_attributes(attributes::of_response(&head, slices))?;
+        writer.keep_when_expired();
+        let (writer, _) = receive(writer, &header, bytes).await?;
+        let former = store.reopen(&key).await?;
+        if former.as_ref().and_then(version_of) != self.own.map(|own| own.version) {
+            return Err(ReplicaError::Outdated);
+        }
+        writer.finish(None).await?;
+        if slices.is_some() {
+            store.add_spares(as_variant(&key).map_or(&key, |(list, ..)| list), &key).await;
+        }
+        let former = former.and_then(|own| own.sliced());
+        if let Some(body) =
+            former.filter(|own| Some(own.slices.number) != slices.map(|new| new.number))
+        {
+            store.discard_slices(&body, 0..body.count()).await;
+        }
+        Ok(())
+    }
+}
+
+impl ReplicaHeader {
+    fn head(&self) -> Result<Stored, ReplicaError> {
+        Stored::from_bytes(self.head.clone().into()).ok_or(ReplicaError::NotSent)
+    }
+}
+
+/// Also returns the checksum.
+async fn receive(
+    writer: TimedWriter,
+    header: &ReplicaHeader,
+    mut bytes: BoxStream<'_, Bytes>,
+) -> Result<(TimedWriter, u32), ReplicaError> {
+    let (mut writer, mut sum) = (writer.with_timeout(SLOW_DISK_TIMEOUT), SliceSum::new());
+    while let Some(chunk) = bytes.next().await {
+        sum.update(&chunk);
+        writer.write(&chunk).await?;
+    }
+    let sum = sum.take();
+    let is_whole = writer.written() == header.len && header.sum.is_none_or(|stated| stated == sum);
+    is_whole.then_some((writer, sum)).ok_or(ReplicaError::NotSent)
+}

@@ -1,0 +1,94 @@
+//! The secrets with which mirrors hash logins into keys.
+//!
+//! A node has that of its cache. The members of a cluster tell each other theirs, so that a replica is found under the key that it came
+//! with. All make new keys with the oldest one.
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use super::key_secret::KeySecret;
+use super::replace::replace_file;
+use super::responses::ResponseStore;
+use crate::clock::now_ms;
+
+/// Most shared secrets. Only a node that brings responses into a cluster adds one.
+const MAX_SECRETS: usize = 64;
+
+impl ResponseStore {
+    /// Uses the shared secrets in the file at `path`, and records further ones there.
+    #[must_use]
+    pub async fn with_secrets(self, path: PathBuf) -> Self {
+        let stored = tokio::fs::read(&path).await.unwrap_or_default();
+        self.add_secrets(serde_json::from_slice(&stored).unwrap_or_default()).await;
+        *self.secrets.file.lock().await = Some(path);
+        self
+    }
+
+    /// Empty if the cache has never been in a cluster.
+    pub fn shared_secrets(&self) -> Vec<KeySecret> {
+        self.secrets.all.load().to_vec()
+    }
+
+    /// Adds the secret of this cache to the shared ones.
+    pub async fn share_own_secret(&self) {
+        let (known, bytes) = (self.shared_secrets(), self.cache.secret());
+        if known.iter().all(|own| own.bytes != bytes) {
+            let since_ms =
+                known.last().map_or(0, |own| own.since_ms.saturating_add(1)).max(now_ms());
+            self.add_secrets(vec![KeySecret { since_ms, bytes }]).await;
+        }
+    }
+
+    /// Adds those that another member or a keep knows.
+    pub async fn add_secrets(&self, mut all: Vec<KeySecret>) {
+        let (file, known) = (self.secrets.file.lock().await, self.shared_secrets());
+        all.extend(&known);
+        all.sort_unstable();
+        all.dedup();
+        all.truncate(MAX_SECRETS);
+        if all == known {
+            return;
+        }
+        let text = serde_json::to_vec(&all).unwrap_or_default();
+        self.secrets.all.store(Arc::new(all));
+        if let Some(path) = file.clone()
+            && let Ok(Err(error)) =
+                tokio::task::spawn_blocking(move || replace_file(&path, &text)).await
+        {
+            tracing::warn!(%error, "the secrets of the cluster's keys are not recorded; check --data-dir");
+        }
+    }
+
+    /// Random bytes that last as long as the stored responses, and that the members of a cluster agree on.
+    pub(crate) fn secret(&self) -> [u8; 16] {
+        self.secrets.all.load().first().map_or_else(|| self.cache.secret(), |own| own.bytes)
+    }
+
+    /// As [`Self::secret`], but a member that has brought responses into its cluster stays with its own.
+    pub(crate) fn original_secret(&self) -> [u8; 16] {
+        let own = self.cache.secret();
+        if self.secrets.all.load().iter().any(|it| it.bytes == own) { own } else { self.secret() }
+    }
+
+    /// All with which stored keys may have been made.
+    pub(crate) fn all_secrets(&self) -> Vec<[u8; 16]> {
+        let mut all: Vec<_> = self.secrets.all.load().iter().map(|own| own.bytes).collect();
+        all.extend(Some(self.cache.secret()).filter(|own| !all.contains(own)));
+        all
+    }
+
+    /// The key that `make` gives for the first secret with which it is stored, or else for [`Self::secret`].
+    pub(crate) fn hashed_key(&self, make: impl Fn([u8; 16]) -> String) -> String {
+        let Some(usual) = self.secrets.all.load().first().map(|own| make(own.bytes)) else {
+            return make(self.cache.secret());
+        };
+        if self.may_hold(&usual) {
+            return usual;
+        }
+        self.all_secrets()
+            .into_iter()
+            .skip(1)
+            .map(make)
+            .find(|key| self.may_hold(key))
+            .unwrap_or(usual)
+    }
+}
