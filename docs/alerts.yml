@@ -34,6 +34,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} lacks kept files. straightway stat names their models, images and packages."
 
+      - alert: StraightwayReplicasMissing
+        expr: straightway_cache_keeps_short > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Kept files in the cluster of {{ $labels.instance }} have too few replicas. straightway stat says why."
+
       - alert: StraightwayOriginFailing
         expr: straightway_origin_failing == 1
         for: 5m
