@@ -59,7 +59,10 @@ impl Replicator {
         self.require_turn(Some(member))?;
         let reports = self.rounds(None, Some(member)).await;
         let mut of_voters = reports.iter().filter(|(id, _)| self.cluster.is_lasting(**id));
-        if self.leaving() == Some(member)
+        let has_room = !self.cluster.is_lasting(member)
+            || self.table().claims.read().placement.unplaced_bytes == 0;
+        if has_room
+            && self.leaving() == Some(member)
             && of_voters.any(|(_, own)| !own.has_failed && own.at_stake == 0)
         {
             return Ok(());
