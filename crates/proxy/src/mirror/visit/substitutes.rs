@@ -197,8 +197,9 @@ impl Visit<'_> {
             (Substitute::Public, Withdrawn(_)) => self.stored_for_everybody().boxed(),
             (Substitute::Public, Refused) => self.answer_for_everybody().boxed(),
             (Substitute::Absent, Outage) if self.client.route.settings.offline => {
-                self.absent().boxed()
+                async { self.absent(&OriginError::Offline.to_string()).await }.boxed()
             }
+            (Substitute::Absent, Outage) => self.unsigned().boxed(),
             _ => return None,
         })
     }
@@ -231,7 +232,7 @@ impl Visit<'_> {
     }
 
     /// Outside `--offline`, such a 404 would send the client on to its next index.
-    async fn absent(&self) -> Option<ProxyResponse> {
+    async fn absent(&self, why: &str) -> Option<ProxyResponse> {
         let (located, preset) = (&self.own.located, self.client.preset()?);
         let records = RecordReader::of(self.reader(), &located.place).await?;
         let (name, bodies) = (&records.name.repository, &self.mirrors.cache.bodies);
@@ -247,9 +248,21 @@ impl Visit<'_> {
         };
         // A member without a lease, or with a stalled disk, cannot tell what is stored.
         let is_sure = !bodies.store.is_stalled() && members.is_none_or(Peers::is_surely_current);
-        let answer = preset.absence(&located.place.path, &OriginError::Offline.to_string());
+        let answer = preset.absence(&located.place.path, why);
         (is_probe && is_sure && !bodies.store.is_kept_anywhere(&located.target.key))
             .then(|| own_answer(self.client, preset, answer, Reason::OwnAnswer))
+    }
+
+    /// The registry's 404 for the signature of a kept image has no replicas, so in a cluster the record stands for it.
+    async fn unsigned(&self) -> Option<ProxyResponse> {
+        self.mirrors.cache.bodies.origins.members.as_ref()?;
+        let records = RecordReader::of(self.reader(), &self.own.located.place).await?;
+        let (tag, all) = (records.name.version.as_ref()?, records.all());
+        let manifest = format!("manifests/{}", subject_of_tag(tag)?);
+        let is_recorded =
+            all.iter().flat_map(|own| &own.artifact.files).any(|file| file.name == manifest);
+        (is_recorded && all.iter().all(|own| !own.tags.contains_key(tag))).then_some(())?;
+        self.absent("the registry fails, and the stored image has no such signature").await
     }
 
     /// Whether the URL is kept, or the commit of a hub that it is about. The cache lets a kept response stand in only for its own key.
