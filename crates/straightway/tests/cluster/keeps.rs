@@ -83,7 +83,7 @@ fn keeps_outlast_the_loss_of_members_and_a_member_that_returns_undoes_nothing() 
 fn an_error_while_the_owner_is_away_does_not_hide_its_kept_files() {
     let origin = Origin::start();
     origin.otherwise(|_| Reply::ok(vec![7; LEN]).with("cache-control: max-age=3600"));
-    let mut nodes = Nodes::start_with(3, &["--origin", &origin.url()]);
+    let mut nodes = Nodes::start_with(3, &["--origin", &origin.url(), "--copies", "1"]);
     warm(&nodes, 0, "model", FILES);
     origin.otherwise(|_| Reply::status(404));
     let count_served = |nodes: &Nodes| {
@@ -103,7 +103,8 @@ fn a_snapshot_spares_kept_files_and_undoes_no_purge() {
     let version =
         |byte| move |_: &_| Reply::ok(vec![byte; LEN]).with("cache-control: max-age=3600");
     origin.otherwise(version(1));
-    let mut nodes = Nodes::start_with(3, &["--origin", &origin.url(), "--log-entries", "64"]);
+    let mut nodes =
+        Nodes::start_with(3, &["--origin", &origin.url(), "--log-entries", "64", "--copies", "1"]);
     for name in ["model", "purged", "replaced"] {
         warm(&nodes, 0, name, FILES);
     }

@@ -35,6 +35,7 @@ mod process;
 mod protocols;
 mod relay;
 mod repair;
+mod replicas;
 #[path = "../proxy/origins/mod.rs"]
 mod scripted;
 mod soft_purges;

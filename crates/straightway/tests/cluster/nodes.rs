@@ -226,13 +226,16 @@ impl Nodes {
 
     /// Runs the program against a node.
     pub fn cli(&self, at: usize, args: &[&str]) -> Output {
-        let node = self.node(at);
-        Command::new(env!("CARGO_BIN_EXE_straightway"))
+        self.cli_command(at, args).output().expect("the program runs")
+    }
+
+    pub fn cli_command(&self, at: usize, args: &[&str]) -> Command {
+        let (node, mut command) = (self.node(at), Command::new(env!("CARGO_BIN_EXE_straightway")));
+        command
             .args(["--url", &format!("http://{}", node.data)])
             .args(["--admin-url", &format!("http://{}", node.admin)])
-            .args(args)
-            .output()
-            .expect("the program runs")
+            .args(args);
+        command
     }
 
     /// The cluster status that a node reports.
