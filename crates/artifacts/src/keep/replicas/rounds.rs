@@ -19,6 +19,9 @@ const MAX_IDLE_ROUNDS: usize = 3;
 const IDLE_PAUSE: Duration = Duration::from_millis(200);
 /// In place of a member that is leaving: the removal is off. No member has this number.
 const NOBODY: u64 = 0;
+/// How often the rounds for a keep are made until a majority has it, and the pause between.
+const MAJORITY_ATTEMPTS: usize = 5;
+const MAJORITY_PAUSE: Duration = Duration::from_secs(2);
 /// Most passes at a time.
 const MAX_PASSES: usize = 64;
 
@@ -30,6 +33,20 @@ impl Replicator {
         names: &[String],
     ) -> Option<ReplicaShortage> {
         names.first()?;
+        // A busy disk or a run of purges makes copies fail for a while.
+        for _ in 1..MAJORITY_ATTEMPTS {
+            let (unconfirmed, short) = (self.replicate_once(names).await, self.shortages());
+            if unconfirmed.is_none()
+                && names.iter().filter_map(|name| short.get(name)).all(|own| !own.lacks_majority)
+            {
+                return None;
+            }
+            sleep(MAJORITY_PAUSE).await;
+        }
+        self.replicate_once(names).await
+    }
+
+    async fn replicate_once(self: &Arc<Self>, names: &[String]) -> Option<ReplicaShortage> {
         let mut reports =
             self.rounds(Some(names).filter(|_| batches(names).len() == 1), None).await;
         self.sum_shortages().await;
