@@ -158,6 +158,9 @@ impl Proxy {
         if let Some(response) = answer_without_origin(request, true) {
             return Ok(response);
         }
+        if self.mirrors.is_about_own_model(request).await {
+            return self.mirrors.answer_own_model(request, Some(body), StepSource::Cache).await;
+        }
         let path = request.original.path_and_query.path();
         if let Some(GitPost::Batch(repository)) = request.route.git_post(&request.method, path) {
             let may_write = extensions.get::<ReadOnlyClient>().is_none();

@@ -94,6 +94,7 @@ impl ArtifactReader {
         let record = ArtifactRecord {
             tags: stored.pointers.iter().cloned().collect(),
             mirror: Some(path.clone()),
+            is_own: stored.is_own_model(),
             is_extra: main.is_ok_and(|main| main.route().settings.path != *path),
             ..ArtifactRecord::new(
                 kind,

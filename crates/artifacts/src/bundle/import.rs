@@ -6,10 +6,10 @@ use bytes::Bytes;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::header::CONTENT_TYPE;
-use http::{HeaderName, HeaderValue};
+use http::{HeaderName, HeaderValue, StatusCode};
 use serde::Serialize;
 use straightway_mirrors::bundle::{
-    BundleBlob, BundleContents, BundleError, BundleReader, BundleStep, ImportMode,
+    BundleBlob, BundleContents, BundleError, BundleReader, BundleStep, ImportMode, ReusedBlob,
 };
 use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordedFile};
 use straightway_mirrors::{Algorithm, Digest, Preset};
@@ -20,6 +20,8 @@ use straightway_proxy::transfer::{
 };
 use straightway_proxy::{Proxy, ProxyRequest, Route};
 use tokio::task::spawn_blocking;
+
+use super::reuse::{ReuseSource, find_sources, lack_of, site_for};
 
 /// Names that are stored at a time, and responses that are checked at a time.
 const AT_ONCE: usize = 16;
@@ -37,6 +39,10 @@ pub struct ImportReport {
     pub files: usize,
     /// Their bytes.
     pub bytes: u64,
+    /// For an update: the number of those files that earlier bundles have brought.
+    pub reused_files: usize,
+    /// Their bytes.
+    pub reused_bytes: u64,
     /// The host at which the paths of its artifacts lead to their mirrors.
     #[serde(skip)]
     pub(crate) host: String,
@@ -61,6 +67,9 @@ pub struct ImportedArtifact {
     pub bytes: u64,
     /// Whether the bundle has all of its chosen files.
     pub complete: bool,
+    /// Whether it is an own model, which no service has.
+    #[serde(skip)]
+    pub is_own: bool,
     /// The files that were not chosen, such as the layers of other platforms.
     pub omitted_files: usize,
     /// The signatures and referrers of an image.
@@ -107,7 +116,7 @@ pub(crate) async fn import<F: Future>(
 ) -> Result<ImportReport, TransferError> {
     let mut input = BundleInput { stream, held: Bytes::new() };
     let (mut reader, mut step) = input.advance(BundleReader::new(mode)).await?;
-    let BundleContents { artifacts, documents, .. } =
+    let BundleContents { artifacts, documents, reused, .. } =
         reader.take_contents().ok_or(BundleError::Cut)?;
     let mut import = Import {
         holders: proxy.holders(),
@@ -116,8 +125,14 @@ pub(crate) async fn import<F: Future>(
         bodies: BTreeMap::new(),
     };
     let artifacts = with_sites(proxy, operator, artifacts)?;
+    let sources =
+        Box::pin(find_sources((proxy, &import.holders), operator, &artifacts, &reused)).await?;
     reserve(&artifacts).await;
     let bytes = import.plan(&artifacts, mode).await?;
+    // Before the new files, which could evict the sources.
+    for (blob, source) in reused.iter().zip(&sources) {
+        Box::pin(import.reuse(blob, source)).await?;
+    }
     for (hex, document) in documents {
         let blob = BundleBlob { hex, len: document.len() as u64 };
         import.store_blob(&blob, in_memory(document.into()).1).await?;
@@ -132,6 +147,8 @@ pub(crate) async fn import<F: Future>(
         artifacts: Vec::new(),
         files: import.bodies.len(),
         bytes,
+        reused_files: reused.len(),
+        reused_bytes: reused.iter().map(|own| own.blob.len).sum(),
         host,
         records: Vec::new(),
         lease: None,
@@ -154,7 +171,7 @@ pub(crate) async fn import<F: Future>(
     Ok(report)
 }
 
-/// Finds the mirror of each artifact: the one at the path that it had at the other site, or else the first of its kind.
+/// Finds the mirror of each artifact.
 fn with_sites(
     proxy: &Proxy,
     operator: &BundleOperator,
@@ -162,8 +179,7 @@ fn with_sites(
 ) -> Result<Vec<SitedRecord>, TransferError> {
     let mut sites = BTreeMap::new();
     let sited = records.into_iter().map(|record| {
-        let usual = straightway_mirrors::named(record.kind.name()).map(|own| own.about().path);
-        let site = proxy.site(operator, record.kind, record.mirror.as_deref().or(usual))?;
+        let site = site_for(proxy, operator, record.kind, record.mirror.as_deref())?;
         let (route, path) = (site.route().clone(), record.mirror.clone().unwrap_or_default());
         let joins_other_index = route.preset().is_some_and(Preset::has_index_pages)
             && record.index.is_none()
@@ -212,6 +228,25 @@ impl Import {
             self.holders.ask(&request, HolderCall::Room { bytes, longest }).await?;
         }
         Ok(total)
+    }
+
+    /// Copies a stored file to the places that lack it, such as the path of a small file in a new commit.
+    async fn reuse(
+        &self,
+        ReusedBlob { blob, files }: &ReusedBlob,
+        source: &ReuseSource,
+    ) -> Result<(), TransferError> {
+        for placement in self.bodies.get(&blob.hex).map(Vec::as_slice).unwrap_or_default() {
+            if self.holds(placement, true).await? {
+                continue;
+            }
+            let bytes = source.open(&self.holders).await?.ok_or_else(|| lack_of(files))?;
+            // Wrong or too few bytes mean that the stored file is damaged, not the bundle.
+            return self.store_blob(blob, bytes).await.map_err(|error| {
+                if error.status() == StatusCode::BAD_REQUEST { lack_of(files) } else { error }
+            });
+        }
+        Ok(())
     }
 
     /// Verifies a blob, and stores it in all its places that lack it. The first one gets the stream, and the others copy from there.
@@ -392,6 +427,7 @@ impl ImportedArtifact {
             bytes: present().map(|file| file.size).sum(),
             omitted_files: artifact.files.len() - artifact.chosen_files().count(),
             attachments: artifact.signatures.len() + artifact.referrers.len(),
+            is_own: artifact.is_own,
             index: artifact.index.clone(),
             mirror: artifact.mirror.clone(),
             complete: artifact.chosen_files().all(|file| file.blob.is_some()),

@@ -131,6 +131,11 @@ impl Artifact {
         self.revision.as_deref().is_some_and(fits) || self.pointers.iter().any(|own| own == version)
     }
 
+    /// Whether it was imported from a folder, so that no service has it.
+    pub fn is_own_model(&self) -> bool {
+        self.records.iter().any(|record| record.is_own)
+    }
+
     /// Whether clients get it if they name no version.
     pub fn is_default(&self) -> bool {
         self.name.kind.default_version().is_some_and(|default| self.has_version(Some(default)))

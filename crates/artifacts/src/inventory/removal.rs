@@ -68,6 +68,8 @@ impl Inventory<'_> {
                 .iter()
                 .flat_map(|own| &own.revision)
                 .chain(repository.keeps.iter().map(|own| &own.version))
+                // Without it, an eviction would give the name back to the service.
+                .chain(repository.latest_own().map(|it| &it.artifact.version))
             {
                 versions.remove(used);
             }

@@ -10,14 +10,18 @@ use super::repository::StoredRepository;
 /// For each branch and tag, the versions that it has named, the newest first. Each says whether it was imported.
 fn histories(repository: &StoredRepository) -> BTreeMap<&String, Vec<(&TagTarget, bool)>> {
     let mut all = BTreeMap::<_, Vec<_>>::new();
+    let is_own = repository.latest_own().is_some();
+    let records = repository.records.iter().filter(|it| it.artifact.is_own == is_own);
     // The tags of a package are part of its page.
-    for record in repository.records.iter().filter(|_| repository.preset.has_blobs()) {
+    for record in records.filter(|_| repository.preset.has_blobs()) {
         for (tag, target) in &record.tags {
             all.entry(tag).or_default().push((target, record.reason == RecordReason::Imported));
         }
     }
     for history in all.values_mut() {
         history.sort_by_key(|(target, _)| Reverse(target.since_ms));
+        // An own model fails instead of going back, because no service would ever correct that.
+        history.truncate(if is_own { 1 } else { usize::MAX });
     }
     all
 }
@@ -30,7 +34,8 @@ pub(super) fn newest(
 ) -> Vec<(String, String)> {
     let newest = histories(repository).into_iter().filter_map(|(tag, history)| {
         let (target, is_imported) = history.first()?;
-        let holds = sent_ms.get(tag).is_none_or(|ms| *is_imported && *ms < target.since_ms);
+        let holds = repository.latest_own().is_some()
+            || sent_ms.get(tag).is_none_or(|ms| *is_imported && *ms < target.since_ms);
         holds.then(|| (tag.clone(), target.version.clone()))
     });
     newest.collect()

@@ -5,6 +5,7 @@
 //! only see ordinary objects.
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use sha2::{Digest as _, Sha256};
 use straightway_buffer::Reason;
@@ -30,11 +31,14 @@ pub(super) struct AgreedKeeps {
     pub(super) table: KeepTable,
     /// Held while the table changes. It is never held during a change of the cluster.
     turn: Mutex<()>,
+    /// Whether the table of a member has yet to follow its catalogue, or has failed to.
+    pub(super) is_behind: AtomicBool,
 }
 
 impl AgreedKeeps {
     pub(super) fn new(table: KeepTable) -> Self {
-        Self { table, turn: Mutex::default() }
+        let is_behind = AtomicBool::new(table.cluster.is_some());
+        Self { table, turn: Mutex::default(), is_behind }
     }
 
     /// Replaces the record of a name by what `edit` makes of it, durably. Returns the earlier one. The tables of members have the change
@@ -115,6 +119,7 @@ impl AgreedKeeps {
         for entry in &entries {
             result = result.and(self.follow_entry(cluster, entry).await);
         }
+        self.is_behind.store(result.is_err(), Ordering::Release);
         result
     }
 

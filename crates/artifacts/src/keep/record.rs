@@ -103,6 +103,11 @@ impl KeepRecord {
             .is_some_and(|own| own.len() == 16 && u64::from_str_radix(own, 16).is_ok())
     }
 
+    /// The roots of the mirrors at which a shelf has own models.
+    pub(super) fn own_roots(&self) -> BTreeSet<String> {
+        self.artifacts.iter().filter(|it| it.artifact.is_own).map(|it| it.root.clone()).collect()
+    }
+
     /// A shelf without what has ended. `None`: nothing is left.
     pub(super) fn tidied(mut self) -> Option<Self> {
         let now_ms = now_ms();
@@ -162,9 +167,11 @@ impl KeepRecord {
             let ended = self.pointers.iter().filter(|(stem, _)| purged.covers(stem));
             let (ended, mut rest): (HashSet<_>, _) =
                 (ended.map(|(_, own)| (&own.root, &own.tag)).collect(), self.clone());
-            rest.artifacts.retain(|_| !purged.prefixes.iter().any(String::is_empty));
-            for StoredRecord { root, tags, .. } in &mut rest.artifacts {
-                tags.retain(|tag, _| !ended.contains(&(root, tag)));
+            // Only `rm` gives the name of an own model back to its service.
+            rest.artifacts
+                .retain(|it| it.artifact.is_own || !purged.prefixes.iter().any(String::is_empty));
+            for StoredRecord { artifact, root, tags, .. } in &mut rest.artifacts {
+                tags.retain(|tag, _| artifact.is_own || !ended.contains(&(root, tag)));
             }
             return rest.tidied();
         }

@@ -4,6 +4,7 @@
 //! their changes, and a lookup reads one object however many there are. Only recently used shelves are in memory.
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use quick_cache::Weighter;
@@ -69,6 +70,26 @@ impl Shelves {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.members.agreed.table.names_after(SHELF_PREFIX, 1).is_empty()
+    }
+
+    pub(crate) fn may_have_own_models(&self) -> bool {
+        let agreed = &self.members.agreed;
+        agreed.is_behind.load(Ordering::Acquire)
+            || agreed.table.has_own_models.load(Ordering::Acquire)
+    }
+
+    /// Whether a repository is an own model of the mirror with this root. Reads its shelf only if the table is behind the cluster.
+    pub(crate) async fn is_own_model(&self, name: &ArtifactName, root: &str) -> bool {
+        let (table, shelf) = (&self.members.agreed.table, shelf_of(name));
+        let (held, cluster) = (table.get(&shelf), table.cluster.as_ref());
+        let entry = cluster.and_then(|own| own.catalogue().get(&format!("{KEEP_PREFIX}{shelf}")));
+        let followed = held.as_ref().and_then(|held| Some(held.source.as_ref()?.digest));
+        if entry.is_some_and(|entry| Some(entry.digest) != followed)
+            && let Some(records) = Box::pin(self.get(name)).await
+        {
+            return records.at(root).any(|it| it.artifact.is_own);
+        }
+        held.is_some_and(|held| held.own_roots.contains(root))
     }
 
     /// The repositories with records that a name selects.

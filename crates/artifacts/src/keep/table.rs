@@ -1,9 +1,9 @@
 //! [`KeepTable`]: the keeps of this node. Each is a keep of the cache, whose note is its record.
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::ops::Bound;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
@@ -34,6 +34,8 @@ pub(super) struct KeepTable {
     pub(super) claims: RwLock<MemberClaims>,
     /// Notified after each change.
     pub(super) changed: watch::Sender<()>,
+    /// Whether a shelf has had an own model since the start.
+    pub(super) has_own_models: AtomicBool,
 }
 
 /// A record on this node.
@@ -46,6 +48,8 @@ pub(super) struct HeldKeep {
     stems: Option<u64>,
     /// No other version of any record has it.
     pub(super) serial: u64,
+    /// As [`KeepRecord::own_roots`]. They stay in memory, so the names stay closed while the shelf cannot be read.
+    pub(super) own_roots: BTreeSet<String>,
 }
 
 /// The note of a keep in the cache, in JSON.
@@ -86,6 +90,7 @@ impl KeepTable {
         for name in storage.disks.keep_names() {
             let Ok(Some(keep)) = storage.disks.read_keep(&name).await else { continue };
             if let Some(mut note) = KeepNote::of(&keep) {
+                let own_roots = note.record.own_roots();
                 // A member of a version without shelves has dropped their content. The cluster still has it.
                 if note.record.is_shelf() && std::mem::take(&mut note.record.artifacts).is_empty() {
                     drop(storage.release(&name).await);
@@ -101,11 +106,15 @@ impl KeepTable {
                 if cluster.is_some() {
                     claims.restore(&keep.stems);
                 }
-                held.insert(name, HeldKeep { record, source, stems, serial: next_serial() });
+                held.insert(
+                    name,
+                    HeldKeep { record, source, stems, serial: next_serial(), own_roots },
+                );
             }
         }
         let (claims, changed) = (RwLock::new(claims), watch::Sender::default());
-        Self { storage, access, cluster, held: RwLock::new(held), claims, changed }
+        let has_own_models = AtomicBool::new(held.values().any(|it| !it.own_roots.is_empty()));
+        Self { storage, access, cluster, held: RwLock::new(held), claims, changed, has_own_models }
     }
 
     /// The keeps that have not ended, by name.
@@ -165,7 +174,9 @@ impl KeepTable {
         record: Arc<KeepRecord>,
         source: Option<RecordCopy>,
     ) -> Result<(), CacheError> {
-        let mut held = HeldKeep { record, source, stems: None, serial: next_serial() };
+        let own_roots = record.own_roots();
+        self.has_own_models.fetch_or(!own_roots.is_empty(), Ordering::Release);
+        let mut held = HeldKeep { record, source, stems: None, serial: next_serial(), own_roots };
         let (name, until_ms) = (held.record.name.clone(), held.record.until_ms);
         let cluster = id_of(self.cluster.as_ref());
         let (disks, secrets) = (self.surroundings(), self.storage.responses.shared_secrets());

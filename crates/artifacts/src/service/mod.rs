@@ -125,6 +125,14 @@ impl RecordSource for Artifacts {
         !self.keeps.shelves.is_empty()
     }
 
+    fn may_have_own_models(&self) -> bool {
+        self.keeps.shelves.may_have_own_models()
+    }
+
+    fn is_own_model<'a>(&'a self, name: &'a ArtifactName, root: &'a str) -> BoxFuture<'a, bool> {
+        Box::pin(self.keeps.shelves.is_own_model(name, root))
+    }
+
     fn records<'a>(
         &'a self,
         name: &'a ArtifactName,

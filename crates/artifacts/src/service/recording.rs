@@ -1,11 +1,11 @@
 //! Writes a record after its files, and removes it after them.
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, OnceLock};
 
 use straightway_cache::Keep;
 use straightway_mirrors::bundle::ImportMode;
 use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordReason, StoredRecord};
-use straightway_mirrors::{ArtifactName, PRESETS};
+use straightway_mirrors::{ArtifactName, HubRequest, PRESETS};
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::transfer::{BundleOperator, TransferError, TransferStream};
 use straightway_proxy::{Proxy, Route};
@@ -145,6 +145,7 @@ impl Artifacts {
         report: &mut ImportReport,
         time: Option<KeepTime>,
     ) -> Result<KeepList, KeepError> {
+        self.give_main_to_new_models(report).await;
         let imported = std::mem::take(&mut report.records);
         let records = |until_ms| {
             imported
@@ -172,6 +173,23 @@ impl Artifacts {
         }
         recorded.map_err(|error| error.after("the files are stored, but not all their records"))?;
         kept.map_err(|error| error.after("the bundle is imported, but not kept"))?.with_majority()
+    }
+
+    /// A new own model gets `main` even if its bundle names no branch, because clients could not load it otherwise.
+    async fn give_main_to_new_models(&self, report: &mut ImportReport) {
+        let tagged = report.records.iter().filter(|(_, it)| it.is_own && !it.tags.is_empty());
+        let mut named: HashSet<_> =
+            tagged.map(|(_, it)| it.repository.to_ascii_lowercase()).collect();
+        for ((route, model), row) in report.records.iter_mut().zip(&mut report.artifacts) {
+            if model.is_own
+                && named.insert(model.repository.to_ascii_lowercase())
+                && let Ok(name) = row.name.parse::<ArtifactName>()
+                && !self.keeps.shelves.is_own_model(&name, &route.root().unwrap_or_default()).await
+            {
+                model.tags.insert(HubRequest::MAIN.to_owned());
+                row.tags.push(HubRequest::MAIN.to_owned());
+            }
+        }
     }
 
     /// Completes a removal.

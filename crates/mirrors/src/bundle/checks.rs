@@ -16,6 +16,7 @@ pub(super) fn check(record: &ArtifactRecord) -> Result<(), BundleError> {
         repository,
     )?;
     require(rules.is_version(&record.version), "a version", &record.version)?;
+    require(!record.is_own || record.kind == RecordKind::HuggingFace, "an own model", repository)?;
     if record.tags.len() > MAX_TAGS {
         return Err(BundleError::Oversized(shown(&record.name()), "more than 64 tags"));
     }

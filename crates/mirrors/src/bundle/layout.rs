@@ -11,8 +11,9 @@ use serde_json::{Value, json};
 use super::archive::{END_OF_ARCHIVE, EntryName, MARKER, MAX_ENTRY_BYTES, padding};
 use super::blob::BundleBlob;
 use super::checks::check;
+use super::earlier::{EARLIER_TYPE, EarlierFile, EarlierList, ReusedBlob};
 use super::error::{BundleError, shown};
-use super::images::attach;
+use super::images::{attach, full_name};
 use crate::digest::{Algorithm, Digest};
 use crate::record::image::OCI_INDEX;
 use crate::record::{ArtifactRecord, RecordKind, RecordedFile, Referrer, is_lower_hex};
@@ -35,12 +36,16 @@ const MANIFEST_TYPES: [&str; 4] =
 /// How the media types of this program begin.
 const OWN_TYPES: &str = "application/vnd.straightway.";
 pub(super) const CONFIG_TYPE: &str = "application/vnd.straightway.config.v1+json";
+/// That of an own model. A version that does not know these would ask the service for the name, so it has to refuse the bundle.
+pub(super) const OWN_MODEL_TYPE: &str = "application/vnd.straightway.own-model.v1+json";
 /// On an image in the index: the digests of the blobs that were left out, with commas between them.
 pub(super) const ABSENT: &str = "vnd.straightway.absent";
 /// Likewise, those among them that belong to other platforms than the chosen ones.
 pub(super) const OMITTED: &str = "vnd.straightway.omitted";
 /// Where `docker save` and containerd put the full name of an image.
-const FULL_NAME: &str = "io.containerd.image.name";
+pub(super) const FULL_NAME: &str = "io.containerd.image.name";
+/// They give a signature no name, but this annotation with the digest of the signed manifest.
+const SUBJECT: &str = "io.containerd.manifest.subject";
 
 /// What an import stores.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,6 +63,8 @@ pub struct BundleContents {
     pub artifacts: Vec<ArtifactRecord>,
     /// The blobs that follow the documents.
     pub blobs: Vec<BundleBlob>,
+    /// For an update: the further blobs of its artifacts, which earlier bundles have brought.
+    pub reused: Vec<ReusedBlob>,
     /// The manifests and configurations with the digits of their digests, each after one that refers to it.
     pub documents: Vec<(String, Vec<u8>)>,
     index: Vec<u8>,
@@ -82,6 +89,8 @@ pub struct ImageParts {
 pub(super) struct LayoutReader {
     index: Vec<u8>,
     roots: Vec<Descriptor>,
+    /// Each is an [`EarlierList`].
+    lists: Vec<BundleBlob>,
     /// The lengths of the documents that are yet to come, and whether each is a manifest.
     wanted: BTreeMap<String, (u64, bool)>,
     documents: Vec<(String, Vec<u8>)>,
@@ -184,7 +193,7 @@ impl ImageParts {
         let blobs = [manifest.config()].into_iter().chain(layers()).map(blob_of);
         parts.blobs = blobs.collect::<Result<_, _>>()?;
         let config_type = manifest.config().media_type().to_string();
-        if config_type == CONFIG_TYPE {
+        if config_type == CONFIG_TYPE || config_type == OWN_MODEL_TYPE {
             let title = |layer| annotation(layer, ANNOTATION_TITLE).unwrap_or_default().to_owned();
             parts.titles = Some(layers().map(title).collect());
         } else if config_type.starts_with(OWN_TYPES) {
@@ -197,13 +206,18 @@ impl ImageParts {
 impl LayoutReader {
     pub(super) fn new(index: Vec<u8>) -> Result<Self, BundleError> {
         let roots = parse::<ImageIndex>("index.json", &index)?.manifests().clone();
+        let (lists, roots): (Vec<_>, Vec<_>) =
+            roots.into_iter().partition(|own| own.media_type().to_string() == EARLIER_TYPE);
         if roots.is_empty() {
             return Err(BundleError::malformed("index.json", "it names nothing"));
         }
         let (wanted, known) = (BTreeMap::new(), BTreeMap::new());
         let (total_bytes, documents) = (index.len() as u64, Vec::new());
         let blobs: Vec<_> = roots.iter().map(blob_of).collect::<Result<_, _>>()?;
-        let mut layout = Self { index, roots, wanted, documents, known, total_bytes };
+        let lists: Vec<_> = lists.iter().map(blob_of).collect::<Result<_, _>>()?;
+        let mut layout =
+            Self { index, roots, lists: lists.clone(), wanted, documents, known, total_bytes };
+        lists.iter().try_for_each(|blob| layout.want(blob, false))?;
         blobs.iter().try_for_each(|blob| layout.want(blob, true))?;
         Ok(layout)
     }
@@ -251,13 +265,22 @@ impl LayoutReader {
     /// To be called when no further document will come.
     pub(super) fn finish(self, mode: ImportMode) -> Result<BundleContents, BundleError> {
         let (mut artifacts, mut budget) = (Vec::new(), MAX_FILES);
-        let mut package_weight = 0;
+        let (mut package_weight, mut unnamed) = (0, BTreeMap::<_, Vec<_>>::new());
         for root in &self.roots {
             let blob = blob_of(root)?;
             let parts = self.parts(&blob)?.ok_or_else(|| missing(&blob))?;
+            if let Some(subject) = annotation(root, SUBJECT)
+                && mode == ImportMode::Artifacts
+                && name_of(root).is_none()
+            {
+                unnamed.entry(subject).or_default().push(root);
+                continue;
+            }
             let artifact = match &parts.titles {
                 Some(titles) => self.described(parts, titles, &mut budget)?,
-                None => self.image(root, blob, mode, &mut budget)?,
+                None => {
+                    self.image(root, (mode == ImportMode::Blobs).then_some("image"), &mut budget)?
+                }
             };
             check(&artifact)?;
             if artifact.kind == RecordKind::HuggingFace {
@@ -272,6 +295,7 @@ impl LayoutReader {
             }
             artifacts.push(artifact);
         }
+        self.add_unnamed(&mut artifacts, &unnamed, &mut budget)?;
         let (mut lens, mut blobs) = (BTreeMap::new(), Vec::new());
         lens.extend(self.documents.iter().map(|(hex, bytes)| (hex, bytes.len() as u64)));
         for file in artifacts.iter().flat_map(|artifact| &artifact.files) {
@@ -283,7 +307,65 @@ impl LayoutReader {
             }
         }
         let artifacts = attach(artifacts, |files| spend(&mut budget, files))?;
-        Ok(BundleContents { artifacts, blobs, documents: self.documents, index: self.index })
+        let (mut earlier, mut reused) = (self.earlier_files()?, Vec::new());
+        blobs.retain(|blob| {
+            let Some(files) = earlier.remove(&blob.hex) else { return true };
+            reused.push(ReusedBlob { blob: blob.clone(), files });
+            false
+        });
+        Ok(BundleContents {
+            artifacts,
+            blobs,
+            reused,
+            documents: self.documents,
+            index: self.index,
+        })
+    }
+
+    /// Adds each signature without a name to the repositories that have its subject. One for an absent platform is left out.
+    fn add_unnamed(
+        &self,
+        artifacts: &mut Vec<ArtifactRecord>,
+        by_subject: &BTreeMap<&str, Vec<&Descriptor>>,
+        budget: &mut usize,
+    ) -> Result<(), BundleError> {
+        let Some(first) = by_subject.values().flatten().next() else { return Ok(()) };
+        if artifacts.is_empty() {
+            return Err(BundleError::Unnamed(first.digest().clone()));
+        }
+        let (mut seen, mut at) = (BTreeSet::new(), 0);
+        // The list grows meanwhile, because an attestation may be signed too.
+        while let Some(image) = artifacts.get(at) {
+            let manifests = image
+                .files
+                .iter()
+                .filter(|file| file.media_type.is_some() && seen.insert(image.path_of(file)));
+            let roots = manifests
+                .filter_map(|file| by_subject.get(file.digest.to_string().as_str()))
+                .flatten();
+            let found: Vec<_> = roots
+                .map(|root| self.image(root, Some(&image.repository), budget))
+                .collect::<Result<_, _>>()?;
+            artifacts.extend(found);
+            at += 1;
+        }
+        Ok(())
+    }
+
+    /// The files in all lists, by their blobs.
+    fn earlier_files(&self) -> Result<BTreeMap<String, Vec<EarlierFile>>, BundleError> {
+        let (mut files, mut seen) = (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
+        for blob in self.lists.iter().filter(|blob| seen.insert(blob.hex.clone())) {
+            let (at, _) = self.known.get(&blob.hex).ok_or_else(|| missing(blob))?;
+            let list: EarlierList = parse("a list of earlier files", &self.documents[*at].1)?;
+            for file in list.files {
+                if !file.is_valid() {
+                    return Err(BundleError::name("a file of an earlier bundle", &file.path));
+                }
+                files.entry(file.blob.clone()).or_default().push(file);
+            }
+        }
+        Ok(files)
     }
 
     fn parts(&self, blob: &BundleBlob) -> Result<Option<&ImageParts>, BundleError> {
@@ -342,18 +424,18 @@ impl LayoutReader {
         }
     }
 
-    /// An image. An index may lack the manifests of all platforms but one.
+    /// An image, in `repository` or else as its descriptor names it. An index may lack the manifests of all platforms but one.
     fn image(
         &self,
         root: &Descriptor,
-        blob: BundleBlob,
-        mode: ImportMode,
+        repository: Option<&str>,
         budget: &mut usize,
     ) -> Result<ArtifactRecord, BundleError> {
+        let blob = blob_of(root)?;
         let version = format!("sha256:{}", blob.hex);
-        let mut image = match mode {
-            ImportMode::Artifacts => named_image(root, version)?,
-            ImportMode::Blobs => ArtifactRecord::new(RecordKind::Docker, "image".into(), version),
+        let mut image = match repository {
+            Some(name) => ArtifactRecord::new(RecordKind::Docker, name.to_owned(), version),
+            None => named_image(root, version)?,
         };
         let [absent, omitted]: [BTreeSet<_>; 2] = [ABSENT, OMITTED]
             .map(|name| annotation(root, name).unwrap_or_default().split(',').collect());
@@ -398,9 +480,7 @@ impl LayoutReader {
 
 /// An image without files, as its descriptor names it.
 fn named_image(root: &Descriptor, version: String) -> Result<ArtifactRecord, BundleError> {
-    let full = annotation(root, FULL_NAME).or_else(|| annotation(root, ANNOTATION_REF_NAME));
-    // A single word is a tag by convention.
-    let Some(full) = full.filter(|name| name.contains(['/', ':'])) else {
+    let Some(full) = name_of(root) else {
         return Err(BundleError::Unnamed(version));
     };
     let (name, digest) = full.split_once('@').map_or((full, None), |(name, own)| (name, Some(own)));
@@ -413,6 +493,16 @@ fn named_image(root: &Descriptor, version: String) -> Result<ArtifactRecord, Bun
     };
     let image = ArtifactRecord::new(RecordKind::Docker, repository.to_owned(), version);
     Ok(ArtifactRecord { tags: tag.map(str::to_owned).into_iter().collect(), ..image })
+}
+
+fn name_of(root: &Descriptor) -> Option<&str> {
+    let name = match [FULL_NAME, ANNOTATION_REF_NAME].map(|name| annotation(root, name)) {
+        // An export has completed it, and the mirror's registry may have no `library/`.
+        [Some(full), Some(short)] if full == full_name(short) => Some(short),
+        [full, short] => full.or(short),
+    };
+    // A single word is a tag by convention.
+    name.filter(|name| name.contains(['/', ':']))
 }
 
 fn spend(budget: &mut usize, files: usize) -> Result<(), BundleError> {

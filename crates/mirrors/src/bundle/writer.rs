@@ -1,5 +1,5 @@
 //! [`LayoutWriter`]: makes the index and the manifests of a bundle.
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use oci_spec::image::{
     ANNOTATION_REF_NAME, ANNOTATION_TITLE, Descriptor, ImageIndex, ImageManifestBuilder, MediaType,
@@ -9,13 +9,20 @@ use serde::Serialize;
 
 use super::blob::BundleBlob;
 use super::checks::MAX_TAGS;
+use super::earlier::{EARLIER_TYPE, EarlierFile, EarlierList};
 use super::error::BundleError;
-use super::layout::{ABSENT, BundleContents, CONFIG_TYPE, ImportMode, MAX_DOCUMENT_BYTES, OMITTED};
+use super::images::full_name;
+use super::layout::{
+    ABSENT, BundleContents, CONFIG_TYPE, FULL_NAME, ImportMode, MAX_DOCUMENT_BYTES, OMITTED,
+    OWN_MODEL_TYPE,
+};
 use crate::hub::HubRequest;
 use crate::record::ArtifactRecord;
 
 const ARTIFACT_TYPE: &str = "application/vnd.straightway.artifact.v1";
 const FILE_TYPE: &str = "application/octet-stream";
+/// Files in one [`EarlierList`], so that it stays below the limit of a document.
+const FILES_IN_LIST: usize = 2000;
 
 /// Collects artifacts. The result does not depend on their order.
 #[derive(Debug, Default)]
@@ -45,12 +52,13 @@ impl LayoutWriter {
             let blob = BundleBlob { hex: file.blob.clone()?, len: file.size };
             Some(descriptor(FILE_TYPE, &blob, [(ANNOTATION_TITLE, file.name.clone())]))
         });
+        let config_type = if artifact.is_own { OWN_MODEL_TYPE } else { CONFIG_TYPE };
         let config = self.add_document(json(&artifact)?);
         let manifest = ImageManifestBuilder::default()
             .schema_version(SCHEMA_VERSION)
             .media_type(MediaType::ImageManifest)
             .artifact_type(MediaType::from(ARTIFACT_TYPE))
-            .config(descriptor(CONFIG_TYPE, &config, []))
+            .config(descriptor(config_type, &config, []))
             .layers(layers.collect::<Vec<_>>())
             .build()
             .map_err(|error| BundleError::malformed("a manifest", error))?;
@@ -79,15 +87,45 @@ impl LayoutWriter {
     ) {
         let lists = [(ABSENT, left_out.absent.join(",")), (OMITTED, left_out.omitted.join(","))];
         let absent = lists.into_iter().filter(|(_, list)| !list.is_empty());
-        let annotations = [(ANNOTATION_REF_NAME, name.clone())].into_iter().chain(absent);
+        // containerd does not complete a short name, and Kubernetes only looks for the full one.
+        let names = [(ANNOTATION_REF_NAME, name.clone()), (FULL_NAME, full_name(&name))];
+        let annotations = names.into_iter().chain(absent);
         self.roots.insert(name, descriptor(media_type, root, annotations));
     }
 
     /// Reads its own result, so that no bundle is written which an import would refuse.
     pub fn finish(mut self) -> Result<BundleContents, BundleError> {
+        self.take_contents()
+    }
+
+    /// As [`Self::finish`], but without the bytes of these files. If it needs none of them, the result is an ordinary bundle.
+    pub fn finish_since(
+        mut self,
+        mut earlier: BTreeSet<EarlierFile>,
+    ) -> Result<BundleContents, BundleError> {
+        let whole = self.take_contents()?;
+        // An empty file is not worth depending on another bundle.
+        let needed: BTreeSet<_> =
+            whole.blobs.iter().filter(|blob| blob.len > 0).map(|blob| &blob.hex).collect();
+        earlier.retain(|file| needed.contains(&file.blob) && file.is_valid());
+        if earlier.is_empty() {
+            return Ok(whole);
+        }
+        self.documents.extend(whole.documents);
+        for files in Vec::from_iter(earlier).chunks(FILES_IN_LIST) {
+            let list = EarlierList { media_type: EARLIER_TYPE.to_owned(), files: files.to_vec() };
+            let blob = self.add_document(json(&list)?);
+            // No name begins with a space, so the lists come first.
+            self.roots.insert(format!(" {}", blob.hex), descriptor(EARLIER_TYPE, &blob, []));
+        }
+        self.take_contents()
+    }
+
+    /// Moves the documents into the result.
+    fn take_contents(&mut self) -> Result<BundleContents, BundleError> {
         let mut index = ImageIndex::default();
         index.set_media_type(Some(MediaType::ImageIndex));
-        index.set_manifests(self.roots.into_values().collect());
+        index.set_manifests(self.roots.values().cloned().collect());
         let index = json(&index)?;
         if index.len() as u64 > MAX_DOCUMENT_BYTES {
             return Err(BundleError::Limit("an index of more than 16 MiB"));

@@ -47,6 +47,9 @@ pub struct ArtifactRecord {
     /// Whether its node has another mirror of its kind, which clients use unless they name this one.
     #[serde(default, rename = "extra", skip_serializing_if = "std::ops::Not::not")]
     pub is_extra: bool,
+    /// For a model: whether it was made from a folder, so that its service has no say about its name.
+    #[serde(default, rename = "own", skip_serializing_if = "std::ops::Not::not")]
+    pub is_own: bool,
     /// For pypi: the folder of the index that lists it, unless that is `simple/`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub index: Option<String>,
@@ -145,6 +148,7 @@ impl ArtifactRecord {
             time,
             mirror,
             is_extra,
+            is_own: false,
             index,
             signatures,
             referrers,
@@ -187,6 +191,7 @@ impl ArtifactRecord {
             file.is_omitted &= others.remove(&file.name).is_none_or(|same| same.is_omitted);
         }
         self.files.extend(others.into_values().cloned());
+        self.is_own |= other.is_own;
         self.referrers.extend(other.referrers.clone());
         for (tag, digest) in &other.signatures {
             self.signatures.entry(tag.clone()).or_insert_with(|| digest.clone());

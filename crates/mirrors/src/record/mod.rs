@@ -17,8 +17,8 @@ mod stored;
 
 pub use artifact::{ArtifactRecord, RecordKind, RecordedFile, Referrer};
 pub use hub::hub_answer;
-pub use names::encoded_path;
-pub(crate) use names::{is_lower_hex, is_path, is_target};
+pub use names::{encoded_path, is_path};
+pub(crate) use names::{is_lower_hex, is_target};
 pub use rules::{KindRules, PackagePage, PageEdit};
 pub use stored::{RecordReason, StoredRecord, TagTarget};
 

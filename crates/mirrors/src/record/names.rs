@@ -34,7 +34,7 @@ pub(crate) fn is_target(path: &str) -> bool {
 }
 
 /// Whether a decoded path stays below the folder that it is appended to.
-pub(crate) fn is_path(path: &str) -> bool {
+pub fn is_path(path: &str) -> bool {
     path.len() <= MAX_NAME_BYTES
         && !path.contains(char::is_control)
         && path.split('/').all(|segment| !segment.is_empty())

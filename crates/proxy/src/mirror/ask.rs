@@ -44,6 +44,10 @@ impl Origin for MirrorService {
             let Some((preset, mirrored)) = request.preset().zip(request.mirrored.as_deref()) else {
                 return Err(OriginError::Refused("the request is not a step of a mirror".into()));
             };
+            // Lessons, repairs and the steps of other members come here without a visit.
+            if self.is_about_own_model(request).await {
+                return Err(OriginError::OwnModel);
+            }
             let ask = Ask { mirrors: &self, request, mirrored, preset };
             let (store, sent) = (&self.cache.bodies.store, Instant::now());
             let mut answer = match Box::pin(ask.run_for_version(method, headers)).await {

@@ -1,13 +1,14 @@
-//! Git LFS downloads: the links of a batch lead to the node, which asks the service for the real link when it has to fetch an object.
+//! Git LFS downloads: the links of a batch lead to the node, which follows the real link when it has to fetch an object.
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::TryFutureExt as _;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join};
 use http::header::{
     ACCEPT, ACCEPT_ENCODING, AUTHORIZATION, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, HOST,
     LOCATION,
 };
+use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode};
 use http_body::Body;
 use http_body_util::{BodyExt as _, Collected, Full, Limited};
@@ -17,13 +18,16 @@ use straightway_mirrors::{LFS_JSON, LfsBatch, LfsLinks, LfsObject};
 
 use super::fields::is_outage;
 use super::keys::only;
+use super::lfs_links::LinkScope;
 use super::service::MirrorService;
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
 use crate::reason::Reason;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::set;
 use crate::route::Route;
-use crate::upstream::{OriginBody, OriginClient, OriginError, RequestBody, advice_in};
+use crate::upstream::{
+    OriginBody, OriginClient, OriginError, RequestBody, advice_in, as_from_origin,
+};
 
 type Cause = Box<dyn std::error::Error + Send + Sync>;
 
@@ -32,7 +36,7 @@ const MAX_BATCH_BYTES: usize = 256 << 10;
 const MAX_LINKS_BYTES: usize = 4 << 20;
 /// The answer repeats the repository's URL and the client's login for each object, so their product is limited too.
 const MAX_REPEATED_BYTES: usize = 1 << 20;
-/// How long a client's batch waits for the service, whose answer only spares it the objects that are refused.
+/// How long a client's batch waits for the service, without whose answer it can still get the stored objects.
 const SILENT_ORIGIN_TIMEOUT: Duration = Duration::from_secs(4);
 /// The fields of a refusal that tell the client why.
 const OF_REFUSAL: [&str; 5] =
@@ -69,13 +73,16 @@ pub(crate) async fn answer_batch(
     if batch.count() * (url.len() + login.map_or(0, str::len)) > MAX_REPEATED_BYTES {
         return Ok(too_long());
     }
-    let mut fields = only(&request.headers, &["user-agent", "via"]);
-    let credentials = own.or(route.settings.credentials.as_ref());
-    fields.extend(credentials.map(|value| (AUTHORIZATION, value.clone())));
-    let client = mirrors.cache.bodies.origins.client_for(request);
-    let asking = ask(client, route, repository, &batch, fields);
-    let links = match tokio::time::timeout(SILENT_ORIGIN_TIMEOUT, asking).await {
-        Ok(Ok(answer)) if !answer.status().is_success() && !is_outage(answer.status()) => {
+    let scope = LinkScope { route, repository, login: own };
+    // The node asks for each file without the login too, to learn whether it is public.
+    let for_all = async {
+        if own.is_some() {
+            ask_and_note(mirrors, request, LinkScope { login: None, ..scope }, &batch).await;
+        }
+    };
+    let (answer, ()) = join(ask_and_note(mirrors, request, scope, &batch), for_all).await;
+    let links = match answer {
+        Some(answer) if !answer.status().is_success() => {
             let mut head = Response::new(());
             (*head.status_mut(), *head.headers_mut()) =
                 (answer.status(), only(answer.headers(), &OF_REFUSAL));
@@ -85,12 +92,48 @@ pub(crate) async fn answer_batch(
                 json!({ "message": "the hub refuses" }).to_string(),
             ));
         }
-        Ok(Ok(answer)) => answer.into_body(),
+        Some(answer) => answer.into_body(),
         // Each link is judged when it is asked for, so the stored objects can still be had.
-        _ => None,
+        None => None,
     };
-    let text = batch.answer(links.as_ref(), credentials == own, (&url, login));
+    let text = batch.answer(links.as_ref(), scope.credentials() == own, (&url, login));
     Ok(respond(request, StatusCode::OK, text))
+}
+
+/// Sends a client's batch to the service, and remembers the links. `None`: the service is failing.
+async fn ask_and_note(
+    mirrors: &MirrorService,
+    request: &ProxyRequest,
+    scope: LinkScope<'_>,
+    batch: &LfsBatch,
+) -> Option<Response<Option<LfsLinks>>> {
+    let mut fields = only(&request.headers, &["user-agent", "via"]);
+    fields.extend(scope.credentials().map(|value| (AUTHORIZATION, value.clone())));
+    let client = mirrors.cache.bodies.origins.client_for(request);
+    let asking = Box::pin(ask(client, scope.route, scope.repository, batch, fields));
+    let answer = tokio::time::timeout(SILENT_ORIGIN_TIMEOUT, asking).await.ok()?.ok();
+    let answer = answer.filter(|answer| !is_outage(answer.status()))?;
+    mirrors.lfs_links.note(scope, batch, answer.body().as_ref());
+    Some(answer)
+}
+
+/// As [`locate`], for an object whose link is known.
+pub(super) fn redirect(
+    route: &Route,
+    target: &PathAndQuery,
+    oid: &str,
+    link: &str,
+) -> Response<OriginBody> {
+    let mut response = Response::new(OriginBody::empty());
+    *response.status_mut() = lead_to(response.headers_mut(), oid, link);
+    response.headers_mut().insert(CONTENT_LENGTH, 0.into());
+    as_from_origin(route, target, response)
+}
+
+fn lead_to(fields: &mut HeaderMap, oid: &str, link: &str) -> StatusCode {
+    set(fields, LOCATION, link.to_owned());
+    set(fields, HeaderName::from_static("x-linked-etag"), format!("\"{oid}\""));
+    StatusCode::FOUND
 }
 
 /// The response that the service would give if it had the path of an object: a redirect with its digest. `sent` are the fields of the
@@ -109,11 +152,7 @@ pub(super) async fn locate(
     head.headers = kept;
     head.headers.remove(LOCATION);
     head.status = match links.as_ref().map(|links| links.link(&oid)) {
-        Some(Ok(link)) => {
-            set(&mut head.headers, LOCATION, link.to_owned());
-            set(&mut head.headers, HeaderName::from_static("x-linked-etag"), format!("\"{oid}\""));
-            StatusCode::FOUND
-        }
+        Some(Ok(link)) => lead_to(&mut head.headers, &oid, link),
         Some(Err(status)) => status,
         None if head.status.as_u16() < 400 => StatusCode::BAD_GATEWAY,
         None => head.status,
@@ -146,7 +185,7 @@ async fn ask(
 }
 
 /// Not an `async fn`, whose future the compiler cannot prove to be `Send` with a boxed error.
-fn read_all<B>(body: B, limit: usize) -> BoxFuture<'static, Result<Bytes, Cause>>
+pub(super) fn read_all<B>(body: B, limit: usize) -> BoxFuture<'static, Result<Bytes, Cause>>
 where
     B: Body<Data = Bytes, Error: Into<Cause>> + Send + 'static,
 {

@@ -3,6 +3,7 @@ mod any_host;
 pub(super) mod forms;
 pub(super) mod known;
 mod one_body;
+mod own_models;
 mod pages;
 mod registry;
 pub(super) mod substitutes;
@@ -69,6 +70,10 @@ impl MirrorService {
         Box::pin(async move {
             if let Some(response) = answer_without_origin(request, false) {
                 return Ok(response);
+            }
+            // Another member asks for single steps, which the cache answers.
+            if !request.client.is_member && self.is_about_own_model(request).await {
+                return self.answer_own_model(request, None, source).await;
             }
             let mut located = match locate(request) {
                 Routed::Cached(located) => *located,

@@ -52,6 +52,21 @@ impl Route {
         })
     }
 
+    /// All repositories that a hub may take the path of a request to be about.
+    pub(crate) fn repositories_in(&self, path: &str) -> Vec<String> {
+        let Some(preset) = self.preset() else { return Vec::new() };
+        let mut all = Vec::new();
+        for path in readings(preset, path.strip_prefix(&self.settings.path).unwrap_or(path)) {
+            // The hub redirects to this folder for small files.
+            let path = path.strip_prefix("api/resolve-cache/").unwrap_or(&path).to_owned();
+            let place = Place { host: None, path, query: None };
+            all.extend(preset.subject(&place).map(|subject| subject.repository));
+            all.extend(preset.other_repositories(&place));
+        }
+        all.dedup();
+        all
+    }
+
     /// The answer in place of a redirect to a denied repository. `allow` does not apply, because it may list the former name.
     pub(crate) fn refusal_of_redirect(&self, url: &Uri) -> Option<Response<()>> {
         let mirror = self.settings.mirror.as_ref()?;

@@ -37,6 +37,11 @@ pub enum OriginError {
         "nothing usable is stored, and the node is offline; import it, or start the node without the setting offline"
     )]
     Offline,
+    /// The request is about a model that was imported from a folder.
+    #[error(
+        "this is not stored, and the service is never asked for an own model; import it again, or remove the model with rm"
+    )]
+    OwnModel,
     /// The origin names this server, which the route may not ask.
     #[error(
         "the origin leads to {0}, which is not a public https server; add it to allow_hosts if the node may ask it"
@@ -61,6 +66,14 @@ pub enum OriginError {
     /// The node has no key that the bucket accepts, or the bucket does not list its objects.
     #[error("{0}")]
     Bucket(String),
+    /// The bucket does not list its objects now, but may at the next attempt. The answer to it is 503.
+    #[error("the bucket answers {status} when it is asked for a list; try again")]
+    BucketBusy {
+        /// The bucket's status.
+        status: StatusCode,
+        /// How long it asks the node to wait.
+        pause_s: u32,
+    },
 }
 
 impl OriginError {
@@ -87,6 +100,7 @@ impl OriginError {
         matches!(
             self,
             Self::Offline
+                | Self::OwnModel
                 | Self::Forbidden(_)
                 | Self::NotLinked(_)
                 | Self::WrongDigest

@@ -22,12 +22,13 @@ use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use tokio::time::timeout;
 
 use super::keeps::member_token;
-use super::messages::{Answer, json, read_json, text};
+use super::messages::{Answer, json, read_json_up_to, text};
 use super::pulse::{Pulse, with_pulse};
 use super::query::{bad, parameters, unknown};
 use crate::artifacts::export::{
     EXPORTED, ExportChoice, ExportRequest, LEFT_OUT, LEFT_OUT_NAME, MISSING_MEMBERS, choose,
 };
+use crate::artifacts::locked;
 use crate::artifacts::stock::OfflineStock;
 use crate::auth::Act;
 use crate::http::authorize::authorize;
@@ -43,9 +44,11 @@ const LINGER: Duration = Duration::from_secs(5);
 /// Imports and exports at a time. Each may hold the manifests of a bundle in memory.
 static TRANSFERS: Semaphore = Semaphore::const_new(8);
 
+/// Longest request for an export. It may list all files of earlier bundles.
+const MAX_REQUEST_BYTES: usize = 64 << 20;
 /// Most versions that a message names.
 const MAX_NAMED: usize = 50;
-const NOT_KEPT: &str = "the import is not kept, so it may be evicted, and an offline node cannot fetch it again; repeat it with --keep forever";
+const NOT_KEPT: &str = "the import is not kept, so it may be evicted, and the node cannot fetch it again; repeat it with --keep forever";
 
 /// The answer to an import.
 #[derive(Serialize)]
@@ -64,14 +67,17 @@ pub(super) async fn export(
 ) -> Result<Response<Answer>, Problem> {
     let (head, body) = request.into_parts();
     let (proxy, mut operator, permit) = admit(node, &head)?;
-    let wanted: ExportRequest = read_json(Request::new(body)).await?;
+    let mut wanted: ExportRequest = read_json_up_to(Request::new(body), MAX_REQUEST_BYTES).await?;
+    let since = std::mem::take(&mut wanted.since);
     if let Some(host) = &wanted.host {
         operator.host.clone_from(host);
     }
     let preparing = async {
         let ExportChoice { sources, left_out, missing_members } = choose(node, &wanted).await?;
-        let bundle =
-            bundle::prepare(proxy, &operator, sources).await.map_err(|error| problem(&error))?;
+        let bundle = bundle::prepare(proxy, &operator, sources, since)
+            .await
+            .map_err(|error| problem(&error))?;
+        locked::verify(&wanted.locked, &left_out, bundle.records())?;
         Ok::<_, Problem>((bundle, left_out, missing_members))
     };
     let (bundle, left_out, missing_members) =
@@ -172,7 +178,8 @@ async fn store(
         Some(loss) => problem.besides(loss),
         None => problem,
     })?;
-    let is_at_risk = is_offline && keep.is_none() && mode == ImportMode::Artifacts;
+    let has_no_service = is_offline || report.artifacts.iter().any(|it| it.is_own);
+    let is_at_risk = has_no_service && keep.is_none() && mode == ImportMode::Artifacts;
     let short = kept.keeps.iter().filter_map(KeepSummary::warning).take(MAX_NAMED);
     let warnings =
         loss.into_iter().chain(is_at_risk.then(|| NOT_KEPT.to_owned())).chain(short).collect();

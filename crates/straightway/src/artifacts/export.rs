@@ -4,9 +4,12 @@ use std::collections::BTreeSet;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use straightway_artifacts::inventory::Artifact;
+use straightway_artifacts::lock::LockedPackage;
 use straightway_mirrors::ArtifactName;
+use straightway_mirrors::bundle::EarlierFile;
 use straightway_mirrors::record::RecordKind;
 
+use super::locked;
 use super::lookup::{find, nothing_matches, required_name};
 use super::row::cause_of;
 use crate::http::problem::Problem;
@@ -30,12 +33,18 @@ const MAX_FILES: usize = 200_000;
 pub(crate) struct ExportRequest {
     /// Whole names, or their beginnings.
     pub(crate) names: Vec<String>,
+    /// The packages of lock files.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) locked: Vec<LockedPackage>,
     /// Whether incomplete artifacts are exported as far as they are stored, and whether members may be missing.
     #[serde(default)]
     pub(crate) partial: bool,
     /// The host by which clients reach the node, for routes that have one.
     #[serde(default)]
     pub(crate) host: Option<String>,
+    /// The files that the other site has already. It is not sent if empty, because earlier nodes refuse the field.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) since: BTreeSet<EarlierFile>,
 }
 
 /// What an export takes, and what it goes without.
@@ -53,7 +62,7 @@ pub(crate) async fn choose(
     node: &NodeState,
     request: &ExportRequest,
 ) -> Result<ExportChoice, Problem> {
-    if request.names.is_empty() {
+    if request.names.is_empty() && request.locked.is_empty() {
         return Err(Problem::new(StatusCode::BAD_REQUEST, "names is empty; give at least one"));
     }
     let (mut choice, mut files, mut first_refusal) = (ExportChoice::default(), 0, None);
@@ -97,7 +106,39 @@ pub(crate) async fn choose(
             return Err(Problem::new(StatusCode::BAD_REQUEST, detail));
         }
     }
+    choose_locked(node, request, &mut choice).await?;
     first_refusal.filter(|_| choice.sources.is_empty()).map_or(Ok(choice), Err)
+}
+
+/// Looks at the keys once for each kind, because a lock may have thousands of packages.
+async fn choose_locked(
+    node: &NodeState,
+    request: &ExportRequest,
+    choice: &mut ExportChoice,
+) -> Result<(), Problem> {
+    let mut stored = Vec::new();
+    for kind in ["pypi", "npm"] {
+        if request.locked.iter().any(|own| own.name.kind.about().name == kind) {
+            let (found, missing) =
+                find(node, &required_name(node, &format!("{kind}:"), true)?).await?;
+            if let Some(member) = missing.first().filter(|_| !request.partial) {
+                return Err(unanswered(member, false));
+            }
+            choice.missing_members.extend(missing.iter().map(|member| member.id));
+            stored.extend(found);
+        }
+    }
+    let (mut found, lacking) = locked::select(&request.locked, &stored);
+    // A name takes all files of a version.
+    let key = |own: &Artifact| (own.route.name().to_string(), own.versioned_name().to_string());
+    let named: BTreeSet<_> = choice.sources.iter().map(key).collect();
+    found.retain(|own| !named.contains(&key(own)));
+    choice.sources.extend(found);
+    if !lacking.is_empty() && (!request.partial || choice.sources.is_empty()) {
+        return Err(locked::refusal(&lacking));
+    }
+    choice.left_out.extend(lacking.iter().map(|(own, _)| own.name.to_string()));
+    Ok(())
 }
 
 /// A text is only read as a beginning if no repository has that name, so `org/model` does not bring `org/model-large` along.
@@ -146,6 +187,7 @@ fn refusal(artifact: &Artifact, kind: RecordKind) -> Problem {
     };
     let or = if can_travel(artifact) { ", or export what is stored with --partial" } else { "" };
     let name = artifact.versioned_name();
-    let fetch = if artifact.route.settings.offline { "import" } else { "warm" };
+    let fetch =
+        if artifact.route.settings.offline || artifact.is_own_model() { "import" } else { "warm" };
     Problem::new(StatusCode::CONFLICT, format!("{name} lacks {lacks}; {fetch} it{or}"))
 }

@@ -250,7 +250,7 @@ async fn open_artifacts(
         cluster: cluster.cloned(),
         replication,
     });
-    Artifacts::open(&storage.for_keeps(), access, cluster)
+    Box::pin(Artifacts::open(&storage.for_keeps(), access, cluster))
         .await
         .map_err(|source| NodeError::Cache { act: "purged", source })
 }

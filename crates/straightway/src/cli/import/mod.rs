@@ -1,10 +1,14 @@
-//! `import`: sends a bundle, or the blobs of a folder, to a node.
+//! `import`: sends a bundle, or the files of a folder, to a node.
 //!
 //! The node reads a bundle as a stream, so it needs the index first. This command puts other orders, and folders, into that form.
 mod archive;
 mod folder;
+mod hub_cache;
+mod own_model;
+mod scan;
 mod source;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -21,6 +25,7 @@ use straightway_mirrors::bundle::ImportMode;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 
+use self::scan::FolderScan;
 use self::source::{BundleSource, SourceError};
 use super::bundled::line_of;
 use super::failure::Failure;
@@ -30,6 +35,7 @@ use super::output::{Bar, harmless, print_json, print_line};
 use super::typed_path::typed_path;
 use crate::client::{Progress as _, authority_of};
 use crate::config::units::human_bytes;
+use crate::shown::counted;
 
 /// Longest answer of the node.
 const MAX_REPORT_BYTES: usize = 64 << 20;
@@ -37,10 +43,16 @@ const MAX_REPORT_BYTES: usize = 64 << 20;
 /// Arguments of `import`.
 #[derive(Debug, Args)]
 pub(super) struct Import {
-    /// A bundle, or - for standard input; or a folder with a Hugging Face cache or an OCI image layout, of which only the blobs are stored
+    /// A bundle, or - for standard input; or a folder with a model, a Hugging Face cache or an OCI image layout
     #[arg(value_name = "FILE|FOLDER", value_parser = typed_path())]
     from: PathBuf,
-    /// Also protect the bundle's artifacts from eviction, for a time such as 30d or forever
+    /// Serve the folder as this model, such as huggingface:acme/my-model, and never ask the service for that name
+    #[arg(long = "as", value_name = "NAME", value_parser = own_model::repository_named)]
+    own_name: Option<String>,
+    /// Serve the models of a Hugging Face cache to all clients, also offline, instead of only storing their files
+    #[arg(long, conflicts_with = "own_name")]
+    publish: bool,
+    /// Also protect the artifacts from eviction, for a time such as 30d or forever
     #[arg(long, value_name = "TIME|forever", value_parser = keep_time)]
     keep: Option<String>,
     /// The only mirror to store it for, as `ls` names its route [default: the one at the same path as at the other site, or the first of its kind]
@@ -53,15 +65,11 @@ pub(super) struct Import {
 
 impl Import {
     pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
-        if self.keep.is_some() && is_folder(&self.from) {
-            let why = "the files of a folder get no names, so they cannot be kept; import them without --keep, and then run warm --keep";
-            return Err(Failure::Error(why.into()));
-        }
+        let mode = self.mode().map_err(|why| Failure::Error(why.into()))?;
         let client = listeners::admin(global, self.token_file.as_ref()).await?;
         let name = self.from.display().to_string();
+        let (source, left_out) = self.open(mode, global.quiet || global.json).await?;
         let bar = Arc::new(Bar::new(&name, global.quiet || global.json));
-        let from = self.from.clone();
-        let (source, mode) = spawn_blocking(move || open(&from)).await??;
         if let Some(len) = source.len() {
             bar.total(len);
         }
@@ -86,7 +94,10 @@ impl Import {
         if let Ok(error) = failed.try_recv() {
             return Err(error.into());
         }
-        let report: Value = serde_json::from_str(&answer?.text(MAX_REPORT_BYTES).await)?;
+        let mut report: Value = serde_json::from_str(&answer?.text(MAX_REPORT_BYTES).await)?;
+        if let Some(fields) = report.as_object_mut().filter(|_| !left_out.is_empty()) {
+            fields.insert("left_out".to_owned(), serde_json::json!(left_out));
+        }
         if global.json {
             print_json(&report)?;
         } else if !global.quiet {
@@ -96,7 +107,45 @@ impl Import {
         {
             eprintln!("warning: {}", harmless(warning));
         }
-        Ok(())
+        if left_out.is_empty() {
+            return Ok(());
+        }
+        let bad = counted(left_out.len(), "bad file");
+        let is_unnamed = self.own_name.is_some() && report["artifacts"][0]["tags"][0].is_null();
+        let result = if is_unnamed { ", so main has not moved" } else { "" };
+        Err(Failure::Error(
+            format!("{name} is imported without {bad}{result}; see the warnings above").into(),
+        ))
+    }
+
+    fn mode(&self) -> Result<ImportMode, String> {
+        match (is_folder(&self.from), self.own_name.is_some() || self.publish) {
+            (false, true) => Err(format!("{} is no folder, which --as and --publish need", self.from.display())),
+            (true, false) if self.keep.is_some() => Err(
+                "the files of a folder get no names, so they cannot be kept; add --as NAME for a model or --publish for a Hugging Face cache, or run warm --keep after the import".to_owned(),
+            ),
+            (true, false) => Ok(ImportMode::Blobs),
+            _ => Ok(ImportMode::Artifacts),
+        }
+    }
+
+    /// Also returns the bad files of a folder with their reasons.
+    async fn open(
+        &self,
+        mode: ImportMode,
+        quiet: bool,
+    ) -> Result<(BundleSource, BTreeMap<String, String>), Failure> {
+        let (from, own_name) = (self.from.clone(), self.own_name.clone());
+        let opening = spawn_blocking(move || -> Result<_, SourceError> {
+            if !is_folder(&from) {
+                return Ok((archive::open(&from)?, BTreeMap::new()));
+            }
+            let mut scan = FolderScan::new(Bar::new("checking", quiet));
+            let source = folder::open(&from, own_name, mode, &mut scan);
+            let left_out = scan.finish();
+            Ok((source?, left_out))
+        });
+        Ok(opening.await??)
     }
 
     fn target(&self, global: &Global, mode: ImportMode) -> String {
@@ -114,6 +163,13 @@ impl Import {
     }
 }
 
+/// Reads the manifests of a bundle.
+pub(super) fn contents_of(
+    path: &Path,
+) -> Result<straightway_mirrors::bundle::BundleContents, Box<dyn std::error::Error + Send + Sync>> {
+    Ok(archive::contents(path)?)
+}
+
 /// Checks the text, which the node reads again.
 fn keep_time(text: &str) -> Result<String, String> {
     match crate::warm::keep_time(text) {
@@ -126,19 +182,14 @@ fn is_folder(from: &Path) -> bool {
     from.as_os_str() != "-" && from.is_dir()
 }
 
-fn open(from: &Path) -> Result<(BundleSource, ImportMode), SourceError> {
-    if is_folder(from) {
-        Ok((folder::open(from)?, ImportMode::Blobs))
-    } else {
-        Ok((archive::open(from)?, ImportMode::Artifacts))
-    }
-}
-
 fn print_report(report: &Value) -> std::io::Result<()> {
     let size = |of: &Value| human_bytes(of["bytes"].as_u64().unwrap_or_default());
     let artifacts = report["artifacts"].as_array().map(Vec::as_slice).unwrap_or_default();
     for artifact in artifacts {
         print_line(&line_of(artifact))?;
+    }
+    if let Some(bytes) = report["reused_bytes"].as_u64().filter(|bytes| *bytes > 0) {
+        print_line(&format!("reused {} of earlier bundles", human_bytes(bytes)))?;
     }
     let (files, plural) = (&report["files"], if report["files"] == 1 { "" } else { "s" });
     let note =

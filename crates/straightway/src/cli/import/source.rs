@@ -12,7 +12,7 @@ use thiserror::Error;
 use tokio::sync::mpsc::Sender;
 
 /// Bytes that are read at a time.
-const READ_BYTES: u64 = 512 * 1024;
+pub(super) const READ_BYTES: u64 = 512 * 1024;
 
 /// Why a file or a folder cannot be imported.
 #[derive(Debug, Error)]
@@ -25,8 +25,18 @@ pub(super) enum SourceError {
         "a bundle that another tool has packed is first copied from the pipe to a temporary file, which failed; set TMPDIR, or import it as a file"
     )]
     Spool(#[source] io::Error),
-    #[error("{} holds neither a Hugging Face cache with files nor an OCI image layout", .0.display())]
+    #[error("{} holds neither a Hugging Face cache with files nor an OCI image layout; if it is a model, name it with --as huggingface:ORG/MODEL", .0.display())]
     UnknownFolder(PathBuf),
+    #[error("{} has no file that can be imported", .0.display())]
+    NoFiles(PathBuf),
+    #[error("{} has too many files and folders; import its parts one at a time", .0.display())]
+    TooManyFiles(PathBuf),
+    #[error("{} is a Hugging Face cache; import it with --publish, or give --as one folder of its snapshots", .0.display())]
+    CacheAsModel(PathBuf),
+    #[error("{} is an OCI image layout; to give its images their names, pack it with tar and import that file", .0.display())]
+    PublishedLayout(PathBuf),
+    #[error("{} has changed while it was read; import it again when it is complete", .0.display())]
+    Changed(PathBuf),
 }
 
 /// A bundle.
@@ -85,7 +95,7 @@ fn send_all<'a>(
         }
         let (path, mut file) = open(&blob.hex)?;
         if copy(&mut file, blob.len, to).map_err(unreadable(path))? != blob.len && !to.is_closed() {
-            return Err(BundleError::WrongSize(blob.hex.clone()).into());
+            return Err(SourceError::Changed(path.clone()));
         }
     }
     framing.extend(END_OF_ARCHIVE);

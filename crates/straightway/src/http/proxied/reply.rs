@@ -6,6 +6,7 @@ use std::task::{Context, Poll, ready};
 use futures_util::StreamExt as _;
 use http::{Response, StatusCode};
 use http_body::Body as _;
+use straightway_artifacts::warm::TRANSIENT;
 use straightway_cache::{CacheError, Object, ReadPath};
 use straightway_proxy::{
     DISK_TIMEOUT, Delivery, OriginError, ProxyBody, ProxyError, ProxyRequest, ProxyResponse,
@@ -103,16 +104,33 @@ fn failed(exchange: &Exchange, request: &ProxyRequest, error: &ProxyError) -> Pr
 pub(crate) fn problem(error: &ProxyError) -> Problem {
     let status = match error {
         ProxyError::Origin(origin) => match **origin {
-            OriginError::TimedOut | OriginError::Offline => StatusCode::GATEWAY_TIMEOUT,
+            OriginError::TimedOut | OriginError::Offline | OriginError::OwnModel => {
+                StatusCode::GATEWAY_TIMEOUT
+            }
             OriginError::NotLinked(_) => StatusCode::NOT_FOUND,
             OriginError::Loop => StatusCode::LOOP_DETECTED,
             OriginError::Request(_) => StatusCode::BAD_REQUEST,
+            OriginError::BucketBusy { pause_s, .. } => {
+                return Problem::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
+                    .with(http::header::RETRY_AFTER, pause_s.into());
+            }
             OriginError::Crowded => return Problem::busy(error.to_string()),
             _ => StatusCode::BAD_GATEWAY,
         },
         ProxyError::Unconfirmed(_) | ProxyError::NotStored => StatusCode::GATEWAY_TIMEOUT,
     };
-    Problem::new(status, error.to_string())
+    let problem = Problem::new(status, error.to_string());
+    let (ProxyError::Origin(cause) | ProxyError::Unconfirmed(cause)) = error else {
+        return problem;
+    };
+    match **cause {
+        OriginError::Unreachable(_)
+        | OriginError::TimedOut
+        | OriginError::Broken(_)
+        | OriginError::Replaced => problem
+            .with(http::HeaderName::from_static(TRANSIENT), http::HeaderValue::from_static("?1")),
+        _ => problem,
+    }
 }
 
 impl Source for Delivery {

@@ -1,7 +1,9 @@
 //! `export` and `import`: content travels to a node that has never had an origin.
+mod folders;
 mod routes;
 mod sample;
 mod space;
+mod updates;
 
 use std::fs;
 use std::io::Write as _;
@@ -154,7 +156,8 @@ fn the_sample_is_served_after_a_kill_and_exported_with_the_same_bytes() {
     let export = [&["export", "-o", "-"], &NAMES[..]].concat();
     assert_refused(&run(&node, dir, &export, b""), "--token-file");
     assert!(
-        done(run(&node, dir, &[&export[..], &["--token-file", "token"]].concat(), b"")) == sample
+        done(run(&node, dir, &[&export[..], &["--token-file", "token"]].concat(), b""))
+            == sample::exported()
     );
     // Only members store responses for each other.
     let call =
@@ -181,6 +184,15 @@ fn a_bundle_may_be_packed_again_in_any_order_and_its_folder_opens_nothing() {
         tar(&["-c", "--format=pax", "-C", "layout", "./blobs", "./index.json", "./oci-layout"]);
     done(run(&node, dir, &["import", "-"], &packed));
     assert_served(|path, fields| node.client().request("GET", path, fields, None).unwrap());
+}
+
+#[test]
+fn an_archive_in_the_older_format_of_docker_is_refused_with_advice() {
+    let (dir, origin) = (folder(), Origin::start());
+    let node = start(dir.path(), "cache", "32MiB", &offline(&origin.url()));
+    let archive =
+        [&EntryName::Other("manifest.json".into()).header(0)[..], END_OF_ARCHIVE].concat();
+    assert_refused(&run(&node, dir.path(), &["import", "-"], &archive), "oci-archive");
 }
 
 #[test]

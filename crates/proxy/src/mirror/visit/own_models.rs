@@ -1,0 +1,165 @@
+//! Answers for the models that were imported from a folder.
+//!
+//! A stranger may hold the same name at the service. So the service is not asked, and its stored answers are not read either: a revision
+//! is looked up in the records, and a file is read only at the path at which the import has stored it.
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use http::header::{AUTHORIZATION, CACHE_CONTROL};
+use http::{HeaderValue, Response};
+use percent_encoding::percent_decode_str;
+use straightway_mirrors::record::{ArtifactRecord, StoredRecord, hub_answer};
+use straightway_mirrors::{ArtifactName, HubQuestion, HubRequest, Place, Preset};
+use tokio::time::timeout;
+
+use super::{Answer, Visit, as_client, finish, locate, own_answer};
+use crate::cache::response::ProxyResponse;
+use crate::mirror::lfs::read_all;
+use crate::mirror::query::is_query;
+use crate::mirror::reader::OwnReader;
+use crate::mirror::recorded::RecordReader;
+use crate::mirror::service::MirrorService;
+use crate::mirror::steps::StepSource;
+use crate::reason::Reason;
+use crate::request::ProxyRequest;
+use crate::route::{Routed, spelling};
+use crate::upstream::{OriginError, RequestBody};
+
+/// Longest body of a `paths-info`.
+const MAX_QUERY_BYTES: usize = 1 << 20;
+const ONLY_FILES: &str =
+    "this model was imported from a folder, so the node only lists and sends its files";
+const NO_REVISION: &str = "this model was imported from a folder, and has no such revision";
+/// The next import may change any answer but that for the file of a commit.
+const CHANGING: HeaderValue = HeaderValue::from_static("no-cache");
+
+/// A client's request about an own model.
+struct OwnModelVisit<'a> {
+    /// Without the client's login, which means something only to the service.
+    reader: OwnReader<'a>,
+    preset: &'static dyn Preset,
+    place: Place,
+}
+
+impl MirrorService {
+    /// Whether a request has to be kept from the service.
+    pub(crate) async fn is_about_own_model(&self, request: &ProxyRequest) -> bool {
+        let Some(kind) = request.preset().filter(|kind| kind.is_hub()) else { return false };
+        let Some(source) = self.record_source().filter(|it| it.may_have_own_models()) else {
+            return false;
+        };
+        let root = request.route.root().unwrap_or_default();
+        for repository in request.route.repositories_in(request.original.path_and_query.path()) {
+            let name = ArtifactName { kind, repository, version: None, is_beginning: false };
+            if source.is_own_model(&name, &root).await {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Answers such a request. `body` is `None` for a plain `GET` or `HEAD`.
+    pub(crate) fn answer_own_model<'a>(
+        self: &'a Arc<Self>,
+        client: &'a ProxyRequest,
+        body: Option<RequestBody>,
+        source: StepSource,
+    ) -> BoxFuture<'a, Answer> {
+        let body = body.map(|body| read_all(body, MAX_QUERY_BYTES));
+        Box::pin(async move {
+            let preset = client.preset().ok_or(OriginError::OwnModel)?;
+            let typed = as_client(client, "");
+            let bound = preset.bound_path(&typed);
+            let path = spelling::path(bound.as_deref().unwrap_or(typed.path)).into_owned();
+            let query = client.original.path_and_query.query().map(str::to_owned);
+            let reader =
+                OwnReader { mirrors: self, client, host: None, credentials: None, source: &source };
+            let visit = OwnModelVisit { reader, preset, place: Place { host: None, path, query } };
+            let mut asked = HubRequest::of(preset, &visit.place);
+            if let Some(body) = body {
+                if !is_query(client) {
+                    return Ok(visit.respond(preset.refusal(typed.path, ONLY_FILES)));
+                }
+                let body = timeout(client.route.settings.response_timeout, body).await;
+                let body = body.map_err(|late| OriginError::Request(late.into()))?;
+                let body = body.map_err(OriginError::Request)?;
+                asked = asked.and_then(|asked| asked.with_body(&body));
+            }
+            match asked {
+                Some(asked) => visit.answer(&asked).await,
+                None => Ok(visit.respond(preset.absence(typed.path, ONLY_FILES))),
+            }
+        })
+    }
+}
+
+impl OwnModelVisit<'_> {
+    async fn answer(&self, asked: &HubRequest) -> Answer {
+        let records = RecordReader::of_model(self.reader, &asked.repository).await;
+        // Clients remember a 404, so records that cannot be read must not cause one.
+        let records = records.filter(|it| !it.all().is_empty()).ok_or(OriginError::OwnModel)?;
+        let Some(model) = version_named(records.all(), &asked.revision) else {
+            let mut absence = self.preset.absence(&self.place.path, NO_REVISION);
+            absence
+                .headers_mut()
+                .insert("x-error-code", HeaderValue::from_static("RevisionNotFound"));
+            return Ok(self.respond(absence));
+        };
+        if let HubQuestion::File(name) = &asked.question {
+            let name = percent_decode_str(name).decode_utf8_lossy();
+            if let Some(file) = model.files.iter().find(|file| file.name == name) {
+                let mut response = self.stored_file(&model.path_of(file)).await?;
+                if asked.commit().is_none() {
+                    response.head.headers_mut().insert(CACHE_CONTROL, CHANGING);
+                }
+                return Ok(response);
+            }
+        }
+        // Another route to the same service has the same records, but may not have the files.
+        records.version(&model.version).await.ok_or(OriginError::OwnModel)?;
+        Ok(self.respond(hub_answer(model, asked, self.reader.client.route.xet_from())))
+    }
+
+    /// The file at a path below the mirror's, with the client's range and conditions.
+    async fn stored_file(&self, path: &str) -> Answer {
+        let OwnReader { mirrors, client, source, .. } = self.reader;
+        let uri = format!("{}{}", client.route.settings.path, spelling::path(path)).parse();
+        let mut fields = client.headers.clone();
+        fields.remove(AUTHORIZATION);
+        let pinned = ProxyRequest::new(
+            client.route.clone(),
+            client.client_url().0,
+            client.method.clone(),
+            uri.map_err(|_| OriginError::OwnModel)?,
+            fields,
+            client.client.clone(),
+        );
+        let Routed::Cached(located) = locate(&pinned) else {
+            return Err(OriginError::OwnModel.into());
+        };
+        let (visit, _) = Visit::new(mirrors, &pinned, self.preset, *located, source.clone());
+        let response = finish(client, self.preset, visit.run().await?);
+        if !matches!(source, StepSource::DryRun(_)) {
+            mirrors.pulls.note(client, self.preset, &self.place, &response.head);
+        }
+        Ok(response)
+    }
+
+    fn respond(&self, mut answer: Response<String>) -> ProxyResponse {
+        answer.headers_mut().insert(CACHE_CONTROL, CHANGING);
+        own_answer(self.reader.client, self.preset, answer, Reason::OwnAnswer)
+    }
+}
+
+/// The own version with this commit, or the one that this branch has named last.
+fn version_named<'a>(
+    mut records: Vec<&'a StoredRecord>,
+    revision: &str,
+) -> Option<&'a ArtifactRecord> {
+    let revision = percent_decode_str(revision).decode_utf8_lossy();
+    let since_ms = |record: &StoredRecord| record.tags.get(&*revision).map(|tag| tag.since_ms);
+    records.retain(|it| {
+        it.artifact.is_own && (it.artifact.version == revision || since_ms(it).is_some())
+    });
+    records.into_iter().max_by_key(|it| since_ms(it)).map(|it| &it.artifact)
+}

@@ -1,0 +1,180 @@
+//! Reads the cache of the Hugging Face client.
+use std::collections::{BTreeMap, HashSet};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use serde::Deserialize;
+use straightway_mirrors::bundle::ImportMode;
+use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordedFile, is_path};
+use straightway_mirrors::{Algorithm, Digest};
+
+use super::scan::{FolderScan, FoundFile, children, document, name_of};
+use super::source::{BundleSource, SourceError, unreadable};
+
+const KIND: RecordKind = RecordKind::HuggingFace;
+/// Files in one manifest, so that it stays below its limit.
+const FILES_AT_ONCE: usize = 10_000;
+/// File managers leave these behind.
+const IGNORED: [&str; 3] = [".DS_Store", "Thumbs.db", "desktop.ini"];
+
+/// A commit with the files that its list names, and the files that the cache has of it.
+type Snapshot = (ArtifactRecord, Vec<FoundFile>);
+
+/// `trees/COMMIT.json`, in which newer clients store the list of a commit.
+#[derive(Deserialize)]
+struct CachedTree {
+    files: BTreeMap<String, TreeEntry>,
+}
+
+#[derive(Deserialize)]
+struct TreeEntry {
+    size: u64,
+    blob_id: String,
+    lfs_sha256: Option<String>,
+}
+
+pub(super) fn open(
+    folder: &Path,
+    mode: ImportMode,
+    scan: &mut FolderScan,
+) -> Result<BundleSource, SourceError> {
+    let (repositories, mut all) = (repositories(folder)?, Vec::new());
+    if repositories.is_empty() {
+        return Err(SourceError::UnknownFolder(folder.to_owned()));
+    }
+    for (path, repository) in repositories {
+        if !KIND.rules().is_repository(&repository) {
+            scan.leave_out(&path, "its name is not that of a repository");
+            continue;
+        }
+        let mut snapshots = snapshots(&path, &repository, scan)?;
+        if mode == ImportMode::Blobs {
+            // The hub knows a small file by git's SHA-1, so a mirror stores it beside its path in a snapshot.
+            for (model, found) in &mut snapshots {
+                model.files.clear();
+                found.retain(|file| match &file.promised {
+                    Some(digest) => {
+                        digest.algorithm() == Algorithm::GitSha1 || !file.path.is_symlink()
+                    }
+                    None => false,
+                });
+            }
+            snapshots.extend(large_files(&path, &repository, scan)?);
+        }
+        all.extend(snapshots);
+    }
+    scan.announce(all.iter().flat_map(|(_, found)| found));
+    let mut models = Vec::new();
+    for (mut model, found) in all {
+        let listed = std::mem::replace(&mut model.files, scan.check(&found));
+        let sound: HashSet<_> = model.files.iter().map(|file| file.name.clone()).collect();
+        model.files.extend(listed.into_iter().filter(|file| !sound.contains(&file.name)));
+        models.push(model);
+    }
+    scan.bundle(folder, models)
+}
+
+/// The folder and the name of each repository in `HF_HOME`, `HF_HUB_CACHE` or the folder of one repository.
+pub(super) fn repositories(folder: &Path) -> Result<Vec<(PathBuf, String)>, SourceError> {
+    let top = folder.canonicalize().map_err(unreadable(folder))?;
+    let below = |path: &Path| children(path).map_err(unreadable(path));
+    let paths = [below(&top)?, below(&top.join("hub"))?, vec![top]].concat();
+    let folders = paths.into_iter().filter(|path| path.is_dir());
+    Ok(folders.filter_map(|path| repository_of(&path).map(|name| (path, name))).collect())
+}
+
+/// The cache names each blob by its digest. Unfinished downloads have other names.
+fn large_files(
+    folder: &Path,
+    repository: &str,
+    scan: &mut FolderScan,
+) -> Result<Vec<Snapshot>, SourceError> {
+    let (mut files, mut parts) = (scan.list(&folder.join("blobs"), &IGNORED)?, Vec::new());
+    files.retain_mut(|file| {
+        file.promised = Digest::from_hex(Algorithm::Sha256, &file.name);
+        file.promised.is_some()
+    });
+    while !files.is_empty() {
+        // They are found by their SHA-256 alone, so any commit will do.
+        let model =
+            ArtifactRecord::new(KIND, repository.to_owned(), format!("{:040}", parts.len()));
+        parts.push((model, files.split_off(files.len().saturating_sub(FILES_AT_ONCE))));
+    }
+    Ok(parts)
+}
+
+fn snapshots(
+    folder: &Path,
+    repository: &str,
+    scan: &mut FolderScan,
+) -> Result<Vec<Snapshot>, SourceError> {
+    let (refs, mut all) = (refs(folder, scan)?, Vec::new());
+    for snapshot in scan.readable_children(&folder.join("snapshots")) {
+        let commit = name_of(&snapshot);
+        if !KIND.rules().is_version(commit) {
+            continue;
+        }
+        let mut model = ArtifactRecord::new(KIND, repository.to_owned(), commit.to_owned());
+        model.tags.extend(refs.get(commit).into_iter().flatten().cloned());
+        let (listed, mut found) = (tree(folder, &snapshot), scan.list(&snapshot, &IGNORED)?);
+        found.retain_mut(|file| {
+            // On a file system without links, the client puts the file itself there.
+            let linked = fs::read_link(&file.path).ok().and_then(|blob| digest_in(name_of(&blob)));
+            let known = listed.as_ref().and_then(|all| all.get(&file.name));
+            file.promised = linked.or_else(|| known.map(|it| it.digest.clone()));
+            known.is_some() || listed.is_none()
+        });
+        model.files.extend(listed.into_iter().flat_map(BTreeMap::into_values));
+        all.push((model, found));
+    }
+    Ok(all)
+}
+
+/// The branches and tags of each commit.
+fn refs(
+    folder: &Path,
+    scan: &mut FolderScan,
+) -> Result<BTreeMap<String, Vec<String>>, SourceError> {
+    let (rules, mut all) = (KIND.rules(), BTreeMap::<_, Vec<_>>::new());
+    for FoundFile { name, path, .. } in scan.list(&folder.join("refs"), &IGNORED)? {
+        let text = document(&path).ok().flatten().unwrap_or_default();
+        let commit = str::from_utf8(text.trim_ascii()).unwrap_or_default();
+        if !rules.is_version(commit) {
+            scan.leave_out(&path, "it names no commit");
+        } else if rules.is_tag(&name) {
+            all.entry(commit.to_owned()).or_default().push(name);
+        }
+    }
+    Ok(all)
+}
+
+/// All files of a snapshot's commit by their names, if the client has stored a usable list.
+fn tree(folder: &Path, snapshot: &Path) -> Option<BTreeMap<String, RecordedFile>> {
+    let path = folder.join("trees").join(format!("{}.json", name_of(snapshot)));
+    let CachedTree { files } = serde_json::from_slice(&document(&path).ok()??).ok()?;
+    let listed = |(name, entry): (String, TreeEntry)| {
+        let digest =
+            digest_in(&entry.lfs_sha256.unwrap_or(entry.blob_id)).filter(|_| is_path(&name))?;
+        let is_omitted = snapshot.join(&name).symlink_metadata().is_err();
+        Some((
+            name.clone(),
+            RecordedFile { is_omitted, ..RecordedFile::new(name, entry.size, digest) },
+        ))
+    };
+    files.into_iter().map(listed).collect()
+}
+
+fn digest_in(digits: &str) -> Option<Digest> {
+    [Algorithm::Sha256, Algorithm::GitSha1].into_iter().find_map(|it| Digest::from_hex(it, digits))
+}
+
+/// The repository of a folder such as `models--ORG--NAME`.
+fn repository_of(folder: &Path) -> Option<String> {
+    let (kind, name) = name_of(folder).split_once("--")?;
+    let name = name.replacen("--", "/", 1);
+    match kind {
+        "models" => Some(name),
+        "datasets" | "spaces" | "kernels" => Some(format!("{kind}/{name}")),
+        _ => None,
+    }
+}

@@ -1,0 +1,199 @@
+//! [`FolderScan`]: finds and hashes the files of a folder before any is sent, and leaves out the bad ones. All of it blocks.
+use std::collections::{BTreeMap, HashMap};
+use std::fmt::Display;
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+
+use straightway_mirrors::bundle::{LayoutWriter, MAX_DOCUMENT_BYTES};
+use straightway_mirrors::record::{ArtifactRecord, RecordedFile, encoded_path, is_path};
+use straightway_mirrors::{Algorithm, Digest, Hasher};
+
+use super::source::{BundleSource, READ_BYTES, SourceError, read_up_to, unreadable};
+use crate::cli::output::{Bar, harmless};
+use crate::client::Progress as _;
+
+/// Most files and folders that are listed. No bundle holds more.
+const MAX_ENTRIES: usize = 200_000;
+/// Longest percent-encoded name. It becomes part of a key of the cache, which has 2 KiB.
+const MAX_ENCODED_BYTES: usize = 1536;
+
+/// A file that is yet to be read.
+pub(super) struct FoundFile {
+    /// Its name in its model.
+    pub(super) name: String,
+    pub(super) path: PathBuf,
+    /// The digest that it must have.
+    pub(super) promised: Option<Digest>,
+}
+
+/// The reading of one folder.
+pub(super) struct FolderScan {
+    bar: Bar,
+    entries: usize,
+    /// By the target of the link and the promise, because the snapshots of a cache share their files.
+    hashed: HashMap<(PathBuf, Option<Digest>), RecordedFile>,
+    /// The file of each blob.
+    paths: BTreeMap<String, PathBuf>,
+    /// The reason for each bad file.
+    left_out: BTreeMap<String, String>,
+}
+
+impl FolderScan {
+    pub(super) fn new(bar: Bar) -> Self {
+        let (hashed, paths, left_out) = Default::default();
+        Self { bar, entries: 0, hashed, paths, left_out }
+    }
+
+    /// Returns the bad files with their reasons.
+    pub(super) fn finish(self) -> BTreeMap<String, String> {
+        self.bar.finish();
+        self.left_out
+    }
+
+    pub(super) fn is_flawless(&self) -> bool {
+        self.left_out.is_empty()
+    }
+
+    pub(super) fn leave_out(&mut self, path: &Path, why: impl Display) {
+        let path = path.display().to_string();
+        let warning = harmless(&format!("{path} is left out: {why}"));
+        if self.left_out.insert(path, why.to_string()).is_none() {
+            self.bar.beside(|| eprintln!("warning: {warning}"));
+        }
+    }
+
+    /// The files below a folder in the order of their names, without the `ignored` files and folders. Only links to files are followed.
+    pub(super) fn list(
+        &mut self,
+        top: &Path,
+        ignored: &[&str],
+    ) -> Result<Vec<FoundFile>, SourceError> {
+        let (mut files, mut pending) = (Vec::new(), vec![(top.to_owned(), String::new())]);
+        while let Some((folder, prefix)) = pending.pop() {
+            for path in self.readable_children(&folder) {
+                self.entries += 1;
+                if self.entries > MAX_ENTRIES {
+                    return Err(SourceError::TooManyFiles(top.to_owned()));
+                }
+                let name = format!("{prefix}{}", name_of(&path));
+                let is_usable = is_path(&name) && encoded_path(&name).len() <= MAX_ENCODED_BYTES;
+                match fs::metadata(&path) {
+                    _ if ignored.contains(&name_of(&path)) => {}
+                    _ if !is_usable => {
+                        self.leave_out(&path, "clients cannot ask for this name; rename it");
+                    }
+                    Ok(it) if it.is_file() => files.push(FoundFile { name, path, promised: None }),
+                    Ok(it) if !it.is_dir() => {
+                        self.leave_out(&path, "it is a device, a pipe or a socket");
+                    }
+                    Ok(_) if path.is_symlink() => {
+                        self.leave_out(&path, "it is a link to a folder; copy that folder here");
+                    }
+                    Ok(_) => pending.push((path, name + "/")),
+                    Err(error) => self.leave_out(&path, error),
+                }
+            }
+        }
+        files.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(files)
+    }
+
+    /// As [`children`], but a folder that cannot be read is left out.
+    pub(super) fn readable_children(&mut self, folder: &Path) -> Vec<PathBuf> {
+        children(folder).inspect_err(|error| self.leave_out(folder, error)).unwrap_or_default()
+    }
+
+    /// Gives the progress bar its length.
+    pub(super) fn announce<'a>(&self, files: impl Iterator<Item = &'a FoundFile>) {
+        self.bar.total(files.filter_map(|file| len_of(&file.path)).fold(0, u64::saturating_add));
+    }
+
+    /// The sound ones of these files.
+    pub(super) fn check(&mut self, files: &[FoundFile]) -> Vec<RecordedFile> {
+        let check = |file: &FoundFile| {
+            self.check_one(file).inspect_err(|error| self.leave_out(&file.path, error)).ok()
+        };
+        files.iter().filter_map(check).collect()
+    }
+
+    /// The bundle of those models that have checked files.
+    pub(super) fn bundle(
+        &mut self,
+        folder: &Path,
+        models: Vec<ArtifactRecord>,
+    ) -> Result<BundleSource, SourceError> {
+        if self.paths.is_empty() {
+            return Err(SourceError::NoFiles(folder.to_owned()));
+        }
+        let mut layout = LayoutWriter::default();
+        for model in models.into_iter().filter(|it| it.files.iter().any(|file| file.blob.is_some()))
+        {
+            layout.add_artifact(model)?;
+        }
+        Ok(BundleSource::Folder(layout.finish()?, std::mem::take(&mut self.paths)))
+    }
+
+    fn check_one(&mut self, found: &FoundFile) -> io::Result<RecordedFile> {
+        let key = (found.path.canonicalize()?, found.promised.clone());
+        if let Some(known) = self.hashed.get(&key) {
+            self.bar.advance(known.size);
+            return Ok(RecordedFile { name: found.name.clone(), ..known.clone() });
+        }
+        let file = self.hash(found)?;
+        self.paths.extend(file.blob.clone().map(|hex| (hex, found.path.clone())));
+        self.hashed.insert(key, file.clone());
+        Ok(file)
+    }
+
+    fn hash(&self, FoundFile { name, path, promised }: &FoundFile) -> io::Result<RecordedFile> {
+        let state = || fs::metadata(path).map(|it| (it.len(), it.modified().ok()));
+        let (len, modified) = state()?;
+        let other = promised.clone().filter(|it| it.algorithm() != Algorithm::Sha256);
+        let wanted = [Digest::zero(Algorithm::Sha256)].into_iter().chain(other);
+        let mut hashers: Vec<_> = wanted.filter_map(|it| it.hasher(Some(len))).collect();
+        let mut file = File::open(path)?.take(len);
+        loop {
+            let piece = read_up_to(&mut file, READ_BYTES)?;
+            if piece.is_empty() {
+                break;
+            }
+            for hasher in &mut hashers {
+                hasher.update(&piece);
+            }
+            self.bar.advance(piece.len() as u64);
+        }
+        if file.limit() > 0 || state()? != (len, modified) {
+            return Err(io::Error::other("it has changed while it was read"));
+        }
+        let digest = hashers.last().map(Hasher::actual);
+        let digest = digest.filter(|actual| promised.as_ref().is_none_or(|it| it == actual));
+        let wrong = || io::Error::other("it does not have its digest; download it again");
+        let blob = hashers.first().map(|sha256| sha256.actual().hex());
+        Ok(RecordedFile { blob, ..RecordedFile::new(name.clone(), len, digest.ok_or_else(wrong)?) })
+    }
+}
+
+/// Empty for a path that is no folder.
+pub(super) fn children(folder: &Path) -> io::Result<Vec<PathBuf>> {
+    if !folder.is_dir() {
+        return Ok(Vec::new());
+    }
+    fs::read_dir(folder)?.take(MAX_ENTRIES + 1).map(|entry| Ok(entry?.path())).collect()
+}
+
+/// Empty for a name that is not UTF-8.
+pub(super) fn name_of(path: &Path) -> &str {
+    path.file_name().and_then(|name| name.to_str()).unwrap_or_default()
+}
+
+/// `None`: it is no plain file.
+pub(super) fn len_of(path: &Path) -> Option<u64> {
+    fs::metadata(path).ok().filter(fs::Metadata::is_file).map(|own| own.len())
+}
+
+/// The first bytes of a plain file: one more than a document may have.
+pub(super) fn document(path: &Path) -> Result<Option<Vec<u8>>, SourceError> {
+    let read = |_| read_up_to(&mut File::open(path)?, MAX_DOCUMENT_BYTES + 1);
+    len_of(path).map(read).transpose().map_err(unreadable(path))
+}
