@@ -6,6 +6,7 @@
 pub mod bundle;
 pub mod inventory;
 pub mod keep;
+pub mod lock;
 mod service;
 mod units;
 pub mod warm;

@@ -1,6 +1,7 @@
 //! [`ProjectFile`]: the files on the page of a Python project, in HTML (PEP 503) or JSON (PEP 691).
 use serde_json::Value;
 
+use crate::digest::{Algorithm, Digest};
 use crate::document::elements::JsonElements;
 use crate::document::html::{Piece, Tags, attribute};
 use crate::preset::{decoded, file_name};
@@ -14,6 +15,8 @@ pub struct ProjectFile {
     pub link: String,
     /// The length in bytes, which only JSON states.
     pub len: Option<u64>,
+    /// The SHA-256 that the page states.
+    pub digest: Option<Digest>,
     /// Whether installers take it only if its version is named (PEP 592).
     pub is_yanked: bool,
     /// Whether installers read `LINK.metadata` first (PEP 658).
@@ -45,7 +48,10 @@ impl ProjectFile {
 
     fn at(link: &str) -> Self {
         let name = decoded(file_name(link.split(['?', '#']).next().unwrap_or_default()));
-        Self { name: name.to_string(), link: link.to_owned(), ..Self::default() }
+        let digest = link
+            .split_once("#sha256=")
+            .and_then(|(_, hex)| Digest::from_hex(Algorithm::Sha256, hex));
+        Self { name: name.to_string(), link: link.to_owned(), digest, ..Self::default() }
     }
 
     fn in_element(element: &[u8]) -> Option<Self> {
@@ -53,6 +59,9 @@ impl ProjectFile {
         let has = |name| !matches!(file[name], Value::Null | Value::Bool(false));
         Some(Self {
             len: file["size"].as_u64(),
+            digest: file["hashes"]["sha256"]
+                .as_str()
+                .and_then(|hex| Digest::from_hex(Algorithm::Sha256, hex)),
             is_yanked: has("yanked"),
             has_metadata: has("core-metadata") || has("dist-info-metadata"),
             ..Self::at(file["url"].as_str()?)

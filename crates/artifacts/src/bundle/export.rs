@@ -1,11 +1,13 @@
 //! Makes a bundle of stored artifacts, whichever login has fetched them.
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use straightway_mirrors::bundle::{
-    BundleContents, END_OF_ARCHIVE, EntryName, LayoutWriter, padding,
+    BundleContents, END_OF_ARCHIVE, EarlierFile, EntryName, LayoutWriter, padding,
 };
+use straightway_mirrors::record::ArtifactRecord;
 use straightway_mirrors::{Algorithm, Digest};
 use straightway_proxy::Proxy;
 use straightway_proxy::transfer::{BodyHasher, BundleOperator, TransferError};
@@ -21,18 +23,21 @@ pub struct BundleExport {
     sources: ArtifactReader,
 }
 
-/// Reads the documents of these artifacts, and hashes the files whose service states no SHA-256.
+/// Reads the documents of these artifacts, and hashes the files whose service states no SHA-256. The bundle leaves out the
+/// bytes of the files in `since`.
 pub async fn prepare(
     proxy: &Arc<Proxy>,
     operator: &BundleOperator,
     artifacts: Vec<Artifact>,
+    since: BTreeSet<EarlierFile>,
 ) -> Result<BundleExport, TransferError> {
     let (mut sources, mut layout) = (ArtifactReader::new(proxy, operator), LayoutWriter::default());
     for artifact in artifacts {
         sources.add_to(&mut layout, &artifact).await?;
     }
-    let contents =
-        spawn_blocking(|| layout.finish()).await.map_err(|_| TransferError::Interrupted)??;
+    let contents = spawn_blocking(|| layout.finish_since(since))
+        .await
+        .map_err(|_| TransferError::Interrupted)??;
     Ok(BundleExport { contents, sources })
 }
 
@@ -51,6 +56,11 @@ impl BundleExport {
     /// The number of its artifacts.
     pub fn artifacts(&self) -> usize {
         self.contents.artifacts.len()
+    }
+
+    /// The records of its artifacts.
+    pub fn records(&self) -> &[ArtifactRecord] {
+        &self.contents.artifacts
     }
 
     /// Sends the bundle. After an error it lacks its end, so no import takes it.

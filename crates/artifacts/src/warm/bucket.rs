@@ -5,6 +5,7 @@ use straightway_proxy::BucketObject;
 use super::error::WarmError;
 use super::listing::Wanted;
 use super::requests::{ClientRequest, Requests};
+use super::retry::Retries;
 use super::selection::FileSelection;
 
 /// Most objects below one path, and most pages of their list. A page may be empty.
@@ -14,12 +15,14 @@ const MAX_PAGES: usize = 2_000;
 /// The selected objects below a path that ends with a slash. `None`: the path leads to no bucket.
 pub(super) async fn list(
     requests: Requests<'_>,
+    retries: &Retries,
     folder: &str,
     selection: &FileSelection,
 ) -> Result<Option<Vec<Wanted>>, WarmError> {
     let (mut objects, mut next) = (Vec::new(), None);
     for _ in 0..MAX_PAGES {
-        let Some(page) = requests.bucket_page(folder, next.as_deref()).await? else {
+        let Some(page) = retries.run(|| requests.bucket_page(folder, next.as_deref())).await?
+        else {
             let changed = WarmError::unusable(folder, "no longer leads to a bucket; warm it again");
             return if next.is_none() { Ok(None) } else { Err(changed) };
         };

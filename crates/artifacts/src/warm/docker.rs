@@ -50,11 +50,12 @@ pub(super) async fn list(
             let why = format!("has more than {MAX_MANIFESTS} manifests; name a --platform");
             return Err(WarmError::unusable(&repository, why));
         }
-        let manifest: ImageManifest =
-            match (lister.document(lister.get(path.clone())).await, by_tag.take()) {
-                (Err(_), Some(document)) => document.json()?,
-                (by_digest, _) => by_digest?.json()?,
-            };
+        // A registry that knows manifests only by tag answers each attempt with 500.
+        let by_digest = lister.receive(lister.get(path.clone()), by_tag.is_none()).await;
+        let manifest: ImageManifest = match (by_digest, by_tag.take()) {
+            (Err(_), Some(document)) => document.json()?,
+            (by_digest, _) => by_digest?.json()?,
+        };
         if !manifest.is_known() {
             return Err(WarmError::unusable(&path, "is no manifest of OCI or of schema 2"));
         }

@@ -1,5 +1,6 @@
 //! Why a file or a list cannot be warmed.
 use std::error::Error;
+use std::time::Duration;
 
 use http::StatusCode;
 use thiserror::Error;
@@ -31,6 +32,8 @@ pub enum WarmError {
         status: StatusCode,
         /// The explanation, with advice.
         detail: String,
+        /// The least wait before another attempt, if the error is transient.
+        retry_after: Option<Duration>,
     },
     /// An answer is not what its clients need.
     #[error("{path} {why}")]
@@ -40,6 +43,9 @@ pub enum WarmError {
         /// Completes a sentence that begins with the path.
         why: String,
     },
+    /// An index has other versions of a project, but not that of a lock.
+    #[error("{0}")]
+    NotInIndex(String),
     /// The files of all targets together are too large.
     #[error("{0}")]
     NoRoom(String),

@@ -1,10 +1,12 @@
 //! [`Lister`]: reads the documents of one target, and notes what its clients need.
 use http::{HeaderMap, HeaderValue};
 use serde::de::DeserializeOwned;
+use straightway_mirrors::Digest;
 
 use super::error::WarmError;
 use super::platform::Platform;
 use super::requests::{ClientRequest, Receipt, Requests};
+use super::retry::Retries;
 use super::selection::FileSelection;
 
 /// Longest list or manifest.
@@ -19,8 +21,8 @@ pub struct WarmOptions {
     pub selection: FileSelection,
     /// In place of the path that the node names. It ends with a slash.
     pub huggingface_path: Option<String>,
-    /// The path of the index for Python projects, in place of the main one. It ends with a slash.
-    pub index: Option<String>,
+    /// The paths of the indexes for Python projects, in place of the main one, or for a lock beside it. Each ends with a slash.
+    pub indexes: Vec<String>,
     /// The `Authorization` for models.
     pub hub_login: Option<HeaderValue>,
     /// The `Authorization` for images.
@@ -40,6 +42,8 @@ pub(super) struct Wanted {
     pub(super) len: Option<u64>,
     /// `sha256:HEX`, if the node stores the file once for all paths with this digest.
     pub(super) digest: Option<String>,
+    /// The digests of which a lock demands one.
+    pub(super) allowed: Vec<Digest>,
     /// Those of the request and the alias. Empty until both are received.
     pub(super) receipts: Vec<Receipt>,
 }
@@ -55,6 +59,7 @@ pub(super) struct Document {
 /// The requests for one target at its mirror.
 pub(super) struct Lister<'a> {
     pub(super) requests: Requests<'a>,
+    pub(super) retries: &'a Retries,
     pub(super) options: &'a WarmOptions,
     /// The path of the mirror, which ends with a slash.
     pub(super) mirror: &'a str,
@@ -62,11 +67,20 @@ pub(super) struct Lister<'a> {
     pub(super) wanted: Vec<Wanted>,
     /// The first failure for a document that clients can do without.
     pub(super) skipped: Option<WarmError>,
+    pub(super) warning: Option<String>,
 }
 
 impl Wanted {
     pub(super) fn file(request: ClientRequest, len: Option<u64>) -> Self {
-        Self { request, alias: None, is_file: true, len, digest: None, receipts: Vec::new() }
+        Self {
+            request,
+            alias: None,
+            is_file: true,
+            len,
+            digest: None,
+            allowed: Vec::new(),
+            receipts: Vec::new(),
+        }
     }
 }
 
@@ -87,6 +101,24 @@ impl Lister<'_> {
 
     /// Receives a document, which is wanted from then on.
     pub(super) async fn document(&mut self, request: ClientRequest) -> Result<Document, WarmError> {
+        self.receive(request, true).await
+    }
+
+    /// As [`Self::document`], with or without retries.
+    pub(super) async fn receive(
+        &mut self,
+        request: ClientRequest,
+        may_retry: bool,
+    ) -> Result<Document, WarmError> {
+        let attempt = || self.attempt(&request);
+        let (receipt, document) =
+            if may_retry { self.retries.run(attempt).await? } else { attempt().await? };
+        let (len, receipts) = (Some(receipt.bytes), vec![receipt]);
+        self.wanted.push(Wanted { is_file: false, receipts, ..Wanted::file(request, len) });
+        Ok(document)
+    }
+
+    async fn attempt(&self, request: &ClientRequest) -> Result<(Receipt, Document), WarmError> {
         let mut bytes = Vec::new();
         let keep = |chunk: &[u8]| {
             if bytes.len() + chunk.len() > MAX_DOCUMENT_BYTES {
@@ -96,11 +128,9 @@ impl Lister<'_> {
             bytes.extend_from_slice(chunk);
             Ok(())
         };
-        let (receipt, headers) = self.requests.open(&request).await?.read(keep).await?;
-        let (path, len) = (receipt.request.path.clone(), Some(receipt.bytes));
-        let receipts = vec![receipt];
-        self.wanted.push(Wanted { is_file: false, receipts, ..Wanted::file(request, len) });
-        Ok(Document { path, headers, bytes })
+        let (receipt, headers) = self.requests.open(request).await?.read(keep).await?;
+        let path = receipt.request.path.clone();
+        Ok((receipt, Document { path, headers, bytes }))
     }
 
     /// As [`Self::document`], for JSON that the service need not have.
@@ -108,7 +138,8 @@ impl Lister<'_> {
         &mut self,
         request: ClientRequest,
     ) -> Result<Option<(T, Document)>, WarmError> {
-        match self.document(request).await {
+        // Some services answer every request for such a document with 500.
+        match self.receive(request, self.skipped.is_none()).await {
             Ok(document) => {
                 let found = document.json().ok().map(|json| (json, document));
                 self.wanted.pop_if(|own| {

@@ -6,8 +6,10 @@ use straightway_mirrors::ArtifactName;
 
 use super::error::WarmError;
 use super::listing::{Lister, Wanted};
+use super::locked::at_node;
 use super::requests::ClientRequest;
 use super::target::encoded;
+use crate::lock::LockedPackage;
 
 /// The short form of the document. Offline, the mirror also gives it to clients that ask for the full one.
 const ACCEPT: &str = "application/vnd.npm.install-v1+json; q=1.0, application/json; q=0.8, */*";
@@ -34,8 +36,19 @@ struct Dist {
 pub(super) async fn list(
     lister: &mut Lister<'_>,
     name: &ArtifactName,
+    locked: Option<&LockedPackage>,
 ) -> Result<String, WarmError> {
-    let path = format!("{}{}", lister.mirror, encoded(&name.repository).replace('/', "%2f"));
+    // A scope may have a mirror of its own.
+    let named = locked.and_then(|own| at_node(lister.requests.0, own.indexes.first()?));
+    let other = named.filter(|path| !path.starts_with(lister.mirror));
+    let path = format!(
+        "{}{}",
+        other.as_deref().unwrap_or(lister.mirror),
+        encoded(&name.repository).replace('/', "%2f")
+    );
+    if other.is_some() {
+        lister.mirror = "/";
+    }
     let request = ClientRequest { accept: Some(ACCEPT), ..lister.get(path) };
     let document = lister.document(request.clone()).await?;
     let Package { tags, versions } = document.json()?;
@@ -49,7 +62,8 @@ pub(super) async fn list(
         WarmError::unusable(&name.to_string(), why)
     })?;
     let tarball = Wanted::file(lister.get(lister.linked(&document, link)?), None);
-    lister.wanted.push(tarball);
+    let allowed = locked.map(|own| own.digests_of(link)).unwrap_or_default();
+    lister.wanted.push(Wanted { allowed, ..tarball });
     // Only the full form says when a version was published, which pnpm may insist on.
     lister.optional::<serde::de::IgnoredAny>(lister.get(request.path.clone())).await?;
     lister.document(ClientRequest { is_for_any_host: true, ..request }).await?;

@@ -1,8 +1,10 @@
-//! [`Platform`]: which manifests of an image are warmed.
+//! [`Platform`]: which manifests of an image and which files of a lock are wanted.
 use std::collections::{BTreeSet, HashSet};
 use std::str::FromStr;
 
 use straightway_mirrors::{ImagePart, ImagePlatform};
+
+use crate::lock::{Machine, PythonVersion};
 
 /// A value of `--platform`. An empty `os` stands for all platforms.
 #[derive(Debug, Clone, Default)]
@@ -26,6 +28,24 @@ impl FromStr for Platform {
 }
 
 impl Platform {
+    /// Each platform with each version of Python. The defaults are Linux on this machine's architecture, and any version.
+    pub fn machines(platforms: &[Self], pythons: &[PythonVersion]) -> Result<Vec<Machine>, String> {
+        let (default, mut machines) =
+            (platforms.is_empty().then(Self::of_this_machine), Vec::new());
+        for own in platforms.iter().chain(&default) {
+            for python in
+                pythons.iter().copied().map(Some).chain(pythons.is_empty().then_some(None))
+            {
+                machines.push(Machine::new(&own.0.os, &own.0.architecture, own.libc(), python)?);
+            }
+        }
+        Ok(machines)
+    }
+
+    fn libc(&self) -> Option<&str> {
+        self.0.variant.as_deref().filter(|own| matches!(*own, "glibc" | "musl"))
+    }
+
     /// Also takes the names that Rust and `uname` have for architectures.
     fn new(os: &str, architecture: &str, variant: Option<&str>) -> Self {
         let architecture = match architecture {
@@ -47,7 +67,8 @@ impl Platform {
     /// Whether this choice includes the platform of a manifest. A manifest without a variant runs on all.
     fn includes(&self, offered: &ImagePlatform) -> bool {
         let Self(own) = self;
-        let variants = own.variant.as_ref().zip(offered.variant.as_ref());
+        let variants =
+            own.variant.as_ref().zip(offered.variant.as_ref()).filter(|_| self.libc().is_none());
         own.os.is_empty()
             || (&own.os, &own.architecture) == (&offered.os, &offered.architecture)
                 && variants.is_none_or(|(wanted, offered)| wanted == offered)

@@ -4,7 +4,9 @@ use straightway_mirrors::{ArtifactName, Place, ProjectFile};
 
 use super::error::WarmError;
 use super::listing::{Lister, Wanted};
+use super::locked::indexes;
 use super::requests::ClientRequest;
+use crate::lock::LockedPackage;
 
 /// As pip and uv ask. The mirror stores one page for all clients that accept JSON.
 const ACCEPT: &str = "application/vnd.pypi.simple.v1+json, text/html; q=0.01";
@@ -17,12 +19,50 @@ struct ReleaseFile {
     file: ProjectFile,
 }
 
-/// Lists the selected files of a release, with their metadata. Returns its version.
+/// Lists the selected files of a release with their metadata, from the first index that has it. Returns its version.
 pub(super) async fn list(
     lister: &mut Lister<'_>,
     name: &ArtifactName,
+    locked: Option<&LockedPackage>,
 ) -> Result<String, WarmError> {
-    let index = lister.options.index.clone().unwrap_or_else(|| format!("{}simple/", lister.mirror));
+    let (mirror, mut paths) = (lister.mirror, lister.options.indexes.clone());
+    let main = format!("{mirror}simple/");
+    if paths.is_empty() || locked.is_some() {
+        paths.push(main.clone());
+    }
+    if let Some(package) = locked {
+        paths = indexes(lister.requests.0, &package.indexes, &paths);
+    }
+    let (has_hashes, mut failures) = (locked.is_some_and(LockedPackage::has_hashes), Vec::new());
+    for index in paths {
+        // Only the node knows where the mirror of another index begins. No login goes with its links.
+        lister.mirror = if index == main { mirror } else { "/" };
+        lister.wanted.clear();
+        let error = match list_in(lister, &index, name, locked).await {
+            Ok(version) => return Ok(version),
+            Err(error) => error,
+        };
+        // After any other failure, the next index could supply a stranger's package of the same name.
+        let weight = match &error {
+            WarmError::Refused { status, .. } if matches!(status.as_u16(), 403 | 404) => 0,
+            WarmError::NotInIndex(_) => 1,
+            WarmError::Unusable { .. } if has_hashes => 2,
+            _ => return Err(error),
+        };
+        failures.push((weight, error));
+    }
+    let failure = failures.into_iter().max_by_key(|(weight, _)| *weight).map(|(_, error)| error);
+    Err(failure.unwrap_or_else(|| {
+        WarmError::unusable(&name.to_string(), "has no index; name one with --index")
+    }))
+}
+
+async fn list_in(
+    lister: &mut Lister<'_>,
+    index: &str,
+    name: &ArtifactName,
+    locked: Option<&LockedPackage>,
+) -> Result<String, WarmError> {
     let request = lister.get(format!("{index}{}/", name.repository));
     let page = lister.document(ClientRequest { accept: Some(ACCEPT), ..request.clone() }).await?;
     let files = ProjectFile::all_in(&page.bytes).into_iter().filter_map(|file| {
@@ -31,9 +71,19 @@ pub(super) async fn list(
         Some(ReleaseFile { rank: version.parse().ok(), version, file })
     });
     let shown = name.to_string();
-    let (version, files) = release(files.collect(), name.version.as_deref())
-        .map_err(|why| WarmError::unusable(&shown, why))?;
+    let files: Vec<_> = files.collect();
+    let (version, files) = match locked {
+        Some(package) => locked_release(&files, package, index)?,
+        None => release(files, name.version.as_deref())
+            .map_err(|why| WarmError::unusable(&shown, why))?,
+    };
     let files = lister.options.selection.choose(&shown, files, |file| &file.name)?;
+    let names: Vec<_> = files.iter().map(|own| &*own.name).collect();
+    lister.warning = locked.and_then(|own| own.builder(&names)).map(|machine| {
+        format!(
+            "{shown} is built from source on {machine}; also warm the packages that its build needs"
+        )
+    });
     // pip before 22.2 reads only HTML, which some indexes lack. Another page would have other signatures in its links.
     if page.bytes.trim_ascii_start().starts_with(b"{")
         && !files.iter().any(|own| own.link.contains('?'))
@@ -51,9 +101,46 @@ pub(super) async fn list(
             lister.wanted.push(Wanted { is_file: false, ..metadata });
         }
         let archive = Wanted::file(lister.get(path), file.len);
-        lister.wanted.push(archive);
+        let allowed = locked.map(|own| own.digests_of(&file.name)).unwrap_or_default();
+        lister.wanted.push(Wanted { allowed, ..archive });
     }
     Ok(version)
+}
+
+/// The version and the files that a lock needs. A pinned file is installed even if it is yanked.
+fn locked_release(
+    files: &[ReleaseFile],
+    package: &LockedPackage,
+    index: &str,
+) -> Result<(String, Vec<ProjectFile>), WarmError> {
+    let unusable = |why| WarmError::unusable(&format!("{} in {index}", package.name), why);
+    if files.is_empty() {
+        return Err(unusable("has a page without files; check the mirror's login".to_owned()));
+    }
+    let mut error = WarmError::NotInIndex(format!(
+        "{} is not in {index}; if it comes from another index, name that one's path at the node with --index",
+        package.name
+    ));
+    for version in package.versions_among(files.iter().map(|own| &*own.version)) {
+        let rank = version.parse::<Version>().ok();
+        let release = || {
+            files.iter().filter(|own| own.version == version || rank.is_some() && own.rank == rank)
+        };
+        let offered: Vec<_> =
+            release().map(|own| (&*own.file.name, own.file.digest.as_ref())).collect();
+        match package.choose(&offered) {
+            Err(why) => error = unusable(why),
+            Ok(needed) => {
+                let chosen: Vec<_> = release()
+                    .zip(needed)
+                    .filter_map(|(own, is_needed)| is_needed.then_some(own))
+                    .collect();
+                let version = chosen.first().map_or(version, |own| &own.version).to_owned();
+                return Ok((version, chosen.into_iter().map(|own| own.file.clone()).collect()));
+            }
+        }
+    }
+    Err(error)
 }
 
 /// The version and the files of the release that pip would choose: the named one, or else the newest that is not yanked. A

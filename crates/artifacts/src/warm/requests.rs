@@ -1,5 +1,5 @@
 //! The requests of `warm`, and what their answers say about the cache.
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use futures_util::StreamExt as _;
 use http::header::{
@@ -15,6 +15,7 @@ use straightway_proxy::extent::is_part;
 use straightway_proxy::{BucketPage, FOR_ANY_HOST, Reason, WARMING};
 
 use super::error::{WarmError, shown};
+use super::retry::retry_after;
 use super::transport::{LIST_FROM, MIRROR_PATH, NodeReply, Transport, WHERE_IS};
 
 /// Most bytes of a refusal or a report that are read.
@@ -263,6 +264,7 @@ async fn message(reply: NodeReply, max_bytes: usize) -> Vec<u8> {
 
 async fn refusal(node: &dyn Transport, path: &str, reply: NodeReply) -> WarmError {
     let status = reply.status();
+    let retry_after = retry_after(status, reply.headers(), SystemTime::now());
     let of_hub = text(reply.headers(), "x-error-message").map(str::to_owned);
     let of_body =
         node.detail_of(status, &String::from_utf8_lossy(&message(reply, MAX_MESSAGE_BYTES).await));
@@ -279,7 +281,7 @@ async fn refusal(node: &dyn Transport, path: &str, reply: NodeReply) -> WarmErro
         said if status.is_client_error() => format!("{said}; {advice}"),
         said => said.to_owned(),
     };
-    WarmError::Refused { path: shown(path), status, detail }
+    WarmError::Refused { path: shown(path), status, detail, retry_after }
 }
 
 /// Reads `Cache-Status` from its end. A member that only relays a response says nothing, and the entry before is its owner's.

@@ -7,6 +7,7 @@ use straightway_mirrors::{ArtifactName, NameError};
 
 use super::error::shown;
 use super::transport::Transport;
+use crate::lock::LockedPackage;
 
 /// Characters that no request target may hold. `%` stays, because a typed URL is encoded already.
 const NOT_IN_URLS: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'`');
@@ -24,6 +25,8 @@ pub enum WarmTarget {
     PyPi(ArtifactName),
     /// A version of an npm package.
     Npm(ArtifactName),
+    /// A package of a lock file.
+    Locked(Box<LockedPackage>),
 }
 
 impl WarmTarget {
@@ -56,10 +59,16 @@ impl WarmTarget {
         }
     }
 
+    /// Whether it comes from a Python index.
+    pub fn is_python(&self) -> bool {
+        self.name().is_some_and(|name| name.kind.about().name == "pypi")
+    }
+
     /// `None` for a path.
     pub fn name(&self) -> Option<&ArtifactName> {
         match self {
             Self::Path(_) => None,
+            Self::Locked(package) => Some(&package.name),
             Self::Model(name) | Self::Image(name) | Self::PyPi(name) | Self::Npm(name) => {
                 Some(name)
             }
@@ -71,6 +80,7 @@ impl fmt::Display for WarmTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Path(path) => f.write_str(&shown(path)),
+            Self::Locked(package) => package.name.fmt(f),
             Self::Model(name) | Self::Image(name) | Self::PyPi(name) | Self::Npm(name) => {
                 name.fmt(f)
             }

@@ -12,6 +12,8 @@ pub const WHERE_IS: &str = "mirror=";
 pub const MIRROR_PATH: &str = "straightway-mirror";
 /// How the question for the objects below a path of a bucket begins. What the page before has named follows, percent-encoded.
 pub const LIST_FROM: &str = "objects=";
+/// The field by which the node marks an error of its own that another attempt may not meet.
+pub const TRANSIENT: &str = "straightway-transient";
 
 /// A response of the node, whose body may still be on its way.
 pub type NodeReply = Response<BoxStream<'static, Result<Bytes, WarmError>>>;

@@ -15,7 +15,9 @@ use straightway_proxy::explain::CheckReport;
 use self::keeping::KeepLease;
 use super::error::{WarmError, shown};
 use super::listing::{Lister, Wanted, WarmOptions};
+use super::locked::HashCheck;
 use super::requests::{ClientRequest, Outcome, Receipt, Requests};
+use super::retry::Retries;
 use super::room::CacheRooms;
 use super::summary::WarmSummary;
 use super::target::WarmTarget;
@@ -44,6 +46,7 @@ pub trait WarmObserver: Sync {
 /// One run of `warm`. An error of its methods ends it, whereas the failure of one target only goes to the observer.
 pub struct Warming<'a> {
     requests: Requests<'a>,
+    retries: Retries,
     options: &'a WarmOptions,
     observer: &'a dyn WarmObserver,
     targets: Vec<TargetState>,
@@ -86,6 +89,8 @@ impl<'a> Warming<'a> {
         let mut seen = HashSet::new();
         let targets = targets.into_iter().filter(|target| match target {
             WarmTarget::Path(path) => seen.insert(path.clone()),
+            // Two locks may demand other files or hashes of one version.
+            WarmTarget::Locked(package) => seen.insert(format!("{package:?}")),
             named => seen.insert(named.to_string()),
         });
         let state = |target| {
@@ -94,7 +99,17 @@ impl<'a> Warming<'a> {
         };
         let (targets, rooms) = (targets.map(state).collect(), CacheRooms::default());
         let (requests, items) = (Requests(node), Vec::new());
-        Self { requests, options, observer, targets, items, rooms, kept: None, released: None }
+        Self {
+            requests,
+            retries: Retries::default(),
+            options,
+            observer,
+            targets,
+            items,
+            rooms,
+            kept: None,
+            released: None,
+        }
     }
 
     /// Warms all targets, and keeps none.
@@ -200,8 +215,6 @@ impl<'a> Warming<'a> {
     async fn list(&mut self) -> Result<(), WarmError> {
         let mut mirrors = HashMap::new();
         mirrors.extend(self.options.huggingface_path.clone().map(|path| ("huggingface", path)));
-        // Only the node knows where the mirror of that index begins. No login goes with its links.
-        mirrors.extend(self.options.index.as_ref().map(|_| ("pypi", "/".to_owned())));
         for at in 0..self.targets.len() {
             if let Some(kind) = self.targets[at].target.name().map(|name| name.kind)
                 && !mirrors.contains_key(kind.about().name)
@@ -217,7 +230,7 @@ impl<'a> Warming<'a> {
         for (at, (version, all)) in lists {
             self.targets[at].version = version;
             for wanted in all {
-                let key = (wanted.request.clone(), wanted.alias.clone());
+                let key = (wanted.request.clone(), wanted.alias.clone(), wanted.allowed.clone());
                 let index = *known.entry(key).or_insert(self.items.len());
                 if index == self.items.len() {
                     self.items.push(Item::new(wanted));
@@ -236,15 +249,16 @@ impl<'a> Warming<'a> {
         target: &WarmTarget,
         mirrors: &HashMap<&'static str, String>,
     ) -> Result<(Option<ArtifactName>, Vec<Wanted>), WarmError> {
-        let (requests, options) = (self.requests, self.options);
+        let (requests, retries, options) = (self.requests, &self.retries, self.options);
         if let Some(folder) = target.folder() {
-            if let Some(objects) = bucket::list(requests, folder, &options.selection).await? {
+            if let Some(objects) =
+                bucket::list(requests, retries, folder, &options.selection).await?
+            {
                 return Ok((None, objects));
             }
-            let has_files = self
-                .targets
-                .iter()
-                .any(|state| matches!(state.target, WarmTarget::Model(_) | WarmTarget::PyPi(_)));
+            let has_files = self.targets.iter().any(|state| {
+                matches!(state.target, WarmTarget::Model(_)) || state.target.is_python()
+            });
             if !options.selection.is_everything() && !has_files {
                 let why =
                     "leads to no bucket, so --include and --exclude have nothing to choose from";
@@ -261,16 +275,29 @@ impl<'a> Warming<'a> {
             WarmTarget::Model(name) => (name.clone(), options.hub_login.as_ref()),
             WarmTarget::Image(name) => (name.clone(), options.registry_login.as_ref()),
             WarmTarget::PyPi(name) | WarmTarget::Npm(name) => (name.clone(), None),
+            WarmTarget::Locked(package) => (package.name.clone(), None),
         };
+        let locked = if let WarmTarget::Locked(package) = target { Some(&**package) } else { None };
         let mirror = mirrors.get(name.kind.about().name).map_or("/", String::as_str);
-        let mut lister =
-            Lister { requests, options, mirror, login, wanted: Vec::new(), skipped: None };
+        let mut lister = Lister {
+            requests,
+            retries,
+            options,
+            mirror,
+            login,
+            wanted: Vec::new(),
+            skipped: None,
+            warning: None,
+        };
         name.version = Some(match target {
             WarmTarget::Model(_) => huggingface::list(&mut lister, &name).await?,
             WarmTarget::Image(_) => docker::list(&mut lister, &mut name).await?,
-            WarmTarget::PyPi(_) => pypi::list(&mut lister, &name).await?,
-            _ => npm::list(&mut lister, &name).await?,
+            _ if target.is_python() => pypi::list(&mut lister, &name, locked).await?,
+            _ => npm::list(&mut lister, &name, locked).await?,
         });
+        if let Some(text) = &lister.warning {
+            self.observer.warn(text);
+        }
         if let Some(error) = lister.skipped {
             self.observer
                 .warn(&format!("{target} may lack signatures or other details, because {error}"));
@@ -313,7 +340,10 @@ impl<'a> Warming<'a> {
         let files = || chosen.iter().map(|at| &self.items[*at].wanted).filter(|own| own.is_file);
         let bytes = files().try_fold(0_u64, |sum, file| sum.checked_add(file.len?));
         self.observer.begin(files().count(), bytes);
-        let receive = |at: usize| self.receive_one(&self.items[at]).boxed();
+        let receive = |at: usize| {
+            let (this, item) = (&*self, &self.items[at]);
+            this.retries.run(move || this.receive_one(item)).boxed()
+        };
         for (at, receipts) in self.for_items(chosen, receive).await? {
             let item = &mut self.items[at];
             let Some(first) = receipts.first() else { continue };
@@ -326,14 +356,17 @@ impl<'a> Warming<'a> {
 
     /// Receives a response and its alias, and drops their bytes.
     async fn receive_one(&self, item: &Item) -> Result<Vec<Receipt>, WarmError> {
-        let Wanted { request, alias, is_file, .. } = &item.wanted;
+        let Wanted { request, alias, is_file, allowed, .. } = &item.wanted;
         let opened = self.requests.open(request).await?;
         self.rooms.hold_file(&request.path, opened.len().unwrap_or_default(), item.max_object)?;
+        let mut check = HashCheck::new(allowed);
         let count = |chunk: &[u8]| {
+            check.update(chunk);
             self.observer.advance(if *is_file { chunk.len() as u64 } else { 0 });
             Ok(())
         };
         let mut receipts = vec![opened.read(count).await?.0];
+        check.finish(&request.path)?;
         if let Some(alias) = alias {
             receipts.push(self.requests.open(alias).await?.read(|_| Ok(())).await?.0);
         }

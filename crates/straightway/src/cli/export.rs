@@ -1,4 +1,5 @@
 //! `export`: writes stored models, images and packages into a bundle.
+use std::collections::BTreeSet;
 use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
 
@@ -8,12 +9,15 @@ use http::{HeaderMap, HeaderValue, Method};
 use http_body_util::{BodyExt as _, Full};
 use percent_encoding::percent_decode;
 use serde_json::json;
+use straightway_mirrors::bundle::EarlierFile;
 use tokio::fs::File;
 use tokio::io::{AsyncWrite, AsyncWriteExt as _, BufWriter};
 
 use super::bundled::{BundleListing, line_of};
 use super::failure::Failure;
 use super::global::Global;
+use super::import::contents_of;
+use super::list_file::ListFiles;
 use super::listeners;
 use super::output::{Bar, harmless, print_json, print_line};
 use super::typed_path::typed_path;
@@ -29,18 +33,28 @@ const WRITE_BYTES: usize = 1 << 20;
 #[derive(Debug, Args)]
 pub(super) struct Export {
     /// Names such as huggingface:ORG/MODEL and docker:IMAGE:TAG, or their beginnings, such as pypi:
-    #[arg(required = true, value_name = "NAME")]
+    #[arg(required_unless_present = "file", value_name = "NAME")]
     names: Vec<String>,
+    #[command(flatten)]
+    files: ListFiles,
     /// File to write; - for standard output
     #[arg(long, short, value_name = "FILE", value_parser = typed_path())]
     output: PathBuf,
     /// Also export incomplete artifacts, as far as they are stored, and go on without members that do not answer
     #[arg(long)]
     partial: bool,
+    /// Leave out the files of an earlier bundle, which the other site has imported; may be repeated
+    #[arg(long, value_name = "BUNDLE", value_parser = typed_path())]
+    since: Vec<PathBuf>,
     /// File with the node's bearer token
     #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
     token_file: Option<PathBuf>,
 }
+
+/// A bundle of `--since` cannot be read.
+#[derive(Debug, thiserror::Error)]
+#[error("--since cannot use {}", .0.display())]
+struct SinceError(PathBuf, #[source] Box<dyn std::error::Error + Send + Sync>);
 
 impl Export {
     pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
@@ -75,16 +89,44 @@ impl Export {
                 "warning: not all members have answered, so the bundle lacks what only they have"
             );
         }
+        let (reused_files, reused_bytes) = listing.reused;
+        if reused_files == 0 && !self.since.is_empty() {
+            eprintln!(
+                "warning: the bundles of --since have none of these files, so this one has them all"
+            );
+        }
         if global.json && !is_stdout {
             print_json(
-                &json!({ "file": path, "artifacts": artifacts, "left_out": left_out, "bytes": bytes, "taken": listing.artifacts, "left_out_names": names }),
+                &json!({ "file": path, "artifacts": artifacts, "left_out": left_out, "bytes": bytes, "taken": listing.artifacts, "left_out_names": names, "reused_files": reused_files, "reused_bytes": reused_bytes }),
             )?;
         } else if !global.quiet && !is_stdout {
             listing.artifacts.iter().try_for_each(|own| print_line(&line_of(own)))?;
+            if reused_files > 0 {
+                let (files, size) = (counted(reused_files, "file"), human_bytes(reused_bytes));
+                print_line(&format!("left out {files} of earlier bundles, {size}"))?;
+            }
             let line = format!("{}: {}, {}", path.display(), count(artifacts), human_bytes(bytes));
             print_line(&harmless(&line))?;
         }
         Ok(())
+    }
+
+    /// The files in the bundles of `--since`.
+    async fn earlier_files(&self) -> Result<BTreeSet<EarlierFile>, Failure> {
+        let (mut files, output) = (BTreeSet::new(), self.output.canonicalize().ok());
+        for path in self.since.clone() {
+            if output.is_some() && path.canonicalize().ok() == output {
+                let why = format!(
+                    "-o would replace {}, whose files the update leaves out; give -o another file",
+                    path.display()
+                );
+                return Err(Failure::Error(why.into()));
+            }
+            let read = move || contents_of(&path).map_err(|why| SinceError(path, why));
+            let contents = tokio::task::spawn_blocking(read).await??;
+            files.extend(contents.artifacts.iter().flat_map(EarlierFile::all_of));
+        }
+        Ok(files)
     }
 
     /// Returns the answer, whose body has been read.
@@ -94,9 +136,25 @@ impl Export {
         bar: &Bar,
         listing: &mut BundleListing,
     ) -> Result<Reply, Failure> {
+        let (listed, lock) = self.files.read(|name| Ok(name.to_owned()))?;
+        for text in &lock.warnings {
+            bar.beside(|| eprintln!("warning: {}", harmless(text)));
+        }
+        let locked = lock.packages;
+        if locked.is_empty() && !self.files.platform.is_empty() {
+            let why = "--platform chooses among the packages of a lock, and there are none; an image travels with all its stored platforms";
+            return Err(Failure::Error(why.into()));
+        }
+        let since = self.earlier_files().await?;
         let client = listeners::admin(global, self.token_file.as_ref()).await?;
-        let (names, host) = (self.names.clone(), authority_of(&global.url));
-        let request = serde_json::to_vec(&ExportRequest { names, partial: self.partial, host })?;
+        let (names, host) = ([self.names.clone(), listed].concat(), authority_of(&global.url));
+        let request = serde_json::to_vec(&ExportRequest {
+            since,
+            names,
+            locked,
+            partial: self.partial,
+            host,
+        })?;
         let body = Full::new(request.into()).map_err(|never| match never {}).boxed_unsync();
         let headers =
             HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);

@@ -13,6 +13,7 @@ mod fsck;
 mod global;
 mod help;
 mod import;
+mod list_file;
 mod listeners;
 mod log_escapes;
 mod manual;

@@ -22,6 +22,7 @@ mod feed_many;
 mod health;
 mod kill_nine;
 mod listeners;
+mod lock_files;
 mod lost_artifacts;
 mod manual;
 mod many_files;

@@ -3,7 +3,7 @@ use std::path::Path;
 
 use http::HeaderValue;
 
-use super::list::read_text;
+use crate::cli::list_file::read_text;
 use crate::config::options::ConfigError;
 use crate::config::secret_text::Credentials;
 use crate::config::units::clean;
@@ -20,7 +20,10 @@ pub(super) fn for_hub() -> Result<Option<HeaderValue>, ConfigError> {
 /// The `Authorization` for images.
 pub(super) fn for_registry(file: Option<&Path>) -> Result<Option<HeaderValue>, ConfigError> {
     let (key, text) = match (file, variable(REGISTRY_VARIABLE)) {
-        (Some(file), _) => ("--login-file", read_text("--login-file", file)?),
+        (Some(file), _) => {
+            let key = "--login-file";
+            (key, read_text(file).map_err(|message| ConfigError::Value { key, message })?)
+        }
         (None, Some(text)) => (REGISTRY_VARIABLE, text),
         (None, None) => return Ok(None),
     };

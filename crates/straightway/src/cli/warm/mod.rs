@@ -1,5 +1,4 @@
 //! `warm`: has a node fetch files, models, images and packages before clients ask for them.
-mod list;
 mod login;
 
 use std::path::PathBuf;
@@ -7,17 +6,19 @@ use std::path::PathBuf;
 use clap::Args;
 use parking_lot::Mutex;
 use straightway_artifacts::warm::{
-    FilePattern, FileSelection, KeepTime, Platform, WarmError, WarmObserver, WarmOptions,
-    WarmTarget, Warming, encoded,
+    FilePattern, FileSelection, KeepTime, WarmError, WarmObserver, WarmOptions, WarmTarget,
+    Warming, encoded,
 };
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::failure::Failure;
 use super::global::Global;
+use super::list_file::ListFiles;
 use super::listeners;
 use super::output::{Bar, harmless, print_error, print_json, print_line};
 use super::typed_path::typed_path;
 use crate::config::options::ConfigError;
+use crate::config::units::clean;
 use crate::shown::harmless_json;
 use crate::warm::{Remote, keep_time};
 
@@ -30,9 +31,8 @@ pub(super) struct Warm {
         help = "A path or URL at the node, /FOLDER/ of a bucket, huggingface:ORG/MODEL[@REVISION], docker:IMAGE[:TAG|@DIGEST], ollama:MODEL[:TAG], pypi:PROJECT[@VERSION] or npm:PACKAGE[@VERSION]"
     )]
     targets: Vec<String>,
-    /// File with one of those on each line; - for standard input
-    #[arg(long, short, value_name = "FILE", value_parser = typed_path())]
-    file: Option<PathBuf>,
+    #[command(flatten)]
+    files: ListFiles,
     /// Also protect it from eviction, for a time such as 30d or forever; 0 releases it. Needs the admin listener
     #[arg(long, value_name = "TIME|forever|0", value_parser = keep_time)]
     keep: Option<KeepTime>,
@@ -42,12 +42,9 @@ pub(super) struct Warm {
     /// Not the files that match this pattern; repeatable
     #[arg(long, value_name = "GLOB")]
     exclude: Vec<FilePattern>,
-    /// Platform of images, such as linux/arm64, or all; repeatable [default: linux, with this machine's architecture]
-    #[arg(long, value_name = "OS/ARCH", value_delimiter = ',')]
-    platform: Vec<Platform>,
-    /// Index at the node for pypi: names, such as /pytorch/cu128/ [default: /pypi/simple/]
+    /// Index at the node for pypi: names, or a further one for a lock, such as /pytorch/cu128/; repeatable [default: /pypi/simple/]
     #[arg(long, value_name = "PATH|URL")]
-    index: Option<String>,
+    index: Vec<String>,
     /// Path of the huggingface mirror, if the node has several [default: /huggingface/, or else that of the first one]
     #[arg(long, value_name = "PATH")]
     huggingface_path: Option<String>,
@@ -76,7 +73,12 @@ struct Terminal<'a> {
 impl Warm {
     pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
         let client = Remote(listeners::data_to_read(global, self.token_file.as_ref())?);
-        let targets = list::targets(&self.targets, self.file.as_deref(), &client)?;
+        let read = |text: &str| WarmTarget::read(clean(text), &client);
+        let typed: Result<Vec<_>, _> = self.targets.iter().map(|text| read(text)).collect();
+        let mut targets = typed.map_err(|message| ConfigError::Value { key: "warm", message })?;
+        let (listed, lock) = self.files.read(read)?;
+        targets.extend(listed);
+        targets.extend(lock.packages.into_iter().map(Box::new).map(WarmTarget::Locked));
         let options = self.options(&targets, &client)?;
         let keeping = match self.keep {
             Some(time) => {
@@ -85,6 +87,9 @@ impl Warm {
             None => None,
         };
         let terminal = Terminal { global, bar: Bar::new("listing", global.quiet).into() };
+        for text in &lock.warnings {
+            terminal.warn(text);
+        }
         let mut warming = Warming::new(&client, targets, &options, &terminal);
         let result = match &keeping {
             Some((admin, time)) => warming.run_keeping(admin, *time, stop_signal()).await,
@@ -119,7 +124,7 @@ impl Warm {
     fn options(&self, targets: &[WarmTarget], node: &Remote) -> Result<WarmOptions, ConfigError> {
         let has_model = targets.iter().any(|target| matches!(target, WarmTarget::Model(_)));
         let has_image = targets.iter().any(|target| matches!(target, WarmTarget::Image(_)));
-        let has_release = targets.iter().any(|target| matches!(target, WarmTarget::PyPi(_)));
+        let has_release = targets.iter().any(WarmTarget::is_python);
         let has_folder = targets.iter().any(|target| target.folder().is_some());
         let selection =
             FileSelection { include: self.include.clone(), exclude: self.exclude.clone() };
@@ -133,19 +138,20 @@ impl Warm {
             return Err(ConfigError::Value { key, message: message.into() });
         }
         let folder = |path: &String| format!("/{}/", path.trim_matches('/')).replacen("//", "/", 1);
-        let index = self.index.as_ref().map(|text| match WarmTarget::read(text, node) {
+        let indexes = self.index.iter().map(|text| match WarmTarget::read(text, node) {
             _ if !has_release => Err("it is for pypi: names, and there is none".to_owned()),
             Ok(WarmTarget::Path(path)) if !path.contains('?') => Ok(folder(&path)),
             _ => Err("write the path or URL of the index at the node, such as /pytorch/cu128/"
                 .to_owned()),
         });
-        let index =
-            index.transpose().map_err(|message| ConfigError::Value { key: "--index", message })?;
+        let indexes = indexes
+            .collect::<Result<_, _>>()
+            .map_err(|message| ConfigError::Value { key: "--index", message })?;
         let login_file = self.login_file.as_deref();
         Ok(WarmOptions {
-            platforms: self.platform.clone(),
+            platforms: self.files.platform.clone(),
             selection,
-            index,
+            indexes,
             huggingface_path: self.huggingface_path.as_ref().map(|path| encoded(&folder(path))),
             hub_login: if has_model { login::for_hub()? } else { None },
             registry_login: if has_image { login::for_registry(login_file)? } else { None },

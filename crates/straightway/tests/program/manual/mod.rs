@@ -54,6 +54,7 @@ pages! {
     artifacts: "docs/reference/artifacts.md",
     events: "docs/reference/events.md",
     http: "docs/reference/http.md",
+    lock_files: "docs/reference/lock-files.md",
     recipes: "docs/reference/recipes.md",
     settings: "docs/reference/settings.md",
 }

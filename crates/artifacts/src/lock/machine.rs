@@ -1,0 +1,176 @@
+//! [`Machine`]: where packages are to be installed, and what Python and npm call it.
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+/// Each architecture as images name it, as npm does, and its names in the tags of wheels. The first of those is what Linux reports.
+const ARCHITECTURES: [(&str, &str, &[&str]); 8] = [
+    ("amd64", "x64", &["x86_64", "amd64", "universal2", "universal", "intel"]),
+    ("arm64", "arm64", &["aarch64", "arm64", "universal2"]),
+    ("386", "ia32", &["i686", "i386", "win32"]),
+    ("arm", "arm", &["armv7l", "armv6l"]),
+    ("ppc64le", "ppc64", &["ppc64le"]),
+    ("s390x", "s390x", &["s390x"]),
+    ("riscv64", "riscv64", &["riscv64"]),
+    ("loong64", "loong64", &["loongarch64"]),
+];
+
+/// A kind of machine. The default stands for all.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Machine {
+    /// `linux`, `darwin`, `windows` or `freebsd`. Empty: any system and architecture.
+    os: String,
+    architecture: String,
+    /// `glibc` or `musl`. `None`: either.
+    libc: Option<String>,
+    pub(super) python: Option<PythonVersion>,
+}
+
+/// A minor version of CPython 3.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct PythonVersion {
+    pub(super) minor: u8,
+    is_free_threaded: bool,
+}
+
+impl FromStr for PythonVersion {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let numbers = text.trim().trim_end_matches('t');
+        let minor =
+            numbers.strip_prefix("3.").and_then(|rest| rest.split('.').next()?.parse().ok());
+        let minor =
+            minor.ok_or("write a version such as 3.12, or 3.13t for a free-threaded build")?;
+        Ok(Self { minor, is_free_threaded: numbers != text.trim() })
+    }
+}
+
+impl PythonVersion {
+    fn runs(self, interpreter: &str, abi: &str) -> bool {
+        let minor = |prefix| interpreter.strip_prefix(prefix)?.parse::<u8>().ok();
+        let is_from = |prefix| minor(prefix).is_some_and(|least| least <= self.minor);
+        let is_own = minor("cp3") == Some(self.minor);
+        match abi {
+            "none" => interpreter == "py3" || is_from("py3") || is_own,
+            _ if abi.ends_with('t') != self.is_free_threaded => false,
+            "abi3" | "abi3t" => is_from("cp3"),
+            _ => is_own,
+        }
+    }
+}
+
+impl Machine {
+    /// Takes the names that images have. An empty `os` stands for all platforms.
+    pub(crate) fn new(
+        os: &str,
+        architecture: &str,
+        libc: Option<&str>,
+        python: Option<PythonVersion>,
+    ) -> Result<Self, String> {
+        let os = if os == "macos" { "darwin" } else { os };
+        let known = ARCHITECTURES.map(|(name, ..)| name);
+        let is_known = matches!(os, "linux" | "darwin" | "windows" | "freebsd")
+            && known.contains(&architecture);
+        if !is_known && !os.is_empty() {
+            return Err(format!(
+                "{os}/{architecture} is no platform of packages; write all, or linux, darwin, windows or freebsd with one of: {}",
+                known.join(", ")
+            ));
+        }
+        Ok(Self {
+            os: os.into(),
+            architecture: architecture.into(),
+            libc: libc.map(Into::into),
+            python,
+        })
+    }
+
+    pub(super) fn is_any_platform(&self) -> bool {
+        self.os.is_empty()
+    }
+
+    /// The value of a variable of Python's markers, unless it is a version or differs between such machines.
+    pub(super) fn variable(&self, name: &str) -> Option<&'static str> {
+        Some(match (name, &*self.os) {
+            ("implementation_name", _) if self.python.is_some() => "cpython",
+            ("platform_python_implementation", _) if self.python.is_some() => "CPython",
+            (_, "") => return None,
+            ("os_name", "windows") => "nt",
+            ("os_name", _) => "posix",
+            ("sys_platform", "linux") => "linux",
+            ("sys_platform", "darwin") => "darwin",
+            ("sys_platform", "windows") => "win32",
+            ("platform_system", "linux") => "Linux",
+            ("platform_system", "darwin") => "Darwin",
+            ("platform_system", "windows") => "Windows",
+            ("platform_machine", os) => match (os, &*self.architecture) {
+                ("windows", "amd64") => "AMD64",
+                ("darwin", "arm64") => "arm64",
+                ("windows" | "freebsd", _) | (_, "arm" | "386") => return None,
+                _ => self.names()?.1.first()?,
+            },
+            _ => return None,
+        })
+    }
+
+    /// Whether this is the name of a wheel that it can install.
+    pub(super) fn runs_wheel(&self, file: &str) -> bool {
+        let mut tags = file.strip_suffix(".whl").unwrap_or_default().rsplit('-');
+        let (Some(platforms), Some(abis), Some(interpreters)) =
+            (tags.next(), tags.next(), tags.next())
+        else {
+            return false;
+        };
+        let runs = |own: PythonVersion| {
+            interpreters.split('.').any(|one| abis.split('.').any(|abi| own.runs(one, abi)))
+        };
+        platforms.split('.').any(|tag| self.has_tag(tag)) && self.python.is_none_or(runs)
+    }
+
+    /// Whether npm installs a package with these lists, in which `!` excludes a value.
+    pub(super) fn runs_npm(&self, os: &[String], cpu: &[String], libc: &[String]) -> bool {
+        let allows = |list: &[String], own: &str| {
+            !list.iter().any(|one| one.strip_prefix('!') == Some(own))
+                && (list.iter().any(|one| one == own || one == "any")
+                    || list.iter().all(|one| one.starts_with('!')))
+        };
+        self.names().is_none_or(|(own_cpu, _)| {
+            allows(os, if self.os == "windows" { "win32" } else { &self.os })
+                && allows(cpu, own_cpu)
+                && self.libc.as_ref().is_none_or(|own| allows(libc, own))
+        })
+    }
+
+    fn has_tag(&self, tag: &str) -> bool {
+        let Some((_, endings)) = self.names().filter(|_| tag != "any") else { return true };
+        let beginnings: &[&str] = match (&*self.os, self.libc.as_deref()) {
+            ("linux", None) => &["linux", "manylinux", "musllinux"],
+            ("linux", Some("musl")) => &["linux", "musllinux"],
+            ("linux", _) => &["linux", "manylinux"],
+            ("darwin", _) => &["macosx"],
+            ("windows", _) => &["win"],
+            _ => &["freebsd"],
+        };
+        beginnings.iter().any(|own| tag.starts_with(own))
+            && endings.iter().any(|own| tag.ends_with(own))
+    }
+
+    fn names(&self) -> Option<(&'static str, &'static [&'static str])> {
+        let found = ARCHITECTURES.into_iter().find(|(name, ..)| *name == self.architecture);
+        found.map(|(_, of_npm, of_wheels)| (of_npm, of_wheels))
+    }
+}
+
+impl fmt::Display for Machine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.libc {
+            _ if self.is_any_platform() => f.write_str("any platform")?,
+            Some(libc) => write!(f, "{}/{}/{libc}", self.os, self.architecture)?,
+            None => write!(f, "{}/{}", self.os, self.architecture)?,
+        }
+        let Some(PythonVersion { minor, is_free_threaded }) = self.python else { return Ok(()) };
+        write!(f, " with Python 3.{minor}{}", if is_free_threaded { "t" } else { "" })
+    }
+}

@@ -1,0 +1,121 @@
+//! Evaluates Python's environment markers (PEP 508) for a machine of which only some variables are known.
+//!
+//! Markers have no negation of expressions, so taking an undecided comparison as true never drops a package that some machine needs.
+use pep440_rs::{Version, VersionSpecifier};
+
+use super::machine::Machine;
+
+const MAX_DEPTH: usize = 32;
+/// The patch releases of a version of Python that a comparison is tried with.
+const MAX_PATCH: u64 = 40;
+
+/// The machines for which a marker may hold.
+pub(super) fn machines_of(
+    marker: Option<&str>,
+    machines: &[Machine],
+) -> Result<Vec<Machine>, String> {
+    let mut chosen = Vec::new();
+    for machine in machines {
+        if may_hold(marker, machine)? {
+            chosen.push(machine.clone());
+        }
+    }
+    Ok(chosen)
+}
+
+pub(super) fn may_hold(marker: Option<&str>, machine: &Machine) -> Result<bool, String> {
+    let Some(marker) = marker else { return Ok(true) };
+    let mut reader = MarkerReader { rest: marker, machine };
+    let result = reader.expression(0).filter(|_| reader.rest.trim().is_empty());
+    result.ok_or_else(|| {
+        format!(
+            "the marker `{:.200}` is malformed; write it like sys_platform == 'linux'",
+            marker.trim()
+        )
+    })
+}
+
+struct MarkerReader<'a> {
+    rest: &'a str,
+    machine: &'a Machine,
+}
+
+#[derive(Clone, Copy)]
+enum Operand<'a> {
+    Text(&'a str),
+    Variable(&'a str),
+}
+
+impl<'a> MarkerReader<'a> {
+    fn expression(&mut self, depth: usize) -> Option<bool> {
+        let (mut any, mut all) = (false, true);
+        loop {
+            all &= if depth < MAX_DEPTH && self.take("(") {
+                self.expression(depth + 1).filter(|_| self.take(")"))?
+            } else {
+                self.comparison()?
+            };
+            if self.take("or") {
+                (any, all) = (any || all, true);
+            } else if !self.take("and") {
+                return Some(any || all);
+            }
+        }
+    }
+
+    fn comparison(&mut self) -> Option<bool> {
+        let left = self.operand()?;
+        let operators = ["===", "==", "!=", "<=", ">=", "~=", "<", ">", "in", "not"];
+        let operator = operators.into_iter().find(|own| self.take(own))?;
+        if operator == "not" && !self.take("in") {
+            return None;
+        }
+        let right = self.operand()?;
+        Some(self.compare(left, operator, right).unwrap_or(true))
+    }
+
+    /// `None`: it is not decided.
+    fn compare(&self, left: Operand<'a>, operator: &str, right: Operand<'a>) -> Option<bool> {
+        if let (
+            Operand::Variable(name @ ("python_version" | "python_full_version")),
+            Operand::Text(bound),
+        ) = (left, right)
+        {
+            let minor = u64::from(self.machine.python?.minor);
+            let range: VersionSpecifier =
+                format!("{operator}{bound}").parse().ok().filter(|_| operator != "===")?;
+            let last = if name == "python_version" { 0 } else { MAX_PATCH };
+            return Some((0..=last).any(|patch| range.contains(&Version::new([3, minor, patch]))));
+        }
+        let value = |operand| match operand {
+            Operand::Text(text) => Some(text),
+            Operand::Variable(name) => self.machine.variable(name),
+        };
+        let (left, right) = (value(left)?, value(right)?);
+        match operator {
+            "==" => Some(left == right),
+            "!=" => Some(left != right),
+            "in" => Some(right.contains(left)),
+            "not" => Some(!right.contains(left)),
+            _ => None,
+        }
+    }
+
+    fn operand(&mut self) -> Option<Operand<'a>> {
+        if let Some(quote) = ["'", "\""].into_iter().find(|quote| self.take(quote)) {
+            let (text, rest) = self.rest.split_once(quote)?;
+            self.rest = rest;
+            return Some(Operand::Text(text));
+        }
+        let all = self.rest.trim_start();
+        self.rest =
+            all.trim_start_matches(|own: char| own.is_ascii_alphabetic() || "_.".contains(own));
+        all.strip_suffix(self.rest).filter(|name| !name.is_empty()).map(Operand::Variable)
+    }
+
+    fn take(&mut self, token: &str) -> bool {
+        let rest = self.rest.trim_start().strip_prefix(token);
+        self.rest = rest.unwrap_or(self.rest);
+        rest.is_some()
+    }
+}

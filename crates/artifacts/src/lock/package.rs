@@ -1,0 +1,249 @@
+//! [`LockedPackage`]: one version that a lock file pins, and the choice among its files.
+use std::collections::BTreeMap;
+
+use pep440_rs::Version;
+use percent_encoding::percent_decode_str;
+use serde::de::{DeserializeOwned, Error as _};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use straightway_mirrors::{ArtifactName, Digest};
+
+use super::machine::Machine;
+
+/// The content of a lock file, for some machines.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Lock {
+    /// The packages that come from an index or a registry.
+    pub packages: Vec<LockedPackage>,
+    /// The entries that are left out or cannot be checked.
+    pub warnings: Vec<String>,
+}
+
+/// One version of a Python or npm package.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LockedPackage {
+    /// With its version.
+    #[serde(serialize_with = "write_name", deserialize_with = "read_name")]
+    pub name: ArtifactName,
+    /// The machines that install it.
+    pub(super) machines: Vec<Machine>,
+    /// Each file must have one of these, as `sha256:HEX`, unless there are none.
+    pub(super) hashes: Vec<String>,
+    /// The needed files with their hashes, if the lock names files.
+    pub(super) files: BTreeMap<String, Vec<String>>,
+    /// pip's `--no-binary`.
+    pub(super) is_source_only: bool,
+    /// The URLs of its indexes without logins, the preferred one first. An empty one stands for the client's default.
+    #[serde(skip)]
+    pub(crate) indexes: Vec<String>,
+}
+
+/// The name of a file that an index or the cache has, and its digest if that is known.
+pub type OfferedFile<'a> = (&'a str, Option<&'a Digest>);
+
+impl Lock {
+    pub(super) fn leave_out(&mut self, what: &str, source: &str) {
+        self.warnings.push(format!(
+            "{what} is left out, because it comes from {source}; carry it separately"
+        ));
+    }
+
+    /// The usable ones of the hashes of a package, which are written `ALGORITHM:HEX`.
+    pub(super) fn hashes(
+        &mut self,
+        name: &ArtifactName,
+        stated: &[String],
+    ) -> Result<Vec<String>, String> {
+        let mut usable = Vec::new();
+        for hash in stated.iter().map(|hash| hash.to_ascii_lowercase()) {
+            if hash
+                .split_once(':')
+                .is_none_or(|(own, _)| matches!(own, "sha1" | "sha256" | "sha512"))
+            {
+                hash.parse::<Digest>()
+                    .map_err(|()| format!("{name} has a malformed hash; make the lock again"))?;
+                usable.push(hash);
+            }
+        }
+        if usable.is_empty() && !stated.is_empty() {
+            self.warnings.push(format!(
+                "the hashes of {name} are not checked, because none is SHA-1, SHA-256 or SHA-512"
+            ));
+            self.warnings.dedup();
+        }
+        Ok(usable)
+    }
+
+    /// Adds a package whose `files` are complete, with only those that its machines need.
+    pub(super) fn add_with_files(&mut self, mut package: LockedPackage) {
+        let (all, mut needed) = (std::mem::take(&mut package.files), BTreeMap::new());
+        for machine in std::mem::take(&mut package.machines) {
+            let names = package.files_for(&machine, all.keys().map(String::as_str));
+            if names.is_empty() {
+                // It may belong to an extra that is only installed elsewhere.
+                self.warnings.push(format!(
+                    "{} is left out for {machine}, because the lock has no file for that",
+                    package.name
+                ));
+            } else {
+                needed.extend(all.iter().filter(|(name, _)| names.contains(&name.as_str())));
+                package.machines.push(machine);
+            }
+        }
+        package.files =
+            needed.into_iter().map(|(name, hashes)| (name.clone(), hashes.clone())).collect();
+        self.packages.extend((!package.files.is_empty()).then_some(package));
+    }
+}
+
+impl LockedPackage {
+    pub(super) fn new(
+        kind: &str,
+        name: &str,
+        version: &str,
+        machines: Vec<Machine>,
+    ) -> Result<Self, String> {
+        let is_plain = |text: &str, signs: &str| {
+            text.chars().all(|own| own.is_ascii_alphanumeric() || signs.contains(own))
+        };
+        let read = format!("{kind}:{name}@{version}").parse::<ArtifactName>().ok();
+        let name = read
+            .filter(|own| {
+                own.version.as_deref() == Some(version)
+                    && is_plain(name, "@/-_.~!*'()")
+                    && is_plain(version, "-_.+!")
+            })
+            .ok_or_else(|| {
+                format!(
+                    "`{name:.200}` has a malformed name or no exact version; make the lock again"
+                )
+            })?;
+        let (hashes, files, indexes) = Default::default();
+        Ok(Self { name, machines, hashes, files, is_source_only: false, indexes })
+    }
+
+    /// Whether it comes from a Python index.
+    pub fn is_python(&self) -> bool {
+        self.name.kind.about().name == "pypi"
+    }
+
+    /// The offered versions that satisfy it, the preferred one first. For pip, `==1.0` also takes `1.0.0`, and prefers `1.0+cpu`.
+    pub fn versions_among<'a>(&self, offered: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
+        let rank = |text: &str| text.parse::<Version>().ok().filter(|_| self.is_python());
+        let pinned = self.name.version.as_deref().unwrap_or_default();
+        let own = rank(pinned);
+        let mut found: Vec<_> = offered.map(|text| (rank(text), text)).collect();
+        found.retain(|(other, text)| {
+            let both = own.as_ref().zip(other.clone());
+            *text == pinned
+                || both.is_some_and(|(own, other)| *own == other || *own == other.without_local())
+        });
+        found.sort();
+        found.dedup();
+        found.into_iter().rev().map(|(_, text)| text).collect()
+    }
+
+    /// Which of the files of a version its machines need. An error completes a sentence that begins with the package.
+    pub fn choose(&self, offered: &[OfferedFile<'_>]) -> Result<Vec<bool>, String> {
+        if let Some(name) =
+            self.files.keys().find(|name| !offered.iter().any(|(own, _)| *own == name.as_str()))
+        {
+            return Err(format!("lacks {name}"));
+        }
+        let named = offered
+            .iter()
+            .filter(|(name, _)| self.files.is_empty() || self.files.contains_key(*name));
+        let (right, wrong): (Vec<OfferedFile<'_>>, Vec<_>) =
+            named.copied().partition(|file| self.may_be(*file));
+        let mut needed = Vec::new();
+        for machine in &self.machines {
+            let [usable, changed] = [&right, &wrong]
+                .map(|files| self.files_for(machine, files.iter().map(|(name, _)| *name)));
+            // pip passes over a file that its hashes do not list, but a file that the lock names has no substitute.
+            let is_fault =
+                |name: &&str| usable.is_empty() || !self.files.is_empty() && !usable.contains(name);
+            if let Some(name) = changed.into_iter().find(is_fault) {
+                return Err(format!(
+                    "has another hash than the lock allows, for {name}; check that the lock was made with this index"
+                ));
+            } else if usable.is_empty() {
+                return Err(format!("has no file for {machine}; check --platform and --python"));
+            }
+            needed.extend(usable);
+        }
+        Ok(offered.iter().map(|file| needed.contains(&file.0) && right.contains(file)).collect())
+    }
+
+    /// Whether the lock determines the content of all its files.
+    pub(crate) fn has_hashes(&self) -> bool {
+        self.files.values().map(Vec::len).min().unwrap_or(self.hashes.len()) > 0
+    }
+
+    /// A machine that has to build it from source if it gets only these files.
+    pub(crate) fn builder(&self, files: &[&str]) -> Option<&Machine> {
+        self.machines.iter().find(|machine| !files.iter().any(|name| machine.runs_wheel(name)))
+    }
+
+    /// The digests of which a file must have one. Empty: the lock states none.
+    pub(crate) fn digests_of(&self, file: &str) -> Vec<Digest> {
+        self.hashes_of(file).iter().filter_map(|hash| hash.parse().ok()).collect()
+    }
+
+    fn hashes_of(&self, file: &str) -> &[String] {
+        self.files.get(file).unwrap_or(&self.hashes)
+    }
+
+    /// `false`: the file's digest contradicts the lock.
+    fn may_be(&self, (name, digest): OfferedFile<'_>) -> bool {
+        let (Some(digest), hashes) = (digest.map(ToString::to_string), self.hashes_of(name)) else {
+            return true;
+        };
+        let is_comparable = |hash: &String| hash.split(':').next() == digest.split(':').next();
+        hashes.contains(&digest) || !hashes.iter().any(is_comparable)
+    }
+
+    /// All wheels that fit, because the installer's choice depends on more than is known. Without one, the source archives.
+    fn files_for<'a>(
+        &self,
+        machine: &Machine,
+        names: impl Iterator<Item = &'a str>,
+    ) -> Vec<&'a str> {
+        let is_built = |name: &&str| {
+            self.is_python() && matches!(name.rsplit('.').next(), Some("whl" | "egg"))
+        };
+        let (mut chosen, sources): (Vec<_>, Vec<_>) = names.partition(is_built);
+        chosen.retain(|name| !self.is_source_only && machine.runs_wheel(name));
+        if chosen.is_empty() || machine.is_any_platform() {
+            chosen.extend(sources);
+        }
+        chosen
+    }
+}
+
+/// A URL of HTTP without its login and query, which may be secret.
+pub(super) fn bare_url(text: &str) -> Option<String> {
+    let (scheme, rest) =
+        text.split_once("://").filter(|(own, _)| matches!(*own, "http" | "https"))?;
+    let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
+    Some(format!("{scheme}://{}/{}", authority.rsplit('@').next()?, path.split(['?', '#']).next()?))
+}
+
+pub(super) fn file_name(url: &str) -> String {
+    let name = url.split(['?', '#']).next().and_then(|path| path.rsplit('/').next());
+    percent_decode_str(name.unwrap_or_default()).decode_utf8_lossy().into_owned()
+}
+
+/// The error does not quote the line, because a URL in it may have a password.
+pub(super) fn from_toml<T: DeserializeOwned>(text: &str) -> Result<T, String> {
+    toml::from_str(text).map_err(|error| {
+        let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+        format!("line {}: {}; make the lock again", before.split('\n').count(), error.message())
+    })
+}
+
+fn write_name<S: Serializer>(name: &ArtifactName, to: S) -> Result<S::Ok, S::Error> {
+    to.collect_str(name)
+}
+
+fn read_name<'a, D: Deserializer<'a>>(from: D) -> Result<ArtifactName, D::Error> {
+    String::deserialize(from)?.parse().map_err(D::Error::custom)
+}

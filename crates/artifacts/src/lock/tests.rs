@@ -1,0 +1,233 @@
+//! Lock files as their tools write them, and generated ones.
+use std::fmt::Write as _;
+use std::path::Path;
+
+use proptest::collection::{btree_map, vec};
+use proptest::prelude::*;
+use proptest::sample::{Index, select};
+use serde_json::json;
+use straightway_mirrors::Digest;
+
+use super::marker::may_hold;
+use super::{Lock, LockFormat, Machine};
+
+const REQUIREMENTS: &str = r#"# generated
+--index-url https://me:s3cret@index.example/simple
+--extra-index-url=https://index.example/cpu --pre
+-r base.txt
+-e .
+-e git+https://me:s3cret@git.example/tool#egg=tool
+A_b[one, two] == 1.0  # via app
+torch==2.5+cpu ; sys_platform != "darwin" and (python_full_version >= '3.9.2' or extra == 'x')
+colorama==0.4 \
+    ; os_name == 'nt'
+local @ file:///build/local
+"#;
+const UV: &str = r#"version = 1
+requires-python = ">=3.9"
+[[package]]
+name = "app"
+source = { editable = "." }
+dependencies = [{ name = "fast", version = "2", marker = "python_full_version >= '3.10'" }, { name = "tool" }]
+dev-dependencies.test = [{ name = "fast", version = "1", marker = "sys_platform == 'win32'" }]
+[[package]]
+name = "fast"
+version = "1"
+source = { registry = "https://index.example/simple" }
+dependencies = [{ name = "app" }]
+wheels = [{ url = "https://files.example/fast-1-py3-none-any.whl" }]
+[[package]]
+name = "fast"
+version = "2"
+source = { registry = "https://index.example/simple" }
+sdist = { url = "https://files.example/fast-2.tar.gz" }
+wheels = [{ url = "https://files.example/fast-2-cp310-abi3-manylinux1_x86_64.whl" }]
+[[package]]
+name = "tool"
+source = { git = "https://git.example/tool" }
+"#;
+const NPM_1: &str = r#"{ "lockfileVersion": 1, "dependencies": {
+  "alias": { "version": "npm:@s/real@1.0.0", "dependencies": {
+    "inside": { "version": "1.0.0", "bundled": true }, "nested": { "version": "2.0.0", "resolved": false } } },
+  "tool": { "version": "github:me/tool#0123" } } }"#;
+const NPM_3: &str = r#"{ "lockfileVersion": 3, "packages": {
+  "": { "name": "app" }, "web": { "version": "1.0.0" }, "node_modules/web": { "resolved": "web", "link": true },
+  "node_modules/alias": { "name": "@s/real", "version": "1.0.0", "resolved": "https://r.example/@s/real/-/real-1.0.0.tgz" },
+  "node_modules/alias/node_modules/inside": { "version": "1.0.0", "inBundle": true },
+  "node_modules/native": { "version": "3.0.0", "optional": true, "os": "!win32", "cpu": ["arm64"], "libc": ["musl"] },
+  "node_modules/tool": { "version": "1.0.0", "resolved": "git+ssh://git@git.example/tool#0123" },
+  "web/node_modules/nested": { "version": "2.0.0" } } }"#;
+
+/// `OS/ARCH[/LIBC][ PYTHON]`
+fn machine(text: &str) -> Machine {
+    let (platform, python) = text.split_once(' ').unwrap_or((text, ""));
+    let parts: Vec<_> = platform.split('/').collect();
+    Machine::new(parts[0], parts[1], parts.get(2).copied(), python.parse().ok()).unwrap()
+}
+
+fn read(text: &str, platform: &str) -> Result<Lock, String> {
+    let load = |_: &Path| Ok("base===1\n-r lock".to_owned());
+    LockFormat::of(text).ok_or("a list")?.read(
+        Path::new("app/lock"),
+        text,
+        &[machine(platform)],
+        &load,
+    )
+}
+
+#[test]
+fn a_lock_yields_the_packages_of_a_machine() {
+    for (text, platform, expected, warnings) in [
+        (REQUIREMENTS, "linux/amd64 3.9", "pypi:a-b@1.0 pypi:torch@2.5+cpu pypi:base@1", 2),
+        (REQUIREMENTS, "darwin/arm64", "pypi:a-b@1.0 pypi:base@1", 2),
+        (REQUIREMENTS, "/", "pypi:a-b@1.0 pypi:torch@2.5+cpu pypi:colorama@0.4 pypi:base@1", 2),
+        (UV, "linux/amd64", "pypi:fast@2 fast-2-cp310-abi3-manylinux1_x86_64.whl", 1),
+        (UV, "linux/arm64", "pypi:fast@2 fast-2.tar.gz", 1),
+        (UV, "windows/amd64 3.9", "pypi:fast@1 fast-1-py3-none-any.whl", 1),
+        (NPM_1, "linux/amd64", "npm:@s/real@1.0.0 npm:nested@2.0.0", 1),
+        (NPM_3, "linux/arm64/glibc", "npm:@s/real@1.0.0 npm:nested@2.0.0", 1),
+        (NPM_3, "windows/arm64", "npm:@s/real@1.0.0 npm:nested@2.0.0", 1),
+        (NPM_3, "linux/arm64", "npm:@s/real@1.0.0 npm:native@3.0.0 npm:nested@2.0.0", 1),
+    ] {
+        let lock = read(text, platform).unwrap();
+        let words = lock
+            .packages
+            .iter()
+            .flat_map(|own| [own.name.to_string()].into_iter().chain(own.files.keys().cloned()));
+        assert_eq!(
+            (&*words.collect::<Vec<_>>().join(" "), lock.warnings.len()),
+            (expected, warnings)
+        );
+        assert!(!format!("{lock:?}").contains("s3cret"));
+    }
+}
+
+#[test]
+fn an_error_says_what_to_do() {
+    for (text, expected) in [
+        ("a==1 \\\n ; os_name == 'nt'\nb>=1", "app/lock: line 3: `b` has no exact version"),
+        ("a==1.*", "pip-compile"),
+        ("a@1", "pip-compile"),
+        ("a==1 --hash=sha256:12", "malformed hash"),
+        ("a==1\n --hash=sha256:12", "backslash"),
+        ("a==1; os_name", "marker"),
+        ("-r https://other.example/a.txt", "local file"),
+        ("[project]\nversion = '1'", "format is not read"),
+        ("lockfileVersion: '9.0'", "format is not read"),
+        (r#"{ "dependencies": { "a": "^1" } }"#, "--package-lock-only"),
+        ("lock-version = '2.0'", "lock-version 2.0"),
+        ("# names\nPyPI:a==1", "a list"),
+    ] {
+        let error = read(text, "/").unwrap_err();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn wheels_are_chosen_by_their_tags() {
+    for (tags, fits, other) in [
+        (
+            "cp312-cp312-manylinux_2_17_x86_64.manylinux2014_x86_64",
+            "linux/amd64 3.12",
+            "linux/amd64/musl",
+        ),
+        ("cp39-abi3-musllinux_1_2_aarch64", "linux/arm64 3.13", "linux/arm64 3.8"),
+        ("cp313-cp313t-win_amd64", "windows/amd64 3.13t", "windows/amd64 3.13"),
+        ("py2.py3-none-macosx_10_9_universal2", "macos/arm64 3.12.1", "linux/arm64"),
+        ("pp310-pypy310_pp73-win32", "windows/386", "/ 3.10"),
+    ] {
+        let runs = [fits, other].map(|own| machine(own).runs_wheel(&format!("a-1-{tags}.whl")));
+        assert_eq!(runs, [true, false], "{tags}");
+    }
+}
+
+#[test]
+fn versions_and_hashes_choose_as_in_pip() {
+    let [listed, later] =
+        ["1", "2"].map(|own| format!("sha256:{}", own.repeat(64)).parse::<Digest>().unwrap());
+    let package =
+        read(&format!("a==1.0 --hash={listed}"), "linux/amd64").unwrap().packages.remove(0);
+    assert_eq!(
+        package.versions_among(["1.0.0", "1.0.1", "1.0+cpu"].into_iter()),
+        ["1.0+cpu", "1.0.0"]
+    );
+    let files = [("a-1.0-py3-none-any.whl", Some(&later)), ("a-1.0.tar.gz", Some(&listed))];
+    assert_eq!(package.choose(&files), Ok(vec![false, true]));
+    assert!(package.choose(&files[..1]).unwrap_err().contains("another hash"));
+}
+
+/// A marker with its value on Linux with Python 3.12.
+fn markers() -> impl Strategy<Value = (String, bool)> {
+    let comparisons = select(vec![
+        ("sys_platform=='linux'", true),
+        ("\"nt\" == os_name", false),
+        ("platform_machine not in 'x86_64 AMD64'", false),
+        ("python_version > '3.9'", true),
+        ("python_full_version == '3.11.*'", false),
+    ]);
+    comparisons.prop_map(|(text, value)| (text.to_owned(), value)).prop_recursive(
+        3,
+        12,
+        3,
+        |inner| {
+            (inner.clone(), inner.clone(), inner).prop_map(|(a, b, c)| {
+                (format!("({} or {} and {})", a.0, b.0, c.0), a.1 || b.1 && c.1)
+            })
+        },
+    )
+}
+
+proptest! {
+    #[test]
+    fn knowing_less_about_a_machine_drops_no_package((marker, value) in markers()) {
+        prop_assert_eq!(may_hold(Some(&marker), &machine("linux/amd64 3.12")), Ok(value));
+        for vaguer in ["linux/amd64", "/ 3.12", "/"] {
+            prop_assert!(may_hold(Some(&marker), &machine(vaguer)).unwrap() || !value);
+        }
+    }
+
+    #[test]
+    fn all_formats_give_the_same_pins(
+        pins in btree_map("[a-z]{1,6}", (0..99_u8, any::<[u8; 32]>(), any::<bool>()), 1..5),
+        end in select(vec!["\n", "\r\n", "\r", " \n"]),
+        gap in select(vec![" ", "\t", " \\\n    "]),
+    ) {
+        let (mut pip, mut pylock) = (String::new(), "lock-version = '1.0'\n".to_owned());
+        let (mut needs, mut uv, mut npm, mut expected) = (String::new(), String::new(), json!({}), Vec::new());
+        for (name, (version, hash, is_needed)) in pins {
+            let (hex, os) = (data_encoding::HEXLOWER.encode(&hash), if is_needed { "linux" } else { "win32" });
+            let (marker, url) = (format!("sys_platform == '{os}'"), format!("http://f.example/{name}-{version}.zip"));
+            writeln!(pip, "{name}=={version}{gap};{marker}{gap}--hash=sha256:{hex}\n  # via app")?;
+            writeln!(pylock, "[[packages]]\nname = '{name}'\nmarker = \"{marker}\"\nsdist = {{ url = '{url}', hashes.sha256 = '{hex}' }}")?;
+            write!(needs, "{{ name = '{name}', marker = \"{marker}\" }},")?;
+            writeln!(uv, "[[package]]\nname = '{name}'\nversion = '{version}'\nsource.registry = 'http://i.example'")?;
+            writeln!(uv, "sdist = {{ url = '{url}', hash = 'sha256:{hex}' }}")?;
+            let integrity = format!("sha256-{}", data_encoding::BASE64.encode(&hash));
+            npm[format!("node_modules/{name}")] = json!({ "version": version.to_string(), "os": [os], "integrity": integrity });
+            expected.extend(is_needed.then(|| (format!("{name}-{version}.zip"), hex)));
+        }
+        let uv = format!("version = 1\nrequires-python = '>=3'\nmanifest.requirements = [{needs}]\n{uv}");
+        for text in [pip, pylock, uv, format!("{:#}", json!({ "lockfileVersion": 2, "packages": npm }))] {
+            let found = read(&text.replace('\n', end), "linux/amd64").unwrap().packages.into_iter().map(|own| {
+                let file = format!("{}-{}.zip", own.name.repository, own.name.version.as_ref().unwrap());
+                (file.clone(), own.digests_of(&file)[0].hex())
+            });
+            prop_assert_eq!(&found.collect::<Vec<_>>(), &expected, "{}", text);
+        }
+    }
+
+    #[test]
+    fn a_damaged_lock_is_refused_or_has_plain_names(
+        text in select(vec![REQUIREMENTS, UV, NPM_1, NPM_3]),
+        edits in vec((any::<Index>(), 0..4_usize, "[-#;@=%?/.:()'\"\\\\ \né]{0,3}"), 1..4),
+    ) {
+        let mut signs: Vec<_> = text.chars().collect();
+        for (at, len, new) in edits {
+            let at = at.index(signs.len() - len);
+            signs.splice(at..at + len, new.chars());
+        }
+        for package in read(&String::from_iter(signs), "/ 3.12").unwrap_or_default().packages {
+            prop_assert!(!package.name.to_string().contains(['%', '?', '#', ' ', '\\']));
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! Reads `uv.lock`. Its markers are on the dependencies, so a machine needs the packages that it can reach from the project.
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use serde::Deserialize;
+
+use super::machine::Machine;
+use super::marker::may_hold;
+use super::package::{Lock, LockedPackage, bare_url, file_name, from_toml};
+
+/// Such as `registry = URL` or `editable = PATH`.
+type Source = BTreeMap<String, String>;
+type Groups = BTreeMap<String, Vec<Dependency>>;
+
+#[derive(Deserialize)]
+struct UvLock {
+    version: u64,
+    #[serde(default)]
+    manifest: Manifest,
+    #[serde(default, alias = "distribution")]
+    package: Vec<Package>,
+}
+
+/// Has the dependencies of a script, or of a workspace without a project at its root.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+struct Manifest {
+    requirements: Vec<Dependency>,
+    dependency_groups: Groups,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+struct Package {
+    name: String,
+    version: String,
+    source: Source,
+    dependencies: Vec<Dependency>,
+    optional_dependencies: Groups,
+    #[serde(alias = "dependency-groups")]
+    dev_dependencies: Groups,
+    sdist: Option<Archive>,
+    wheels: Vec<Archive>,
+}
+
+/// It has a version and a source only if several packages have its name.
+#[derive(Deserialize)]
+struct Dependency {
+    name: String,
+    version: Option<String>,
+    source: Option<Source>,
+    marker: Option<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Archive {
+    url: String,
+    hash: Option<String>,
+}
+
+pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
+    let (file, mut lock) = (from_toml::<UvLock>(text)?, Lock::default());
+    if file.version != 1 {
+        return Err(format!(
+            "version {} of uv.lock is not read; convert it with `uv export`",
+            file.version
+        ));
+    }
+    let reached =
+        machines.iter().map(|machine| file.reached_by(machine)).collect::<Result<Vec<_>, _>>()?;
+    for (at, own) in file.package.iter().enumerate() {
+        let users = machines.iter().zip(&reached).filter(|(_, reached)| reached.contains(&at));
+        let users: Vec<_> = users.map(|(machine, _)| machine.clone()).collect();
+        if users.is_empty() || own.is_of_project() {
+            continue;
+        }
+        let Some(index) = own.source.get("registry").and_then(|url| bare_url(url)) else {
+            let is_remote = own.source.values().any(|own| own.contains("://"));
+            lock.leave_out(
+                &format!("pypi:{}", own.name),
+                if is_remote { "a URL" } else { "a path" },
+            );
+            continue;
+        };
+        let mut package = LockedPackage::new("pypi", &own.name, &own.version, users)?;
+        package.indexes.push(index);
+        for Archive { url, hash } in own.wheels.iter().chain(&own.sdist) {
+            package.files.insert(file_name(url), lock.hashes(&package.name, hash.as_slice())?);
+        }
+        lock.add_with_files(package);
+    }
+    Ok(lock)
+}
+
+impl UvLock {
+    /// The positions of the packages that a machine needs with all extras and groups.
+    fn reached_by(&self, machine: &Machine) -> Result<HashSet<usize>, String> {
+        let Manifest { requirements, dependency_groups } = &self.manifest;
+        let mut pending: Vec<_> =
+            requirements.iter().chain(dependency_groups.values().flatten()).collect();
+        let all = self.package.iter().flat_map(Package::needs).chain(pending.iter().copied());
+        let needed: HashSet<_> = all.map(|own| &own.name).collect();
+        let (mut reached, mut by_name) = (HashSet::new(), HashMap::<_, Vec<_>>::new());
+        for (at, package) in self.package.iter().enumerate() {
+            by_name.entry(&package.name).or_default().push((at, package));
+            if package.is_of_project() || !needed.contains(&package.name) {
+                reached.insert(at);
+                pending.extend(package.needs());
+            }
+        }
+        while let Some(Dependency { name, version, source, marker }) = pending.pop() {
+            if !may_hold(marker.as_deref(), machine)? {
+                continue;
+            }
+            for (at, package) in by_name.get(name).into_iter().flatten() {
+                if version.as_ref().is_none_or(|own| *own == package.version)
+                    && source.as_ref().is_none_or(|own| *own == package.source)
+                    && reached.insert(*at)
+                {
+                    pending.extend(package.needs());
+                }
+            }
+        }
+        Ok(reached)
+    }
+}
+
+impl Package {
+    fn is_of_project(&self) -> bool {
+        self.source.contains_key("editable") || self.source.contains_key("virtual")
+    }
+
+    fn needs(&self) -> impl Iterator<Item = &Dependency> {
+        let groups = self.optional_dependencies.values().chain(self.dev_dependencies.values());
+        self.dependencies.iter().chain(groups.flatten())
+    }
+}

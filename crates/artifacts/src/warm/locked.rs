@@ -1,0 +1,58 @@
+//! The places at the node where a package of a lock file is looked for, and the check of its hashes.
+use std::cmp::Reverse;
+use std::collections::HashSet;
+
+use straightway_mirrors::{Digest, Hasher};
+
+use super::error::WarmError;
+use super::transport::Transport;
+
+/// Compares a body with the digests that a lock allows.
+pub(super) struct HashCheck<'a> {
+    allowed: &'a [Digest],
+    hashers: Vec<Hasher>,
+}
+
+impl<'a> HashCheck<'a> {
+    /// Without digests, it accepts any body.
+    pub(super) fn new(allowed: &'a [Digest]) -> Self {
+        let mut algorithms = HashSet::new();
+        let distinct = allowed.iter().filter(|own| algorithms.insert(own.algorithm()));
+        Self { allowed, hashers: distinct.filter_map(|own| own.hasher(None)).collect() }
+    }
+
+    pub(super) fn update(&mut self, bytes: &[u8]) {
+        self.hashers.iter_mut().for_each(|hasher| hasher.update(bytes));
+    }
+
+    pub(super) fn finish(self, path: &str) -> Result<(), WarmError> {
+        let is_allowed = self.hashers.iter().any(|own| self.allowed.contains(&own.actual()));
+        let Some(wrong) = self.hashers.first().filter(|_| !is_allowed) else { return Ok(()) };
+        let why = format!(
+            "has another hash than the lock allows, {}; check that the lock was made with this index",
+            wrong.actual()
+        );
+        Err(WarmError::unusable(path, why))
+    }
+}
+
+/// The path of an index, if its URL is at the node. Below `/-/`, a mirror has the files of other hosts, which a lock may not choose.
+pub(super) fn at_node(node: &dyn Transport, url: &str) -> Option<String> {
+    let path = format!("{}/", node.path_of(&url.parse().ok()?)?.trim_end_matches('/'));
+    (!path.contains("/-/") && !path.contains('%')).then_some(path)
+}
+
+/// The paths of the indexes to try, in their order. A URL at another host stands for all `known` ones, first those that end like it.
+pub(super) fn indexes(node: &dyn Transport, urls: &[String], known: &[String]) -> Vec<String> {
+    let mut paths = Vec::new();
+    for url in urls {
+        let mut meant = at_node(node, url).map_or_else(|| known.to_vec(), |path| vec![path]);
+        meant.sort_by_key(|path| {
+            let [own, other] = [url, path].map(|own| own.trim_end_matches('/').rsplit('/'));
+            Reverse(own.zip(other).take_while(|(own, other)| own == other).count())
+        });
+        meant.retain(|path| !paths.contains(path));
+        paths.extend(meant);
+    }
+    paths
+}

@@ -1,0 +1,114 @@
+//! [`Retries`]: repeats a request after a transient error.
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::{Duration, SystemTime};
+
+use http::header::{CONTENT_TYPE, RETRY_AFTER};
+use http::{HeaderMap, StatusCode};
+use straightway_caching::CACHE_STATUS;
+
+use super::error::WarmError;
+use super::transport::TRANSIENT;
+
+/// The pause before each retry. Up to a quarter is added at random, so that parallel requests do not return together.
+const PAUSES_MS: [u64; 3] = [100, 400, 1600];
+/// Longest `Retry-After` that is waited for.
+const MAX_PAUSE: Duration = Duration::from_secs(30);
+/// After this many requests in a row have used up their retries, the service counts as down, and none is repeated until one succeeds.
+const MAX_EXHAUSTED: usize = 4;
+
+/// The state of the retries of one run.
+#[derive(Default)]
+pub(super) struct Retries {
+    exhausted: AtomicUsize,
+}
+
+impl Retries {
+    pub(super) async fn run<T, F: Future<Output = Result<T, WarmError>>>(
+        &self,
+        attempt: impl Fn() -> F,
+    ) -> Result<T, WarmError> {
+        let mut done = 0;
+        loop {
+            let result = attempt().await;
+            let Some(pause) = self.pause(result.as_ref().err(), done) else { return result };
+            tokio::time::sleep(pause).await;
+            done += 1;
+        }
+    }
+
+    /// The wait before the next attempt, after `done` retries. `None`: the result is final.
+    fn pause(&self, error: Option<&WarmError>, done: usize) -> Option<Duration> {
+        let asked = match error {
+            Some(WarmError::Refused { retry_after, .. }) => (*retry_after)?,
+            // Only once, because a wrong digest also cuts a body, and each attempt then downloads all of it.
+            Some(WarmError::Broken { .. }) if done == 0 => Duration::ZERO,
+            Some(_) => return None,
+            None => {
+                self.exhausted.store(0, Relaxed);
+                return None;
+            }
+        };
+        let Some(ms) = PAUSES_MS.get(done) else {
+            self.exhausted.fetch_add(1, Relaxed);
+            return None;
+        };
+        let own = Duration::from_millis(ms + getrandom::u64().unwrap_or_default() % (ms / 4));
+        (asked <= MAX_PAUSE && self.exhausted.load(Relaxed) < MAX_EXHAUSTED).then(|| own.max(asked))
+    }
+}
+
+/// The least wait before a request with this answer is repeated. `None`: another attempt would end in the same way.
+pub(super) fn retry_after(
+    status: StatusCode,
+    headers: &HeaderMap,
+    now: SystemTime,
+) -> Option<Duration> {
+    let is_of_node = headers.get(CONTENT_TYPE).is_some_and(|own| own == "application/problem+json");
+    let is_transient = match status.as_u16() {
+        // The node's own limit has been waited for already.
+        429 => headers.contains_key(CACHE_STATUS),
+        408 | 503 => true,
+        500 | 502 | 504 | 520..=524 => !is_of_node || headers.contains_key(TRANSIENT),
+        _ => false,
+    };
+    let asked = headers.get(RETRY_AFTER).and_then(|own| own.to_str().ok()).and_then(|text| {
+        let until_date = || httpdate::parse_http_date(text).ok()?.duration_since(now).ok();
+        text.parse().ok().map(Duration::from_secs).or_else(until_date)
+    });
+    is_transient.then(|| asked.unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn refusal(status: u16, name: &'static str, value: &str) -> WarmError {
+        let (status, mut headers) = (StatusCode::from_u16(status).unwrap(), HeaderMap::new());
+        headers.insert(name, value.parse().unwrap());
+        let retry_after = retry_after(status, &headers, SystemTime::UNIX_EPOCH);
+        WarmError::Refused { path: String::new(), status, detail: String::new(), retry_after }
+    }
+
+    #[test]
+    fn the_answer_decides_on_the_pause() {
+        for (status, name, value, seconds) in [
+            (500, "retry-after", "soon", Some(0)),
+            (503, "retry-after", "7", Some(7)),
+            (503, "retry-after", "Thu, 01 Jan 1970 00:00:09 GMT", Some(9)),
+            (503, "retry-after", "3600", None),
+            (404, "retry-after", "1", None),
+            (504, "content-type", "application/problem+json", None),
+        ] {
+            let pause = Retries::default().pause(Some(&refusal(status, name, value)), 0);
+            assert_eq!(pause.map(|own| own.as_secs()), seconds, "{status} {value}");
+        }
+    }
+
+    #[test]
+    fn a_service_that_is_down_gets_no_retries_until_it_answers() {
+        let (retries, error) = (Retries::default(), refusal(503, "retry-after", "0"));
+        let count = || (0..9).map_while(|done| retries.pause(Some(&error), done)).count();
+        assert_eq!([(); 6].map(|()| count()), [3, 3, 3, 3, 0, 0]);
+        assert_eq!((retries.pause(None, 0), count()), (None, 3));
+    }
+}

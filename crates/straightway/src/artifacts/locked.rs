@@ -1,0 +1,106 @@
+//! Finds the stored files of the packages of a lock file, for an export.
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use http::StatusCode;
+use straightway_artifacts::inventory::Artifact;
+use straightway_artifacts::lock::{LockedPackage, OfferedFile};
+use straightway_mirrors::record::ArtifactRecord;
+
+use crate::http::problem::Problem;
+
+/// Most packages that a message names.
+const MAX_NAMED: usize = 10;
+
+/// The stored versions with only the files that the packages need, and the other packages with what they lack.
+pub(super) fn select<'a>(
+    packages: &'a [LockedPackage],
+    stored: &[Artifact],
+) -> (Vec<Artifact>, Vec<(&'a LockedPackage, String)>) {
+    let mut by_name = HashMap::<_, Vec<_>>::new();
+    for (at, own) in stored.iter().enumerate().filter(|(_, own)| own.is_listed) {
+        let version = own.revision.as_deref().unwrap_or_default();
+        by_name
+            .entry((own.name.kind.about().name, &own.name.repository))
+            .or_default()
+            .push((version, at));
+    }
+    let (mut needed, mut lacking) = (BTreeMap::<usize, BTreeSet<usize>>::new(), Vec::new());
+    for package in packages {
+        let found = by_name.get(&(package.name.kind.about().name, &package.name.repository));
+        let found = found.map_or(&[][..], Vec::as_slice);
+        let mut fault = Some("is not stored".to_owned());
+        for version in package.versions_among(found.iter().map(|(version, _)| *version)) {
+            // Several mirrors may have it, and the node does not know which one the clients ask.
+            for (_, at) in found.iter().filter(|(own, _)| *own == version) {
+                match files_of(package, &stored[*at]) {
+                    Ok(files) => {
+                        needed.entry(*at).or_default().extend(files);
+                        fault = None;
+                    }
+                    Err(why) => fault = fault.and(Some(why)),
+                }
+            }
+            if fault.is_none() {
+                break;
+            }
+        }
+        lacking.extend(fault.map(|why| (package, why)));
+    }
+    let narrowed = needed.into_iter().map(|(at, files)| {
+        let mut artifact = stored[at].clone();
+        artifact.files = files.into_iter().map(|file| stored[at].files[file].clone()).collect();
+        artifact
+    });
+    (narrowed.collect(), lacking)
+}
+
+pub(super) fn refusal(lacking: &[(&LockedPackage, String)]) -> Problem {
+    let named = lacking.iter().take(MAX_NAMED).map(|(own, why)| format!("{} {why}", own.name));
+    let detail = format!(
+        "the node lacks {} of the lock's packages: {}. Run warm with the same --file, --platform and --python, or export the others with --partial",
+        lacking.len(),
+        named.collect::<Vec<_>>().join(", "),
+    );
+    Problem::new(StatusCode::CONFLICT, detail)
+}
+
+/// Compares the hashes again, because the files for which a service states no such digest are only hashed for their records.
+pub(crate) fn verify(
+    packages: &[LockedPackage],
+    left_out: &[String],
+    records: &[ArtifactRecord],
+) -> Result<(), Problem> {
+    let mut by_name = HashMap::<_, Vec<_>>::new();
+    for record in records {
+        by_name.entry((record.kind.rules().name(), &record.repository)).or_default().push(record);
+    }
+    let left_out: BTreeSet<_> = left_out.iter().collect();
+    for package in packages.iter().filter(|own| !left_out.contains(&own.name.to_string())) {
+        let found = by_name.get(&(package.name.kind.about().name, &package.name.repository));
+        let found = || found.into_iter().flatten();
+        let versions = package.versions_among(found().map(|own| &*own.version));
+        let files =
+            found().filter(|own| versions.contains(&&*own.version)).flat_map(|own| &own.files);
+        let files: Vec<OfferedFile<'_>> =
+            files.map(|own| (&*own.name, Some(&own.digest))).collect();
+        package
+            .choose(&files)
+            .map_err(|why| Problem::new(StatusCode::CONFLICT, format!("{} {why}", package.name)))?;
+    }
+    Ok(())
+}
+
+/// The positions of the needed files, which are all stored.
+fn files_of(package: &LockedPackage, stored: &Artifact) -> Result<Vec<usize>, String> {
+    let offered: Vec<_> =
+        stored.files.iter().map(|own| (&*own.name, own.digest.as_ref())).collect();
+    let files = stored.files.iter().enumerate().zip(package.choose(&offered)?);
+    let needed = files.filter_map(|(file, is_needed)| is_needed.then_some(file));
+    needed
+        .map(
+            |(at, file)| {
+                if file.missing.is_none() { Ok(at) } else { Err(format!("lacks {}", file.name)) }
+            },
+        )
+        .collect()
+}

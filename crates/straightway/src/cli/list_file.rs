@@ -1,0 +1,113 @@
+//! `--file` of `warm` and `export`: lists of arguments, and lock files.
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use straightway_artifacts::lock::{Lock, LockFormat, Machine, PythonVersion};
+use straightway_artifacts::warm::Platform;
+
+use super::typed_path::typed_path;
+use crate::config::encoding;
+use crate::config::options::ConfigError;
+use crate::config::units::clean;
+
+/// Longest file that is read.
+const MAX_FILE_BYTES: u64 = 64 << 20;
+
+/// The files, and the machines that their packages are for.
+#[derive(Debug, Args)]
+pub(super) struct ListFiles {
+    /// File with one argument on each line, or a lock: requirements.txt, uv.lock, pylock.toml or package-lock.json; - for standard input; repeatable
+    #[arg(long, short, value_name = "FILE", value_parser = typed_path())]
+    file: Vec<PathBuf>,
+    /// Platform of a lock's packages, and of the images to warm, such as linux/arm64, or all; repeatable [default: linux, with this machine's architecture]
+    #[arg(long, value_name = "OS/ARCH", value_delimiter = ',')]
+    pub(super) platform: Vec<Platform>,
+    /// Version of Python for a lock's packages, such as 3.12; repeatable [default: all]
+    #[arg(long, value_name = "VERSION", value_delimiter = ',', requires = "file")]
+    python: Vec<PythonVersion>,
+}
+
+impl ListFiles {
+    /// The lines of all lists, as `argument` reads them, and the content of all locks.
+    pub(super) fn read<T>(
+        &self,
+        argument: impl Fn(&str) -> Result<T, String>,
+    ) -> Result<(Vec<T>, Lock), ConfigError> {
+        let refused = |message| ConfigError::Value { key: "--file", message };
+        let (mut listed, mut all) = (Vec::new(), Lock::default());
+        for file in &self.file {
+            let (text, shown) =
+                (read_text(file).map_err(refused)?.replace("\r\n", "\n"), file.display());
+            if let Some(format) = LockFormat::of(&text) {
+                let lock =
+                    format.read(file, &text, &self.machines()?, &read_text).map_err(refused)?;
+                all.warnings.extend(lock.warnings);
+                if lock.packages.is_empty() {
+                    all.warnings
+                        .push(format!("{shown} has no package from an index for these platforms"));
+                }
+                all.packages.extend(lock.packages);
+            } else if entries(&text).next().is_none() {
+                return Err(refused(format!(
+                    "{shown} lists nothing; write one path or name on each line"
+                )));
+            } else {
+                for (number, line) in entries(&text) {
+                    listed.push(
+                        argument(line)
+                            .map_err(|why| refused(format!("{shown}: line {number}: {why}")))?,
+                    );
+                }
+            }
+        }
+        if !self.python.is_empty() && all == Lock::default() {
+            let message = "it chooses among the files of a lock, and --file names none; use --include for pypi: names".into();
+            return Err(ConfigError::Value { key: "--python", message });
+        }
+        Ok((listed, all))
+    }
+
+    fn machines(&self) -> Result<Vec<Machine>, ConfigError> {
+        Platform::machines(&self.platform, &self.python)
+            .map_err(|message| ConfigError::Value { key: "--platform", message })
+    }
+}
+
+/// The text of a file; `-` is standard input.
+pub(super) fn read_text(file: &Path) -> Result<String, String> {
+    let refused = |why| format!("{}: {why}", file.display());
+    let bytes = read_bytes(file).map_err(|error| refused(error.to_string()))?;
+    if bytes.len() as u64 > MAX_FILE_BYTES {
+        return Err(refused(format!("it is longer than {} MiB; split it", MAX_FILE_BYTES >> 20)));
+    }
+    let text = encoding::text(&bytes);
+    Ok(text.map_err(|fault| refused(format!("line {}: {fault}", fault.line)))?.into_owned())
+}
+
+fn read_bytes(file: &Path) -> io::Result<Vec<u8>> {
+    let source: Box<dyn Read> =
+        if file == Path::new("-") { Box::new(io::stdin()) } else { Box::new(File::open(file)?) };
+    let mut bytes = Vec::new();
+    source.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+/// The lines that are neither blank nor comments, with their numbers. Each LF and each CR ends a line.
+fn entries(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    let lines =
+        text.split(['\n', '\r']).map(|line| clean(line.split('#').next().unwrap_or_default()));
+    (1..).zip(lines).filter(|(_, line)| !line.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_may_have_comments_and_blank_lines() {
+        let found: Vec<_> = entries("# all\r\r /a # first\n/b").collect();
+        assert_eq!(found, [(3, "/a"), (4, "/b")]);
+    }
+}
