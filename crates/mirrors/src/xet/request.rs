@@ -32,7 +32,10 @@ impl<'a> XetRequest<'a> {
     pub fn of(path: &'a str, query: Option<&'a str>) -> Option<Self> {
         if let Some(rest) = path.strip_prefix(XET_FOLDER) {
             return match rest.rsplit_once('/')? {
-                ("/v1/reconstructions", hash) if is_hex(hash, 64) => {
+                // Clients before hf_xet 1.3 name no version.
+                ("/v1/reconstructions" | "/reconstructions" | "/reconstruction", hash)
+                    if is_hex(hash, 64) =>
+                {
                     Some(Self::Reconstruction(Some(hash)))
                 }
                 ("/v2/reconstructions", hash) if is_hex(hash, 64) => {

@@ -159,3 +159,12 @@ proptest! {
         prop_assert_eq!(spared(text, step), spared(text, 1000));
     }
 }
+
+#[test]
+fn terms_are_listed_at_the_paths_of_earlier_clients() {
+    let hash = "c".repeat(64);
+    for folder in ["v1/reconstructions", "reconstructions", "reconstruction"] {
+        let path = format!("-/xet/{folder}/{hash}");
+        assert_eq!(XetRequest::of(&path, None), Some(XetRequest::Reconstruction(Some(&hash))));
+    }
+}

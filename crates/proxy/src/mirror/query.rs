@@ -50,7 +50,12 @@ impl MirrorService {
         let mut response = bodies.origins.send(request, outgoing, Via::Origin).await?;
         response.head.extensions.insert(HadBody);
         let fields = &mut response.head.headers;
-        if response.head.status.is_success() && !fields.contains_key(CONTENT_ENCODING) {
+        // A commit that copies a file needs its Xet hash, and only a client with a login of its own can commit.
+        let may_commit = request.headers.contains_key(AUTHORIZATION);
+        if !may_commit
+            && response.head.status.is_success()
+            && !fields.contains_key(CONTENT_ENCODING)
+        {
             fields.remove(CONTENT_LENGTH);
             let rewriter = Rewriter::new(HIDE_XET, "", Box::new(|_| None));
             let rewriter = rewriter.sparing_above(request.route.xet_from());

@@ -167,3 +167,13 @@ fn a_token_has_the_rights_at_the_node_of_the_client_that_got_it() {
     mirror.restart();
     assert_eq!(mirror.get(&terms[0], &[]).status, 401);
 }
+
+#[test]
+fn a_client_that_may_copy_files_gets_all_their_hashes() {
+    let hub = Hub::start();
+    let mirror = Mirror::start(&hub.route(), &SIZE);
+    let (path, login) = ("/huggingface/api/models/org/m/paths-info/main", READER.split_once(": "));
+    let mut client = Client::connect(mirror.node.data).unwrap();
+    let described = client.request("POST", path, login.as_slice(), Some(b"paths=small"));
+    assert_eq!(described.unwrap().json()[0]["xetHash"], "small");
+}
