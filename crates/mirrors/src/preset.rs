@@ -107,6 +107,11 @@ pub trait Preset: fmt::Debug + Sync {
     /// The line that makes a client use the mirror at `url`, which does not end with a slash.
     fn client_setting(&self, url: &str) -> String;
 
+    /// The line that makes that client send the node's token, for which it has a placeholder.
+    fn client_login(&self, url: &str) -> String {
+        self.client_setting(&url.replacen("://", "://team:$TOKEN@", 1))
+    }
+
     /// What a path stands for, given the client's `Accept`. `None`: requests for it are passed on, and nothing is stored.
     fn classify(&self, path: &str, accept: &str) -> Option<Resource>;
 

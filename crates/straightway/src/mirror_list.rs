@@ -2,6 +2,7 @@
 use serde::Serialize;
 use straightway_proxy::redacted;
 
+use crate::auth::Tokens;
 use crate::config::settings::{HostPattern, OriginAddress, RouteSettings};
 
 /// One mirror, as a client reaches it.
@@ -15,11 +16,19 @@ pub(crate) struct ListedMirror {
     pub(crate) url: String,
     /// The line that makes a client use it.
     pub(crate) setting: String,
+    /// The line that says where the token goes, if the mirror is private.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) login: Option<String>,
 }
 
 impl ListedMirror {
     /// `authority` is the host and port by which the client reaches the node. `None`: the route is no mirror.
-    pub(crate) fn of(route: &RouteSettings, scheme: &str, authority: &str) -> Option<Self> {
+    pub(crate) fn of(
+        route: &RouteSettings,
+        tokens: &Tokens,
+        scheme: &str,
+        authority: &str,
+    ) -> Option<Self> {
         let preset = route.mirror.as_ref()?.preset;
         let (host, port) = split_port(authority);
         let host = match &route.host {
@@ -34,13 +43,18 @@ impl ListedMirror {
             path: route.path.clone(),
             origin: origins(route, true),
             setting: preset.client_setting(&url),
+            login: tokens.make_private(&route.path).then(|| preset.client_login(&url)),
             url,
         })
     }
 
-    /// A line with its origins, and one with the setting.
-    pub(crate) fn lines(&self) -> [String; 2] {
+    /// A line with its origins, one with the setting, and one for the token if it needs that.
+    pub(crate) fn lines(&self) -> Vec<String> {
+        let login = self.login.iter().map(|login| format!("  with a token: {login}"));
         [format!("mirror {} of {}", self.kind, self.origin), format!("  {}", self.setting)]
+            .into_iter()
+            .chain(login)
+            .collect()
     }
 }
 
@@ -83,6 +97,7 @@ mod tests {
     fn clients_are_given_a_host_that_the_route_takes() {
         let preset = straightway_mirrors::named("github").expect("a preset");
         let mut route = RouteSettings::for_mirror(preset, Vec::new()).expect("a route");
+        let tokens = Tokens::new(&crate::config::groups::Access::default());
         for (host, authority, expected) in [
             ("", "[::1]:80", "[::1]:80"),
             ("", "[::1]", "[::1]"),
@@ -91,7 +106,7 @@ mod tests {
             ("*.cache.example", "a.cache.example:80", "a.cache.example:80"),
         ] {
             route.host = host.parse().ok();
-            let listed = ListedMirror::of(&route, "http", authority).expect("a mirror");
+            let listed = ListedMirror::of(&route, &tokens, "http", authority).expect("a mirror");
             assert_eq!(listed.url, format!("http://{expected}/github"));
         }
     }

@@ -27,6 +27,10 @@ impl Preset for Apt {
         format!("in apt's sources: URIs: {url}")
     }
 
+    fn client_login(&self, url: &str) -> String {
+        format!("in /etc/apt/auth.conf.d/straightway.conf: machine {url} login team password TOKEN")
+    }
+
     fn subject(&self, place: &Place) -> Option<Subject> {
         let path = decoded(&place.path);
         let file = Some(file_name(&path)).filter(|file| is_package_file(file))?;

@@ -52,6 +52,10 @@ impl Preset for Crates {
         )
     }
 
+    fn client_login(&self, _url: &str) -> String {
+        "cargo sends none with this setting, so list its machines in allow_clients".to_owned()
+    }
+
     fn subject(&self, place: &Place) -> Option<Subject> {
         let named = |name| self.repository_named(name).map(Subject::of);
         if let Some((name, version)) = download(&place.path) {

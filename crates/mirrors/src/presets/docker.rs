@@ -45,6 +45,13 @@ impl Preset for Docker {
         format!("in daemon.json: \"registry-mirrors\": [\"{}\"]", url.trim_end_matches("/v2"))
     }
 
+    fn client_login(&self, url: &str) -> String {
+        let host = url.split('/').nth(2).unwrap_or(url);
+        format!(
+            "echo \"$TOKEN\" | docker login {host} -u team --password-stdin  # then pull {host}/IMAGE, because registry-mirrors sends no token"
+        )
+    }
+
     fn base(&self, origin_path: &str) -> String {
         let path = folder(origin_path);
         if path.contains("/v2/") { path } else { path + "v2/" }

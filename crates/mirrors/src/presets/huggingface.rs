@@ -51,6 +51,10 @@ impl Preset for HuggingFace {
         format!("HF_ENDPOINT={url}")
     }
 
+    fn client_login(&self, _url: &str) -> String {
+        "HF_TOKEN=$TOKEN".to_owned()
+    }
+
     fn locate(&self, path: &str, query: Option<&str>, _origin: Origin<'_>) -> Place {
         // `?download=true` only changes how browsers treat the file.
         Place::of(path, query.filter(|_| revision_of_file(path).is_none()))

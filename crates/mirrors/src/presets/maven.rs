@@ -37,6 +37,10 @@ impl Preset for Maven {
         )
     }
 
+    fn client_login(&self, _url: &str) -> String {
+        "in the <servers> of settings.xml: <server><id>straightway</id><username>team</username><password>${env.TOKEN}</password></server>".to_owned()
+    }
+
     fn subject(&self, place: &Place) -> Option<Subject> {
         let path = decoded(&place.path);
         let (folder, name) = path.rsplit_once('/').filter(|_| !self.is_of_service(&path))?;

@@ -40,6 +40,11 @@ impl Preset for Npm {
         format!("npm_config_registry={url}/")
     }
 
+    fn client_login(&self, url: &str) -> String {
+        let place = url.split_once(':').map_or(url, |(_, place)| place);
+        format!("in .npmrc: {place}/:_authToken=${{TOKEN}}")
+    }
+
     fn locate(&self, path: &str, query: Option<&str>, _origin: Origin<'_>) -> Place {
         // `npm deprecate` and the like send this document back, so it must be current and not rewritten. The empty path is passed on.
         let is_for_change =

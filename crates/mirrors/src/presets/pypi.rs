@@ -42,6 +42,7 @@ impl Preset for PyPi {
     fn client_setting(&self, url: &str) -> String {
         // pip ignores an index without TLS on another machine unless it is trusted.
         let plain = url.strip_prefix("http://").and_then(|rest| rest.split('/').next());
+        let plain = plain.and_then(|authority| authority.rsplit('@').next());
         let remote = plain.filter(|host| !host.starts_with("127.") && !host.starts_with("[::1]"));
         let trust = remote.map(|host| format!(" PIP_TRUSTED_HOST={host}")).unwrap_or_default();
         format!("PIP_INDEX_URL={url}/simple/ UV_DEFAULT_INDEX={url}/simple/{trust}")

@@ -26,6 +26,8 @@ pub(super) fn answer(node: &NodeState, query: &str) -> Result<Value, Problem> {
     }
     let routes = node.proxied().map(|proxy| proxy.routes.load_full()).unwrap_or_default();
     let routes = reachable(routes.iter().map(|route| &route.settings));
-    let listed = routes.into_iter().filter_map(|route| ListedMirror::of(route, scheme, &authority));
+    let listed = routes
+        .into_iter()
+        .filter_map(|route| ListedMirror::of(route, &node.tokens, scheme, &authority));
     Ok(json!({ "mirrors": listed.collect::<Vec<_>>() }))
 }

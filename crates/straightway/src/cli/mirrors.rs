@@ -3,6 +3,7 @@ use std::net::SocketAddr;
 
 use straightway_mirrors::Preset;
 
+use crate::auth::Tokens;
 use crate::config::settings::RouteSettings;
 use crate::config::units::human_bytes;
 use crate::mirror_list::{self, ListedMirror};
@@ -20,11 +21,16 @@ fn reachable(routes: &[RouteSettings]) -> impl Iterator<Item = (&RouteSettings, 
         .filter_map(|route| Some((route, route.mirror.as_ref()?.preset)))
 }
 
-/// Two lines for each mirror: its origins, and the setting of a client that reaches the node at `listener`.
-pub(super) fn lines(routes: &[RouteSettings], scheme: &str, listener: SocketAddr) -> Vec<String> {
+/// The lines for each mirror: its origins, and the setting of a client that reaches the node at `listener`.
+pub(super) fn lines(
+    routes: &[RouteSettings],
+    tokens: &Tokens,
+    scheme: &str,
+    listener: SocketAddr,
+) -> Vec<String> {
     let authority = authority(listener);
-    let listed =
-        reachable(routes).filter_map(|(route, _)| ListedMirror::of(route, scheme, &authority));
+    let listed = reachable(routes)
+        .filter_map(|(route, _)| ListedMirror::of(route, tokens, scheme, &authority));
     listed.flat_map(|mirror| mirror.lines()).collect()
 }
 

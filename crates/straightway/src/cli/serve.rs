@@ -15,6 +15,7 @@ use super::mirrors;
 use super::output::{harmless, print_line};
 use super::several::TypedOptions;
 use super::typed_path::typed_path;
+use crate::auth::Tokens;
 use crate::config::file;
 use crate::config::groups::Settings;
 use crate::config::idle;
@@ -102,6 +103,7 @@ impl Serve {
         }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let mut told = Ok(());
+        let tokens = Tokens::new(&loaded.settings.live.access);
         let cache_file = loaded.settings.storage.path.clone();
         let size_before = file_len(&cache_file);
         let has_max_object = loaded.settings.storage.max_object.is_some();
@@ -110,7 +112,7 @@ impl Serve {
             let limit =
                 if has_max_object { ready.cache.max_object } else { ready.cache.capacity / 8 * 7 };
             mirrors::warn_of_small_cache(&routes, limit, has_max_object);
-            told = announce(ready, size, limit, &routes);
+            told = announce(ready, size, limit, &routes, &tokens);
         }));
         tracing.end();
         // The node has ended. A thread that still waits for a file of the settings must not keep the process alive.
@@ -228,6 +230,7 @@ fn announce(
     size: (u64, u64),
     max_response: u64,
     routes: &[RouteSettings],
+    tokens: &Tokens,
 ) -> std::io::Result<()> {
     let mut out = std::io::stdout().lock();
     let scheme = if ready.tls { "https" } else { "http" };
@@ -293,7 +296,7 @@ fn announce(
     }
     let listener = ready.data.first().map(|address| (scheme, address));
     if let Some((scheme, address)) = listener.or(ready.plain.first().map(|plain| ("http", plain))) {
-        for line in mirrors::lines(routes, scheme, *address) {
+        for line in mirrors::lines(routes, tokens, scheme, *address) {
             writeln!(out, "{line}")?;
         }
     }

@@ -1,6 +1,6 @@
 //! `GET /` on a node that has only mirrors: the settings that its clients need.
 use bytes::Bytes;
-use http::header::{CACHE_CONTROL, CONTENT_TYPE, HOST, X_CONTENT_TYPE_OPTIONS};
+use http::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, HOST, X_CONTENT_TYPE_OPTIONS};
 use http::request::Parts;
 use http::{HeaderValue, Method, Response, StatusCode, Uri};
 
@@ -35,12 +35,17 @@ pub(super) fn answer(
         return None;
     }
     let scheme = if exchange.is_https() { "https" } else { "http" };
-    let mut text = String::new();
+    let (mut text, mut anonymous) = (String::new(), parts.clone());
+    anonymous.headers.remove(AUTHORIZATION);
     for route in reachable(routes.iter().map(|route| &route.settings)) {
-        let mut mirror = ListedMirror::of(route, scheme, host)?;
+        let mut mirror = ListedMirror::of(route, &node.tokens, scheme, host)?;
         if may_read(exchange, parts, &mirror) == Some(true) {
             mirror.origin = origins(route, !node.tokens.exist());
-            text.extend(mirror.lines().map(|line| line + "\n"));
+            // A client in `allow_clients` needs no token.
+            if may_read(exchange, &anonymous, &mirror) == Some(true) {
+                mirror.login = None;
+            }
+            text.extend(mirror.lines().into_iter().map(|line| line + "\n"));
         }
     }
     let is_empty = text.is_empty();

@@ -132,14 +132,19 @@ fn the_root_shows_each_client_the_settings_of_the_mirrors_that_it_may_read() {
     let npm = format!("mirror npm of {url}\n  npm_config_registry=http://node/npm/\n");
     assert_eq!([page(INSIDE, ""), page(OUTSIDE, "")], [format!("{go}{npm}"), npm.clone()]);
     reload(&setup, &settings("/"));
-    assert_eq!([page(OUTSIDE, "n0de"), page(INSIDE, "")], [format!("{go}{npm}"), go]);
+    let with_logins = format!(
+        "{go}  with a token: GOPROXY=http://team:$TOKEN@node/go\n{npm}  with a token: in .npmrc: //node/npm/:_authToken=${{TOKEN}}\n"
+    );
+    assert_eq!([page(OUTSIDE, "n0de"), page(INSIDE, "")], [with_logins, go]);
     assert_eq!(ask(&setup, "GET /", OUTSIDE, "").status, 401);
 
     let listed = Client::connect(setup.node.admin).unwrap().get("/api/mirrors?host=a.example");
     let own = format!("http://a.example:{}/go", setup.node.data.port());
     let (origin, setting) = (format!("{url}/s3cret/"), format!("GOPROXY={own}"));
-    let go =
-        json!({ "kind": "go", "path": "/go/", "origin": origin, "url": own, "setting": setting });
+    let login = setting.replace("://", "://team:$TOKEN@");
+    let printed = setup.node.lines.iter().filter(|line| line.contains("with a token"));
+    assert_eq!(printed.count(), 1, "only go was private at the start");
+    let go = json!({ "kind": "go", "path": "/go/", "origin": origin, "url": own, "setting": setting, "login": login });
     assert_eq!(listed.unwrap().json()["mirrors"][0], go);
 }
 

@@ -15,14 +15,20 @@ export async function showMirrors(stats) {
   else update($("mirrors"), answer.mirrors.map(item));
 }
 
-function item({ kind, origin, setting }) {
+function item({ kind, origin, setting, login }) {
+  const title = element("p", "", element("b", "", kind), element("span", "note when-online", ` mirror of ${origin}`));
+  const forToken = login ? [element("p", "note", "with a token"), ...copyable(login, `login for ${kind}`)] : [];
+  return element("li", "", title, ...copyable(setting, `setting for ${kind}`), ...forToken);
+}
+
+function copyable(setting, name) {
   // Words that say where a setting belongs are not copied with it.
   const [, before = "", text, after = ""] = setting.match(/^((?:in|at) [^:]+: )?(.*?)( in place of .*)?$/s);
   const copied = element("span", "", ...breakable(text));
   const line = element("code", "command", element("span", "kind", before), copied, element("span", "kind", after));
   const copier = button("Copy", "", () => copy(copied, text));
-  copier.setAttribute("aria-label", `Copy the setting for ${kind}`);
-  return element("li", "", element("p", "", element("b", "", kind), element("span", "note when-online", ` mirror of ${origin}`)), line, copier);
+  copier.setAttribute("aria-label", `Copy the ${name}`);
+  return [line, copier];
 }
 
 // Pages that are served by plain HTTP from another machine have no `navigator.clipboard`.
