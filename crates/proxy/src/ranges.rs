@@ -3,7 +3,7 @@ use std::iter::successors;
 use std::ops::Range;
 
 use bytes::Bytes;
-use http::HeaderValue;
+use http::{HeaderMap, HeaderName, HeaderValue};
 
 /// The `Content-Range` for these bytes of a body of `len` bytes. The range must not be empty.
 pub fn content_range(range: &Range<u64>, len: u64) -> HeaderValue {
@@ -18,6 +18,17 @@ pub fn content_range(range: &Range<u64>, len: u64) -> HeaderValue {
         text[start..].reverse();
     }
     value(text)
+}
+
+/// Removes the checksums of a message's own bytes, which clients would compare with another range of the body.
+pub(crate) fn remove_checksums(fields: &mut HeaderMap) {
+    let is_checksum = |name: &&HeaderName| {
+        let name = name.as_str();
+        name.starts_with("x-amz-checksum-") || matches!(name, "content-md5" | "content-digest")
+    };
+    while let Some(name) = fields.keys().find(is_checksum).cloned() {
+        fields.remove(name);
+    }
 }
 
 /// The `Content-Range` of a 416 for a body of `len` bytes.

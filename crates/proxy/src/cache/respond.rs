@@ -12,7 +12,7 @@ use crate::body::fill::reader::SliceSource;
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse, StoredBody};
 use crate::cache::service::HttpCache;
 use crate::cache::stripes::reader::StripeReader;
-use crate::ranges::{MultipartFraming, content_range};
+use crate::ranges::{MultipartFraming, content_range, remove_checksums};
 use crate::reason::Reason;
 use crate::reason::served::Served;
 use crate::request::ProxyRequest;
@@ -104,6 +104,9 @@ pub(crate) async fn respond(
             (head.status(), to.body(0, len).await?)
         }
     };
+    if status == StatusCode::PARTIAL_CONTENT {
+        remove_checksums(&mut to.fields);
+    }
     let mut response = Response::new(());
     *response.status_mut() = status;
     *response.headers_mut() = to.fields;

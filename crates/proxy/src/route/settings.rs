@@ -124,14 +124,21 @@ impl BucketSettings {
 /// An access key. `Debug` shows nothing of it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct BucketKey {
-    pub(crate) id: String,
-    pub(crate) secret: String,
+    pub(crate) id: Box<str>,
+    pub(crate) secret: Box<str>,
+    pub(crate) session_token: Option<Box<str>>,
 }
 
 impl BucketKey {
     /// The key with this ID.
     pub fn new(id: &str, secret: &str) -> Self {
-        Self { id: id.to_owned(), secret: secret.to_owned() }
+        Self { id: id.into(), secret: secret.into(), session_token: None }
+    }
+
+    /// The same key with the token that a temporary one needs.
+    #[must_use]
+    pub fn with_session_token(self, session_token: Option<String>) -> Self {
+        Self { session_token: session_token.map(Into::into), ..self }
     }
 }
 

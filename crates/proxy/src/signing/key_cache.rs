@@ -14,6 +14,8 @@ const LOAD_TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_secs(2);
 /// How long a key without an end is used before its source is read again. Other programs replace the keys in profiles.
 const REREAD_AFTER: Duration = Duration::from_mins(1);
+/// How long a key that the bucket refuses is used before its source is read again.
+const REFUSED_PAUSE: Duration = Duration::from_secs(5);
 /// A key is renewed after half of its time, and at least this long before its end.
 const RENEW_BEFORE: Duration = Duration::from_mins(5);
 /// A key that ends sooner is not used.
@@ -29,6 +31,8 @@ struct KeyState {
     /// When the next attempt may begin. `None`: at once.
     due: Option<Instant>,
     is_loading: bool,
+    /// When the last attempt ended. `None`: the bucket has refused the key since.
+    loaded: Option<Instant>,
     /// The last warning, which is not repeated.
     warned: String,
 }
@@ -65,6 +69,17 @@ impl KeyCache {
         state.usable().cloned()
     }
 
+    /// Brings the next attempt forward, because the bucket refuses the key and the source may have a new one.
+    pub(crate) fn note_refusal(&self) {
+        self.0.send_modify(|state| {
+            if !state.is_loading
+                && let Some(loaded) = state.loaded.take()
+            {
+                state.due = state.due.min(Some(loaded + REFUSED_PAUSE));
+            }
+        });
+    }
+
     /// Logs a problem with the key, unless it is the last one again.
     pub(crate) fn warn(&self, problem: &str) {
         self.0.send_modify(|state| state.warn(problem));
@@ -81,12 +96,18 @@ impl KeyState {
         match loaded {
             Ok(key) if is_usable(&key) => {
                 wait = time_to_renewal(&key);
+                let is_same =
+                    self.key.as_ref().is_some_and(|old| old.access_key_id == key.access_key_id);
+                // A key that stays refused is not reported again at each attempt.
+                if !is_same || self.loaded.is_some() {
+                    self.warned.clear();
+                }
                 self.key = Some(Arc::new(key));
-                self.warned.clear();
             }
             Ok(_) => self.warn("the new key for a bucket is empty or has expired; check the clock"),
             Err(why) => self.warn(&format!("the key for a bucket cannot be loaded: {why}")),
         }
+        self.loaded = Some(Instant::now());
         (self.is_loading, self.due) = (false, Some(Instant::now() + wait));
     }
 
@@ -158,6 +179,18 @@ mod tests {
         assert_eq!(id(cache.current(|| key("a", None)).await), "a");
         advance(REREAD_AFTER).await;
         assert_eq!(id(cache.current(|| key("b", None)).await), "b");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_refused_key_is_read_again_after_a_pause() {
+        let cache = KeyCache::default();
+        assert_eq!(id(cache.current(|| key("a", None)).await), "a");
+        cache.note_refusal();
+        assert_eq!(id(cache.current(not_due).await), "a");
+        advance(REFUSED_PAUSE).await;
+        assert_eq!(id(cache.current(|| key("b", None)).await), "b");
+        advance(REFUSED_PAUSE).await;
+        assert_eq!(id(cache.current(not_due).await), "b");
     }
 
     #[tokio::test(start_paused = true)]

@@ -8,6 +8,9 @@ use reqsign_aws_v4::{
 use reqsign_core::{Context, Error, FileRead, HttpSend, ProvideCredential as _, StaticEnv};
 use tokio::io::AsyncReadExt as _;
 
+use super::flaws::key_flaw;
+use crate::encoding;
+
 /// Most bytes of a profile's or a token's file that are read.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 /// Most characters of an error of the token service that are repeated.
@@ -18,6 +21,12 @@ pub(crate) async fn key_of_environment(
     region: String,
     sts: impl HttpSend,
 ) -> Result<Credential, String> {
+    let key = first_key(region, sts).await?;
+    let flaw = key_flaw(&key.access_key_id, &key.secret_access_key, key.session_token.is_some());
+    flaw.map_or(Ok(key), |flaw| Err(format!("it {flaw}")))
+}
+
+async fn first_key(region: String, sts: impl HttpSend) -> Result<Credential, String> {
     let context = Context::new().with_env(variables()).with_file_read(Files).with_http_send(sts);
     let set_or = |name, otherwise| context.env_var(name).unwrap_or(otherwise);
     let web_identity = AssumeRoleWithWebIdentityCredentialProvider::new()
@@ -51,6 +60,8 @@ pub(crate) async fn key_of_environment(
 fn variables() -> StaticEnv {
     let all = std::env::vars_os()
         .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+    // A file of variables that Windows has saved leaves a carriage return in each value.
+    let all = all.map(|(name, value)| (name, value.trim_end_matches(['\r', '\n']).to_owned()));
     let envs = all.filter(|(name, value)| name.starts_with("AWS_") && !value.is_empty()).collect();
     StaticEnv { home_dir: std::env::home_dir(), envs }
 }
@@ -72,6 +83,8 @@ impl FileRead for Files {
         let failed = |error: std::io::Error| Error::config_invalid(format!("{path}: {error}"));
         let (file, mut bytes) = (tokio::fs::File::open(path).await.map_err(failed)?, Vec::new());
         file.take(MAX_FILE_BYTES).read_to_end(&mut bytes).await.map_err(failed)?;
-        Ok(bytes)
+        // The library reads only UTF-8 without a mark. It reports other bytes, but would take an error here for a missing file.
+        let decoded = encoding::text(&bytes).map(|text| text.replace("\r\n", "\n").into_bytes());
+        Ok(decoded.unwrap_or(bytes))
     }
 }

@@ -2,13 +2,13 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use http::header::ACCEPT_ENCODING;
+use http::header::{ACCEPT_ENCODING, VARY};
 use http::{HeaderMap, HeaderValue};
 use straightway_cache::{CacheError, Known};
-use straightway_caching::{accepted_codings, with_preferred_language};
+use straightway_caching::{Stored, accepted_codings, with_preferred_language};
 
 use super::attributes::{DecodedAttributes, describe};
-use super::responses::ResponseStore;
+use super::responses::{ResponseStore, now};
 use super::stored_response::{StoredResponse, is_false_whole};
 use super::variants::VariantList;
 use crate::request::ProxyRequest;
@@ -76,7 +76,35 @@ impl ResponseStore {
                 }
             }
         }
+        if confirmable.is_none() && request.route.settings.bucket.is_some() {
+            return Box::pin(self.find_warmed_variant(request, variants)).await;
+        }
         Ok(confirmable)
+    }
+
+    /// Earlier versions stored a bucket's object once for each `Accept-Encoding`. The variant without one, which `warm` has fetched, is
+    /// what the bucket would send for this request.
+    async fn find_warmed_variant(
+        &self,
+        request: &ProxyRequest,
+        variants: &VariantList,
+    ) -> Result<Option<StoredResponse>, CacheError> {
+        let (key, policy, mut plain) = (request.key(), request.policy(), request.sent().clone());
+        plain.remove(ACCEPT_ENCODING);
+        for set in &variants.sets {
+            if let Some(own_key) = variants.key(key, &plain, set)
+                && let Some(entry) = self.open_variant(key, &own_key).await?
+                && policy.select(&plain, &[&*entry.head]).is_some()
+            {
+                let (old, mut fields) = (&entry.head, entry.head.headers().clone());
+                fields.remove(VARY);
+                let head = Stored::restore(policy, old.status(), fields, &plain, old.times());
+                let head =
+                    if old.freshness().is_fresh(now()) { head } else { head.stale_since(now()) };
+                return Ok(Some(StoredResponse { head: Arc::new(head), ..entry }));
+            }
+        }
+        Ok(None)
     }
 
     async fn open_variant(

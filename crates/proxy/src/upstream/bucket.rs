@@ -3,9 +3,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HOST, LOCATION, USER_AGENT};
+use http::header::{
+    ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HOST, RETRY_AFTER, USER_AGENT,
+};
 use http::uri::PathAndQuery;
-use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt as _, Full, Limited};
 use reqsign_aws_v4::Credential;
 use reqsign_core::HttpSend;
@@ -13,11 +15,14 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::body::BodySource;
+use super::bucket_answer::{
+    BucketAnswer, BucketOutage, ERROR_CODE, depends_on_code, fit_for_all_clients,
+};
 use super::pool::{PooledServer, ServerPool};
 use super::server::{Outgoing, ServerFailure};
 use super::tokens::OWN_AGENT;
 use super::upload::no_body;
-use super::{OriginBody, OriginClient, OriginError, fields};
+use super::{OriginBody, OriginClient, OriginError, StatusClass, ask_for_first_byte, fields};
 use crate::route::{
     BucketKey, FolderQuery, OriginAddress, Reach, Route, RouteSettings, path_of_name,
 };
@@ -28,20 +33,7 @@ const MAX_MESSAGE_BYTES: usize = 64 << 10;
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longest page of a list. It has up to 1,000 names of up to 1 KiB, which XML may make longer.
 const MAX_PAGE_BYTES: usize = 8 << 20;
-/// Has the code of an error in place of its body.
-const ERROR_CODE: HeaderName = HeaderName::from_static("x-amz-error-code");
-const REGION: HeaderName = HeaderName::from_static("x-amz-bucket-region");
 const MAX_CODE_BYTES: usize = 64;
-/// Errors that are about the node's key or settings, and say nothing about the object.
-const OF_THE_KEY: [&str; 7] = [
-    "AuthorizationHeaderMalformed",
-    "ExpiredToken",
-    "InvalidAccessKeyId",
-    "InvalidToken",
-    "RequestTimeTooSkewed",
-    "SignatureDoesNotMatch",
-    "TokenRefreshRequired",
-];
 
 /// Some of the objects below a path.
 #[derive(Debug, Serialize, Deserialize)]
@@ -122,19 +114,28 @@ impl OriginClient {
             let why = "the node has no key for the bucket; its log says why";
             ServerFailure { error: OriginError::Bucket(why.to_owned()), is_final: true }
         })?));
-        let response = outgoing.ask(server, &route.settings).await?;
-        let why = if let Some(why) = wrong_endpoint(&response, route) {
-            why
-        } else if response.status().as_u16() < 400 {
-            return Ok(response);
-        } else {
-            let (response, code) = without_body(response, server).await;
-            let Some(code) = code.filter(|code| OF_THE_KEY.contains(&code.as_str())) else {
+        let settings = &route.settings;
+        // One stored response then fits all clients.
+        if settings.request_headers.set.iter().all(|(name, _)| name != ACCEPT_ENCODING) {
+            outgoing.head.headers.remove(ACCEPT_ENCODING);
+        }
+        let mut response = ask_with_code(outgoing, server, settings).await?;
+        let region = settings.bucket.as_ref().map_or("", |bucket| &bucket.region);
+        let why = match BucketAnswer::of(response.status(), response.headers(), region) {
+            BucketAnswer::Object => {
+                fit_for_all_clients(response.status(), response.headers_mut());
                 return Ok(response);
-            };
-            format!(
-                "the bucket refuses the node's signature with {code}; check the key, s3_region and the clock"
-            )
+            }
+            BucketAnswer::Refusal => return Ok(response),
+            BucketAnswer::Outage(BucketOutage::Passing(status)) => {
+                *response.status_mut() = status;
+                return Ok(response);
+            }
+            BucketAnswer::Outage(BucketOutage::Key(why)) => {
+                route.bucket_key.note_refusal();
+                why
+            }
+            BucketAnswer::Outage(BucketOutage::Endpoint(why)) => why,
         };
         route.bucket_key.warn(&format!("route {}: {why}", route.name()));
         Err(ServerFailure::early(OriginError::Bucket(why)))
@@ -161,6 +162,14 @@ impl OriginClient {
         let response = self.ask_signed(&mut outgoing, query.target, &server, route).await;
         let (head, body) = response.map_err(|failure| failure.error)?.into_parts();
         server.counter.answered(head.status, began.elapsed());
+        if StatusClass::of(head.status) == StatusClass::Outage {
+            let pause =
+                head.headers.get(RETRY_AFTER).and_then(|own| own.to_str().ok()?.parse().ok());
+            return Err(OriginError::BucketBusy {
+                status: head.status,
+                pause_s: pause.unwrap_or(1),
+            });
+        }
         let unusable = |what: String| {
             OriginError::Bucket(format!(
                 "the bucket answers {what} when it is asked for a list; check s3_addressing, and that the key has s3:ListBucket"
@@ -176,9 +185,13 @@ impl OriginClient {
 
     async fn signature(&self, route: &Route) -> Option<RequestSignature> {
         let bucket = route.settings.bucket.as_ref()?;
-        let key = if let Some(BucketKey { id, secret }) = &bucket.key {
-            let (access_key_id, secret_access_key) = (id.clone(), secret.clone());
-            Arc::new(Credential { access_key_id, secret_access_key, ..Credential::default() })
+        let key = if let Some(BucketKey { id, secret, session_token }) = bucket.key.clone() {
+            Arc::new(Credential {
+                access_key_id: id.into(),
+                secret_access_key: secret.into(),
+                session_token: session_token.map(Into::into),
+                expires_in: None,
+            })
         } else {
             let load = || {
                 let sts =
@@ -221,29 +234,38 @@ impl HttpSend for TokenService {
     }
 }
 
-/// The message for a response which says that the bucket is elsewhere. Clients would take a redirect without a target for the object.
-fn wrong_endpoint(response: &Response<BodySource>, route: &Route) -> Option<String> {
-    let (status, fields) = (response.status().as_u16(), response.headers());
-    let leads_nowhere = matches!(status, 300..=303 | 307 | 308) && !fields.contains_key(LOCATION);
-    let own = &route.settings.bucket.as_ref()?.region;
-    let region = fields.get(REGION).and_then(|region| region.to_str().ok());
-    let place = match region.filter(|region| region.len() <= MAX_CODE_BYTES) {
-        Some(region) if leads_nowhere || matches!(status, 301 | 400) && region != own => {
-            format!("in the region {region}")
-        }
-        _ if leads_nowhere => "at another endpoint".to_owned(),
-        _ => return None,
-    };
-    Some(format!("the bucket answers {status} because it is {place}; correct origin and s3_region"))
+/// Sends a signed request. An error comes with its code, and without its body.
+async fn ask_with_code(
+    outgoing: &mut Outgoing,
+    server: &Arc<PooledServer>,
+    settings: &RouteSettings,
+) -> Result<Response<BodySource>, ServerFailure> {
+    let response = without_body(outgoing.ask(server, settings).await?, server).await?;
+    if outgoing.head.method != Method::HEAD || !depends_on_code(response.status()) {
+        return Ok(response);
+    }
+    // The code is in the body, which only a `GET` has.
+    let mut get = Outgoing::new(Request::from_parts(outgoing.head.clone(), no_body()));
+    (get.head.method, get.signature) = (Method::GET, outgoing.signature.take());
+    ask_for_first_byte(&mut get.head.headers);
+    let second = without_body(get.ask(server, settings).await?, server).await?;
+    Ok(if matches!(second.status().as_u16(), 0..=399 | 416) { response } else { second })
 }
 
 /// Replaces the body of an error by its code. S3 repeats the key's ID, the signature and the session token in it.
 async fn without_body(
     response: Response<BodySource>,
     server: &PooledServer,
-) -> (Response<BodySource>, Option<String>) {
+) -> Result<Response<BodySource>, ServerFailure> {
+    if response.status().as_u16() < 400 {
+        return Ok(response);
+    }
     let (mut head, body) = response.into_parts();
-    let body = read(body, server, MAX_MESSAGE_BYTES, MESSAGE_TIMEOUT).await.unwrap_or_default();
+    let body = match read(body, server, MAX_MESSAGE_BYTES, MESSAGE_TIMEOUT).await {
+        // A refusal of the key would pass for one of the object, and remove that.
+        Err(error) if depends_on_code(head.status) => return Err(ServerFailure::early(error)),
+        body => body.unwrap_or_default(),
+    };
     let is_word =
         |code: &String| code.len() <= MAX_CODE_BYTES && code.chars().all(char::is_alphanumeric);
     let error = quick_xml::de::from_reader::<_, BucketError>(&*body).ok();
@@ -256,7 +278,7 @@ async fn without_body(
     head.headers.insert(CONTENT_LENGTH, HeaderValue::from(0));
     let value = code.as_deref().and_then(|code| HeaderValue::from_str(code).ok());
     head.headers.extend(value.map(|value| (ERROR_CODE, value)));
-    (Response::from_parts(head, BodySource::Empty), code)
+    Ok(Response::from_parts(head, BodySource::Empty))
 }
 
 async fn read(

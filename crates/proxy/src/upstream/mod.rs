@@ -4,6 +4,7 @@
 //! chooses the server. [`reader`] reads a body that is to be stored.
 mod body;
 mod bucket;
+mod bucket_answer;
 mod connect;
 mod connection;
 pub(crate) mod counters;
@@ -32,6 +33,7 @@ mod verifier;
 use std::sync::Arc;
 use std::time::Instant;
 
+use http::uri::PathAndQuery;
 use http::{Request, Response, Version};
 use rustls::ClientConfig;
 
@@ -239,6 +241,17 @@ impl OriginClient {
         }
         Err(last)
     }
+}
+
+/// Lets a redirect that the node has made be followed like the answer of the route's first origin for `target`.
+pub(crate) fn as_from_origin(
+    route: &Route,
+    target: &PathAndQuery,
+    mut response: Response<OriginBody>,
+) -> Response<OriginBody> {
+    let url = route.settings.origins.first().and_then(|own| own.url_of(&target.clone().into()));
+    response.extensions_mut().insert(AskedUrl(url.unwrap_or_default()));
+    response
 }
 
 fn marked(mut response: Response<OriginBody>, is_from_backup: bool) -> Response<OriginBody> {

@@ -12,8 +12,8 @@
 //!
 //! Options hold text, not values: `--print-config` shows it as typed, and a reload reads files that it names again. `file` reads the
 //! configuration file with its routes and reports its faults. `sources` merges all sources, at the start and for each reload.
+mod bucket_key;
 mod disks;
-pub(crate) mod encoding;
 pub(crate) mod file;
 pub(crate) mod groups;
 pub(crate) mod idle;
@@ -25,3 +25,5 @@ pub mod settings;
 pub(crate) mod sources;
 pub mod units;
 pub(crate) mod values;
+
+pub(crate) use straightway_proxy::encoding;

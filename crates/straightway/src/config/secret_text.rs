@@ -76,13 +76,13 @@ fn token(text: &str) -> Result<&str, &'static str> {
     }
 }
 
-fn is_placeholder(text: &str) -> bool {
+pub(super) fn is_placeholder(text: &str) -> bool {
     let is_in = |(open, close)| text.starts_with(open) && text.ends_with(close);
     [("<", ">"), ("${", "}"), ("$(", ")"), ("{{", "}}")].into_iter().any(is_in)
         || text.strip_prefix('$').is_some_and(is_variable)
 }
 
-fn has_stray_quote(text: &str) -> bool {
+pub(super) fn has_stray_quote(text: &str) -> bool {
     let quotes = ['"', '\'', '`'];
     text.starts_with(quotes) || text.ends_with(quotes) || text.starts_with("{\"")
 }
@@ -137,7 +137,7 @@ fn is_padding(value: &str) -> bool {
     value.bytes().all(|byte| byte == b'=')
 }
 
-fn unquoted(text: &str) -> &str {
+pub(super) fn unquoted(text: &str) -> &str {
     let text = text.trim();
     let pairs = [('"', '"'), ('\'', '\''), ('`', '`'), ('“', '”'), ('‘', '’')];
     let mut inner = pairs.into_iter().filter_map(|(open, close)| {
@@ -147,7 +147,7 @@ fn unquoted(text: &str) -> &str {
 }
 
 /// What follows a beginning in any case.
-fn behind<'a>(text: &'a str, start: &str) -> Option<&'a str> {
+pub(super) fn behind<'a>(text: &'a str, start: &str) -> Option<&'a str> {
     let (own, rest) = text.split_at_checked(start.len())?;
     own.eq_ignore_ascii_case(start).then(|| rest.trim_start())
 }

@@ -112,12 +112,18 @@ pub(crate) fn path(text: &str) -> PathBuf {
     if plain == text || Path::new(text).exists() { text.into() } else { plain.into() }
 }
 
-/// Reads the token in a file: its text without the white space around it.
-pub(super) fn token(path: &Path) -> Result<Secret, String> {
+/// Reads a text file.
+pub(super) fn text_of(path: &Path) -> Result<String, String> {
     let name = path.display();
     let bytes = std::fs::read(path).map_err(|error| format!("{name} cannot be read: {error}"))?;
     let text = encoding::text(&bytes).map_err(|fault| format!("{name}:{}: {fault}", fault.line))?;
-    match text.trim() {
+    Ok(text.into_owned())
+}
+
+/// Reads the token in a file: its text without the white space around it.
+pub(super) fn token(path: &Path) -> Result<Secret, String> {
+    let name = path.display();
+    match text_of(path)?.trim() {
         "" => Err(format!("{name} is empty; put a token of your choice in it")),
         token if token.chars().any(char::is_control) => {
             Err(format!("{name} holds more than one line; put one token in it"))

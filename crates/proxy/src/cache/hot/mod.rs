@@ -25,7 +25,7 @@ use self::table::HotTable;
 use crate::cache::response::CACHE_NAME;
 use crate::cache::service::HttpCache;
 use crate::origin::peers::Peers;
-use crate::ranges::content_range;
+use crate::ranges::{content_range, remove_checksums};
 use crate::request::ProxyRequest;
 use crate::route::{Route, RouteId, Routes};
 use crate::shared::sharing::{CachedBody, Grant};
@@ -258,7 +258,8 @@ impl Hot {
             }
             Answer::Whole => (StatusCode::OK, self.with(CONTENT_LENGTH, len.into()), 0..0),
             Answer::Part(range) => {
-                let fields = self.with(CONTENT_RANGE, content_range(&range, len));
+                let mut fields = self.with(CONTENT_RANGE, content_range(&range, len));
+                remove_checksums(&mut fields);
                 (StatusCode::PARTIAL_CONTENT, fields, range)
             }
             Answer::NotModified => {

@@ -144,3 +144,20 @@ fn a_web_identity_that_fails_is_logged_and_not_replaced_by_the_profile() {
     assert!(bucket.lines().is_empty());
     assert_no_secret_is_shown(&setup);
 }
+
+#[test]
+fn a_profile_that_windows_has_saved_gives_the_same_key() {
+    let bucket = echo();
+    let text = format!("\u{feff}{}aws_session_token = {SESSION}\n", profile("default", "ID"))
+        .replace('\n', "\r\n");
+    let bytes: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for (keys, variables) in
+        [(KEY_FILE, &[][..]), ("", &[("AWS_SHARED_CREDENTIALS_FILE", "key\r")][..])]
+    {
+        let dir = folder();
+        fs::write(dir.path().join("key"), &bytes).unwrap();
+        let setup = start_in(dir, &route(&bucket, keys), variables);
+        assert_eq!(setup.get("/m/a").1, format!("ID {SESSION}"));
+        assert_no_secret_is_shown(&setup);
+    }
+}

@@ -1,4 +1,5 @@
 //! Buckets as origins: what the node signs, and what it refuses to sign.
+mod answers;
 mod keys;
 mod store;
 mod warm;

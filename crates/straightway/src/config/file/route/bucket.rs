@@ -1,14 +1,14 @@
 //! Reads the keys of a route whose origins are buckets.
 use http::header::AUTHORIZATION;
 use straightway_proxy::Route;
-use straightway_proxy::route::{BucketKey, BucketSettings};
+use straightway_proxy::route::BucketSettings;
 use toml::de::DeTable;
 
 use super::transport::read;
+use crate::config::bucket_key;
 use crate::config::file::findings::Findings;
-use crate::config::secret_text::Credentials;
 use crate::config::settings::{HostHeader, OriginAddress, RouteSettings};
-use crate::config::values::{path, token};
+use crate::config::values::{path, text_of};
 
 const MAX_REGION_BYTES: usize = 64;
 
@@ -24,7 +24,11 @@ pub(super) fn check(route: &mut RouteSettings, table: &DeTable<'_>, found: &mut 
     let mut bucket =
         BucketSettings::new(read(table, "s3_region", found, region).unwrap_or_default());
     bucket.is_virtual_host = read(table, "s3_addressing", found, is_virtual_host);
-    bucket.key = read(table, "credentials_file", found, key);
+    let sends_token =
+        route.request_headers.set.iter().any(|(name, _)| name == "x-amz-security-token");
+    bucket.key = read(table, "credentials_file", found, |file: &str| {
+        bucket_key::read(&text_of(&path(file))?, sends_token).map_err(|why| format!("{file} {why}"))
+    });
     route.bucket = Some(bucket);
     // `/models` would also take `/models-old`, which may be another bucket.
     if !route.path.is_empty() && !route.path.ends_with('/') {
@@ -70,18 +74,4 @@ fn is_virtual_host(text: &str) -> Result<bool, String> {
         "path" => Ok(false),
         _ => Err("write \"virtual\" if the host names the bucket, or \"path\"".into()),
     }
-}
-
-fn key(file: &str) -> Result<BucketKey, String> {
-    let text = token(&path(file))?;
-    let login = match Credentials::read(text.expose()) {
-        Ok(Credentials::Login(login)) => login.split_once(':'),
-        _ => None,
-    };
-    let is_id = |id: &str| !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_graphic());
-    let login = login.filter(|(id, secret)| is_id(id) && !secret.is_empty());
-    let (id, secret) = login.ok_or_else(|| {
-        format!("{file} holds no key of a bucket; write only KEY_ID:SECRET in it")
-    })?;
-    Ok(BucketKey::new(id, secret))
 }

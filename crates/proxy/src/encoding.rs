@@ -4,11 +4,11 @@ use std::fmt;
 
 /// The place at which a file is no longer text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct NotText {
+pub struct NotText {
     /// Line, from 1.
-    pub(crate) line: usize,
+    pub line: usize,
     /// Character in the line, from 1.
-    pub(crate) column: usize,
+    pub column: usize,
 }
 
 impl fmt::Display for NotText {
@@ -18,7 +18,7 @@ impl fmt::Display for NotText {
 }
 
 /// Decodes UTF-8, with or without a byte order mark, and the UTF-16 that Windows calls Unicode.
-pub(crate) fn text(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
+pub fn text(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
     match bytes {
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes).map(Cow::Owned),
         [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes).map(Cow::Owned),

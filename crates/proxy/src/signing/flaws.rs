@@ -1,0 +1,30 @@
+//! Keys that can only give wrong signatures.
+
+/// Why no bucket would accept a key, as the rest of a sentence about it. Stores other than AWS allow nearly any secret.
+pub fn key_flaw(id: &str, secret: &str, has_session_token: bool) -> Option<&'static str> {
+    let is_stray = |char: char| !char.is_ascii_graphic() || "\"',;".contains(char);
+    if id.is_empty() || secret.is_empty() {
+        Some("lacks its ID or its secret; give both")
+    } else if id.contains(is_stray) {
+        Some("has spaces, quotes or other text around its ID; remove them")
+    } else if !is_id_of_aws(id) {
+        let is_swapped = secret.split(':').any(is_id_of_aws);
+        is_swapped.then_some("has its ID in the place of the secret; put the ID first")
+    } else if secret.contains(is_stray) || secret.contains(':') {
+        Some(
+            "has other text around its secret; remove it, and give a session token as aws_session_token",
+        )
+    } else if id.starts_with("ASIA") && !has_session_token {
+        Some(
+            "is temporary, and lacks its session token; give aws_access_key_id, aws_secret_access_key and aws_session_token",
+        )
+    } else {
+        None
+    }
+}
+
+fn is_id_of_aws(text: &str) -> bool {
+    text.len() == 20
+        && (text.starts_with("AKIA") || text.starts_with("ASIA"))
+        && text.bytes().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit())
+}

@@ -1,0 +1,119 @@
+//! [`BucketAnswer`]: the one place that says whether a bucket has answered with an object, a refusal or an outage.
+use http::header::{CACHE_CONTROL, EXPIRES, LOCATION, VARY};
+use http::{HeaderMap, HeaderName, StatusCode};
+use straightway_caching::structured::members;
+
+use super::status::StatusClass;
+use crate::ranges::remove_checksums;
+
+/// Has the code of an error in place of its body.
+pub(super) const ERROR_CODE: HeaderName = HeaderName::from_static("x-amz-error-code");
+const REGION: HeaderName = HeaderName::from_static("x-amz-bucket-region");
+const MAX_REGION_BYTES: usize = 64;
+/// Errors that are about the node's key or settings, and say nothing about the object.
+const OF_THE_KEY: [&str; 10] = [
+    "AuthorizationHeaderMalformed",
+    "ExpiredToken",
+    "InvalidAccessKeyId",
+    "InvalidRegion",
+    "InvalidSecurity",
+    "InvalidToken",
+    "InvalidTokenId",
+    "RequestTimeTooSkewed",
+    "SignatureDoesNotMatch",
+    "TokenRefreshRequired",
+];
+/// The fields that stores name in `Vary`, and that the node does not pass on from a client.
+const SAME_FOR_ALL: [&str; 4] = [
+    "accept-encoding",
+    "access-control-request-headers",
+    "access-control-request-method",
+    "origin",
+];
+
+/// What the answer to a signed request means.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum BucketAnswer {
+    /// The object or list, a part of it, its confirmation, or the way to it.
+    Object,
+    /// The bucket lacks the object, has closed it, or rejects the client's range or condition.
+    Refusal,
+    /// It says nothing about the object, so a stored one stays.
+    Outage(BucketOutage),
+}
+
+/// Why a bucket cannot be read.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum BucketOutage {
+    /// Another attempt may succeed. Clients get this status.
+    Passing(StatusCode),
+    /// The bucket does not accept the signature. Holds the message.
+    Key(String),
+    /// The bucket is elsewhere. Holds the message.
+    Endpoint(String),
+}
+
+impl BucketAnswer {
+    /// `fields` have the code of an error in [`ERROR_CODE`]. `own_region` is the one that the signature names.
+    pub(super) fn of(status: StatusCode, fields: &HeaderMap, own_region: &str) -> Self {
+        let text = |name: HeaderName| fields.get(name).and_then(|value| value.to_str().ok());
+        let (number, code) = (status.as_u16(), text(ERROR_CODE));
+        let region = text(REGION).filter(|own| own.len() <= MAX_REGION_BYTES);
+        // Clients would take a redirect without a target for the object.
+        let leads_nowhere =
+            status.is_redirection() && number != 304 && !fields.contains_key(LOCATION);
+        if leads_nowhere
+            || matches!(number, 301 | 400) && region.is_some_and(|own| own != own_region)
+        {
+            let place =
+                region.map_or("at another endpoint".into(), |own| format!("in the region {own}"));
+            return Self::Outage(BucketOutage::Endpoint(format!(
+                "the bucket answers {number} because it is {place}; correct origin and s3_region"
+            )));
+        }
+        match StatusClass::of(status) {
+            StatusClass::Found => Self::Object,
+            _ if number == 401 || code.is_some_and(|code| OF_THE_KEY.contains(&code)) => {
+                Self::Outage(BucketOutage::Key(format!(
+                    "the bucket refuses the node's signature with {}; check the key, s3_region and the clock",
+                    code.unwrap_or("401")
+                )))
+            }
+            StatusClass::Outage => Self::Outage(BucketOutage::Passing(status)),
+            // S3 gives it the status 400.
+            _ if code == Some("RequestTimeout") => {
+                Self::Outage(BucketOutage::Passing(StatusCode::SERVICE_UNAVAILABLE))
+            }
+            _ => Self::Refusal,
+        }
+    }
+}
+
+/// Whether only the code tells a refusal with this status from an outage.
+pub(super) fn depends_on_code(status: StatusCode) -> bool {
+    matches!(status, StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN)
+}
+
+/// Removes the fields of an object that hold only between the bucket and the node.
+pub(super) fn fit_for_all_clients(status: StatusCode, fields: &mut HeaderMap) {
+    if listed(fields, &VARY).iter().all(|name| SAME_FOR_ALL.contains(&name.as_str())) {
+        fields.remove(VARY);
+    }
+    // Google Cloud Storage says so of each object that is not public and states no lifetime. The one user is the node.
+    if listed(fields, &CACHE_CONTROL) == ["max-age=0", "private"] {
+        fields.remove(CACHE_CONTROL);
+        fields.remove(EXPIRES);
+    }
+    // The head of a range may become that of the whole object.
+    if status == StatusCode::PARTIAL_CONTENT {
+        remove_checksums(fields);
+    }
+}
+
+/// The members of a field, sorted and in lower case.
+fn listed(fields: &HeaderMap, name: &HeaderName) -> Vec<String> {
+    let all = fields.get_all(name).iter().flat_map(|line| members(line.as_bytes()));
+    let mut all: Vec<_> = all.map(|one| String::from_utf8_lossy(one).to_lowercase()).collect();
+    all.sort_unstable();
+    all
+}

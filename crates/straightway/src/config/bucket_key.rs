@@ -1,0 +1,177 @@
+//! The key of a bucket in the forms that AWS hands out. No message repeats the text, because it is a secret.
+use serde_json::Value;
+use straightway_proxy::key_flaw;
+use straightway_proxy::route::BucketKey;
+
+use super::secret_text::{Credentials, behind, has_stray_quote, is_placeholder, unquoted};
+
+const NO_KEY: &str = "holds no key of a bucket; write KEY_ID:SECRET in it, or use a profile, variables, CSV or JSON as AWS gives them";
+const SEVERAL: &str = "holds several keys or profiles; keep one, or leave credentials_file out and set AWS_SHARED_CREDENTIALS_FILE and AWS_PROFILE";
+const INDIRECT: &str = "names a role, a program or SSO, which the node does not use; write the output of `aws configure export-credentials` into it";
+const STRAY: &str = "has a placeholder, a comment or other text beside a value; put each value on a line of its own";
+
+/// Reads the text of a key file. `sends_token`: the route adds a session token itself.
+///
+/// # Errors
+/// The rest of a sentence that begins with the name of the file.
+pub(super) fn read(text: &str, sends_token: bool) -> Result<BucketKey, String> {
+    let KeyParts { id, secret, token } = KeyParts::of(text.trim())?;
+    let (id, secret) = (id.unwrap_or_default(), secret.unwrap_or_default());
+    match key_flaw(&id, &secret, sends_token || token.is_some()) {
+        Some(flaw) => Err(format!("holds a key that {flaw}")),
+        None => Ok(BucketKey::new(&id, &secret).with_session_token(token)),
+    }
+}
+
+#[derive(Default)]
+struct KeyParts {
+    id: Option<String>,
+    secret: Option<String>,
+    token: Option<String>,
+}
+
+impl KeyParts {
+    fn of(text: &str) -> Result<Self, &'static str> {
+        let lines = text.split(['\r', '\n']).map(str::trim);
+        let lines: Vec<_> =
+            lines.filter(|line| !line.is_empty() && !line.starts_with(['#', ';'])).collect();
+        let is_id = |name: &str| plain_name(name) == "accesskeyid";
+        let mut parts = Self::default();
+        if text.starts_with('{') {
+            let json =
+                serde_json::from_str(text).map_err(|_| "is no valid JSON; save the key again")?;
+            parts.add_json(&json)?;
+        } else if let [line] = lines[..]
+            && let Ok(Credentials::Login(login)) = Credentials::read(line)
+            && let Some((id, secret)) = login.split_once(':')
+        {
+            (parts.id, parts.secret) = (Some(id.to_owned()), Some(secret.to_owned()));
+        } else if let [names, rows @ ..] = &lines[..]
+            && names.split([',', ';']).any(is_id)
+        {
+            parts.add_table(names, rows)?;
+        } else {
+            parts.add_assignments(&lines)?;
+        }
+        if parts.id.is_none() && parts.secret.is_none() { Err(NO_KEY) } else { Ok(parts) }
+    }
+
+    /// The parser has limited the depth.
+    fn add_json(&mut self, json: &Value) -> Result<(), &'static str> {
+        json.as_object().into_iter().flatten().try_for_each(|(name, value)| match value {
+            Value::String(text) => self.add(name, text),
+            _ => self.add_json(value),
+        })
+    }
+
+    /// The console's CSV. Excel saves it with semicolons in some countries.
+    fn add_table(&mut self, names: &str, rows: &[&str]) -> Result<(), &'static str> {
+        let separator = if names.contains(',') { ',' } else { ';' };
+        rows.iter().try_for_each(|row| {
+            if row.matches(separator).count() != names.matches(separator).count() {
+                return Err(
+                    "has a row that does not fit its column names; write KEY_ID:SECRET in it",
+                );
+            }
+            let mut cells = names.split(separator).zip(row.split(separator));
+            cells.try_for_each(|(name, value)| self.add(name, unquoted(value)))
+        })
+    }
+
+    /// A profile, or the variables of a shell.
+    fn add_assignments(&mut self, lines: &[&str]) -> Result<(), &'static str> {
+        if lines.iter().filter(|line| line.starts_with('[')).count() > 1 {
+            return Err(SEVERAL);
+        }
+        for line in lines {
+            let command =
+                ["export ", "set ", "$env:"].into_iter().find_map(|start| behind(line, start));
+            if let Some((name, value)) = unquoted(command.unwrap_or(line)).split_once(['=', ':']) {
+                self.add(name, unquoted(value))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Passes over the names that are no part of a key, such as `region`.
+    fn add(&mut self, name: &str, value: &str) -> Result<(), &'static str> {
+        let part = match &*plain_name(name) {
+            _ if value.is_empty() => return Ok(()),
+            "accesskeyid" | "accesskey" => &mut self.id,
+            "secretaccesskey" | "secretkey" => &mut self.secret,
+            "sessiontoken" | "securitytoken" | "token" => &mut self.token,
+            "rolearn" | "credentialprocess" | "ssosession" | "ssostarturl" => return Err(INDIRECT),
+            _ => return Ok(()),
+        };
+        let is_word =
+            value.bytes().all(|byte| byte.is_ascii_graphic()) && !value.ends_with([',', ';']);
+        if !is_word || is_placeholder(value) || has_stray_quote(value) {
+            return Err(STRAY);
+        }
+        if part.get_or_insert_with(|| value.to_owned()) == value { Ok(()) } else { Err(SEVERAL) }
+    }
+}
+
+/// One spelling for `aws_access_key_id`, `AccessKeyId` and `Access key ID`.
+fn plain_name(name: &str) -> String {
+    let name = unquoted(name);
+    behind(name, "aws").unwrap_or(name).replace([' ', '_'], "").to_ascii_lowercase()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_forms_of_aws_are_understood() {
+        let key = BucketKey::new("ID", "s/+=");
+        for text in [
+            "ID:s/+=",
+            "# models\nID:s/+=",
+            "[profile a]\nregion = r\naws_access_key_id = ID\naws_secret_access_key = s/+=\naws_session_token =",
+            "Access key ID,Secret access key\nID,s/+=\n",
+            "User name;Password;Access key ID;Secret access key\nme;;\"ID\";s/+=",
+            "AWSAccessKeyId=ID\nAWSSecretKey=s/+=",
+            r#"{"AccessKey":{"UserName":"me","AccessKeyId":"ID","SecretAccessKey":"s/+="}}"#,
+        ] {
+            assert_eq!(read(text, false), Ok(key.clone()), "{text}");
+            assert_eq!(read(&text.replace('\n', "\r\n"), false), Ok(key.clone()), "{text}");
+        }
+        let key = key.with_session_token(Some("t==".into()));
+        for line in ["%=@", "export %=\"@\"", "SET %=@", "set \"%=@\"", "$Env:%=\"@\"", "%: @"] {
+            let lines = [
+                ("AWS_ACCESS_KEY_ID", "ID"),
+                ("AWS_SECRET_ACCESS_KEY", "s/+="),
+                ("AWS_SESSION_TOKEN", "t=="),
+            ]
+            .map(|(name, value)| line.replace('%', name).replace('@', value));
+            assert_eq!(read(&lines.join("\r\n"), false), Ok(key.clone()), "{line}");
+        }
+        assert_eq!(read("accesskey:a b:c", false), Ok(BucketKey::new("accesskey", "a b:c")));
+        assert!(read("ASIAIOSFODNN7EXAMPLE:s", true).is_ok());
+    }
+
+    #[test]
+    fn a_text_that_would_give_a_wrong_signature_is_refused() {
+        for (text, words) in [
+            ("", "no key"),
+            ("s3cret", "no key"),
+            ("A:s3cret\nB:s3cret", "no key"),
+            ("{\"AccessKeyId\":\"s3cret\"", "JSON"),
+            ("aws_secret_access_key = s3cret", "lacks its ID"),
+            ("ASIAIOSFODNN7EXAMPLE:s3cret", "temporary"),
+            ("ASIAIOSFODNN7EXAMPLE:s3cret:token", "around its secret"),
+            ("AKIAIOSFODNN7EXAMPLE:s3cret # mine", "around its secret"),
+            ("bucket:AKIAIOSFODNN7EXAMPLE:s3cret", "ID first"),
+            ("[a]\naws_access_key_id=A\n[b]\naws_secret_access_key=s3cret", "several"),
+            ("Access key ID,Secret access key\nA,s3cret\nB,s3cret", "several"),
+            ("Password,Access key ID,Secret access key\n\"a,b\",A,s3cret", "column"),
+            ("aws_access_key_id=A\naws_secret_access_key=s3cret\nrole_arn=arn:r", "role"),
+            ("aws_access_key_id=A\naws_secret_access_key=s3cret # mine", "comment"),
+            ("AWS_ACCESS_KEY_ID=A AWS_SECRET_ACCESS_KEY=s3cret", "line of its own"),
+        ] {
+            let why = read(text, false).expect_err(text);
+            assert!(why.contains(words) && !why.contains("s3cret"), "{text}: {why}");
+        }
+    }
+}
