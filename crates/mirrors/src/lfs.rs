@@ -32,7 +32,7 @@ impl<'a> GitPost<'a> {
 }
 
 /// A large file of a repository.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LfsObject {
     /// The digits of its SHA-256.
     pub oid: String,
@@ -141,6 +141,18 @@ impl LfsBatch {
             json!({ "oid": oid, "size": size, "actions": actions }).to_string()
         });
         format!(r#"{{"transfer":"basic","objects":[{}]}}"#, objects.collect::<Vec<_>>().join(","))
+    }
+
+    /// Each of its objects, with its link if the service has given one.
+    pub fn with_links<'a>(
+        &'a self,
+        links: Option<&'a LfsLinks>,
+    ) -> impl Iterator<Item = (&'a LfsObject, Option<&'a str>)> {
+        let granted =
+            links.into_iter().flat_map(|links| &links.objects).filter(|one| one.error.is_none());
+        let by_oid: std::collections::HashMap<_, _> =
+            granted.filter_map(|one| Some((&one.oid, &*one.download()?.href))).collect();
+        self.objects.iter().map(move |object| (object, by_oid.get(&object.oid).copied()))
     }
 
     /// The number of its objects.

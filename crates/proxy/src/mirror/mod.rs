@@ -26,6 +26,7 @@ pub(crate) mod keys;
 mod learn;
 mod lessons;
 pub(crate) mod lfs;
+mod lfs_links;
 mod lists;
 mod paths_info;
 pub(crate) mod pulls;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use http::header::HOST;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 
+use super::lfs_links::LinkScope;
 use super::service::MirrorService;
 use super::{former, lfs, seeded};
 use crate::request::ProxyRequest;
@@ -111,10 +112,36 @@ impl<'a> ServiceCall<'a> {
             && !of_preset.iter().any(|name| response.headers().contains_key(*name))
     }
 
-    /// Logs in if the service wants that, and follows its redirects.
+    /// Asks the service, or takes the link that it has just given this login for an object of Git LFS.
     async fn send(
         &self,
         destination: &Destination,
+        method: &Method,
+        sent: HeaderMap,
+    ) -> Result<Followed, OriginError> {
+        let (route, links) = (&*self.request.route, &self.mirrors.lfs_links);
+        if let Some((repository, object)) = route.lfs_object(&self.mirrored.located.place.path)
+            && let scope =
+                (LinkScope { route, repository, login: self.mirrored.credentials.as_ref() })
+            && let Some(link) = links.link(scope, &object, self.has_name)
+        {
+            let answer =
+                Box::pin(self.follow(destination, Some(&link), method, sent.clone())).await;
+            // The link may have expired, be for one use, or be that of a backup origin.
+            let status = answer.as_ref().map(|followed| followed.response.status().as_u16());
+            if !matches!(status, Ok(400..=404 | 410) | Err(OriginError::Forbidden(_))) {
+                return answer;
+            }
+            links.forget(scope, &object);
+        }
+        Box::pin(self.follow(destination, None, method, sent)).await
+    }
+
+    /// Logs in if the service wants that, and follows its redirects.
+    async fn follow(
+        &self,
+        destination: &Destination,
+        lfs_link: Option<&str>,
         method: &Method,
         mut sent: HeaderMap,
     ) -> Result<Followed, OriginError> {
@@ -125,7 +152,7 @@ impl<'a> ServiceCall<'a> {
             }
             _ => None,
         };
-        let send = |fields| self.send_once(destination, method, fields);
+        let send = |fields| self.send_once(destination, lfs_link, method, fields);
         let mut response =
             self.client.send_with_login(route, (&self.login, elsewhere), &mut sent, send).await?;
         if self.has_name && method == Method::HEAD {
@@ -158,6 +185,7 @@ impl<'a> ServiceCall<'a> {
     async fn send_once(
         &self,
         destination: &Destination,
+        lfs_link: Option<&str>,
         method: &Method,
         mut sent: HeaderMap,
     ) -> Result<Response<OriginBody>, OriginError> {
@@ -168,6 +196,14 @@ impl<'a> ServiceCall<'a> {
             }
             Destination::Origin(target) => {
                 if let Some(object) = route.lfs_object(&self.mirrored.located.place.path) {
+                    if let Some(link) = lfs_link {
+                        return Ok(lfs::redirect(
+                            route,
+                            &target.path_and_query,
+                            &object.1.oid,
+                            link,
+                        ));
+                    }
                     return Box::pin(lfs::locate(self.client, route, object, &sent)).await;
                 }
                 sent.insert(HOST, target.host.clone());

@@ -2,6 +2,7 @@
 use std::sync::{Arc, OnceLock, Weak};
 
 use super::lessons::Lessons;
+use super::lfs_links::RecentLinks;
 use super::pulls::PullTable;
 use super::recent::RecentAnswers;
 use super::redirects::BodyRedirects;
@@ -22,6 +23,7 @@ pub(crate) struct MirrorService {
     pub(super) tokens: Tokens,
     pub(super) denials: DeniedLogins,
     pub(super) lessons: Lessons,
+    pub(super) lfs_links: RecentLinks,
     pub(super) redirects: BodyRedirects,
     pub(super) versions: VersionTables,
 }
@@ -37,6 +39,7 @@ impl MirrorService {
             redirects: BodyRedirects::default(),
             denials: DeniedLogins::default(),
             lessons: Lessons::default(),
+            lfs_links: RecentLinks::default(),
             versions: VersionTables::default(),
         }
     }

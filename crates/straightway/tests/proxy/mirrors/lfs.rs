@@ -120,3 +120,36 @@ fn a_token_that_may_read_downloads_with_the_credentials_of_the_route() {
     assert_eq!(mirror.get(&target, &[]).status, 401);
     assert_eq!(batch(&mirror, "upload", token).status, 403);
 }
+
+#[test]
+fn the_link_of_a_batch_serves_its_login_and_no_other() {
+    let hub = Hub::start();
+    let mirror = Mirror::start(&hub.route(), &SIZE);
+    let (target, login) = link(&mirror, READER);
+    mirror.check(&target, &[&login], &BODY);
+    assert_eq!(hub.origin.count(|asked| asked.field("authorization").is_some()), 1);
+    assert_eq!(mirror.get(&target, &[]).status, 401);
+    assert_eq!(mirror.get(&target, &["authorization: Bearer hf_stranger"]).status, 401);
+}
+
+#[test]
+fn a_link_ends_when_the_storage_or_the_hub_refuses() {
+    let (hub, path) = (Hub::start(), "/org/m.git/info/lfs/objects/batch");
+    let mirror = Mirror::start(&hub.route(), &SIZE);
+    let (target, login) = link(&mirror, READER);
+    hub.origin.decides(path, |_| Reply::status(401));
+    assert_eq!(batch(&mirror, "download", READER).status, 401);
+    assert_eq!(mirror.get(&target, &[&login]).status, 401);
+
+    let give = |name: &str| {
+        let actions = json!({ "download": { "href": format!("{}/{name}", hub.storage.url()) } });
+        let links = json!({ "objects": [{ "oid": *OID, "actions": actions }] });
+        hub.origin.decides(path, move |_| Reply::ok(links.to_string()));
+    };
+    hub.storage.decides("/expired", |_| Reply::status(403));
+    give("expired");
+    let (target, login) = link(&mirror, "authorization: Bearer hf_other");
+    give("signed");
+    mirror.check(&target, &[&login], &BODY);
+    assert!(!hub.storage.asked("/expired").is_empty());
+}

@@ -1,0 +1,77 @@
+//! [`RecentLinks`]: the links of the clients' last batches of Git LFS. Hubs limit batches, so the node must not send one for each file.
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::HeaderValue;
+use straightway_mirrors::{LfsBatch, LfsLinks, LfsObject};
+
+use crate::bounded_table::BoundedTable;
+use crate::route::Route;
+
+const MAX_LINKS: usize = 4096;
+const MAX_LINK_BYTES: usize = 4096;
+/// How long a link is used. A link stands for the right to read, which may be revoked.
+const LIFETIME: Duration = Duration::from_mins(1);
+
+/// The links are signed, so they are only kept in memory.
+#[derive(Default)]
+pub(super) struct RecentLinks(BoundedTable<Arc<str>, MAX_LINKS>);
+
+/// The requests that may use a link: those for the same repository with the same login.
+#[derive(Clone, Copy)]
+pub(super) struct LinkScope<'a> {
+    pub(super) route: &'a Route,
+    pub(super) repository: &'a str,
+    /// The client's own credentials.
+    pub(super) login: Option<&'a HeaderValue>,
+}
+
+impl RecentLinks {
+    /// Replaces the links to the objects of a batch. An object that the service now refuses loses its link.
+    pub(super) fn note(&self, scope: LinkScope<'_>, batch: &LfsBatch, links: Option<&LfsLinks>) {
+        for (object, link) in batch.with_links(links) {
+            match link.filter(|link| link.len() <= MAX_LINK_BYTES) {
+                Some(link) => self.0.insert(scope.key(object), link.into()),
+                None => self.forget(scope, object),
+            }
+        }
+    }
+
+    /// `renews_access`: the request revalidates the right to a stored file, which no link older than the route's `ttl` may do.
+    pub(super) fn link(
+        &self,
+        scope: LinkScope<'_>,
+        object: &LfsObject,
+        renews_access: bool,
+    ) -> Option<Arc<str>> {
+        let ((link, age), settings) = (self.0.get(scope.key(object))?, &scope.route.settings);
+        let ttl = settings.policy.default_lifetime.unwrap_or_default();
+        if age >= LIFETIME || renews_access && age >= ttl || settings.offline {
+            // It must not outlast a refusal that the service may give now.
+            self.forget(scope, object);
+            return None;
+        }
+        Some(link)
+    }
+
+    pub(super) fn forget(&self, scope: LinkScope<'_>, object: &LfsObject) {
+        self.0.remove(scope.key(object));
+    }
+}
+
+impl std::fmt::Debug for RecentLinks {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("RecentLinks").finish_non_exhaustive()
+    }
+}
+
+impl<'a> LinkScope<'a> {
+    /// The credentials that the service gets.
+    pub(super) fn credentials(self) -> Option<&'a HeaderValue> {
+        self.login.or(self.route.settings.credentials.as_ref())
+    }
+
+    fn key(self, object: &LfsObject) -> impl std::hash::Hash {
+        (self.route.id(), self.repository, self.credentials().map(HeaderValue::as_bytes), object)
+    }
+}
