@@ -2,6 +2,7 @@
 mod describe;
 mod export;
 mod import;
+mod reuse;
 
 pub(crate) use describe::ArtifactReader;
 pub use export::{BundleExport, prepare};

@@ -131,6 +131,7 @@ impl EntryReader {
                 Ok(EntryStep::File(name, len))
             }
             EntryType::Regular => Err(BundleError::entry(&path, "is too long")),
+            EntryType::Symlink if path.ends_with("/layer.tar") => Err(BundleError::DockerArchive),
             _ => Err(BundleError::entry(&path, "is a link or a special file")),
         }
     }

@@ -36,6 +36,11 @@ pub enum BundleError {
         "the image {0} has no full name in the bundle; write it with one, as in oci-archive:FILE:IMAGE:TAG"
     )]
     Unnamed(String),
+    /// It has no manifests of a registry, so its images have no digests.
+    #[error(
+        "the archive is in Docker's older format, not in the OCI image layout; write it with `podman save --format oci-archive` or Docker 25 or later, or convert it with `skopeo copy docker-archive:FILE oci-archive:NEW_FILE:IMAGE:TAG`"
+    )]
+    DockerArchive,
     /// A later version has written it.
     #[error("the bundle has {0:?}, which this version does not know; upgrade the program")]
     Unknown(String),

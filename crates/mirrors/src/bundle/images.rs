@@ -1,8 +1,20 @@
-//! Signatures and referrers are entries of a bundle's index, as other tools expect, and become parts of their images.
+//! Images as other tools name and list them.
+//!
+//! Signatures and referrers are entries of a bundle's index, and become parts of their images.
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::preset::host_in;
 use crate::record::image::subject_of_tag;
 use crate::record::{ArtifactRecord, RecordKind};
+
+/// The name that Docker and Kubernetes make of a short one.
+pub(super) fn full_name(name: &str) -> String {
+    match name.split_once('/') {
+        Some((first, _)) if host_in(first).is_some() => name.to_owned(),
+        Some(_) => format!("docker.io/{name}"),
+        None => format!("docker.io/library/{name}"),
+    }
+}
 
 /// Moves each attachment into the records that have its subject. One without such a record stays by itself. `spend` is told of the
 /// files that each step looks at.

@@ -7,6 +7,7 @@
 mod archive;
 mod blob;
 mod checks;
+mod earlier;
 mod error;
 mod images;
 mod layout;
@@ -15,6 +16,7 @@ mod writer;
 
 pub use archive::{END_OF_ARCHIVE, EntryName, EntryReader, EntryStep, first_block, padding};
 pub use blob::BundleBlob;
+pub use earlier::{EarlierFile, ReusedBlob};
 pub use error::BundleError;
 pub use layout::{BundleContents, ImageParts, ImportMode, MAX_DOCUMENT_BYTES, check_marker};
 pub use reader::{BundleReader, BundleStep};

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 use straightway_mirrors::bundle::{
-    BundleBlob, BundleContents, BundleError, BundleReader, BundleStep, END_OF_ARCHIVE, EntryName,
-    EntryReader, EntryStep, ImportMode, LayoutWriter, LeftOut, padding,
+    BundleBlob, BundleContents, BundleError, BundleReader, BundleStep, END_OF_ARCHIVE, EarlierFile,
+    EntryName, EntryReader, EntryStep, ImageParts, ImportMode, LayoutWriter, LeftOut, padding,
 };
 use straightway_mirrors::record::{
     ArtifactRecord, PackagePage, PageEdit, RecordKind, RecordedFile, hub_answer,
@@ -134,6 +134,7 @@ fn hostile_archives_are_refused_before_their_bytes_are_read() {
         (header("blobs/../../x", Regular, 0), "leaves the bundle"),
         (header("/index.json", Regular, 0), "leaves the bundle"),
         (header("index.json", Symlink, 0), "is a link"),
+        (header("0a/layer.tar", Symlink, 0), "oci-archive"),
         (header("index.json", Link, 0), "is a link"),
         (header("index.json", Regular, 1 << 40), "longer than 16 MiB"),
         (header("name", GNULongName, 1 << 40), "too long"),
@@ -197,10 +198,9 @@ fn names_that_reach_anything_else_are_refused() {
 
 #[test]
 fn an_image_needs_a_full_name_and_one_of_its_platforms() {
-    let described = |bytes: &[u8]| json!({ "mediaType": "a", "digest": format!("sha256:{}", BundleBlob::of(bytes).hex), "size": bytes.len() });
     let manifest =
-        json!({ "schemaVersion": 2, "config": described(b"{}"), "layers": [] }).to_string();
-    let index = json!({ "schemaVersion": 2, "manifests": [described(b"other"), described(manifest.as_bytes())] });
+        json!({ "schemaVersion": 2, "config": descriptor(b"{}"), "layers": [] }).to_string();
+    let index = json!({ "schemaVersion": 2, "manifests": [descriptor(b"other"), descriptor(manifest.as_bytes())] });
     let image = |name: &str, has_platform: bool| {
         let mut layout = LayoutWriter::default();
         let root = layout.add_document(index.to_string().into());
@@ -218,6 +218,87 @@ fn an_image_needs_a_full_name_and_one_of_its_platforms() {
     for name in ["../token:1", "a/b:1?ns=host", &format!("a/b@sha256:{}", "0".repeat(64))] {
         assert!(matches!(image(name, true), Err(BundleError::Name(..))), "{name}");
     }
+}
+
+#[test]
+fn an_image_has_a_full_name_for_containerd_and_keeps_its_own() {
+    for (name, start) in
+        [("app", "docker.io/library/"), ("team/app", "docker.io/"), ("a.example/app", "")]
+    {
+        let mut layout = LayoutWriter::default();
+        let root = layout.add_document(manifest_about(None));
+        layout.add_image(format!("{name}:1"), "a", &root, &LeftOut::default());
+        let contents = layout.finish().unwrap();
+        let annotation = format!(r#""io.containerd.image.name":"{start}{name}:1""#);
+        assert!(String::from_utf8_lossy(&contents.head()).contains(&annotation), "{name}");
+        assert_eq!(contents.artifacts[0].repository, name);
+    }
+}
+
+fn descriptor(bytes: &[u8]) -> Value {
+    json!({ "mediaType": "a", "digest": format!("sha256:{}", BundleBlob::of(bytes).hex), "size": bytes.len() })
+}
+
+fn manifest_about(subject: Option<&[u8]>) -> Vec<u8> {
+    let (config, subject) = (descriptor(b"{}"), subject.map(descriptor));
+    json!({ "schemaVersion": 2, "config": config, "layers": [], "subject": subject })
+        .to_string()
+        .into()
+}
+
+#[test]
+fn the_unnamed_signatures_of_docker_save_join_their_images() {
+    let image = manifest_about(None);
+    let attestation = manifest_about(Some(&image));
+    let (signature, stray) = (manifest_about(Some(&attestation)), manifest_about(Some(b"absent")));
+    let about =
+        |subject: &[u8]| json!({ "io.containerd.manifest.subject": descriptor(subject)["digest"] });
+    let roots = [
+        (&signature, about(&attestation)),
+        (&attestation, about(&image)),
+        (&stray, about(b"absent")),
+        (&image, json!({ "io.containerd.image.name": "team/a:1" })),
+        (&image, json!({ "io.containerd.image.name": "team/b:1" })),
+    ];
+    let read_first = |count: usize| {
+        let manifests = roots[..count].iter().map(|(bytes, annotations)| {
+            let mut root = descriptor(bytes);
+            root["annotations"] = annotations.clone();
+            root
+        });
+        let index = json!({ "schemaVersion": 2, "manifests": manifests.collect::<Vec<_>>() });
+        BundleContents::read::<BundleError>(
+            index.to_string().into(),
+            ImportMode::Artifacts,
+            |blob| {
+                Ok(roots
+                    .iter()
+                    .map(|root| root.0)
+                    .find(|own| BundleBlob::of(own) == *blob)
+                    .cloned())
+            },
+        )
+    };
+    let images = read_first(5).unwrap().artifacts;
+    let found: Vec<_> = images.iter().map(|own| (&*own.repository, own.referrers.len())).collect();
+    assert_eq!(found, [("team/a", 2), ("team/b", 2)]);
+    assert!(matches!(read_first(3), Err(BundleError::Unnamed(_))));
+}
+
+#[test]
+fn an_update_has_the_files_that_a_partial_bundle_lacks_and_earlier_programs_refuse_it() {
+    let whole = model(&["a", "b"].map(|name| (name.to_owned(), name.as_bytes().to_vec())).into());
+    let mut partial = whole.clone();
+    partial.files[1].blob = None;
+    let mut layout = LayoutWriter::default();
+    layout.add_artifact(whole.clone()).unwrap();
+    let update = layout.finish_since(EarlierFile::all_of(&partial).collect()).unwrap();
+    assert_eq!(update.artifacts, [whole]);
+    assert_eq!(update.blobs, [BundleBlob::of(b"b")]);
+    assert_eq!(update.reused[0].blob, BundleBlob::of(b"a"));
+    // They read each entry of the index as a manifest.
+    let mut as_manifests = update.documents.iter().map(|(hex, own)| ImageParts::read(hex, own));
+    assert!(as_manifests.any(|own| matches!(own, Err(BundleError::Unknown(_)))));
 }
 
 #[test]

@@ -12,6 +12,8 @@ pub(super) struct BundleListing {
     reader: Option<BundleReader>,
     held: Vec<u8>,
     pub(super) artifacts: Vec<Value>,
+    /// The number and the bytes of the files that it leaves to earlier bundles.
+    pub(super) reused: (usize, u64),
 }
 
 impl BundleListing {
@@ -20,6 +22,7 @@ impl BundleListing {
             reader: Some(BundleReader::new(ImportMode::Artifacts)),
             held: Vec::new(),
             artifacts: Vec::new(),
+            reused: (0, 0),
         }
     }
 
@@ -32,6 +35,8 @@ impl BundleListing {
             if reader.feed(std::mem::take(&mut self.held)).is_err() {
                 self.reader = None;
             } else if let Some(contents) = reader.take_contents() {
+                self.reused =
+                    (contents.reused.len(), contents.reused.iter().map(|own| own.blob.len).sum());
                 self.artifacts =
                     contents.artifacts.iter().map(|own| json!(ImportedArtifact::of(own))).collect();
                 self.reader = None;

@@ -54,6 +54,11 @@ pub enum TransferError {
     /// An imported response is gone.
     #[error("{0:?} was evicted or purged during the import; import again, or raise --size")]
     Lost(String),
+    /// The node lacks files of these artifacts, which an update has left out.
+    #[error(
+        "the bundle was made with --since, and needs files of {0}, which the node lacks; import the earlier bundles first, or export again without --since"
+    )]
+    NoEarlierFiles(String),
     /// A response cannot be exported.
     #[error("{0:?} is not stored or cannot be read; warm it, or export the rest with --partial")]
     Unreadable(String),
@@ -76,6 +81,7 @@ impl TransferError {
             | Self::OtherHost(..)
             | Self::Shared(..)
             | Self::NotServed(_)
+            | Self::NoEarlierFiles(_)
             | Self::Unreadable(_) => StatusCode::CONFLICT,
             Self::NoRoom(_) | Self::Lost(_) => StatusCode::INSUFFICIENT_STORAGE,
             Self::Cache(..) | Self::Interrupted => StatusCode::SERVICE_UNAVAILABLE,

@@ -5,8 +5,8 @@ use std::io::{self, Cursor, Read, Seek as _, SeekFrom, Write as _};
 use std::path::Path;
 
 use straightway_mirrors::bundle::{
-    BundleContents, BundleError, EntryName, EntryReader, EntryStep, ImportMode, MAX_DOCUMENT_BYTES,
-    check_marker, first_block,
+    BundleContents, BundleError, BundleReader, EntryName, EntryReader, EntryStep, ImportMode,
+    MAX_DOCUMENT_BYTES, check_marker, first_block,
 };
 
 use super::source::{BundleSource, SourceError, check_blobs, read_up_to, unreadable};
@@ -27,6 +27,31 @@ pub(super) fn open(path: &Path) -> Result<BundleSource, SourceError> {
     let skip = |len: u64| (&file).seek_relative(len.cast_signed()).map_err(unreadable(path));
     let places = scan(read, skip)?;
     in_file(path, file, &places)
+}
+
+/// Reads an export only up to its first file, so its beginning is enough.
+pub(super) fn contents(path: &Path) -> Result<BundleContents, SourceError> {
+    if path.is_file() {
+        let mut file = File::open(path).map_err(unreadable(path))?;
+        let first = read_up_to(&mut file, 512).map_err(unreadable(path))?;
+        if first == first_block() {
+            return read_head(path, Cursor::new(first).chain(file));
+        }
+    }
+    match open(path)? {
+        BundleSource::Stream(_, input) => read_head(path, input),
+        BundleSource::Archive(_, contents, ..) | BundleSource::Folder(contents, ..) => Ok(contents),
+    }
+}
+
+fn read_head(path: &Path, mut input: impl Read) -> Result<BundleContents, SourceError> {
+    let mut reader = BundleReader::new(ImportMode::Artifacts);
+    loop {
+        reader.feed(read_up_to(&mut input, reader.wanted() as u64).map_err(unreadable(path))?)?;
+        if let Some(contents) = reader.take_contents() {
+            return Ok(contents);
+        }
+    }
 }
 
 /// An export passes through. Any other archive may have its index at the end, so it is copied to a file.
@@ -56,14 +81,19 @@ fn scan(
     skip: impl Fn(u64) -> Result<(), SourceError>,
 ) -> Result<EntryPlaces, SourceError> {
     let (mut entries, mut places, mut at) = (EntryReader::default(), EntryPlaces::new(), 0);
+    let mut is_of_docker = false;
     loop {
         let wanted = entries.wanted() as u64;
         at += wanted;
         let (name, len) = match entries.feed(&read(wanted)?)? {
             EntryStep::More => continue,
             EntryStep::File(name, len) => (name, len),
+            EntryStep::End if is_of_docker && !places.contains_key(&EntryName::Marker) => {
+                return Err(BundleError::DockerArchive.into());
+            }
             EntryStep::End => return Ok(places),
         };
+        is_of_docker |= matches!(&name, EntryName::Other(path) if path.trim_start_matches("./") == "manifest.json");
         if matches!(name, EntryName::Marker | EntryName::Index) && len > MAX_DOCUMENT_BYTES {
             return Err(BundleError::entry(&name.to_string(), "is longer than 16 MiB").into());
         }

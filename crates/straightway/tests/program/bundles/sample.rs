@@ -2,10 +2,15 @@
 use data_encoding::HEXLOWER;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
+use straightway_mirrors::bundle::{EntryName, padding};
 use straightway_testing::http::Answer;
 
 pub(super) const SAMPLE: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/bundles/v1.tar");
+/// An update since the sample: the same files in the commit [`NEXT_COMMIT`] of its model, and the file `new`.
+pub(super) const UPDATE: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/bundles/v1-update.tar");
+pub(super) const NEXT_COMMIT: &str = "89abcdef0123456789abcdef0123456789abcdef";
 pub(super) const COMMIT: &str = "0123456789abcdef0123456789abcdef01234567";
 /// These select all of the sample.
 pub(super) const NAMES: [&str; 4] =
@@ -16,6 +21,31 @@ pub(super) fn offline(origin: &str) -> [String; 3] {
     let mirrors = [("huggingface", "/hub/"), ("docker", ""), ("pypi", "/pypi/"), ("npm", "/npm/")]
         .map(|(kind, path)| format!("{kind}={origin}{path}"));
     ["--offline".into(), "--mirror".into(), mirrors.join(",")]
+}
+
+/// The sample as `export` writes it, which also gives its image a name for containerd.
+pub(super) fn exported() -> Vec<u8> {
+    let sample = std::fs::read(SAMPLE).unwrap();
+    let (marker, rest) = (&sample[..1024], &sample[1536..]);
+    let len = rest.iter().position(|byte| *byte == 0).unwrap();
+    let short = r#""org.opencontainers.image.ref.name":"team/app:3""#;
+    let both = format!(r#""io.containerd.image.name":"docker.io/team/app:3",{short}"#);
+    let index = String::from_utf8_lossy(&rest[..len]).replace(short, &both);
+    let (rest, len) = (&rest[len.next_multiple_of(512)..], index.len() as u64);
+    [marker, &EntryName::Index.header(len), index.as_bytes(), padding(len), rest].concat()
+}
+
+/// Checks that the model's branch leads to all files of [`UPDATE`].
+pub(super) fn assert_updated(get: impl Fn(&str) -> Answer) {
+    for (name, body) in [
+        ("a/b%20c%2Bd.json", "{}"),
+        ("config.json", "{}"),
+        ("model.safetensors", "weights"),
+        ("new", "new"),
+    ] {
+        let file = get(&format!("/huggingface/Org/Model/resolve/main/{name}"));
+        assert_eq!((file.text(), file.header("x-repo-commit")), (body, Some(NEXT_COMMIT)));
+    }
 }
 
 pub(super) fn sha256(bytes: &[u8]) -> String {

@@ -1,0 +1,65 @@
+//! [`EarlierFile`]: an update leaves out the files of earlier bundles, and says where their import has stored them.
+use serde::{Deserialize, Serialize};
+
+use super::blob::BundleBlob;
+use crate::digest::Digest;
+use crate::record::{ArtifactRecord, RecordKind, is_path, is_target};
+
+/// The media type of an [`EarlierList`].
+pub(super) const EARLIER_TYPE: &str = "application/vnd.straightway.earlier.v1+json";
+
+/// A file of an earlier bundle.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct EarlierFile {
+    /// The digits of its SHA-256.
+    pub blob: String,
+    /// The name and version of its artifact, for messages.
+    pub artifact: String,
+    /// The kind of its mirror.
+    pub kind: RecordKind,
+    /// As [`ArtifactRecord::mirror`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mirror: Option<String>,
+    /// As [`ArtifactRecord::path_of`].
+    pub path: String,
+    /// The digest by which its service knows it.
+    pub digest: String,
+}
+
+/// A blob that an update needs but does not contain.
+#[derive(Debug)]
+pub struct ReusedBlob {
+    /// Its digest and length.
+    pub blob: BundleBlob,
+    /// The files with these bytes. The importing node needs one of them.
+    pub files: Vec<EarlierFile>,
+}
+
+/// A document of an update.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct EarlierList {
+    /// A program that knows no updates reads the list as a manifest, and refuses the bundle because of this type.
+    pub(super) media_type: String,
+    pub(super) files: Vec<EarlierFile>,
+}
+
+impl EarlierFile {
+    /// The files that a node has after it has imported this artifact. For an update, they include the reused ones.
+    pub fn all_of(artifact: &ArtifactRecord) -> impl Iterator<Item = Self> {
+        artifact.files.iter().filter_map(|file| {
+            Some(Self {
+                blob: file.blob.clone()?,
+                artifact: artifact.name(),
+                kind: artifact.kind,
+                mirror: artifact.mirror.clone(),
+                path: artifact.path_of(file),
+                digest: file.digest.to_string(),
+            })
+        })
+    }
+
+    pub(super) fn is_valid(&self) -> bool {
+        is_path(&self.artifact) && is_target(&self.path) && self.digest.parse::<Digest>().is_ok()
+    }
+}
