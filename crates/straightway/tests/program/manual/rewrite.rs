@@ -91,6 +91,9 @@ impl Addresses {
         let mirrors = kinds.split(',').map(|kind| {
             if kind.contains('=') {
                 kind.to_owned()
+            } else if kind == "pypi" {
+                // At the hub's URL, its files would be listed as the hub's.
+                format!("{kind}=http://{}/python/simple", self.stand_in)
             } else {
                 format!("{kind}=http://{}", self.stand_in)
             }

@@ -32,8 +32,8 @@ fn reply(target: &str) -> Reply {
         )
     } else if target.starts_with("/api/") {
         json(json!({ "sha": COMMIT }))
-    } else if target == "/simple/demo/" {
-        Reply::ok("<a href=\"/files/demo-1.0.tar.gz\">").with("content-type: text/html")
+    } else if target.ends_with("/simple/demo/") {
+        Reply::ok("<a href=\"../../files/demo-1.0.tar.gz\">").with("content-type: text/html")
     } else if target == "/demo" {
         let version = json!({ "dist": { "tarball": "/demo/-/demo-1.0.0.tgz" } });
         json(json!({ "dist-tags": { "latest": "1.0.0" }, "versions": { "1.0.0": version } }))
