@@ -2,7 +2,7 @@
 #[path = "../program/bundles/sample.rs"]
 mod sample;
 
-use self::sample::{NAMES, SAMPLE, assert_served, offline};
+use self::sample::{NAMES, SAMPLE, UPDATE, assert_served, assert_updated, exported, offline};
 use crate::nodes::Nodes;
 use crate::scripted::Origin;
 
@@ -18,11 +18,15 @@ fn a_bundle_that_one_member_imports_is_served_and_exported_by_all() {
         output.stdout
     };
     run(0, &["import", SAMPLE, "--keep", "forever"]);
-    assert!(
-        run(1, &[&["export", "-o", "-"], &NAMES[..]].concat()) == std::fs::read(SAMPLE).unwrap()
-    );
+    assert!(run(1, &[&["export", "-o", "-"], &NAMES[..]].concat()) == exported());
     for at in 0..3 {
         assert_served(|path, fields| nodes.get(at, path, fields));
+    }
+    run(2, &["import", UPDATE, "--keep", "forever"]);
+    let update = run(1, &["export", "-o", "-", "huggingface:org/model", "--since", SAMPLE]);
+    assert!(update == std::fs::read(UPDATE).unwrap());
+    for at in 0..3 {
+        assert_updated(|path| nodes.get(at, path, &[]));
     }
 }
 
@@ -37,7 +41,7 @@ fn an_export_without_the_answer_of_a_member_needs_partial() {
     nodes.wait_for("the others import and export it", |nodes| {
         nodes.cli(0, &["import", SAMPLE]).status.success() && {
             let partial = nodes.cli(0, &[&export[..], &["--partial"]].concat());
-            partial.stdout == std::fs::read(SAMPLE).unwrap()
+            partial.stdout == exported()
                 && String::from_utf8_lossy(&partial.stderr).contains("not all members")
         }
     });
