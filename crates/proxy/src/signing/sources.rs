@@ -22,7 +22,8 @@ pub(crate) async fn key_of_environment(
     sts: impl HttpSend,
 ) -> Result<Credential, String> {
     let key = first_key(region, sts).await?;
-    let flaw = key_flaw(&key.access_key_id, &key.secret_access_key, key.session_token.is_some());
+    // A route may send the session token in its `request_headers`.
+    let flaw = key_flaw(&key.access_key_id, &key.secret_access_key, true);
     flaw.map_or(Ok(key), |flaw| Err(format!("it {flaw}")))
 }
 
