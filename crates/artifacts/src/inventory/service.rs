@@ -138,7 +138,8 @@ impl<'a> Inventory<'a> {
                     one.records = records.at(&root).cloned().collect();
                 }
             }
-            let found = batch.run(self.caches, some.iter().map(|one| versions(one, &batch)))?;
+            let found = batch
+                .run(self.caches, some.iter().map(|one| versions(one, &batch, self.caches)))?;
             some.iter().zip(found).for_each(|(repository, versions)| visit(repository, versions));
         }
     }
@@ -206,7 +207,11 @@ impl<'a> Inventory<'a> {
     }
 }
 
-async fn versions(repository: &StoredRepository, batch: &ProbeBatch) -> Vec<Artifact> {
+async fn versions(
+    repository: &StoredRepository,
+    batch: &ProbeBatch,
+    caches: &dyn Caches,
+) -> Vec<Artifact> {
     let (mut versions, targets) = if repository.preset.is_hub() {
         models::versions(repository, batch).await
     } else if repository.preset.has_blobs() {
@@ -215,7 +220,7 @@ async fn versions(repository: &StoredRepository, batch: &ProbeBatch) -> Vec<Arti
         (packages::versions(repository, batch).await, BTreeMap::new())
     };
     losses::add(repository, batch, &mut versions, &targets).await;
-    tags::settle(repository, &mut versions, &targets);
+    tags::settle(repository, &mut versions, &targets, !caches.missing().is_empty());
     let mut records: HashMap<_, Vec<_>> = HashMap::new();
     for StoredRecord { artifact, tags, .. } in &repository.records {
         let record = ArtifactRecord { tags: tags.keys().cloned().collect(), ..artifact.clone() };

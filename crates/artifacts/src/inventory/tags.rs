@@ -46,6 +46,7 @@ pub(super) fn settle(
     repository: &StoredRepository,
     versions: &mut Vec<Artifact>,
     targets: &BTreeMap<String, String>,
+    lacks_member: bool,
 ) {
     let mut places = HashMap::new();
     for (at, version) in versions.iter().enumerate() {
@@ -60,7 +61,11 @@ pub(super) fn settle(
     let mut samples: Vec<_> =
         samples.filter_map(|own| places.get(&own.artifact.version).copied()).collect();
     samples.retain(|at| versions[*at].files.iter().any(|file| file.missing.is_some()));
-    for (tag, history) in histories(repository) {
+    for (tag, mut history) in histories(repository) {
+        // The files of the last import may only be out of sight, which must not roll it back.
+        if lacks_member && history.first().is_some_and(|(_, is_imported)| *is_imported) {
+            history.truncate(1);
+        }
         let named: Vec<_> =
             history.iter().filter_map(|(own, _)| places.get(&own.version).copied()).collect();
         let (present, whole) = (

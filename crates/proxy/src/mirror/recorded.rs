@@ -37,6 +37,12 @@ impl<'a> RecordReader<'a> {
         let (kind, subject) = (RecordKind::of(preset.about().name)?, preset.subject(place)?);
         let (repository, version) = (subject.repository, subject.version);
         let name = ArtifactName { kind: preset, repository, version, is_beginning: false };
+        // A member that has just returned may not know yet that an import has moved a branch.
+        if let Some(members) = &reader.mirrors.cache.bodies.origins.members
+            && source.has_records()
+        {
+            Box::pin(members.is_current()).await.then_some(())?;
+        }
         let records = source.records(&name).await.unwrap_or_default();
         Some(Self { reader, kind, name, source, root: reader.client.route.root()?, records })
     }
