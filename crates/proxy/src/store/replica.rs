@@ -87,7 +87,7 @@ impl ResponseStore {
     fn replicas_under(&self, stem: String) -> Option<Vec<Replica>> {
         let (prefix, mut keys) = (format!("{stem}#"), BTreeSet::from([stem]));
         let add = |key: &str| {
-            keys.extend((!is_slice_key(key) && keys.len() < MAX_RESPONSES).then(|| key.to_owned()))
+            keys.extend((!is_slice_key(key) && keys.len() < MAX_RESPONSES).then(|| key.to_owned()));
         };
         self.each_key(&[prefix], add).then_some(())?;
         // A purge of its list leaves a variant behind.

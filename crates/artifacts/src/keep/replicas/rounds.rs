@@ -18,7 +18,7 @@ const MAX_ROUNDS: usize = 12;
 const MAX_IDLE_ROUNDS: usize = 3;
 const IDLE_PAUSE: Duration = Duration::from_millis(200);
 /// In place of a member that is leaving: the removal is off. No member has this number.
-const NOBODY: u64 = 0;
+const NO_MEMBER: u64 = 0;
 /// How often the rounds for a keep are made until a majority has it, and the pause between.
 const MAJORITY_ATTEMPTS: usize = 5;
 const MAJORITY_PAUSE: Duration = Duration::from_secs(2);
@@ -84,7 +84,7 @@ impl Replicator {
         {
             return Ok(());
         }
-        self.rounds(None, Some(NOBODY)).await;
+        self.rounds(None, Some(NO_MEMBER)).await;
         Err(KeepError::NoRoom(format!(
             "member {member} may have the only copy of kept files, which the others could not take; upgrade all members, add a voter, or release keeps. To remove it and lose those files, stop it first"
         )))
@@ -116,7 +116,7 @@ impl Replicator {
 
     /// Two members that leave at once could rely on each other.
     fn require_turn(&self, leaving: Option<u64>) -> Result<(), KeepError> {
-        let both = leaving.filter(|id| *id != NOBODY).zip(self.leaving());
+        let both = leaving.filter(|id| *id != NO_MEMBER).zip(self.leaving());
         if both.is_some_and(|(id, other)| {
             id != other && self.cluster.catalogue().member(other).is_some()
         }) {
@@ -179,7 +179,7 @@ impl Replicator {
             let mut state = self.state.lock();
             state.last_poll = Some(Instant::now());
             if let Some(id) = leaving {
-                state.leaving = (id != NOBODY).then(|| (id, Instant::now()));
+                state.leaving = (id != NO_MEMBER).then(|| (id, Instant::now()));
             }
             if state.passes.len() >= MAX_PASSES && !state.passes.contains_key(&number) {
                 state.passes.retain(|_, own| own.has_changed().is_ok());
