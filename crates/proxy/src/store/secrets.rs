@@ -58,15 +58,15 @@ impl ResponseStore {
         }
     }
 
-    /// Random bytes that last as long as the stored responses, and that the members of a cluster agree on.
+    /// Random bytes that last as long as the stored responses. No other member has the same as its own.
     pub(crate) fn secret(&self) -> [u8; 16] {
-        self.secrets.all.load().first().map_or_else(|| self.cache.secret(), |own| own.bytes)
+        self.cache.secret()
     }
 
-    /// As [`Self::secret`], but a member that has brought responses into its cluster stays with its own.
+    /// The oldest shared secret, unless this member has brought responses with its own into the cluster.
     pub(crate) fn original_secret(&self) -> [u8; 16] {
-        let own = self.cache.secret();
-        if self.secrets.all.load().iter().any(|it| it.bytes == own) { own } else { self.secret() }
+        let (own, all) = (self.secret(), self.secrets.all.load());
+        all.iter().find(|it| it.bytes == own).or(all.first()).map_or(own, |it| it.bytes)
     }
 
     /// All with which stored keys may have been made.
@@ -76,7 +76,7 @@ impl ResponseStore {
         all
     }
 
-    /// The key that `make` gives for the first secret with which it is stored, or else for [`Self::secret`].
+    /// The key that `make` gives for the first secret with which it is stored, or else for the oldest.
     pub(crate) fn hashed_key(&self, make: impl Fn([u8; 16]) -> String) -> String {
         let Some(usual) = self.secrets.all.load().first().map(|own| make(own.bytes)) else {
             return make(self.cache.secret());
