@@ -21,12 +21,13 @@ const LICENSES: [&str; 2] = ["LICENSE-APACHE", "LICENSE-MIT"];
 /// The file with the licence notices of the dependencies.
 const NOTICES: &str = "THIRD-PARTY-NOTICES";
 /// They keep their paths in the archive, so that the links between them work.
-const DOCUMENTS: [&str; 7] = [
+const DOCUMENTS: [&str; 8] = [
     "README.md",
     "CHANGELOG.md",
     "SECURITY.md",
     "docs",
     "packaging/README.md",
+    "packaging/helm",
     "packaging/straightway.toml",
     "packaging/systemd",
 ];

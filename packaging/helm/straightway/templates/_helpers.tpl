@@ -1,0 +1,87 @@
+{{- define "straightway.name" -}}
+{{ .Values.nameOverride | default .Chart.Name | trunc 63 | trimSuffix "-" }}
+{{- end }}
+
+{{/* At most 52 characters, because a StatefulSet appends 11 to make a label of its pods. */}}
+{{- define "straightway.fullname" -}}
+{{- $name := include "straightway.name" . }}
+{{- $full := contains $name .Release.Name | ternary .Release.Name (printf "%s-%s" .Release.Name $name) }}
+{{- .Values.fullnameOverride | default $full | replace "." "-" | trunc 52 | trimAll "-" }}
+{{- end }}
+
+{{- define "straightway.selectorLabels" -}}
+app.kubernetes.io/name: {{ include "straightway.name" . | quote }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{- define "straightway.labels" -}}
+{{ include "straightway.selectorLabels" . }}
+app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | trunc 63 | trimSuffix "-" }}
+{{- end }}
+
+{{- define "straightway.authSecret" -}}
+{{ .Values.auth.existingSecret | default (printf "%s-auth" (include "straightway.fullname" .)) }}
+{{- end }}
+
+{{- define "straightway.scheme" -}}
+{{ if .Values.tls.existingSecret }}https{{ else }}http{{ end }}
+{{- end }}
+
+{{/* The number of pods before this upgrade, or 0 if it is not known. */}}
+{{- define "straightway.installedReplicas" -}}
+{{ lookup "apps/v1" "StatefulSet" .Release.Namespace (include "straightway.fullname" .) | dig "spec" "replicas" 0 }}
+{{- end }}
+
+{{/* The DNS names of all pods, with commas. */}}
+{{- define "straightway.peers" -}}
+{{- $name := include "straightway.fullname" . }}
+{{- range $ordinal := until (int .Values.replicaCount) }}
+{{- if $ordinal }},{{ end }}
+{{- printf "%s-%d.%s-headless.%s.svc.%s" $name $ordinal $name $.Release.Namespace $.Values.clusterDomain }}
+{{- end }}
+{{- end }}
+
+{{/*
+Leaves room for the file system and the data directory. It is no share such as "85%", because a volume
+may be a folder on a larger disk. Never lower the result: a node refuses a size below that of its file.
+*/}}
+{{- define "straightway.cacheSize" -}}
+{{- $size := .Values.persistence.size }}
+{{- $mebibytes := mul (regexFind "[0-9]+" $size) (hasSuffix "Ti" $size | ternary 1048576 1024) }}
+{{- sub (div (mul $mebibytes 85) 100) 512 }}MiB
+{{- end }}
+
+{{/* A value as inline TOML. Helm's toToml would write 16 as 16.0, which is no integer. */}}
+{{- define "straightway.toml" -}}
+{{- $items := list }}
+{{- if kindIs "map" . }}
+  {{- range $key, $value := . }}
+    {{- $items = append $items (printf "%q = %s" $key (include "straightway.toml" $value)) }}
+  {{- end }}
+  {{- printf "{ %s }" (join ", " $items) }}
+{{- else if kindIs "slice" . }}
+  {{- range . }}
+    {{- $items = append $items (include "straightway.toml" .) }}
+  {{- end }}
+  {{- printf "[%s]" (join ", " $items) }}
+{{- else }}
+  {{- toRawJson . }}
+{{- end }}
+{{- end }}
+
+{{/* The text of straightway.toml. */}}
+{{- define "straightway.config" -}}
+{{- $config := .Values.config | default dict }}
+{{- $reserved := list "listen" "listen_plain" "admin" "monitor" "cache" "data_dir" "token_file" "tls_cert" "tls_key"
+  "drain_timeout" "cluster" "join" "cluster_listen" "cluster_advertise" "cluster_peers" "cluster_secret_file" -}}
+size = {{ $config.size | default (include "straightway.cacheSize" .) | toJson }}
+{{- range $key, $value := omit $config "size" }}
+{{- if has $key $reserved }}
+{{- fail (printf "config.%s is managed by the chart. Remove it, and see values.yaml for the chart's own values" $key) }}
+{{- else if not (kindIs "invalid" $value) }}
+{{ $key }} = {{ include "straightway.toml" $value }}
+{{- end }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,124 @@
+# The guide is docs/guides/kubernetes.md.
+
+# 1 for a single node, or at least 3 for a cluster. Read the guide before you change it in a running release.
+replicaCount: 1
+
+image:
+  # No image is published. Build packaging/docker/Dockerfile, and push it to your registry.
+  repository: straightway
+  # The default is the chart's appVersion. TAG@sha256:DIGEST pins the image.
+  tag: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+nameOverride: ""
+fullnameOverride: ""
+
+# The keys of straightway.toml (docs/reference/settings.md). `route` and `token` are lists of maps.
+# The chart itself sets the listeners, the paths of the data, the admin token, TLS, the members and drain_timeout.
+# This becomes a ConfigMap, so put credentials into secretMounts or env.
+config:
+  mirror: [huggingface, docker]
+
+auth:
+  # A Secret with the keys `token` (the admin token) and, for a cluster, `cluster-secret` (at least 32 characters).
+  # Without it, Helm generates both once. Set it with Argo CD or `helm template`, which would generate new ones each time.
+  existingSecret: ""
+
+tls:
+  # A Secret with `tls.crt` and `tls.key`. The Service then speaks only HTTPS. The certificate need not name the pods.
+  existingSecret: ""
+
+# Names of further Secrets. `config` can refer to their keys as /etc/straightway/secrets/NAME/KEY.
+secretMounts: []
+
+# Kubernetes refuses changes of these values in an existing StatefulSet. The guide shows how to enlarge the volumes.
+persistence:
+  # With false, a single node uses an emptyDir and loses its content with its pod.
+  enabled: true
+  # For each pod, in whole Gi or Ti. The cache takes 85 % of it less 512 MiB, unless config.size is set.
+  size: 100Gi
+  # Choose block storage or a local disk. Empty means the default class.
+  storageClass: ""
+
+# The node fills most of its memory limit with large objects, so leave the request at its default, which is the limit.
+resources:
+  requests:
+    cpu: 500m
+  limits:
+    memory: 2Gi
+
+service:
+  type: ClusterIP
+  port: 8080
+  # A fixed address, for machines that cannot resolve the Service's name.
+  clusterIP: ""
+  # With 0, Kubernetes chooses one for the types that need it.
+  nodePort: 0
+  externalTrafficPolicy: ""
+  loadBalancerSourceRanges: []
+  annotations: {}
+
+# The members' DNS names end with this domain.
+clusterDomain: cluster.local
+
+# Needs the Prometheus Operator.
+serviceMonitor:
+  enabled: false
+  interval: 30s
+  labels: {}
+
+# Lets a drain evict one member at a time. A single node gets no budget.
+podDisruptionBudget:
+  enabled: true
+
+# Running downloads get this time less 15 seconds to finish.
+terminationGracePeriodSeconds: 60
+
+startupProbe:
+  httpGet: {path: /health/live, port: monitor}
+  periodSeconds: 2
+  timeoutSeconds: 2
+  failureThreshold: 300
+livenessProbe:
+  httpGet: {path: /health/live, port: monitor}
+  periodSeconds: 10
+  timeoutSeconds: 5
+  failureThreshold: 6
+readinessProbe:
+  httpGet: {path: /health/ready, port: monitor}
+  periodSeconds: 3
+  timeoutSeconds: 3
+  failureThreshold: 3
+
+# These two meet the Pod Security Standard "restricted".
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
+
+serviceAccount:
+  # An existing account. The node does not use the Kubernetes API, and gets no token for it.
+  name: ""
+
+podAnnotations: {}
+podLabels: {}
+env: []
+volumes: []
+volumeMounts: []
+
+priorityClassName: ""
+nodeSelector: {}
+tolerations: []
+topologySpreadConstraints: []
+# Unless this has a podAntiAffinity, the pods prefer different machines.
+affinity: {}
