@@ -3,12 +3,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
+use bytes::Bytes;
 use iroh::endpoint::{
     AlpnError, ConnectingError, Connection, ConnectionError, Incoming, IncomingAddr,
     TransportErrorCode,
 };
 
-use super::endpoint::{JOIN_ALPN, lane_of_alpn};
+use super::endpoint::{ADDRESSEE, JOIN_ALPN, addressee, lane_of_alpn};
 use super::gate::Gate;
 use super::half_open::{HalfOpen, Shaking};
 use super::refusals::Refusal;
@@ -23,16 +24,24 @@ pub(crate) async fn accept(shared: Arc<NetworkState>) {
     let limits = &shared.limits;
     let mut gate = Gate::new(limits.connections, limits.connections_each);
     let half_open = HalfOpen::new(limits.half_open, limits.half_open_each);
+    let own = addressee(shared.endpoint.id());
     while let Some(incoming) = shared.endpoint.accept().await {
         let IncomingAddr::Ip(address) = incoming.remote_addr() else {
             incoming.ignore();
             continue;
         };
+        let protocols = protocols(&incoming);
+        if protocols.iter().any(|protocol| protocol.starts_with(ADDRESSEE) && *protocol != own) {
+            incoming.ignore();
+            continue;
+        }
+        let may_join =
+            protocols.is_empty() || protocols.iter().any(|protocol| protocol == JOIN_ALPN);
         let (now, ip) = (Instant::now(), address.ip());
         // A sender with forged addresses could use up the places of all members, or of one of them. So an address must be validated
         // before it takes the second half of any share, and before it counts as an attempt to join.
         if !incoming.remote_addr_validated()
-            && (half_open.is_busy(ip) || gate.is_busy(ip, now) || may_join(&incoming))
+            && (half_open.is_busy(ip) || gate.is_busy(ip, now) || may_join)
         {
             // `retry` fails only for addresses that are validated already.
             drop(incoming.retry());
@@ -52,12 +61,10 @@ pub(crate) async fn accept(shared: Arc<NetworkState>) {
     }
 }
 
-/// Whether the connection asks for the protocol for joining, or its handshake cannot be read yet.
-fn may_join(incoming: &Incoming) -> bool {
+/// The protocols that the connection asks for. Empty if its handshake cannot be read yet.
+fn protocols(incoming: &Incoming) -> Vec<Bytes> {
     let asked = incoming.decrypt().and_then(|hello| hello.alpns());
-    asked.is_none_or(|mut asked| {
-        asked.any(|protocol| protocol.is_ok_and(|protocol| protocol[..] == *JOIN_ALPN))
-    })
+    asked.into_iter().flatten().map_while(Result::ok).collect()
 }
 
 /// Completes the handshake and serves the connection.

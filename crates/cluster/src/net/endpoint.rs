@@ -36,6 +36,15 @@ pub(crate) fn lane_of_alpn(protocol: &[u8]) -> Option<Lane> {
     LANES.into_iter().find(|lane| alpn(*lane) == protocol)
 }
 
+/// Begins a further protocol name in the handshake of a lane. It is never chosen, and only tells which node is dialled.
+pub(crate) const ADDRESSEE: &[u8] = b"straightway/to/";
+
+/// That protocol name for a node. The library sends a handshake to every address that a peer has ever had, and uses the node that
+/// answers first. So a nearer member that has taken over one of them must be able to stay silent.
+pub(crate) fn addressee(key: PublicKey) -> Vec<u8> {
+    [ADDRESSEE, &blake3::derive_key("straightway addressee 1", key.as_bytes())[..8]].concat()
+}
+
 /// One stream's window. From 3 MiB on, the QUIC library gives up connections whose reader lags (it allows 1024 gaps in a
 /// stream's buffer, and counts packets).
 const STREAM_WINDOW: u32 = 1 << 20;
@@ -195,6 +204,9 @@ pub(crate) async fn dial(
     let bulk = protocol == alpn(Lane::Bulk);
     let window = if bulk { BULK_WINDOW } else { LANE_WINDOW };
     let options = ConnectOptions::new().with_transport_config(transport(limits, window, window));
+    let options = options.with_additional_alpns(
+        lane_of_alpn(protocol).map(|_| addressee(key)).into_iter().collect(),
+    );
     let dialled = async {
         let connecting = endpoint
             .connect_with_opts(address, protocol, options)

@@ -434,3 +434,16 @@ fn a_peer_that_was_killed_and_started_again_is_back_at_once() {
         ours.is_some() && ours == theirs
     }));
 }
+
+/// An answer would end the handshake, even if the right member answered a moment later at another address.
+#[tokio::test]
+async fn a_member_at_the_former_address_of_another_stays_silent() {
+    let mut impatient = Start::new(1);
+    impatient.limits.dial = Duration::from_secs(1);
+    let nodes = [impatient.start().await, Start::new(2).start().await];
+    let mut moved = Start::new(3).start().await.member();
+    moved.addresses = vec![nodes[1].address()];
+    nodes[0].network.set_members(&[nodes[0].member(), nodes[1].member(), moved]);
+    let error = nodes[0].network.open_bulk(3).await.expect_err("it is not there");
+    assert!(error.to_string().contains("no answer within"), "{error}");
+}
