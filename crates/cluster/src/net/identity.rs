@@ -215,7 +215,10 @@ fn read_key(path: &Path) -> Result<Option<SecretKey>, ClusterError> {
     };
     let read = |error| ClusterError::file("read", path)(error);
     let mode = file.metadata().map_err(read)?.permissions().mode() & 0o777;
-    if mode & 0o077 != 0 {
+    if is_by_fs_group(path, mode) {
+        // This fails if pods run as changing users. The group is then how the node reads its key.
+        let _ = file.set_permissions(fs::Permissions::from_mode(0o600));
+    } else if mode & 0o077 != 0 {
         return Err(ClusterError::Config {
             what: format!(
                 "the key {0} may be read by other users (mode {mode:04o}); if none of them has read it, run `chmod 600 {0}`, otherwise remove this node from the cluster and let it join anew",
@@ -235,6 +238,13 @@ fn read_key(path: &Path) -> Result<Option<SecretKey>, ClusterError> {
         });
     };
     Ok(Some(SecretKey::from_bytes(&key)))
+}
+
+/// Whether the mode is from Kubernetes. When that mounts a volume, it lets the pod's group read and write all files, and marks all folders
+/// setgid.
+fn is_by_fs_group(path: &Path, mode: u32) -> bool {
+    let folder = path.parent().and_then(|folder| folder.metadata().ok());
+    mode == 0o660 && folder.is_some_and(|folder| folder.permissions().mode() & 0o2070 == 0o2070)
 }
 
 fn make_key(folder: &Path) -> Result<SecretKey, ClusterError> {
@@ -347,6 +357,18 @@ mod tests {
         fs::set_permissions(&key, fs::Permissions::from_mode(0o640)).expect("changed");
         let refused = Identity::open(place.path()).expect_err("readable").to_string();
         assert!(refused.contains(&format!("chmod 600 {}", key.display())), "{refused}");
+    }
+
+    #[test]
+    fn a_key_on_a_volume_of_kubernetes_is_made_private_again() {
+        let place = tempfile::tempdir().expect("folder");
+        let first = Identity::open(place.path()).expect("made").key();
+        let key = place.path().join(KEY_FILE);
+        fs::set_permissions(&key, fs::Permissions::from_mode(0o660)).expect("changed");
+        Identity::open(place.path()).expect_err("an ordinary folder");
+        fs::set_permissions(place.path(), fs::Permissions::from_mode(0o2770)).expect("changed");
+        assert_eq!(Identity::open(place.path()).expect("opened").key(), first);
+        assert_eq!(key.metadata().expect("there").permissions().mode() & 0o777, 0o600);
     }
 
     #[test]
