@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use tokio::task::JoinSet;
 
 use crate::catalogue::{Catalogue, Condition, Member, ObjectEntry, PurgeScope};
 use crate::error::ClusterError;
@@ -60,6 +61,8 @@ pub(crate) struct Node {
     pub(crate) _snapshots: Arc<SnapshotFetcher>,
     /// Beacons are sent and received while this is there.
     pub(crate) beacons: Mutex<Option<Discovery>>,
+    /// The tasks that greet peers, if the member has a list of them.
+    pub(crate) discovery: Mutex<JoinSet<()>>,
     pub(crate) threads: Mutex<Option<Threads>>,
 }
 

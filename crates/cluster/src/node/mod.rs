@@ -4,6 +4,7 @@
 //!
 //! | folder | job |
 //! |---|---|
+//! | `discovery/` | finds the peers by DNS names, and founds or joins their cluster |
 //! | `lifecycle/` | starts and stops a member, and runs its background tasks |
 //! | `objects/` | stores, finds, copies, repairs and removes objects |
 //! | `membership/` | admits, promotes and removes members |
@@ -18,6 +19,7 @@ mod answers;
 mod clock;
 mod cluster;
 mod config;
+mod discovery;
 mod later;
 mod lifecycle;
 mod membership;
@@ -29,6 +31,11 @@ mod threads;
 
 pub use cluster::Cluster;
 pub use config::{ClusterConfig, Start};
+#[doc(hidden)]
+pub use discovery::{
+    names::{PeerList, PeerName},
+    start::PeerDiscovery,
+};
 pub use objects::fetch::{Arriving, Fetched};
 pub use objects::put::PutOutcome;
 pub use objects::read::Consistency;

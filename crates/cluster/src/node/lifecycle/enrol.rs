@@ -1,5 +1,5 @@
 //! How a node becomes a member: chooses its addresses, and founds or joins a cluster once.
-use std::net::{SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::Path;
 
 use raft::prelude::ConfState;
@@ -15,7 +15,7 @@ use crate::node::config::{ClusterConfig, Start};
 use crate::node::threads::log_writer::first_hard_state;
 
 /// The default port, if it is free.
-const DEFAULT_PORT: u16 = 8082;
+pub(crate) const DEFAULT_PORT: u16 = 8082;
 /// The number of a cluster's first member.
 const FIRST: RaftId = 1;
 /// Folders in the data folder.
@@ -35,13 +35,23 @@ pub(crate) fn clear(data_dir: &Path) -> Result<(), ClusterError> {
     Ok(())
 }
 
+/// The IP address to listen on. QUIC's socket has one family, so "all addresses" are those of IPv4 if only such are advertised.
+pub(crate) fn listen_ip(config: &ClusterConfig) -> IpAddr {
+    let is_ipv4 = !config.advertise.is_empty() && config.advertise.iter().all(SocketAddr::is_ipv4);
+    if is_ipv4 && config.listen.ip().is_unspecified() {
+        Ipv4Addr::UNSPECIFIED.into()
+    } else {
+        config.listen.ip()
+    }
+}
+
 /// The address to listen on. Without a configured port, it is the port of the last start, so that the others find this node again. The
 /// socket reserves the port until the network takes it.
 pub(crate) fn listen_address(
     config: &ClusterConfig,
     identity: &Identity,
 ) -> Result<(SocketAddr, UdpSocket), ClusterError> {
-    let at = |port| UdpSocket::bind(SocketAddr::new(config.listen.ip(), port));
+    let at = |port| UdpSocket::bind(SocketAddr::new(listen_ip(config), port));
     let last = identity.record().listen.map(|last| last.port());
     let (port, socket) = match (config.listen.port(), last) {
         (0, Some(last)) if identity.record().raft_id != 0 => (last, at(last)),
@@ -50,7 +60,7 @@ pub(crate) fn listen_address(
         (port, _) => (port, at(port)),
     };
     let taken = |error| {
-        let address = SocketAddr::new(config.listen.ip(), port);
+        let address = SocketAddr::new(listen_ip(config), port);
         let what = format!("cannot listen for the cluster on {address} (UDP): {error}");
         ClusterError::Config { what }
     };

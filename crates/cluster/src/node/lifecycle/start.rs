@@ -1,7 +1,7 @@
 //! How a member starts: recovers its data folder, joins if it must, builds the parts and connects them.
 use std::net::{SocketAddr, UdpSocket};
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -227,6 +227,7 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
         catalogue: catalogue.clone(),
         network: network.clone(),
         mesh,
+        own_name: Mutex::default(),
         _identity: identity,
     });
 
@@ -264,6 +265,7 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
         key,
         leader: leader.clone(),
         membership: membership.clone(),
+        standing_ticket: OnceLock::new(),
     });
     later_admission.set(&admission);
     let removal = Arc::new(RemovalWatch::new(id, progress.clone(), health.clone()));
@@ -350,6 +352,7 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
         served,
         _snapshots: snapshots,
         beacons: Mutex::new(beacons),
+        discovery: Mutex::default(),
         threads: Mutex::new(None),
     });
     later_node.set(&node);

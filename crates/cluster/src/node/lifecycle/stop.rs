@@ -22,6 +22,8 @@ impl Cluster {
         let node = &*self.0;
         let Some(threads) = node.threads.lock().take() else { return };
         node.leader.health.set_stopping();
+        let mut discovery = std::mem::take(&mut *node.discovery.lock());
+        discovery.shutdown().await;
         hand_over(node).await;
         node.lease.holder.lock().revoke();
         node.peers.mesh.stop();

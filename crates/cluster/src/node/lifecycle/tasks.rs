@@ -11,14 +11,15 @@ use crate::node::agreement::leader::LeaderClient;
 use crate::node::cluster::Node;
 use crate::node::lifecycle::enrol::{Me, texts};
 use crate::node::observer::Observer;
-use crate::node::peers::directory::Peers;
+use crate::node::peers::directory::{PEER_NAME, Peers, peer_name_of};
 use crate::node::threads::inbox::Arrived;
 use crate::node::threads::progress::Progress;
 
 /// Pause while the queue of Raft's thread is full.
 const FULL_PAUSE: Duration = Duration::from_millis(1);
-/// Pause between two attempts to report this node's addresses.
+/// Pause between two checks of this node's entry in the catalogue.
 const INTRODUCE_PAUSE: Duration = Duration::from_millis(500);
+const BARRIER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause between two checks for new connections.
 const REFRESH_PAUSE: Duration = Duration::from_millis(250);
 
@@ -81,32 +82,45 @@ pub(crate) async fn tell_leader(progress: Weak<Progress>, observer: Arc<dyn Obse
     }
 }
 
-/// Reports this node's addresses and name to the cluster, if they have changed.
+/// Keeps this node's addresses and names in the catalogue up to date. Once at the start is not enough, because the catalogue may be
+/// behind then.
 pub(crate) async fn introduce(leader: Weak<LeaderClient>, me: Me) {
     loop {
         let Some(leader) = leader.upgrade() else { return };
-        let known = leader.peers.catalogue.member(leader.id());
-        let (addresses, mesh) = (texts(&me.addresses), texts(&me.mesh));
-        if let Some(known) = known {
-            if known.addresses == addresses
-                && known.mesh == mesh
-                && known.http == me.http
-                && known.name == me.name
-            {
-                return;
-            }
-            let changed = MemberChanged {
-                id: leader.id(),
-                name: me.name.clone(),
-                addresses,
-                mesh,
-                http: me.http.clone(),
-            };
-            if leader.change(Op::MemberChanged(changed)).await.is_ok() {
-                return;
-            }
+        // Without the barrier, the correction could drop a peer name that this node has yet to apply.
+        if correction(&leader.peers, &me).is_some()
+            && leader.barrier(BARRIER_TIMEOUT).await.is_ok()
+            && let Some(changed) = correction(&leader.peers, &me)
+            && let Err(error) = leader.change(Op::MemberChanged(changed)).await
+        {
+            tracing::debug!(%error, "this node's addresses could not be recorded; trying again");
         }
         drop(leader);
         tokio::time::sleep(INTRODUCE_PAUSE).await;
     }
+}
+
+/// This node's entry as it should be, if the catalogue has another.
+fn correction(peers: &Peers, me: &Me) -> Option<MemberChanged> {
+    let known = peers.catalogue.member(peers.id)?;
+    let (mut addresses, mesh) = (texts(&me.addresses), texts(&me.mesh));
+    addresses.extend(
+        peers
+            .own_name
+            .lock()
+            .as_deref()
+            .or(peer_name_of(&known))
+            .map(|name| format!("{PEER_NAME}{name}")),
+    );
+    let is_current = known.addresses == addresses
+        && known.mesh == mesh
+        && known.http == me.http
+        && known.name == me.name;
+    (!is_current).then(|| MemberChanged {
+        id: peers.id,
+        name: me.name.clone(),
+        addresses,
+        mesh,
+        http: me.http.clone(),
+    })
 }

@@ -1,5 +1,5 @@
-//! How the cluster admits a node: by a ticket that a member issued and that the log has.
-use std::sync::Arc;
+//! How the cluster admits a node: by a ticket that a member issued and that the log has, or by the cluster secret.
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use crate::catalogue::{Join, MemberChanged, Op, Outcome, Refusal, Role, TicketIssued};
@@ -22,6 +22,8 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const FORMING: usize = 3;
 /// Learners that one ticket admits: as many as the log can count.
 const LEARNERS: u8 = u8::MAX;
+/// Lifetime of the ticket that a member issues and uses at once, for a node with the cluster secret.
+const EXCHANGED: Duration = Duration::from_mins(1);
 /// Members named in a ticket.
 const NAMED: usize = 3;
 
@@ -43,6 +45,8 @@ pub(crate) struct Admission {
     pub(crate) key: NodeKey,
     pub(crate) leader: Arc<LeaderClient>,
     pub(crate) membership: Arc<Membership>,
+    /// The ticket that follows from the cluster secret. It is not in the log, so it ends when the members get another secret.
+    pub(crate) standing_ticket: OnceLock<TicketSecret>,
 }
 
 impl Admission {
@@ -104,7 +108,7 @@ impl JoinService for Gatekeeper {
         Box::pin(async move {
             let admission = self.0.upgrade().ok_or_else(stopping)?;
             // A ticket that was issued a moment ago elsewhere is known after a barrier at the latest.
-            if let Some(found) = admission.find_ticket(id) {
+            if let Some(found) = admission.standing(id).or_else(|| admission.find_ticket(id)) {
                 return Ok(found);
             }
             admission.leader.barrier(PATIENCE).await.map_err(|error| not_now(&error))?;
@@ -115,13 +119,18 @@ impl JoinService for Gatekeeper {
     fn join(&self, request: JoinRequest) -> BoxFuture<'_, Result<JoinAnswer, JoinRefusal>> {
         Box::pin(async move {
             let admission = self.0.upgrade().ok_or_else(stopping)?;
-            let grant = admission.find_ticket(request.ticket).ok_or(JoinRefusal::Unknown)?;
+            let ticket = if admission.standing(request.ticket).is_some() {
+                let issued = admission.ticket(EXCHANGED, request.role).await;
+                issued.map_err(|error| not_now(&error))?.secret.verifier()
+            } else {
+                admission.find_ticket(request.ticket).ok_or(JoinRefusal::Unknown)?.verifier
+            };
             let node = request.node;
             let text = |addresses: Vec<std::net::SocketAddr>| {
                 addresses.into_iter().map(|address| address.to_string()).collect()
             };
             let forwarded = Forwarded {
-                ticket: grant.verifier,
+                ticket,
                 key: request.key,
                 storage: node.storage,
                 name: node.name,
@@ -148,6 +157,15 @@ fn not_now(error: &ClusterError) -> JoinRefusal {
 }
 
 impl Admission {
+    fn standing(&self, id: TicketId) -> Option<TicketGrant> {
+        let secret = self.standing_ticket.get().filter(|secret| secret.id() == id)?;
+        Some(TicketGrant {
+            verifier: secret.verifier(),
+            role: JoinRole::Voter,
+            expires_ms: u64::MAX,
+        })
+    }
+
     fn find_ticket(&self, id: TicketId) -> Option<TicketGrant> {
         let tickets = self.leader.peers.catalogue.tickets();
         let ticket = tickets.into_iter().find(|ticket| TicketId::of(&ticket.hash) == id)?;

@@ -3,12 +3,16 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use crate::catalogue::{Catalogue, Member, ObjectEntry, Role};
 use crate::error::ClusterError;
 use crate::ids::RaftId;
 use crate::net::{Identity, MemberAddress, Network};
 use crate::node::peers::mesh::Mesh;
+
+/// Marks a member's name in the list of peers among its addresses in the catalogue. All versions skip texts there that are no address.
+pub(crate) const PEER_NAME: &str = "peer:";
 
 /// The other members, as this one reaches them.
 #[derive(Debug)]
@@ -18,6 +22,8 @@ pub(crate) struct Peers {
     pub(crate) catalogue: Catalogue,
     pub(crate) network: Network,
     pub(crate) mesh: Mesh,
+    /// This member's name in the list of peers, if discovery has found a new one.
+    pub(crate) own_name: Mutex<Option<String>>,
     /// Locks the data folder. Here, because each task that uses the catalogue holds this part, so the folder stays locked until the last
     /// one ends.
     pub(crate) _identity: Identity,
@@ -47,6 +53,11 @@ impl Peers {
         let mut others = self.by_distance();
         others.sort_by_key(|id| (!self.mesh.answers(*id), self.is_learner(*id)));
         others
+    }
+
+    /// Whether a member is this one, or has a control connection with it.
+    pub(crate) fn is_connected(&self, id: RaftId) -> bool {
+        id == self.id || self.network.exporter_key(id).is_some()
     }
 
     /// Whether a member joined as a learner. It may be removed without an operator, so it should not have the only copies.
@@ -83,4 +94,8 @@ pub(crate) fn member_addresses(catalogue: &Catalogue) -> Vec<MemberAddress> {
 
 pub(crate) fn addresses_of(member: &Member) -> Vec<SocketAddr> {
     member.addresses.iter().filter_map(|address| address.parse().ok()).collect()
+}
+
+pub(crate) fn peer_name_of(member: &Member) -> Option<&str> {
+    member.addresses.iter().find_map(|text| text.strip_prefix(PEER_NAME))
 }

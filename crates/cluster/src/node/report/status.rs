@@ -7,6 +7,7 @@ use crate::catalogue::Member;
 use crate::ids::RaftId;
 use crate::lease::boot_clock;
 use crate::node::cluster::{Cluster, Node};
+use crate::node::peers::directory::PEER_NAME;
 use crate::node::threads::progress::Detail;
 
 /// The status of the cluster at one moment, as a node sees it.
@@ -122,7 +123,12 @@ impl Node {
             rtt_us: if me { Some(0) } else { rtt.map(micros) },
             healthy: me || self.peers.mesh.answers(id),
             lag: logged.map(|(_, matched, _)| detail.commit_index.saturating_sub(*matched)),
-            addresses: member.addresses.clone(),
+            addresses: member
+                .addresses
+                .iter()
+                .filter(|text| !text.starts_with(PEER_NAME))
+                .cloned()
+                .collect(),
             http: member.http.clone(),
         }
     }

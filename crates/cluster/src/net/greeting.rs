@@ -1,0 +1,213 @@
+//! The greeting by which two nodes that share a secret learn each other's keys. It uses TCP, because QUIC can only dial a known key.
+//!
+//! Both sides send the protocol's name and a nonce. Then the client sends its message, and the server answers if that was authentic. A
+//! message is its length (16 bits, big-endian), JSON, and a MAC over the sender's side, both nonces and the JSON. So the secret is never
+//! sent, and a message can be neither replayed nor reflected. Messages are not encrypted.
+use std::{fmt, io};
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+
+use super::identity::random_bytes;
+use super::ticket::TicketSecret;
+use crate::error::ClusterError;
+
+const PROTOCOL: [u8; 20] = *b"straightway/greet/1\n";
+const MAX_MESSAGE_BYTES: u16 = 4096;
+/// A recorded greeting lets an attacker guess the secret offline.
+const MIN_SECRET_BYTES: usize = 32;
+/// A member's answer to a wrong secret. That of any other node is empty. Neither has a valid MAC.
+const REFUSED_BY_MEMBER: &[u8] = b"member";
+
+/// The secret that all nodes of a cluster are given. `Debug` hides it.
+#[derive(Clone)]
+pub struct ClusterSecret([u8; 32]);
+
+impl ClusterSecret {
+    /// Derives the secret from an operator's text.
+    ///
+    /// # Errors
+    /// [`ClusterError::Config`] if it has fewer than 32 bytes.
+    pub fn new(text: &str) -> Result<Self, ClusterError> {
+        if text.len() < MIN_SECRET_BYTES {
+            let what = format!(
+                "the cluster secret has fewer than {MIN_SECRET_BYTES} characters; make one with `openssl rand -hex 32`"
+            );
+            return Err(ClusterError::Config { what });
+        }
+        Ok(Self(blake3::derive_key("straightway cluster secret 1", text.as_bytes())))
+    }
+
+    /// The secret of the ticket that every node with this secret can write for itself.
+    pub(crate) fn ticket(&self) -> TicketSecret {
+        TicketSecret(blake3::derive_key("straightway cluster secret 1: ticket", &self.0))
+    }
+}
+
+impl fmt::Debug for ClusterSecret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ClusterSecret(..)")
+    }
+}
+
+/// What the other side has said.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Greeted<T> {
+    /// It has proved the secret.
+    Proved(T),
+    /// It has another secret. That it is a member of a cluster is only its claim.
+    OtherSecret { is_member: bool },
+}
+
+/// Greets a server. The caller limits the time.
+pub(crate) async fn greet<T: Serialize + DeserializeOwned>(
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    secret: &ClusterSecret,
+    own: &T,
+) -> io::Result<Greeted<T>> {
+    let (client, server) = exchange_nonces(&mut stream).await?;
+    let keys = Keys::new(secret, &client, &server);
+    send(&mut stream, &keys.client, &serde_json::to_vec(own)?).await?;
+    receive(&mut stream, &keys.server).await
+}
+
+/// Answers a client, which learns `own` only if it has the secret. The caller limits the time.
+pub(crate) async fn answer<T: Serialize + DeserializeOwned>(
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    secret: &ClusterSecret,
+    own: &T,
+    is_member: bool,
+) -> io::Result<Greeted<T>> {
+    let (server, client) = exchange_nonces(&mut stream).await?;
+    let keys = Keys::new(secret, &client, &server);
+    let greeted = receive(&mut stream, &keys.client).await?;
+    if matches!(greeted, Greeted::Proved(_)) {
+        send(&mut stream, &keys.server, &serde_json::to_vec(own)?).await?;
+    } else {
+        // With a real key, any stranger could fetch a MAC against which to guess.
+        send(&mut stream, &[0; 32], if is_member { REFUSED_BY_MEMBER } else { b"" }).await?;
+    }
+    Ok(greeted)
+}
+
+type Nonce = [u8; 32];
+
+/// The MAC keys of one connection, by sender.
+struct Keys {
+    client: [u8; 32],
+    server: [u8; 32],
+}
+
+impl Keys {
+    fn new(secret: &ClusterSecret, client: &Nonce, server: &Nonce) -> Self {
+        let material = [secret.0, *client, *server].concat();
+        Self {
+            client: blake3::derive_key("straightway greeting 1: client", &material),
+            server: blake3::derive_key("straightway greeting 1: server", &material),
+        }
+    }
+}
+
+/// Returns this side's nonce and the other's.
+async fn exchange_nonces(
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+) -> io::Result<(Nonce, Nonce)> {
+    let own: Nonce = random_bytes().map_err(io::Error::other)?;
+    stream.write_all(&[&PROTOCOL[..], &own].concat()).await?;
+    let (mut protocol, mut other) = ([0; PROTOCOL.len()], Nonce::default());
+    stream.read_exact(&mut protocol).await?;
+    if protocol != PROTOCOL {
+        return Err(io::Error::other("it is not the cluster listener of a node"));
+    }
+    stream.read_exact(&mut other).await?;
+    Ok((own, other))
+}
+
+async fn send(
+    stream: &mut (impl AsyncWrite + Unpin),
+    key: &[u8; 32],
+    message: &[u8],
+) -> io::Result<()> {
+    let len = u16::try_from(message.len()).map_err(io::Error::other)?.to_be_bytes();
+    stream.write_all(&[&len, message, blake3::keyed_hash(key, message).as_bytes()].concat()).await
+}
+
+async fn receive<T: DeserializeOwned>(
+    stream: &mut (impl AsyncRead + Unpin),
+    key: &[u8; 32],
+) -> io::Result<Greeted<T>> {
+    let len = stream.read_u16().await?;
+    if len > MAX_MESSAGE_BYTES {
+        return Err(io::Error::other("its greeting is too long"));
+    }
+    let (mut message, mut mac) = (vec![0; len.into()], [0; 32]);
+    stream.read_exact(&mut message).await?;
+    stream.read_exact(&mut mac).await?;
+    // Hashes are compared in constant time.
+    if blake3::keyed_hash(key, &message) == mac {
+        Ok(Greeted::Proved(serde_json::from_slice(&message)?))
+    } else {
+        Ok(Greeted::OtherSecret { is_member: message == REFUSED_BY_MEMBER })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use tokio::io::{copy, duplex, join, sink, split};
+
+    use super::*;
+
+    const STRANGER: Greeted<u8> = Greeted::OtherSecret { is_member: false };
+
+    fn secret(letter: &str) -> ClusterSecret {
+        ClusterSecret::new(&letter.repeat(32)).unwrap()
+    }
+
+    async fn meet(client: &ClusterSecret, server: &ClusterSecret) -> (Greeted<u8>, Greeted<u8>) {
+        let (near, far) = duplex(1024);
+        tokio::try_join!(greet(near, client, &1), answer(far, server, &2, true)).unwrap()
+    }
+
+    #[tokio::test]
+    async fn both_sides_need_the_secret() {
+        assert_eq!(
+            meet(&secret("a"), &secret("a")).await,
+            (Greeted::Proved(2), Greeted::Proved(1))
+        );
+        assert_eq!(
+            meet(&secret("a"), &secret("b")).await,
+            (Greeted::OtherSecret { is_member: true }, STRANGER)
+        );
+    }
+
+    #[tokio::test]
+    async fn a_recorded_greeting_holds_no_secret_and_cannot_be_replayed() {
+        let (secret, opening, mut recorded) =
+            (secret("a"), [&PROTOCOL[..], &[7; 32]].concat(), Vec::new());
+        greet(join(&opening[..], &mut recorded), &secret, &1).await.unwrap_err();
+        for hidden in [[b'a'; 32], secret.0, secret.ticket().0] {
+            assert!(!recorded.windows(32).any(|sent| sent == hidden));
+        }
+        assert_eq!(answer(join(&recorded[..], sink()), &secret, &2, true).await.unwrap(), STRANGER);
+    }
+
+    #[tokio::test]
+    async fn an_echo_proves_nothing() {
+        let (near, far) = duplex(1024);
+        let (mut from, mut to) = split(far);
+        tokio::spawn(async move { copy(&mut from, &mut to).await });
+        assert_eq!(greet(near, &secret("a"), &1).await.unwrap(), STRANGER);
+    }
+
+    proptest! {
+        #[test]
+        fn random_bytes_prove_nothing(len in prop_oneof![0..64_u16, any::<u16>()], rest: Vec<u8>) {
+            let sent = [&PROTOCOL[..], &[7; 32], &len.to_be_bytes(), &rest].concat();
+            let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+            let greeted = runtime.block_on(answer(join(&sent[..], sink()), &secret("a"), &2, true));
+            prop_assert!(!matches!(greeted, Ok(Greeted::Proved(_))));
+        }
+    }
+}

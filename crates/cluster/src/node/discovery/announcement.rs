@@ -1,0 +1,76 @@
+//! What nodes tell each other in a greeting, and what a round of greetings has found.
+use std::net::SocketAddr;
+
+use serde::{Deserialize, Serialize};
+
+use super::names::PeerName;
+
+/// A node's public key.
+pub(super) type Key = [u8; 32];
+
+/// A node, as it describes itself.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Announcement {
+    pub(super) key: Key,
+    /// Of its cluster listener.
+    pub(super) addresses: Vec<SocketAddr>,
+    pub(super) stage: Stage,
+}
+
+/// How far a node is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Stage {
+    /// It is in no cluster. `vote` is the node that it wants to found one.
+    New { objects: u64, vote: Option<Key> },
+    /// `admits`: it has started, and is in touch with a majority.
+    Member { cluster: [u8; 16], admits: bool },
+}
+
+/// What is behind a name.
+#[derive(Debug, Clone)]
+pub(super) enum Found {
+    Node(Announcement),
+    OtherSecret {
+        is_member: bool,
+    },
+    /// With the reason.
+    Nothing(String),
+}
+
+/// The result of greeting several names.
+#[derive(Debug)]
+pub(super) struct Round(pub(super) Vec<(PeerName, Found)>);
+
+impl Round {
+    /// The nodes that have proved the secret.
+    pub(super) fn nodes(&self) -> impl Iterator<Item = (&PeerName, &Announcement)> {
+        self.0.iter().filter_map(|(name, found)| match found {
+            Found::Node(node) => Some((name, node)),
+            _ => None,
+        })
+    }
+
+    /// The name of a node, if exactly one leads to it.
+    pub(super) fn name_of(&self, key: &Key) -> Option<&PeerName> {
+        let mut names = self.nodes().filter(|(_, node)| node.key == *key).map(|(name, _)| name);
+        names.next().filter(|_| names.next().is_none())
+    }
+
+    /// The names of the nodes with another secret.
+    pub(super) fn strangers(&self) -> Vec<String> {
+        let strangers =
+            self.0.iter().filter(|(_, found)| matches!(found, Found::OtherSecret { .. }));
+        strangers.map(|(name, _)| name.to_string()).collect()
+    }
+
+    /// For the log: each name without a usable answer, with the reason.
+    pub(super) fn failures(&self) -> String {
+        let failures = self.0.iter().filter_map(|(name, found)| match found {
+            Found::Node(_) => None,
+            Found::OtherSecret { .. } => Some(format!("{name} has another cluster secret")),
+            Found::Nothing(reason) => Some(format!("{name} {reason}")),
+        });
+        failures.collect::<Vec<_>>().join("; ")
+    }
+}

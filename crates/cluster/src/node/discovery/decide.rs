@@ -1,0 +1,172 @@
+//! Whether a new node founds a cluster, joins one, or waits. No I/O.
+//!
+//! A majority of new nodes is not enough to found, because the silent one may have the only copy of everything. So every name must
+//! answer, each with another new node, and all must vote for the same founder. The votes keep two nodes from founding at once if their
+//! lists differ, or if a node is replaced meanwhile.
+use super::announcement::{Found, Key, Round, Stage};
+use crate::ids::{ClusterId, NodeKey};
+use crate::net::TicketMember;
+use crate::net::ticket::{MAX_ADDRESSES, MAX_MEMBERS};
+
+/// The next step of a new node.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    Found,
+    /// With the members to ask.
+    Join(ClusterId, Vec<TicketMember>),
+    /// Announce this founder, and greet again.
+    Vote(Key),
+    /// With the reason.
+    Wait(&'static str),
+    /// This node's secret is the wrong one.
+    GiveUp,
+}
+
+const NO_NAME: &str =
+    "exactly one name of --cluster-peers must lead to this node's --cluster-listen";
+const TWO_CLUSTERS: &str =
+    "the names of --cluster-peers lead to different clusters; list the nodes of one";
+const NO_MAJORITY: &str = "the cluster admits this node once a majority of its members has started";
+const NOT_ALL: &str = "no member answers, and a new cluster is founded only when each name of --cluster-peers leads to a node of its own";
+
+/// Decides for the node with the key `own`, from a round over all names.
+pub(super) fn next_step(own: &Key, round: &Round) -> Step {
+    if has_wrong_secret(own, round) {
+        return Step::GiveUp;
+    }
+    if round.name_of(own).is_none() {
+        return Step::Wait(NO_NAME);
+    }
+    let (mut found, mut admitting, mut candidates, mut votes) = (None, Vec::new(), Vec::new(), 0);
+    for (_, node) in round.nodes() {
+        match node.stage {
+            Stage::Member { cluster, admits } => {
+                if *found.get_or_insert(cluster) != cluster {
+                    return Step::Wait(TWO_CLUSTERS);
+                }
+                if admits && admitting.len() < MAX_MEMBERS {
+                    let addresses = node.addresses.iter().copied().take(MAX_ADDRESSES).collect();
+                    admitting.push(TicketMember { key: NodeKey(node.key), addresses });
+                }
+            }
+            Stage::New { objects, vote } => {
+                candidates.extend(round.name_of(&node.key).map(|_| (objects, node.key)));
+                votes += usize::from(vote == Some(*own));
+            }
+        }
+    }
+    // Only the founder's objects outlast the founding, so it is the node that has most.
+    let founder = candidates.iter().max().filter(|_| candidates.len() == round.0.len());
+    match (found, founder) {
+        (Some(_), _) if admitting.is_empty() => Step::Wait(NO_MAJORITY),
+        (Some(cluster), _) => Step::Join(ClusterId(cluster), admitting),
+        (None, None) => Step::Wait(NOT_ALL),
+        (None, Some(_)) if votes == round.0.len() => Step::Found,
+        (None, Some((_, founder))) => Step::Vote(*founder),
+    }
+}
+
+/// Two nodes with different secrets cannot tell which is right. It takes a member, or all others, and none that agrees with this one.
+fn has_wrong_secret(own: &Key, round: &Round) -> bool {
+    let by_member =
+        round.0.iter().any(|(_, found)| matches!(found, Found::OtherSecret { is_member: true }));
+    (by_member || round.strangers().len() + 1 >= round.0.len())
+        && round.nodes().all(|(_, node)| node.key == *own)
+}
+
+#[cfg(test)]
+mod tests {
+    use straightway_testing::Random;
+
+    use super::super::announcement::Announcement;
+    use super::*;
+
+    fn node(key: u8, stage: Stage) -> Found {
+        Found::Node(Announcement { key: [key; 32], addresses: Vec::new(), stage })
+    }
+
+    fn step(own: u8, found: impl IntoIterator<Item = Found>) -> Step {
+        let names = ["a", "b", "c"].map(|name| name.parse().unwrap());
+        next_step(&[own; 32], &Round(names.into_iter().zip(found).collect()))
+    }
+
+    #[test]
+    fn each_view_has_its_step() {
+        let new = |key| node(key, Stage::New { objects: 0, vote: Some([1; 32]) });
+        let undecided = |key, objects| node(key, Stage::New { objects, vote: None });
+        let member =
+            |key, cluster, admits| node(key, Stage::Member { cluster: [cluster; 16], admits });
+        let silent = || Found::Nothing(String::new());
+        let stranger = |is_member| Found::OtherSecret { is_member };
+        let join = || {
+            Step::Join(
+                ClusterId([7; 16]),
+                vec![TicketMember { key: NodeKey([2; 32]), addresses: Vec::new() }],
+            )
+        };
+        for (found, expected) in [
+            ([new(1), new(2), new(3)], Step::Found),
+            ([new(1), new(2), undecided(3, 0)], Step::Vote([3; 32])),
+            ([new(1), undecided(2, 5), new(3)], Step::Vote([2; 32])),
+            ([new(1), new(2), silent()], Step::Wait(NOT_ALL)),
+            ([new(1), new(2), new(2)], Step::Wait(NOT_ALL)),
+            ([new(1), new(1), new(1)], Step::Wait(NO_NAME)),
+            ([silent(), member(2, 7, true), silent()], Step::Wait(NO_NAME)),
+            ([new(1), new(2), member(3, 7, false)], Step::Wait(NO_MAJORITY)),
+            ([new(1), member(2, 7, true), member(3, 8, true)], Step::Wait(TWO_CLUSTERS)),
+            ([new(1), member(2, 7, true), silent()], join()),
+            ([new(1), member(2, 7, true), stranger(true)], join()),
+            ([new(1), stranger(false), silent()], Step::Wait(NOT_ALL)),
+            ([new(1), stranger(false), stranger(false)], Step::GiveUp),
+            ([silent(), stranger(true), silent()], Step::GiveUp),
+        ] {
+            assert_eq!(step(1, found.clone()), expected, "{found:?}");
+        }
+    }
+
+    /// Nodes greet one name at a time, so their views are out of date. Greetings are lost, and so are volumes.
+    #[test]
+    fn no_schedule_founds_a_cluster_beside_a_living_one() {
+        let mut founded = 0;
+        for seed in 0..300 {
+            let (mut random, mut keys) = (Random::new(seed), 0..=u8::MAX);
+            let mut empty =
+                || (keys.next().unwrap(), Stage::New { objects: 0, vote: None }, Vec::new());
+            let mut nodes = [empty(), empty(), empty()];
+            for _ in 0..150 {
+                let at = usize::try_from(random.below(3)).unwrap();
+                if random.below(15) == 0 {
+                    nodes[at] = empty();
+                }
+                // A node may be much faster than the others.
+                for _ in 0..=random.below(6) {
+                    if matches!(nodes[at].1, Stage::Member { .. }) {
+                        break;
+                    }
+                    if let Some((key, stage, _)) = nodes.get(nodes[at].2.len()) {
+                        let found = if random.below(30) == 0 {
+                            Found::Nothing(String::new())
+                        } else {
+                            node(*key, *stage)
+                        };
+                        nodes[at].2.push(found);
+                        continue;
+                    }
+                    nodes[at].1 = match step(nodes[at].0, std::mem::take(&mut nodes[at].2)) {
+                        Step::Found => {
+                            assert!(
+                                nodes.iter().all(|node| matches!(node.1, Stage::New { .. })),
+                                "seed {seed}"
+                            );
+                            founded += 1;
+                            Stage::Member { cluster: [0; 16], admits: false }
+                        }
+                        Step::Vote(key) => Stage::New { objects: 0, vote: Some(key) },
+                        _ => Stage::New { objects: 0, vote: None },
+                    };
+                }
+            }
+        }
+        assert!(founded > 100, "{founded}");
+    }
+}

@@ -1,0 +1,103 @@
+//! Discovery in a running member: greets the peers that it misses, and records which name is its own.
+//!
+//! A node that has lost its data folder joins as a new member. Its former self would count as a voter that is down, so the next restart
+//! would cost the majority. Therefore a member removes the silent holder of its first name. A member whose name changes
+//! later removes none, because stale DNS may lead another member's name to it.
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::announcement::Round;
+use super::greeter::Greeter;
+use super::names::PeerName;
+use crate::ids::RaftId;
+use crate::node::cluster::{Cluster, Node};
+use crate::node::peers::directory::peer_name_of;
+
+/// Between two rounds.
+const PAUSE: Duration = Duration::from_secs(1);
+/// One of this many rounds greets all names, also if no member is missing.
+const FULL_ROUND: u64 = 30;
+/// Rounds in a row in which a predecessor must be silent. This member may have only just begun to dial it.
+const SILENT_ROUNDS: u32 = 4;
+const BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Runs until the member is gone.
+pub(super) async fn follow(greeter: Arc<Greeter>) {
+    let (mut silent_rounds, mut strangers) = (0, Vec::new());
+    for count in 0_u64.. {
+        let Some(node) = greeter.node.upgrade() else { return };
+        let mut names = greeter.list.names.clone();
+        let lacks_name = recorded_name(&node).is_none() && !node.peers.is_learner(node.peers.id);
+        let is_full =
+            count.is_multiple_of(FULL_ROUND) || lacks_name || !Cluster(node.clone()).may_serve();
+        names.retain(|name| {
+            is_full || !holders(&node, name).iter().any(|id| node.peers.is_connected(*id))
+        });
+        drop(node);
+        let round = greeter.round(names).await;
+        if is_full && let Some(node) = greeter.node.upgrade() {
+            if std::mem::replace(&mut strangers, round.strangers()) != strangers
+                && !strangers.is_empty()
+            {
+                tracing::warn!(
+                    peers = strangers.join(", "),
+                    "peers have another cluster secret; give all nodes the same --cluster-secret-file"
+                );
+            }
+            silent_rounds = match own_name(&node, &round) {
+                Some(name) => take_name(&node, name, &round, silent_rounds).await,
+                None => 0,
+            };
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+/// This member's peer name in the catalogue.
+pub(super) fn recorded_name(node: &Node) -> Option<String> {
+    peer_name_of(&*node.peers.catalogue.member(node.peers.id)?).map(str::to_owned)
+}
+
+/// The members that have recorded this name.
+fn holders(node: &Node, name: &PeerName) -> Vec<RaftId> {
+    let (name, members) = (name.to_string(), node.peers.catalogue.members());
+    members
+        .iter()
+        .filter(|member| peer_name_of(member) == Some(&name))
+        .map(|member| member.id)
+        .collect()
+}
+
+/// The name that leads to this node. If the list has the node's host name, as for a pod, any other is a stale record of a reused address.
+fn own_name<'a>(node: &Node, round: &'a Round) -> Option<&'a PeerName> {
+    let is_listed = round.0.iter().any(|(name, _)| name.is_of(&node.name));
+    round.name_of(&node.admission.key.0).filter(|name| !is_listed || name.is_of(&node.name))
+}
+
+/// Takes the name if it is free or can be freed. Returns for how many rounds its holders have now been silent.
+async fn take_name(node: &Node, name: &PeerName, round: &Round, silent_rounds: u32) -> u32 {
+    if recorded_name(node) == Some(name.to_string())
+        || node.leader.barrier(BARRIER_TIMEOUT).await.is_err()
+    {
+        return 0;
+    }
+    let predecessors = if recorded_name(node).is_none() { holders(node, name) } else { Vec::new() };
+    for member in predecessors.into_iter().filter_map(|id| node.peers.catalogue.member(id)) {
+        let has_greeted = round.nodes().any(|(_, other)| other.key == member.key.0);
+        if has_greeted || node.peers.is_connected(member.id) || node.peers.mesh.answers(member.id) {
+            return 0;
+        }
+        if silent_rounds + 1 < SILENT_ROUNDS {
+            return silent_rounds + 1;
+        }
+        if let Err(error) = node.membership.remove(member.id).await {
+            tracing::warn!(member = member.id, %name, %error, "the member that had this node's name could not be removed; trying again");
+            return 0;
+        }
+        tracing::warn!(member = member.id, %name, "this node has replaced the member that had its name and does not answer");
+    }
+    *node.peers.own_name.lock() = Some(name.to_string());
+    0
+}

@@ -1,0 +1,146 @@
+//! Greets the peers, and answers their greetings.
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::announcement::{Announcement, Found, Key, Round, Stage};
+use super::names::{PeerList, PeerName};
+use crate::ids::NodeKey;
+use crate::net::NetLimits;
+use crate::net::greeting::{self, Greeted};
+use crate::net::half_open::HalfOpen;
+use crate::net::refusals::{Refusal, Refusals};
+use crate::node::cluster::{Cluster, Node};
+use crate::node::later::Later;
+
+/// For one greeting, with its connection.
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// After a failure to accept, such as for lack of file descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// This node's side of all greetings.
+#[derive(Debug)]
+pub(super) struct Greeter {
+    pub(super) list: PeerList,
+    pub(super) key: Key,
+    pub(super) listen: IpAddr,
+    pub(super) addresses: Vec<SocketAddr>,
+    pub(super) stage: Mutex<Stage>,
+    pub(super) node: Later<Node>,
+}
+
+impl Greeter {
+    /// Greets these names side by side.
+    pub(super) async fn round(self: &Arc<Self>, names: Vec<PeerName>) -> Round {
+        let find = |name| {
+            let greeter = Arc::clone(self);
+            async move {
+                let found = greeter.find(&name).await;
+                (name, found)
+            }
+        };
+        let mut found = names.into_iter().map(find).collect::<JoinSet<_>>().join_all().await;
+        found.sort_by(|(one, _), (other, _)| one.cmp(other));
+        Round(found)
+    }
+
+    async fn find(&self, name: &PeerName) -> Found {
+        let mut addresses = match name.resolve().await {
+            Ok(addresses) => addresses,
+            Err(error) => return Found::Nothing(format!("is not in DNS ({error})")),
+        };
+        // Debian resolves a machine's own name to loopback.
+        if !self.listen.is_loopback() && !self.listen.is_unspecified() {
+            addresses
+                .iter_mut()
+                .filter(|own| own.ip().is_loopback())
+                .for_each(|own| own.set_ip(self.listen));
+        }
+        let mut found = Found::Nothing("has no address".to_owned());
+        for address in addresses {
+            found = match (found, self.greet(address).await) {
+                (Found::Node(one), Ok(Greeted::Proved(other))) if one.key != other.key => {
+                    return Found::Nothing("leads to several nodes".to_owned());
+                }
+                (_, Ok(Greeted::Proved(node))) | (Found::Node(node), _) => Found::Node(node),
+                (_, Ok(Greeted::OtherSecret { is_member }))
+                | (Found::OtherSecret { is_member }, _) => Found::OtherSecret { is_member },
+                (_, Err(error)) => {
+                    Found::Nothing(format!("does not answer by TCP at {address} ({error})"))
+                }
+            };
+        }
+        found
+    }
+
+    async fn greet(&self, address: SocketAddr) -> io::Result<Greeted<Announcement>> {
+        let greeting = async {
+            greeting::greet(
+                TcpStream::connect(address).await?,
+                &self.list.secret,
+                &self.announcement(),
+            )
+            .await
+        };
+        let greeted = timeout(TIMEOUT, greeting).await??;
+        if let Greeted::Proved(other) = &greeted {
+            self.hint(other);
+        }
+        Ok(greeted)
+    }
+
+    /// Answers greetings until the future is dropped.
+    pub(super) async fn serve(self: Arc<Self>, listener: TcpListener) {
+        let limits = NetLimits::default();
+        let half_open = HalfOpen::new(limits.half_open, limits.half_open_each);
+        let refusals = Arc::new(Refusals::default());
+        loop {
+            let Ok((stream, from)) = listener.accept().await else {
+                sleep(ACCEPT_PAUSE).await;
+                continue;
+            };
+            let Some(place) = half_open.enter(from.ip()) else { continue };
+            let (greeter, refusals) = (Arc::clone(&self), Arc::clone(&refusals));
+            tokio::spawn(async move {
+                match greeter.answer(stream).await {
+                    Ok(Greeted::Proved(other)) => greeter.hint(&other),
+                    Ok(Greeted::OtherSecret { .. }) => {
+                        refusals.count(
+                            Refusal::Stranger,
+                            format_args!("the node at {} has another cluster secret", from.ip()),
+                        );
+                    }
+                    Err(error) => tracing::debug!(%from, %error, "a greeting failed"),
+                }
+                drop(place);
+            });
+        }
+    }
+
+    async fn answer(&self, stream: TcpStream) -> io::Result<Greeted<Announcement>> {
+        let own = self.announcement();
+        let is_member = matches!(own.stage, Stage::Member { .. });
+        timeout(TIMEOUT, greeting::answer(stream, &self.list.secret, &own, is_member)).await?
+    }
+
+    fn announcement(&self) -> Announcement {
+        let mut stage = *self.stage.lock();
+        if let (Stage::Member { admits, .. }, Some(node)) = (&mut stage, self.node.upgrade()) {
+            *admits = node.admission.standing_ticket.get().is_some() && Cluster(node).may_serve();
+        }
+        Announcement { key: self.key, addresses: self.addresses.clone(), stage }
+    }
+
+    /// Both sides of a greeting do this, so it is enough that DNS is up to date for one of them.
+    fn hint(&self, other: &Announcement) {
+        if let Some(node) = self.node.upgrade() {
+            node.peers.network.hint(&NodeKey(other.key), &other.addresses);
+        }
+    }
+}

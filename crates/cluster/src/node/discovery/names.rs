@@ -1,0 +1,181 @@
+//! The names of the peers, and their addresses at the moment.
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::str::FromStr;
+use std::time::Duration;
+use std::{fmt, io};
+
+use tokio::task::JoinSet;
+
+use crate::catalogue::limits::MEMBERS;
+use crate::error::ClusterError;
+use crate::net::greeting::ClusterSecret;
+use crate::node::lifecycle::enrol::DEFAULT_PORT;
+
+/// With its prefix and port, a name must fit into a text of the catalogue.
+const MAX_HOST_BYTES: usize = 240;
+/// Addresses of one name that are tried.
+const MAX_ADDRESSES: usize = 8;
+/// Long enough for the system's resolver to give up two name servers.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// A node's DNS name or IP address, with the port of its cluster listener. Parsed from `HOST` or `HOST:PORT`.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PeerName {
+    host: String,
+    port: u16,
+}
+
+impl FromStr for PeerName {
+    type Err = ClusterError;
+
+    fn from_str(text: &str) -> Result<Self, ClusterError> {
+        Self::parse(text.trim()).filter(|name| name.port != 0).ok_or_else(|| ClusterError::Config {
+            what: format!("{text:?} is not the name of a node; write HOST or HOST:PORT, such as cache-1.example:{DEFAULT_PORT}"),
+        })
+    }
+}
+
+impl fmt::Display for PeerName {
+    /// The same text however the name was typed, because members compare it.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.host.parse() {
+            Ok(ip) => SocketAddr::new(ip, self.port).fmt(f),
+            Err(_) => write!(f, "{}:{}", self.host.trim_end_matches('.'), self.port),
+        }
+    }
+}
+
+impl PeerName {
+    fn parse(text: &str) -> Option<Self> {
+        let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
+        if let Ok(address) =
+            text.parse().or_else(|_| bare.parse().map(|ip| SocketAddr::new(ip, DEFAULT_PORT)))
+        {
+            return Some(Self { host: address.ip().to_string(), port: address.port() });
+        }
+        let (host, port) = match text.split_once(':') {
+            Some((host, port)) => (host, port.parse().ok()?),
+            None => (text, DEFAULT_PORT),
+        };
+        // Compose allows underscores.
+        let is_label = |label: &str| {
+            !label.is_empty()
+                && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+        };
+        let is_host = host.len() <= MAX_HOST_BYTES
+            && host.strip_suffix('.').unwrap_or(host).split('.').all(is_label);
+        is_host.then(|| Self { host: host.to_ascii_lowercase(), port })
+    }
+
+    /// Whether this is `host`, or `host` with a domain.
+    pub(super) fn is_of(&self, host: &str) -> bool {
+        self.host
+            .strip_prefix(&host.to_ascii_lowercase())
+            .is_some_and(|domain| domain.is_empty() || domain.starts_with('.'))
+    }
+
+    /// Asks the system's resolver. IPv4 comes first.
+    pub(super) async fn resolve(&self) -> io::Result<Vec<SocketAddr>> {
+        let lookup = tokio::net::lookup_host((&*self.host, self.port));
+        let mut found: Vec<_> = tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await??.collect();
+        found.sort();
+        found.dedup();
+        found.truncate(MAX_ADDRESSES);
+        Ok(found)
+    }
+}
+
+/// The names of all nodes of a cluster, one for each, and their secret.
+#[derive(Debug, Clone)]
+pub struct PeerList {
+    pub(super) names: Vec<PeerName>,
+    pub(super) secret: ClusterSecret,
+}
+
+impl PeerList {
+    /// The order of the names and repetitions do not matter.
+    ///
+    /// # Errors
+    /// [`ClusterError::Config`] for fewer than 2 or more than 64 names.
+    pub fn new(mut names: Vec<PeerName>, secret: ClusterSecret) -> Result<Self, ClusterError> {
+        names.sort_by_cached_key(ToString::to_string);
+        names.dedup_by_key(|name| name.to_string());
+        // One name for all nodes would not tell a node that is alone whether others exist.
+        if !(2..=MEMBERS).contains(&names.len()) {
+            let what = format!(
+                "needs 2 to {MEMBERS} names and has {}; list one name for each node, this one included",
+                names.len()
+            );
+            return Err(ClusterError::Config { what });
+        }
+        Ok(Self { names, secret })
+    }
+
+    /// The port that all names have, or else the default.
+    pub(super) fn port(&self) -> u16 {
+        let mut ports = self.names.iter().map(|name| name.port);
+        ports.next().filter(|first| ports.all(|port| port == *first)).unwrap_or(DEFAULT_PORT)
+    }
+
+    /// This machine's address in the network of the peers. `former` stands in for them while no name resolves.
+    pub(super) async fn own_ip(&self, former: Option<SocketAddr>) -> Option<IpAddr> {
+        let lookup = |name: PeerName| async move { name.resolve().await.ok()?.first().copied() };
+        let mut lookups: JoinSet<_> = self.names.iter().cloned().map(lookup).collect();
+        let mut sources = Vec::new();
+        while let Some(found) = lookups.join_next().await {
+            let Ok(Some(peer)) = found else { continue };
+            match source_for(peer) {
+                Some(own) if own == peer.ip() && !own.is_loopback() => return Some(own),
+                source => sources.extend(source),
+            }
+        }
+        // Debian resolves a machine's own name to loopback, which only serves if all peers are there.
+        let is_complete = sources.len() == self.names.len();
+        let best = sources.into_iter().min_by_key(|own| (own.is_loopback(), *own));
+        best.filter(|own| is_complete || !own.is_loopback()).or_else(|| source_for(former?))
+    }
+}
+
+/// The address from which the system would send to `peer`. Nothing is sent.
+fn source_for(peer: SocketAddr) -> Option<IpAddr> {
+    let any: IpAddr =
+        if peer.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any, 0)).ok()?;
+    socket.connect(peer).ok()?;
+    Some(socket.local_addr().ok()?.ip())
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn shown(text: &str) -> Option<String> {
+        Some(text.parse::<PeerName>().ok()?.to_string())
+    }
+
+    #[test]
+    fn a_name_is_the_same_however_it_is_typed() {
+        for text in ["cache_1.example", " Cache_1.Example.\r", "cache_1.example.:8082"] {
+            assert_eq!(shown(text).unwrap(), "cache_1.example:8082");
+        }
+        for text in ["fd00::1", "[FD00:0::1]", "[fd00::1]:8082"] {
+            assert_eq!(shown(text).unwrap(), "[fd00::1]:8082");
+        }
+        for text in
+            ["", ".", "a..b", "a:", "a:0", "a:65536", ":8082", "http://a", "a\nb", &"a".repeat(241)]
+        {
+            assert_eq!(shown(text), None, "{text}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn what_is_shown_is_read_as_the_same(text in r"[aB1.:\[\] é]{0,8}") {
+            if let Some(once) = shown(&text) {
+                prop_assert_eq!(shown(&once), Some(once));
+            }
+        }
+    }
+}

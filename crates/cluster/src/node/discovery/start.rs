@@ -1,0 +1,195 @@
+//! Starts a member that has a list of peers.
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+use super::announcement::Stage;
+use super::decide::{Step, next_step};
+use super::follow::{follow, recorded_name};
+use super::greeter::Greeter;
+use super::names::PeerList;
+use crate::error::ClusterError;
+use crate::net::{Identity, JoinRole, Ticket};
+use crate::node::cluster::{Cluster, Node};
+use crate::node::config::{ClusterConfig, Start};
+use crate::node::later::Later;
+use crate::node::lifecycle::enrol::{advertised, listen_ip};
+use crate::node::observer::Observer;
+use crate::store::ObjectStore;
+
+/// Between two rounds of a node that waits.
+const PAUSE: Duration = Duration::from_millis(500);
+/// How often the log repeats what the node waits for.
+const REMINDER: Duration = Duration::from_secs(30);
+/// How long a new member and one that returns wait to be settled, and how often they check.
+const SETTLE_NEW: Duration = Duration::from_secs(30);
+const SETTLE_AGAIN: Duration = Duration::from_secs(5);
+const SETTLE_CHECK: Duration = Duration::from_millis(50);
+
+/// The discovery of a member that has started, but admits no other nodes yet.
+#[derive(Debug)]
+pub struct PeerDiscovery {
+    greeter: Arc<Greeter>,
+    is_new: bool,
+}
+
+impl PeerDiscovery {
+    /// As [`Cluster::start`], but a node that is no member and has no ticket first waits until its peers let it join or found a cluster.
+    /// `objects` is the number of objects that it would bring into a new cluster, or why it must not be part of one.
+    ///
+    /// Cancel-safe: the next start goes on from the data folder.
+    ///
+    /// # Errors
+    /// Also [`ClusterError::Config`] if the peers refuse the secret.
+    pub async fn start(
+        list: PeerList,
+        objects: Result<u64, ClusterError>,
+        mut config: ClusterConfig,
+        store: Arc<dyn ObjectStore>,
+        observer: Arc<dyn Observer>,
+    ) -> Result<(Cluster, Self), ClusterError> {
+        let identity = Identity::open(&config.data_dir)?;
+        let configured = config.listen.ip();
+        config.listen = listen_address(&list, &config, &identity).await;
+        // On all addresses if it may, because DNS may give the peers another IP family than the one that QUIC uses.
+        let choices = [SocketAddr::new(configured, config.listen.port()), config.listen];
+        let listener = TcpListener::bind(&choices[..]).await.map_err(|error| ClusterError::Config {
+            what: format!("cannot listen for the cluster on {} (TCP): {error}; free that port, or name another with --cluster-listen", config.listen),
+        })?;
+        // A node that must not be part of a new cluster wins the vote, and then ends with its reason.
+        let (objects, mut veto) =
+            objects.map_or_else(|error| (u64::MAX, Some(error)), |objects| (objects, None));
+        let stage = match identity.record().cluster {
+            Some(cluster) => Stage::Member { cluster: cluster.0, admits: false },
+            None => Stage::New { objects, vote: None },
+        };
+        let is_new = matches!(stage, Stage::New { .. }) && config.start == Start::First;
+        let greeter = Arc::new(Greeter {
+            list,
+            key: identity.key().0,
+            listen: config.listen.ip(),
+            addresses: advertised(&config, config.listen),
+            stage: Mutex::new(stage),
+            node: Later::default(),
+        });
+        drop(identity);
+        let mut tasks = JoinSet::new();
+        tasks.spawn(greeter.clone().serve(listener));
+        let cluster = loop {
+            if is_new {
+                config.start = find_cluster(&greeter, objects).await?;
+            }
+            if let Some(veto) = veto.take_if(|_| config.start == Start::First) {
+                return Err(veto);
+            }
+            match Cluster::start(config.clone(), store.clone(), observer.clone()).await {
+                Err(
+                    error @ (ClusterError::Unreachable { .. }
+                    | ClusterError::Refused { .. }
+                    | ClusterError::Timeout { .. }),
+                ) if is_new => {
+                    tracing::warn!(%error, "this node could not join its peers; trying again");
+                    sleep(PAUSE).await;
+                }
+                started => break started?,
+            }
+        };
+        *greeter.stage.lock() =
+            Stage::Member { cluster: cluster.0.admission.cluster.0, admits: false };
+        greeter.node.set(&cluster.0);
+        tasks.spawn(follow(greeter.clone()));
+        *cluster.0.discovery.lock() = tasks;
+        Ok((cluster, Self { greeter, is_new }))
+    }
+
+    /// Admits nodes with the secret from now on. Then waits, for at most 30 seconds, until the cluster could spare another member,
+    /// because that is what a rolling restart takes readiness to mean.
+    pub async fn admit_peers(self) {
+        let Some(node) = self.greeter.node.upgrade() else { return };
+        node.admission.standing_ticket.get_or_init(|| self.greeter.list.secret.ticket());
+        let deadline = Instant::now() + if self.is_new { SETTLE_NEW } else { SETTLE_AGAIN };
+        while !self.is_settled(&node) && Instant::now() < deadline {
+            sleep(SETTLE_CHECK).await;
+        }
+    }
+
+    fn is_settled(&self, node: &Node) -> bool {
+        let peers = &node.peers;
+        let mut others = peers.by_distance().into_iter().filter(|id| peers.is_connected(*id));
+        let state = node.leader.progress.detail().conf_state;
+        let (voters, least) =
+            (state.voters.len(), if self.greeter.list.names.len() < 3 { 1 } else { 3 });
+        let has_voters = state.voters_outgoing.is_empty() && voters % 2 == 1 && voters >= least;
+        others.all(|id| peers.mesh.answers(id))
+            && (!self.is_new || has_voters && recorded_name(node).is_some())
+    }
+}
+
+/// Fills in what the configuration leaves open. The port cannot be any free one, because the peers' lists name it.
+async fn listen_address(
+    list: &PeerList,
+    config: &ClusterConfig,
+    identity: &Identity,
+) -> SocketAddr {
+    let port = if config.listen.port() == 0 { list.port() } else { config.listen.port() };
+    if !config.listen.ip().is_unspecified() || !config.advertise.is_empty() {
+        return SocketAddr::new(listen_ip(config), port);
+    }
+    let former = identity.record().listen.filter(|former| !former.ip().is_unspecified());
+    let mut waiting = Waiting::default();
+    loop {
+        if let Some(ip) = list.own_ip(former).await {
+            return SocketAddr::new(ip, port);
+        }
+        waiting.pause("the names of --cluster-peers are not in DNS yet", "").await;
+    }
+}
+
+async fn find_cluster(greeter: &Arc<Greeter>, objects: u64) -> Result<Start, ClusterError> {
+    let mut waiting = Waiting::default();
+    loop {
+        let round = greeter.round(greeter.list.names.clone()).await;
+        let step = next_step(&greeter.key, &round);
+        let vote = if let Step::Vote(founder) = step { Some(founder) } else { None };
+        *greeter.stage.lock() = Stage::New { objects, vote };
+        match step {
+            Step::Found => {
+                tracing::info!("all peers are new, so this node founds the cluster");
+                return Ok(Start::First);
+            }
+            Step::Join(cluster, members) => {
+                let secret = greeter.list.secret.ticket();
+                let ticket = Ticket { cluster, members, secret, expires_ms: u64::MAX, role: JoinRole::Voter };
+                return Ok(Start::Join(Box::new(ticket)));
+            }
+            Step::Vote(_) => waiting.pause("all are new and choose a founder, for which they need the same --cluster-peers", "").await,
+            Step::Wait(reason) => waiting.pause(reason, &round.failures()).await,
+            Step::GiveUp => {
+                let peers = round.strangers().join(", ");
+                let what = format!("this node's cluster secret was refused by {peers}; give all nodes the same --cluster-secret-file");
+                return Err(ClusterError::Config { what });
+            }
+        }
+    }
+}
+
+/// Logs what the node waits for when that changes, and now and then.
+#[derive(Default)]
+struct Waiting(Option<(String, Instant)>);
+
+impl Waiting {
+    async fn pause(&mut self, reason: &str, failures: &str) {
+        let text =
+            if failures.is_empty() { reason.to_owned() } else { format!("{reason}. {failures}") };
+        if self.0.as_ref().is_none_or(|(told, at)| *told != text || at.elapsed() >= REMINDER) {
+            tracing::warn!("waiting for peers: {text}");
+            self.0 = Some((text, Instant::now()));
+        }
+        sleep(PAUSE).await;
+    }
+}
