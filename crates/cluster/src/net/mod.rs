@@ -23,7 +23,7 @@ pub mod join;
 mod join_service;
 mod lane;
 mod limits;
-mod members;
+pub(crate) mod members;
 mod network;
 mod peer;
 mod pump;

@@ -9,9 +9,10 @@ use crate::lease::Ask;
 use crate::net::Service;
 use crate::node::cluster::Node;
 use crate::node::later::Later;
+use crate::node::membership::missed;
 use crate::node::peers::methods::{
-    APPLIED, ATTRIBUTES, KEEPS, LEASE, MEMBERS, PROPOSE, QUESTION, READ, RELEASE, SNAPSHOT_FAILED,
-    UNANNOUNCED, decode_index, encode_index,
+    APPLIED, ATTRIBUTES, KEEPS, LEASE, MEMBER_LIST, MEMBERS, PROPOSE, QUESTION, READ, RELEASE,
+    SNAPSHOT_FAILED, UNANNOUNCED, decode_index, encode_index,
 };
 use crate::node::threads::inbox::Input;
 use crate::store::BoxFuture;
@@ -73,6 +74,7 @@ async fn answer(
         ATTRIBUTES => node.attributes.answer(&payload).await,
         KEEPS => node.unlogged.answer(&payload).await,
         QUESTION => node.unlogged.answer_question(&payload).await,
+        MEMBER_LIST => missed::answer(&node.peers),
         MEMBERS => node.membership.answer(&payload).await,
         _ => Err(ClusterError::Refused {
             reason: format!("there is no {method:?}; is the other node newer?"),

@@ -30,6 +30,7 @@ use crate::node::lifecycle::enrol::{
 use crate::node::lifecycle::tasks::{introduce, receive, refresh_mesh, tell_leader};
 use crate::node::membership::admit::{Admission, Gatekeeper};
 use crate::node::membership::change::{Membership, promote};
+use crate::node::membership::missed::ask_for_members;
 use crate::node::membership::removed::RemovalWatch;
 use crate::node::membership::silent::remove_silent_learners;
 use crate::node::objects::attributes::{Attributes, OfSender};
@@ -228,6 +229,7 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
         network: network.clone(),
         mesh,
         own_name: Mutex::default(),
+        expected: Mutex::default(),
         _identity: identity,
     });
 
@@ -382,6 +384,7 @@ fn spawn_tasks(node: &Node, repair_after: Duration) {
     tokio::spawn(lease_renewal::report(leader(), node.lease.clone()));
     tokio::spawn(promote(Arc::downgrade(&node.membership)));
     tokio::spawn(remove_silent_learners(Arc::downgrade(&node.membership), repair_after));
+    tokio::spawn(ask_for_members(leader(), node.lease.clone()));
     tokio::spawn(expire::run(leader()));
     tokio::spawn(repair::run(Arc::downgrade(&node.repairer), repair_after));
     tokio::spawn(refresh_mesh(Arc::downgrade(&node.peers)));

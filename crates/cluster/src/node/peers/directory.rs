@@ -24,6 +24,8 @@ pub(crate) struct Peers {
     pub(crate) mesh: Mesh,
     /// This member's name in the list of peers, if discovery has found a new one.
     pub(crate) own_name: Mutex<Option<String>>,
+    /// The log index of the members that the network has from another member. Earlier changes must not undo them.
+    pub(crate) expected: Mutex<u64>,
     /// Locks the data folder. Here, because each task that uses the catalogue holds this part, so the folder stays locked until the last
     /// one ends.
     pub(crate) _identity: Identity,
@@ -71,9 +73,21 @@ impl Peers {
         self.mesh.nearest(&others)
     }
 
+    /// Connects to the members of a later log index.
+    pub(crate) fn expect_members(&self, index: u64, members: &[MemberAddress]) {
+        let mut expected = self.expected.lock();
+        if index > self.catalogue.applied().index.max(*expected) {
+            self.network.set_members(members);
+            *expected = index;
+        }
+    }
+
     /// Applies a change of members to the connections.
     pub(crate) fn members_changed(&self) {
-        self.network.set_members(&member_addresses(&self.catalogue));
+        let expected = self.expected.lock();
+        if self.catalogue.applied().index >= *expected {
+            self.network.set_members(&member_addresses(&self.catalogue));
+        }
         self.mesh.members(&self.catalogue);
     }
 }

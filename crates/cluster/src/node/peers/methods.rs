@@ -17,6 +17,8 @@ pub(crate) const RELEASE: &str = "release";
 pub(crate) const SNAPSHOT_FAILED: &str = "snapshot-failed";
 /// Add, remove or promote members, or transfer leadership. Payload: `Change` in `membership/change.rs`.
 pub(crate) const MEMBERS: &str = "members";
+/// The members that the asked one knows. Answer: `MemberList` in `membership/missed.rs`, as JSON.
+pub(crate) const MEMBER_LIST: &str = "member-list";
 /// Which of these objects may still be announced by puts of the asked member. Payload and answer: numbers of 16 bytes.
 pub(crate) const UNANNOUNCED: &str = "unannounced";
 /// The attributes of an object that the asked member holds. Payload: its number, 16 bytes. Answer: the attributes, empty if the member

@@ -301,3 +301,17 @@ async fn a_member_that_has_moved_is_found_where_it_dials_from() {
     two.stop().await;
     one.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_follows_a_leader_that_has_joined_while_it_was_away() {
+    let (folders, further) = (folders(), tempfile::tempdir().expect("a folder"));
+    let mut members = three(&folders).await;
+    end(members.pop().expect("three"), folders[2].path()).await;
+    let ticket = members[0].ticket(LONG, JoinRole::Voter).await.expect("issued");
+    let newcomer = start(config(further.path(), join(&ticket))).await.expect("joined");
+    assert!(newcomer.ready(LONG).await);
+    members[0].add(newcomer.id()).await.expect("it votes");
+    members[0].transfer(newcomer.id()).await.expect("it leads");
+    let returned = start(config(folders[2].path(), Start::First)).await.expect("started");
+    assert!(returned.ready(LONG).await, "it finds no leader");
+}

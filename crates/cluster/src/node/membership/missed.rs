@@ -1,0 +1,68 @@
+//! A member without a leader asks the others for the changes of members that it has missed. The leader may have joined while it was away,
+//! and it cannot learn that from the log while it refuses the leader as a stranger.
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::error::ClusterError;
+use crate::ids::RaftId;
+use crate::lease::boot_clock;
+use crate::net::members::WrittenMember;
+use crate::node::agreement::leader::LeaderClient;
+use crate::node::peers::directory::{Peers, member_addresses};
+use crate::node::peers::methods;
+use crate::node::threads::lease::ServeLease;
+
+/// Between two questions, and the timeout of each.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// The members as of a log index, or later.
+#[derive(Serialize, Deserialize)]
+struct MemberList {
+    index: u64,
+    members: Vec<WrittenMember>,
+}
+
+/// Asks the connected members in turn, as long as the node runs and no leader grants it a lease.
+pub(crate) async fn ask_for_members(leader: Weak<LeaderClient>, lease: Arc<ServeLease>) {
+    for turn in 0_usize.. {
+        tokio::time::sleep(PAUSE).await;
+        let Some(leader) = leader.upgrade().filter(|leader| !leader.health.is_stopping()) else {
+            return;
+        };
+        if lease.gate.may_serve(boot_clock()).is_ok() {
+            continue;
+        }
+        let mut others = leader.peers.network.peer_stats();
+        others.retain(|peer| leader.peers.is_connected(peer.id));
+        if let Some(peer) = turn.checked_rem(others.len()).and_then(|at| others.get(at))
+            && let Err(error) = ask(&leader.peers, peer.id).await
+        {
+            tracing::debug!(peer = peer.id, %error, "a member did not list the members");
+        }
+    }
+}
+
+async fn ask(peers: &Peers, peer: RaftId) -> Result<(), ClusterError> {
+    let answer = peers.call(peer, methods::MEMBER_LIST, Bytes::new(), PAUSE).await?;
+    let MemberList { index, members } =
+        serde_json::from_slice(&answer).map_err(|error| invalid(error.to_string()))?;
+    let members = members.into_iter().map(TryInto::try_into).collect::<Result<Vec<_>, _>>();
+    peers.expect_members(index, &members.map_err(invalid)?);
+    Ok(())
+}
+
+pub(crate) fn answer(peers: &Peers) -> Result<Bytes, ClusterError> {
+    // The index first, so that the list lacks no change up to it.
+    let index = peers.catalogue.applied().index;
+    let members = member_addresses(&peers.catalogue).iter().map(WrittenMember::from).collect();
+    serde_json::to_vec(&MemberList { index, members })
+        .map(Bytes::from)
+        .map_err(|error| invalid(error.to_string()))
+}
+
+fn invalid(reason: String) -> ClusterError {
+    ClusterError::Invalid { what: "a list of members", reason }
+}
