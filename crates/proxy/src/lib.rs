@@ -43,7 +43,7 @@ pub use error::ProxyError;
 pub use mirror::lfs::ReadOnlyClient;
 pub use mirror::transfer;
 pub use origin::membership::{Membership, PeerMember, PurgeScope};
-pub use origin::peers::{FROM_MEMBER, STRIPE_QUESTION};
+pub use origin::peers::{CERTIFICATE_QUESTION, FROM_MEMBER, STRIPE_QUESTION};
 pub use proxy::Proxy;
 pub use reason::Reason;
 pub use reason::served::Served;

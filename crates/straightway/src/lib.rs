@@ -15,6 +15,7 @@ pub mod admin;
 mod artifacts;
 mod auth;
 pub mod bench;
+mod certificate;
 pub mod cli;
 pub mod client;
 pub mod config;

@@ -17,6 +17,7 @@ use straightway_cluster::Cluster;
 
 use crate::access_log::AccessLogger;
 use crate::auth::Tokens;
+use crate::certificate::ServedCertificate;
 use crate::config::groups::{Limits, Listeners, Requests, Routing, Settings};
 use crate::config::settings::{MoreSettings, NodeSettings, RouteSettings};
 use crate::counters::{HttpStats, ServedStats, Shard};
@@ -39,6 +40,8 @@ pub struct NodeState {
     pub(crate) storage: Storage,
     /// The URL of the data listener.
     pub(crate) url: String,
+    /// `None`: the node has no TLS.
+    pub(crate) certificate: Option<ServedCertificate>,
     cluster: Option<Cluster>,
     pub(crate) tokens: Tokens,
     pub(crate) client_lists: ClientLists,
@@ -81,6 +84,7 @@ pub struct NodeState {
 pub(crate) struct Parts {
     pub(crate) storage: Storage,
     pub(crate) url: String,
+    pub(crate) certificate: Option<ServedCertificate>,
     pub(crate) cluster: Option<Cluster>,
     pub(crate) feed: Feed,
     pub(crate) access: AccessLogger,
@@ -93,13 +97,15 @@ pub(crate) struct Parts {
 impl NodeState {
     /// State for a node of `workers` network threads.
     pub(crate) fn new(parts: Parts, settings: Settings, workers: usize) -> Self {
-        let Parts { storage, url, cluster, feed, access, tls, reloads, artifacts } = parts;
+        let Parts { storage, url, certificate, cluster, feed, access, tls, reloads, artifacts } =
+            parts;
         let Settings { listeners, requests, storage: files, live, .. } = settings;
         let default_ttl = (!files.ttl.is_zero()).then_some(files.ttl);
         let objects = Objects::new(&storage, cluster.as_ref(), default_ttl);
         let node = Self {
             storage,
             url,
+            certificate,
             cluster,
             tokens: Tokens::new(&live.access),
             client_lists: ClientLists::default(),

@@ -28,9 +28,9 @@ pub(super) async fn ask<T: DeserializeOwned>(
     let mut question =
         request.to_member(&request.to_origin(Method::OPTIONS, request.forwarded(), no_body()));
     question.headers_mut().insert(QUESTION.0, HeaderValue::from_static(kind));
-    members.mark(owner, question.headers_mut());
     // Connections live on the event loop that opened them, and this is no network thread.
     let client = origins.client_for(request).another();
+    let client = members.mark(&client, owner, question.headers_mut());
     let answer = async {
         let response = client.send(&way, question).await.ok()?;
         if response.status() == StatusCode::NO_CONTENT {

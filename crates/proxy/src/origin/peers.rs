@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use http::uri::{Authority, Scheme};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Uri};
 use serde::{Deserialize, Serialize};
@@ -20,7 +20,7 @@ use crate::bounded_table::BoundedTable;
 use crate::redact::redacted;
 use crate::request::stripe::OPTIONAL;
 use crate::route::{OriginAddress, Route, RouteSettings};
-use crate::upstream::{OriginBody, OriginClient, RequestBody};
+use crate::upstream::{MemberIdentity, OriginBody, OriginClient, RequestBody};
 
 /// Marks a request of another member, which is not sent to a third one. The value proves that the sender is a member.
 pub const FROM_MEMBER: HeaderName = HeaderName::from_static("straightway-member");
@@ -49,6 +49,11 @@ const REMOVAL_PAUSE: Duration = Duration::from_secs(5);
 pub const STRIPE_QUESTION: &[u8] = b"stripes";
 /// How long a member may take to answer it. The origin's response is left unread meanwhile.
 const OFFER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The question for the certificate of a member's data listener. The answer is DER. Earlier versions refuse it.
+pub const CERTIFICATE_QUESTION: &[u8] = b"certificate";
+/// How long a member may take to answer it. Two questions fit into the time limit of one connection.
+const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Most members that are asked for a response that one of them may have owned.
 const MAX_FORMER_OWNERS: usize = 3;
@@ -200,14 +205,21 @@ impl Peers {
         }
     }
 
-    /// Marks a request to the member `owner` as that of a member.
+    /// Marks a request to the member `owner` as that of a member. Returns the client to send it with, which authenticates `owner`.
     ///
     /// Without a valid proof, `owner` treats this node as a client. Its response then lacks [`APPLIED`], and is not used.
-    pub(crate) fn mark(&self, owner: u64, headers: &mut HeaderMap) {
+    #[must_use]
+    pub(crate) fn mark(
+        &self,
+        client: &OriginClient,
+        owner: u64,
+        headers: &mut HeaderMap,
+    ) -> OriginClient {
         let proof = self.cluster.proof_for(owner).and_then(|proof| proof.try_into().ok());
         let mut value = proof.unwrap_or(HeaderValue::from_static("1"));
         value.set_sensitive(true);
         headers.insert(FROM_MEMBER, value);
+        client.to_member(Arc::new(PeerIdentity { cluster: self.cluster.clone(), id: owner }))
     }
 
     pub(crate) fn last_purge(&self) -> u64 {
@@ -265,6 +277,22 @@ impl Peers {
     }
 }
 
+#[derive(Debug)]
+struct PeerIdentity {
+    cluster: Arc<dyn Membership>,
+    id: u64,
+}
+
+impl MemberIdentity for PeerIdentity {
+    fn id(&self) -> u64 {
+        self.id
+    }
+
+    fn certificate(&self) -> BoxFuture<'_, Option<Bytes>> {
+        self.cluster.ask(self.id, Bytes::from_static(CERTIFICATE_QUESTION), CERTIFICATE_TIMEOUT)
+    }
+}
+
 /// Sends a request with `only-if-cached` to a member. `None`: it has no such response, or one that may have been purged.
 pub(crate) async fn ask_stored(
     members: &Peers,
@@ -273,9 +301,9 @@ pub(crate) async fn ask_stored(
     mut outgoing: Request<RequestBody>,
 ) -> Option<Response<OriginBody>> {
     members.meet(*member).await;
-    members.mark(*member, outgoing.headers_mut());
+    let client = members.mark(client, *member, outgoing.headers_mut());
     outgoing.headers_mut().insert(OPTIONAL, HeaderValue::from_static("1"));
-    let mut response = client.to_members().send(way, outgoing).await.ok()?;
+    let mut response = client.send(way, outgoing).await.ok()?;
     let is_found = response.status().as_u16() < 400 && response.status() != StatusCode::NO_CONTENT;
     (is_found && !members.may_be_purged(response.headers_mut())).then_some(response)
 }

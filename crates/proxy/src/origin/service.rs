@@ -267,8 +267,7 @@ async fn ask_owner(
     let key = &*request.owner_key();
     let (owner, way) = members.owner(key, &request.route.settings)?;
     members.meet(owner).await;
-    members.mark(owner, outgoing.headers_mut());
-    let client = client.to_members();
+    let client = members.mark(client, owner, outgoing.headers_mut());
     let sent = tokio::select! {
         sent = client.send(&way, outgoing) => sent,
         () = members.owner_replaced(key, owner) => Err(OriginError::TimedOut),

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use http::header::PROXY_AUTHORIZATION;
@@ -15,9 +16,11 @@ use rustls_pki_types::ServerName;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 
 use super::connection::{RequestSender, speak};
 use super::error::OriginError;
+use super::member_pin::{MemberPin, PIN_LIFETIME, pinned};
 use super::tunnel;
 use crate::route::{OutgoingProxy, Reach, RouteSettings, is_public};
 
@@ -35,6 +38,8 @@ pub(super) struct ServerAddress {
     tls: Option<Arc<ClientConfig>>,
     /// `None`: the host.
     tls_name: Option<ServerName<'static>>,
+    /// `None`: the server is no member of the cluster.
+    pub(super) pin: Option<MemberPin>,
     proxy: Option<Arc<OutgoingProxy>>,
     must_be_public: bool,
 }
@@ -60,6 +65,7 @@ impl ServerAddress {
             authority: authority.clone(),
             tls: is_encrypted.then(|| tls.clone()),
             tls_name,
+            pin: None,
             proxy: settings.proxy_for(authority).cloned(),
             must_be_public: reach == Reach::Public,
         }
@@ -89,10 +95,7 @@ impl ServerAddress {
 
     /// Opens a connection. It lives in a task on the current event loop until its sender is dropped or the server closes it.
     pub(super) async fn open(&self) -> Result<RequestSender, OriginError> {
-        let addresses = self.resolve().await?.into_iter();
-        let mut stream = first_to_answer(addresses).await.map_err(|error| self.failed(error))?;
-        // Without this a small request waits for the server's delayed acknowledgement.
-        stream.set_nodelay(true).map_err(OriginError::unreachable)?;
+        let mut stream = self.dial().await?;
         let Some(tls) = &self.tls else {
             return speak(Box::new(stream), Instant::now()).map_err(OriginError::Unreachable);
         };
@@ -100,11 +103,57 @@ impl ServerAddress {
             let server = format!("{}:{}", self.authority.host(), self.port);
             tunnel::open(&mut stream, proxy, &server).await?;
         }
-        let name = self.tls_name.clone().map_or_else(|| self.host.clone().try_into(), Ok);
-        let name = name.map_err(OriginError::unreachable)?;
-        let stream = TlsConnector::from(tls.clone()).connect(name, stream).await;
-        let stream = stream.map_err(OriginError::unreachable)?;
+        let stream = match &self.pin {
+            Some(pin) => Box::pin(self.encrypt_to_member(stream, pin, tls)).await?,
+            None => self.encrypt(stream, tls.clone()).await.map_err(OriginError::unreachable)?,
+        };
         speak(Box::new(stream), Instant::now()).map_err(OriginError::Unreachable)
+    }
+
+    async fn dial(&self) -> Result<TcpStream, OriginError> {
+        let addresses = self.resolve().await?.into_iter();
+        let stream = first_to_answer(addresses).await.map_err(|error| self.failed(error))?;
+        // Without this a small request waits for the server's delayed acknowledgement.
+        stream.set_nodelay(true).map_err(OriginError::unreachable)?;
+        Ok(stream)
+    }
+
+    async fn encrypt(
+        &self,
+        stream: TcpStream,
+        tls: Arc<ClientConfig>,
+    ) -> io::Result<TlsStream<TcpStream>> {
+        let name = self.tls_name.clone().map_or_else(|| self.host.clone().try_into(), Ok);
+        TlsConnector::from(tls).connect(name.map_err(io::Error::other)?, stream).await
+    }
+
+    /// Tries the member's known certificate, then a renewed one, and then the authorities of `tls`. These are for a member of an
+    /// earlier version, or behind a proxy with a certificate of its own.
+    async fn encrypt_to_member(
+        &self,
+        stream: TcpStream,
+        pin: &MemberPin,
+        tls: &Arc<ClientConfig>,
+    ) -> Result<TlsStream<TcpStream>, OriginError> {
+        let trusting = |certificate: Option<Bytes>| {
+            certificate.map_or_else(|| tls.clone(), |own| pinned(tls, own))
+        };
+        // tokio-rustls reports the errors of TLS itself as this kind.
+        let is_refused = |error: &io::Error| error.kind() == io::ErrorKind::InvalidData;
+        let known = pin.certificate(PIN_LIFETIME).await;
+        let mut result = self.encrypt(stream, trusting(known.clone())).await;
+        if result.as_ref().is_err_and(is_refused) {
+            let renewed = pin.certificate(Duration::ZERO).await;
+            if renewed != known {
+                let stream = self.dial().await?;
+                result = self.encrypt(stream, trusting(renewed)).await;
+            }
+        }
+        if known.is_some() && result.as_ref().is_err_and(is_refused) {
+            let stream = self.dial().await?;
+            result = self.encrypt(stream, tls.clone()).await;
+        }
+        result.map_err(OriginError::unreachable)
     }
 
     /// The addresses that may be connected to: those of the proxy, or else of the server.

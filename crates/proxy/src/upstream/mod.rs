@@ -18,6 +18,7 @@ mod framing;
 mod last_redirect;
 mod lifetime;
 mod login;
+mod member_pin;
 mod pool;
 mod reader;
 mod server;
@@ -49,6 +50,7 @@ pub(crate) use last_redirect::LastRedirect;
 pub(crate) use lifetime::{FOREVER, keep_refusal_private, make_immutable};
 pub use login::LoginHandshake;
 pub(crate) use login::signs_in;
+pub(crate) use member_pin::MemberIdentity;
 pub(crate) use reader::BodyReader;
 pub(crate) use status::{FromBackup, StatusClass, advice_in, is_rate_limit};
 pub use tls::{route_tls, tls_config};
@@ -58,7 +60,7 @@ pub(crate) use upload::no_body;
 pub use verifier::ListedVerifier;
 
 use crate::route::Route;
-use crate::route::{FieldChanges, OriginAddress, Reach, RouteSettings};
+use crate::route::{FieldChanges, OriginAddress, RouteSettings};
 use crate::upstream::counters::OriginCounters;
 use body::BodySource;
 use pool::ServerPool;
@@ -77,6 +79,8 @@ pub struct OriginClient {
     pool: Arc<ServerPool>,
     /// Connections to other members of the cluster. They have counters of their own, because members are no origins.
     members: Arc<ServerPool>,
+    /// The member that this client asks. `None`: it asks origins.
+    member: Option<Arc<dyn MemberIdentity>>,
 }
 
 impl OriginClient {
@@ -92,12 +96,12 @@ impl OriginClient {
     }
 
     fn with(pool: ServerPool) -> Self {
-        Self { members: Arc::new(pool.for_members()), pool: Arc::new(pool) }
+        Self { members: Arc::new(pool.for_members()), pool: Arc::new(pool), member: None }
     }
 
-    /// The same client for requests to other members of the cluster. They are not counted as requests to origins.
-    pub(crate) fn to_members(&self) -> Self {
-        Self { pool: self.members.clone(), members: self.members.clone() }
+    /// The same client for requests to another member of the cluster. They are not counted as requests to origins.
+    pub(crate) fn to_member(&self, member: Arc<dyn MemberIdentity>) -> Self {
+        Self { pool: self.members.clone(), members: self.members.clone(), member: Some(member) }
     }
 
     /// Forgets the servers that these routes do not name, with their kept connections, and all members. Connections to further ones
@@ -166,8 +170,8 @@ impl OriginClient {
                 let began = Instant::now();
                 let (counter, answer) = match origin {
                     OriginAddress::Server { scheme, authority, .. } => {
-                        let server =
-                            self.pool.server(scheme, authority, &route.settings, Reach::Origin);
+                        let member = self.member.as_ref();
+                        let server = self.pool.origin(scheme, authority, &route.settings, member);
                         if skips && server.is_skipped() {
                             failed.push(index);
                             continue;

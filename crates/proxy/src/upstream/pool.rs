@@ -16,6 +16,7 @@ use super::connection::{RequestSender, TakenSocket, speak};
 use super::error::OriginError;
 use super::fields::own_via;
 use super::login::LoginHandshake;
+use super::member_pin::{MemberIdentity, MemberPin};
 use crate::route::{OriginAddress, Reach, RouteSettings};
 use crate::upstream::counters::{OriginCounter, OriginCounters};
 
@@ -193,7 +194,7 @@ impl ServerPool {
         reach: Reach,
     ) -> Arc<PooledServer> {
         if reach != Reach::Origin || settings.tls.is_some() || settings.proxy.is_some() {
-            return self.other(scheme, authority, settings, reach);
+            return self.other(scheme, authority, settings, reach, None);
         }
         let servers = &mut self.servers.lock()[usize::from(*scheme == Scheme::HTTPS)];
         if let Some(server) = servers.get(authority.as_str()) {
@@ -206,16 +207,34 @@ impl ServerPool {
         server
     }
 
+    /// An origin of the route, or the data listener of `member`.
+    pub(super) fn origin(
+        &self,
+        scheme: &Scheme,
+        authority: &Authority,
+        settings: &RouteSettings,
+        member: Option<&Arc<dyn MemberIdentity>>,
+    ) -> Arc<PooledServer> {
+        if member.is_some() && *scheme == Scheme::HTTPS {
+            self.other(scheme, authority, settings, Reach::Origin, member)
+        } else {
+            self.server(scheme, authority, settings, Reach::Origin)
+        }
+    }
+
     fn other(
         &self,
         scheme: &Scheme,
         authority: &Authority,
         settings: &RouteSettings,
         reach: Reach,
+        member: Option<&Arc<dyn MemberIdentity>>,
     ) -> Arc<PooledServer> {
         let tls = settings.tls.as_ref().map_or("", |tls| &tls.fingerprint);
         let proxy = settings.proxy_for(authority).map_or("", |proxy| &proxy.fingerprint);
-        let key = format!("{scheme}://{authority} {reach:?} {tls} {proxy}");
+        // An address may pass from one member to another.
+        let id = member.map(|member| member.id());
+        let key = format!("{scheme}://{authority} {reach:?} {tls} {proxy} {id:?}");
         let mut others = self.others.lock();
         if let Some((server, used)) = others.get_mut(&key) {
             *used = Instant::now();
@@ -226,7 +245,8 @@ impl ServerPool {
             let Some((oldest, _)) = idle.min_by_key(|(_, used)| *used).cloned() else { break };
             others.remove(&oldest.key);
         }
-        let address = ServerAddress::new(scheme, authority, settings, reach, &self.tls.lock());
+        let mut address = ServerAddress::new(scheme, authority, settings, reach, &self.tls.lock());
+        address.pin = member.cloned().map(MemberPin::new);
         let counter = match reach {
             Reach::Origin => self.counters.of(&address.to_string()),
             Reach::Named | Reach::Public => self.counters.of_other(&address.to_string()),

@@ -16,16 +16,15 @@ use crate::route::{OriginAddress, RouteSettings, RouteTls};
 /// Why the certificates of origins cannot be checked.
 #[derive(Debug, Error)]
 #[error(
-    "an origin or the members of the cluster use TLS, but the system's certificates cannot be read; install the package ca-certificates, \
+    "an origin uses TLS, but the system's certificates cannot be read; install the package ca-certificates, \
      or name a PEM file in SSL_CERT_FILE"
 )]
 pub struct CertificatesError(#[source] rustls::Error);
 
 /// The TLS settings for the origins of these routes: the system's certificates or those in `SSL_CERT_FILE`, and HTTP/1.1.
 ///
-/// Members of a cluster ask each other for responses behind routes, with TLS if they are `encrypted_members`. The certificates are
-/// read only if they are needed for this or for an https origin, so other nodes start on a system that has none. Routes that
-/// may be led to https servers use them if they are there.
+/// Only an https origin requires these certificates, so other nodes start on a system that has none. Routes that may be led to https
+/// servers use them if they are there. So do `encrypted_members` of a cluster, for a member whose certificate cannot be pinned.
 pub fn tls_config(
     routes: &[RouteSettings],
     encrypted_members: bool,
@@ -37,13 +36,15 @@ pub fn tls_config(
     let has_encrypted_origin = routes.iter().filter(|route| route.tls.is_none()).flat_map(|route| &route.origins).any(
         |origin| matches!(origin, OriginAddress::Server { scheme, .. } if *scheme == http::uri::Scheme::HTTPS),
     );
-    let trust = if has_encrypted_origin || encrypted_members && !routes.is_empty() {
+    let trust = if has_encrypted_origin {
         Some(verifier(&[], provider).map_err(CertificatesError)?)
     } else if routes.iter().any(|route| route.follow_redirects || route.mirror.is_some()) {
         let missing = |error: &rustls::Error| {
             tracing::warn!(%error, "redirects to https servers will fail; install the package ca-certificates");
         };
         verifier(&[], provider).inspect_err(missing).ok()
+    } else if encrypted_members && !routes.is_empty() {
+        verifier(&[], provider).ok()
     } else {
         None
     };

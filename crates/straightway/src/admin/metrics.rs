@@ -23,7 +23,7 @@ use super::table::health::{HEALTH, REASONS, reasons};
 use super::table::routes::{BY_REASON, ORIGIN, ORIGIN_ERRORS, RESULT, ROUTES, Routed, errors};
 use super::table::{
     CACHE, CACHE_FILE, CLUSTER, CLUSTER_PEER, CLUSTER_REFUSED, CLUSTER_REJECTED, COPIES, ENCODING,
-    EVICTED, FEED, HTTP, KEEPS, Kind, MEMORY, POOL, Snapshot, Stat, ZERO_COPY, evicted,
+    EVICTED, FEED, HTTP, KEEPS, Kind, MEMORY, POOL, Snapshot, Stat, TLS, ZERO_COPY, evicted,
 };
 use crate::counters::{
     HttpStats, LATENCY_BOUNDS, METHODS, ORIGIN_BOUNDS_US, ORIGIN_STATUSES, STATUSES, ServedStats,
@@ -126,6 +126,9 @@ impl Collector for Once {
         }
         group(&mut encoder, "copies", COPIES, &snapshot.copies)?;
         group(&mut encoder, "http", HTTP, &snapshot.http)?;
+        if let Some(expires_s) = &snapshot.certificate_expires_s {
+            group(&mut encoder, "tls", TLS, expires_s)?;
+        }
         group(&mut encoder, "feed", FEED, &snapshot.feed)?;
         for stat in ENCODING {
             labelled(&mut encoder, ("encoding", "type"), stat, &snapshot.encoding)?;

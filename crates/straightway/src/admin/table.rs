@@ -11,6 +11,7 @@ use straightway_codec::{SerializationOptimizer, TypeStats};
 
 use super::cache_watch::presence;
 use super::health::{ClusterSigns, Health, Signs};
+use crate::certificate::ServedCertificate;
 use crate::counters::HttpStats;
 use crate::feed::FeedStats;
 use crate::state::NodeState;
@@ -72,6 +73,11 @@ pub const HTTP: &[Stat<HttpStats>] = stats! {
     Counter flattened_bytes "bytes" "Mapped body bytes that were copied behind the headers; must stay 0." |s| s.flattened_bytes;
     Counter mapped_bytes_refused "bytes" "Mapped bytes that reached TLS and were refused; must stay 0." |s| s.mapped_bytes_refused;
     Counter tls_failures "" "TLS handshakes that failed." |s| s.tls_failures;
+};
+
+/// The certificate of the data listeners: group `tls`, only if they have one.
+pub(super) const TLS: &[Stat<u64>] = stats! {
+    Gauge certificate_expiration_timestamp_seconds "seconds" "Unix time of the earliest expiry in the served certificate chain. Absent without TLS." |expires_s| *expires_s;
 };
 
 /// Statistics of the live feed: group `feed`.
@@ -208,6 +214,7 @@ pub(crate) struct Snapshot {
     /// The URL of the data listener.
     pub(crate) url: String,
     pub(crate) http: HttpStats,
+    pub(super) certificate_expires_s: Option<u64>,
     pub(super) routes: Routed,
     pub(crate) feed: FeedStats,
     pub(crate) encoding: Vec<(String, Encoded)>,
@@ -234,6 +241,7 @@ impl Snapshot {
             info: node.storage.info(),
             url: node.url.clone(),
             http: node.http_stats(),
+            certificate_expires_s: node.certificate.as_ref().and_then(ServedCertificate::expires_s),
             routes: Routed::take(node),
             feed: node.feed.stats(),
             encoding: encoding(node.feed.forms().encoder.optimizer()),
@@ -278,6 +286,9 @@ impl Snapshot {
         document.insert("copies".into(), Value::Object(group(COPIES, &self.copies)));
         document.insert("info".into(), info(&self.info, &self.url));
         document.insert("http".into(), Value::Object(http));
+        if let Some(expires_s) = &self.certificate_expires_s {
+            document.insert("tls".into(), Value::Object(group(TLS, expires_s)));
+        }
         document.insert("routes".into(), self.routes.to_json());
         document.insert("feed".into(), Value::Object(group(FEED, &self.feed)));
         let encoding =
@@ -351,6 +362,7 @@ pub fn markdown() -> String {
     rows(&mut out, "pool", "pools.NAME", POOL);
     rows(&mut out, "copies", "copies", COPIES);
     rows(&mut out, "http", "http", HTTP);
+    rows(&mut out, "tls", "tls", TLS);
     routes::rows(&mut out);
     rows(&mut out, "feed", "feed", FEED);
     rows(&mut out, "encoding", "encoding.TYPE", ENCODING);

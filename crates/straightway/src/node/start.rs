@@ -103,10 +103,10 @@ impl Node {
         let Settings { listeners, storage: files, events, live, .. } = &settings;
         check_exposure(listeners, &live.access)?;
         allow_many_sockets();
-        let certificate = live.certificate.as_ref().map(Renewed::read).transpose();
-        let certificate = certificate.map_err(NodeError::Tls)?.map(Certificate::new);
-        let acceptor =
-            certificate.as_ref().map(|own| own.acceptor(listeners.http1_only)).transpose();
+        let renewable = live.certificate.as_ref().map(Renewed::read).transpose();
+        let renewable = renewable.map_err(NodeError::Tls)?.map(Certificate::new);
+        let certificate = renewable.as_deref().map(Certificate::served);
+        let acceptor = renewable.as_ref().map(|own| own.acceptor(listeners.http1_only)).transpose();
         let acceptor = acceptor.map_err(NodeError::Tls)?;
         let is_encrypted = acceptor.is_some();
         let encrypted_members = settings.cluster.is_some() && is_encrypted;
@@ -120,7 +120,7 @@ impl Node {
         let feed = Feed::start(name, events.feed, events.optimizer).map_err(failed)?;
         let data_addresses = data.iter().map(local).collect::<Result<Vec<_>, _>>()?;
         let plain_addresses = plain.iter().map(local).collect::<Result<Vec<_>, _>>()?;
-        let observer = ClusterObserver::new(feed.observer());
+        let observer = ClusterObserver::new(feed.observer(), certificate.clone());
         let storage = if settings.cluster.is_some() {
             open_storage(&settings, observer.clone()).await?
         } else {
@@ -157,11 +157,12 @@ impl Node {
         let (reloads, requests) = Reloads::new();
         let (data_now, plain_now) = (data_addresses.clone(), plain_addresses.clone());
         let bound = Listeners { data: data_now, plain: plain_now, ..listeners.clone() };
-        let reloader = Reloader::new(sources, certificate, bound, files.disks.clone());
+        let reloader = Reloader::new(sources, renewable, bound, files.disks.clone());
         let url = url(&data_addresses, is_encrypted);
         let artifacts = open_artifacts(&settings, &storage, cluster.as_ref()).await?;
         observer.answers_keeps(Arc::downgrade(&artifacts.keeps));
-        let parts = Parts { storage, url, cluster, feed, access, tls, reloads, artifacts };
+        let parts =
+            Parts { storage, url, certificate, cluster, feed, access, tls, reloads, artifacts };
         let (admin_listener, monitor) = early.end().await?;
         let data_dir = settings.storage.data_dir.clone();
         let state = Arc::new(NodeState::new(parts, settings, workers));

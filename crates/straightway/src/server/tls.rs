@@ -6,16 +6,16 @@ use std::error::Error;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::SystemTime;
 
-use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use rustls::ServerConfig;
 use rustls::crypto::ring;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
+use sha2::{Digest as _, Sha256};
 use tokio_rustls::TlsAcceptor;
 
+use crate::certificate::ServedCertificate;
 use crate::config::pem;
 use crate::config::settings::TlsPaths;
 
@@ -66,7 +66,7 @@ impl Error for TlsError {
 /// The certificate that new connections get. It can be replaced while the node runs.
 #[derive(Debug)]
 pub(crate) struct Certificate {
-    current: ArcSwap<CertifiedKey>,
+    current: ServedCertificate,
     files: Mutex<Files>,
 }
 
@@ -74,14 +74,16 @@ pub(crate) struct Certificate {
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Files {
     paths: TlsPaths,
-    seen: [Option<(SystemTime, u64)>; 2],
+    /// Digests of their content. A time and a length would not show that a file has become readable, or was copied with its time.
+    seen: [Option<[u8; 32]>; 2],
 }
 
 impl Files {
     fn of(paths: &TlsPaths) -> Self {
-        let seen = |path: &Path| {
-            let file = std::fs::metadata(path).ok()?;
-            Some((file.modified().ok()?, file.len()))
+        let seen = |path: &Path| -> Option<[u8; 32]> {
+            // A pipe can be read only once.
+            let content = path.is_file().then(|| std::fs::read(path))?.ok()?;
+            Some(Sha256::digest(content).into())
         };
         Self { seen: [seen(&paths.cert), seen(&paths.key)], paths: paths.clone() }
     }
@@ -101,7 +103,12 @@ impl Renewed {
 
 impl Certificate {
     pub(crate) fn new(Renewed(key, files): Renewed) -> Arc<Self> {
-        Arc::new(Self { current: ArcSwap::new(key), files: Mutex::new(files) })
+        Arc::new(Self { current: ServedCertificate::new(key), files: Mutex::new(files) })
+    }
+
+    /// A handle that follows renewals.
+    pub(crate) fn served(&self) -> ServedCertificate {
+        self.current.clone()
     }
 
     /// Uses another certificate for new connections.
@@ -144,7 +151,7 @@ impl Certificate {
 
 impl ResolvesServerCert for Certificate {
     fn resolve(&self, _client: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(self.current.load_full())
+        Some(self.current.load())
     }
 }
 
@@ -165,4 +172,61 @@ fn read(paths: &TlsPaths) -> Result<CertifiedKey, TlsError> {
         pair => pair,
     };
     pair.map_err(TlsError::Pair)
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use std::fs::{self, File};
+    use std::os::unix::fs::symlink;
+    use std::time::UNIX_EPOCH;
+
+    use super::*;
+
+    const FIRST: &str = include_str!("../../tests/fixtures/tls-cert.pem");
+    const FIRST_KEY: &str = include_str!("../../tests/fixtures/tls-key.pem");
+    const RENEWED: &str = include_str!("../../tests/fixtures/tls-renewed-cert.pem");
+    const RENEWED_KEY: &str = include_str!("../../tests/fixtures/tls-renewed-key.pem");
+    /// Expires before 2050, so its date has the shorter of the two encodings.
+    const ISSUER: &str = include_str!("../../tests/fixtures/tls-issuer.pem");
+
+    /// Replaces both files as Kubernetes updates a Secret. Their times and lengths never change.
+    fn mount(volume: &Path, cert: &str, key: &str) {
+        let version = tempfile::tempdir_in(volume).expect("a folder").keep();
+        for (name, text) in [("tls.crt", cert), ("tls.key", key)] {
+            let path = version.join(name);
+            fs::write(&path, format!("{text:4096}")).expect("a file");
+            File::open(path).and_then(|file| file.set_modified(UNIX_EPOCH)).expect("a time");
+        }
+        symlink(version, volume.join("..next")).expect("a link");
+        fs::rename(volume.join("..next"), volume.join("..data")).expect("a swap");
+    }
+
+    #[test]
+    fn a_swapped_secret_is_served_with_its_expiry_once_it_is_usable() {
+        let volume = tempfile::tempdir().expect("a folder");
+        let volume = volume.path();
+        mount(volume, FIRST, FIRST_KEY);
+        let [cert, key] = ["tls.crt", "tls.key"].map(|name| {
+            symlink(format!("..data/{name}"), volume.join(name)).expect("a link");
+            volume.join(name)
+        });
+        let certificate = Certificate::new(Renewed::read(&TlsPaths { cert, key }).expect("a pair"));
+        let served = certificate.served();
+        // As `openssl x509 -enddate` prints them.
+        let (first, renewed, issuer) = (4_948_817_390, 4_951_588_219, 2_113_937_300);
+        let chain = format!("{RENEWED}{ISSUER}");
+        for (what, cert, key, is_taken, expires_s) in [
+            ("the same", FIRST, FIRST_KEY, None, first),
+            ("another key", RENEWED, FIRST_KEY, Some(false), first),
+            ("empty", "", "", Some(false), first),
+            ("renewed", RENEWED, RENEWED_KEY, Some(true), renewed),
+            ("a chain that is cut", &chain[..chain.len() - 99], RENEWED_KEY, Some(false), renewed),
+            ("an issuer that expires first", chain.as_str(), RENEWED_KEY, Some(true), issuer),
+        ] {
+            mount(volume, cert, key);
+            assert_eq!(certificate.follow().map(|read| read.is_ok()), is_taken, "{what}");
+            assert!(certificate.follow().is_none(), "{what} is reported once");
+            assert_eq!(served.expires_s(), Some(expires_s), "{what}");
+        }
+    }
 }

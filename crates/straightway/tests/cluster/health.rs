@@ -22,7 +22,7 @@ fn wait_for_verdict(nodes: &Nodes, at: usize, status: &str, kinds: &[&str]) {
     });
 }
 
-fn check_metrics_of_alerts(nodes: &Nodes) {
+pub(crate) fn check_metrics_of_alerts(nodes: &Nodes, has_tls: bool) {
     let mut admin = Client::connect(nodes.node(0).admin).unwrap();
     let metrics = admin.request("GET", "/metrics", &[("accept", "text/plain")], None).unwrap();
     let metrics = String::from_utf8(metrics.body).unwrap();
@@ -30,7 +30,8 @@ fn check_metrics_of_alerts(nodes: &Nodes) {
     let names: Vec<_> = words.filter(|word| word.starts_with("straightway_")).collect();
     assert!(names.len() >= 8, "{names:?}");
     for name in names {
-        assert!(metrics.contains(&format!("# TYPE {name} ")), "the node has no metric {name}");
+        let is_expected = has_tls || !name.starts_with("straightway_tls_");
+        assert_eq!(metrics.contains(&format!("# TYPE {name} ")), is_expected, "the metric {name}");
     }
 }
 
@@ -41,7 +42,7 @@ fn a_member_counts_the_space_of_all_and_misses_those_that_are_gone() {
     std::fs::write(&file, service.route()).unwrap();
     let mut nodes = Nodes::start_with(3, &["--config", file.path().to_str().unwrap()]);
     (0..3).for_each(|at| wait_for_verdict(&nodes, at, "ok", &[]));
-    check_metrics_of_alerts(&nodes);
+    check_metrics_of_alerts(&nodes, false);
 
     // With several blobs, some lie on other members than their names.
     (1..5).for_each(|seed| service.publish(&pattern(seed, LEN)));

@@ -42,5 +42,6 @@ mod soft_purges;
 mod stripes;
 #[path = "../support/mod.rs"]
 mod support;
+mod tls;
 mod upgrade;
 mod watch;

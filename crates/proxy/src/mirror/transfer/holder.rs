@@ -234,8 +234,8 @@ impl ResponseHolders {
         let sent = outgoing.headers_mut();
         sent.insert(BUNDLE_CALL, call.ok_or(TransferError::Interrupted)?);
         sent.insert(OWN_COMMAND.0, HeaderValue::from_static(OWN_COMMAND.1));
-        members.mark(owner, sent);
         let client = self.client.get_or_init(|| origins.client_for(request).another());
+        let client = members.mark(client, owner, sent);
         let response =
             client.send(&way, outgoing).await.map_err(|error| failed(error.to_string()))?;
         let (head, body) = response.into_parts();

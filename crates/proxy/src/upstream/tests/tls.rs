@@ -1,11 +1,15 @@
-//! Origins that speak TLS.
+//! Origins and members that speak TLS.
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http::uri::Scheme;
 use http_body_util::BodyExt as _;
+use parking_lot::Mutex;
 use rustls::crypto::ring;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
@@ -17,9 +21,10 @@ use tokio_rustls::TlsAcceptor;
 use super::mock::*;
 use crate::route::OriginAddress;
 use crate::route::Route;
-use crate::upstream::{OriginClient, OriginError, tls_config};
+use crate::upstream::{MemberIdentity, OriginClient, OriginError, tls_config};
 
 const CERTIFICATE: &[u8] = include_bytes!("tls-cert.pem");
+const OTHER_CERTIFICATE: &[u8] = include_bytes!("tls-self-signed.pem");
 const KEY: &[u8] = include_bytes!("tls-key.pem");
 
 fn acceptor() -> Result<TlsAcceptor> {
@@ -130,5 +135,78 @@ async fn new_authorities_hold_for_a_server_that_was_asked_before() -> Result {
     client.prepare(std::slice::from_ref(&route.settings), &tls_config(&[], false)?);
     let result = client.send(&route, get()?).await;
     assert!(matches!(result, Err(OriginError::Unreachable(_))), "{result:?}");
+    Ok(())
+}
+
+/// A member with its number, and its answers in PEM. An empty one stands for no answer.
+#[derive(Debug)]
+struct Member(u64, Mutex<std::vec::IntoIter<&'static [u8]>>);
+
+impl MemberIdentity for Member {
+    fn id(&self) -> u64 {
+        self.0
+    }
+
+    fn certificate(&self) -> BoxFuture<'_, Option<Bytes>> {
+        let answer = self.1.lock().next().and_then(|pem| CertificateDer::from_pem_slice(pem).ok());
+        Box::pin(std::future::ready(answer.map(|der| Bytes::from(der.to_vec()))))
+    }
+}
+
+fn member(id: u64, answers: Vec<&'static [u8]>) -> Arc<Member> {
+    Arc::new(Member(id, Mutex::new(answers.into_iter())))
+}
+
+/// A server that shows a certificate and signs with [`KEY`]. It answers one request on each connection.
+async fn showing(certificate: &[u8]) -> Result<Route> {
+    let key = ring::sign::any_supported_type(&PrivateKeyDer::from_pem_slice(KEY)?)?;
+    let pair = CertifiedKey::new(vec![CertificateDer::from_pem_slice(certificate)?], key);
+    let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        .with_safe_default_protocol_versions()?
+        .with_no_client_auth()
+        .with_cert_resolver(Arc::new(SingleCertAndKey::from(pair)));
+    let acceptor = TlsAcceptor::from(Arc::new(config));
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let route = https(listener.local_addr()?.port())?;
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            if let Ok(stream) = acceptor.accept(stream).await {
+                tokio::spawn(play(stream, 0, vec![ok("a")], mpsc::unbounded_channel().0));
+            }
+        }
+    });
+    Ok(route)
+}
+
+#[tokio::test]
+async fn a_member_must_prove_the_certificate_that_it_sends_or_a_trusted_one() -> Result {
+    let (own, other, silent) = (CERTIFICATE, OTHER_CERTIFICATE, &b""[..]);
+    for (what, client, shown, answers, is_accepted) in [
+        ("its own", client()?, own, vec![own], true),
+        ("renewed meanwhile", client()?, own, vec![other, own], true),
+        ("silent at first", client()?, own, vec![silent, own], true),
+        ("another server", client()?, own, vec![other, other], false),
+        ("without the key", client()?, other, vec![other, other], false),
+        ("silent", client()?, own, vec![], false),
+        ("an earlier version", trusting()?, own, vec![], true),
+        ("behind a proxy", trusting()?, own, vec![other, other], true),
+    ] {
+        let route = showing(shown).await?;
+        let result = fetch(&client.to_member(member(1, answers)), &route).await;
+        assert_eq!(result.is_ok(), is_accepted, "{what}: {result:?}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_pin_is_reused_for_its_member_only() -> Result {
+    let (client, route) = (client()?, showing(CERTIFICATE).await?);
+    let first = member(1, vec![CERTIFICATE; 2]);
+    let to_first = client.to_member(first.clone());
+    let (one, two) = tokio::join!(fetch(&to_first, &route), fetch(&to_first, &route));
+    assert_eq!(one?, two?);
+    assert_eq!(first.1.lock().len(), 1, "one question for both connections");
+    assert!(fetch(&client.to_member(member(2, vec![])), &route).await.is_err());
+    assert!(fetch(&client, &route).await.is_err(), "an origin at the same address");
     Ok(())
 }

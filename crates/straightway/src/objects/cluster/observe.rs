@@ -10,13 +10,16 @@ use straightway_cluster::catalogue::{Entry, Event, Scope as Purged};
 use straightway_cluster::transfer::ChunkSource;
 use straightway_cluster::{BoxFuture, Cluster, ObjectId, ObjectStore, Observer, RaftId};
 use straightway_codec::event::{EventRef, Kind, Scope};
-use straightway_proxy::{MissedPurges, Proxy, REVOKE_QUESTION, ResponseStore, STRIPE_QUESTION};
+use straightway_proxy::{
+    CERTIFICATE_QUESTION, MissedPurges, Proxy, REVOKE_QUESTION, ResponseStore, STRIPE_QUESTION,
+};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 
 use super::answers::answer;
 use super::store::{CacheStore, meta_of};
+use crate::certificate::ServedCertificate;
 use crate::feed::FeedObserver;
 use crate::objects::CacheEvents;
 use crate::objects::names::{KEEP_PREFIX, object_of_key};
@@ -31,6 +34,7 @@ const FORGET_QUEUE: usize = 1024;
 pub(crate) struct ClusterObserver {
     feed: Arc<FeedObserver>,
     cache_events: CacheEvents,
+    certificate: Option<ServedCertificate>,
     cluster: OnceLock<Cluster>,
     forget: OnceLock<mpsc::Sender<Vec<ObjectId>>>,
     /// The responses of origins, of which the catalogue does not know, and the runtime that purges them.
@@ -45,10 +49,14 @@ pub(crate) struct ClusterObserver {
 }
 
 impl ClusterObserver {
-    pub(crate) fn new(feed: Arc<FeedObserver>) -> Arc<Self> {
+    pub(crate) fn new(
+        feed: Arc<FeedObserver>,
+        certificate: Option<ServedCertificate>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             cache_events: CacheEvents::new(feed.clone()),
             feed,
+            certificate,
             cluster: OnceLock::new(),
             forget: OnceLock::new(),
             responses: OnceLock::new(),
@@ -215,6 +223,10 @@ impl Observer for ClusterObserver {
                     self.origins.get().zip(self.answering.get()).ok_or("it has no routes")?;
                 drop(runtime.spawn(proxy.clone().revoke(keys.to_vec())).await);
                 return Ok(Bytes::new());
+            }
+            if question == CERTIFICATE_QUESTION {
+                let leaf = self.certificate.as_ref().and_then(ServedCertificate::leaf);
+                return leaf.ok_or_else(|| "it has no TLS".to_owned());
             }
             if question == STRIPE_QUESTION {
                 return Ok(self.origins.get().ok_or("it has no routes")?.stripe_offer().into());

@@ -1,0 +1,116 @@
+//! Pins the certificate of another member's data listener.
+//!
+//! Members dial each other by IP addresses, which a certificate seldom names. So a member sends its certificate over the cluster's
+//! authenticated connection, and its listener must prove the key of exactly that one. Names, issuers and dates add nothing to this.
+use std::fmt::Debug;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use rustls::client::Resumption;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
+use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+/// How long a pin is used without asking the member again. It limits the use of a key that was replaced because it leaked.
+pub(super) const PIN_LIFETIME: Duration = Duration::from_mins(1);
+
+/// Another member, as the cluster has authenticated it.
+pub(crate) trait MemberIdentity: Debug + Send + Sync {
+    /// Its number.
+    fn id(&self) -> u64;
+    /// Asks it for the certificate that it serves now, in DER. `None`: it does not answer in time, or is of an earlier version.
+    fn certificate(&self) -> BoxFuture<'_, Option<Bytes>>;
+}
+
+/// The certificate that a member has last sent.
+#[derive(Debug)]
+pub(super) struct MemberPin {
+    member: Arc<dyn MemberIdentity>,
+    /// Locked during a question, so that a burst of connections shares the answer.
+    last: Mutex<LastAnswer>,
+}
+
+#[derive(Debug, Default)]
+struct LastAnswer {
+    asked: Option<Instant>,
+    certificate: Option<Bytes>,
+}
+
+impl MemberPin {
+    pub(super) fn new(member: Arc<dyn MemberIdentity>) -> Self {
+        Self { member, last: Mutex::default() }
+    }
+
+    /// The member's certificate. The member is asked unless that has happened within `max_age` before this call.
+    pub(super) async fn certificate(&self, max_age: Duration) -> Option<Bytes> {
+        let called = Instant::now();
+        let mut last = self.last.lock().await;
+        if last.asked.is_none_or(|asked| asked + max_age <= called) {
+            let asked = Some(Instant::now());
+            // A member that is too busy to answer keeps its pin.
+            let certificate = self.member.certificate().await.or_else(|| last.certificate.take());
+            *last = LastAnswer { asked, certificate };
+        }
+        last.certificate.clone()
+    }
+}
+
+/// The settings `tls`, changed to trust only this certificate.
+pub(super) fn pinned(tls: &ClientConfig, certificate: Bytes) -> Arc<ClientConfig> {
+    let algorithms = tls.crypto_provider().signature_verification_algorithms;
+    let mut tls = tls.clone();
+    tls.dangerous().set_certificate_verifier(Arc::new(PinVerifier { certificate, algorithms }));
+    // A resumed session shows no certificate.
+    tls.resumption = Resumption::disabled();
+    Arc::new(tls)
+}
+
+#[derive(Debug)]
+struct PinVerifier {
+    certificate: Bytes,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ServerCertVerifier for PinVerifier {
+    fn verify_server_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        _intermediates: &[CertificateDer<'_>],
+        _server_name: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        _now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        if **end_entity == *self.certificate {
+            Ok(ServerCertVerified::assertion())
+        } else {
+            Err(CertificateError::ApplicationVerificationFailure.into())
+        }
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(message, cert, dss, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, cert, dss, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
