@@ -50,6 +50,22 @@ groups:
         annotations:
           summary: "Requests of {{ $labels.instance }} to {{ $labels.origin }} fail. Check the origin."
 
+      # Lower the 14 days if your certificates are renewed later than that.
+      - alert: StraightwayCertificateExpiring
+        expr: (straightway_tls_certificate_expiration_timestamp_seconds - time() > 0) < 14 * 86400
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The certificate chain of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}. Renew it, or read in the log why the new one is refused."
+
+      - alert: StraightwayCertificateExpired
+        expr: straightway_tls_certificate_expiration_timestamp_seconds <= time()
+        labels:
+          severity: critical
+        annotations:
+          summary: "The certificate chain of {{ $labels.instance }} has expired. Renew it, or read in the log why the new one is refused."
+
       - alert: StraightwayNoLeader
         expr: straightway_cluster_has_leader == 0
         for: 1m
