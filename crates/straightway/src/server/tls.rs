@@ -174,7 +174,8 @@ fn read(paths: &TlsPaths) -> Result<CertifiedKey, TlsError> {
     pair.map_err(TlsError::Pair)
 }
 
-#[cfg(all(test, unix))]
+#[cfg(test)]
+#[cfg(unix)]
 mod tests {
     use std::fs::{self, File};
     use std::os::unix::fs::symlink;
